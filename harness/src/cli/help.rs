@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use clap::Command;
 
-/// The main path comes first. Commands that are not listed here appear under "Other commands".
+/// The main path comes first. Commands that are not listed here appear under "Other".
 const GROUPS: [(&str, &[&str]); 5] = [
     ("Test your system", &["init", "search", "run"]),
     (
@@ -40,8 +40,11 @@ pub(super) fn group_commands(root: Command) -> Command {
         .filter(|name| !is_grouped(name))
         .collect();
     let style = root.get_styles().get_header();
-    let mut template = String::from("{about-with-newline}\n{usage-heading} {usage}\n\n");
-    for (heading, names) in GROUPS.into_iter().chain([("Other commands", &others[..])]) {
+    // Scripts find the commands in one indented block below "Commands:".
+    let mut template = format!(
+        "{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n{style}Commands:{style:#}\n"
+    );
+    for (heading, names) in GROUPS.into_iter().chain([("Other", &others[..])]) {
         // clap styles and wraps each list. Padded names align the lists with each other.
         let rows = names.iter().filter_map(|name| {
             let about = root.find_subcommand(name)?.get_about()?;
@@ -52,11 +55,11 @@ pub(super) fn group_commands(root: Command) -> Command {
             .subcommands(rows)
             .help_template("{subcommands}")
             .render_help();
-        let _infallible = writeln!(template, "{style}{heading}:{style:#}\n{}", list.ansi());
+        let _infallible = write!(template, " {style}{heading}{style:#}\n{}", list.ansi());
     }
     let _infallible = write!(
         template,
-        "{style}Options:{style:#}\n{{options}}{{after-help}}"
+        "\n{style}Options:{style:#}\n{{options}}{{after-help}}"
     );
     root.help_template(template)
 }
