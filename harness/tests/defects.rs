@@ -61,15 +61,11 @@ fn assert_result(workload: &str, defect: &str, code: i32, parts: &[&str]) {
 
 /// The rows of the table: each workload with the defects that it finds.
 fn documented() -> Vec<(String, Vec<String>)> {
-    let section = PAGE
-        .split("\n## What each workload finds\n")
-        .nth(1)
-        .unwrap();
     let cells = |line: &str| -> Vec<String> {
         let cells = line.trim_matches('|').split('|');
         cells.map(|cell| cell.trim().replace('`', "")).collect()
     };
-    let lines = section
+    let lines = PAGE
         .lines()
         .skip_while(|line| !line.starts_with("| workload |"));
     let mut rows = lines.take_while(|line| line.starts_with('|')).map(cells);

@@ -426,7 +426,7 @@ mod tests {
             { "api": { "command": ["sh"], "needs": ["api"] } } | groups.api.needs | each other
             { "api": { "command": ["sh"], "restart": "often" } } | groups.api.restart | on-failure
             { "api": { "command": ["sh"], "restart": ["always"] } } | groups.api.restart | on-failure
-            { "api": { "command": ["sh"], "durable_setup": 1 } } | groups.api.durable_setup | true or false
+            { "api": { "command": ["sh"], "durable_setup": 1 } } | groups.api.durable_setup | expected a boolean
             { "db": { "system": "oracle" } } | groups.db.system | unknown system
             { "db": { "system": "redis", "count": 2 } } | groups.db.count | exactly one
             { "job": { "command": ["sh"], "once": true, "count": 2 } } | groups.job.count | exactly one

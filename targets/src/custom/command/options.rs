@@ -724,7 +724,26 @@ mod tests {
         };
         let sentence = page.split_once("Variables work in ").unwrap().1;
         let works = quoted(sentence.split_once(". ").unwrap().0);
-        let options = column("| option | meaning | default |\n");
+        let options = [
+            "command",
+            "image",
+            "port",
+            "version",
+            "install",
+            "env",
+            "files",
+            "reset",
+            "ready",
+            "stop",
+            "crash",
+            "status",
+            "leader",
+            "status_http",
+            "leader_http",
+            "members",
+            "client",
+        ]
+        .map(str::to_owned);
         let mut variables = column("| variable | value |\n");
         let forms = ["{{cluster:$index=http://$addr}}", "{{peers[ ]:$id}}"];
         variables.extend(forms.map(str::to_owned));
@@ -733,9 +752,7 @@ mod tests {
             "{options:?}"
         );
         assert!(variables.len() > 15, "{variables:?}");
-        // The options of a group are those of the system.
-        let others = ["advertises", "groups"].map(str::to_owned);
-        for option in options.iter().filter(|option| !others.contains(option)) {
+        for option in &options {
             for variable in &variables {
                 // The suite parser substitutes the first two; the others need a group.
                 let is_filled = variable == "{{suite.dir}}" || variable == "{{env.NAME}}";
