@@ -59,6 +59,7 @@ fn each_rule_of_the_model_has_its_reason() {
         create {"value":2} {"id":"a"} | another resource has this id
         list {} {"listed":true,"length":2,"value":1,"copy":"b"} | two resources
         list {} {"listed":true,"length":9}; list {} {"listed":false,"length":8} | the list lacks
+        list {} {"listed":true,"length":9}; list {} {"listed":false,"length":8,"more":true} | allows
         list {} {"listed":true,"length":9}; list {} {"listed":false,"length":9} | allows"#;
     for row in table.trim().lines() {
         let (calls, expected) = row.trim().split_once(" | ").unwrap();
@@ -212,5 +213,10 @@ fn without_a_model_an_object_is_lost_only_if_nothing_may_have_removed_it() {
         (spec.creators, spec.read_only) = (["add".into()].into(), ["read".into()].into());
         let verdict = check_retention(&to_history(&calls), &spec, Some(&ResourceReads));
         assert_eq!(verdict.validity, expected, "{name}: {verdict:?}");
+        // Otherwise no loss of any child would count.
+        assert!(
+            !format!("{verdict:?}").contains("missing after add"),
+            "{verdict:?}"
+        );
     }
 }

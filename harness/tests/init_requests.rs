@@ -43,7 +43,7 @@ fn suites_from_curl_commands_run_and_never_reach_the_recorded_host() {
     let (run, host) = (Run::new(), TcpListener::bind("127.0.0.1:0").unwrap());
     let script = r#"BASE=http://HOST
 T=$(curl -s $BASE/login --json '{"password": "open-sesame"}' | jq -r .token)
-curl "$BASE/notes" -H "Authorization: Bearer $T" \
+curl "$BASE/notes" -H "Authorization: Bearer $T" -H "Idempotency-Key: $(uuidgen)" \
   -H 'content-type: application/json' --data-raw $'{"title": "it\'s new\u0021"}'
 {"id": 7}
 curl -sH "Authorization: Bearer ${T}" $BASE/notes/7  # don't cache
@@ -102,7 +102,7 @@ fn nested_ids_of_a_har_file_are_linked_in_any_encoding() {
         har_entry("GET app.test/main.js", none, none),
         har_entry(
             "POST app.test/lists",
-            &json!({ "name": "a" }),
+            &json!({ "list_name": "a", "time_zone_name": "UTC", "title": "" }),
             &json!({ "data": { "id": 1 } }),
         ),
         har_entry(
@@ -134,6 +134,7 @@ fn nested_ids_of_a_har_file_are_linked_in_any_encoding() {
             &[
                 r#"{"count":1,"list_id":{{args.list}}}"#,
                 "/data/id",
+                r#"{"list_name":"a{{args.value}}","time_zone_name":"UTC","title":""}"#,
                 r#"list: { from: "post-item", arg: list }"#,
             ],
         );

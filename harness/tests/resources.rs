@@ -6,6 +6,7 @@ use crate::common::{Run, assert_output, tribunal};
 
 pub(crate) const SERVER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/resources.py");
 const POSTED: &str = "path: /notes, body: { title: 'a{{value}}' }";
+const UPDATE: &str = "update_body: { title: 'b1{{value}}' }";
 const NAMED: &str = "path: '/files/{{id}}', body: { title: '{{value}}' }";
 const KILL: &str = "{ faults: [kill], quiet: 1s, hold: 100ms }";
 
@@ -20,7 +21,6 @@ runs:
         client: {{ http: {{ {http} }} }}
     workload: {workload}
     nemesis: {nemesis}
-    nodes: 1
     rate: 300
     time: 4s"
     ))
@@ -46,7 +46,11 @@ fn run_operations(run: &Run, variants: &str, nemesis: &str) -> Output {
 
 #[test]
 fn a_correct_server_passes_and_the_claim_lists_the_operations() {
-    let posted = run_resource("", &format!("{POSTED}, idempotency_key: true"), KILL);
+    let posted = run_resource(
+        "",
+        &format!("{POSTED}, idempotency_key: true, {UPDATE}"),
+        KILL,
+    );
     assert_output(&posted, 0, &["checked create, retry-create, read"]);
     assert_output(
         &run_resource("", NAMED, KILL),

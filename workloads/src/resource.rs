@@ -27,10 +27,11 @@ pub(crate) struct ResourceOptions {
 
 impl WorkloadOptions for ResourceOptions {
     fn variations(&self, _: &Json, _: &VariationContext) -> Vec<Variation> {
-        let mixes = [
-            [Create, RetryCreate, PutIfAbsent],
-            [Put, Update, UpdateIfMatch],
-            [Delete, DeleteIfMatch, List],
+        let mixes: [&[ResourceOperation]; 4] = [
+            &[Create, RetryCreate, PutIfAbsent],
+            &[Put, Update, Read],
+            &[UpdateIfMatch],
+            &[Delete, DeleteIfMatch, List],
         ];
         vec![mixes.map(|favor| json!({ "favor": favor })).into()]
     }
@@ -54,9 +55,9 @@ fn declare_operation(kind: ResourceOperation, supported: &[ResourceOperation]) -
         Create => (json!({}), 2.0),
         RetryCreate => (json!({ "value": { "from": Create, "arg": "value" } }), 2.0),
         Read => (json!({ "id": id }), 5.0),
-        Put | Update => (json!({ "id": id }), 2.0),
+        Put | Update | List => (json!({ "id": id }), 2.0),
         PutIfAbsent => (json!({ "id": id }), 1.5),
-        Delete | List => (json!({ "id": id }), 0.5),
+        Delete => (json!({ "id": id }), 0.5),
         UpdateIfMatch => (condition, 4.0),
         ReadIfChanged | DeleteIfMatch => (condition, 0.7),
     };

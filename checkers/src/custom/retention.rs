@@ -151,6 +151,7 @@ impl FaultPeriods {
 fn observe_effects<'a>(
     objects: &'a FxHashMap<Operation, ObjectCalls<'_>>,
     faults: &FaultPeriods,
+    is_excused: impl Fn(&str, &ObjectCalls<'_>) -> bool,
 ) -> BTreeMap<(&'a str, &'a str), WriteEffect> {
     let mut effects: BTreeMap<(&str, &str), WriteEffect> = BTreeMap::new();
     for (name, object) in objects {
@@ -171,7 +172,7 @@ fn observe_effects<'a>(
                 effect.found += 1;
                 effect.has_reappeared |= missed
                     .is_some_and(|(event, end)| event == write.event() && end < read.invoked.index);
-            } else if !faults.has_fault_between(write, read) {
+            } else if !faults.has_fault_between(write, read) && !is_excused(name.name(), object) {
                 effect.missing += 1;
                 missed = Some((write.event(), end_of(read)));
             }
@@ -189,6 +190,42 @@ struct RemovalEvidence<'a> {
 }
 
 impl<'a> RemovalEvidence<'a> {
+    fn new(
+        history: &'a History,
+        spec: &'a CustomSpec,
+        objects: &'a FxHashMap<Operation, ObjectCalls<'a>>,
+        faults: &FaultPeriods,
+    ) -> Self {
+        let mut evidence = Self {
+            spec,
+            effects: observe_effects(objects, faults, |_, _| false),
+            arguments: BTreeMap::new(),
+        };
+        for call in history.calls().iter().filter(|call| !call.is_fail()) {
+            evidence
+                .arguments
+                .entry(call.operation.name())
+                .or_default()
+                .extend(argument_values(call));
+        }
+        // An object that has vanished with its parent says nothing about its own writes.
+        evidence.effects = observe_effects(objects, faults, |read, object| {
+            evidence.find_parent_remover(read, object).is_some()
+        });
+        evidence
+    }
+
+    /// An indirect remover that shares an argument with the creation of an object, or has none.
+    fn find_parent_remover(&self, read: &str, object: &ObjectCalls<'_>) -> Option<&'a str> {
+        let parents = argument_values(object.writes.first()?);
+        let is_related = |name: &&str| {
+            self.arguments.get(name).is_some_and(|used| {
+                used.is_empty() || parents.iter().any(|value| used.contains(value))
+            })
+        };
+        self.indirect_removers(read).into_iter().find(is_related)
+    }
+
     /// The operations that may remove the objects of a read without naming them, as by deleting a parent.
     fn indirect_removers(&self, read: &str) -> Vec<&'a str> {
         let may_remove = |write: &&str| {
@@ -220,19 +257,13 @@ impl<'a> RemovalEvidence<'a> {
                     effect.always_keeps() || (creates && indirect.is_empty())
                 })
         };
-        let parents = argument_values(object.writes.first()?);
-        let is_related = |name: &&str| {
-            self.arguments.get(name).is_some_and(|used| {
-                used.is_empty() || parents.iter().any(|value| used.contains(value))
-            })
-        };
         let mut direct = object
             .last_writes(read)
             .into_iter()
             .map(|write| write.operation.name());
         direct
             .find(|write| !keeps(write))
-            .or_else(|| indirect.iter().copied().find(is_related))
+            .or_else(|| self.find_parent_remover(read.operation.name(), object))
     }
 
     /// Describes a write after which a few objects are missing. It either removes or loses them.
@@ -308,18 +339,7 @@ pub fn check_retention(
     let objects = reads
         .map(|reads| group_by_object(history, reads))
         .unwrap_or_default();
-    let mut evidence = RemovalEvidence {
-        spec,
-        effects: observe_effects(&objects, &faults),
-        arguments: BTreeMap::new(),
-    };
-    for call in history.calls().iter().filter(|call| !call.is_fail()) {
-        evidence
-            .arguments
-            .entry(call.operation.name())
-            .or_default()
-            .extend(argument_values(call));
-    }
+    let evidence = RemovalEvidence::new(history, spec, &objects, &faults);
     let (mut lost, mut kept, mut removers) = (Vec::new(), FxHashSet::default(), BTreeSet::new());
     for (name, object) in &objects {
         for read in object.conclusive_reads() {

@@ -26,7 +26,7 @@ defaults:
   workload: resource
   clients: 4
   rate: 100
-  time: 5s
+  time: 10s
   timeout: 10s
   ready: 60s
   nemesis: []

@@ -20,7 +20,7 @@ defaults:
               DTSTAMP:20260101T000000Z\r\nDTSTART:20260101T090000Z\r\nEND:VEVENT\r\nEND:VCALENDAR\r\n"
             require: [update-if-match]
             except: [list, delete, delete-if-match, put-if-absent, read-if-changed]
-  workload: { type: resource, favor: [update-if-match] }
+  workload: { type: resource, favor: [update-if-match], errors: gap }
   nodes: 1
   clients: 16
   rate: 1000

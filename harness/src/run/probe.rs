@@ -73,7 +73,7 @@ pub(super) async fn probe_resource_support(
                 bail!("cannot probe the resource: {reason}")
             }
             // A server may listen before it is ready.
-            Err(_) => tokio::time::sleep(RETRY_PAUSE).await,
+            Err(_) => tokio::time::sleep(RETRY_PAUSE * attempt).await,
         }
     };
     check_shared_access(open(1), support.sample_id).await?;
@@ -102,8 +102,10 @@ async fn perform_unrecorded(mut session: Session, name: &str, id: Json) -> Resul
 async fn check_shared_access(second: Session, id: String) -> anyhow::Result<()> {
     let read = perform_unrecorded(second, &ResourceOperation::Read.to_string(), id.into()).await;
     ensure!(
-        read.as_ref()
-            .is_ok_and(|result| result["value"].is_number()),
+        read.as_ref().map_or_else(
+            |reason| reason.code != "status-403",
+            |result| result["value"].is_number()
+        ),
         "set-up error: a second client cannot read the resource of the first ({}); all clients must be the same user",
         read.map_or_else(|reason| reason.to_string(), |result| result.to_string())
     );

@@ -59,13 +59,13 @@ pub struct Plan {
     /// Operations per second, of all clients together.
     #[serde(with = "As::<RateFormat>")]
     pub rate: f64,
-    /// How long operations are invoked.
+    /// How long operations are invoked. With `nemesis: auto`, the default is 30 s.
     #[serde(with = "As::<PositiveDurationFormat>")]
     pub time: HumanDuration,
     /// The timeout of one operation.
     #[serde(with = "As::<PositiveDurationFormat>")]
     pub timeout: HumanDuration,
-    /// How long nodes may take to become ready at the start.
+    /// How long nodes may take to become ready at the start. With `nemesis: auto`, the default is 60 s.
     #[serde(with = "As::<PositiveDurationFormat>")]
     pub ready: HumanDuration,
     /// How long nodes may take to become ready after a fault, and operations to succeed again.
@@ -203,10 +203,15 @@ impl WorkloadPlan {
 
     pub(crate) fn common_options(&self) -> CommonOptions {
         let mut common = CommonOptions::parse(&self.options).unwrap_or_default();
-        if self.is_model_free() && self.options["errors"].is_null() {
+        if self.needs_no_code() && self.options["errors"].is_null() {
             common.errors = ErrorPolicy::Violation;
         }
         common
+    }
+
+    /// Whether it is one of the first tests of a web application, which have defaults of their own.
+    pub(super) fn needs_no_code(&self) -> bool {
+        self.is_model_free() || self.workload == "resource"
     }
 
     /// Whether it has the user's own operations, but neither a model nor rules.

@@ -220,11 +220,11 @@ impl<'a> Resolver<'a> {
     }
 
     /// If the target defines groups of nodes, sets the plan's number of nodes to the total size of
-    /// those groups. An embedded store has one node by default.
+    /// those groups. An embedded store and a web application have one node by default.
     fn set_node_count(&mut self, plan: &mut Plan) {
         let is_given =
             self.draft.fields.contains_key("nodes") || plan.nodes != Plan::default().nodes;
-        if !is_given && plan.target.target == "embedded" {
+        if !is_given && (plan.target.target == "embedded" || plan.workload.needs_no_code()) {
             plan.nodes = 1;
         }
         let count = node_names(plan).len();

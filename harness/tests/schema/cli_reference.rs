@@ -64,7 +64,8 @@ fn render_argument(argument: &Arg) -> [String; 4] {
     );
     let mut value = String::new();
     if argument.get_action().takes_values() {
-        let placeholder = code_list(argument.get_value_names().unwrap_or_default());
+        let placeholder =
+            code_list(argument.get_value_names().unwrap_or_default()).replace("> <", " ");
         if argument.is_positional() {
             name = placeholder;
         } else {

@@ -23,6 +23,9 @@ pub(super) struct ResourceFacts {
     /// A shorter list is complete, and not the first of several pages.
     pub(super) longest_list: u64,
     pub(super) may_have_pages: bool,
+    /// The resources that were looked for in a list, and all that a call has named.
+    pub(super) listed_ids: FxHashSet<Json>,
+    pub(super) known_ids: FxHashSet<Json>,
     pub(super) has_listed_values: bool,
     /// The ETags that stood for several values.
     pub(super) reused_etags: FxHashSet<VersionName>,
@@ -38,8 +41,6 @@ impl ResourceFacts {
         let mut versions: FxHashMap<VersionName, (Json, u64)> = FxHashMap::default();
         let mut first_deletes: FxHashMap<Json, u64> = FxHashMap::default();
         let (mut creations, mut conditions) = (Vec::new(), Vec::new());
-        let mut list_lengths: BTreeMap<u64, BTreeSet<usize>> = BTreeMap::new();
-        let mut known_ids = FxHashSet::default();
         for call in history.calls() {
             let Some(kind) = ResourceOperation::from_name(call.operation.name()) else {
                 continue;
@@ -48,7 +49,7 @@ impl ResourceFacts {
                 let arguments = arguments_of(&call.operation);
                 ["id", "value", "etag"].map(|name| arguments[name].clone())
             };
-            known_ids.insert(id.clone());
+
             let end = call.returned().unwrap_or(u64::MAX);
             match (kind, Ending::of(call)) {
                 (Create | RetryCreate, Ending::Unknown) => {
@@ -67,13 +68,6 @@ impl ResourceFacts {
                         value,
                     ));
                 }
-                (List, Ending::Ok(result)) => {
-                    facts.has_listed_values |= !result["value"].is_null();
-                    list_lengths
-                        .entry(result["length"].as_u64().unwrap_or(0))
-                        .or_default()
-                        .insert(known_ids.len());
-                }
                 (_, Ending::Ok(result)) if result["etag"].is_string() => {
                     let name = (id, result["etag"].clone());
                     let version = versions
@@ -89,15 +83,36 @@ impl ResourceFacts {
                 _ => {}
             }
         }
-        if let Some((length, id_counts)) = list_lengths.last_key_value() {
-            // A full page keeps its length while resources are added.
-            (facts.longest_list, facts.may_have_pages) = (*length, id_counts.len() > 3);
-        }
+        facts.note_lists(history);
         conditions.retain(|(end, name, _)| versions.get(name).is_some_and(|(_, read)| read > end));
         facts.current_conditions = conditions.into_iter().map(|(.., value)| value).collect();
         facts.contested_ids = find_contested_ids(history);
         facts.copies = find_copies(creations, &first_deletes);
         facts
+    }
+
+    fn note_lists(&mut self, history: &History) {
+        let mut list_lengths: BTreeMap<u64, BTreeSet<usize>> = BTreeMap::new();
+        for call in history.calls() {
+            let id = arguments_of(&call.operation).get("id").cloned();
+            self.known_ids.extend(id.clone());
+            if let Ending::Ok(result) = Ending::of(call)
+                && let Some(length) = result["length"].as_u64()
+            {
+                self.listed_ids.extend(id);
+                self.may_have_pages |= result["more"] == true;
+                self.has_listed_values |= !result["value"].is_null();
+                list_lengths
+                    .entry(length)
+                    .or_default()
+                    .insert(self.known_ids.len());
+            }
+        }
+        if let Some((length, id_counts)) = list_lengths.last_key_value() {
+            // A full page keeps its length while resources are added.
+            self.may_have_pages |= id_counts.len() > 3;
+            self.longest_list = *length;
+        }
     }
 }
 

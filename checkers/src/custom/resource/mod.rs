@@ -74,6 +74,13 @@ fn find_gaps(checked: &BTreeSet<ResourceOperation>, facts: &ResourceFacts) -> Ve
             "the list did not show current values, so only its ids were checked",
         ));
     }
+    let (listed, known) = (facts.listed_ids.len(), facts.known_ids.len());
+    if (1..known).contains(&listed) {
+        gaps.push(gap(
+            "listed resources",
+            &format!("lists were checked for {listed} of {known} resources"),
+        ));
+    }
     if facts.may_have_pages {
         gaps.push(
             gap(

@@ -194,7 +194,11 @@ impl ResourceModel<'_> {
         let reason = match result["listed"].as_bool() {
             _ if result.is_null() => return None,
             _ if found.is_string() => "no client has written this content",
-            Some(false) if expected.is_null() || result["length"] == self.0.longest_list => {
+            Some(false)
+                if expected.is_null()
+                    || result["more"] == true
+                    || result["length"] == self.0.longest_list =>
+            {
                 return None;
             }
             Some(false) => "the list lacks a resource that exists",

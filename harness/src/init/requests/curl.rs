@@ -73,6 +73,38 @@ fn collect_data(matches: &ArgMatches) -> Result<Option<String>, String> {
     Ok((!parts.is_empty()).then(|| parts.join("&")))
 }
 
+fn add_headers(request: &mut RecordedRequest, matches: &ArgMatches) -> Result<(), String> {
+    let last = |option: &str| values_of(matches, option).pop();
+    // The values of credentials are replaced by variables later.
+    let implied_headers = [
+        (
+            "accept",
+            last("json").map(|_| "application/json".to_owned()),
+        ),
+        (
+            "authorization",
+            last("user").map(|_| "Basic credentials".to_owned()),
+        ),
+        (
+            "authorization",
+            last("oauth2-bearer").map(|token| format!("Bearer {token}")),
+        ),
+        ("cookie", last("cookie").map(str::to_owned)),
+    ];
+    request.headers.extend(
+        implied_headers
+            .into_iter()
+            .filter_map(|(name, value)| Some((name.to_owned(), value?))),
+    );
+    for header in values_of(matches, "header") {
+        let (name, value) = header
+            .split_once([':', ';'])
+            .ok_or("a header must have the form `Name: value`")?;
+        request.add_header(name, value);
+    }
+    Ok(())
+}
+
 fn parse_curl(line: usize, words: &[String]) -> Result<RecordedRequest, String> {
     let own = words
         .iter()
@@ -117,33 +149,7 @@ fn parse_curl(line: usize, words: &[String]) -> Result<RecordedRequest, String> 
         }
         None => {}
     }
-    // The values of credentials are replaced by variables later.
-    let implied_headers = [
-        (
-            "accept",
-            last("json").map(|_| "application/json".to_owned()),
-        ),
-        (
-            "authorization",
-            last("user").map(|_| "Basic credentials".to_owned()),
-        ),
-        (
-            "authorization",
-            last("oauth2-bearer").map(|token| format!("Bearer {token}")),
-        ),
-        ("cookie", last("cookie").map(str::to_owned)),
-    ];
-    request.headers.extend(
-        implied_headers
-            .into_iter()
-            .filter_map(|(name, value)| Some((name.to_owned(), value?))),
-    );
-    for header in values_of(&matches, "header") {
-        let (name, value) = header
-            .split_once([':', ';'])
-            .ok_or("a header must have the form `Name: value`")?;
-        request.add_header(name, value);
-    }
+    add_headers(&mut request, &matches)?;
     request.response.sets_cookie = last("cookie-jar").is_some();
     Ok(request)
 }

@@ -17,14 +17,17 @@ mod recording;
 mod render;
 mod shell;
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{BufReader, Read as _};
 use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 use tribunal_results::import::decode_text;
+use tribunal_results::text::join;
 
 use super::GeneratedFile;
+use crate::program::secrets::referenced_variables;
 
 const FILE_BYTES_MAX: u64 = 256 << 20;
 
@@ -52,14 +55,22 @@ pub(crate) fn draft_suites(path: &Path, others: &[GeneratedFile]) -> anyhow::Res
     recording.keep_usable();
     let login = credentials::extract_login(&mut recording);
     let operations = operations::draft_operations(&mut recording);
-    let notes = recording.into_notes();
+    let mut notes = recording.into_notes();
     ensure!(
         !operations.is_empty(),
         "it has no request to test; expected curl commands or a HAR file\n{}",
         notes.join("\n")
     );
-    Ok(DraftedSuites {
-        files: render::render_suites(&login, &operations, others),
-        notes,
-    })
+    let files = render::render_suites(&login, &operations, others);
+    let variables: BTreeSet<_> = files
+        .iter()
+        .flat_map(|file| referenced_variables(&file.text))
+        .collect();
+    notes.extend((!variables.is_empty()).then(|| {
+        format!(
+            "the suite needs the environment variables {}",
+            join(variables, ", ")
+        )
+    }));
+    Ok(DraftedSuites { files, notes })
 }

@@ -13,8 +13,9 @@ const TEXT_FIELDS: &str =
     "title text body content description message comment note summary value name label";
 /// Fields that identify an object, the likeliest first.
 const ID_FIELDS: &str = "iid number id _id uuid pk key slug name";
-/// Fields that two objects often must not share.
-const UNIQUE_FIELDS: &str = "id _id key slug name email username sku";
+/// Fields that two objects often must not share, and the endings of further ones.
+const UNIQUE_FIELDS: &str = "id _id key sku username";
+const UNIQUE_ENDINGS: [&str; 3] = ["name", "slug", "email"];
 /// A shorter id may be equal to another one by chance.
 const UNAMBIGUOUS_LENGTH: usize = 8;
 pub(super) const VALUE: &str = "{{args.value}}";
@@ -309,7 +310,7 @@ fn describe_shape(request: &RecordedRequest) -> (String, String, Option<String>)
 /// Makes one field differ in each call, and those that may have to be unique.
 fn vary_body(request: &mut RecordedRequest) {
     let mut names = Vec::new();
-    let is_free = |value: &Json| !unquoted(value).contains("{{");
+    let is_free = |value: &Json| value != "" && !unquoted(value).contains("{{");
     let has_fields = request.edit_body(&mut |name, value| {
         names.extend(is_free(value).then(|| name.to_lowercase()));
         None
@@ -321,6 +322,13 @@ fn vary_body(request: &mut RecordedRequest) {
     {
         return body.push_str(VALUE);
     }
+    // Longer names, such as `time_zone_name`, often select something that exists.
+    let unique = UNIQUE_ENDINGS.map(|end| {
+        names
+            .iter()
+            .filter(|name| name.ends_with(end))
+            .min_by_key(|name| name.len())
+    });
     let marked = TEXT_FIELDS
         .split(' ')
         .find(|known| names.iter().any(|name| name == known));
@@ -330,7 +338,9 @@ fn vary_body(request: &mut RecordedRequest) {
         .filter(|name| names.len() == 1 && name.is_empty()));
     request.edit_body(&mut |name, value| {
         let is_varied = is_free(value)
-            && (marked == Some(&name.to_lowercase()) || is_one_of(UNIQUE_FIELDS, name));
+            && (marked == Some(&name.to_lowercase())
+                || is_one_of(UNIQUE_FIELDS, name)
+                || unique.contains(&Some(&name.to_lowercase())));
         let text = value.as_str().unwrap_or_default();
         let (start, end) = text.split_at(text.find(['@', '%']).unwrap_or(text.len()));
         is_varied.then(|| format!("{start}{VALUE}{end}"))

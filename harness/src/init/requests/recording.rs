@@ -142,6 +142,11 @@ impl RecordedRequest {
 
     pub(super) fn add_header(&mut self, name: &str, value: &str) {
         let (name, value) = (name.trim().to_lowercase(), value.trim());
+        let value = if value.starts_with("text/html,") {
+            "text/html"
+        } else {
+            value
+        };
         if !(name.starts_with(':')
             || name.starts_with("sec-")
             || is_one_of(DROPPED_HEADERS, &name)

@@ -101,6 +101,13 @@ fn render_operations(login: &[RecordedRequest], operations: &[DraftOperation]) -
             .filter(|status| ![200, 201, 204, 304].contains(status));
         call["ok"] = json!(unusual.map(|status| [status]));
         call["answer"] = json!(returns_location.then(|| json!({ "url": "{{header.Location}}" })));
+        // Pages would fill the history, and no operation uses them.
+        if request.method == "GET"
+            && request.response.status == Some(200)
+            && request.response.body.is_null()
+        {
+            call["answer"] = "page".into();
+        }
         lines.push(format!("            {name}: {}", to_flow(&call)));
         let (is_read, is_delete) = (request.method == "GET", request.method == "DELETE");
         let spec = json!({ "args": arguments, "read_only": is_read.then_some(true), "weight": is_delete.then_some(0.3) });

@@ -61,6 +61,15 @@ pub(super) fn read_words(
             ('^', '"' | '\n', None) => {
                 problem = Some("it is quoted for cmd.exe; copy it as cURL (bash)")
             }
+            // These only make a value unique, as the suite does.
+            ('$', ..)
+                if ["(uuidgen)", "(date +%s"]
+                    .iter()
+                    .any(|it| rest.as_str().starts_with(it)) =>
+            {
+                rest.find(|c| *c == ')');
+                text.push('1');
+            }
             ('$', '(', _) | ('`', ..) => problem = Some("it needs the output of another command"),
             ('$', '\'', None) => {
                 rest.next();

@@ -141,7 +141,11 @@ fn is_set(value: &Json) -> bool {
 
 /// The variable of a field or header that announces a further page. `missing` is the variable that the
 /// suite names, and `pointer` selects the items, whose fields do not count.
-fn find_continuation(page: &ResponseVariables<'_>, missing: &str, pointer: &str) -> Option<String> {
+pub(super) fn find_continuation(
+    page: &ResponseVariables<'_>,
+    missing: &str,
+    pointer: &str,
+) -> Option<String> {
     const ENDINGS: &str = "next nextpage pagetoken nextpageurl nextpageuri nexttoken nextlink nexturl nexturi \
         nextoffset nextkey marker cursor hasmore truncated lastevaluatedkey continue continuation continuationtoken";
     let last_word = |name: &str| {

@@ -14,14 +14,6 @@ pub(super) const VALUE_MAX: u64 = 9_999_999;
 /// The maximum length of content that a result quotes in place of a value.
 const QUOTED_MAX: usize = 60;
 
-/// A field that holds the value. In a body that is not JSON, it is the whole text.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct ValueField {
-    pub(super) pointer: String,
-    /// The letters and digits before and after the value.
-    affixes: (String, String),
-}
-
 #[derive(Clone, Debug, Default)]
 pub(super) enum IdSource {
     #[default]
@@ -35,7 +27,7 @@ pub(super) enum IdSource {
 pub(super) struct ListLayout {
     pub(super) items: String,
     pub(super) id: String,
-    pub(super) value: Option<ValueField>,
+    pub(super) value: Option<String>,
 }
 
 #[derive(Debug)]
@@ -45,7 +37,10 @@ pub(in crate::custom::http) struct ResourceLayout {
     /// The path of one resource.
     pub(super) item: String,
     pub(super) id: IdSource,
-    pub(super) value: ValueField,
+    /// A JSON pointer to the value. In a body that is not JSON, it is anywhere in the text.
+    pub(super) value: String,
+    /// The letters and digits before and after the value, which may differ in an update.
+    affixes: BTreeSet<(String, String)>,
     pub(super) update_method: &'static str,
     /// Whether the ETag in the response to a write is that of the resource.
     pub(super) has_write_etags: bool,
@@ -123,7 +118,8 @@ impl ResourceLayout {
             offset: 100_000_000 + u64::from(crc32fast::hash(run_name.as_bytes())) % 880_000 * 1_000,
             item: config.path.0.clone(),
             id: IdSource::default(),
-            value: ValueField::default(),
+            value: String::new(),
+            affixes: BTreeSet::new(),
             update_method: "PUT",
             has_write_etags: false,
             absence: (404, String::new()),
@@ -133,28 +129,25 @@ impl ResourceLayout {
     }
 
     /// The first field that has this value, and no other one.
-    pub(super) fn find_value_field(&self, document: &Json, value: u64) -> Option<ValueField> {
+    pub(super) fn find_value_field(&mut self, document: &Json, value: u64) -> Option<String> {
         let sent = (self.offset + value).to_string();
         list_parts(document).into_iter().find_map(|(pointer, _)| {
             let text = text_at(document, &pointer)?;
             let (before, after) = split_words(&text).find_map(|word| word.split_once(&sent))?;
-            let field = ValueField {
-                pointer,
-                affixes: (before.into(), after.into()),
-            };
-            (self.read_value(&field, document) == value).then_some(field)
+            self.affixes.insert((before.into(), after.into()));
+            (self.read_value(&pointer, document) == value).then_some(pointer)
         })
     }
 
     /// The value as a number, or else the start of the content as a string.
-    pub(super) fn read_value(&self, field: &ValueField, document: &Json) -> Json {
-        let text = text_at(document, &field.pointer);
+    pub(super) fn read_value(&self, field: &str, document: &Json) -> Json {
+        let text = text_at(document, field);
         let parse = |word: &str| {
-            let digits = word
-                .strip_prefix(&field.affixes.0)?
-                .strip_suffix(&field.affixes.1)?;
-            let value = digits.parse::<u64>().ok()?.checked_sub(self.offset)?;
-            (value <= VALUE_MAX).then_some(value)
+            self.affixes.iter().find_map(|(before, after)| {
+                let digits = word.strip_prefix(before)?.strip_suffix(after)?;
+                let value = digits.parse::<u64>().ok()?.checked_sub(self.offset)?;
+                (value <= VALUE_MAX).then_some(value)
+            })
         };
         let values: BTreeSet<u64> = split_words(text.as_deref().unwrap_or_default())
             .filter_map(parse)
@@ -191,7 +184,7 @@ impl ResourceLayout {
             result["value"] = self.read_value(field, item);
             let alike = items
                 .iter()
-                .filter(|other| other.pointer(&field.pointer) == item.pointer(&field.pointer));
+                .filter(|other| other.pointer(field) == item.pointer(field));
             if let Some(copy) = alike.filter_map(id_of).find(|other| other != id) {
                 result["copy"] = copy.into();
             }

@@ -66,7 +66,7 @@ pub(super) async fn probe_resource<'a>(
         PutIfAbsent,
         RetryCreate,
     ] {
-        probe.script.subject = Some(kind);
+        probe.script.subject = vec![kind];
         let result = match kind {
             _ if config.except.contains(&kind) => continue,
             Update | UpdateIfMatch => probe.try_update(kind).await,
@@ -162,7 +162,7 @@ impl ResourceProbe<'_> {
 
     /// A weak ETag may stay the same, and then says nothing about the value.
     fn expect_new_etag(
-        &self,
+        &mut self,
         old: &ResourceVersion,
         new: &ResourceVersion,
     ) -> Result<(), ProbeError> {
@@ -171,12 +171,15 @@ impl ResourceProbe<'_> {
             etag if etag.starts_with("W/") => {
                 Err("the weak ETag did not change with the value".into())
             }
-            _ => Err(self
-                .script
-                .disagreement(
-                    "the value has changed, but its strong ETag has not (RFC 9110, 8.8.1)",
-                )
-                .into()),
+            _ => {
+                self.script.subject = vec![UpdateIfMatch, DeleteIfMatch, ReadIfChanged];
+                Err(self
+                    .script
+                    .disagreement(
+                        "the value has changed, but its strong ETag has not (RFC 9110, 8.8.1)",
+                    )
+                    .into())
+            }
         }
     }
 
@@ -317,7 +320,7 @@ impl ResourceProbe<'_> {
                 continue;
             }
             let (is_put, script) = (self.supports(Put), &mut self.script);
-            script.subject = Some(if kind == List { List } else { delete });
+            script.subject = vec![if kind == List { List } else { delete }];
             let next = script.next_version(&deleted);
             let result =
                 script

@@ -8,6 +8,7 @@ use tribunal_results::{Operation, Reason, template};
 
 use super::layout::{IdSource, ResourceLayout, VALUE_MAX, split_location, text_at};
 use crate::custom::http::config::HeaderTemplates;
+use crate::custom::http::pages::find_continuation;
 use crate::custom::http::resource_config::{ID, ResourceConfig};
 use crate::custom::http::sender::{RequestSender, RequestTemplate};
 use crate::custom::http::variables::ResponseVariables;
@@ -32,6 +33,8 @@ pub(super) struct ResourceExchange {
     pub(super) status: u16,
     pub(super) etag: Option<String>,
     pub(super) location: Option<String>,
+    /// Whether a list announces a further page.
+    has_more: bool,
     pub(super) body: Json,
 }
 
@@ -150,6 +153,7 @@ impl ResourceSender<'_> {
             status: response.status,
             etag: header("header.ETag"),
             location: header("header.Location"),
+            has_more: kind == List && find_continuation(&parts, "", &layout.list.items).is_some(),
             body: parts.body,
         })
     }
@@ -215,9 +219,13 @@ impl ResourceExchange {
                 json!({ "value": layout.read_value(&layout.value, &self.body) })
             }
             (List, _) => {
-                return layout
+                let mut result = layout
                     .read_list(&self.body, &arguments.id)
-                    .ok_or_else(|| lacks("list"));
+                    .ok_or_else(|| lacks("list"))?;
+                if self.has_more {
+                    result["more"] = true.into();
+                }
+                return Ok(result);
             }
             (Create | RetryCreate, _) => {
                 return Ok(

@@ -1,5 +1,7 @@
 //! Sends the requests of the probe one by one, and quotes the last ones if a response is wrong.
 
+use std::time::Duration;
+
 use tribunal_results::Reason;
 use tribunal_results::operation::resource::ResourceOperation::{self, Create, Put, Read};
 use tribunal_results::text::join;
@@ -13,6 +15,7 @@ use crate::target::Failure;
 const QUOTED_EXCHANGES: usize = 3;
 /// How many fields of a response are tried as the id.
 const ID_FIELDS_MAX: usize = 8;
+const THROTTLED_PAUSE: Duration = Duration::from_millis(500);
 
 /// A resource as a GET has shown it.
 pub(super) type ResourceVersion = ResourceArguments;
@@ -20,8 +23,8 @@ pub(super) type ResourceVersion = ResourceArguments;
 pub(super) struct ProbeScript<'a> {
     pub(super) sender: ResourceSender<'a>,
     pub(super) layout: ResourceLayout,
-    /// The optional operation that is being tried.
-    pub(super) subject: Option<ResourceOperation>,
+    /// The optional operations that depend on what is being tried.
+    pub(super) subject: Vec<ResourceOperation>,
     name: &'a str,
     value_count: u64,
     transcript: Vec<String>,
@@ -32,7 +35,7 @@ impl<'a> ProbeScript<'a> {
         Self {
             layout: ResourceLayout::new(sender.config, name),
             sender,
-            subject: None,
+            subject: Vec::new(),
             name,
             value_count: 0,
             transcript: Vec::new(),
@@ -41,11 +44,9 @@ impl<'a> ProbeScript<'a> {
 
     pub(super) fn disagreement(&self, problem: &str) -> Failure {
         let last = &self.transcript[self.transcript.len().saturating_sub(QUOTED_EXCHANGES)..];
-        let remedy = match self.subject {
-            Some(operation) => format!(
-                "if that is intended, add `except: [{operation}]` to `client.http.resource`"
-            ),
-            None => "check the options of `client.http`".into(),
+        let remedy = match join(&self.subject, ", ").as_str() {
+            "" => "check the options of `client.http`".into(),
+            names => format!("to test the rest, add `except: [{names}]` to `client.http.resource`"),
         };
         Failure::Refused(Reason::new(
             ResourceOperation::PROBE,
@@ -58,10 +59,17 @@ impl<'a> ProbeScript<'a> {
         kind: ResourceOperation,
         arguments: &ResourceArguments,
     ) -> Result<ResourceExchange, Failure> {
-        let exchange = self
-            .sender
-            .send_operation(&self.layout, kind, arguments)
-            .await?;
+        // The caller's timeout ends the wait for a rate limit.
+        let exchange = loop {
+            match self
+                .sender
+                .send_operation(&self.layout, kind, arguments)
+                .await?
+            {
+                exchange if exchange.status == 429 => tokio::time::sleep(THROTTLED_PAUSE).await,
+                exchange => break exchange,
+            }
+        };
         let one_line = |text: &str| join(text.split_whitespace(), " ");
         let etag = exchange
             .etag
@@ -74,7 +82,7 @@ impl<'a> ProbeScript<'a> {
             one_line(&exchange.request),
             one_line(&response)
         );
-        if matches!(exchange.status, 429 | 502..=504) {
+        if matches!(exchange.status, 502..=504) {
             return Err(Failure::Unknown(Reason::new(
                 "unavailable",
                 format!("\n{quoted}"),
