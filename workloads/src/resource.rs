@@ -2,17 +2,20 @@
 //!
 //! The operations are those that the probe has found. The generator of `custom` schedules them.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
-use tribunal_checkers::custom::RESOURCE;
+use tribunal_checkers::custom::{RESOURCE, ResourceReads};
+use tribunal_checkers::run::obligations::ObjectReads as _;
 use tribunal_results::operation::resource::ResourceOperation::{self, *};
 use tribunal_results::options::decode;
-use tribunal_results::{Assumptions, OperationKind};
+use tribunal_results::{Assumptions, Operation, OperationKind, Outcome};
 
 use crate::ReadBackGoal;
 use crate::custom::CustomWorkload;
-use crate::generator::Limit;
+use crate::generator::{Completion, Generator, GeneratorContext, Limit, Offer, Proposal};
 use crate::workload::{
     LoadContext, TypedWorkload, Variation, VariationContext, WorkloadGenerators, WorkloadOptions,
 };
@@ -54,7 +57,7 @@ fn declare_operation(kind: ResourceOperation, supported: &[ResourceOperation]) -
     let (mut arguments, weight) = match kind {
         Create => (json!({}), 2.0),
         RetryCreate => (json!({ "value": { "from": Create, "arg": "value" } }), 2.0),
-        Read => (json!({ "id": id }), 5.0),
+        Read => (json!({ "id": id }), 4.0),
         Put | Update | List => (json!({ "id": id }), 2.0),
         PutIfAbsent => (json!({ "id": id }), 1.5),
         Delete => (json!({ "id": id }), 0.5),
@@ -65,6 +68,55 @@ fn declare_operation(kind: ResourceOperation, supported: &[ResourceOperation]) -
         arguments["value"] = "$unique".into();
     }
     json!({ "args": arguments, "weight": weight, "read_only": kind.is_read_only() })
+}
+
+/// Lets a client read at once what it has written. A server that acknowledges a write before it
+/// commits shows the old value only for a moment.
+struct ReadAfterWrite {
+    inner: Box<dyn Generator>,
+    /// The next read of each thread that has just written.
+    due: BTreeMap<usize, Operation>,
+    reading: BTreeSet<usize>,
+}
+
+impl Generator for ReadAfterWrite {
+    fn offer(&self, context: &GeneratorContext<'_>) -> Offer {
+        match context
+            .free()
+            .find_map(|thread| Some((thread, self.due.get(&thread)?)))
+        {
+            Some((thread, read)) => {
+                Offer::Invoke(Proposal::new(thread, context.time, read.clone()))
+            }
+            None => self.inner.offer(context),
+        }
+    }
+
+    fn taken(&mut self, context: &GeneratorContext<'_>, proposal: &Proposal, route: &[u32]) {
+        if self.due.remove(&proposal.thread).is_some() {
+            self.reading.insert(proposal.thread);
+        } else {
+            self.inner.taken(context, proposal, route);
+        }
+    }
+
+    fn completed(
+        &mut self,
+        context: &GeneratorContext<'_>,
+        completion: &Completion<'_>,
+        route: &[u32],
+    ) {
+        if self.reading.remove(&completion.thread) {
+            return;
+        }
+        if matches!(completion.outcome, Outcome::Ok(_)) {
+            let read = ResourceReads
+                .reads_after(completion.operation, completion.outcome)
+                .pop();
+            self.due.extend(read.map(|read| (completion.thread, read)));
+        }
+        self.inner.completed(context, completion, route);
+    }
 }
 
 pub(crate) struct ResourceWorkload;
@@ -96,7 +148,11 @@ impl TypedWorkload for ResourceWorkload {
             CustomWorkload::program(custom.unwrap_or_default(), context);
         // The obligations read every resource back.
         WorkloadGenerators {
-            main,
+            main: Box::new(context.limit_main_phase(ReadAfterWrite {
+                inner: main,
+                due: BTreeMap::new(),
+                reading: BTreeSet::new(),
+            })),
             finale: Box::new(Limit::new(0, finale)),
         }
     }

@@ -18,6 +18,7 @@ mod overtime;
 mod plain_lock;
 mod read_back;
 mod register;
+mod resource;
 mod semaphore;
 mod skew;
 mod transactions;
