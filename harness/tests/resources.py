@@ -67,6 +67,8 @@ def serve(method, path, headers, body):
         return 412, {}
     race("lost-update")
     if method == "DELETE":
+        if "broken-delete" in variants:
+            return 500, {}
         db.execute("DELETE FROM notes WHERE id = ? AND ?", (name, "soft-delete" not in variants))
         return 200, {}
     db.execute("INSERT OR IGNORE INTO notes (id) VALUES (?)", (name,))

@@ -144,3 +144,12 @@ fn operations_without_a_model_must_keep_objects_and_cause_no_server_error() {
         &["status-500"],
     );
 }
+
+#[test]
+fn a_broken_operation_is_not_taken_for_an_unsupported_one() {
+    assert_output(
+        &run_resource("broken-delete", POSTED, "none"),
+        70,
+        &["> DELETE /notes/", "< 500"],
+    );
+}

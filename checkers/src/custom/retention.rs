@@ -66,19 +66,19 @@ impl<'h> ObjectCalls<'h> {
         let reads = self
             .reads
             .iter()
-            .map(|read| (self.count_begun_writes(read), *read));
+            .map(|read| (self.count_invoked_writes(read), *read));
         BTreeMap::from_iter(reads).into_values()
     }
 
-    fn count_begun_writes(&self, read: &Call) -> usize {
+    fn count_invoked_writes(&self, read: &Call) -> usize {
         self.writes
             .partition_point(|write| write.invoked.index < end_of(read))
     }
 
     /// The latest write that completed before a read, followed by all others that may be later.
     fn last_writes(&self, read: &Call) -> Vec<&'h Call> {
-        let begun = &self.writes[..self.count_begun_writes(read)];
-        let Some(last) = begun
+        let invoked = &self.writes[..self.count_invoked_writes(read)];
+        let Some(last) = invoked
             .iter()
             .rfind(|write| end_of(write) < read.invoked.index)
         else {
@@ -88,7 +88,7 @@ impl<'h> ObjectCalls<'h> {
             |write: &&&Call| write.event() != last.event() && end_of(write) > last.invoked.index;
         [last]
             .into_iter()
-            .chain(begun.iter().filter(is_rival))
+            .chain(invoked.iter().filter(is_rival))
             .copied()
             .collect()
     }

@@ -7,7 +7,7 @@ use serde_yaml::Value as Yaml;
 
 use super::find::NodeProgram;
 
-/// Whether a service builds an image, or mounts the program. If that cannot be told, it is assumed.
+/// Whether a service builds an image, or mounts the program. If that is unknown, it is assumed.
 fn runs_checkout(file: &Path, program: Option<&NodeProgram>) -> bool {
     let Ok(text) = fs::read_to_string(file) else {
         return false;

@@ -89,6 +89,10 @@ impl<'a> ProbeScript<'a> {
             )));
         }
         self.transcript.push(quoted);
+        // A broken operation must not be left out as one that the server lacks.
+        if exchange.status == 500 && !self.subject.is_empty() {
+            return Err(self.disagreement("the server returned status 500"));
+        }
         Ok(exchange)
     }
 
