@@ -183,7 +183,9 @@ fn only_an_unanswered_post_at_the_same_time_excuses_a_resource_that_returns() {
 fn without_a_model_an_object_is_lost_only_if_nothing_may_have_removed_it() {
     for (name, arguments, status, expected) in [
         ("read", json!({ "id": 0 }), 404, Validity::Invalid),
-        ("read", json!({ "id": 0 }), 403, Validity::Valid),
+        ("read", json!({ "id": 0 }), 403, Validity::Unknown),
+        ("remove", json!({ "id": 0 }), 403, Validity::Valid),
+        ("ping", json!({}), 404, Validity::Unknown),
         ("remove", json!({ "id": 0 }), 404, Validity::Valid),
         ("remove", json!({ "id": 1 }), 404, Validity::Invalid),
         (
@@ -213,10 +215,5 @@ fn without_a_model_an_object_is_lost_only_if_nothing_may_have_removed_it() {
         (spec.creators, spec.read_only) = (["add".into()].into(), ["read".into()].into());
         let verdict = check_retention(&to_history(&calls), &spec, Some(&ResourceReads));
         assert_eq!(verdict.validity, expected, "{name}: {verdict:?}");
-        // Otherwise no loss of any child would count.
-        assert!(
-            !format!("{verdict:?}").contains("missing after add"),
-            "{verdict:?}"
-        );
     }
 }

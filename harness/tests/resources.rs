@@ -37,9 +37,10 @@ fn run_resource(variants: &str, resource: &str, nemesis: &str) -> Output {
 }
 
 fn run_operations(run: &Run, variants: &str, nemesis: &str) -> Output {
-    let http = r#"operations: { create: { method: POST, path: /notes, body: '{"title": "a"}' },
+    let http = r#"operations: { ping: { method: GET, path: /notes, answer: ok },
+          create: { method: POST, path: /notes, body: '{"title": "a"}' },
           get: { method: GET, path: '/notes/{{args.id}}' }, drop: { method: DELETE, path: '/notes/{{args.id}}' } }"#;
-    let workload = "{ type: custom, operations: { create: {}, drop: { args: &id { id: { from: create, value: /id } }, weight: 0.3 },
+    let workload = "{ type: custom, operations: { ping: {}, create: {}, drop: { args: &id { id: { from: create, value: /id } }, weight: 0.3 },
       get: { args: *id, read_only: true } } }";
     run_server(run, variants, http, workload, nemesis)
 }

@@ -58,6 +58,8 @@ fn end_of(call: &Call) -> u64 {
 struct ObjectCalls<'h> {
     writes: Vec<&'h Call>,
     reads: Vec<&'h Call>,
+    /// The last answered read, if it was refused for another reason than absence.
+    denied: Option<&'h Call>,
 }
 
 impl<'h> ObjectCalls<'h> {
@@ -111,10 +113,14 @@ fn group_by_object<'h>(
         }
     }
     for call in history.calls() {
-        if let Some(object) = objects.get_mut(&call.operation)
-            && shows_existence(call)
-        {
+        let Some(object) = objects.get_mut(&call.operation) else {
+            continue;
+        };
+        if shows_existence(call) {
             object.reads.push(call);
+            object.denied = None;
+        } else if matches!(Ending::of(call), Ending::Refused(_)) {
+            object.denied = Some(call);
         }
     }
     objects
@@ -215,13 +221,13 @@ impl<'a> RemovalEvidence<'a> {
         evidence
     }
 
-    /// An indirect remover that shares an argument with the creation of an object, or has none.
+    /// An indirect remover that shares an argument with the creation of an object.
     fn find_parent_remover(&self, read: &str, object: &ObjectCalls<'_>) -> Option<&'a str> {
         let parents = argument_values(object.writes.first()?);
         let is_related = |name: &&str| {
-            self.arguments.get(name).is_some_and(|used| {
-                used.is_empty() || parents.iter().any(|value| used.contains(value))
-            })
+            self.arguments
+                .get(name)
+                .is_some_and(|used| parents.iter().any(|value| used.contains(value)))
         };
         self.indirect_removers(read).into_iter().find(is_related)
     }
@@ -264,6 +270,31 @@ impl<'a> RemovalEvidence<'a> {
         direct
             .find(|write| !keeps(write))
             .or_else(|| self.find_parent_remover(read.operation.name(), object))
+    }
+
+    /// Describes the objects that should exist, but whose last read was denied.
+    fn describe_denials(&self, objects: &FxHashMap<Operation, ObjectCalls<'a>>) -> Option<String> {
+        let denied = Vec::from_iter(objects.values().filter_map(|object| {
+            object.denied.filter(|read| {
+                !object.last_writes(read).is_empty() && self.find_remover(object, read).is_none()
+            })
+        }));
+        let first = denied.iter().min_by_key(|read| read.event())?;
+        Some(format!(
+            "{} could not be read back: {}",
+            pluralize(denied.len(), "object"),
+            clip(&call_with_result(first))
+        ))
+    }
+
+    /// Describes a creation whose objects are missing, although no call has named them since.
+    fn describe_unexplained_removal(&self, removers: &BTreeSet<&str>) -> Option<String> {
+        let creator = removers
+            .iter()
+            .find(|name| self.spec.creators.contains(**name))?;
+        Some(format!(
+            "objects of {creator} are missing, and the run does not show why; if that is intended, add a model, or set `evidence: {{ final_reads: 0 }}`"
+        ))
     }
 
     /// Describes a write after which a few objects are missing. It either removes or loses them.
@@ -368,6 +399,8 @@ pub fn check_retention(
         Verdict::unknown(RETENTION, "insufficient", text)
     } else if let Some(text) = describe_lasting_refusal(history, spec, &faults)
         .or_else(|| evidence.describe_rare_removal())
+        .or_else(|| evidence.describe_denials(&objects))
+        .or_else(|| evidence.describe_unexplained_removal(&removers))
     {
         Verdict::unknown(RETENTION, "ambiguous", text)
     } else {
