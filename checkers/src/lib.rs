@@ -134,7 +134,7 @@ pub use history::stream::{CallEvent, HistoryFold};
 pub use judge::{confirmed, has_special_values, judge, with_initial};
 pub use run::evidence::gather;
 pub use transactions::dependencies::{
-    LevelStance, forbids, level_called, levels, other_names, stance, tabled,
+    LevelStance, forbids, level_called, level_implies, levels, other_names, stance, tabled,
 };
 
 earlier_names!(crate);

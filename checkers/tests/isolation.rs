@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use crate::random::{Lcg, Timed, history, part, rounds, unknown};
-use tribunal_checkers::{Budget, IsolationJudge, applicable, levels};
+use tribunal_checkers::{Budget, IsolationJudge, applicable, find, level_implies, levels};
 use tribunal_results::history::journal;
 use tribunal_results::{
     Answer, MicroOp, Operation, Outcome, ReadObservation, RunRecord, Scalar, Validity, Verdict,
@@ -414,6 +414,43 @@ fn every_level_agrees_with_its_definition_and_with_what_it_implies() {
             *held > part(1_000) && (is_weakest || *violated > part(20)),
             "{level} {violated} {held}"
         );
+    }
+}
+
+#[test]
+fn the_checker_of_a_run_agrees_with_the_definition_of_its_level() {
+    let levels = Vec::from_iter(levels());
+    let implied =
+        Vec::from_iter(levels.iter().map(|level| {
+            Vec::from_iter(levels.iter().filter(|other| level_implies(level, other)))
+        }));
+    for seed in 0..rounds(3_000) {
+        let (ops, world) = generate(&mut Lcg::new(seed));
+        let mut record = RunRecord::from(history(&ops));
+        let has_lists = ops.iter().any(|op| op.operation.has_append());
+        let checker = find(if has_lists {
+            "list-append"
+        } else {
+            "rw-register"
+        })
+        .unwrap();
+        let satisfied = Vec::from_iter(levels.iter().filter(|level| world.satisfies(level)));
+        for (level, implied) in levels.iter().zip(&implied) {
+            let holds = satisfied.contains(&level);
+            for other in implied {
+                assert!(
+                    !holds || satisfied.contains(other),
+                    "seed {seed}: {level} without {other}"
+                );
+            }
+            record.assume.isolation = Some(level.clone());
+            let verdict = checker.check(&record, Budget::default());
+            let is_right = match verdict.validity {
+                Validity::Unknown => verdict.figures["observations"] == 0,
+                validity => (validity == Validity::Valid) == holds,
+            };
+            assert!(is_right, "seed {seed}, {level}: {world:?}\n{verdict:?}");
+        }
     }
 }
 

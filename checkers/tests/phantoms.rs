@@ -142,3 +142,17 @@ fn read_uncommitted_forbids_no_anomaly_of_reads() {
     assert_eq!(at("G-single-half-of-a-transaction"), Validity::Valid);
     assert_eq!(at("G1a-of-a-failed-insert"), Validity::Unknown);
 }
+
+#[test]
+fn a_level_does_not_pass_on_the_evidence_of_one_that_allows_more() {
+    let path = crate::files::root().join("phantoms/G2-both-missed-the-others-row.jsonl");
+    let journal = tribunal_results::history::journal::read(&*std::fs::read(path).unwrap()).unwrap();
+    let mut record = RunRecord::from(journal.history);
+    for (level, expected) in [
+        ("snapshot-isolation", Validity::Valid),
+        ("update-serializable", Validity::Unknown),
+    ] {
+        record.assume.isolation = Some(level.into());
+        assert_eq!(check("phantoms", &record).validity, expected, "{level}");
+    }
+}

@@ -132,6 +132,25 @@ fn transactions_are_judged_at_the_level_of_the_command_line() {
 }
 
 #[test]
+fn a_lost_update_violates_the_models_that_forbid_it() {
+    let lost = history(
+        "0 txn [[:r 1 nil] [:w 1 1]]\n1 txn [[:r 1 nil] [:w 1 2]]\n1 txn [[:r 1 nil]] → [[:r 1 2]]",
+    );
+    for (model, code) in [
+        ("read-atomic", 0),
+        ("cursor-stability", 1),
+        ("update-atomic", 1),
+        ("parallel-snapshot-isolation", 1),
+    ] {
+        let log = log(&format!(
+            "-w txn-rw-register --bin x --consistency-models {model}"
+        ));
+        let output = check("renamed", &[("history.edn", &lost), ("jepsen.log", &log)]);
+        assert_result(output, code, &format!("at {model}"));
+    }
+}
+
+#[test]
 fn an_answer_of_the_wrong_type_does_not_change_the_workload() {
     let list = history("0 write [0 1]\n0 write [0 2]\n0 read [0 nil] → [0 [1 2]]");
     assert_result(check("lin-kv", &[("history.edn", &list)]), 1, "lin-kv");

@@ -14,18 +14,12 @@ use crate::checker::Budget;
 use crate::findings::explain;
 use crate::judge::{judge, judge_with};
 use crate::transactions::definitions;
-use crate::transactions::dependencies::{LevelStance, level_called, stance, tabled};
+use crate::transactions::dependencies::{
+    LEVELS_WITH_UNORDERED_VERSIONS, LevelStance, inferred_stance, level_called,
+};
 use crate::transactions::exact_level::{exact_checker, next_stronger_checker};
-use crate::transactions::verdict::anomaly_types;
+use crate::transactions::verdict::{anomaly_types, lists_all_anomalies};
 use crate::transactions::{list_append, phantoms, rw_register};
-
-/// Levels that let a later transaction read an older version than an earlier one did.
-const LEVELS_WITH_UNORDERED_VERSIONS: [&str; 4] = [
-    "read-uncommitted",
-    "read-committed",
-    "monotonic-atomic-view",
-    "read-atomic",
-];
 
 /// The maximum history length, in calls, for which the anomalies are classified after the checker
 /// of a weak isolation level has found a violation. For longer histories only that checker's
@@ -129,7 +123,7 @@ impl<'r> IsolationJudge<'r> {
     fn judge_anomalies(&self, level: &str, exact_result: Option<bool>) -> Verdict {
         let classified = self.classified_verdict();
         let types = anomaly_types(classified);
-        let stance = |name: &str| self.stance_on_anomaly(level, name);
+        let stance = |name: &str| inferred_stance(level, name);
         let types_with_stance = |wanted: LevelStance| {
             let names = types.iter().filter(|name| stance(name) == wanted);
             names.cloned().collect::<Vec<String>>()
@@ -145,7 +139,7 @@ impl<'r> IsolationJudge<'r> {
             // all of them are definitely allowed and the classification cannot have missed any.
             // Otherwise an exact check has to decide.
             let known_result = exact_result
-                .or((doubtful.is_empty() && self.found_all_anomalies(&types)).then_some(true));
+                .or((doubtful.is_empty() && lists_all_anomalies(classified)).then_some(true));
             let decided = known_result
                 .is_none()
                 .then(|| self.decide_level_exactly(level));
@@ -173,41 +167,6 @@ impl<'r> IsolationJudge<'r> {
         level_verdict
             .figure("isolation", level)
             .figure("allowed-anomalies", allowed.collect::<Vec<_>>())
-    }
-
-    /// Whether a level forbids an anomaly that `rw-register` or `list-append` found.
-    fn stance_on_anomaly(&self, level: &str, anomaly: &str) -> LevelStance {
-        let is_ordered = ["-process", "-realtime"].map(|order| anomaly.ends_with(order));
-        let base = ["strong-session-", "strong-"].map(|strength| level.strip_prefix(strength));
-        let base = base.into_iter().flatten().next();
-        match stance(tabled(level), anomaly).unwrap_or(LevelStance::Forbids) {
-            // `rw-register` infers the version order from the order of the readers. These levels
-            // let a later reader see an older version, so the inferred order may be wrong, and the
-            // anomaly alone does not prove a violation.
-            LevelStance::Forbids
-                if is_ordered.contains(&true)
-                    && base.is_some_and(|base| LEVELS_WITH_UNORDERED_VERSIONS.contains(&base)) =>
-            {
-                LevelStance::Depends
-            }
-            stance => stance,
-        }
-    }
-
-    /// Whether the classification is known to have found every anomaly. That requires a complete
-    /// version order and a complete cycle search, and that each of the anomaly `types` found is a
-    /// cycle or a lost update.
-    fn found_all_anomalies(&self, types: &[String]) -> bool {
-        let is_set =
-            |figure: &str| self.classified_verdict().figures.get(figure) == Some(&true.into());
-        let is_cycle = |name: &String| {
-            let is_other = ["G1a", "G1b"].contains(&name.as_str());
-            name == "lost-update" || (name.starts_with('G') && !is_other)
-        };
-        self.classified_verdict().validity != Validity::Unknown
-            && is_set("version-order-complete")
-            && is_set("search-complete")
-            && types.iter().all(is_cycle)
     }
 
     /// Decides a level that has no exact checker, or whose checker gave no result.

@@ -10,7 +10,7 @@ use tribunal_results::{History, RunRecord, Verdict};
 
 use crate::checker::{Budget, define_checker};
 use crate::history::normal::TransactionHistory;
-use crate::transactions::dependencies::{LevelStance, stance, with_cycle_names};
+use crate::transactions::dependencies::{LevelStance, inferred_stance, with_cycle_names};
 use crate::transactions::exact_level::confirm_level;
 use crate::transactions::verdict::{self, TransactionAnalysis};
 
@@ -44,10 +44,9 @@ fn check_record(record: &RunRecord, budget: Budget) -> Verdict {
     let inferred = judge_list_append(&record.history, level, budget);
     // Some levels forbid only certain instances of an anomaly, as read atomic does with G-single.
     let may_be_forbidden = |anomaly: &String| {
-        level.and_then(|level| stance(level, anomaly)) == Some(LevelStance::Depends)
+        level.map(|level| inferred_stance(level, anomaly)) == Some(LevelStance::Depends)
     };
-    let is_complete = inferred.figures.get("version-order-complete") == Some(&true.into());
-    if is_complete
+    if verdict::lists_all_anomalies(&inferred)
         && !verdict::anomaly_types(&inferred)
             .iter()
             .any(may_be_forbidden)

@@ -10,7 +10,7 @@ use tribunal_results::{History, OperationKind, RunRecord, Validity, Verdict};
 
 use crate::checker::{Budget, define_checker};
 use crate::history::normal::{TransactionHistory, count_table_reads};
-use crate::transactions::dependencies::level_called;
+use crate::transactions::dependencies::{level_called, tabled};
 use crate::transactions::levels::WeakIsolationLevel;
 use crate::transactions::polygraph::{RequiredOrder, StrongIsolation, StrongIsolationLevel};
 
@@ -83,7 +83,7 @@ pub(crate) fn judge_tables_at_level(
         let text = format!("unknown isolation level {level:?}");
         return Verdict::unknown(NAME, "unsupported", text);
     };
-    let (order, base) = split_level(&level);
+    let (order, base) = split_level(tabled(&level));
     // Repeatable read allows phantoms, so at that level the rows that a select missed add no
     // dependencies.
     let txns = TransactionHistory::from_tables(history, base != "repeatable-read");
@@ -95,12 +95,14 @@ pub(crate) fn judge_tables_at_level(
         "serializable" | "repeatable-read" => judge(StrongIsolation::Serializable),
         "snapshot-isolation" => judge(StrongIsolation::Snapshot),
         _ => {
-            // First run the exact checker for snapshot isolation. If that level holds, so does the
-            // weaker level that was requested.
-            let stronger = judge(StrongIsolation::Snapshot);
+            // If a stronger level holds, so does the one that was requested.
+            let stronger = judge(match base {
+                "update-serializable" => StrongIsolation::Serializable,
+                _ => StrongIsolation::Snapshot,
+            });
             match stronger.validity {
                 Validity::Valid => stronger,
-                _ => judge_weak_level(&txns, base, budget),
+                _ => judge_weak_level(&txns, &level, budget),
             }
         }
     };
@@ -143,8 +145,7 @@ fn split_level(level: &str) -> (RequiredOrder, &str) {
     }
 }
 
-/// Judges a history at `level`, which is weaker than snapshot isolation. The history is already
-/// known to violate snapshot isolation.
+/// Judges a history at a `level` without an exact checker, when no stronger level was shown to hold.
 fn judge_weak_level(txns: &TransactionHistory<'_>, level: &str, budget: Budget) -> Verdict {
     let rule = WeakIsolationLevel::ReadCommitted;
     let mut verdict = rule.judge_transactions(NAME, &ANOMALIES, txns, budget);
@@ -155,21 +156,18 @@ fn judge_weak_level(txns: &TransactionHistory<'_>, level: &str, budget: Budget) 
         same.iter()
             .for_each(|(_, name)| (*name).clone_into(&mut anomaly.name));
     }
-    if level == "read-uncommitted" {
-        // If read committed holds, so does read uncommitted. If it does not, its anomalies may
-        // still be allowed at read uncommitted.
-        let text = "cannot decide read-uncommitted for predicate reads: the stronger read committed is violated, but read-uncommitted may allow its anomalies";
-        return match verdict.validity {
-            Validity::Invalid => Verdict::unknown(NAME, "unsupported", text),
-            _ => verdict,
-        };
+    if level.ends_with("read-uncommitted") && verdict.validity == Validity::Invalid {
+        let text = format!(
+            "cannot decide {level} for predicate reads: read committed is violated, but {level} may allow its anomalies"
+        );
+        return Verdict::unknown(NAME, "unsupported", text);
     }
-    if level == "read-committed" || verdict.validity != Validity::Valid {
+    if matches!(level, "read-uncommitted" | "read-committed") || verdict.validity != Validity::Valid
+    {
         return verdict;
     }
     let text = format!(
-        "cannot decide {level} for predicate reads: the weaker read committed holds, but the \
-         stronger snapshot isolation is violated"
+        "cannot decide {level} for predicate reads: read committed holds, but no level that implies {level} was shown to"
     );
     Verdict::unknown(NAME, "unsupported", text)
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use rustc_hash::FxHashMap;
 use tribunal_results::verdict::ANOMALIES_LISTED_MAX;
-use tribunal_results::{Anomaly, Scalar, Verdict};
+use tribunal_results::{Anomaly, Scalar, Validity, Verdict};
 
 use crate::checker::Budget;
 use crate::findings::contradiction::AnomalyFinding;
@@ -75,10 +75,9 @@ pub(crate) struct TransactionAnalysis<'a> {
 impl TransactionAnalysis<'_> {
     /// Whether the level permits an anomaly. An unknown level permits nothing.
     fn permits(&self, anomaly: &str) -> bool {
-        let forbidden = self
-            .level
-            .and_then(|level| dependencies::forbids(level, anomaly));
-        forbidden == Some(false)
+        self.level.is_some_and(|level| {
+            dependencies::inferred_stance(level, anomaly) != dependencies::LevelStance::Forbids
+        })
     }
 }
 
@@ -176,6 +175,20 @@ pub(crate) fn anomaly_types(verdict: &Verdict) -> Vec<String> {
     let listed = listed.and_then(|types| types.as_array());
     let name = |name: &serde_json::Value| name.as_str().map(str::to_owned);
     listed.map_or_else(Vec::new, |types| types.iter().filter_map(name).collect())
+}
+
+/// Whether the inference cannot have missed an anomaly. That requires a complete version order, a
+/// complete cycle search, and no anomaly of a single read, since such a read adds no dependency.
+pub(crate) fn lists_all_anomalies(inferred: &Verdict) -> bool {
+    let is_set = |figure: &str| inferred.figures.get(figure) == Some(&true.into());
+    let is_cycle = |name: &String| {
+        let is_other = ["G1a", "G1b"].contains(&name.as_str());
+        name == "lost-update" || (name.starts_with('G') && !is_other)
+    };
+    inferred.validity != Validity::Unknown
+        && is_set("version-order-complete")
+        && is_set("search-complete")
+        && anomaly_types(inferred).iter().all(is_cycle)
 }
 
 pub(crate) fn vacuous_verdict(checker: &str) -> Verdict {

@@ -111,7 +111,7 @@ struct MaelstromTestArgs {
     availability: Option<f64>,
     /// Isolation level that transactions must satisfy, by its name in Maelstrom
     #[arg(long, value_name = "LEVEL", default_value = "strict-serializable", value_parser = plan::parse_level)]
-    consistency_models: &'static str,
+    consistency_models: String,
     /// Number of keys that are in use at the same time, in transactions and logs
     #[arg(long, value_name = "N")]
     key_count: Option<u64>,

@@ -11,6 +11,8 @@ pub mod list_append;
 pub mod phantoms;
 pub mod rw_register;
 
+use std::sync::LazyLock;
+
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 use schemars::JsonSchema;
@@ -185,7 +187,7 @@ fn final_reads(
 
 /// An isolation level and its checkers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, JsonSchema)]
-#[schemars(with = "String", extend("enum" = Vec::from_iter(LEVELS.iter().map(|level| level.name))))]
+#[schemars(with = "String", extend("enum" = LEVEL_NAMES.as_slice()))]
 pub(crate) struct IsolationLevelEntry {
     pub(crate) name: &'static str,
     /// The checkers that judge transactions on registers at this level.
@@ -199,7 +201,10 @@ const fn isolation_level(
     IsolationLevelEntry { name, checkers }
 }
 
-/// The isolation levels that the option `level` accepts, the strictest first.
+/// The values of the option `level`.
+static LEVEL_NAMES: LazyLock<Vec<String>> = LazyLock::new(|| tribunal_checkers::levels().collect());
+
+/// The isolation levels that have a checker of their own. `rw-register` alone decides the others.
 static LEVELS: [IsolationLevelEntry; 11] = [
     IsolationLevelEntry::STRICTEST,
     isolation_level(
@@ -219,13 +224,16 @@ static LEVELS: [IsolationLevelEntry; 11] = [
     // Repeatable read differs from serializability only in predicate reads, which this workload
     // does not have.
     isolation_level("repeatable-read", &["rw-register", "serializable"]),
+    isolation_level(
+        "transactional-causal",
+        &["rw-register", "transactional-causal"],
+    ),
     isolation_level("read-atomic", &["rw-register", "read-atomic"]),
     isolation_level(
         "monotonic-atomic-view",
         &["rw-register", "monotonic-atomic-view"],
     ),
     isolation_level("read-committed", &["rw-register", "read-committed"]),
-    isolation_level("read-uncommitted", &["rw-register"]),
 ];
 
 impl IsolationLevelEntry {
@@ -235,7 +243,7 @@ impl IsolationLevelEntry {
     );
 
     /// All checkers that any level uses for registers.
-    pub(crate) const ALL_CHECKERS: [&'static str; 10] = [
+    pub(crate) const ALL_CHECKERS: [&'static str; 11] = [
         "rw-register",
         "strict-serializable",
         "strong-session-serializable",
@@ -243,6 +251,7 @@ impl IsolationLevelEntry {
         "strong-snapshot-isolation",
         "strong-session-snapshot-isolation",
         "snapshot-isolation",
+        "transactional-causal",
         "read-atomic",
         "monotonic-atomic-view",
         "read-committed",
@@ -252,14 +261,19 @@ impl IsolationLevelEntry {
 impl<'de> Deserialize<'de> for IsolationLevelEntry {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let name = String::deserialize(deserializer)?;
-        let level = LEVELS.iter().find(|level| level.name == name);
-        level.copied().ok_or_else(|| {
-            let names: Vec<&str> = LEVELS.iter().map(|level| level.name).collect();
-            let known = names.join(", ");
-            serde::de::Error::custom(format!(
-                "unknown isolation level {name:?}; expected one of {known}"
-            ))
-        })
+        let name = LEVEL_NAMES
+            .iter()
+            .find(|known| **known == name)
+            .ok_or_else(|| {
+                let known = LEVEL_NAMES.join(", ");
+                serde::de::Error::custom(format!(
+                    "unknown isolation level {name:?}; expected one of {known}"
+                ))
+            })?;
+        let dedicated = LEVELS.iter().find(|level| level.name == name);
+        Ok(dedicated
+            .copied()
+            .unwrap_or(isolation_level(name, &["rw-register"])))
     }
 }
 

@@ -120,6 +120,14 @@ const PARTLY_FORBIDDEN: [(&str, &str); 5] = [
     ("prefix", "G-nonadjacent"),
 ];
 
+/// Levels that let a later transaction read an older version than an earlier one did.
+pub(crate) const LEVELS_WITH_UNORDERED_VERSIONS: [&str; 4] = [
+    "read-uncommitted",
+    "read-committed",
+    "monotonic-atomic-view",
+    "read-atomic",
+];
+
 /// The names of all supported isolation levels.
 pub fn levels() -> impl Iterator<Item = String> {
     let between = INTERMEDIATE.iter().map(|level| level.name.to_owned());
@@ -171,6 +179,37 @@ pub fn stance(level: &str, anomaly: &str) -> Option<LevelStance> {
         (_, LevelStance::Allows) => LevelStance::Allows,
         _ => LevelStance::Depends,
     })
+}
+
+/// Like [`stance`], for an anomaly that `rw-register` or `list-append` inferred. An unknown level
+/// forbids everything.
+pub(crate) fn inferred_stance(level: &str, anomaly: &str) -> LevelStance {
+    let ((strength, base), (needed, _)) =
+        (models::split_level(level), models::split_anomaly(anomaly));
+    match stance(tabled(level), anomaly).unwrap_or(LevelStance::Forbids) {
+        // `rw-register` infers the version order from the order of the readers. These levels
+        // let a later reader see an older version, so the inferred order may be wrong, and the
+        // anomaly alone does not prove a violation.
+        LevelStance::Forbids
+            if strength > 0 && needed > 0 && LEVELS_WITH_UNORDERED_VERSIONS.contains(&base) =>
+        {
+            LevelStance::Depends
+        }
+        stance => stance,
+    }
+}
+
+/// Whether `stronger` is known to imply `weaker` in histories without predicate reads. Both must be
+/// canonical names.
+#[doc(hidden)]
+pub fn level_implies(stronger: &str, weaker: &str) -> bool {
+    let find = |level: &str| INTERMEDIATE.iter().find(|between| between.name == level);
+    let lower_bound = match stronger {
+        "repeatable-read" => "serializable",
+        _ => find(stronger).map_or(tabled(stronger), |between| between.implies),
+    };
+    let upper_bound = find(weaker).map_or(tabled(weaker), |between| between.implied_by);
+    stronger == weaker || models::named_model_implies(lower_bound, upper_bound)
 }
 
 /// Whether an anomaly contradicts a level; `None` if either name is unknown.

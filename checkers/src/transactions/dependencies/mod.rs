@@ -12,7 +12,10 @@ mod models;
 use crate::graph::{Edge, Graph};
 
 pub(crate) use cycles::{Cycle, search_cycles, with_cycle_names};
-pub use levels::{LevelStance, forbids, level_called, levels, other_names, stance, tabled};
+pub(crate) use levels::{LEVELS_WITH_UNORDERED_VERSIONS, inferred_stance};
+pub use levels::{
+    LevelStance, forbids, level_called, level_implies, levels, other_names, stance, tabled,
+};
 pub(crate) use models::{strongest_models_left, weakest_models_ruled_out};
 
 /// The set of reasons why one transaction, the source, precedes another, the target.

@@ -89,6 +89,13 @@ pub(super) fn model_forbids(level: &str, anomaly: &str) -> Option<bool> {
     (excluded != 0).then_some(excluded & (1 << bit) != 0)
 }
 
+pub(super) fn named_model_implies(stronger: &str, weaker: &str) -> bool {
+    let find = |name: &str| all_models().find(|model| model_name(*model) == name);
+    find(stronger)
+        .zip(find(weaker))
+        .is_some_and(|(stronger, weaker)| model_implies(stronger, weaker))
+}
+
 /// Splits a model's name into its prefix, such as `strong-session-`, and its base name. The prefix
 /// is returned as an index into [`STRENGTHS`].
 pub(super) fn split_level(level: &str) -> (usize, &str) {

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use serde_json::{Map, Value as Json, json};
+use tribunal_checkers::{level_called, level_implies, levels};
 use tribunal_targets::custom::maelstrom::MaelstromWorkload;
 
 use super::{Concurrency, LatencyDistribution, MaelstromTestArgs};
@@ -143,7 +144,7 @@ fn target_options(test: &MaelstromTestArgs, first_node: usize) -> Result<Json, S
 /// The workload of the suite, with the sizes from the command line.
 fn build_workload(test: &MaelstromTestArgs) -> Json {
     let settle_ms = (test.settle * 1e3).round() as u64;
-    let mut workload = equivalent_workload(test.workload, settle_ms, test.consistency_models);
+    let mut workload = equivalent_workload(test.workload, settle_ms, &test.consistency_models);
     let sizes = [
         ("keys", test.key_count),
         ("steps", test.max_txn_length),
@@ -250,50 +251,12 @@ fn format_as_micros(millis: f64) -> String {
     format!("{}us", (millis * 1e3).round())
 }
 
-/// The levels that can be checked, the strictest first. Each lists the other names that map to it:
-/// synonyms, and stricter levels that cannot be checked themselves.
-static LEVELS: [(&str, &str); 11] = [
-    ("strict-serializable", "strong-serializable PL-SS"),
-    ("strong-session-serializable", ""),
-    (
-        "serializable",
-        "conflict-serializable view-serializable session-serializable 1SR PL-3",
-    ),
-    ("strong-snapshot-isolation", ""),
-    ("strong-session-snapshot-isolation", ""),
-    ("snapshot-isolation", "PL-SI"),
-    ("repeatable-read", "PL-2.99"),
-    (
-        "read-atomic",
-        "update-atomic causal-cerone prefix parallel-snapshot-isolation",
-    ),
-    (
-        "monotonic-atomic-view",
-        "monotonic-view PL-2L monotonic-snapshot-read PL-MSR consistent-view \
-         PL-2+ forward-consistent-view PL-FCV update-serializable PL-3U",
-    ),
-    (
-        "read-committed",
-        "PL-2 cursor-stability PL-CS strong-session-read-committed \
-         strong-session-PL-2 strong-read-committed strong-PL-2",
-    ),
-    (
-        "read-uncommitted",
-        "PL-1 strong-session-read-uncommitted strong-session-PL-1 \
-         strong-read-uncommitted strong-PL-1",
-    ),
-];
-
-/// Maps the name of a Maelstrom consistency model to the isolation level at which it is checked.
-pub(super) fn parse_level(model: &str) -> Result<&'static str, String> {
-    let is_match = |(level, others): &&(&str, &str)| {
-        *level == model || others.split_whitespace().any(|other| other == model)
-    };
-    if let Some((level, _)) = LEVELS.iter().find(is_match) {
+/// Resolves the name of a Maelstrom consistency model.
+pub(super) fn parse_level(model: &str) -> Result<String, String> {
+    if let Some(level) = level_called(model) {
         return Ok(level);
     }
-    let names: Vec<&str> = LEVELS.iter().map(|(level, _)| *level).collect();
-    let names = names.join(", ");
+    let names = Vec::from_iter(levels()).join(", ");
     Err(match model.contains(',') {
         true => format!(
             "a run is checked at one level: specify the strictest, and check others afterwards with \
@@ -303,29 +266,16 @@ pub(super) fn parse_level(model: &str) -> Result<&'static str, String> {
     })
 }
 
-/// Maps comma-separated Maelstrom consistency models to isolation levels. Returns the strictest
-/// level, followed by those that it does not imply.
-pub(super) fn strictest_levels(models: &str) -> Vec<&'static str> {
-    let named: Vec<&str> = models
-        .split(',')
-        .filter_map(|model| parse_level(model).ok())
-        .collect();
-    let levels = LEVELS.iter().map(|(level, _)| *level);
-    let mut levels = levels.filter(|level| named.contains(level));
-    let Some(first) = levels.next() else {
-        return Vec::new();
-    };
-    // A level implies all levels after it in `LEVELS`, except for the pairs that are listed here.
-    let is_independent = |other: &&str| match *other {
-        "strong-snapshot-isolation" => first != "strict-serializable",
-        "strong-session-snapshot-isolation" => first == "serializable",
-        "repeatable-read" => first.ends_with("snapshot-isolation"),
-        _ => false,
-    };
-    [first]
-        .into_iter()
-        .chain(levels.filter(is_independent))
-        .collect()
+/// The levels of comma-separated Maelstrom consistency models, without those that another implies.
+pub(super) fn strictest_levels(models: &str) -> Vec<String> {
+    let mut strictest: Vec<String> = Vec::new();
+    for level in models.split(',').filter_map(level_called) {
+        if !strictest.iter().any(|kept| level_implies(kept, &level)) {
+            strictest.retain(|kept| !level_implies(&level, kept));
+            strictest.push(level);
+        }
+    }
+    strictest
 }
 
 #[cfg(test)]
@@ -333,14 +283,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_of_maelstrom_are_judged_by_what_they_promise_and_no_more() {
+    fn no_model_is_checked_as_a_weaker_one() {
         for (model, expected) in [
             ("strict-serializable", "strict-serializable"),
             ("PL-2", "read-committed"),
-            ("cursor-stability", "read-committed"),
-            ("parallel-snapshot-isolation", "read-atomic"),
+            ("PL-CS", "cursor-stability"),
+            ("session-serializable", "strong-session-serializable"),
         ] {
-            assert_eq!(parse_level(model), Ok(expected));
+            assert_eq!(parse_level(model), Ok(expected.to_owned()));
         }
         assert!(parse_level("linearizable").is_err_and(|reason| reason.contains("read-committed")));
         assert!(

@@ -38,7 +38,7 @@ pub(in crate::cli) struct StoreChecks {
     /// A message for the user about the recognised workload.
     pub(in crate::cli) note: String,
     /// A second isolation level of the run, which the one in `assume` does not imply.
-    pub(in crate::cli) unchecked_level: Option<&'static str>,
+    pub(in crate::cli) unchecked_level: Option<String>,
 }
 
 impl MaelstromStore {
@@ -104,7 +104,7 @@ impl MaelstromStore {
             .as_deref()
             .and_then(|log| logged_option(log, &["--consistency-models"]));
         let levels = models.map(plan::strictest_levels).unwrap_or_default();
-        let level = levels.first().copied().unwrap_or(DEFAULT_LEVEL);
+        let level = levels.first().map_or(DEFAULT_LEVEL, String::as_str);
         // Text logs have no timestamps from which final reads could be recognised. But if the run
         // is known to have completed, its last reads are the final ones.
         let is_complete = imported.has_times()
@@ -135,7 +135,7 @@ impl MaelstromStore {
             note: describe_checks(workload, &assume, self.log.is_some(), is_complete),
             unchecked_level: levels
                 .get(1)
-                .copied()
+                .cloned()
                 .filter(|_| assume.isolation.is_some()),
             assume,
         })
