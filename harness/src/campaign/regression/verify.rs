@@ -87,7 +87,7 @@ pub(crate) async fn verify_fix(
         if let Some(reason) = state.start_sweep() {
             on_progress(reason.into());
         } else if state.is_open() {
-            let doubt = if state.effective < state.trials as f64 {
+            let doubt = if state.effective < (state.trials - state.trials_before_sweep) as f64 {
                 format!(": {}", state.doubt)
             } else {
                 String::new()
