@@ -485,7 +485,6 @@ fn permit(acquire: bool, call: u64, ret: Option<u64>) -> Timed {
 }
 
 #[test]
-#[ignore = "long: thousands of histories"]
 fn what_is_contradicted_on_the_way_is_so_at_the_end() {
     let draws: [(&str, Draw); 5] = [
         ("queue", queue),

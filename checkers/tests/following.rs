@@ -179,7 +179,6 @@ fn beginning(events: &[HistoryEvent], count: usize) -> History {
 }
 
 #[test]
-#[ignore = "long: judges long histories"]
 fn a_long_register_is_contradicted_soon_after_it_is_and_never_before() {
     let (mut valid, mut invalid) = (0, 0);
     let rounds = rounds(150);

@@ -223,7 +223,6 @@ fn the_calls_of_every_anomaly_contradict_each_other_without_the_rest() {
 }
 
 #[test]
-#[ignore = "long: judges long histories"]
 fn the_calls_of_long_histories_contradict_each_other_too() {
     let mut verified = 0;
     for seed in 0..1_500 {
@@ -279,7 +278,6 @@ fn calls_that_some_order_explains_are_refused_as_a_contradiction() {
 }
 
 #[test]
-#[ignore = "long: thousands of histories"]
 fn wider_intervals_and_fewer_reads_keep_a_history_valid() {
     let mut checked = 0;
     for seed in 0..4_000 {

@@ -109,7 +109,6 @@ fn holds(model: &str, ops: &[Timed]) -> bool {
 }
 
 #[test]
-#[ignore = "long: thousands of histories"]
 fn the_checkers_agree_with_the_definitions_on_small_histories() {
     let mut rng = Lcg::new(20_170_118);
     let mut violated: BTreeMap<&str, u64> = BTreeMap::new();
@@ -130,7 +129,6 @@ fn the_checkers_agree_with_the_definitions_on_small_histories() {
 }
 
 #[test]
-#[ignore = "long: thousands of histories"]
 fn a_stronger_model_never_holds_without_the_weaker() {
     let implications = [
         ("linearizable", "sequential"),

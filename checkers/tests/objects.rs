@@ -194,7 +194,6 @@ fn other_names_of_values_and_processes_get_the_same_verdict_on_the_same_calls() 
 }
 
 #[test]
-#[ignore = "long: thousands of histories"]
 fn what_follows_does_not_mend_a_contradiction() {
     for kind in TYPES {
         let mut invalid = 0;

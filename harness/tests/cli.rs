@@ -386,7 +386,6 @@ fn a_killed_controller_leaves_no_process_and_a_history_that_can_be_judged() {
 }
 
 #[test]
-#[ignore = "long: runs real nodes for a while"]
 fn runs_at_the_same_time_never_meet() {
     let runs = [Run::new(), Run::new()];
     let children = runs.each_ref().map(|run| {

@@ -551,7 +551,6 @@ fn subprocess_controller() {
 
 /// Other tests in this process open files and start processes too, so a subprocess does the counting.
 #[test]
-#[ignore = "long: runs real nodes for a while"]
 fn twenty_clusters_leak_neither_descriptors_nor_processes() {
     let mut alone = Command::new(std::env::current_exe().unwrap());
     alone.args([

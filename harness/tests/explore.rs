@@ -158,7 +158,6 @@ fn every_planted_bug_shows_in_some_schedule() {
 }
 
 #[test]
-#[ignore = "long: runs real nodes for a while"]
 fn a_seed_repeats_its_schedule() {
     for target in targets() {
         let workload = target.bugs().first().map(|bug| bug.workload);

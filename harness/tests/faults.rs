@@ -26,7 +26,6 @@ fn phase<'a>(lines: &'a [Json], phase: &str) -> Vec<&'a Json> {
 }
 
 #[test]
-#[ignore = "long: runs real nodes for a while"]
 fn a_client_that_is_held_begins_nothing_before_it_is_healed() {
     let (_, lines) = history(
         "

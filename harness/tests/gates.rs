@@ -113,7 +113,6 @@ profiles:
 ";
 
 #[test]
-#[ignore = "long: runs real nodes for a while"]
 fn a_profile_gives_what_the_command_line_does_not() {
     let run = Run::new();
     write(&run, ".tribunal.yaml", PROFILES);

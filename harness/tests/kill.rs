@@ -53,7 +53,6 @@ fn runs_end_with_the_command_that_started_them() {
 }
 
 #[test]
-#[ignore = "long: runs real nodes for a while"]
 fn a_search_that_is_killed_leaves_no_trials() {
     let run = Run::new();
     let suite = run.folder().join("killed.yaml");

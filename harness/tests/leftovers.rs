@@ -34,7 +34,7 @@ runs:
 }
 
 #[test]
-#[ignore = "long: three quarters of a minute"]
+#[ignore = "long: runs `doctor` three times for each fault"]
 fn nothing_is_left_of_a_controller_that_is_killed_in_the_middle_of_any_fault() {
     // What only a switch can do leaves what a switch leaves: see `switch.rs`.
     // `command` breaks nodes that Tribunal did not start: see `running.rs`.

@@ -122,7 +122,6 @@ fn an_echo_is_what_was_said() {
 }
 
 #[test]
-#[ignore = "long: runs real nodes for a while"]
 fn identifiers_are_unique_and_large_ones_differ_to_the_last_digit() {
     let wrong: &[&str] = &["duplicate-id"];
     judge("unique-ids", &[], &[("no-node", wrong), ("rounds", wrong)]);
@@ -131,7 +130,6 @@ fn identifiers_are_unique_and_large_ones_differ_to_the_last_digit() {
 }
 
 #[test]
-#[ignore = "long: runs real nodes for a while"]
 fn what_is_broadcast_reaches_everybody_and_nothing_else_does() {
     let lost: &[&str] = &[
         "lost-element",
@@ -151,7 +149,6 @@ fn what_is_broadcast_reaches_everybody_and_nothing_else_does() {
 }
 
 #[test]
-#[ignore = "long: runs real nodes for a while"]
 fn what_is_told_only_once_does_not_survive_a_partition() {
     let lost: &[&str] = &["lost-element", "diverged", "lost-update-after-settling"];
     judge(
@@ -169,7 +166,6 @@ fn what_is_told_only_once_does_not_survive_a_partition() {
 }
 
 #[test]
-#[ignore = "long: runs real nodes for a while"]
 fn sets_only_grow() {
     judge(
         "g-set",
@@ -179,7 +175,6 @@ fn sets_only_grow() {
 }
 
 #[test]
-#[ignore = "long: runs real nodes for a while"]
 fn counters_count_each_addition_once() {
     let wrong: &[&str] = &[
         "unexplained-value",
@@ -195,7 +190,6 @@ fn counters_count_each_addition_once() {
 }
 
 #[test]
-#[ignore = "long: runs real nodes for a while"]
 fn one_node_alone_passes_or_is_found_wrong() {
     let alone = &["--node-count", "1"];
     let lost: &[&str] = &["lost-element", "lost-update-after-settling"];
@@ -207,7 +201,6 @@ fn one_node_alone_passes_or_is_found_wrong() {
 }
 
 #[test]
-#[ignore = "long: runs real nodes for a while"]
 fn what_is_eventual_may_go_back_until_all_is_settled() {
     for workload in ["broadcast", "g-counter"] {
         let lags = test(workload, "lags", &[]);
@@ -216,7 +209,6 @@ fn what_is_eventual_may_go_back_until_all_is_settled() {
 }
 
 #[test]
-#[ignore = "long: runs real nodes for a while"]
 fn answers_that_are_refused_are_told_with_one_of_them() {
     let wrong = test_for(("2", "1"), "txn-list-append", "misnames", &[]);
     assert_eq!(wrong.code, Some(3), "{}", wrong.text);
@@ -240,7 +232,6 @@ fn keys_are_linearizable() {
 }
 
 #[test]
-#[ignore = "long: runs real nodes for a while"]
 fn transactions_on_lists_are_strictly_serializable() {
     let wrong: &[&str] = &[
         "lost-update",
@@ -258,7 +249,6 @@ fn transactions_on_lists_are_strictly_serializable() {
 }
 
 #[test]
-#[ignore = "long: runs real nodes for a while"]
 fn transactions_on_registers_are_strictly_serializable() {
     let wrong: &[&str] = &[
         "lost-update",
@@ -275,7 +265,6 @@ fn transactions_on_registers_are_strictly_serializable() {
 }
 
 #[test]
-#[ignore = "long: runs real nodes for a while"]
 fn logs_lose_nothing_and_keep_their_order() {
     judge(
         "kafka",
@@ -290,7 +279,6 @@ fn logs_lose_nothing_and_keep_their_order() {
 }
 
 #[test]
-#[ignore = "long: runs real nodes for a while"]
 fn a_bad_line_is_told_with_its_number_and_what_helps_and_the_node_is_heard_on() {
     let told = test("echo", "bad-lines", &[]);
     assert_eq!(told.code, Some(0), "{}", told.text);

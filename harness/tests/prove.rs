@@ -79,7 +79,6 @@ runs:
 ";
 
 #[test]
-#[ignore = "long: runs real nodes for a while"]
 fn a_bug_that_is_missed_exits_1_and_says_how_to_see_it_again() {
     let run = Run::new();
     let suite = run.write_suite(MISSED);
@@ -160,7 +159,6 @@ runs:
 ";
 
 #[test]
-#[ignore = "long: runs real nodes for a while"]
 fn messages_are_journalled_and_clocks_judged_even_when_nodes_are_killed() {
     let run = Run::new();
     let suite = run.write_suite(MESSAGES);

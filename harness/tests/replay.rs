@@ -232,7 +232,6 @@ runs:
 }
 
 #[test]
-#[ignore = "long: runs real nodes for a while"]
 fn what_found_nothing_is_not_shrunk_and_replays_to_nothing() {
     let run = Run::new();
     let suite = run.write_suite(FAILING);
@@ -294,7 +293,6 @@ runs:
 ";
 
 #[test]
-#[ignore = "long: runs real nodes for a while"]
 fn a_system_that_does_not_serve_when_all_is_healed_fails_in_liveness_alone() {
     let run = Run::new();
     let suite = run.write_suite(NOT_SERVING);

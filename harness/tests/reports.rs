@@ -160,7 +160,6 @@ fn nodes_that_never_start_exit_70_with_their_reports() {
 }
 
 #[test]
-#[ignore = "long: runs real nodes for a while"]
 fn a_dead_node_exits_1_and_an_interrupted_run_130_with_their_reports() {
     for (signal, code, class, reason) in [
         (Signal::SIGKILL, 1, "violation", "unexpected-exit"),
@@ -243,7 +242,6 @@ const HOSTILE: &str =
     "</script><script>alert(1)</script> ]]> --> <![CDATA[ | `x` \u{1b}[31m\u{7} \u{202e}@all";
 
 #[test]
-#[ignore = "long: runs real nodes for a while"]
 fn whatever_nodes_and_histories_say_stays_text_in_every_format() {
     let run = Run::new();
     let output = ran(&run, &format!("{REGISTER}    time: 1s\n"), &[]);
@@ -400,7 +398,6 @@ fn who_leads_is_in_the_record_and_on_the_page() {
 }
 
 #[test]
-#[ignore = "long: runs real nodes for a while"]
 fn what_a_format_cannot_express_is_refused_by_name_and_leaves_no_file() {
     let run = Run::new();
     let body = "    target: lock-manager\n    workload: lock\n    time: 4s\n";

@@ -104,7 +104,6 @@ fn sources(folders: &[&str]) -> Vec<PathBuf> {
 
 /// The words of a real verdict are those of the schema, and nothing in it is left undescribed.
 #[test]
-#[ignore = "long: runs real nodes for a while"]
 fn the_verdict_of_a_run_keeps_to_its_schema() {
     let run = Run::new();
     let output = tribunal(&[

@@ -36,7 +36,6 @@ fn search(run: &Run, args: &[&str]) -> (Option<i32>, String) {
 }
 
 #[test]
-#[ignore = "long: runs real nodes for a while"]
 fn a_search_says_what_it_covered_and_leaves_only_its_reports() {
     let run = Run::new();
     let (code, text) = search(&run, &["--only", "right", "--for", "8s"]);

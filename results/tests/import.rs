@@ -414,7 +414,6 @@ fn histories_of_dbcop_are_read_and_have_no_times() {
 }
 
 #[test]
-#[ignore = "long: a large history"]
 fn forms_and_lines_are_bounded_but_files_are_not() {
     use std::io::{BufReader, Read as _, repeat};
     let long = |byte: u8, begin: &'static str, format: &str| {
