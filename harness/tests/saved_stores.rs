@@ -129,6 +129,11 @@ fn transactions_are_judged_at_the_level_of_the_command_line() {
         64,
         "neither implies the other",
     );
+    assert_result(
+        at("--consistency-models read-committed,serialisable"),
+        64,
+        "unknown consistency model \"serialisable\"",
+    );
 }
 
 #[test]
@@ -140,13 +145,15 @@ fn a_lost_update_violates_the_models_that_forbid_it() {
         ("read-atomic", 0),
         ("cursor-stability", 1),
         ("update-atomic", 1),
+        ("cursor-stability,update-atomic", 1),
         ("parallel-snapshot-isolation", 1),
     ] {
         let log = log(&format!(
             "-w txn-rw-register --bin x --consistency-models {model}"
         ));
         let output = check("renamed", &[("history.edn", &lost), ("jepsen.log", &log)]);
-        assert_result(output, code, &format!("at {model}"));
+        let strictest = model.rsplit(',').next().unwrap();
+        assert_result(output, code, &format!("at {strictest}"));
     }
 }
 

@@ -75,6 +75,12 @@ const INTERMEDIATE: [IntermediateLevel; 7] = [
     },
 ];
 
+/// The implications between intermediate levels that do not follow from their bounds.
+const INTERMEDIATE_IMPLICATIONS: [(&str, &str); 2] = [
+    ("update-atomic", "cursor-stability"),
+    ("monotonic-snapshot-read", "monotonic-view"),
+];
+
 /// Maps each alias to the canonical name of its level. One-copy, view and conflict serializability
 /// are treated as one level, because clients cannot tell them apart.
 const ALIASES: [(&str, &str); 29] = [
@@ -209,7 +215,9 @@ pub fn level_implies(stronger: &str, weaker: &str) -> bool {
         _ => find(stronger).map_or(tabled(stronger), |between| between.implies),
     };
     let upper_bound = find(weaker).map_or(tabled(weaker), |between| between.implied_by);
-    stronger == weaker || models::named_model_implies(lower_bound, upper_bound)
+    stronger == weaker
+        || INTERMEDIATE_IMPLICATIONS.contains(&(stronger, weaker))
+        || models::named_model_implies(lower_bound, upper_bound)
 }
 
 /// Whether an anomaly contradicts a level; `None` if either name is unknown.

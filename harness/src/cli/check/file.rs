@@ -40,13 +40,8 @@ pub(super) fn check_file(args: &CheckArgs, record: &Path, file: PathBuf) -> CliR
     let store = store.filter(|_| long.is_none());
     if let Some(checks) = store.and_then(|store| store.select_checks(&file, &imported)) {
         if method.is_default() {
-            if let Some(other) = checks.unchecked_level {
-                return Err(usage!(
-                    "{}: the run specifies the levels {} and {other}, and neither implies the other; \
-                     check each with --isolation",
-                    record_display_name(record),
-                    checks.assume.isolation.unwrap_or_default()
-                ));
+            if let Some(error) = checks.level_error {
+                return Err(usage!("{}: {error}", record_display_name(record)));
             }
             note!("{}: {}", record_display_name(record), checks.note);
             imported.assume = checks.assume;

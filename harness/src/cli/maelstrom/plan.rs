@@ -267,15 +267,17 @@ pub(super) fn parse_level(model: &str) -> Result<String, String> {
 }
 
 /// The levels of comma-separated Maelstrom consistency models, without those that another implies.
-pub(super) fn strictest_levels(models: &str) -> Vec<String> {
+/// The error is the first name that is not a level.
+pub(super) fn strictest_levels(models: &str) -> Result<Vec<String>, &str> {
     let mut strictest: Vec<String> = Vec::new();
-    for level in models.split(',').filter_map(level_called) {
+    for model in models.split_terminator(',') {
+        let level = level_called(model).ok_or(model)?;
         if !strictest.iter().any(|kept| level_implies(kept, &level)) {
             strictest.retain(|kept| !level_implies(&level, kept));
             strictest.push(level);
         }
     }
-    strictest
+    Ok(strictest)
 }
 
 #[cfg(test)]

@@ -37,8 +37,8 @@ pub(in crate::cli) struct StoreChecks {
     pub(in crate::cli) assume: Assumptions,
     /// A message for the user about the recognised workload.
     pub(in crate::cli) note: String,
-    /// A second isolation level of the run, which the one in `assume` does not imply.
-    pub(in crate::cli) unchecked_level: Option<String>,
+    /// Why the isolation level in `assume` does not cover all models that the run specifies.
+    pub(in crate::cli) level_error: Option<String>,
 }
 
 impl MaelstromStore {
@@ -103,8 +103,24 @@ impl MaelstromStore {
             .log
             .as_deref()
             .and_then(|log| logged_option(log, &["--consistency-models"]));
-        let levels = models.map(plan::strictest_levels).unwrap_or_default();
-        let level = levels.first().map_or(DEFAULT_LEVEL, String::as_str);
+        let levels = plan::strictest_levels(models.unwrap_or_default());
+        let (level, level_error) = match levels.as_deref() {
+            Ok([]) => (DEFAULT_LEVEL, None),
+            Ok([level]) => (level.as_str(), None),
+            Ok([level, other, ..]) => (
+                level.as_str(),
+                Some(format!(
+                    "the run specifies the levels {level} and {other}, and neither implies the other; \
+                     check each with --isolation"
+                )),
+            ),
+            Err(model) => (
+                DEFAULT_LEVEL,
+                Some(format!(
+                    "the run specifies the unknown consistency model {model:?}; choose a level with --isolation"
+                )),
+            ),
+        };
         // Text logs have no timestamps from which final reads could be recognised. But if the run
         // is known to have completed, its last reads are the final ones.
         let is_complete = imported.has_times()
@@ -133,10 +149,7 @@ impl MaelstromStore {
                 .filter_map(|name| tribunal_checkers::find(name))
                 .collect(),
             note: describe_checks(workload, &assume, self.log.is_some(), is_complete),
-            unchecked_level: levels
-                .get(1)
-                .cloned()
-                .filter(|_| assume.isolation.is_some()),
+            level_error: level_error.filter(|_| assume.isolation.is_some()),
             assume,
         })
     }
