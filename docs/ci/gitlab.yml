@@ -36,6 +36,7 @@ variables:
 # If your pipeline defines `stages` without `test`, change the stage of the next two jobs.
 
 # The saved failures, then a short search with a fixed seed. Only `tribunal run` checks `gates`.
+# If your other jobs run in branch pipelines, change the rule to "push", so that all share one pipeline.
 tribunal-gate:
   extends: .tribunal
   stage: test

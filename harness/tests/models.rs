@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::common::{Run, processes_of, text_of, tribunal};
+use crate::common::{Run, assert_output, processes_of, text_of, tribunal};
 
 const MODELS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/models");
 
@@ -27,8 +27,41 @@ fn run_example(name: &str) -> (Run, String) {
 
 #[test]
 fn a_model_finds_the_race_in_the_seat_booking() {
-    let (_, text) = run_example("seats");
+    let (run, text) = run_example("seats");
     assert!(text.contains("no order allows that"), "{text}");
+    // All failures of a model share a signature, so the output also has one for this failure alone.
+    let field = |name| {
+        let mut lines = text.lines();
+        let value = lines.find_map(|line| line.trim().strip_prefix(name));
+        value.unwrap().trim()
+    };
+    let (general, symptom) = (field("signature "), field("symptom "));
+    assert!(
+        symptom.starts_with("custom-model/not-linearizable["),
+        "{text}"
+    );
+    let triage = text_of(&tribunal(&["triage", &run.out()]));
+    assert!(triage.contains(symptom), "{triage}");
+    let file = run.folder().join("known.yaml");
+    for signature in [general, symptom] {
+        let issue =
+            format!("{{ signature: {signature:?}, ticket: S-1, owner: ann, expires: 2999-12-31 }}");
+        std::fs::write(&file, format!("issues: [{issue}]")).unwrap();
+        let known = file.to_str().unwrap();
+        let text = text_of(&tribunal(&[
+            "report",
+            "merge",
+            &run.out(),
+            "--known-issues",
+            known,
+        ]));
+        assert!(text.contains("known issue S-1"), "{text}");
+        assert_eq!(
+            text.contains("excuses every failure"),
+            signature == general,
+            "{text}"
+        );
+    }
 }
 
 #[test]
@@ -302,6 +335,36 @@ fn final_reads_are_repeated_until_the_rules_hold_or_the_time_ends() {
             output.status.code() == Some(code) && text.contains(expected),
             "{text}"
         );
+    }
+}
+
+#[test]
+fn a_saved_failure_is_fixed_only_if_its_rule_or_model_is_still_checked() {
+    let run = Run::new();
+    write_worker_suite(&run, "rules", WORKER_RULES, "");
+    let file = run.folder().join("one.failure.yaml");
+    for (symptom, code, expected) in [
+        ("checker: custom-rules, anomaly: finishes", 0, "FIXED"),
+        (
+            "checker: custom-rules, anomaly: gone",
+            3,
+            "the rule gone was not checked",
+        ),
+        (
+            "checker: custom-model, anomaly: not-linearizable",
+            3,
+            "custom-model did not run",
+        ),
+    ] {
+        let failure = format!(
+            "version: 1\nsuite: ./suite.yaml\nrun: command-custom\nsymptoms: [{{{symptom}}}]\n\
+             measured: {{failures: 48, trials: 48, jobs: 4, operations: 1, faults: []}}\n\
+             seed: 1\nnodes: 1\nready: 30s\nrecovery: 10s\nschedule: []\n\
+             load: {{clients: 3, rate: 100, time: 1s, timeout: 3s}}\n"
+        );
+        std::fs::write(&file, failure).unwrap();
+        let output = tribunal(&["replay", file.to_str().unwrap(), "--out", &run.out()]);
+        assert_output(&output, code, &[expected]);
     }
 }
 

@@ -19,6 +19,11 @@ if is_restart and "exits" in modes:
 if is_restart and "forgets" in modes:
     for file in folder.iterdir():
         file.unlink()
+if {"asserts-true", "asserts-false"} & {*modes}:
+    message = "sets are sorted"
+    assertion = {"id": message, "message": message, "assert_type": "always", "must_hit": True, "hit": True}
+    with open(os.environ["ANTITHESIS_SDK_LOCAL_OUTPUT"], "a") as output:
+        print(json.dumps({"antithesis_assert": {**assertion, "condition": "asserts-true" in modes}}), file=output)
 
 
 class Handler(BaseHTTPRequestHandler):

@@ -64,7 +64,7 @@ runs:
     }
 
     /// Returns the path of the failure within the project.
-    fn find_and_save(&self) -> PathBuf {
+    fn find_and_save(&self, shrink_time: &str) -> PathBuf {
         assert_output(
             &self.tribunal("run", "suite.yaml", &["--until-fail=5"]),
             1,
@@ -72,13 +72,13 @@ runs:
         );
         let options = [
             "--within",
-            "60s",
+            shrink_time,
             "--trials",
             "1",
             "--confirm",
             "1",
             "--jobs",
-            "3",
+            "4",
         ];
         assert_output(
             &self.tribunal("shrink", self.run.latest("suite"), &options),
@@ -115,7 +115,7 @@ runs:
 #[test]
 fn a_saved_failure_has_no_path_or_secret_and_tests_another_checkout() {
     let mut project = Project::new("none", "drops");
-    let file = project.find_and_save();
+    let file = project.find_and_save("60s");
     let text = fs::read_to_string(project.root.join(&file)).unwrap();
     for private in [SECRET, "server.py", project.run.folder().to_str().unwrap()] {
         assert!(!text.contains(private), "{text}");
@@ -161,6 +161,49 @@ fn only_effective_trials_without_any_violation_show_a_fix() {
         3,
         &["UNDECIDED", "0 effective"],
     );
+}
+
+#[test]
+fn a_failure_is_not_fixed_by_removing_its_assertion() {
+    let project = Project::new("none", "asserts-false");
+    let file = project.find_and_save("1s");
+    project.set_modes("");
+    let output = project.tribunal("replay", &file, &[]);
+    assert_output(
+        &output,
+        3,
+        &["UNDECIDED", "\"sets are sorted\" was not evaluated"],
+    );
+    project.set_modes("asserts-true");
+    assert_output(&project.tribunal("replay", &file, &[]), 0, &["FIXED"]);
+}
+
+#[test]
+fn merged_shards_have_one_test_case_for_a_saved_failure() {
+    let project = Project::new("none", "forgets");
+    project.commit_kill();
+    let options = ["--keep-going", "--shard", "1/2", "--for", "1s"];
+    let output = project.tribunal("search", "suite.yaml", &options);
+    assert_output(&output, 1, &["signature: \"set/lost-element/set/command\""]);
+    let junit = project.root.join("merged.xml");
+    let merge = [
+        "report",
+        "merge",
+        &project.run.out(),
+        "--junit",
+        junit.to_str().unwrap(),
+    ];
+    assert_output(&tribunal(&merge), 1, &[]);
+    let xml = fs::read_to_string(junit).unwrap();
+    let names = xml.split("<testcase name=\"").skip(1);
+    let names = Vec::from_iter(names.map(|case| case.split('@').next().unwrap()));
+    assert_eq!(
+        names,
+        ["lost.failure.yaml", "search 1/2", "incomplete"],
+        "{xml}"
+    );
+    let summary = fs::read_to_string(project.run.latest("suite").join("summary.md")).unwrap();
+    assert!(summary.contains("lost.failure.yaml"), "{summary}");
 }
 
 #[test]

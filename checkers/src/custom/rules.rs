@@ -120,7 +120,10 @@ fn judge_calls(
             text => Verdict::valid(RULES, format!("{summary}, but {text}")).with_gaps(gaps),
         }
     };
-    Ok(verdict.figure("rules", rules.len()))
+    let names = Json::from_iter(rules.iter().map(|rule| rule.name.as_str()));
+    Ok(verdict
+        .figure("rules", rules.len())
+        .figure("rule-names", names))
 }
 
 /// Whether all final operations were answered, but the answers do not yet allow a pass.

@@ -78,6 +78,18 @@ impl Symptom {
     }
 }
 
+/// The signatures that tell a run's failures of a model apart. They all share one general signature.
+pub(crate) fn list_model_signatures(run: &RunInfo, verdict: &RunVerdict) -> BTreeSet<Signature> {
+    Symptom::list(verdict)
+        .filter(|(it, anomaly)| has_model(&it.checker) && it.anomaly != anomaly.name)
+        .map(|(it, _)| it.to_signature(run))
+        .collect()
+}
+
+pub(crate) fn has_model(checker: &str) -> bool {
+    [MODEL, RESOURCE].contains(&checker)
+}
+
 /// `api.n* exited` for `api.n2 exited unexpectedly`; `None` for a node without a group.
 fn group_pattern(sentence: &str) -> Option<String> {
     let mut words = sentence.split(' ');

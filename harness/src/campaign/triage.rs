@@ -8,6 +8,7 @@ use tribunal_results::{Anomaly, Nanos, Signature};
 
 use crate::campaign::failed;
 use crate::campaign::recorded::RecordedRun;
+use crate::campaign::symptom::list_model_signatures;
 
 /// Maximum size of an issue's text, in bytes. Issue trackers accept 65,536 characters.
 const ISSUE_BYTES_MAX: usize = 60_000;
@@ -104,10 +105,27 @@ impl ViolationGroup<'_> {
             .unwrap_or_default()
     }
 
+    /// The failures of a model that share this signature: their own signatures, and how many runs
+    /// showed each.
+    pub(crate) fn count_symptoms(&self) -> BTreeMap<String, u64> {
+        let mut counts = BTreeMap::new();
+        for run in &self.runs {
+            let symptoms = run
+                .verdict
+                .iter()
+                .flat_map(|it| list_model_signatures(&run.info, it));
+            for symptom in symptoms.filter(|it| it.checker == self.signature.checker) {
+                *counts.entry(symptom.to_string()).or_default() += 1;
+            }
+        }
+        counts
+    }
+
     pub fn json(&self) -> serde_json::Value {
         let directories = self.runs.iter().map(|run| run.dir.path());
         serde_json::json!({
             "signature": self.signature.to_string(),
+            "symptoms": self.count_symptoms(),
             "sentence": self.sentence(),
             "count": self.rate.hits,
             "runs": self.rate.trials,

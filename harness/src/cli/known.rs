@@ -10,6 +10,7 @@ use tribunal_results::{ResultClass, RunVerdict, Signature};
 
 use super::{CliError, output};
 use crate::campaign::known::{self, KnownIssueStatus, KnownIssueSummary};
+use crate::campaign::symptom::has_model;
 use crate::suite::known::{KnownIssue, nearest, read};
 
 /// Maximum number of new violations that are listed.
@@ -88,6 +89,13 @@ fn describe_issue(summary: &KnownIssueSummary<'_>) -> Option<String> {
             "more than {} of runs show it, which exceeds its `max_rate`, so it fails the command",
             small_percent(max_rate)
         ),
+        _ if has_model(&issue.signature.checker) && !issue.signature.anomaly.ends_with(']') => {
+            format!(
+                "known until {}. This entry excuses every failure of the model; to excuse only one, \
+             use the `symptom` that a run prints as the signature",
+                issue.expires
+            )
+        }
         _ => format!("known until {}", issue.expires),
     };
     let (low, high) = (small_percent(rate.low), small_percent(rate.high));

@@ -1,7 +1,7 @@
 //! `tribunal report merge`: combines the results of several directories, such as shards.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use tribunal_results::report::text::visible;
@@ -148,8 +148,8 @@ fn write_reports(
     (class, results): (ResultClass, &[(&RunInfo, &RunVerdict)]),
     (shards, summary): (&[SearchShard], &SearchSummary),
 ) -> anyhow::Result<()> {
-    output::write_summaries(args.junit.as_deref(), args.summary.as_deref(), results)?;
     let Some(first) = shards.first() else {
+        output::write_summaries(args.junit.as_deref(), args.summary.as_deref(), results)?;
         if args.html.is_some() || args.json.is_some() {
             note!("--html and --json are not written: no search ran here with --shard");
         }
@@ -170,6 +170,18 @@ fn write_reports(
         summary,
         gaps,
     };
+    // The cases of the report stand for the runs that showed its problems. Each shard has its own case.
+    let mut cases = report.to_results();
+    cases.retain(|(info, _)| !info.reproduce.is_empty());
+    let others = results.iter().filter(|(info, verdict)| {
+        !verdict.known.is_empty() || !summary.lists_run(Path::new(&info.directory))
+    });
+    let cases = cases.iter().map(|(info, verdict)| (info, verdict));
+    output::write_summaries(
+        args.junit.as_deref(),
+        None,
+        &Vec::from_iter(cases.chain(others.copied())),
+    )?;
     if let Some(file) = &args.html {
         output::write_file(file, &report.to_html(file)?)?;
     }

@@ -1,5 +1,6 @@
 //! Prints the results of runs on the terminal.
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::path::Path;
 
@@ -11,8 +12,9 @@ use tribunal_results::report::text::{counted, visible};
 use tribunal_results::run::{RunDir, RunInfo};
 use tribunal_results::verdict::AnswerCounts;
 use tribunal_results::verdict::gap::{Gap, GapKind};
-use tribunal_results::{Anomaly, ResultClass, RunVerdict, Validity, Verdict, report};
+use tribunal_results::{Anomaly, ResultClass, RunVerdict, Signature, Validity, Verdict, report};
 
+use crate::campaign::symptom::list_model_signatures;
 use crate::program::terminal;
 use crate::record;
 use crate::run::RunOutcome;
@@ -155,6 +157,18 @@ pub(super) fn print_json(run: &RunOutcome) -> anyhow::Result<()> {
     Ok(())
 }
 
+fn print_signatures(info: &RunInfo, verdict: &RunVerdict) {
+    for signature in verdict.signatures.iter().take(SIGNATURES_SHOWN_MAX) {
+        print_field("signature", visible(signature));
+    }
+    for signature in list_model_signatures(info, verdict)
+        .iter()
+        .take(SIGNATURES_SHOWN_MAX)
+    {
+        print_field("symptom", visible(&signature.to_string()));
+    }
+}
+
 pub(super) fn print_verdict(
     dir: &RunDir,
     info: &RunInfo,
@@ -211,9 +225,7 @@ pub(super) fn print_verdict(
     if let Some(refused) = refused.filter(|refused| !verdict.claim.contains(refused)) {
         print_field("refused", format!("{UNSURE}{}{UNSURE:#}", visible(refused)));
     }
-    for signature in verdict.signatures.iter().take(SIGNATURES_SHOWN_MAX) {
-        print_field("signature", visible(signature));
-    }
+    print_signatures(info, verdict);
     for gate in &verdict.gates {
         let style = match gate.met {
             Some(true) => GOOD,
@@ -438,6 +450,7 @@ struct FailureGroup {
     class: ResultClass,
     plan: String,
     signatures: Vec<String>,
+    symptoms: BTreeSet<Signature>,
     /// The anomaly or claim of the first run.
     headline: String,
     /// The seed of the first run.
@@ -461,10 +474,12 @@ impl Failures {
         if verdict.class == ResultClass::Pass {
             return None;
         }
+        let symptoms = list_model_signatures(info, verdict);
         let is_same = |group: &&mut FailureGroup| {
             group.class == verdict.class
                 && group.plan == info.plan
                 && group.signatures == verdict.signatures
+                && symptoms.is_subset(&group.symptoms)
         };
         if let Some(group) = self.0.iter_mut().find(is_same) {
             group.runs += 1;
@@ -476,6 +491,7 @@ impl Failures {
             class: verdict.class,
             plan: info.plan.clone(),
             signatures: verdict.signatures.clone(),
+            symptoms,
             headline: headline.unwrap_or_else(claim),
             seed: info.seed,
             reproduce: info.reproduce.clone(),

@@ -64,6 +64,9 @@ pub(super) struct RunArgs {
     /// Only measure the baseline; a search does that once for each plan
     #[arg(long, hide = true)]
     pub(super) only_baseline: bool,
+    /// The saved failure of which this run is a trial. Its suite is temporary
+    #[arg(long, hide = true, value_name = "FILE")]
+    trial_of: Option<String>,
     /// Run in an emulated machine (QEMU) in which the same seed gives the same history, byte for byte
     #[arg(long)]
     pub(super) deterministic: bool,
@@ -158,6 +161,9 @@ impl RunArgs {
     pub(super) fn reproduce_command(&self, plan: &Plan) -> String {
         // Use the program name as it was typed, since it may not be in PATH.
         let program = std::env::args().next().unwrap_or_else(|| "tribunal".into());
+        if let Some(file) = &self.trial_of {
+            return format!("{} replay {}", quoted(&program), quoted(file));
+        }
         let mut command = vec![
             quoted(&program),
             "run".into(),

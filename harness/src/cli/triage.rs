@@ -83,6 +83,10 @@ fn print_groups(groups: &[ViolationGroup<'_>], runs: usize) {
     for group in groups.iter().take(LISTED_MAX) {
         say!("{bad}{}{bad:#}  {}", group.signature, group.how_often());
         say!("  {}", visible(group.sentence()));
+        for (symptom, runs) in group.count_symptoms().iter().take(LISTED_MAX) {
+            let runs = counted(*runs, "run");
+            say!("  {faint}symptom   {faint:#} {}  {runs}", visible(symptom));
+        }
         let (first, last) = (group.first_seen(), group.last_seen());
         say!("  {faint}seen      {faint:#} first {first}, last {last}");
         let (after, directory) = (group.how_fast(), group.fastest.dir.path().display());

@@ -345,7 +345,7 @@ pub(super) fn judge_command(program: &Path, dir: &Path) -> Command {
 }
 
 /// The checker that is added if a run has assertion records.
-pub(super) const ASSERTIONS_CHECKER: &str = "assertions";
+pub(crate) const ASSERTIONS_CHECKER: &str = "assertions";
 
 /// Judges a run directory and prints each verdict, or an error, as a JSON line. It executes no
 /// program that the plan names.

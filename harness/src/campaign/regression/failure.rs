@@ -8,6 +8,7 @@ use serde_json::{Map, Value as Json, json};
 use tribunal_nemesis::schedule::{FaultPlan, NemesisPlan, ScheduleStep, StepAction};
 use tribunal_results::history::points::PointCoverage;
 use tribunal_results::options::{DurationRange, HumanDuration};
+use tribunal_results::run::RunInfo;
 use tribunal_results::statistics::MeasuredRate;
 
 use crate::campaign::problem::{Problem, Trigger};
@@ -34,6 +35,9 @@ pub(crate) struct Measurement {
     pub(super) operations: u64,
     /// The faults that took effect in each trial that failed.
     pub(super) faults: BTreeSet<String>,
+    /// The violated assertions that a trial must evaluate.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) assertions: BTreeSet<String>,
     /// The hashes of the points that aimed faults saw.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) points: BTreeSet<u32>,
@@ -122,13 +126,24 @@ impl SavedFailure {
     }
 
     /// The problem that it shows, so that a search does not save it again.
-    pub(crate) fn to_problem(&self, file: &std::path::Path) -> Problem {
+    pub(crate) fn to_problem(&self, file: &std::path::Path, plan: &Plan) -> Problem {
+        let run = RunInfo {
+            workload: plan.workload.workload.clone(),
+            target: plan.target.target.clone(),
+            bug: plan.target.bug.clone(),
+            ..RunInfo::default()
+        };
+        let signatures = self
+            .symptoms
+            .iter()
+            .map(|it| it.to_signature(&run).to_string());
         let random = self.nemesis.iter().flat_map(|nemesis| &nemesis.faults);
         let mut triggers = Trigger::of_steps(&self.schedule);
         triggers.extend(random.map(|entry| Trigger::new(&entry.fault, None)));
         Problem {
             plan: self.run.clone(),
             symptoms: self.symptoms.clone(),
+            signatures: signatures.collect(),
             triggers,
             is_shrunk: self.nemesis.is_none(),
             failure_count: 1,

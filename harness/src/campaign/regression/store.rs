@@ -222,9 +222,25 @@ fn hide_suite_dir(value: &mut Json, dir: &str) {
         Json::Object(fields) if fields.contains_key("point") || fields.contains_key("points") => {}
         Json::Object(fields) => fields.values_mut().for_each(|it| hide_suite_dir(it, dir)),
         Json::Array(items) => items.iter_mut().for_each(|it| hide_suite_dir(it, dir)),
-        Json::String(text) if dir != "/" => *text = text.replace(dir, "{{suite.dir}}"),
+        Json::String(text) if dir != "/" => *text = replace_whole_path(text, dir),
         _ => {}
     }
+}
+
+/// Leaves `dir` where it is only a part of another name, as `/app` is of `/apple` and `host/app`.
+fn replace_whole_path(text: &str, dir: &str) -> String {
+    let is_in_name = |c: char| c.is_alphanumeric() || "._-".contains(c);
+    let (mut replaced, mut end) = (String::new(), 0);
+    for (start, _) in text.match_indices(dir) {
+        if !text[..start].ends_with(is_in_name)
+            && !text[start + dir.len()..].starts_with(is_in_name)
+        {
+            replaced += &text[end..start];
+            replaced += "{{suite.dir}}";
+            end = start + dir.len();
+        }
+    }
+    replaced + &text[end..]
 }
 
 /// One line for each field, and for each item of a list. Only the YAML value keeps the `order` of fields.
@@ -249,4 +265,18 @@ fn render(fields: &Json, order: &serde_yaml::Value) -> String {
         let _ = writeln!(text, "{key}:{value}");
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_whole_directory_of_the_suite_becomes_its_variable() {
+        let others = "/apple /srv/app http://host:80/app";
+        assert_eq!(
+            replace_whole_path(&format!("/app/stop.sh --in=/app {others}"), "/app"),
+            format!("{{{{suite.dir}}}}/stop.sh --in={{{{suite.dir}}}} {others}")
+        );
+    }
 }

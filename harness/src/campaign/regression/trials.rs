@@ -9,8 +9,9 @@ use tribunal_results::run::RunDir;
 
 use super::failure::{Measurement, SavedFailure};
 use super::points::{hash_point, serving_points};
+use super::promise::list_required_assertions;
 use crate::campaign::pool::{self, PoolControl, RunOutput, run_tribunal};
-use crate::campaign::shrink;
+use crate::campaign::shrink::{self, create_guarded_folder};
 use crate::campaign::symptom::Symptom;
 use crate::program::clock::RunClock;
 use crate::record;
@@ -30,13 +31,20 @@ pub(crate) struct TrialPool<'a> {
 
 impl TrialPool<'_> {
     /// Runs the trials with these numbers at once, until `on_trial` returns false. The caller owns the
-    /// directories of the runs that it gets.
+    /// directories of the runs that it gets. Their reports refer to `saved_as`, the failure's file.
     pub(super) async fn run(
         &self,
-        plan: &Plan,
+        (plan, saved_as): (&Plan, Option<&Path>),
         numbers: std::ops::Range<u64>,
         mut on_trial: impl FnMut(Result<RunOutput, String>) -> bool,
     ) {
+        let (guard, folder) = match create_guarded_folder(self.out).await {
+            Ok(created) => created,
+            Err(error) => {
+                numbers.for_each(|_| _ = on_trial(Err(format!("{error:#}"))));
+                return;
+            }
+        };
         let (end, ending) = watch::channel(false);
         let trials = numbers.map(|number| {
             let (mut plan, out, ending) = (plan.clone(), self.out.to_owned(), ending.clone());
@@ -44,14 +52,11 @@ impl TrialPool<'_> {
             if plan.deterministic.is_some() || !plan.nemesis.faults.is_empty() {
                 plan.seed = plan.seed.wrapping_add(number);
             }
+            let file = folder.path().join(format!("trial-{number}.yaml"));
+            let source = saved_as.map(|it| OsString::from(format!("--trial-of={}", it.display())));
             async move {
-                let file = tempfile::Builder::new()
-                    .prefix("trial-")
-                    .suffix(".yaml")
-                    .tempfile_in(&out);
-                let file = file.map_err(|e| format!("cannot write to {}: {e}", out.display()))?;
-                shrink::write(file.path(), &plan).map_err(|e| format!("{e:#}"))?;
-                let arguments: [OsString; 2] = ["run".into(), file.path().into()];
+                shrink::write(&file, &plan).map_err(|e| format!("{e:#}"))?;
+                let arguments = ["run".into(), file.into()].into_iter().chain(source);
                 run_tribunal(arguments, &out, Some(ending)).await
             }
         });
@@ -68,6 +73,9 @@ impl TrialPool<'_> {
             () = pool::pass_on(self.stop.clone(), &end) => {}
         }
         directory::repair_latest_link(&self.out.join(&plan.suite));
+        if let Some(problem) = guard.end().await {
+            tracing::warn!("{problem}");
+        }
     }
 
     /// Measures the failure's rate. The trials of shrinking cannot serve: they chose the luckiest plan.
@@ -96,7 +104,12 @@ impl TrialPool<'_> {
                         .points
                         .extend(serving_points(&journal.history).into_iter().map(hash_point));
                 }
-                result.iter().for_each(remove_run);
+                if let Ok(run) = &result {
+                    measured
+                        .assertions
+                        .extend(list_required_assertions(failure, run));
+                    remove_run(run);
+                }
                 if let Some(run) = result
                     .ok()
                     .filter(|run| find_symptom(failure, run).is_some())
@@ -114,7 +127,7 @@ impl TrialPool<'_> {
                 }
                 true
             };
-            self.run(plan, first..first + self.jobs as u64, on_trial)
+            self.run((plan, None), first..first + self.jobs as u64, on_trial)
                 .await;
             if Duration::from_nanos(clock.now()) >= limit {
                 break;

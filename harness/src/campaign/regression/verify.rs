@@ -5,16 +5,19 @@
 //! points, or a recorded one is gone, further trials strike those that exist now.
 
 use std::collections::BTreeSet;
+use std::fmt::Write as _;
 use std::path::Path;
 use std::time::Duration;
 
 use tribunal_nemesis::schedule::StepStart;
+use tribunal_results::options::HumanDuration;
 use tribunal_results::report::text::{counted, small_percent};
 use tribunal_results::run::RunDir;
 use tribunal_results::{History, ResultClass};
 
 use super::failure::{SavedFailure, TRIALS_MAX};
 use super::points::{PointSweep, hash_point, serving_points};
+use super::promise::describe_unchecked;
 use super::trials::{TrialPool, find_symptom, remove_run};
 use crate::campaign::fix_verdict::{FixStatus, FixVerdict};
 use crate::campaign::known::tickets_alone;
@@ -80,7 +83,7 @@ pub(crate) async fn verify_fix(
         // Whole batches keep the load of the machine as it was in the measurement.
         let (plan, lead_time) = (state.adapt(recorded.clone()), state.lead_time);
         let numbers = state.trials..state.trials + pool.jobs as u64;
-        pool.run(&plan, numbers, |result| {
+        pool.run((&plan, Some(file)), numbers, |result| {
             state.add_trial((&plan, lead_time), result)
         })
         .await;
@@ -99,7 +102,7 @@ pub(crate) async fn verify_fix(
             ));
         }
     }
-    let verdict = state.conclude(file);
+    let verdict = state.conclude(file, pool.jobs);
     crate::run::directory::repair_latest_link(&pool.out.join(&recorded.suite));
     verdict
 }
@@ -251,6 +254,9 @@ impl Verification<'_> {
         if verdict.class != ResultClass::Pass && !is_excused {
             return Err(verdict.claim.clone());
         }
+        if let Some(reason) = describe_unchecked(self.failure, run) {
+            return Err(reason);
+        }
         if let Some(idle) = measured
             .faults
             .iter()
@@ -296,7 +302,26 @@ impl Verification<'_> {
         };
     }
 
-    fn conclude(mut self, file: &Path) -> (FixVerdict, Option<RunOutput>) {
+    /// A sentence for each way in which the trials differed from those that measured the rate.
+    fn describe_deviations(&self, jobs: usize) -> String {
+        let (mut text, measured_jobs) = (String::new(), self.failure.measured.jobs);
+        if !self.lead_time.is_zero() {
+            let _ = write!(
+                text,
+                "Trials were slower than with the bug, so they began with up to {} of extra load. ",
+                HumanDuration(self.lead_time)
+            );
+        }
+        if jobs < measured_jobs {
+            let _ = write!(
+                text,
+                "The rate was measured with {measured_jobs} trials at once; with {jobs}, a race may be rarer. "
+            );
+        }
+        text
+    }
+
+    fn conclude(mut self, file: &Path, jobs: usize) -> (FixVerdict, Option<RunOutput>) {
         let (measured, trials) = (&self.failure.measured, counted(self.trials, "trial"));
         let (status, explanation) = match &self.witness {
             Some((status @ (FixStatus::StillFails | FixStatus::FailsDifferently), run)) => {
@@ -314,12 +339,13 @@ impl Verification<'_> {
                     .as_ref()
                     .map(|sweep| format!(", {}", sweep.describe()));
                 let text = format!(
-                    "no failure in {trials} ({} effective){}. The bug struck in {} of {}; at a rate of {} or more, the chance of a miss is below 1 %. Only this scenario was tried; search again for others",
+                    "no failure in {trials} ({} effective){}. The bug struck in {} of {}; at a rate of {} or more, the chance of a miss is below 1 %. {}Only this scenario was tried; search again for others",
                     self.effective as u64,
                     points.unwrap_or_default(),
                     measured.failures,
                     measured.trials,
                     small_percent(low),
+                    self.describe_deviations(jobs),
                 );
                 (FixStatus::Fixed, text)
             }

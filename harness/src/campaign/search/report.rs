@@ -158,7 +158,7 @@ impl SearchReport<'_> {
         Ok(format!("{report:#}\n"))
     }
 
-    /// A test case for each saved failure and each problem. Without a problem, one is for the search.
+    /// A test case for each saved failure and each new problem. Without a problem, one is for the search.
     pub(crate) fn to_results(&self) -> Vec<(RunInfo, RunVerdict)> {
         let case = |plan: String, class, claim: String| {
             let info = RunInfo {
@@ -200,16 +200,17 @@ impl SearchReport<'_> {
             verdict.signatures = problem.signatures.iter().cloned().collect();
             (info, verdict)
         };
-        let mut results = Vec::from_iter(self.summary.problems.0.iter().map(of_problem));
-        if results.is_empty() {
+        let (problems, saved) = (&self.summary.problems.0, &self.summary.saved_failures);
+        let is_new = |problem: &&Problem| {
+            !saved
+                .iter()
+                .any(|it| Some(&it.file) == problem.saved_as.as_ref())
+        };
+        let mut results = Vec::from_iter(problems.iter().filter(is_new).map(of_problem));
+        if problems.is_empty() {
             results.push(case("search".into(), self.class, self.headline()));
         }
-        results.extend(
-            self.summary
-                .saved_failures
-                .iter()
-                .map(|it| it.to_result(self.suite)),
-        );
+        results.extend(saved.iter().map(|it| it.to_result(self.suite)));
         results
     }
 }

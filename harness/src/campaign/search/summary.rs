@@ -96,6 +96,13 @@ impl SearchSummary {
         self.violation.is_some()
     }
 
+    /// Whether a problem or a saved failure refers to this run, which may have been moved since.
+    pub(crate) fn lists_run(&self, directory: &Path) -> bool {
+        let saved = self.saved_failures.iter().flat_map(|it| &it.run);
+        let mut runs = self.problems.0.iter().flat_map(|it| &it.runs).chain(saved);
+        runs.any(|run| run.file_name() == directory.file_name())
+    }
+
     /// Adds the verdict on a saved failure, which once showed `problem`.
     pub(crate) fn add_saved_failure(&mut self, verdict: FixVerdict, problem: Option<Problem>) {
         if verdict.class() == ResultClass::Violation {

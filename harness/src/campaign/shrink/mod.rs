@@ -19,6 +19,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use tempfile::TempDir;
 use tokio::sync::watch;
 use tribunal_nemesis::schedule::ScheduleStep;
 use tribunal_results::report::text::{counted, visible};
@@ -90,11 +91,7 @@ pub(crate) async fn shrink_and_save(
     on_progress: impl FnMut(String),
     save: &(dyn Fn(&ShrinkOutcome) + Sync),
 ) -> anyhow::Result<ShrinkOutcome> {
-    // The guard removes the folder even if this process is killed.
-    let guard = CleanupGuard::start().await?;
-    let folder =
-        tempfile::tempdir_in(&options.out).context("cannot create a temporary directory")?;
-    guard.remove(folder.path());
+    let (guard, folder) = create_guarded_folder(&options.out).await?;
     let is_deterministic = case.plan.deterministic.is_some();
     let mut state = ShrinkState {
         case,
@@ -135,6 +132,17 @@ pub(crate) async fn shrink_and_save(
         tracing::warn!("{problem}");
     }
     Ok(outcome)
+}
+
+/// A temporary folder for trials. The guard removes it even if this process is killed.
+pub(super) async fn create_guarded_folder(
+    parent: &Path,
+) -> anyhow::Result<(CleanupGuard, TempDir)> {
+    let guard = CleanupGuard::start().await?;
+    let folder = tempfile::tempdir_in(parent)
+        .with_context(|| format!("cannot create a directory in {}", parent.display()))?;
+    guard.remove(folder.path());
+    Ok((guard, folder))
 }
 
 #[derive(Clone, Debug)]

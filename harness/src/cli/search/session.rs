@@ -98,11 +98,10 @@ impl<'a> SearchSession<'a> {
         stop: &watch::Receiver<bool>,
     ) -> anyhow::Result<()> {
         let trials = (self.trial_pool(stop), &options.known[..]);
-        let saved = Vec::from_iter(
-            regressions
-                .iter()
-                .map(|(file, failure, _)| self.args.keep_going.then(|| failure.to_problem(file))),
-        );
+        let saved = Vec::from_iter(regressions.iter().map(|(file, failure, plan)| {
+            let plan = plan.as_ref().filter(|_| self.args.keep_going)?;
+            Some(failure.to_problem(file, plan))
+        }));
         let verdicts = regression::verify_all((&self.args.suite, regressions), trials, false).await;
         for (verdict, problem) in verdicts.into_iter().zip(saved) {
             self.summary.add_saved_failure(verdict, problem);
