@@ -10,8 +10,8 @@ use tribunal_results::verdict::gap::GapKind;
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(default)]
 pub(crate) struct CommonOptions {
-    /// What an error counts as if it occurs while no fault is active. For `custom` without a model
-    /// or rules, the default is `violation`.
+    /// What an error counts as if it occurs while no fault is active. For `resource`, and for `custom`
+    /// without a model or rules, the default is `violation`.
     pub(crate) errors: ErrorPolicy,
     /// The kinds of gaps with which a run must not pass.
     pub(crate) forbid_gaps: Vec<GapKind>,

@@ -1,7 +1,7 @@
 //! Selects the host's files for the machine: those that programs looked up, and the rest of their
 //! packages, except for files that may contain a secret.
 //!
-//! A run without faults does not look up files that are only needed after a failure. These are
+//! A trial with one restart does not look up files that only other failures need. These are
 //! mostly in the same packages.
 
 use std::collections::BTreeSet;
