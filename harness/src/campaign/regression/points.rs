@@ -45,6 +45,8 @@ pub(super) struct PointSweep<'a> {
     wanted: Coverage,
     /// The other points that occurred.
     ignored: Coverage,
+    /// The strikes at wanted points that were not yet covered.
+    pub(super) useful_strikes: u64,
 }
 
 impl<'a> PointSweep<'a> {
@@ -54,6 +56,7 @@ impl<'a> PointSweep<'a> {
             new,
             wanted: Coverage::new(),
             ignored: Coverage::new(),
+            useful_strikes: 0,
         }
     }
 
@@ -93,6 +96,9 @@ impl<'a> PointSweep<'a> {
                     || is_recorded
                     || self.wanted.contains_key(&key)
                 {
+                    if !self.wanted.get(&key).is_some_and(|it| self.is_covered(it)) {
+                        self.useful_strikes += u64::from(point.strikes);
+                    }
                     self.ignored.remove(&key);
                     self.wanted.entry(key).or_default().merge(&point);
                 } else {

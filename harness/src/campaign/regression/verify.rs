@@ -29,6 +29,8 @@ use crate::suite::known::KnownIssue;
 use crate::suite::plan::Plan;
 
 /// The verdict is *undecided* once the trials exceed the effective ones by this factor, plus the slack.
+/// A sweep needs more trials the more points it has, so it goes on until as many trials as the slack
+/// have not advanced it.
 const WASTE_FACTOR: f64 = 5.0;
 const WASTE_SLACK: f64 = 12.0;
 /// A trial with a smaller share of the recorded operations makes the next ones longer.
@@ -43,6 +45,8 @@ struct Verification<'a> {
     known: &'a [KnownIssue],
     trials: u64,
     trials_before_sweep: u64,
+    /// The number of the last trial that advanced the sweep.
+    last_progress: Option<u64>,
     effective: f64,
     /// The trials that could not repeat a fault.
     incomplete: u64,
@@ -71,6 +75,7 @@ pub(crate) async fn verify_fix(
         known,
         trials: 0,
         trials_before_sweep: 0,
+        last_progress: None,
         effective: 0.0,
         incomplete: 0,
         lead_time: Duration::ZERO,
@@ -168,10 +173,13 @@ impl Verification<'_> {
         let useful = self
             .effective
             .min(self.failure.measured.trials_needed().min(TRIALS_MAX) as f64);
+        let trials_since = |start: u64| (self.trials - start) as f64;
         self.status() != Some(FixStatus::StillFails)
             && !self.is_sufficient()
-            && ((self.trials - self.trials_before_sweep) as f64)
-                < WASTE_FACTOR * useful + WASTE_SLACK
+            && (trials_since(self.trials_before_sweep) < WASTE_FACTOR * useful + WASTE_SLACK
+                || self
+                    .last_progress
+                    .is_some_and(|it| trials_since(it) < WASTE_SLACK))
     }
 
     /// Returns whether further trials can change the verdict.
@@ -295,11 +303,15 @@ impl Verification<'_> {
             self.effective += 1.0;
             return;
         };
+        let progress = sweep.useful_strikes;
         self.effective = match sweep.add_trial(history) {
             Some(strikes) => strikes,
             None if sweep.is_supplementary() => self.effective + 1.0,
             None => 0.0,
         };
+        if sweep.useful_strikes > progress {
+            self.last_progress = Some(self.trials);
+        }
     }
 
     /// A sentence for each way in which the trials differed from those that measured the rate.
