@@ -126,7 +126,8 @@ runs:
         client:
           adapter: [sh, -c, 'while read -r line; do id=${line#*:}; echo "{\"id\":${id%%,*},\"type\":\"ok\",\"value\":-7}"; done']
           operations: [read, write]
-    workload: { type: register, cas_share: 0 }
+    # No client ever sees another's write, so more time would bring no evidence.
+    workload: { type: register, cas_share: 0, overtime: 1s }
     nodes: 1
     clients: 6
     rate: 30

@@ -32,7 +32,8 @@ runs:
           adapter: [python3, PROGRAM, adapter]
           env: { DB_PASSWORD: "{{env.LOGIN}}" }
           operations: [read, write]
-    workload: register
+    # No client ever sees another's write, so more time would bring no evidence.
+    workload: { type: register, overtime: 1s }
     nemesis:
       schedule:
         - at: 1ms

@@ -180,8 +180,9 @@ pub(super) fn halve_rate(plan: &Plan) -> Option<Plan> {
     })
 }
 
-/// Workload options that each set the fraction of operations that are of one kind.
-const SHARE_OPTIONS: [&str; 9] = [
+/// Workload options that each set the fraction of operations that are of one kind. Readers stay:
+/// without their evidence, each trial of the saved failure would use up its overtime.
+const SHARE_OPTIONS: [&str; 8] = [
     "cas_share",
     "try_share",
     "renew_share",
@@ -190,7 +191,6 @@ const SHARE_OPTIONS: [&str; 9] = [
     "long_share",
     "abandon_share",
     "split_share",
-    "readers_share",
 ];
 
 /// Returns one candidate plan for each entry of `SHARE_OPTIONS` that the workload accepts. In each
