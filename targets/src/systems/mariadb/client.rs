@@ -12,6 +12,8 @@ use crate::node::Status;
 use crate::systems::sql::{self, SqlConnection, SqlDialect, SqlRow};
 use crate::target::{Client, ClientSpec, Failure, Pending};
 
+const ACCESS_DENIED: u16 = 1045;
+
 pub(crate) struct MariaDbConnection {
     connection: Conn,
     /// Whether commits are replicated by Galera.
@@ -63,7 +65,14 @@ impl MariaDbConnection {
     }
 
     pub(super) async fn connect(options: OptsBuilder) -> Result<Self, Error> {
-        let connection = Conn::new(options).await?;
+        let connection = match Conn::new(options.clone()).await {
+            // The driver drops a final zero byte of the server's challenge. That of `ed25519` is random,
+            // so one correct login in 256 is denied.
+            Err(Error::Server(answer)) if answer.code == ACCESS_DENIED => {
+                Conn::new(options).await?
+            }
+            result => result?,
+        };
         Ok(Self {
             connection,
             in_cluster: false,
