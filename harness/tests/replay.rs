@@ -355,8 +355,14 @@ fn names(suite: &str) -> Vec<String> {
 fn a_failing_run_of_each_planted_bug_fails_again_in_four_of_five_replays() {
     let mut failed = Vec::new();
     for name in names("planted") {
-        let run = Run::new();
-        let done = tribunal(&["run", "planted", "--only", &name, "--out", &run.out()]);
+        // A single run can miss its bug.
+        let run_with_seed = |seed| {
+            let run = Run::new();
+            let only = ["run", "planted", "--only", &name, "--seed", seed];
+            let done = tribunal(&[&only[..], &["--out", &run.out()]].concat());
+            (run, done)
+        };
+        let (run, done) = escalate(["1", "2", "3"], run_with_seed, |it| it.1.status.success());
         assert_eq!(done.status.code(), Some(0), "{}", text_of(&done));
         let dir = run.only_run("planted").display().to_string();
         let again = run.folder().join("again").display().to_string();
