@@ -14,7 +14,6 @@ use std::time::Duration;
 use rand_pcg::Pcg64Mcg;
 use serde_json::json;
 use tribunal_results::NodeId;
-use tribunal_results::report::text::counted;
 use tribunal_targets::custom::command::groups::group_of;
 
 use super::requests::{
@@ -153,10 +152,8 @@ fn describe_crash(nodes: &[NodeId], hits: &[Hit<HeldMessage>]) -> String {
         let named = Vec::from_iter(own.by_ref().take(NAMED_MAX).map(describe_hit)).join(",");
         match own.count() {
             0 => format!("{node}{named}"),
-            count => format!(
-                "{node}{named} and at {}",
-                counted(count as u64, "more request")
-            ),
+            1 => format!("{node}{named} and at 1 more request"),
+            count => format!("{node}{named} and at {count} more requests"),
         }
     };
     format!(
