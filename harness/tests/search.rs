@@ -44,10 +44,13 @@ fn a_search_says_what_it_covered_and_leaves_only_its_reports() {
     assert!(text.contains(" behaviours; the next run would"), "{text}");
     let mut left = entries(Path::new(&run.out()));
     left.sort();
-    assert_eq!(
-        left,
-        ["html", "json", "md", "xml"].map(|it| format!("search-searched.{it}"))
-    );
+    let reports = ["html", "json", "md", "xml"].map(|it| format!("search-searched.{it}"));
+    // On a busy machine a run can be undecided, and is then kept.
+    let report = std::fs::read(Path::new(&run.out()).join(&reports[1])).unwrap();
+    let report: serde_json::Value = serde_json::from_slice(&report).unwrap();
+    let runs = (report["runs"]["undecided"] != 0).then(|| "searched".to_owned());
+    let expected = Vec::from_iter(reports.into_iter().chain(runs));
+    assert_eq!(left, expected, "{text}");
 }
 
 #[test]
