@@ -78,7 +78,7 @@ impl Symptom {
     }
 }
 
-/// The signatures that tell a run's failures of a model apart. They all share one general signature.
+/// A distinct signature for each failure of a model in a run. They all share one general signature.
 pub(crate) fn list_model_signatures(run: &RunInfo, verdict: &RunVerdict) -> BTreeSet<Signature> {
     Symptom::list(verdict)
         .filter(|(it, anomaly)| has_model(&it.checker) && it.anomaly != anomaly.name)
