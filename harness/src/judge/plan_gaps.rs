@@ -61,11 +61,12 @@ pub(super) fn find_plan_gaps(
         evidence.faults_bitten.contains_key(fault)
     }));
     gaps.extend(find_unused_faults(plan, evidence));
-    let (ok, stalled) = (
-        evidence.total.ok,
+    // A follower's refusal takes as much of this machine as a success.
+    let (answered, stalled) = (
+        evidence.total.ok + evidence.total.fail,
         evidence.stood_still + evidence.waited_for_processor,
     );
-    if WorkGoal::of(plan).is_some_and(|goal| goal.is_starved(ok, stalled)) {
+    if WorkGoal::of(plan).is_some_and(|goal| goal.is_starved(answered, stalled)) {
         let text = "this machine was busy, and under half of the planned operations succeeded";
         gaps.push(Gap::new(GapKind::Unchecked, text).with_subject("busy machine"));
     }

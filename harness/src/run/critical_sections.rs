@@ -200,6 +200,11 @@ impl CriticalSections {
             || successors.any(|it| it.0 == process)
     }
 
+    pub(super) fn is_inside(&self, process: u64) -> bool {
+        let state = lock(&self.state);
+        state.inside.keys().any(|(owner, _)| *owner == process)
+    }
+
     /// Called when an operation is invoked. A client leaves the section when it invokes its release.
     pub fn invoked(&self, process: u64, operation: &Operation) {
         if is_release(operation) {

@@ -328,6 +328,12 @@ pub struct ClusterState {
     pub bitten: BTreeMap<String, u64>,
 }
 
+impl ClusterState {
+    pub(super) fn has_had_fault(&self) -> bool {
+        !self.active.is_empty() || !self.bitten.is_empty()
+    }
+}
+
 /// A fault that is injected and not yet healed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(transparent)]

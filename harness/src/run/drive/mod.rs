@@ -1,20 +1,23 @@
 //! Drives clients: takes an operation from the generator, records its invocation, passes it to a
 //! worker, and records its completion.
 //!
-//! One scheduler owns the generator; each thread of the workload is a worker task with its own
-//! [`Session`]. The scheduler handles completions before new invocations. An operation that is
+//! One scheduler owns the generator; each thread of the workload is a `worker` task with its own
+//! session. The scheduler handles completions before new invocations. An operation that is
 //! offered for a later time is dropped, and requested again then. At the end, the scheduler waits
 //! for all outstanding operations, which the plan's timeout bounds.
 //!
 //! The probes of obligations go before the operations of the workload (`steering`), and may take a
-//! client to another node (`routing`).
+//! client to another node (`routing`). If only some nodes serve, most clients follow them (`primaries`).
 //!
 //! A fault can pause clients inside a critical section ([`CriticalSections`]). Their next
 //! operations are held back, and recorded as invoked only when the client resumes, at the latest
 //! when the time is up.
 
+mod primaries;
 mod routing;
+mod setup_check;
 mod steering;
+mod worker;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,31 +25,22 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tribunal_nemesis::context::Clients as _;
 use tribunal_results::{EventBody, NodeId, Operation, Outcome, Process, Reason};
-use tribunal_targets::target::{LoginState, Session};
 use tribunal_workloads::generator::{
     ClientThreads, Completion, Generator, GeneratorContext, Offer, Proposal,
 };
 
+use self::primaries::is_about_data;
 use self::routing::Routing;
+pub(super) use self::setup_check::{SetupCheck, SetupFailure};
 pub(super) use self::steering::Steering;
+pub use self::worker::SessionFactory;
+use self::worker::{WorkerReport, WorkerRequest, cannot_start};
 use crate::program::clock::nanos;
 use crate::program::secrets;
 use crate::run::critical_sections::CriticalSections;
 use crate::run::recorder::Recorder;
 
 const PENDING_WAIT: Duration = Duration::from_millis(5);
-/// The reason codes that mean that a client's adapter program is not running.
-const ADAPTER_DOWN_CODES: [&str; 2] = ["no-adapter", "adapter-ended"];
-/// How many times a client tries to start its adapter, which may exit if its server is not ready yet.
-const CONNECT_ATTEMPTS: usize = 3;
-
-/// A thread index and the outcome of that thread's operation. `Err` holds the outcome to record if
-/// the worker task has died.
-type WorkerReport = (usize, Result<Outcome, Outcome>);
-
-/// The index of the node, the process, the operation, and what sets its deadline.
-type WorkerRequest = (usize, u64, Operation, Option<Arc<Steering>>);
-
 /// Where an operation comes from.
 #[derive(Default)]
 enum Origin {
@@ -78,9 +72,6 @@ struct Worker {
     outstanding: Option<(Proposal, Option<NodeId>, u64)>,
 }
 
-/// Opens a session with a node, given by its index, for a process.
-pub type SessionFactory = Arc<dyn Fn(usize, u64) -> Session + Send + Sync>;
-
 pub struct ClientDriver {
     threads: ClientThreads,
     pub(super) routing: Routing,
@@ -100,7 +91,9 @@ pub struct ClientDriver {
     connecting: mpsc::Receiver<Reason>,
     recorder: Arc<Recorder>,
     pub(super) steering: Option<Arc<Steering>>,
-    /// Whether the main workload runs, whose writes may be redirected, replaced or delayed.
+    /// While the system has never worked, this decides when the load ends.
+    pub(super) setup_check: Option<Arc<SetupCheck>>,
+    /// Whether the main workload runs, whose operations may be redirected, replaced or delayed.
     pub(super) is_under_load: bool,
 }
 
@@ -130,6 +123,7 @@ impl ClientDriver {
             connecting,
             recorder,
             steering: None,
+            setup_check: None,
             is_under_load: false,
         };
         for thread in 0..count {
@@ -196,7 +190,8 @@ impl ClientDriver {
                 self.record_completion(report, generator);
             }
             let now = self.recorder.clock().now();
-            let end = planned_end.saturating_add(nanos(overtime()));
+            let deadline = self.setup_check.as_ref().and_then(|it| it.deadline());
+            let end = deadline.unwrap_or_else(|| planned_end.saturating_add(nanos(overtime())));
             is_invoking = is_invoking && !*stop.borrow() && now < end && !self.recorder.is_lost();
             if !is_invoking {
                 // Resume all paused clients, since a paused client would otherwise keep the loop
@@ -254,6 +249,12 @@ impl ClientDriver {
             .clients
             .iter_mut()
             .for_each(|client| client.stays = false);
+        for thread in 0..self.workers.len() {
+            if !self.sections.is_inside(self.threads.process(thread)) {
+                let has_moved = self.routing.stop_following(thread);
+                self.threads.give_back(thread, has_moved);
+            }
+        }
         if let Some(steering) = &self.steering {
             steering.prober().cancel_round();
         }
@@ -327,6 +328,9 @@ impl ClientDriver {
         }: &Proposal,
     ) {
         let now = self.recorder.clock().now();
+        let has_followed = self.is_under_load
+            && !self.sections.is_inside(self.threads.process(*thread))
+            && self.routing.follow_primary(*thread, operation);
         let detour = self.steering.as_ref().and_then(|steering| {
             steering
                 .prober()
@@ -341,7 +345,7 @@ impl ClientDriver {
             .filter(|client| client.stays);
         let node = detour.or_else(|| client?.visit.clone());
         let has_moved = self.routing.direct(*thread, operation, node);
-        self.threads.give_back(*thread, has_moved);
+        self.threads.give_back(*thread, has_moved || has_followed);
     }
 
     async fn invoke_or_hold_back(&mut self, mut offered: Proposal, generator: &mut dyn Generator) {
@@ -468,8 +472,16 @@ impl ClientDriver {
         let operation = &proposal.operation;
         self.sections
             .completed(process, node.as_ref(), operation, &outcome);
+        let has_had_fault = self.recorder.cluster_state().has_had_fault();
+        self.routing
+            .record_outcome(thread, (operation, &outcome), has_had_fault);
         let body = EventBody::Complete(operation.clone(), outcome.clone());
-        let now = self.recorder.record(Process::Client(process), node, body);
+        let now = self
+            .recorder
+            .record(Process::Client(process), node.clone(), body);
+        if let Some(check) = &self.setup_check {
+            check.record(node.as_ref(), (operation, &outcome), (now, has_had_fault));
+        }
         // The generator must see the completion under the old process number. Only afterwards does
         // an indeterminate outcome give the thread a new one.
         self.threads.give_back(thread, false);
@@ -507,91 +519,17 @@ impl ClientDriver {
         }
     }
 
-    /// Starts the worker task of a thread. If `connect_errors` is given, the worker connects
-    /// immediately and sends any failure there. Otherwise it connects on its first operation.
     fn spawn_worker(
         &self,
         thread: usize,
         connect_errors: Option<mpsc::Sender<Reason>>,
     ) -> mpsc::Sender<WorkerRequest> {
-        let (requests, mut inbox) = mpsc::channel::<WorkerRequest>(1);
-        let (mut current_node, process) = (self.routing.home(thread), self.threads.process(thread));
-        let open = Arc::clone(&self.open);
-        let mut session = open(current_node, process);
-        let report = self.report.clone();
-        tokio::spawn(async move {
-            if let Some(connect_errors) = connect_errors {
-                if let Err(reason) = connect_with_retries(&mut session).await {
-                    let _ignored = connect_errors.send(reason).await;
-                }
-                register_credentials(&mut session);
-                drop(connect_errors);
-            }
-            let mut current = process;
-            while let Some((node, process, operation, steering)) = inbox.recv().await {
-                if node != current_node {
-                    session = session.moved(open(node, process));
-                    current_node = node;
-                }
-                if process != current {
-                    session.renumber(process);
-                    current = process;
-                }
-                let mut reply = WorkerReportGuard {
-                    thread,
-                    report: report.clone(),
-                    outcome: None,
-                };
-                let deadline = steering
-                    .as_ref()
-                    .and_then(|steering| steering.deadline_of_call(&operation));
-                reply.outcome = Some(session.perform_until(&operation, deadline).await);
-                register_credentials(&mut session);
-            }
-        });
-        requests
-    }
-}
-
-async fn connect_with_retries(session: &mut Session) -> Result<(), Reason> {
-    let mut connected = session.try_connect().await;
-    for _ in 1..CONNECT_ATTEMPTS {
-        if connected.as_ref().is_err_and(cannot_start) {
-            connected = session.try_connect().await;
-        }
-    }
-    connected
-}
-
-fn is_about_data(reason: &Reason) -> bool {
-    [Reason::REFUSAL, "precondition-failed", "lock-lost"].contains(&&*reason.code)
-}
-
-fn cannot_start(reason: &Reason) -> bool {
-    ADAPTER_DOWN_CODES.contains(&reason.code.as_ref()) || LoginState::is_rejection(reason)
-}
-
-/// Nodes may quote the tokens of a login in their errors and logs.
-fn register_credentials(session: &mut Session) {
-    for credentials in session.take_new_credentials() {
-        secrets::register_secrets(&credentials);
-    }
-}
-
-/// Sends a worker's outcome to the scheduler when it is dropped, so that the scheduler also hears
-/// from a worker that panics.
-struct WorkerReportGuard {
-    thread: usize,
-    report: mpsc::Sender<WorkerReport>,
-    outcome: Option<Outcome>,
-}
-
-impl Drop for WorkerReportGuard {
-    fn drop(&mut self) {
-        let outcome = self.outcome.take().ok_or_else(|| {
-            Outcome::Info(Reason::new("client-panicked", "the client's code panicked"))
-        });
-        // The channel has room for one report of each thread, and is closed only after the run.
-        let _closed = self.report.try_send((self.thread, outcome));
+        let identity = (
+            thread,
+            self.threads.process(thread),
+            self.routing.home(thread),
+        );
+        let (open, report) = (Arc::clone(&self.open), self.report.clone());
+        worker::spawn_worker(identity, open, report, connect_errors)
     }
 }

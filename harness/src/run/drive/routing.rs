@@ -1,11 +1,16 @@
 //! Chooses the node of each operation.
 //!
+//! If only the primary serves an operation, clients *follow* it. One client stays behind at each node, so
+//! that a new primary is found, and a deposed one is still asked.
+//!
 //! A client *visits* another node than its own to send a probe there, or to look for a leader that has
 //! moved. After such a search, it stays for as long as its operations are answered.
 
 use std::collections::BTreeMap;
 
-use tribunal_results::{NodeId, Operation};
+use tribunal_results::{NodeId, Operation, Outcome};
+
+use super::primaries::Primaries;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Whereabouts {
@@ -13,6 +18,10 @@ pub(super) struct Whereabouts {
     pub(super) invoked: u64,
     pub(super) visit: Option<NodeId>,
     pub(super) stays: bool,
+    /// The index of the node to which it has followed the primary.
+    primary: Option<usize>,
+    /// A subscription would end with its connection.
+    has_subscribed: bool,
 }
 
 #[derive(Debug)]
@@ -21,6 +30,7 @@ pub(in crate::run) struct Routing {
     /// After how many operations a client moves to the next node, if ever.
     moves_after: Option<u64>,
     pub(super) clients: Vec<Whereabouts>,
+    primaries: Primaries,
     /// The custom operations that go to other nodes than the clients' own. Each node has the index by
     /// which its sessions are opened.
     pub(in crate::run) routes: BTreeMap<String, Vec<(usize, NodeId)>>,
@@ -34,15 +44,64 @@ impl Routing {
             nodes,
             moves_after,
             clients: vec![Whereabouts::default(); count],
+            primaries: Primaries::default(),
             routes: BTreeMap::new(),
             node_arguments: BTreeMap::new(),
         }
     }
 
-    /// The index of the thread's own node.
+    /// The index of the thread's own node, or of the primary that it follows.
     pub(super) fn home(&self, thread: usize) -> usize {
+        let primary = self.clients.get(thread).and_then(|client| client.primary);
+        primary.unwrap_or_else(|| self.assigned_node(thread))
+    }
+
+    fn assigned_node(&self, thread: usize) -> usize {
         let invoked = self.clients.get(thread).map_or(0, |client| client.invoked);
         tribunal_workloads::node_of(thread, invoked, self.moves_after, self.nodes.len())
+    }
+
+    /// Whether the suite says where this operation goes.
+    fn has_fixed_node(&self, operation: &Operation) -> bool {
+        self.route_of(operation).is_some() || self.find_named_node(operation).is_some()
+    }
+
+    pub(super) fn record_outcome(
+        &mut self,
+        thread: usize,
+        call: (&Operation, &Outcome),
+        has_had_fault: bool,
+    ) {
+        if !self.has_fixed_node(call.0) {
+            let (node, _) = self.destination(thread, call.0);
+            self.primaries.record(node, call, has_had_fault);
+        }
+        if let Some(client) = self.clients.get_mut(thread) {
+            client.has_subscribed |= call.0.name() == "subscribe";
+        }
+    }
+
+    /// Moves a thread that holds no lock to a node that serves its next operation. Returns whether it must
+    /// become a new process.
+    pub(super) fn follow_primary(&mut self, thread: usize, operation: &Operation) -> bool {
+        let (own, current) = (self.assigned_node(thread), self.home(thread));
+        let can_move = thread >= self.nodes.len()
+            && !self.has_fixed_node(operation)
+            && !continues_session(operation);
+        let client = self.clients.get_mut(thread);
+        let Some(client) = client.filter(|client| can_move && !client.has_subscribed) else {
+            return false;
+        };
+        let node = self.primaries.choose(operation, own, current);
+        client.primary = (node != own).then_some(node);
+        node != current && self.moves_after.is_none()
+    }
+
+    /// Returns the thread to its own node. Returns whether it must become a new process.
+    pub(super) fn stop_following(&mut self, thread: usize) -> bool {
+        let client = self.clients.get_mut(thread);
+        let client = client.filter(|client| !client.has_subscribed);
+        client.is_some_and(|client| client.primary.take().is_some()) && self.moves_after.is_none()
     }
 
     /// Whether the thread can use this node without beginning a visit.
@@ -129,4 +188,19 @@ impl Routing {
             None => self.nodes.iter().position(|other| other == node),
         }
     }
+}
+
+/// Whether the operation refers to a ticket or a grant, which may belong to the client's connection.
+const fn continues_session(operation: &Operation) -> bool {
+    use Operation::{Acquire, GuardedWrite, Release, ReleasePermits, Renew};
+    matches!(
+        operation,
+        Acquire {
+            ticket: Some(_),
+            ..
+        } | Renew { .. }
+            | Release { .. }
+            | ReleasePermits { .. }
+            | GuardedWrite { .. }
+    )
 }

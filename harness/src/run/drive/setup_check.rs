@@ -1,0 +1,214 @@
+//! Decides whether a system works at all, before the first fault. Faults can show nothing on one that
+//! serves no call or accepts no write.
+
+use std::sync::Mutex;
+use std::time::Duration;
+
+use tribunal_results::{Nanos, NodeId, Operation, Outcome, Reason};
+
+use super::primaries::is_about_data;
+use crate::program::clock::nanos;
+use crate::program::lock;
+
+/// The errors that mean a mistake in the suite or the adapter, which no election cures.
+#[rustfmt::skip]
+const PERMANENT_ERRORS: [&str; 8] = [
+    "bad-answer", "adapter-protocol", "not-supported", "status-400", "status-401", "status-404",
+    "status-405", "status-415",
+];
+/// How long a system may give only those errors.
+const PERMANENT_ERROR_TIME: Duration = Duration::from_secs(3);
+
+#[derive(Clone, Debug)]
+pub(in crate::run) struct FailedCall {
+    pub(in crate::run) node: Option<NodeId>,
+    pub(in crate::run) operation: Operation,
+    pub(in crate::run) reason: Reason,
+}
+
+/// The calls that a system has failed since its start.
+#[derive(Clone, Debug)]
+pub(in crate::run) struct SetupFailure {
+    /// Whether other operations than writes were served.
+    pub(in crate::run) has_served: bool,
+    pub(in crate::run) failures: u64,
+    pub(in crate::run) duration: Duration,
+    pub(in crate::run) may_be_starting: bool,
+    /// The last call with the rarest error. Followers only refer to the leader, whose error says more.
+    pub(in crate::run) example: FailedCall,
+}
+
+#[derive(Debug, Default)]
+struct FailedCalls {
+    count: u64,
+    first_at: Option<Nanos>,
+    has_transient_error: bool,
+    /// The last failure at each node.
+    last: Vec<FailedCall>,
+}
+
+impl FailedCalls {
+    fn add(&mut self, call: FailedCall, now: Nanos) {
+        self.count += 1;
+        self.first_at.get_or_insert(now);
+        self.has_transient_error |= !PERMANENT_ERRORS.contains(&&*call.reason.code);
+        self.last.retain(|other| other.node != call.node);
+        self.last.push(call);
+    }
+
+    fn example(&self) -> Option<&FailedCall> {
+        let count = |call: &&FailedCall| {
+            let others = self.last.iter();
+            others.filter(|other| other.reason == call.reason).count()
+        };
+        self.last.iter().rev().min_by_key(count)
+    }
+}
+
+#[derive(Debug, Default)]
+struct SetupState {
+    has_served: bool,
+    has_written: bool,
+    has_had_fault: bool,
+    calls: FailedCalls,
+    writes: FailedCalls,
+    last_failure: Nanos,
+}
+
+impl SetupState {
+    /// The failures that keep the system from counting as working.
+    fn failures(&self) -> Option<&FailedCalls> {
+        let failures = if self.has_served {
+            &self.writes
+        } else {
+            &self.calls
+        };
+        (!self.has_written && !self.has_had_fault && failures.count > 0).then_some(failures)
+    }
+}
+
+#[derive(Debug)]
+pub(in crate::run) struct SetupCheck {
+    /// How long a system that is ready may take to serve, as for its first election.
+    limit: Duration,
+    state: Mutex<SetupState>,
+}
+
+impl SetupCheck {
+    pub(in crate::run) fn new(limit: Duration) -> Self {
+        Self {
+            limit,
+            state: Mutex::default(),
+        }
+    }
+
+    pub(super) fn record(
+        &self,
+        node: Option<&NodeId>,
+        (operation, outcome): (&Operation, &Outcome),
+        (now, has_had_fault): (Nanos, bool),
+    ) {
+        let (mut state, is_write) = (lock(&self.state), !operation.is_read_only());
+        state.has_had_fault = has_had_fault;
+        match outcome.reason() {
+            _ if state.has_written || has_had_fault => {}
+            None => (state.has_served, state.has_written) = (true, is_write),
+            // The user's own operation may be a write that the application has every right to refuse.
+            Some(reason) if is_about_data(reason) => state.has_served = true,
+            Some(reason) => {
+                let call = FailedCall {
+                    node: node.cloned(),
+                    operation: operation.clone(),
+                    reason: reason.clone(),
+                };
+                if is_write {
+                    state.writes.add(call.clone(), now);
+                }
+                state.calls.add(call, now);
+                if state.failures().is_some() {
+                    state.last_failure = now;
+                }
+            }
+        }
+    }
+
+    /// Whether calls have been failing since the start, and no fault can be the cause.
+    pub(in crate::run) fn is_failing(&self) -> bool {
+        lock(&self.state).failures().is_some()
+    }
+
+    /// If calls are failing, until when the system may begin to work.
+    pub(super) fn deadline(&self) -> Option<Nanos> {
+        let state = lock(&self.state);
+        let failures = state.failures()?;
+        let limit = match failures.has_transient_error || state.has_served {
+            true => self.limit,
+            false => self.limit.min(PERMANENT_ERROR_TIME),
+        };
+        Some(failures.first_at?.saturating_add(nanos(limit)))
+    }
+
+    /// When the last call failed before the system worked; 0 if none did.
+    pub(in crate::run) fn last_failure(&self) -> Nanos {
+        lock(&self.state).last_failure
+    }
+
+    pub(in crate::run) fn failure(&self) -> Option<SetupFailure> {
+        let state = lock(&self.state);
+        let failures = state.failures()?;
+        Some(SetupFailure {
+            has_served: state.has_served,
+            failures: failures.count,
+            duration: Duration::from_nanos(state.last_failure - failures.first_at?),
+            may_be_starting: failures.has_transient_error,
+            example: failures.example()?.clone(),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tribunal_results::Answer;
+
+    use super::*;
+
+    const SECOND: Nanos = 1_000_000_000;
+
+    /// The second at which the check gives up on a read and a write per second. `error` gives the
+    /// outcome of each, by its second and by whether it writes.
+    fn gives_up_at(
+        fault_at: u64,
+        error: impl Fn(u64, bool) -> Option<&'static str>,
+    ) -> Option<u64> {
+        let check = SetupCheck::new(Duration::from_secs(10));
+        (0..30).find(|second| {
+            let key = || "k".into();
+            let write = Operation::Write {
+                key: key(),
+                value: 1.into(),
+            };
+            for operation in [Operation::Read { key: key() }, write] {
+                let outcome = match error(*second, !operation.is_read_only()) {
+                    Some(code) => Outcome::Fail(Reason::new(code, "")),
+                    None => Outcome::Ok(Answer::Done),
+                };
+                let moment = (second * SECOND, *second >= fault_at);
+                check.record(None, (&operation, &outcome), moment);
+            }
+            check.deadline().is_some_and(|end| end <= second * SECOND)
+        })
+    }
+
+    #[test]
+    fn only_a_system_that_never_works_without_faults_is_broken() {
+        assert_eq!(gives_up_at(99, |_, _| Some("status-404")), Some(3));
+        assert_eq!(gives_up_at(99, |_, _| Some("status-503")), Some(10));
+        let read_only = |_, is_write: bool| is_write.then_some("status-405");
+        assert_eq!(gives_up_at(99, read_only), Some(10));
+        assert_eq!(gives_up_at(5, read_only), None);
+        let elects_late = |second, _| (second < 9).then_some("status-503");
+        assert_eq!(gives_up_at(99, elects_late), None);
+        let works_once = |second, _| (second > 0).then_some("status-404");
+        assert_eq!(gives_up_at(99, works_once), None);
+    }
+}

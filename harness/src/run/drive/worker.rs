@@ -1,0 +1,107 @@
+//! The task that performs the operations of one thread of the workload.
+
+use std::sync::Arc;
+
+use tokio::sync::mpsc;
+use tribunal_results::{Operation, Outcome, Reason};
+use tribunal_targets::target::{LoginState, Session};
+
+use super::steering::Steering;
+use crate::program::secrets;
+
+/// The reason codes that mean that a client's adapter program is not running.
+const ADAPTER_DOWN_CODES: [&str; 2] = ["no-adapter", "adapter-ended"];
+/// How many times a client tries to start its adapter, which may exit if its server is not ready yet.
+const CONNECT_ATTEMPTS: usize = 3;
+
+/// A thread index and the outcome of that thread's operation. `Err` holds the outcome to record if
+/// the worker task has died.
+pub(super) type WorkerReport = (usize, Result<Outcome, Outcome>);
+
+/// The index of the node, the process, the operation, and what sets its deadline.
+pub(super) type WorkerRequest = (usize, u64, Operation, Option<Arc<Steering>>);
+
+/// Opens a session with a node, given by its index, for a process.
+pub type SessionFactory = Arc<dyn Fn(usize, u64) -> Session + Send + Sync>;
+
+/// Starts the worker task of a thread, as this process at this node. If `connect_errors` is given, the
+/// worker connects immediately and sends any failure there. Otherwise it connects on its first operation.
+pub(super) fn spawn_worker(
+    (thread, process, mut current_node): (usize, u64, usize),
+    open: SessionFactory,
+    report: mpsc::Sender<WorkerReport>,
+    connect_errors: Option<mpsc::Sender<Reason>>,
+) -> mpsc::Sender<WorkerRequest> {
+    let (requests, mut inbox) = mpsc::channel::<WorkerRequest>(1);
+    let mut session = open(current_node, process);
+    tokio::spawn(async move {
+        if let Some(connect_errors) = connect_errors {
+            if let Err(reason) = connect_with_retries(&mut session).await {
+                let _ignored = connect_errors.send(reason).await;
+            }
+            register_credentials(&mut session);
+            drop(connect_errors);
+        }
+        let mut current = process;
+        while let Some((node, process, operation, steering)) = inbox.recv().await {
+            if node != current_node {
+                session = session.moved(open(node, process));
+                current_node = node;
+            }
+            if process != current {
+                session.renumber(process);
+                current = process;
+            }
+            let mut reply = WorkerReportGuard {
+                thread,
+                report: report.clone(),
+                outcome: None,
+            };
+            let deadline = steering
+                .as_ref()
+                .and_then(|steering| steering.deadline_of_call(&operation));
+            reply.outcome = Some(session.perform_until(&operation, deadline).await);
+            register_credentials(&mut session);
+        }
+    });
+    requests
+}
+
+async fn connect_with_retries(session: &mut Session) -> Result<(), Reason> {
+    let mut connected = session.try_connect().await;
+    for _ in 1..CONNECT_ATTEMPTS {
+        if connected.as_ref().is_err_and(cannot_start) {
+            connected = session.try_connect().await;
+        }
+    }
+    connected
+}
+
+pub(super) fn cannot_start(reason: &Reason) -> bool {
+    ADAPTER_DOWN_CODES.contains(&reason.code.as_ref()) || LoginState::is_rejection(reason)
+}
+
+/// Nodes may quote the tokens of a login in their errors and logs.
+fn register_credentials(session: &mut Session) {
+    for credentials in session.take_new_credentials() {
+        secrets::register_secrets(&credentials);
+    }
+}
+
+/// Sends a worker's outcome to the scheduler when it is dropped, so that the scheduler also hears
+/// from a worker that panics.
+struct WorkerReportGuard {
+    thread: usize,
+    report: mpsc::Sender<WorkerReport>,
+    outcome: Option<Outcome>,
+}
+
+impl Drop for WorkerReportGuard {
+    fn drop(&mut self) {
+        let outcome = self.outcome.take().ok_or_else(|| {
+            Outcome::Info(Reason::new("client-panicked", "the client's code panicked"))
+        });
+        // The channel has room for one report of each thread, and is closed only after the run.
+        let _closed = self.report.try_send((self.thread, outcome));
+    }
+}
