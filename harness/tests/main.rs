@@ -61,6 +61,8 @@ mod exports;
 #[cfg(target_os = "linux")]
 mod faults;
 #[cfg(target_os = "linux")]
+mod first_try;
+#[cfg(target_os = "linux")]
 mod flp;
 mod follow;
 mod gaps;

@@ -453,6 +453,7 @@ fn judge_as_planned(
         error: info.error.clone(),
         interrupted,
         frozen: None,
+        broken_setup: None,
     };
     let mut verdict = judge::conclude(plan, &judgement, &ending);
     crate::run::use_display_names(&info, &mut verdict);

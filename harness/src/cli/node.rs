@@ -1,4 +1,5 @@
-//! `tribunal node`, the host of an embedded store, and the commands that run inside the deterministic machine.
+//! `tribunal node`, the host of an embedded store, and the commands that record a run on the switch or
+//! inside the deterministic machine.
 
 use std::ffi::OsString;
 use std::net::SocketAddr;
@@ -7,11 +8,12 @@ use std::path::PathBuf;
 
 use clap::{Args, Command, FromArgMatches as _};
 use tribunal_results::NodeId;
+use tribunal_results::run::RunDir;
 use tribunal_targets::NodeSpec;
 use tribunal_targets::custom::embedded;
 
 use super::{CliResult, exit, stop};
-use crate::run::{deterministic, guest};
+use crate::run::{RecordingKind, SwitchRecording, deterministic, guest};
 use crate::vm;
 
 #[derive(Debug, Args)]
@@ -97,6 +99,34 @@ pub(super) fn run_node(args: NodeArgs) -> CliResult {
             args.stamp,
         ))
         .map_err(|e| usage!(e))?;
+    Ok(exit::PASS)
+}
+
+#[derive(Debug, Args)]
+pub(super) struct SwitchRecordArgs {
+    directory: PathBuf,
+    plan: PathBuf,
+    report: PathBuf,
+    #[arg(long)]
+    baseline: bool,
+    #[arg(long)]
+    quiet: bool,
+    #[arg(long)]
+    fail_fast: bool,
+}
+
+pub(super) fn record_on_switch(args: SwitchRecordArgs) -> CliResult {
+    let recording = SwitchRecording {
+        dir: RunDir::at(args.directory),
+        plan: args.plan,
+        kind: match args.baseline {
+            true => RecordingKind::Baseline,
+            false => RecordingKind::Run,
+        },
+        is_quiet: args.quiet,
+        fail_fast: args.fail_fast,
+    };
+    recording.run(&args.report, stop::watch_first_stop_signal)?;
     Ok(exit::PASS)
 }
 

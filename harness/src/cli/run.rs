@@ -361,7 +361,13 @@ async fn execute_plans(
             print_run_header(plan);
         }
         let measuring = match origins.get(&(plan.suite.clone(), plan.name.clone())) {
-            _ if args.only_baseline => Measuring::OnlyBaseline,
+            origin if args.only_baseline => {
+                let mut origin = origin.cloned().unwrap_or_default();
+                origin
+                    .stated
+                    .retain(|field| field != "fabric" || !args.choose_fabric);
+                Measuring::OnlyBaseline(origin)
+            }
             _ if stored.contains(plan) => Measuring::Nothing,
             origin => origin
                 .cloned()

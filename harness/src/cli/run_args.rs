@@ -64,6 +64,9 @@ pub(super) struct RunArgs {
     /// Only measure the baseline; a search does that once for each plan
     #[arg(long, hide = true)]
     pub(super) only_baseline: bool,
+    /// Treat the fabric of that baseline as open
+    #[arg(long, hide = true, requires = "only_baseline")]
+    pub(super) choose_fabric: bool,
     /// The saved failure of which this run is a trial. Its suite is temporary
     #[arg(long, hide = true, value_name = "FILE")]
     trial_of: Option<String>,

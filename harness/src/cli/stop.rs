@@ -86,6 +86,20 @@ pub(super) fn watch_stop_signals_with(
     Ok(stopped)
 }
 
+/// Returns a flag that turns true at the first signal. For a child process, which gets a Ctrl-C from both
+/// the terminal and its parent, and is killed when that parent exits.
+pub(super) fn watch_first_stop_signal() -> std::io::Result<watch::Receiver<bool>> {
+    let mut signals = SignalStreams::new()?;
+    let (stop, stopped) = watch::channel(false);
+    tokio::spawn(async move {
+        loop {
+            signals.next().await;
+            stop.send_replace(true);
+        }
+    });
+    Ok(stopped)
+}
+
 /// Exits this process immediately, without cleanup. The separate guard process then kills the nodes.
 #[expect(
     clippy::disallowed_methods,

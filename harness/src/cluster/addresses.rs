@@ -9,6 +9,7 @@
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::os::fd::OwnedFd;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 /// The maximum number of nodes in one block.
 pub const NODES_MAX: usize = 50;
@@ -72,10 +73,15 @@ impl AddressLayout {
     }
 }
 
-/// The index of the block to try first, derived from the process id. Knuth's multiplicative hash
-/// maps consecutive process ids to distant blocks.
+/// The index of the block to try first. Knuth's multiplicative hash maps consecutive process ids to
+/// distant blocks.
+///
+/// Each call gives another block. The closed connections of the last cluster keep its addresses busy for
+/// a minute, so a server without `SO_REUSEADDR` could not listen there.
 fn first_block_to_try() -> u32 {
-    std::process::id().wrapping_mul(0x9e37_79b1) >> 8
+    static CALLS: AtomicU32 = AtomicU32::new(0);
+    let calls = CALLS.fetch_add(1, Ordering::Relaxed) % (1 << 24);
+    (std::process::id().wrapping_mul(0x9e37_79b1) >> 8) + calls
 }
 
 /// The loopback addresses of one run. They stay reserved until this value is dropped and the guard
@@ -197,6 +203,12 @@ mod tests {
             let distinct: HashSet<_> = addresses.iter().collect();
             assert_eq!(distinct.len(), addresses.len(), "{layout:?}");
         }
+    }
+
+    #[test]
+    fn a_block_that_was_just_released_is_not_reserved_again() {
+        let reserve = || AddressBlock::reserve(None).unwrap().lock();
+        assert_ne!(reserve(), reserve());
     }
 
     #[test]

@@ -2,65 +2,96 @@
 //! faults cannot affect such a connection, so a run that has one ends as a harness error.
 //!
 //! Only this process (the fabric and probes) and the short commands that it runs may connect to a
-//! node's own address. A connection from any other process of the run bypasses the fabric.
-//! Detection needs `/proc`, and may miss connections shorter than [`SEARCH_INTERVAL`].
+//! node's own address. If the run has faults of links, nodes must also reach each other by their own
+//! links alone. Detection needs `/proc`, and may miss short connections; `traffic` finds those.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use procfs_core::net::TcpState;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
+use tribunal_nemesis::Processes as _;
+use tribunal_nemesis::fabric::{Fabric, FabricKind};
+use tribunal_results::NodeId;
+use tribunal_targets::Router as _;
 use tribunal_targets::custom::command::short_command;
 
+use super::traffic::{NodeProcesses, SocketTable};
 use super::{Cluster, procfs};
 use crate::program::clock::{RunClock, rest};
 use crate::program::lock;
 
 /// The shortest pause between two searches for connections that bypass the fabric.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(250);
+/// The same, during a close look at a baseline.
+const CLOSE_SEARCH_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The state of the searches of one run.
+struct BypassSearch {
+    cluster: Arc<Cluster>,
+    /// The proxies, if the run has faults of links.
+    faulty_links: Option<Arc<Fabric>>,
+    /// The connections on each link from a node that has completed, when it had just done so.
+    final_counts: Mutex<BTreeMap<(NodeId, NodeId), u64>>,
+    finding: Mutex<Option<String>>,
+}
 
 /// Searches periodically for connections that bypass the fabric, until the monitor is dropped.
 pub struct BypassMonitor {
-    cluster: Arc<Cluster>,
-    finding: Arc<Mutex<Option<String>>>,
+    search: Arc<BypassSearch>,
     task: JoinHandle<()>,
 }
 
 impl BypassMonitor {
     pub fn start(cluster: &Arc<Cluster>) -> Self {
-        let finding: Arc<Mutex<Option<String>>> = Arc::default();
-        let (watched, result) = (Arc::clone(cluster), Arc::clone(&finding));
-        let task = tokio::spawn(async move {
-            let (clock, mut pause) = (RunClock::start(), SEARCH_INTERVAL);
-            loop {
-                sleep(pause).await;
-                let started_at = clock.now();
-                let finding = find_bypass(&watched).await;
-                pause = rest(SEARCH_INTERVAL, clock.now() - started_at);
-                if let Some(description) = finding {
-                    tracing::error!("{description}");
-                    lock(&result).replace(description);
-                    return;
-                }
-            }
-        });
-        Self {
-            cluster: Arc::clone(cluster),
-            finding,
-            task,
-        }
+        Self::start_with(cluster, false)
     }
 
-    /// Searches one last time, and describes the first bypassing connection, if any.
-    pub async fn end(self) -> Option<String> {
-        self.task.abort();
-        let finding = lock(&self.finding).take();
-        match finding {
-            Some(finding) => Some(finding),
-            None => find_bypass(&self.cluster).await,
+    pub(crate) fn start_with(cluster: &Arc<Cluster>, has_link_faults: bool) -> Self {
+        let fabric = cluster.context.fabric.clone();
+        let search = Arc::new(BypassSearch {
+            cluster: Arc::clone(cluster),
+            faulty_links: fabric.filter(|it| has_link_faults && it.kind() == FabricKind::Proxy),
+            final_counts: Mutex::default(),
+            finding: Mutex::default(),
+        });
+        let periodic = Arc::clone(&search);
+        let task = tokio::spawn(async move {
+            let (clock, mut pause) = (RunClock::start(), SEARCH_INTERVAL);
+            while lock(&periodic.finding).is_none() {
+                sleep(pause).await;
+                let started_at = clock.now();
+                periodic.run(BypassSearch::find_any).await;
+                pause = rest(SEARCH_INTERVAL, clock.now() - started_at);
+            }
+        });
+        Self { search, task }
+    }
+
+    /// Searches the links between nodes far more often, so as to see short connections. Never returns.
+    pub(crate) async fn search_closely(&self) {
+        let processes = Arc::new(self.search.cluster.node_processes());
+        while self.search.faulty_links.is_some() && lock(&self.search.finding).is_none() {
+            let processes = Arc::clone(&processes);
+            let find = move |search: &BypassSearch| search.find_between_nodes(&processes);
+            self.search.run(find).await;
+            sleep(CLOSE_SEARCH_INTERVAL).await;
         }
+        std::future::pending().await
+    }
+
+    /// Searches now, and describes the first bypassing connection so far.
+    pub(crate) async fn search(&self) -> Option<String> {
+        self.search.run(BypassSearch::find_any).await;
+        lock(&self.search.finding).clone()
+    }
+
+    /// Searches one last time, and describes the problem and its fix, if there is one.
+    pub async fn end(self) -> Option<String> {
+        self.search().await.map(|finding| explain_bypass(&finding))
     }
 }
 
@@ -70,16 +101,73 @@ impl Drop for BypassMonitor {
     }
 }
 
-/// Runs [`Cluster::bypass`] on a blocking thread, since it reads `/proc`.
-async fn find_bypass(cluster: &Arc<Cluster>) -> Option<String> {
-    let cluster = Arc::clone(cluster);
-    let search = tokio::task::spawn_blocking(move || cluster.bypass());
-    search.await.ok().flatten()
+pub(crate) fn explain_bypass(finding: &str) -> String {
+    format!(
+        "{finding}: network faults cannot affect this traffic, so the run proves nothing; make nodes \
+         use the peer addresses that they are given, or set `fabric: switch`"
+    )
+}
+
+impl BypassSearch {
+    /// Runs `find` on a blocking thread, since it reads `/proc`, and keeps the first finding.
+    async fn run(self: &Arc<Self>, find: impl FnOnce(&Self) -> Option<String> + Send + 'static) {
+        let search = Arc::clone(self);
+        if lock(&self.finding).is_none()
+            && let Ok(Some(finding)) = tokio::task::spawn_blocking(move || find(&search)).await
+        {
+            tracing::error!("{finding}");
+            lock(&self.finding).get_or_insert(finding);
+        }
+    }
+
+    fn find_any(&self) -> Option<String> {
+        self.cluster.bypass().or_else(|| {
+            self.faulty_links.as_ref()?;
+            self.find_between_nodes(&self.cluster.node_processes())
+        })
+    }
+
+    /// Finds a connection from one node to another that does not use the link between the two.
+    fn find_between_nodes(&self, processes: &NodeProcesses) -> Option<String> {
+        let (fabric, table) = (self.faulty_links.as_ref()?, SocketTable::capture(processes));
+        let listeners = table.listeners();
+        let mut open = table
+            .sockets
+            .iter()
+            .filter(|it| it.state == TcpState::Established);
+        let found = open.find_map(|socket| {
+            let (from, address) = (table.owner(socket.inode)?, socket.remote);
+            let to = (listeners.node_at(address)).or_else(|| fabric.proxied_node(address))?;
+            (from != to && fabric.address(from, to) != Some(address))
+                .then(|| format!("{from} connects to {to} at {address}, not through its own proxy"))
+        });
+        found.or_else(|| self.find_inherited_link(fabric))
+    }
+
+    /// Finds a link that is still in use although its node has completed, as when a set-up step has
+    /// passed on the addresses that it was given.
+    fn find_inherited_link(&self, fabric: &Fabric) -> Option<String> {
+        let (nodes, mut counts) = (self.cluster.ids(), lock(&self.final_counts));
+        counts.retain(|(from, _), _| self.cluster.has_completed(from));
+        let completed = nodes.iter().filter(|node| self.cluster.has_completed(node));
+        let mut links = completed.flat_map(|from| nodes.iter().map(move |to| (from, to)));
+        let (from, to) = links.find(|(from, to)| {
+            let opened = fabric.counters(from, to).opened;
+            // The last connection of the node itself may be counted after its exit.
+            opened
+                > 1 + *counts
+                    .entry(((*from).clone(), (*to).clone()))
+                    .or_insert(opened)
+        })?;
+        Some(format!(
+            "{to} is reached at the address of a proxy that {from} has passed on"
+        ))
+    }
 }
 
 impl Cluster {
-    /// Finds a process of this run that is connected to a node directly, and describes the problem
-    /// and its fix. Nodes behind a switch cannot be bypassed.
+    /// Finds a process of this run that is connected to a node directly, and describes that
+    /// connection. Nodes behind a switch cannot be bypassed.
     pub fn bypass(&self) -> Option<String> {
         let reachable = self
             .nodes
@@ -120,9 +208,7 @@ impl Cluster {
     fn describe_bypass(&self, pid: u32, owner: &str, address: SocketAddr) -> String {
         let to = self.nodes.iter().find(|node| node.spec.listen == address);
         format!(
-            "process {pid} ({}) of {owner} is connected to {} at {address}, which bypasses the \
-             fabric: network faults cannot affect this connection, so the run proves nothing; make \
-             nodes use the peer addresses that they are given, or set `fabric: switch`",
+            "process {pid} ({}) of {owner} is connected to {} at {address}, which bypasses the proxies",
             procfs::process_name(pid),
             to.map_or("a node", |node| node.id()),
         )

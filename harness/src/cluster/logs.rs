@@ -156,6 +156,16 @@ impl NodeLogFiles {
     }
 }
 
+/// The last lines of all output of the node with this directory.
+pub(crate) fn last_log_lines(node: &Path) -> String {
+    NodeLogFiles::in_directory(node).last_lines(LogStart::default())
+}
+
+/// The first line in that output which reports an address in use.
+pub(crate) fn find_address_conflict(node: &Path) -> Option<String> {
+    NodeLogFiles::in_directory(node).find_address_in_use(LogStart::default())
+}
+
 /// Whether a line reports an address in use, in the wording of common runtimes and servers.
 fn reports_address_in_use(line: &str) -> bool {
     let line = line.to_lowercase();

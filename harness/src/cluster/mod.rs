@@ -7,13 +7,14 @@
 //! | `launch` | prepares and starts the process of a node |
 //! | `startup` | starts nodes in the order of their dependencies, and waits for them |
 //! | `restart` | decides what an exit means, and applies restart policies |
+//! | `restart_loop` | detects a service that never starts |
 //! | `signals` | terminates, pauses and resumes a node |
 //! | `ready`, `idle` | decides when a node is ready |
 //! | `spawn` | starts processes, from threads that live as long as the cluster |
 //! | [`guard`] | kills every node if the controller ends |
 //! | [`addresses`] | reserves loopback addresses |
 //! | `ownership` | which run and node a process belongs to; processes of killed runs |
-//! | `bypass` | finds connections that bypass the fabric |
+//! | `bypass`, `traffic` | find the connections and ports that bypass the proxies |
 //! | `pending_heals` | records the heal commands that a killed run would leave undone |
 //! | `starvation` | measures how long nodes waited for a CPU |
 //! | `mount` | mounts a FUSE layer for disk faults over a node's files |
@@ -48,23 +49,28 @@ mod processes;
 mod procfs;
 mod ready;
 mod restart;
+mod restart_loop;
 mod signals;
 mod spawn;
 mod startup;
 mod starvation;
 mod trace_stops;
+mod traffic;
 mod vdso;
 
 pub use self::addresses::{AddressBlock, AddressLayout, NODES_MAX};
 pub use self::bypass::BypassMonitor;
+pub(crate) use self::bypass::explain_bypass;
 #[cfg(target_os = "linux")]
 pub use self::container::unpack_images;
 pub use self::error::{ClusterError, UnreadyNode};
 pub use self::guard::{CleanupGuard, guard_main};
+pub(crate) use self::logs::{find_address_conflict, last_log_lines};
 pub use self::ownership::{
     OrphanProcess, ProcfsSocketOwners, hold, is_held, is_running, orphans, started,
 };
 pub use self::processes::{Cluster, ClusterSetup, can_break_disks, can_move_clocks};
 pub(crate) use self::procfs::{ProcessStat, numeric_entries};
 pub use self::starvation::StarvationTracker;
+pub(crate) use self::traffic::UnproxiedPort;
 pub(crate) use self::vdso::request_delay;

@@ -13,7 +13,7 @@ use std::path::Path;
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::Pid;
-use procfs_core::net::{TcpNetEntries, TcpNetEntry, TcpState};
+use procfs_core::net::{TcpNetEntries, TcpNetEntry, TcpState, UdpNetEntries};
 use procfs_core::process::{FDTarget, Schedstat};
 use procfs_core::{ExplicitSystemInfo, FromBufReadSI, FromRead};
 
@@ -229,23 +229,52 @@ fn read_listeners(table: &Path) -> Vec<TcpNetEntry> {
     parse_socket_table(text.as_bytes())
 }
 
+/// Parsing addresses needs only the byte order, so the other fields can be 0.
+const SYSTEM_INFO: ExplicitSystemInfo = ExplicitSystemInfo {
+    boot_time_secs: 0,
+    ticks_per_second: 0,
+    page_size: 0,
+    is_little_endian: cfg!(target_endian = "little"),
+};
+
 fn parse_socket_table(table: impl BufRead) -> Vec<TcpNetEntry> {
-    // Parsing addresses needs only the byte order, so the other fields can be 0.
-    let system_info = ExplicitSystemInfo {
-        boot_time_secs: 0,
-        ticks_per_second: 0,
-        page_size: 0,
-        is_little_endian: cfg!(target_endian = "little"),
-    };
-    let entries = TcpNetEntries::from_buf_read(table, &system_info);
+    let entries = TcpNetEntries::from_buf_read(table, &SYSTEM_INFO);
     entries.map_or_else(|_| Vec::new(), |entries| entries.0)
 }
 
-fn tcp_sockets() -> impl Iterator<Item = TcpNetEntry> {
-    let tables = ["/proc/net/tcp", "/proc/net/tcp6"];
-    tables
+pub(super) struct TcpSocket {
+    pub(super) local: SocketAddr,
+    pub(super) remote: SocketAddr,
+    pub(super) state: TcpState,
+    /// 0 if no process has the socket open.
+    pub(super) inode: u64,
+}
+
+pub(super) fn tcp_socket_table() -> Vec<TcpSocket> {
+    let tables = ["/proc/net/tcp", "/proc/net/tcp6"].into_iter();
+    let entries = tables.flat_map(|table| read_sockets(Path::new(table)));
+    let sockets = entries.map(|entry| TcpSocket {
+        local: unmap_ipv4(entry.local_address),
+        remote: unmap_ipv4(entry.remote_address),
+        state: entry.state,
+        inode: entry.inode,
+    });
+    sockets.collect()
+}
+
+/// The address and the inode of each UDP socket that accepts datagrams from anywhere.
+pub(super) fn udp_listeners() -> Vec<(SocketAddr, u64)> {
+    let tables = ["/proc/net/udp", "/proc/net/udp6"]
         .into_iter()
-        .flat_map(|table| read_sockets(Path::new(table)))
+        .flat_map(File::open);
+    let tables =
+        tables.flat_map(|it| UdpNetEntries::from_buf_read(BufReader::new(it), &SYSTEM_INFO));
+    let listening = tables
+        .flat_map(|it| it.0)
+        .filter(|it| it.remote_address.port() == 0);
+    listening
+        .map(|it| (unmap_ipv4(it.local_address), it.inode))
+        .collect()
 }
 
 /// Converts an IPv4-mapped IPv6 address to IPv4.
@@ -274,20 +303,16 @@ pub(super) fn has_listener(network: &Path) -> bool {
 
 /// The inode of the socket at `near` that is connected to `far`, while a process has it open.
 pub(super) fn connection_inode(near: SocketAddr, far: SocketAddr) -> Option<u64> {
-    let has_endpoints = |socket: &TcpNetEntry| {
-        (
-            unmap_ipv4(socket.local_address),
-            unmap_ipv4(socket.remote_address),
-        ) == (near, far)
-    };
-    let found = tcp_sockets().find(has_endpoints)?;
+    let mut sockets = tcp_socket_table().into_iter();
+    let found = sockets.find(|socket| (socket.local, socket.remote) == (near, far))?;
     (found.inode != 0).then_some(found.inode)
 }
 
 /// The established connections to these addresses: the remote address and the client socket's inode.
 pub(super) fn connections_to(addresses: &[SocketAddr]) -> Vec<(SocketAddr, u64)> {
-    let open = tcp_sockets().filter(|socket| socket.state == TcpState::Established);
-    let targets = open.map(|socket| (unmap_ipv4(socket.remote_address), socket.inode));
+    let sockets = tcp_socket_table().into_iter();
+    let open = sockets.filter(|socket| socket.state == TcpState::Established);
+    let targets = open.map(|socket| (socket.remote, socket.inode));
     // The kernel may list a row twice if the table changes meanwhile.
     let found: BTreeSet<_> = targets.filter(|(to, _)| addresses.contains(to)).collect();
     found.into_iter().collect()

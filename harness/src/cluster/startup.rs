@@ -69,6 +69,7 @@ impl Cluster {
             biased;
             result = all_started => result,
             () = interrupted => Ok(()),
+            error = self.detect_restart_loop() => Err(error),
         }
     }
 

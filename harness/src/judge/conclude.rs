@@ -26,6 +26,9 @@ pub struct ExecutionOutcome {
     pub interrupted: bool,
     /// The anomaly at which the nodes were paused, if they were.
     pub frozen: Option<FrozenRun>,
+    /// Why the run ended before its first fault, if the system did not work.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub broken_setup: Option<String>,
 }
 
 /// A run whose nodes are paused at the first anomaly.
@@ -41,7 +44,7 @@ pub fn conclude(plan: &Plan, judgement: &Judgement, execution: &ExecutionOutcome
     let mut judgement = unsettled.unwrap_or_else(|| judgement.clone());
     withdraw_effects_of_full_disk(plan, &mut judgement, execution);
     let gates = gates::judge(&plan.gates, &judgement.evidence);
-    if execution.error.is_none() && judgement.error.is_none() {
+    if execution.error.is_none() && judgement.error.is_none() && execution.broken_setup.is_none() {
         add_run_gaps(plan, &mut judgement, &gates);
     }
     let gaps = Vec::from_iter(judgement.verdicts.iter().flat_map(Verdict::all_gaps));
@@ -250,7 +253,8 @@ fn describe_ending(
         let claim = "the run was interrupted; no violation was found up to that point".into();
         return conclusion(ResultClass::Interrupted, "interrupted", claim);
     }
-    None
+    let claim = execution.broken_setup.clone()?;
+    conclusion(ResultClass::Insufficient, "insufficient", claim)
 }
 
 /// The conclusion for a run that finished without an anomaly.
@@ -402,9 +406,9 @@ mod tests {
 
     fn endings() -> [ExecutionOutcome; 3] {
         let outcome = |error: Option<&str>, interrupted| ExecutionOutcome {
-            frozen: None,
             error: error.map(str::to_owned),
             interrupted,
+            ..ExecutionOutcome::default()
         };
         [
             outcome(None, false),

@@ -1,28 +1,28 @@
-//! Drives a short load, judges its record, and replaces that record by its measurements.
+//! Drives a short load, judges its record, and replaces that record by the profile of the system.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::Context as _;
-use tokio::sync::watch;
+use tribunal_nemesis::fabric::{FabricKind, UsedLink};
 use tribunal_results::history::request::ObservedRequest;
 use tribunal_results::options::HumanDuration;
 use tribunal_results::run::RunDir;
-use tribunal_results::{Answer, Call, History, LockGrant, Nanos, NodeState, Outcome};
-use tribunal_targets::custom::command::groups::group_of;
+use tribunal_results::{Answer, Call, History, LockGrant, Nanos, NodeId, NodeState, Outcome};
 use tribunal_workloads::Generator;
 use walkdir::WalkDir;
 
 use super::context::ActiveRun;
+use super::diagnosis::SetupFindings;
 use super::drive::ClientDriver;
 use super::obligations::ok_and_total_counts;
-use super::recorder::Recorder;
-use super::requests::ObservedRequests;
+use super::recorded::{RecordedRun, ShelvedRecord};
+use super::resources::RunningSystem;
+use crate::cluster::{UnproxiedPort, explain_bypass};
 use crate::judge::{self, ExecutionOutcome};
 use crate::record;
-use crate::suite::baseline::{Baseline, OperationBaseline};
 use crate::suite::plan::{Plan, node_names};
+use crate::suite::system_profile::{OperationProfile, SystemProfile, group_name};
 
 /// The load lasts for the first time, and up to the second until it has this many answers.
 const TIME: [Duration; 2] = [Duration::from_millis(700), Duration::from_secs(3)];
@@ -37,20 +37,68 @@ const WAITING_OPERATIONS: [&str; 6] = [
     "poll",
 ];
 
-pub(crate) fn baseline_file(dir: &RunDir) -> PathBuf {
+pub(crate) fn profile_file(dir: &RunDir) -> PathBuf {
     dir.path().join("measured.json")
 }
 
+pub(super) fn write_profile(dir: &RunDir, profile: &SystemProfile) -> anyhow::Result<()> {
+    Ok(dir.write(&profile_file(dir), &serde_json::to_vec_pretty(profile)?)?)
+}
+
+/// What a baseline shows besides its record.
+#[derive(Default)]
+pub(super) struct BaselineObservations {
+    links: Vec<UsedLink>,
+    unproxied: Option<UnproxiedPort>,
+    /// When the system began to work.
+    works_since: Nanos,
+}
+
+impl BaselineObservations {
+    /// Adds the ports without a proxy to `findings`. Fails if the nodes depend on one of them.
+    pub(super) fn judge_traffic(&self, findings: &mut SetupFindings) -> anyhow::Result<()> {
+        let Some(port) = self
+            .unproxied
+            .as_ref()
+            .filter(|_| findings.unproxied.is_none())
+        else {
+            return Ok(());
+        };
+        findings.unproxied = Some(port.description.clone());
+        anyhow::ensure!(!port.is_for_peers, explain_bypass(&port.description));
+        Ok(())
+    }
+}
+
 pub(super) async fn drive(
+    run: ActiveRun<'_>,
+    system: &RunningSystem<'_>,
     clients: &mut ClientDriver,
     generator: &mut dyn Generator,
-    recorder: &Recorder,
-    mut stop: watch::Receiver<bool>,
-) {
-    let time = || TIME[usize::from(ok_and_total_counts(recorder).1 < CALLS_MIN)];
-    clients
-        .run_for_at_least(Duration::ZERO, time, generator, &mut stop)
-        .await;
+) -> BaselineObservations {
+    let (fabric, mut stop) = (system.fabric, run.context.stop.clone());
+    let needs_survey = fabric.kind() == FabricKind::Proxy && run.plan.breaks_peer_links();
+    let survey = needs_survey.then(|| system.cluster.begin_survey(fabric));
+    let start = system.recorder.clock().now();
+    let works_since = || {
+        system
+            .setup_check
+            .as_ref()
+            .map_or(0, |it| it.last_failure())
+    };
+    let time = || {
+        TIME[usize::from(ok_and_total_counts(system.recorder).1 < CALLS_MIN)]
+            + Duration::from_nanos(works_since().saturating_sub(start))
+    };
+    tokio::select! {
+        () = clients.run_for_at_least(Duration::ZERO, time, generator, &mut stop) => {}
+        () = system.bypass.search_closely() => {}
+    }
+    BaselineObservations {
+        links: fabric.used_links(),
+        unproxied: survey.and_then(|survey| system.cluster.end_survey(&survey, fabric)),
+        works_since: works_since(),
+    }
 }
 
 async fn has_violation(run: ActiveRun<'_>) -> bool {
@@ -62,35 +110,35 @@ async fn has_violation(run: ActiveRun<'_>) -> bool {
     verdicts.iter().any(|verdict| !verdict.anomalies.is_empty())
 }
 
-/// Replaces the record by its baseline, unless the run has failed.
+/// Replaces the record by its profile, unless the run has failed. The run itself then starts with empty
+/// nodes.
 pub(super) async fn conclude(
     run: ActiveRun<'_>,
-    mut ending: ExecutionOutcome,
-    requests: ObservedRequests,
-) -> Result<Baseline, (ExecutionOutcome, ObservedRequests)> {
+    mut recorded: RecordedRun,
+    observed: BaselineObservations,
+) -> RecordedRun {
     if let Err(error) = std::fs::write(judge::unsettled::marker_file(run.dir), "") {
-        ending
-            .error
-            .get_or_insert(format!("cannot mark the record as a baseline: {error}"));
+        let text = format!("cannot mark the record as a baseline: {error}");
+        recorded.ending.error.get_or_insert(text);
     }
-    if ending == ExecutionOutcome::default() && !has_violation(run).await {
-        let measured = measure(run.plan, run.dir, &requests.0).and_then(|baseline| {
-            baseline
-                .iter()
-                .try_for_each(|baseline| replace_record(run.dir, baseline))?;
-            Ok(baseline)
-        });
-        match measured {
-            Ok(Some(baseline)) => return Ok(baseline),
-            Ok(None) => {}
-            Err(error) => ending.error = Some(format!("cannot measure the baseline: {error:#}")),
+    if recorded.ending == ExecutionOutcome::default() && !has_violation(run).await {
+        let unproxied = observed.unproxied.clone();
+        let measured = measure(run.plan, run.dir, &recorded.requests.0, observed);
+        if let (Some(port), Ok(Some(profile))) = (unproxied, &measured)
+            && profile.has_isolated_node(&node_names(run.plan))
+        {
+            recorded.ending.error = Some(explain_bypass(&port.description));
+            return recorded;
+        }
+        let discard = |profile| ShelvedRecord::take(run.dir).map(|_| profile);
+        match measured.and_then(|profile| profile.map(discard).transpose()) {
+            Ok(profile) => recorded.profile = profile,
+            Err(error) => {
+                recorded.ending.error = Some(format!("cannot measure the baseline: {error:#}"));
+            }
         }
     }
-    Err((ending, requests))
-}
-
-fn group_name(node: &str) -> String {
-    group_of(node).unwrap_or_default().to_owned()
+    recorded
 }
 
 fn latency(call: &Call) -> Nanos {
@@ -107,7 +155,9 @@ fn measure_startup(history: &History) -> BTreeMap<String, HumanDuration> {
         if event.state == NodeState::Starting {
             starting.insert(&event.node, *time);
         } else if let Some(start) = starting.remove(&event.node) {
-            let longest: &mut Nanos = longest.entry(group_name(&event.node)).or_default();
+            let longest: &mut Nanos = longest
+                .entry(group_name(&event.node).to_owned())
+                .or_default();
             *longest = (time - start).max(*longest);
         }
     }
@@ -117,28 +167,26 @@ fn measure_startup(history: &History) -> BTreeMap<String, HumanDuration> {
         .collect()
 }
 
-fn measure_operations(calls: &[Call], seconds: f64) -> BTreeMap<String, OperationBaseline> {
-    let mut kinds: BTreeMap<&str, Vec<Nanos>> = BTreeMap::new();
+fn measure_operations(calls: &[Call], seconds: f64) -> BTreeMap<String, OperationProfile> {
+    let mut kinds: BTreeMap<&str, (Vec<Nanos>, BTreeSet<NodeId>)> = BTreeMap::new();
     for call in calls.iter().filter(|call| !call.is_info()) {
-        kinds
-            .entry(call.operation.name())
-            .or_default()
-            .push(latency(call));
+        let (latencies, servers) = kinds.entry(call.operation.name()).or_default();
+        latencies.push(latency(call));
+        servers.extend(call.node.clone().filter(|_| call.is_ok()));
     }
-    let measure = |(name, mut latencies): (&str, Vec<Nanos>)| {
+    let measure = |(name, (mut latencies, servers)): (&str, (Vec<Nanos>, _))| {
         latencies.sort_unstable();
         let rank = if WAITING_OPERATIONS.contains(&name) {
             0
         } else {
             latencies.len() * 9 / 10
         };
-        (
-            name.to_owned(),
-            OperationBaseline {
-                latency: in_micros(latencies[rank]),
-                rate: latencies.len() as f64 / seconds,
-            },
-        )
+        let profile = OperationProfile {
+            latency: in_micros(latencies[rank]),
+            rate: latencies.len() as f64 / seconds,
+            servers,
+        };
+        (name.to_owned(), profile)
     };
     kinds.into_iter().map(measure).collect()
 }
@@ -150,12 +198,23 @@ fn has_files(folder: &Path) -> bool {
         .any(|entry| entry.file_type().is_file())
 }
 
+/// The groups whose nodes have left files in this run.
+pub(crate) fn find_writing_groups(plan: &Plan, dir: &RunDir) -> BTreeSet<String> {
+    // The files of containers are in layers and volumes.
+    let is_writing = |node: &String| {
+        !plan.container_images().is_empty() || has_files(&dir.node(node).join("data"))
+    };
+    let writers = node_names(plan).into_iter().filter(is_writing);
+    writers.map(|node| group_name(&node).to_owned()).collect()
+}
+
 /// Returns `None` if a node exited. The record then shows a violation, and must be kept.
 fn measure(
     plan: &Plan,
     dir: &RunDir,
     requests: &[ObservedRequest],
-) -> anyhow::Result<Option<Baseline>> {
+    observed: BaselineObservations,
+) -> anyhow::Result<Option<SystemProfile>> {
     let history = record::history(&dir.history())?.history;
     let (calls, events) = (history.calls(), history.node_events());
     if events
@@ -164,11 +223,14 @@ fn measure(
     {
         return Ok(None);
     }
-    let start = calls.first().map_or(0, |call| call.invoked.time);
+    let first_call = calls.first().map_or(0, |call| call.invoked.time);
     let ready = events
         .iter()
-        .rfind(|(time, _)| *time <= start)
-        .map_or(start, |(time, _)| *time);
+        .rfind(|(time, _)| *time <= first_call)
+        .map_or(first_call, |(time, _)| *time);
+    // The quick failures before the first election say nothing about the speed of the system.
+    let start = first_call.max(observed.works_since);
+    let calls = &calls[calls.partition_point(|call| call.invoked.time < start)..];
     // The last calls end one by one, so only the time until the last invocation has the full load.
     let end = calls
         .last()
@@ -182,50 +244,23 @@ fn measure(
         Outcome::Ok(Answer::Grant(grant)) => Some(grant.lease_ms),
         _ => None,
     });
-    // The files of containers are in layers and volumes.
-    let is_writing = |node: &String| {
-        !plan.container_images().is_empty() || has_files(&dir.node(node).join("data"))
-    };
-    Ok(Some(Baseline {
+    Ok(Some(SystemProfile {
         startup: measure_startup(&history),
+        warm_up: in_micros(start - first_call),
         clients: plan.clients,
-        connect_seconds: (start - ready) as f64 / 1e9,
+        connect_seconds: (first_call - ready) as f64 / 1e9,
         concurrency: busy as f64 / (end - start) as f64,
         operations: measure_operations(calls, (end - start) as f64 / 1e9),
         lease: leases
             .max()
             .filter(|lease| *lease != LockGrant::UNLIMITED)
             .map(HumanDuration::millis),
-        writing_groups: node_names(plan)
-            .into_iter()
-            .filter(is_writing)
-            .map(|node| group_name(&node))
-            .collect(),
+        fabric_choice: None,
+        links: observed.links,
+        writing_groups: find_writing_groups(plan, dir),
         parsed_groups: requests
             .iter()
-            .map(|request| group_name(&request.to))
+            .map(|request| group_name(&request.to).to_owned())
             .collect(),
     }))
-}
-
-/// The run itself then starts with empty nodes.
-fn replace_record(dir: &RunDir, baseline: &Baseline) -> anyhow::Result<()> {
-    // Moving also works for files that a container has left under another user.
-    let discarded = tempfile::tempdir_in(dir.path())?;
-    for (path, index) in [
-        dir.history(),
-        dir.messages(),
-        dir.nodes(),
-        record::clients_dir(dir),
-        judge::unsettled::marker_file(dir),
-    ]
-    .iter()
-    .zip(0..)
-    {
-        if path.exists() {
-            std::fs::rename(path, discarded.path().join(format!("{index}")))
-                .with_context(|| format!("cannot remove {}", path.display()))?;
-        }
-    }
-    Ok(dir.write(&baseline_file(dir), &serde_json::to_vec_pretty(baseline)?)?)
 }

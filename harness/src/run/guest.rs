@@ -19,12 +19,12 @@ use super::deterministic::interleavings::InterleavingProcess;
 use super::deterministic::{
     ENDING, GuestReport, LOOKUPS, extract_variables, uses_external_programs,
 };
-use super::execute::{prepare_load, run_load, tear_down};
 use super::leftovers::LeftoverRegister;
 use super::load::build_triggers;
 use super::logging;
 use super::resources::RunResources;
 use super::status::StatusDisplay;
+use super::steps::{prepare_load, run_load, tear_down};
 use crate::judge::FrozenRun;
 use crate::program::new_runtime;
 use crate::suite::plan::Plan;

@@ -2,7 +2,7 @@
 //!
 //! To follow a run, read in this order:
 //!
-//! 1. start: `execute`, which lists all steps; `directory`, `resources`, `network`; then `processes`
+//! 1. start: `execute`, which lists all steps; `steps`, `directory`, `resources`, `network`; then `processes`
 //!    and `node` in [`cluster`](crate::cluster)
 //! 2. clients: `load`, [`drive`], [`recorder`]
 //! 3. faults: `conduct` in `nemesis/src/schedule`; `node_monitors`
@@ -10,8 +10,10 @@
 //!
 //! | module | what it does |
 //! |---|---|
-//! | `execute` | the steps of a run |
+//! | `execute`, `steps` | the order of baseline, run and report; the steps of one recording |
 //! | `baseline` | measures the system before the run |
+//! | `recorded`, `diagnosis` | the outcome of a recording; explains a set-up that does not work |
+//! | `switch_process`, `switch_child` | moves a run to the switch if the proxies do not suffice |
 //! | `context` | the inputs and outcome of a run; runtimes; phase timing |
 //! | `directory` | the run directory, with plan and `run.json` |
 //! | `resources` | opens the record and the network, starts the nodes, and releases them all |
@@ -43,6 +45,7 @@ mod bursts;
 mod context;
 pub mod critical_sections;
 pub mod deterministic;
+mod diagnosis;
 pub(crate) mod directory;
 pub mod drive;
 mod execute;
@@ -55,6 +58,7 @@ mod network;
 mod node_monitors;
 mod obligations;
 mod probe;
+mod recorded;
 pub mod recorder;
 mod redact;
 mod report;
@@ -62,8 +66,11 @@ mod requests;
 mod resources;
 pub mod stalls;
 pub mod status;
+mod steps;
+mod switch_child;
+mod switch_process;
 
-pub(crate) use self::baseline::baseline_file;
+pub(crate) use self::baseline::{find_writing_groups, profile_file};
 pub use self::context::{ControllerRuntimes, RunContext, RunOutcome};
 pub(crate) use self::directory::use_display_names;
 pub use self::directory::version;
@@ -71,6 +78,8 @@ pub use self::execute::execute;
 pub(crate) use self::execute::{Measuring, execute_with};
 pub use self::load::program;
 pub(crate) use self::load::workload_context;
+pub(crate) use self::recorded::RecordingKind;
+pub(crate) use self::switch_child::SwitchRecording;
 pub use crate::judge::{ExecutionOutcome, FrozenRun};
 pub use crate::suite::plan::node_names;
 

@@ -23,9 +23,17 @@ pub(super) fn should_log(plan: &Plan) -> bool {
 
 /// Writes `requests.jsonl`, unless the run passed without an anomaly. A failure is only logged,
 /// since no verdict depends on the file.
-pub(super) fn store_log(dir: &RunDir, verdict: &RunVerdict, (requests, dropped): ObservedRequests) {
-    let is_clean = verdict.class == ResultClass::Pass && verdict.headline().is_none();
-    if is_clean || requests.is_empty() {
+pub(super) fn store_log(dir: &RunDir, verdict: &RunVerdict, observed: ObservedRequests) {
+    if verdict.class == ResultClass::Pass && verdict.headline().is_none() {
+        // The file exists only if another process has recorded the run.
+        let _ignored = std::fs::remove_file(dir.requests());
+    } else {
+        write_log(dir, observed);
+    }
+}
+
+pub(super) fn write_log(dir: &RunDir, (requests, dropped): ObservedRequests) {
+    if requests.is_empty() {
         return;
     }
     // The log must not take the space that the reports need.

@@ -20,6 +20,8 @@ use tribunal_targets::node::service::lifecycle::StartCondition;
 use super::assertions::AssertionCollector;
 use super::context::{ActiveRun, PhaseTimer};
 use super::critical_sections::CriticalSections;
+use super::diagnosis::{SetupFindings, build_setup_check};
+use super::drive::SetupCheck;
 use super::network::RunNetwork;
 use super::node_names;
 use super::recorder::Recorder;
@@ -44,6 +46,8 @@ pub(super) struct RunResources {
     network: Option<RunNetwork>,
     assertions: Option<AssertionCollector>,
     nodes: Option<(Arc<Cluster>, BypassMonitor)>,
+    setup_check: Option<Arc<SetupCheck>>,
+    has_started: bool,
 }
 
 /// A system whose nodes are ready.
@@ -53,6 +57,8 @@ pub(super) struct RunningSystem<'a> {
     pub(super) stalls: &'a StallMonitor,
     pub(super) fabric: &'a Arc<Fabric>,
     pub(super) cluster: &'a Arc<Cluster>,
+    pub(super) bypass: &'a BypassMonitor,
+    pub(super) setup_check: Option<Arc<SetupCheck>>,
     /// Where the nemesis reports faults. The record cannot end before all clones are dropped.
     pub(super) fault_reports: mpsc::Sender<FaultEvent>,
 }
@@ -113,17 +119,27 @@ impl RunResources {
             };
             let fabric = Some(Arc::clone(&network.fabric));
             let cluster = Cluster::start_until(setup, fabric, interrupted).await?;
-            let bypass = BypassMonitor::start(&cluster);
-            let (cluster, _) = &*nodes.insert((cluster, bypass));
+            let bypass = BypassMonitor::start_with(&cluster, plan.breaks_peer_links());
+            let (cluster, bypass) = &*nodes.insert((cluster, bypass));
             let watched = stalls.watch_nodes(cluster);
             watched.context("cannot monitor the CPU")?;
             let ready = wait_ready(cluster, stalls, cluster.startup_limit(plan.ready.0));
+            let ready = async {
+                tokio::select! {
+                    result = ready => result,
+                    error = cluster.detect_restart_loop() => Err(error),
+                }
+            };
             let ready = unless_stopped(&mut stop, ready).await;
             cluster.sync_setup();
-            anyhow::Ok(ready.transpose()?.map(|()| cluster))
+            anyhow::Ok(ready.transpose()?.map(|()| (cluster, bypass)))
         };
         let started = phases.measure("startup", started).await?;
-        Ok(started.map(|cluster| RunningSystem {
+        self.has_started = started.is_some();
+        self.setup_check = build_setup_check(plan).map(Arc::new);
+        Ok(started.map(|(cluster, bypass)| RunningSystem {
+            bypass,
+            setup_check: self.setup_check.clone(),
             target,
             recorder,
             stalls,
@@ -131,6 +147,17 @@ impl RunResources {
             cluster,
             fault_reports: reports.faults,
         }))
+    }
+
+    pub(super) async fn inspect_setup(&self) -> SetupFindings {
+        SetupFindings {
+            has_started: self.has_started,
+            failure: self.setup_check.as_ref().and_then(|check| check.failure()),
+            unproxied: match &self.nodes {
+                Some((_, bypass)) => bypass.search().await,
+                None => None,
+            },
+        }
     }
 
     /// Releases everything in reverse order, and returns the errors.

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
+use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use tribunal_results::report::text::{count, describe_failures, duration, some_of};
 use tribunal_results::{Nanos, NodeState};
 
@@ -51,6 +51,7 @@ enum DisplayMode {
 
 /// The lines on a terminal: phase and operations; then nodes, faults and evidence.
 struct StatusLines {
+    all: MultiProgress,
     head: ProgressBar,
     more: [ProgressBar; 3],
 }
@@ -68,6 +69,7 @@ impl StatusLines {
         let lines = Self {
             head: line("{spinner} {wide_msg}"),
             more: [line("{wide_msg}"), line("{wide_msg}"), line("{wide_msg}")],
+            all,
         };
         lines.head.enable_steady_tick(LIVE_INTERVAL);
         lines
@@ -115,6 +117,23 @@ impl StatusDisplay {
             DisplayMode::Plain(_) => note!("{line}"),
             DisplayMode::Quiet => {}
         }
+    }
+
+    pub(super) fn is_quiet(&self) -> bool {
+        matches!(self.shared.mode, DisplayMode::Quiet)
+    }
+
+    /// Leaves the terminal to `work`, which shows the run from another process.
+    pub(super) async fn hide_during<T>(&self, work: impl Future<Output = T>) -> T {
+        let DisplayMode::Live(lines) = &self.shared.mode else {
+            return work.await;
+        };
+        // Lines that cannot be cleared only stay on the screen.
+        let _ignored = lines.all.clear();
+        lines.all.set_draw_target(ProgressDrawTarget::hidden());
+        let output = work.await;
+        lines.all.set_draw_target(ProgressDrawTarget::stderr());
+        output
     }
 
     /// Prints a line that stays on the screen.

@@ -9,9 +9,9 @@ use tribunal_nemesis::schedule::FaultPlan;
 use tribunal_results::OperationKind;
 use tribunal_results::options::HumanDuration;
 
-use super::baseline::Baseline;
 use super::origin::PlanOrigin;
 use super::plan::{Plan, client_nodes, node_names, workload_context};
+use super::system_profile::SystemProfile;
 
 /// The timeout while it is being measured. A request for a lock may wait for all of it.
 const MEASURING_TIMEOUT: HumanDuration = HumanDuration::millis(10_000);
@@ -32,7 +32,7 @@ fn round_up(duration: Duration) -> HumanDuration {
     HumanDuration::millis(100 * duration.as_millis().div_ceil(100) as u64)
 }
 
-impl Baseline {
+impl SystemProfile {
     /// The most clients that a search may give to a plan with the derived settings.
     pub(crate) fn clients_max(&self, plan: &Plan) -> usize {
         let startable = (self.clients as f64 * CONNECT_TIME.as_secs_f64()
@@ -127,6 +127,7 @@ impl Plan {
         // A stored plan states everything, and must be repeated as it is.
         let is_needed = !has_timeout
             || origin.is_auto
+            || (self.may_use_switch(origin) && self.breaks_peer_links())
             || (!origin.stated.contains("ready")
                 && entries_without_startup(&mut plan).next().is_some());
         // Gates and the deterministic machine need the same load each time.
@@ -158,8 +159,8 @@ impl Plan {
     /// Sets what the suite leaves open, and describes what the baseline has changed.
     pub(crate) fn derive_settings(&mut self, origin: &PlanOrigin) -> Option<String> {
         let original = self.clone();
-        if let Some(baseline) = &origin.baseline {
-            baseline.apply(self, origin);
+        if let Some(profile) = &origin.profile {
+            profile.apply(self, origin);
         }
         if !origin.stated.contains("time")
             && self.deterministic.is_none()
@@ -188,23 +189,24 @@ impl Plan {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::suite::baseline::OperationBaseline;
+    use crate::suite::system_profile::OperationProfile;
 
     /// Derives a plan for a server that takes `service_ms` for each call, one call at a time.
-    fn derive(service_ms: u64, stated: &[&str]) -> (Plan, Plan, Baseline) {
+    fn derive(service_ms: u64, stated: &[&str]) -> (Plan, Plan, SystemProfile) {
         let original: Plan = serde_yaml::from_str(
             "{ target: { type: raft-kv }, workload: { type: register }, nodes: 1 }",
         )
         .unwrap();
-        let write = OperationBaseline {
+        let write = OperationProfile {
             latency: HumanDuration::millis(10 * service_ms),
             rate: 1e3 / service_ms as f64,
+            servers: ["n1".into()].into(),
         };
-        let baseline = Baseline {
+        let baseline = SystemProfile {
             clients: 10,
             concurrency: 10.0,
             operations: [("write".into(), write)].into(),
-            ..Baseline::default()
+            ..SystemProfile::default()
         };
         let origin = PlanOrigin {
             stated: stated.iter().map(|field| (*field).into()).collect(),

@@ -27,7 +27,8 @@
 //! | `resolve` | draft → plan, checked, with `auto` replaced by faults |
 //! | `name`, `naming`, [`seed`] | names, selection and seeds |
 //! | `origin` | which fields of a plan the user stated |
-//! | `baseline`, `derive` | what was measured of a system, and the open fields that follow from it |
+//! | `system_profile`, `derive` | what was measured of a system, and the open fields that follow from it |
+//! | `fabric_choice` | whether a plan may move to the switch, and what that changes |
 //! | `overrides` | options of the command line that replace those of the suite |
 //! | [`plan`], [`topology`], `liveness`, `common_options` | the fields of a run |
 //! | `fields` | the keys that a struct parses |
@@ -40,7 +41,6 @@
 //! | `error` | renders problems with their source lines |
 //! | [`profiles`], [`known`] | other files: options of `tribunal run`, and known issues |
 
-pub(crate) mod baseline;
 pub mod catalogue;
 pub(crate) mod common_options;
 pub(crate) mod compose;
@@ -49,6 +49,7 @@ mod document;
 mod environment;
 mod error;
 mod expand;
+mod fabric_choice;
 mod fields;
 pub mod known;
 mod liveness;
@@ -64,6 +65,7 @@ mod resolve;
 mod schema;
 pub mod seed;
 pub(crate) mod size;
+pub(crate) mod system_profile;
 pub mod topology;
 mod versions;
 mod write;

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use super::baseline::Baseline;
+use tribunal_nemesis::schedule::FaultPlan;
+
 use super::expand::PlanDraft;
 use super::overrides::LoadSettings;
 use super::plan::Plan;
+use super::system_profile::SystemProfile;
 
 /// A plan, and how it came about.
 #[derive(Clone, Debug)]
@@ -25,7 +27,9 @@ pub(crate) struct PlanOrigin {
     /// `nemesis.quiet`, `nemesis.hold`, `nemesis.overlap` and `nemesis.budget`.
     pub(crate) stated: BTreeSet<String>,
     /// Set once it has been measured.
-    pub(crate) baseline: Option<Baseline>,
+    pub(crate) profile: Option<SystemProfile>,
+    /// The further faults that `auto` chooses if the plan moves to the switch.
+    pub(crate) switch_faults: Vec<FaultPlan>,
 }
 
 /// Collects [`PlanOrigin::stated`]. The options of a profile arrive as those of the command line.

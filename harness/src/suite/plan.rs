@@ -83,7 +83,7 @@ pub struct Plan {
     pub seed: u64,
     /// The network between the nodes while no fault is active.
     pub topology: Topology,
-    /// How traffic travels between nodes.
+    /// How traffic travels between nodes. By default, proxies unless the system needs the switch.
     pub fabric: FabricKind,
     /// Whether messages between nodes are recorded, with logical clocks.
     pub messages: bool,

@@ -8,7 +8,7 @@ mod operations;
 
 use serde_json::Value as Json;
 use tribunal_nemesis::fabric;
-use tribunal_nemesis::schedule::{OwnFaults, StepAction};
+use tribunal_nemesis::schedule::{FaultPlan, OwnFaults, StepAction};
 use tribunal_results::text::join;
 use tribunal_results::{NodeId, OperationKind, options};
 use tribunal_targets::custom::command::template::stray_variable;
@@ -38,6 +38,7 @@ pub(super) fn resolve_plan(
         problems,
         settings,
         auto_explanation: None,
+        switch_faults: Vec::new(),
     };
     let mut plan = resolver.parse_fields();
     suite.clone_into(&mut plan.suite);
@@ -51,7 +52,7 @@ pub(super) fn resolve_plan(
     let origin = PlanOrigin {
         is_auto: faults.any(|fault| resolver.is_auto_entry(fault)),
         stated: stated_fields(draft, settings),
-        baseline: None,
+        ..PlanOrigin::default()
     };
     if origin.is_auto && !origin.stated.contains("time") {
         plan.time = auto::DEFAULT_TIME;
@@ -72,7 +73,10 @@ pub(super) fn resolve_plan(
     }
     LoadedPlan {
         plan,
-        origin,
+        origin: PlanOrigin {
+            switch_faults: resolver.switch_faults,
+            ..origin
+        },
         auto_explanation: resolver.auto_explanation,
     }
 }
@@ -87,6 +91,7 @@ struct Resolver<'a> {
     problems: &'a mut SuiteProblems,
     settings: LoadSettings<'a>,
     auto_explanation: Option<String>,
+    switch_faults: Vec<FaultPlan>,
 }
 
 impl<'a> Resolver<'a> {
@@ -411,6 +416,13 @@ impl<'a> Resolver<'a> {
                     SuiteProblem::new(title).help("write `fabric: switch`, or leave it out");
                 self.report_problem(problem.at(field_path("fabric")));
             }
+            plan.fabric = fabric::FabricKind::Switch;
+        }
+        let needs_switch = |name: &str| {
+            let entry = self.catalogue.fault(name);
+            entry.is_some_and(|entry| entry.only_on == Some(fabric::FabricKind::Switch))
+        };
+        if !self.draft.fields.contains_key("fabric") && plan.nemesis.kinds().any(needs_switch) {
             plan.fabric = fabric::FabricKind::Switch;
         }
         if plan.messages && plan.fabric == fabric::FabricKind::Switch {

@@ -14,6 +14,7 @@
 //! | [`switch`] | carries packets between network namespaces |
 //! | `requests` | follows the requests on connections, for aimed faults and reports |
 //! | `lines` | applies rules to individual messages that the caller transports |
+//! | `usage` | which links the system has used |
 
 mod control;
 mod lines;
@@ -22,9 +23,12 @@ mod proxy;
 mod requests;
 #[cfg_attr(not(target_os = "linux"), path = "switch/absent.rs")]
 pub mod switch;
+mod usage;
 
 pub use control::{Fabric, FabricOptions, LinkSpec};
 pub use links::link::Counters;
+#[doc(hidden)]
+pub use links::link::{Port, Transport};
 pub use links::rule::{
     Bandwidth, CorruptionKind, CorruptionKinds, LinkRule, MessageRule, PacketRule, StallRule,
 };
@@ -32,6 +36,8 @@ pub use links::spread::{DelayDistribution, DelayRule};
 pub use links::tap::{Tap, TapSetup};
 pub use proxy::listener::SocketOwners;
 pub(crate) use requests::{HeldMessage, ReplyLoss, RequestObserver};
+#[doc(hidden)]
+pub use usage::UsedLink;
 
 earlier_names!(fabric);
 

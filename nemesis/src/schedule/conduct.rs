@@ -16,6 +16,7 @@ use tribunal_results::{FaultEvent, FaultPhase};
 use super::admission::{AdmissionOutcome, FaultAdmission, FaultClaim, RecoveringNodes};
 use super::draw::{FaultMix, FaultTurn};
 use super::events::{event_after_inject, event_before_inject};
+use super::reach::find_effective_stream;
 use super::step::{StepAction, StepStart};
 use super::timeline::PendingStrike;
 use super::triggers::{FaultPermit, NemesisChange, StepTriggers};
@@ -210,7 +211,14 @@ impl NemesisRunner {
                     .map_or(self.seed, |change| change.seed);
                 let rng = stream(seed, &["schedule", &number.to_string()]);
                 let configured = self.plan.configure_fault(fault_plan);
-                configured.map(|(fault, choose)| (fault, InjectionSource::Drawn(choose, rng)))
+                configured.map(|(fault, choose)| {
+                    let find = || find_effective_stream((fault, &choose), &self.context, &rng);
+                    let effective = fault_plan.is_from_auto().then(find).flatten();
+                    (
+                        fault,
+                        InjectionSource::Drawn(choose, effective.unwrap_or(rng)),
+                    )
+                })
             }
         };
         match chosen {
@@ -262,6 +270,15 @@ impl NemesisRunner {
                 // `probability` lowers the rate of faults.
                 run_unless_stopped(&mut stop, sleep(turn.hold)).await;
                 continue;
+            }
+            if turn.entry.is_from_auto {
+                let fault = (turn.entry.fault, &turn.entry.choose);
+                match find_effective_stream(fault, &self.context, &turn.rng) {
+                    Some(rng) => turn.rng = rng,
+                    // It gets another turn in the next round. A pace without quiet times must not spin.
+                    None if run_unless_stopped(&mut stop, sleep(BRIEF_HOLD)).await => continue,
+                    None => return,
+                }
             }
             let burst = turn.entry.fault.as_aimed().and_then(AimedFault::burst);
             if let Some(burst) = burst.filter(|_| mix.plan.interval.is_none()) {

@@ -105,6 +105,7 @@ pub(super) struct MixedFault {
     pub(super) label: String,
     pub(super) fault: &'static dyn Fault,
     pub(super) choose: InjectionChooser,
+    pub(super) is_from_auto: bool,
     /// `None` unless the fault is aimed.
     coverage_label: Option<String>,
 }
@@ -144,6 +145,7 @@ fn configure_faults(plan: &NemesisPlan) -> Vec<Arc<MixedFault>> {
             label: format!("{}#{number}", fault_plan.fault),
             fault,
             choose,
+            is_from_auto: fault_plan.is_from_auto(),
             coverage_label: plan.coverage_goal(fault_plan).map(|goal| goal.label),
         }));
         *number += 1;

@@ -16,6 +16,7 @@
 //! | `first_start` | crashes a node while it creates its files |
 //! | `coverage` | what a plan demands of the coverage of aimed faults |
 //! | `draw` | chooses the next fault of the mix |
+//! | `reach` | keeps faults away from idle links and empty disks |
 //! | `events` | the events that report an injection |
 //! | `step` | steps and their triggers, as data |
 //! | `timeline` | postpones steps while a recorded aimed fault waits for its point |
@@ -30,6 +31,7 @@ mod draw;
 mod events;
 mod first_start;
 mod plan;
+mod reach;
 mod rehearse;
 mod step;
 mod timeline;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json, json};
+use tribunal_nemesis::fabric::FabricKind;
 use tribunal_nemesis::schedule::{FaultPlan, NemesisPlan, ScheduleStep, StepAction};
 use tribunal_results::history::points::PointCoverage;
 use tribunal_results::options::{DurationRange, HumanDuration};
@@ -72,6 +73,9 @@ pub(crate) struct SavedFailure {
     pub(super) recovery: HumanDuration,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     deterministic: bool,
+    /// Whether the run used the switch, which its suite need not say.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    switch: bool,
     load: Load,
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     workload: Map<String, Json>,
@@ -117,6 +121,7 @@ impl SavedFailure {
             ready: plan.ready,
             recovery: plan.recovery,
             deterministic: plan.deterministic.is_some(),
+            switch: plan.fabric == FabricKind::Switch && plan.target.target == "command",
             load: Load::of(&plan),
             workload,
             nemesis: Some(plan.nemesis).filter(|nemesis| *nemesis != NemesisPlan::default()),
@@ -173,6 +178,9 @@ impl SavedFailure {
         }
         if self.deterministic {
             base.deterministic.get_or_insert_default();
+        }
+        if self.switch && base.may_use_switch(origin) {
+            base.move_to_switch(origin);
         }
         // A short scenario needs overtime to gather the suite's evidence.
         base.derive_settings(&PlanOrigin::default());

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use tokio::sync::watch;
+use tribunal_nemesis::fabric::FabricKind;
 use tribunal_results::run::RunDir;
 
 use super::{SearchOptions, SearchTrial};
@@ -12,9 +13,10 @@ use crate::campaign::pool::{RunOutput, run_tribunal};
 use crate::campaign::shrink;
 use crate::program::clock::RunClock;
 use crate::record;
-use crate::run::baseline_file;
-use crate::suite::baseline::Baseline;
+use crate::run::profile_file;
 use crate::suite::plan::Plan;
+use crate::suite::system_profile::SystemProfile;
+use crate::suite::{PlanOrigin, load_recorded};
 
 impl SearchOptions {
     /// Derives the open settings of the plans. Returns the runs in which a system failed instead.
@@ -27,13 +29,27 @@ impl SearchOptions {
             let measuring = self.plans[index]
                 .baseline_plan(&self.origins[index])
                 .filter(|_| !*stop.borrow());
-            if let Some(plan) = measuring {
-                match self.measure(&plan, stop).await? {
-                    Ok(baseline) => self.origins[index].baseline = Some(baseline),
-                    Err(trial) => failures.push(trial),
+            let measured = match measuring {
+                Some(plan) => Some(self.measure(&plan, &self.origins[index], stop).await?),
+                None => None,
+            };
+            let (plan, origin) = (&mut self.plans[index], &mut self.origins[index]);
+            match measured {
+                Some(Ok(profile)) => {
+                    if let Some(choice) = &profile.fabric_choice {
+                        note!("{}: {choice}", plan.name);
+                        plan.move_to_switch(origin);
+                    }
+                    origin.profile = Some(profile);
                 }
+                Some(Err(trial)) => {
+                    if plan.may_use_switch(origin) && has_used_switch(&trial) {
+                        plan.move_to_switch(origin);
+                    }
+                    failures.push(trial);
+                }
+                None => {}
             }
-            let (plan, origin) = (&mut self.plans[index], &self.origins[index]);
             if let Some(text) = plan.derive_settings(origin) {
                 note!("{}: {text}", plan.name);
             }
@@ -45,8 +61,9 @@ impl SearchOptions {
     async fn measure(
         &self,
         plan: &Plan,
+        origin: &PlanOrigin,
         stop: &watch::Receiver<bool>,
-    ) -> anyhow::Result<Result<Baseline, SearchTrial>> {
+    ) -> anyhow::Result<Result<SystemProfile, SearchTrial>> {
         let file = tempfile::Builder::new()
             .prefix("baseline-")
             .suffix(".yaml")
@@ -54,13 +71,21 @@ impl SearchOptions {
         let file = file.with_context(|| format!("cannot write to {}", self.out.display()))?;
         shrink::write(file.path(), plan)?;
         let args: [OsString; 3] = ["run".into(), file.path().into(), "--only-baseline".into()];
-        let mut output = run_tribunal(args, &self.out, Some(stop.clone())).await;
+        let choice = plan
+            .may_use_switch(origin)
+            .then(|| "--choose-fabric".into());
+        let mut output = run_tribunal(
+            args.into_iter().chain(choice),
+            &self.out,
+            Some(stop.clone()),
+        )
+        .await;
         if let Ok(RunOutput { directory, .. }) = &output
-            && let Ok(baseline) = record::read_json(&baseline_file(&RunDir::at(directory)))
+            && let Ok(profile) = record::read_json(&profile_file(&RunDir::at(directory)))
         {
             // A directory that remains does no harm.
             let _ignored = std::fs::remove_dir_all(directory);
-            return Ok(Ok(baseline));
+            return Ok(Ok(profile));
         }
         let trial = SearchTrial {
             name: plan.name.clone(),
@@ -77,4 +102,13 @@ impl SearchOptions {
         }
         Ok(Err(trial))
     }
+}
+
+fn has_used_switch(trial: &SearchTrial) -> bool {
+    let file = trial
+        .told
+        .as_ref()
+        .map(|run| RunDir::at(&run.directory).plan());
+    let plan = file.and_then(|file| load_recorded(&file).ok()?);
+    plan.is_some_and(|plan| plan.fabric == FabricKind::Switch)
 }

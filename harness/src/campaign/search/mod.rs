@@ -26,6 +26,7 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow};
 use tempfile::NamedTempFile;
 use tokio::sync::watch;
+use tribunal_results::run::RunDir;
 
 use self::planner::{Planner, fault_name};
 use self::tally::SearchTally;
@@ -357,6 +358,7 @@ impl<'a> SearchState<'a> {
         };
         if let Some(output) = &mut trial.told {
             self.planners[plan_index].record_verdict(plan, &output.verdict);
+            self.planners[plan_index].record_files(plan, &RunDir::at(&output.directory));
             match self.record_behaviours(&output.directory, plan, plan_index) {
                 Ok(new) => trial.new = new,
                 // Only warn: the run's verdict is valid even if its behaviours cannot be read.

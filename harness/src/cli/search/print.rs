@@ -86,6 +86,19 @@ pub(in crate::cli) fn print_problems(summary: &SearchSummary) {
     }
 }
 
+/// Prints a baseline that had no verdict, and returns whether it is one. Every further run would end
+/// in the same way.
+pub(super) fn print_broken_setup(trial: &SearchTrial) -> bool {
+    let is_broken = matches!(
+        trial.came,
+        TrialOutcome::Undecided(_) | TrialOutcome::Broken(_)
+    );
+    if let Some(run) = trial.told.as_ref().filter(|_| is_broken) {
+        output::print_run(&run.clone().into(), output::OutputDetail::Brief);
+    }
+    is_broken
+}
+
 pub(super) fn print_trial(trial: &SearchTrial, coverage: &BehaviourCoverage, elapsed: Duration) {
     let tickets = trial
         .told

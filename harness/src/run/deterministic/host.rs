@@ -55,6 +55,7 @@ pub(in crate::run) async fn run_in_machine(
         error: Some(secrets::mask_secrets(&format!("{error:#}"))),
         interrupted,
         frozen: None,
+        broken_setup: None,
     })
 }
 
@@ -67,6 +68,7 @@ async fn write_empty_history(plan: &Plan, dir: &RunDir) -> anyhow::Result<Execut
         error: (!problems.is_empty()).then(|| problems.join("; ")),
         interrupted: true,
         frozen: None,
+        broken_setup: None,
     })
 }
 

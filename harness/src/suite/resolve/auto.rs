@@ -13,6 +13,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use tribunal_nemesis::FaultRequirement;
+use tribunal_nemesis::fabric::FabricKind;
 use tribunal_nemesis::faults::aim::NodeSelector;
 use tribunal_nemesis::faults::find;
 use tribunal_nemesis::schedule::{AUTO, AUTO_LACKS, FaultPlan};
@@ -88,6 +89,12 @@ struct AutoSelection {
 }
 
 impl AutoSelection {
+    fn new(limits: (&AutoOptions, &[&str]), support: &FaultSupport<'_>) -> Self {
+        let mut selection = Self::default();
+        list_candidates().for_each(|candidate| selection.consider(&candidate, limits, support));
+        selection
+    }
+
     fn add_decision(&mut self, heading: String, label: String) {
         match self
             .decisions
@@ -187,9 +194,15 @@ impl Resolver<'_> {
             return;
         };
         let options = self.parse_auto_options(&entry.options, *index, &groups);
-        let mut selection = AutoSelection::default();
-        for candidate in list_candidates() {
-            selection.consider(&candidate, (&options, groups.as_slice()), &support);
+        let selection = AutoSelection::new((&options, &groups), &support);
+        let on_switch = Plan {
+            fabric: FabricKind::Switch,
+            ..plan.clone()
+        };
+        if let Some(support) = FaultSupport::new(&on_switch, workload, self.settings) {
+            self.switch_faults = AutoSelection::new((&options, &groups), &support).faults;
+            self.switch_faults
+                .retain(|it| !selection.faults.contains(it));
         }
         let explanation = selection.explain();
         plan.nemesis.faults = selection.faults;

@@ -1,6 +1,6 @@
 //! A directed link between two nodes: its rules, counters and random stream.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{AddAssign, Sub};
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tribunal_results::NodeId;
@@ -20,6 +20,28 @@ use super::spread::{CorrelatedNormal, DelayRule};
 use super::tap::LinkTap;
 use super::timer::Timer;
 use crate::lock_mutex;
+
+/// The most ports that a link remembers. Replies to datagrams may go to a new port each time.
+const PORTS_MAX: usize = 8;
+
+/// A transport protocol.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Transport {
+    /// Connections.
+    Tcp,
+    /// Datagrams.
+    Udp,
+}
+
+/// A port of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Port {
+    /// Its protocol.
+    pub transport: Transport,
+    /// Its number.
+    pub number: u16,
+}
 
 #[derive(Debug)]
 pub(crate) struct LinkSetup {
@@ -46,6 +68,8 @@ pub(crate) struct Link {
     /// The time until which earlier bytes use up the link's limited bandwidth.
     busy_until: Mutex<Option<Instant>>,
     pub(crate) tally: AtomicCounters,
+    /// The ports at which the receiver has accepted connections or got datagrams.
+    pub(crate) ports: Mutex<BTreeSet<Port>>,
 }
 
 #[derive(Debug)]
@@ -75,7 +99,17 @@ impl Link {
             randomness: Mutex::new(randomness),
             busy_until: Mutex::default(),
             tally: AtomicCounters::default(),
+            ports: Mutex::default(),
             setup,
+        }
+    }
+
+    pub(crate) fn record_port(&self, transport: Transport, number: u16) {
+        let mut ports = lock_mutex(&self.ports);
+        ports.insert(Port { transport, number });
+        // Servers have lower ports than those that the kernel assigns to clients.
+        if ports.len() > PORTS_MAX {
+            ports.pop_last();
         }
     }
 

@@ -3,6 +3,7 @@
 //! The kernel completes a handshake before the proxy sees it, so a proxy can refuse only by not
 //! listening. It stops only after the node itself has refused a probe; in any doubt, it listens.
 
+use std::collections::HashSet;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -133,6 +134,8 @@ pub(crate) struct NodeGates {
     address: SocketAddr,
     state: Mutex<GatesState>,
     changed: Notify,
+    /// The ports from which proxies have connected to the node.
+    pub(crate) source_ports: Mutex<HashSet<u16>>,
 }
 
 #[derive(Debug, Default)]
@@ -166,6 +169,7 @@ impl NodeGates {
             address,
             state: Mutex::default(),
             changed: Notify::new(),
+            source_ports: Mutex::default(),
         }
     }
 

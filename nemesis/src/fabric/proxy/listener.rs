@@ -17,8 +17,9 @@ use super::ConnectionReset;
 use super::gate::{Gate, NodeGates};
 use super::one_sided::{ProxiedSockets, wait_for_one_sided_close};
 use super::pump::{CHUNK_BYTES, Pump, SharedConnection};
-use crate::fabric::links::link::{Link, add_count};
+use crate::fabric::links::link::{Link, Transport, add_count};
 use crate::fabric::requests::{Conversation, RequestObserver, Speaker};
+use crate::lock_mutex;
 use crate::points::Site;
 
 /// Maximum concurrent connections per address. Further ones wait in the kernel's backlog.
@@ -198,6 +199,8 @@ impl ProxyRoute {
                 .map_err(|_| ConnectionReset)?,
         );
         add_count(&self.forward.tally.opened, 1);
+        self.forward.record_port(Transport::Tcp, self.to.port());
+        lock_mutex(&self.gates.source_ports).extend(node.local_addr().map(|it| it.port()));
         let close = tokio::select! {
             biased;
             () = &mut reset => return Err(ConnectionReset),

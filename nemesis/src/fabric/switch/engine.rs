@@ -24,7 +24,7 @@ use super::names::{DNS_PORT, NameServer};
 use super::packet::{BYTES_MAX, PREFIX, Packet};
 use super::routing::{PacketRoute, RoutingTable};
 use super::streams::StreamTable;
-use crate::fabric::links::link::{Link, add_count};
+use crate::fabric::links::link::{Link, Transport, add_count};
 use crate::fabric::links::rule::LinkRule;
 use crate::fabric::links::timer::DelayQueue;
 
@@ -301,6 +301,9 @@ impl SwitchEngine {
         let tally = &traffic.link.tally;
         let segment = packet.tcp_segment();
         let is_syn = segment.is_some_and(|segment| segment.is_syn());
+        if let Some((port, _)) = packet.udp_datagram() {
+            traffic.link.record_port(Transport::Udp, port);
+        }
         // Just drop the packet: the sender's kernel retransmits it after the partition is healed.
         if traffic.rule.cut {
             add_count(&tally.bytes_held, packet.len());
@@ -324,6 +327,7 @@ impl SwitchEngine {
                 // on the reverse link.
                 let opener = self.traffic[to][from].as_ref()?;
                 add_count(&opener.link.tally.opened, 1);
+                (opener.link).record_port(Transport::Tcp, segment?.source_port);
                 Some(packet)
             }
             SegmentAction::Opens(connection) => {

@@ -32,7 +32,8 @@ impl SwitchSetupStep {
     }
 }
 
-/// The reason why this machine cannot run the switch. Its message suggests a fix.
+/// The reason why this machine cannot run the switch. Its message suggests a fix, and proxies
+/// unless it is formatted with `{:#}`.
 #[derive(Debug)]
 pub struct Refusal {
     step: SwitchSetupStep,
@@ -47,9 +48,13 @@ impl fmt::Display for Refusal {
         });
         write!(
             f,
-            "the network switch is unavailable: {} ({cause}); {advice}, or use `fabric: proxy`",
+            "the network switch is unavailable: {} ({cause}); {advice}",
             step.failure_message()
-        )
+        )?;
+        match f.alternate() {
+            true => Ok(()),
+            false => f.write_str(", or use `fabric: proxy`"),
+        }
     }
 }
 

@@ -249,7 +249,7 @@ impl<'a> EpisodeGenerator<'a> {
             .cloned()
             .unwrap_or_default();
         let peers = self.space.peers_of(&node);
-        let link = peers
+        let link = (self.space.neighbours_of(&node))
             .choose(&mut self.sampler.rng)
             .map_or(Victim::Any, |peer| Victim::Link(node.clone(), peer.clone()));
         if self.space.has_leader && !self.sampler.one_in("any node", 3) {

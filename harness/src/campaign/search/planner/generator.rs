@@ -66,7 +66,7 @@ impl ScenarioGenerator<'_> {
     /// Draws the duration of a run that needs at least `min` seconds besides its restarts.
     fn draw_time(&mut self, min: f64) -> f64 {
         let time = self.sampler.log_uniform("time", TIME).max(min);
-        self.limit_time(time + 2.0 * self.space.startup)
+        self.limit_time(time + 2.0 * self.space.startup + self.space.warm_up)
     }
 
     /// Completes a scenario with a load and a shape.
@@ -123,7 +123,7 @@ impl ScenarioGenerator<'_> {
         let load = Load {
             clients: 3 * self.space.original.clients,
             rate: self.space.rate_range().1,
-            time: duration(TIME.0 - 1.0),
+            time: duration(TIME.0 - 1.0 + self.space.warm_up),
             timeout: self.space.original.timeout,
         };
         Scenario {

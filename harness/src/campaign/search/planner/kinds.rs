@@ -11,6 +11,7 @@ use tribunal_targets::custom::embedded::shares_directory;
 use super::scenario::fault_name;
 use crate::suite::PlanOrigin;
 use crate::suite::plan::{Plan, node_names};
+use crate::suite::system_profile::group_name;
 
 /// One entry of the plan's faults.
 #[derive(Clone)]
@@ -72,19 +73,22 @@ impl FaultKind {
     }
 
     fn new(entries: &[FaultPlan], plan: &Plan, origin: &PlanOrigin) -> Option<Self> {
-        let (first, baseline) = (entries.first()?, origin.baseline.as_ref());
+        let (first, system) = (entries.first()?, origin.profile.as_ref());
         let fault = plan.nemesis.fault(&first.fault)?;
         let (profile, requirement) = (fault.profile(), fault.needs_with(&first.options));
         // Processes on one directory coordinate through files, which may all be gone after the baseline.
         let shares_files =
             requirement.is_some() && shares_directory(&plan.target.target, plan.nodes);
-        let writers = baseline
-            .map(|baseline| &baseline.writing_groups)
+        let writers = system
+            .map(|system| &system.writing_groups)
             .filter(|_| requirement == Some(FaultRequirement::Disk) && !shares_files);
         let is_at_requests = fault.as_aimed().is_some() && requirement.is_none();
-        let lacks_points = writers.is_some_and(|groups| groups.is_empty())
-            || (is_at_requests
-                && baseline.is_some_and(|baseline| baseline.parsed_groups.is_empty()));
+        // Nodes that have not talked in the baseline may still do so now and then.
+        let talkers = system
+            .filter(|_| matches!(profile.scope, FaultScope::Links | FaultScope::Cut))
+            .map(|system| system.find_talkers(&node_names(plan)));
+        let is_unlikely = talkers.as_ref().is_some_and(Vec::is_empty)
+            || (is_at_requests && system.is_some_and(|system| system.parsed_groups.is_empty()));
         let to_choice = |entry: &FaultPlan| {
             let mut victims = if is_at_requests {
                 Vec::new()
@@ -100,25 +104,28 @@ impl FaultKind {
                 FaultClass::Damage | FaultClass::ClientPause => true,
             };
             victims.retain(|node| {
-                writers.is_none_or(|groups| groups.contains(group_of(node).unwrap_or_default()))
+                writers.is_none_or(|groups| groups.contains(group_name(node)))
+                    && (talkers.as_ref()).is_none_or(|nodes| is_unlikely || nodes.contains(node))
             });
-            FaultChoice {
+            let lacks_files = entry.is_from_auto() && writers.is_some() && victims.is_empty();
+            (!lacks_files).then(|| FaultChoice {
                 entry: entry.clone(),
                 profile,
                 victims,
                 is_exclusive,
                 confinement: None,
-            }
+            })
         };
+        let choices = Vec::from_iter(entries.iter().filter_map(to_choice));
         let (is_listed, heal) = (!first.is_from_auto(), &first.options["heal"]);
-        Some(Self {
-            choices: entries.iter().map(to_choice).collect(),
+        (!choices.is_empty()).then(|| Self {
+            choices,
             name: fault_name(first).to_owned(),
             class: profile.class,
             scope: profile.scope,
             priority: if is_listed || shares_files {
                 FaultPriority::High
-            } else if lacks_points {
+            } else if is_unlikely {
                 FaultPriority::Low
             } else {
                 profile.priority
@@ -137,8 +144,9 @@ impl FaultKind {
     }
 
     /// If all faults stay within a group, its nodes can restart although they need other groups.
-    pub(super) fn confine_to(&mut self, group: &str) {
+    pub(super) fn confine_to(&mut self, group: &str, has_links: bool) {
         let can_confine = !matches!(self.class, FaultClass::Damage | FaultClass::ClientPause)
+            && (has_links || !matches!(self.scope, FaultScope::Links | FaultScope::Cut))
             && !matches!(self.scope, FaultScope::Cluster | FaultScope::External);
         for choice in &mut self.choices {
             choice.victims.retain(|node| group_of(node) == Some(group));

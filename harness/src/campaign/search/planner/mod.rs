@@ -28,6 +28,7 @@ use std::time::Duration;
 use rand::RngExt as _;
 use rand::seq::{IndexedRandom as _, IteratorRandom as _};
 use tribunal_nemesis::profile::FaultClass;
+use tribunal_results::run::RunDir;
 use tribunal_results::{History, Nanos, RunVerdict};
 
 use self::generator::ScenarioGenerator;
@@ -35,6 +36,7 @@ use self::sampler::Sampler;
 pub(crate) use self::scenario::{Load, Scenario, fault_name};
 use self::space::ScenarioSpace;
 use super::behaviour::BehaviourCoverage;
+use crate::run::find_writing_groups;
 use crate::suite::PlanOrigin;
 use crate::suite::plan::Plan;
 
@@ -75,9 +77,9 @@ impl<'a> Planner<'a> {
             sampler: Sampler::new(seed),
             time_left: f64::MAX,
             throughput: origin
-                .baseline
+                .profile
                 .as_ref()
-                .map_or(original.rate, |baseline| baseline.rate()),
+                .map_or(original.rate, |profile| profile.rate()),
         };
         Self {
             generator,
@@ -108,6 +110,12 @@ impl<'a> Planner<'a> {
         for kind in &mut self.generator.space.kinds {
             kind.record_effect(verdict);
         }
+    }
+
+    /// Learns which nodes write files.
+    pub(super) fn record_files(&mut self, plan: &Plan, dir: &RunDir) {
+        let groups = find_writing_groups(plan, dir);
+        self.generator.space.add_writing_groups(groups);
     }
 
     /// Learns how long failovers take.

@@ -1,10 +1,11 @@
 //! The limits within which the scenarios of one plan may vary.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde_json::Value as Json;
-use tribunal_nemesis::Requirement;
 use tribunal_nemesis::schedule::{DisruptionBudget, STEPS_MAX};
+use tribunal_nemesis::{FaultRequirement, Requirement};
 use tribunal_results::options::HumanDuration;
 use tribunal_targets::custom::command::groups::group_of;
 use tribunal_workloads::workload::{Variation, VariationContext};
@@ -29,7 +30,8 @@ pub(super) fn duration(seconds: f64) -> HumanDuration {
 #[derive(Clone)]
 pub(super) struct ScenarioSpace<'a> {
     pub(super) original: &'a Plan,
-    pub(super) origin: &'a PlanOrigin,
+    /// Its profile grows with what runs show.
+    pub(super) origin: PlanOrigin,
     pub(super) kinds: Vec<FaultKind>,
     pub(super) nodes: Vec<String>,
     pub(super) has_leader: bool,
@@ -37,23 +39,26 @@ pub(super) struct ScenarioSpace<'a> {
     pub(super) lease: Option<Duration>,
     /// How long a node takes to start, in seconds.
     pub(super) startup: f64,
+    /// How long the cluster then takes to serve.
+    pub(super) warm_up: f64,
 }
 
 impl<'a> ScenarioSpace<'a> {
-    pub(super) fn new(original: &'a Plan, origin: &'a PlanOrigin) -> Self {
-        let (baseline, nodes) = (origin.baseline.as_ref(), node_names(original));
+    pub(super) fn new(original: &'a Plan, origin: &PlanOrigin) -> Self {
+        let (profile, nodes) = (origin.profile.as_ref(), node_names(original));
         Self {
             original,
-            origin,
+            origin: origin.clone(),
             kinds: FaultKind::list(original, origin),
             has_leader: nodes.len() > 1
                 && !original.unmet_requirements().contains(&Requirement::Leader),
             nodes,
             failovers: FailoverTimes::default(),
-            lease: baseline
-                .and_then(|baseline| baseline.lease)
+            lease: profile
+                .and_then(|profile| profile.lease)
                 .map(|lease| lease.0),
-            startup: baseline.map_or(0.0, |baseline| baseline.startup_of("all").as_secs_f64()),
+            warm_up: profile.map_or(0.0, |profile| profile.warm_up.0.as_secs_f64()),
+            startup: profile.map_or(0.0, |profile| profile.startup_of("all").as_secs_f64()),
         }
     }
 
@@ -68,13 +73,41 @@ impl<'a> ScenarioSpace<'a> {
         peers
     }
 
+    /// The nodes to which a node may talk: its peers, or else those of other groups.
+    pub(super) fn neighbours_of(&self, node: &str) -> Vec<String> {
+        let Some(profile) = &self.origin.profile else {
+            return self.peers_of(node);
+        };
+        let linked = [self.peers_of(node), self.nodes.clone()].map(|mut nodes| {
+            nodes.retain(|other| profile.are_linked(node, other));
+            nodes
+        });
+        linked
+            .into_iter()
+            .find(|it| !it.is_empty())
+            .unwrap_or_default()
+    }
+
+    /// Adds the faults of disks for groups that have written files only after the baseline.
+    pub(super) fn add_writing_groups(&mut self, groups: BTreeSet<String>) {
+        let profile = self.origin.profile.as_mut();
+        let Some(profile) = profile.filter(|it| !it.writing_groups.is_superset(&groups)) else {
+            return;
+        };
+        profile.writing_groups.extend(groups);
+        let is_of_disks = |kind: &FaultKind| kind.requirement == Some(FaultRequirement::Disk);
+        self.kinds.retain(|kind| !is_of_disks(kind));
+        let kinds = FaultKind::list(self.original, &self.origin);
+        self.kinds.extend(kinds.into_iter().filter(is_of_disks));
+    }
+
     /// Whether several nodes of a group may hold state. Stateless servers in front of a store do not.
     pub(super) fn is_replicated(&self) -> bool {
         let writers = self
             .origin
-            .baseline
+            .profile
             .as_ref()
-            .map(|baseline| &baseline.writing_groups)
+            .map(|profile| &profile.writing_groups)
             .filter(|groups| !groups.is_empty());
         let has_state = |node: &str| {
             writers.is_none_or(|groups| groups.contains(group_of(node).unwrap_or_default()))
@@ -105,10 +138,10 @@ impl<'a> ScenarioSpace<'a> {
             ..self.clone()
         };
         space.nodes.retain(|node| group_of(node) == Some(group));
-        space
-            .kinds
-            .iter_mut()
-            .for_each(|kind| kind.confine_to(group));
+        let has_links = (space.nodes.iter()).any(|node| !space.neighbours_of(node).is_empty());
+        for kind in &mut space.kinds {
+            kind.confine_to(group, has_links);
+        }
         space
     }
 
@@ -138,7 +171,7 @@ impl<'a> ScenarioSpace<'a> {
 
     /// More than the suite's load could overwhelm a system that was not measured.
     fn may_vary_load(&self, field: &str) -> bool {
-        !self.is_stated(field) && (self.origin.is_auto || self.origin.baseline.is_some())
+        !self.is_stated(field) && (self.origin.is_auto || self.origin.profile.is_some())
     }
 
     pub(super) fn client_range(&self) -> (usize, usize) {
@@ -152,12 +185,19 @@ impl<'a> ScenarioSpace<'a> {
         } else {
             CLIENTS_MAX
         };
-        let max = match &self.origin.baseline {
-            Some(baseline) => baseline.clients_max(plan).min(limit),
+        let max = match &self.origin.profile {
+            Some(profile) => profile.clients_max(plan).min(limit),
             None => limit,
         };
-        // It takes two clients to race, and one to see it.
-        (client_nodes(plan).len().max(3).min(max), max)
+        // It takes two clients to race, and one to see it. With a primary, one more stays at each node.
+        let has_primary = self
+            .origin
+            .profile
+            .as_ref()
+            .is_some_and(|it| it.has_primary());
+        let nodes = client_nodes(plan).len();
+        let min = if has_primary { nodes + 3 } else { nodes.max(3) };
+        (min.min(max), max)
     }
 
     pub(super) fn rate_range(&self) -> (f64, f64) {

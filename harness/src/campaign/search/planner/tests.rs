@@ -8,7 +8,7 @@ use tribunal_results::options::HumanDuration;
 
 use super::*;
 use crate::campaign::shrink::start_time;
-use crate::suite::baseline::Baseline;
+use crate::suite::system_profile::SystemProfile;
 
 const FAULTS: [&str; 6] = [
     "delay",
@@ -154,9 +154,9 @@ fn pauses_last_from_far_below_to_beyond_the_lease() {
     for lease in [500, 5_000, 30_000].map(HumanDuration::millis) {
         let mut suite = raft(1);
         suite.0.nemesis.faults = vec![FaultPlan::from_auto("pause")];
-        suite.1.baseline = Some(Baseline {
+        suite.1.profile = Some(SystemProfile {
             lease: Some(lease),
-            ..Baseline::default()
+            ..SystemProfile::default()
         });
         let runs = &draw_runs(&suite)[1..12];
         assert!(

@@ -1,0 +1,92 @@
+//! What the recording of a run or of a baseline leaves to the steps that follow it.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use serde::{Deserialize, Serialize};
+use tempfile::TempDir;
+use tribunal_results::run::RunDir;
+
+use super::requests::ObservedRequests;
+use crate::judge::{self, ExecutionOutcome};
+use crate::record;
+use crate::suite::system_profile::SystemProfile;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RecordingKind {
+    Baseline,
+    Run,
+}
+
+/// How far a system has come.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) enum SetupStage {
+    #[default]
+    NotStarted,
+    /// Its nodes were ready, but it served no call or no write.
+    Started,
+    Working,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct RecordedRun {
+    pub(super) ending: ExecutionOutcome,
+    pub(super) stage: SetupStage,
+    /// Why the system may need the switch, if it ran with proxies.
+    pub(super) network_doubt: Option<String>,
+    /// Set if this is a baseline that showed nothing wrong. Its record is then gone.
+    pub(super) profile: Option<SystemProfile>,
+    #[serde(skip)]
+    pub(super) requests: ObservedRequests,
+}
+
+impl RecordedRun {
+    pub(super) fn from_error(error: &anyhow::Error) -> Self {
+        let mut recorded = Self::default();
+        recorded.ending.error = Some(format!("{error:#}"));
+        recorded
+    }
+}
+
+/// A record that was moved out of the way of the next one. Dropping this deletes it.
+pub(super) struct ShelvedRecord(TempDir);
+
+fn record_paths(dir: &RunDir) -> impl Iterator<Item = (PathBuf, String)> {
+    let paths = [
+        dir.history(),
+        dir.messages(),
+        dir.nodes(),
+        dir.requests(),
+        record::clients_dir(dir),
+        record::replicas_file(dir),
+        judge::unsettled::marker_file(dir),
+    ];
+    paths.into_iter().zip((0..).map(|n: u8| n.to_string()))
+}
+
+fn move_if_present(from: &Path, to: &Path) -> anyhow::Result<()> {
+    if from.exists() {
+        std::fs::rename(from, to).with_context(|| format!("cannot move {}", from.display()))?;
+    }
+    Ok(())
+}
+
+impl ShelvedRecord {
+    /// Moving also works for files that a container has left under another user.
+    pub(super) fn take(dir: &RunDir) -> anyhow::Result<Self> {
+        let shelf = tempfile::tempdir_in(dir.path())?;
+        for (path, name) in record_paths(dir) {
+            move_if_present(&path, &shelf.path().join(name))?;
+        }
+        Ok(Self(shelf))
+    }
+
+    /// Puts the record back, in place of the current one.
+    pub(super) fn restore(self, dir: &RunDir) -> anyhow::Result<()> {
+        drop(Self::take(dir)?);
+        for (path, name) in record_paths(dir) {
+            move_if_present(&self.0.path().join(name), &path)?;
+        }
+        Ok(())
+    }
+}

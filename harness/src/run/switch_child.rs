@@ -1,0 +1,77 @@
+//! The child's side of `switch_process`: enters the switch's network, and records a plan.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use tokio::sync::watch;
+use tribunal_nemesis::fabric::switch::{self, PrivateNetwork};
+use tribunal_results::run::RunDir;
+
+use super::context::{ActiveRun, ControllerRuntimes, PhaseTimer, RunContext};
+use super::recorded::{RecordedRun, RecordingKind};
+use super::status::StatusDisplay;
+use super::steps::record_here;
+use super::switch_process::SwitchReport;
+use super::{logging, requests};
+use crate::program::secrets;
+use crate::{record, suite};
+
+pub(crate) struct SwitchRecording {
+    pub(crate) dir: RunDir,
+    pub(crate) plan: PathBuf,
+    pub(crate) kind: RecordingKind,
+    pub(crate) is_quiet: bool,
+    pub(crate) fail_fast: bool,
+}
+
+impl SwitchRecording {
+    /// Records the plan, and writes the outcome to `report`. The process must have only one thread.
+    /// `watch_stop` is called in a runtime.
+    pub(crate) fn run(
+        &self,
+        report: &Path,
+        watch_stop: fn() -> std::io::Result<watch::Receiver<bool>>,
+    ) -> anyhow::Result<()> {
+        let mut phases = PhaseTimer::start();
+        let private = switch::enter().map_err(|refusal| anyhow::anyhow!("{refusal:#}"));
+        let recorded = private.and_then(|private| self.record(private, watch_stop, &mut phases));
+        let outcome = SwitchReport {
+            recorded: recorded.unwrap_or_else(|error| RecordedRun::from_error(&error)),
+            phases: phases.into_phases(),
+        };
+        Ok(std::fs::write(report, serde_json::to_vec(&outcome)?)?)
+    }
+
+    fn record(
+        &self,
+        private: PrivateNetwork,
+        watch_stop: fn() -> std::io::Result<watch::Receiver<bool>>,
+        phases: &mut PhaseTimer,
+    ) -> anyhow::Result<RecordedRun> {
+        let plan = suite::load_recorded_to_run(&self.plan)?.context("the plan has no run")?;
+        let (dir, info) = (&self.dir, record::read_json(&self.dir.info())?);
+        secrets::mark_public(&dir.path().display().to_string());
+        logging::start();
+        logging::to_file(&dir.log());
+        let ControllerRuntimes { fabric, scheduler } = ControllerRuntimes::start()?;
+        let context = RunContext {
+            out: dir.path().into(),
+            command: Vec::new(),
+            reproduce: String::new(),
+            profile: None,
+            stop: fabric.block_on(async { watch_stop() })?,
+            fail_fast: self.fail_fast,
+            fabric: fabric.handle().clone(),
+            private: Ok(private),
+        };
+        let status = StatusDisplay::new(&plan.name, self.is_quiet);
+        let run = ActiveRun::new(&plan, (dir, &info), &context, &status);
+        let mut recorded = scheduler.block_on(record_here(run, self.kind, phases));
+        status.phase("done");
+        // The hashes in the log must not leave this process. The controller deletes it if the run passes.
+        if recorded.profile.is_none() {
+            requests::write_log(dir, std::mem::take(&mut recorded.requests));
+        }
+        Ok(recorded)
+    }
+}

@@ -1,0 +1,137 @@
+//! Moves a run to the switch if its suite names no fabric, and the proxies do not suffice.
+//!
+//! Proxies come first, because only with them can nodes reach servers on this machine. A process can
+//! enter the switch's network only at its start, and never leave it. So a child process records into the
+//! run's directory, and the controller judges that record as usual.
+
+use std::io::Write as _;
+use std::process::Stdio;
+
+use anyhow::Context as _;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use serde::{Deserialize, Serialize};
+use tokio::process::Command;
+
+use super::context::{ActiveRun, PhaseTimer};
+use super::recorded::{RecordedRun, RecordingKind, SetupStage, ShelvedRecord};
+use super::resources::unless_stopped;
+use crate::program::child::die_with_parent;
+use crate::program::secrets;
+use crate::suite::plan::Plan;
+use crate::suite::plan_to_yaml;
+
+/// What the child process prints.
+#[derive(Serialize, Deserialize)]
+pub(super) struct SwitchReport {
+    pub(super) recorded: RecordedRun,
+    pub(super) phases: Vec<(String, f64)>,
+}
+
+/// Records a plan that uses the switch, in a child process.
+pub(super) async fn record_on_switch(
+    run: ActiveRun<'_>,
+    kind: RecordingKind,
+    phases: &mut PhaseTimer,
+) -> RecordedRun {
+    match run.status.hide_during(run_child(run, kind)).await {
+        Ok(report) => {
+            phases.add_phases(report.phases);
+            report.recorded
+        }
+        Err(error) => {
+            let mut recorded = RecordedRun::from_error(&error);
+            // A signal may have ended the child before it could handle it.
+            if *run.context.stop.borrow() {
+                (recorded.ending.error, recorded.ending.interrupted) = (None, true);
+            }
+            recorded
+        }
+    }
+}
+
+async fn run_child(run: ActiveRun<'_>, kind: RecordingKind) -> anyhow::Result<SwitchReport> {
+    let mut plan = tempfile::NamedTempFile::with_suffix_in(".yaml", run.dir.path())?;
+    plan.write_all(plan_to_yaml(run.plan)?.as_bytes())?;
+    let report = tempfile::NamedTempFile::new_in(run.dir.path())?;
+    let mut command = Command::new(std::env::current_exe()?);
+    command.arg("record-on-switch");
+    command.args([run.dir.path(), plan.path(), report.path()]);
+    for (flag, is_set) in [
+        ("--baseline", kind == RecordingKind::Baseline),
+        ("--quiet", run.status.is_quiet()),
+        ("--fail-fast", run.context.fail_fast),
+    ] {
+        command.args(is_set.then_some(flag));
+    }
+    command.envs(secrets::defined_variables());
+    command.stdout(Stdio::null()).kill_on_drop(true);
+    die_with_parent(&mut command);
+    let mut child = command
+        .spawn()
+        .context("cannot start the switch's process")?;
+    let status = match unless_stopped(&mut run.context.stop.clone(), child.wait()).await {
+        Some(status) => status?,
+        None => {
+            if let Some(pid) = child.id().and_then(|pid| i32::try_from(pid).ok()) {
+                // The child may have exited already.
+                let _ignored = kill(Pid::from_raw(pid), Signal::SIGTERM);
+            }
+            child.wait().await?
+        }
+    };
+    crate::record::read_json(report.path())
+        .with_context(|| format!("the switch's process ended without a result ({status})"))
+}
+
+/// Records `on_switch` if `first`, the recording with proxies, casts doubt on them. Returns the better
+/// recording, and whether it is the new one.
+pub(super) async fn reconsider_fabric(
+    run: ActiveRun<'_>,
+    (mut first, kind): (RecordedRun, RecordingKind),
+    on_switch: &Plan,
+    phases: &mut PhaseTimer,
+) -> anyhow::Result<(RecordedRun, bool)> {
+    // Only an error makes it worth repeating a whole run.
+    let has_failed = first.ending.error.is_some() || first.stage < SetupStage::Working;
+    let is_open = (has_failed || kind == RecordingKind::Baseline) && !*run.context.stop.borrow();
+    let Some(doubt) = first.network_doubt.clone().filter(|_| is_open) else {
+        return Ok((first, false));
+    };
+    run.status.phase(&format!("{doubt}; trying the switch"));
+    let shelved = ShelvedRecord::take(run.dir)?;
+    let run = ActiveRun {
+        plan: on_switch,
+        ..run
+    };
+    let mut second = record_on_switch(run, kind, phases).await;
+    if second.stage == SetupStage::Working || second.stage > first.stage {
+        let line = format!("using `fabric: switch`, since {doubt}");
+        run.status.remark(&format!("{}: {line}", run.plan.name));
+        if let Some(profile) = &mut second.profile {
+            profile.fabric_choice = Some(line);
+        }
+        return Ok((second, true));
+    }
+    shelved.restore(run.dir)?;
+    first.ending.interrupted |= second.ending.interrupted;
+    let ending = &mut first.ending;
+    let cause = second.ending.error.or(second.ending.broken_setup);
+    if let (Some(text), Some(cause)) = (
+        ending.error.as_mut().or(ending.broken_setup.as_mut()),
+        cause,
+    ) {
+        *text += &if is_same_error(text, &cause) {
+            "\nthe same happens with `fabric: switch`".into()
+        } else {
+            format!("\n`fabric: switch` does not help: {cause}")
+        };
+    }
+    Ok((first, false))
+}
+
+/// Whether two messages differ only in addresses, counts and the numbers of nodes.
+fn is_same_error(a: &str, b: &str) -> bool {
+    let without_numbers = |text: &str| text.replace(|c: char| c.is_ascii_digit() || c == '.', "");
+    without_numbers(a) == without_numbers(b)
+}

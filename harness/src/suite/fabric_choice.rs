@@ -1,0 +1,48 @@
+//! Moves a plan from proxies to the switch. `run::switch_process` decides when.
+
+use tribunal_nemesis::fabric::FabricKind;
+use tribunal_nemesis::profile::FaultScope;
+
+use super::origin::PlanOrigin;
+use super::plan::{Plan, node_names};
+
+impl Plan {
+    fn works_on_switch(&self, fault: &str) -> bool {
+        let fault = self.nemesis.fault(fault);
+        fault.is_none_or(|fault| fault.works_on(FabricKind::Switch))
+    }
+
+    /// Whether the plan has faults that must reach the traffic between its nodes.
+    pub(crate) fn breaks_peer_links(&self) -> bool {
+        let faults = self
+            .nemesis
+            .kinds()
+            .filter_map(|name| self.nemesis.fault(name));
+        let mut scopes = faults.map(|fault| fault.profile().scope);
+        self.target.target == "command"
+            && node_names(self).len() > 1
+            && scopes.any(|scope| matches!(scope, FaultScope::Links | FaultScope::Cut))
+    }
+
+    /// Whether the suite leaves the fabric open, and asks for nothing that only proxies can do.
+    pub(crate) fn may_use_switch(&self, origin: &PlanOrigin) -> bool {
+        let mut listed = self.nemesis.clone();
+        listed.faults.retain(|entry| !entry.is_from_auto());
+        self.fabric == FabricKind::Proxy
+            && !origin.stated.contains("fabric")
+            && self.target.target == "command"
+            && self.deterministic.is_none()
+            && !self.messages
+            && listed.kinds().all(|fault| self.works_on_switch(fault))
+    }
+
+    /// Sets the fabric, and the faults that `auto` chooses with it.
+    pub(crate) fn move_to_switch(&mut self, origin: &PlanOrigin) {
+        self.fabric = FabricKind::Switch;
+        let mut faults = std::mem::take(&mut self.nemesis.faults);
+        faults.retain(|entry| self.works_on_switch(&entry.fault));
+        let after_auto = faults.partition_point(|entry| entry.is_from_auto());
+        faults.splice(after_auto..after_auto, origin.switch_faults.clone());
+        self.nemesis.faults = faults;
+    }
+}

@@ -1,0 +1,114 @@
+//! What a short run without faults shows of a system.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tribunal_nemesis::fabric::UsedLink;
+use tribunal_nemesis::faults::network::CLIENTS;
+use tribunal_results::NodeId;
+use tribunal_results::options::HumanDuration;
+use tribunal_targets::custom::command::groups::group_of;
+
+/// The group of a node, or "" if it has none.
+pub(crate) fn group_name(node: &str) -> &str {
+    group_of(node).unwrap_or_default()
+}
+
+/// The measurements, as stored in a run's `measured.json`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct SystemProfile {
+    /// The longest start of a node, for each group. Nodes without a group have the name "".
+    pub(crate) startup: BTreeMap<String, HumanDuration>,
+    /// How long the nodes were ready before the system served, as until its first election.
+    pub(crate) warm_up: HumanDuration,
+    /// The number of clients, and how long they took to start.
+    pub(crate) clients: usize,
+    pub(crate) connect_seconds: f64,
+    /// The mean number of outstanding calls.
+    pub(crate) concurrency: f64,
+    pub(crate) operations: BTreeMap<String, OperationProfile>,
+    pub(crate) lease: Option<HumanDuration>,
+    /// The line that explains the move to the switch, if the system needed one.
+    pub(crate) fabric_choice: Option<String>,
+    pub(crate) links: Vec<UsedLink>,
+    /// The groups that have files, and those that get requests in a protocol that Tribunal parses.
+    pub(crate) writing_groups: BTreeSet<String>,
+    pub(crate) parsed_groups: BTreeSet<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct OperationProfile {
+    /// The 90th percentile.
+    pub(crate) latency: HumanDuration,
+    /// Calls per second.
+    pub(crate) rate: f64,
+    /// The nodes at which it succeeded.
+    pub(crate) servers: BTreeSet<NodeId>,
+}
+
+impl SystemProfile {
+    pub(super) fn latency(&self) -> Duration {
+        self.operations
+            .values()
+            .map(|operation| operation.latency.0)
+            .max()
+            .unwrap_or_default()
+    }
+
+    pub(crate) fn rate(&self) -> f64 {
+        self.operations
+            .values()
+            .map(|operation| operation.rate)
+            .sum()
+    }
+
+    /// Whether these nodes may talk to each other. That is decided by their groups, since a link between
+    /// two replicas may be idle only until a failover.
+    pub(crate) fn are_linked(&self, a: &str, b: &str) -> bool {
+        let groups = [group_name(a), group_name(b)];
+        let mut between_nodes = self.links.iter().filter(|link| &*link.from != CLIENTS);
+        a != b
+            && between_nodes.any(|link| {
+                let (from, to) = (group_name(&link.from), group_name(&link.to));
+                link.from != link.to && ([from, to] == groups || [to, from] == groups)
+            })
+    }
+
+    /// Those of the nodes that may talk to any other.
+    pub(crate) fn find_talkers(&self, nodes: &[String]) -> Vec<String> {
+        let talks = |node: &&String| nodes.iter().any(|other| self.are_linked(node, other));
+        nodes.iter().filter(talks).cloned().collect()
+    }
+
+    /// Whether no node talks to another, and one of them has served none of its clients.
+    pub(crate) fn has_isolated_node(&self, nodes: &[String]) -> bool {
+        let serves = |node: &NodeId| self.operations.values().any(|it| it.servers.contains(node));
+        let mut asked = self.links.iter().filter(|link| &*link.from == CLIENTS);
+        self.find_talkers(nodes).is_empty() && asked.any(|link| !serves(&link.to))
+    }
+
+    /// Whether a single one of several nodes serves some operation.
+    pub(crate) fn has_primary(&self) -> bool {
+        let asked = self.links.iter().filter(|link| &*link.from == CLIENTS);
+        asked.count() > 1 && self.operations.values().any(|it| it.servers.len() == 1)
+    }
+
+    /// The longest start in the group that a selector such as `one of db` names, or else of any node.
+    pub(crate) fn startup_of(&self, selector: &str) -> Duration {
+        let group = selector
+            .rsplit(' ')
+            .next()
+            .and_then(|group| self.startup.get(group));
+        group
+            .map(|time| time.0)
+            .or_else(|| self.startup.values().map(|time| time.0).max())
+            .unwrap_or_default()
+    }
+
+    /// How many busy clients keep the latency within `limit`, if the system serves one call at a time.
+    pub(super) fn clients_within(&self, limit: Duration) -> usize {
+        (self.concurrency.max(1.0)
+            * limit.div_duration_f64(self.latency().max(Duration::from_micros(1)))) as usize
+    }
+}

@@ -1,0 +1,100 @@
+"""Registers that n1 keeps in memory: `small_cluster.py MODE NAME ADDRESS [ADDRESS_OF_N1]`.
+
+The mode says how the other nodes reach n1, or what is wrong with the set-up.
+"""
+import os
+import socket
+import sys
+import threading
+from http.client import HTTPConnection
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+mode, name, address, *primary = sys.argv[1:]
+host, port = address.split(":")
+OFFSET = {"second-port": 10000, "next-port": 1}.get(mode, 0)
+values = {}
+
+
+def apply(key, value):
+    if value:
+        values[key] = value
+    return values.get(key, b"null")
+
+
+def forward(key, value):
+    if mode == "announced":
+        with open(os.environ["ANNOUNCEMENT"]) as file:
+            primary[:] = [file.read()]
+    peer, peer_port = primary[0].split(":")
+    if mode == "udp":
+        with socket.socket(type=socket.SOCK_DGRAM) as udp:
+            udp.settimeout(0.3)
+            udp.sendto(key.encode() + b" " + value, (peer, int(peer_port)))
+            return udp.recv(999)
+    connection = HTTPConnection(peer, int(peer_port) + OFFSET, timeout=0.3)
+    connection.request("PUT", key, value, {"Connection": "close"})
+    return connection.getresponse().read()
+
+
+def answer(key, value):
+    if key == "/members":
+        primary[:] = value.decode().split(",")[:1]
+        return 200, b""
+    if mode == "read-only" and value:
+        print("cannot append: the log is sealed", file=sys.stderr, flush=True)
+        return 503, b"sealed"
+    if mode == "wrong-path":
+        return 404, b"no such route"
+    if name.endswith("n1"):
+        return 200, apply(key, value)
+    if mode == "refusing":
+        return 503, b"not primary"
+    try:
+        return 200, forward(key, value)
+    except OSError:
+        return 504, b""
+
+
+class Handler(BaseHTTPRequestHandler):
+    def do_PUT(self):
+        status, body = answer(self.path, self.rfile.read(int(self.headers.get("Content-Length") or 0)))
+        self.send_response(status)
+        self.send_header("Content-Length", len(body))
+        self.end_headers()
+        self.wfile.write(body)
+
+    do_GET = do_PUT
+
+    def log_message(self, *_):
+        pass
+
+
+class Server(ThreadingHTTPServer):
+    request_queue_size = 128
+    allow_reuse_address = mode != "no-reuse"
+
+    def handle_error(self, *_):
+        pass
+
+
+def serve_datagrams(udp):
+    while True:
+        data, sender = udp.recvfrom(999)
+        key, value = data.split(b" ")
+        udp.sendto(apply(key.decode(), value), sender)
+
+
+if mode == "import-error":
+    raise ImportError("no module named storage")
+if mode == "announced" and name == "n1":
+    with open(os.environ["ANNOUNCEMENT"], "w") as announcement:
+        announcement.write(address)
+if "HOST_PORT" in os.environ:
+    socket.create_connection(("127.0.0.1", int(os.environ["HOST_PORT"]))).close()
+if mode == "udp":
+    datagrams = socket.socket(type=socket.SOCK_DGRAM)
+    datagrams.bind((host, int(port)))
+    threading.Thread(target=serve_datagrams, args=[datagrams], daemon=True).start()
+if OFFSET or mode == "admin-port":
+    threading.Thread(target=Server((host, int(port) + (OFFSET or 9000)), Handler).serve_forever, daemon=True).start()
+Server((host, int(port)), Handler).serve_forever()

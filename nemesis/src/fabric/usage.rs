@@ -1,0 +1,48 @@
+//! Which links the system has used, and over which ports.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+
+use serde::{Deserialize, Serialize};
+use tribunal_results::NodeId;
+
+use super::control::Fabric;
+use super::links::link::Port;
+use crate::lock_mutex;
+
+/// A link on which `from` has opened a connection or sent a datagram.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UsedLink {
+    pub from: NodeId,
+    pub to: NodeId,
+    /// The ports at `to`.
+    pub ports: BTreeSet<Port>,
+}
+
+impl Fabric {
+    /// The links that have been used so far.
+    #[doc(hidden)]
+    pub fn used_links(&self) -> Vec<UsedLink> {
+        let links = self.links.iter().map(|((from, to), link)| UsedLink {
+            from: from.clone(),
+            to: to.clone(),
+            ports: lock_mutex(&link.ports).clone(),
+        });
+        links.filter(|link| !link.ports.is_empty()).collect()
+    }
+
+    /// The node to which the proxy at this address leads.
+    #[doc(hidden)]
+    pub fn proxied_node(&self, address: SocketAddr) -> Option<&NodeId> {
+        let mut addresses = self.addresses.iter();
+        addresses.find_map(|((_, to), known)| (*known == address).then_some(to))
+    }
+
+    /// Whether a proxy has connected to the node from this port.
+    #[doc(hidden)]
+    pub fn has_dialled_from(&self, port: u16, node: &str) -> bool {
+        let gates = self.gates.get(node);
+        gates.is_some_and(|gates| lock_mutex(&gates.source_ports).contains(&port))
+    }
+}

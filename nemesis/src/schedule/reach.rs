@@ -1,0 +1,61 @@
+//! Keeps the faults of `auto` away from places where they cannot act: links that nothing uses, and
+//! disks without files.
+
+use rand::{RngExt as _, SeedableRng as _};
+use rand_pcg::Pcg64Mcg;
+use tribunal_results::NodeId;
+use tribunal_targets::custom::command::groups::group_of;
+
+use crate::context::FaultContext;
+use crate::fault::{Fault, FaultRequirement, Injection, InjectionChooser};
+use crate::faults::network::CLIENTS;
+
+/// How many injections are drawn before a fault counts as unable to act for now.
+const DRAWS_MAX: usize = 16;
+
+/// Returns a random stream from which the fault chooses a place where it can act: `rng` itself, if
+/// possible. `None` if no such place was found.
+pub(super) fn find_effective_stream(
+    (fault, choose): (&dyn Fault, &InjectionChooser),
+    context: &FaultContext,
+    rng: &Pcg64Mcg,
+) -> Option<Pcg64Mcg> {
+    let next = |rng: &Pcg64Mcg| Some(Pcg64Mcg::seed_from_u64(rng.clone().random()));
+    let mut streams = std::iter::successors(Some(rng.clone()), next).take(DRAWS_MAX);
+    // A choice that fails here may succeed with the current roles. Otherwise its reason is reported.
+    streams.find(|rng| {
+        let injection = choose(context, &mut rng.clone()).ok();
+        injection.is_none_or(|injection| can_act(fault, &injection, context))
+    })
+}
+
+fn can_act(fault: &dyn Fault, injection: &Injection, context: &FaultContext) -> bool {
+    let Injection { links, nodes, .. } = injection;
+    if !links.is_empty() {
+        return links.iter().any(|link| may_be_used(link, context));
+    }
+    fault.needs_with(&injection.detail["options"]) != Some(FaultRequirement::Disk)
+        || nodes.iter().any(|node| may_have_files(node, context))
+}
+
+/// Whether any link between the same two groups has carried traffic. A link between two followers is
+/// idle only until one of them leads.
+fn may_be_used((from, to): &(NodeId, NodeId), context: &FaultContext) -> bool {
+    let is_alike = |a: &str, b: &str| (a == CLIENTS, group_of(a)) == (b == CLIENTS, group_of(b));
+    let has_completed = |node: &NodeId| context.processes.has_completed(node);
+    let used = context.fabric.used_links();
+    !context.fabric.has_connections()
+        || (!has_completed(from)
+            && !has_completed(to)
+            && used.iter().any(|link| {
+                (is_alike(&link.from, from) && is_alike(&link.to, to))
+                    || (is_alike(&link.from, to) && is_alike(&link.to, from))
+            }))
+}
+
+fn may_have_files(node: &str, context: &FaultContext) -> bool {
+    // Processes on one directory coordinate through files that come and go.
+    let is_shared = context.processes.disk(node).is_ok_and(|it| it.is_shared());
+    let entries = context.processes.data(node).map(std::fs::read_dir);
+    is_shared || !matches!(entries.map(|it| it.map(Iterator::count)), Ok(Ok(0)))
+}
