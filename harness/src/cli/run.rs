@@ -360,19 +360,8 @@ async fn execute_plans(
         if !args.quiet && is_human {
             print_run_header(plan);
         }
-        let measuring = match origins.get(&(plan.suite.clone(), plan.name.clone())) {
-            origin if args.only_baseline => {
-                let mut origin = origin.cloned().unwrap_or_default();
-                origin
-                    .stated
-                    .retain(|field| field != "fabric" || !args.choose_fabric);
-                Measuring::OnlyBaseline(origin)
-            }
-            _ if stored.contains(plan) => Measuring::Nothing,
-            origin => origin
-                .cloned()
-                .map_or(Measuring::Nothing, Measuring::OpenSettings),
-        };
+        let origin = origins.get(&(plan.suite.clone(), plan.name.clone()));
+        let measuring = choose_measuring(args, origin.filter(|_| !stored.contains(plan)));
         let mut plan = plan.clone();
         let finished = execute_with(&mut plan, measuring, &run_context, &status).await;
         drop(status);
@@ -398,6 +387,20 @@ async fn execute_plans(
         }
     }
     Ok(())
+}
+
+/// A plan without an origin is repeated as it is.
+fn choose_measuring(args: &RunArgs, origin: Option<&PlanOrigin>) -> Measuring {
+    match origin.cloned() {
+        None => Measuring::Nothing,
+        Some(mut origin) if args.only_baseline => {
+            if args.choose_fabric {
+                origin.stated.remove("fabric");
+            }
+            Measuring::OnlyBaseline(origin)
+        }
+        Some(origin) => Measuring::OpenSettings(origin),
+    }
 }
 
 fn print_run_header(plan: &Plan) {

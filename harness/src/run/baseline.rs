@@ -13,11 +13,10 @@ use tribunal_workloads::Generator;
 use walkdir::WalkDir;
 
 use super::context::ActiveRun;
-use super::diagnosis::SetupFindings;
 use super::drive::ClientDriver;
 use super::obligations::ok_and_total_counts;
 use super::recorded::{RecordedRun, ShelvedRecord};
-use super::resources::RunningSystem;
+use super::resources::{RunningSystem, SetupFindings};
 use crate::cluster::{UnproxiedPort, explain_bypass};
 use crate::judge::{self, ExecutionOutcome};
 use crate::record;

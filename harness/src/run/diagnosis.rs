@@ -13,27 +13,13 @@ use super::drive::{SetupCheck, SetupFailure};
 use super::node_names;
 use super::recorded::{RecordedRun, SetupStage};
 use super::requests::ObservedRequests;
+use super::resources::SetupFindings;
 use crate::cluster::{find_address_conflict, last_log_lines};
 use crate::judge::ExecutionOutcome;
 use crate::program::secrets::mask_secrets;
-use crate::suite::plan::Plan;
 
-/// Half of a long run may pass until the system serves, up to this limit.
-const WARM_UP_MAX: Duration = Duration::from_secs(60);
 const QUOTED_LINES: usize = 5;
 const QUOTED_CHARS_MAX: usize = 240;
-
-/// The check for a system that the suite itself sets up. A test command has its own checker.
-pub(super) fn build_setup_check(plan: &Plan) -> Option<SetupCheck> {
-    let is_checked = ["command", "compose", "embedded", "running"].contains(&&*plan.target.target)
-        && plan.deterministic.is_none()
-        && plan.workload.workload != "test-template";
-    let warm_up = (plan.time.0 / 2).min(WARM_UP_MAX);
-    let limit = warm_up
-        .max(plan.recovery.0)
-        .max(plan.timeout.0.saturating_mul(2));
-    is_checked.then(|| SetupCheck::new(limit))
-}
 
 /// Makes random faults wait until the system works, and then for its obligations.
 #[derive(Debug)]
@@ -51,15 +37,6 @@ impl ProgressSource for WorkingSystem {
     fn has_due_points(&self, label: &str) -> bool {
         self.obligations.has_due_points(label)
     }
-}
-
-/// What a recording has shown of the set-up, before its teardown.
-#[derive(Default)]
-pub(super) struct SetupFindings {
-    pub(super) has_started: bool,
-    pub(super) failure: Option<SetupFailure>,
-    /// The traffic that no proxy has carried.
-    pub(super) unproxied: Option<String>,
 }
 
 fn describe_failure(run: ActiveRun<'_>, failure: &SetupFailure) -> String {
@@ -108,16 +85,22 @@ pub(super) fn diagnose(
         find_address_conflict(&run.dir.node(node))?;
         Some(format!("{node} finds an address in use"))
     });
-    let symptom = match failure {
+    let symptom = match (failure, &ending.error) {
         _ if nodes.len() == 1 => None,
-        _ if !findings.has_started => Some("the nodes did not start with proxies"),
-        Some(failure) if failure.may_be_starting => Some("the cluster did not serve with proxies"),
+        (_, Some(error)) if !findings.has_started => {
+            let headline = error.split([';', '\n']).next().unwrap_or_default();
+            let headline = clip(headline, QUOTED_CHARS_MAX / 2);
+            Some(format!("the nodes did not start with proxies ({headline})"))
+        }
+        (Some(failure), _) if failure.may_be_starting => {
+            Some("the cluster did not serve with proxies".into())
+        }
         _ => None,
     };
     RecordedRun {
         ending,
         stage,
-        network_doubt: findings.unproxied.or(conflict).or(symptom.map(Into::into)),
+        network_doubt: findings.unproxied.or(conflict).or(symptom),
         profile: None,
         requests,
     }

@@ -20,8 +20,7 @@ use tribunal_targets::node::service::lifecycle::StartCondition;
 use super::assertions::AssertionCollector;
 use super::context::{ActiveRun, PhaseTimer};
 use super::critical_sections::CriticalSections;
-use super::diagnosis::{SetupFindings, build_setup_check};
-use super::drive::SetupCheck;
+use super::drive::{SetupCheck, SetupFailure};
 use super::network::RunNetwork;
 use super::node_names;
 use super::recorder::Recorder;
@@ -48,6 +47,15 @@ pub(super) struct RunResources {
     nodes: Option<(Arc<Cluster>, BypassMonitor)>,
     setup_check: Option<Arc<SetupCheck>>,
     has_started: bool,
+}
+
+/// What a recording has shown of the set-up, before its teardown.
+#[derive(Default)]
+pub(super) struct SetupFindings {
+    pub(super) has_started: bool,
+    pub(super) failure: Option<SetupFailure>,
+    /// The traffic that no proxy has carried.
+    pub(super) unproxied: Option<String>,
 }
 
 /// A system whose nodes are ready.
@@ -136,7 +144,7 @@ impl RunResources {
         };
         let started = phases.measure("startup", started).await?;
         self.has_started = started.is_some();
-        self.setup_check = build_setup_check(plan).map(Arc::new);
+        self.setup_check = SetupCheck::for_plan(plan).map(Arc::new);
         Ok(started.map(|(cluster, bypass)| RunningSystem {
             bypass,
             setup_check: self.setup_check.clone(),

@@ -17,7 +17,7 @@ use super::baseline::BaselineObservations;
 use super::bursts::BurstyLoad;
 use super::context::{ActiveRun, PhaseTimer};
 use super::critical_sections::CriticalSections;
-use super::diagnosis::{SetupFindings, WorkingSystem, diagnose};
+use super::diagnosis::{WorkingSystem, diagnose};
 use super::drive::ClientDriver;
 use super::load::{
     build_generators, build_preparation, build_triggers, open_clients, overtime_max, system_facts,
@@ -29,7 +29,9 @@ use super::obligations::{
 };
 use super::probe::probe_resource_support;
 use super::recorded::{RecordedRun, RecordingKind};
-use super::resources::{RunResources, RunningSystem, unless_stopped, wait_recovered};
+use super::resources::{
+    RunResources, RunningSystem, SetupFindings, unless_stopped, wait_recovered,
+};
 use super::status::StatusDisplay;
 use super::{baseline, redact, requests};
 use crate::cluster::{ClusterError, pending_heals};
@@ -299,6 +301,19 @@ pub(super) async fn run_load(
         return Ok(());
     }
 
+    settle(run, system, load, replicas, phases).await
+}
+
+/// Step 5: heals all faults, and shows the final state.
+async fn settle(
+    run: ActiveRun<'_>,
+    system: &RunningSystem<'_>,
+    mut load: PreparedLoad,
+    replicas: ReplicaMonitor,
+    phases: &mut PhaseTimer,
+) -> anyhow::Result<()> {
+    let (plan, status, mut stop) = (run.plan, run.status, run.context.stop.clone());
+    let (context, clients, progress) = (&load.fault_context, &mut load.clients, &load.progress);
     status.phase("settling");
     let settled = heal_and_wait_ready(plan, system, context, &mut stop);
     if phases.measure("settle", settled).await? {

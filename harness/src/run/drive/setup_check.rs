@@ -9,6 +9,7 @@ use tribunal_results::{Nanos, NodeId, Operation, Outcome, Reason};
 use super::primaries::is_about_data;
 use crate::program::clock::nanos;
 use crate::program::lock;
+use crate::suite::plan::Plan;
 
 /// The errors that mean a mistake in the suite or the adapter, which no election cures.
 #[rustfmt::skip]
@@ -18,6 +19,8 @@ const PERMANENT_ERRORS: [&str; 8] = [
 ];
 /// How long a system may give only those errors.
 const PERMANENT_ERROR_TIME: Duration = Duration::from_secs(3);
+/// Half of a long run may pass until the system serves, up to this limit.
+const WARM_UP_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug)]
 pub(in crate::run) struct FailedCall {
@@ -95,7 +98,17 @@ pub(in crate::run) struct SetupCheck {
 }
 
 impl SetupCheck {
-    pub(in crate::run) fn new(limit: Duration) -> Self {
+    /// The check for a system that the suite itself sets up. Test commands have their own checker.
+    pub(in crate::run) fn for_plan(plan: &Plan) -> Option<Self> {
+        let is_checked = ["command", "compose", "embedded", "running"]
+            .contains(&&*plan.target.target)
+            && plan.deterministic.is_none()
+            && plan.workload.workload != "test-template";
+        let warm_up = (plan.time.0 / 2).min(WARM_UP_MAX).max(plan.recovery.0);
+        is_checked.then(|| Self::new(warm_up.max(plan.timeout.0.saturating_mul(2))))
+    }
+
+    fn new(limit: Duration) -> Self {
         Self {
             limit,
             state: Mutex::default(),
