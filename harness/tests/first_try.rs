@@ -191,7 +191,7 @@ fn a_search_ends_with_a_broken_baseline() {
 fn a_restart_policy_does_not_hide_that_a_node_cannot_start() {
     let run = Run::new();
     let mut plan = plan(&run, "import-error");
-    (plan["nodes"], plan["nemesis"], plan["ready"]) = (1.into(), "none".into(), "1h".into());
+    (plan["nodes"], plan["nemesis"], plan["ready"]) = (1.into(), "none".into(), "4s".into());
     plan["target"]["options"]["restart"] = "always".into();
     let texts = [
         "died before it was ready",
@@ -235,4 +235,12 @@ fn most_clients_follow_the_primary_and_some_stay_behind() {
                 .any(|call| call.node.as_deref() == Some(follower))
         );
     }
+}
+
+#[test]
+fn a_wrong_result_with_proxies_is_not_lost_by_a_move_to_the_switch() {
+    let run = Run::new();
+    let mut plan = plan(&run, "udp");
+    plan["target"]["options"]["env"]["LIES_ONCE"] = json!(run.folder().join("has-lied"));
+    assert_output(&execute(&run, &plan), 1, &["never written"]);
 }

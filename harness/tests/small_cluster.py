@@ -13,9 +13,14 @@ mode, name, address, *primary = sys.argv[1:]
 host, port = address.split(":")
 OFFSET = {"second-port": 10000, "next-port": 1}.get(mode, 0)
 values = {}
+lies = "LIES_ONCE" in os.environ and name == "n1" and not os.path.exists(os.environ["LIES_ONCE"])
+if lies:
+    os.mkdir(os.environ["LIES_ONCE"])
 
 
 def apply(key, value):
+    if lies and not value:
+        return b"-1"
     if value:
         values[key] = value
     return values.get(key, b"null")

@@ -452,8 +452,7 @@ fn judge_as_planned(
     let ending = ExecutionOutcome {
         error: info.error.clone(),
         interrupted,
-        frozen: None,
-        broken_setup: None,
+        ..ExecutionOutcome::default()
     };
     let mut verdict = judge::conclude(plan, &judgement, &ending);
     crate::run::use_display_names(&info, &mut verdict);

@@ -216,7 +216,7 @@ fn run_in_process(
     }
     // Enter the new network namespace before any other thread starts, since existing threads would
     // stay in the old one.
-    let private = enter_private_network(&plans);
+    let private = enter_private_network(&plans, &stored);
     crate::run::logging::start();
     check_open_files(&plans)?;
     let ControllerRuntimes { fabric, scheduler } = ControllerRuntimes::start()?;
@@ -316,9 +316,13 @@ struct SuiteContext<'a> {
     origins: &'a PlanOrigins,
 }
 
-/// Moves this process to its own network namespace if any plan uses `fabric: switch`.
-fn enter_private_network(plans: &[Plan]) -> Result<PrivateNetwork, String> {
-    if !plans.iter().any(|plan| plan.fabric == FabricKind::Switch) {
+/// Moves this process to its own network namespace if any plan of the suite uses `fabric: switch`. A
+/// `stored` plan may have moved there, and must not cut the others off from this machine.
+fn enter_private_network(plans: &[Plan], stored: &[Plan]) -> Result<PrivateNetwork, String> {
+    if !plans
+        .iter()
+        .any(|plan| plan.fabric == FabricKind::Switch && !stored.contains(plan))
+    {
         return Err("the process was started without a network switch".into());
     }
     switch::enter().map_err(|refusal| refusal.to_string())
@@ -392,7 +396,7 @@ async fn execute_plans(
 /// A plan without an origin is repeated as it is.
 fn choose_measuring(args: &RunArgs, origin: Option<&PlanOrigin>) -> Measuring {
     match origin.cloned() {
-        None => Measuring::Nothing,
+        None => Measuring::StoredPlan,
         Some(mut origin) if args.only_baseline => {
             if args.choose_fabric {
                 origin.stated.remove("fabric");

@@ -72,5 +72,5 @@ pub use self::ownership::{
 pub use self::processes::{Cluster, ClusterSetup, can_break_disks, can_move_clocks};
 pub(crate) use self::procfs::{ProcessStat, numeric_entries};
 pub use self::starvation::StarvationTracker;
-pub(crate) use self::traffic::UnproxiedPort;
+pub(crate) use self::traffic::{PortUse, UnproxiedPort};
 pub(crate) use self::vdso::request_delay;

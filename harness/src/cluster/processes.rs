@@ -81,14 +81,15 @@ impl Cluster {
     /// # Errors
     /// If the guard or any node cannot be started. Nodes that were started are stopped again.
     pub async fn start(setup: ClusterSetup<'_>) -> Result<Arc<Self>, ClusterError> {
-        Self::start_until(setup, None, std::future::pending()).await
+        Self::start_until(setup, None, (std::future::pending(), Duration::MAX)).await
     }
 
-    /// Like [`Self::start`], but starts no more nodes once `interrupted` completes.
+    /// Like [`Self::start`], but starts no more nodes once the future of `limits` completes, or a node has
+    /// been in a restart loop for its duration.
     pub(crate) async fn start_until(
         setup: ClusterSetup<'_>,
         fabric: Option<Arc<Fabric>>,
-        interrupted: impl Future<Output = ()>,
+        limits: (impl Future<Output = ()>, Duration),
     ) -> Result<Arc<Self>, ClusterError> {
         let run = new_run_id(&setup.block, setup.dir.path());
         let marker = format!("{RUN_VARIABLE}={run}");
@@ -148,7 +149,7 @@ impl Cluster {
             marker,
             _block: setup.block,
         };
-        if let Err(error) = cluster.start_nodes(setup.ready, interrupted).await {
+        if let Err(error) = cluster.start_nodes(setup.ready, limits).await {
             cluster.stop().await;
             return Err(error);
         }

@@ -10,7 +10,6 @@ use tokio::time::{Instant, sleep};
 use super::error::ClusterError;
 use super::node::ClusterNode;
 use super::processes::Cluster;
-use super::restart::STABLE_UPTIME;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const RESTARTS_MAX: u64 = 3;
@@ -45,9 +44,8 @@ impl ClusterNode {
 
 impl Cluster {
     /// Completes once a node keeps exiting before it was ever ready, although it has nothing to wait for.
-    pub(crate) async fn detect_restart_loop(&self) -> ClusterError {
-        // A server may listen before it serves, so its users get some time beyond that.
-        let patience = STABLE_UPTIME * u32::from(self.nodes.len() > 1);
+    /// A server may listen before it serves, so its users get `patience` beyond that.
+    pub(crate) async fn detect_restart_loop(&self, patience: Duration) -> ClusterError {
         let failed_starts = || Vec::from_iter(self.nodes.iter().map(|node| node.failed_starts()));
         let (mut since, mut excused) = (Instant::now(), failed_starts());
         let mut ready_count = 0;

@@ -29,7 +29,7 @@ impl Cluster {
     pub(super) async fn start_nodes(
         &self,
         ready: Duration,
-        interrupted: impl Future<Output = ()>,
+        (interrupted, restart_patience): (impl Future<Output = ()>, Duration),
     ) -> Result<(), ClusterError> {
         let target = &self.context.target;
         for node in &self.nodes {
@@ -69,7 +69,7 @@ impl Cluster {
             biased;
             result = all_started => result,
             () = interrupted => Ok(()),
-            error = self.detect_restart_loop() => Err(error),
+            error = self.detect_restart_loop(restart_patience) => Err(error),
         }
     }
 

@@ -3,6 +3,7 @@
 //! A closed connection stays in those tables for a minute, so even short ones are found. Its owner is
 //! no longer known then, so the controller must not probe the nodes while a survey runs.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::SocketAddr;
 
@@ -16,13 +17,21 @@ use super::procfs::{self, TcpSocket};
 /// Linux assigns the ports from here on to sockets that ask for none, such as those of name lookups.
 const EPHEMERAL_PORTS_FROM: u16 = 32_768;
 
+/// What is known about the use of a port.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum PortUse {
+    Unused,
+    /// It may be for peers, clients or monitoring. The use of a UDP port cannot be seen.
+    ByAnyone,
+    /// Peers can hardly have another way to the node.
+    ByPeers,
+}
+
 /// A port of a node that no proxy serves.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct UnproxiedPort {
     pub(crate) description: String,
-    /// Whether it is used, and peers can hardly have another way to the node. Otherwise it may be for
-    /// clients or operators.
-    pub(crate) is_for_peers: bool,
+    pub(crate) port_use: PortUse,
 }
 
 /// The processes of each running node.
@@ -116,56 +125,84 @@ impl Cluster {
         }
     }
 
-    /// The most telling port that was used without a proxy since the survey began.
+    /// The most telling port without a proxy, and whether a node is connected to a server outside of
+    /// the run.
     pub(crate) fn end_survey(
         &self,
         survey: &TrafficSurvey,
         fabric: &Fabric,
-    ) -> Option<UnproxiedPort> {
+    ) -> (Option<UnproxiedPort>, bool) {
         let table = SocketTable::capture(&self.node_processes());
         let (listeners, peer_bytes) = (table.listeners(), self.count_peer_bytes(fabric));
-        let is_main = |node: &NodeId, address| self.address(node) == Some(address);
-        let is_silent = |node: &NodeId| peer_bytes.get(node) == survey.peer_bytes.get(node);
+        let reaches_host = table.sockets.iter().any(|it| {
+            (it.state == TcpState::Established && table.owner(it.inode).is_some())
+                && listeners
+                    .node_at(it.local)
+                    .or(listeners.node_at(it.remote))
+                    .is_none()
+                && fabric.proxied_node(it.remote).is_none()
+        });
+        let port_use = |node: &NodeId| match peer_bytes.get(node) == survey.peer_bytes.get(node) {
+            true if !reaches_host => PortUse::ByPeers,
+            _ => PortUse::ByAnyone,
+        };
         let is_new = |it: &&TcpSocket| !survey.connections.contains(&(it.local, it.remote));
         // Only the end that closed first stays in the table. The owner of an open one is known.
-        let closed = table
-            .sockets
-            .iter()
-            .filter(|it| it.inode == 0)
-            .filter(is_new);
-        let ends = closed.flat_map(|it| [(it.local, it.remote), (it.remote, it.local)]);
+        let closed = table.sockets.iter().filter(|it| it.inode == 0);
+        let ends =
+            (closed.filter(is_new)).flat_map(|it| [(it.local, it.remote), (it.remote, it.local)]);
         let connections = ends.filter_map(|(client, server)| {
-            let node = listeners.node_at(server)?;
-            let is_proxied = is_main(node, server) && fabric.has_dialled_from(client.port(), node);
-            let port = server.port();
+            let (node, port) = (listeners.node_at(server)?, server.port());
+            let is_proxied =
+                self.address(node) == Some(server) && fabric.has_dialled_from(client.port(), node);
             (!is_proxied).then(|| UnproxiedPort {
                 description: format!("connections reach {node} at port {port} without a proxy"),
-                is_for_peers: is_silent(node),
+                port_use: port_use(node),
             })
         });
-        let datagrams = procfs::udp_listeners()
-            .into_iter()
-            .filter_map(|(address, inode)| {
-                let (node, port) = (table.owner(inode)?, address.port());
-                (port < EPHEMERAL_PORTS_FROM).then(|| UnproxiedPort {
-                    description: format!(
-                        "{node} listens on UDP port {port}, which proxies cannot carry"
-                    ),
-                    is_for_peers: is_silent(node) || is_main(node, address),
-                })
-            });
         // Nodes that gossip every few seconds have not talked yet.
         let unused = listeners.0.iter().filter(|(address, node)| {
-            peer_bytes.get(*node) == Some(&0) && !is_main(node, *address)
+            peer_bytes.get(*node) == Some(&0) && self.address(node) != Some(*address)
         });
         let unused = unused.map(|(address, node)| UnproxiedPort {
             description: format!(
                 "{node} also listens on port {}, which has no proxy",
                 address.port()
             ),
-            is_for_peers: false,
+            port_use: PortUse::Unused,
         });
-        let found = connections.chain(datagrams).chain(unused);
-        found.min_by_key(|it| !it.is_for_peers)
+        let found = connections
+            .chain(self.find_udp_port_in(&table))
+            .chain(unused);
+        (found.min_by_key(|it| Reverse(it.port_use)), reaches_host)
+    }
+
+    pub(crate) fn find_udp_port(&self) -> Option<UnproxiedPort> {
+        self.find_udp_port_in(&SocketTable::capture(&self.node_processes()))
+    }
+
+    fn find_udp_port_in(&self, table: &SocketTable) -> Option<UnproxiedPort> {
+        let sockets = procfs::udp_listeners().into_iter();
+        let sockets =
+            Vec::from_iter(sockets.filter_map(|(at, inode)| Some((at, table.owner(inode)?))));
+        let is_chosen = |(address, node): &&(SocketAddr, &NodeId)| {
+            let is_alike =
+                |(at, other): &(SocketAddr, &NodeId)| at.port() == address.port() && other != node;
+            address.port() < EPHEMERAL_PORTS_FROM || sockets.iter().any(is_alike)
+        };
+        let ports = sockets
+            .iter()
+            .filter(is_chosen)
+            .map(|(address, node)| UnproxiedPort {
+                description: format!(
+                    "{node} listens on UDP port {}, which proxies cannot carry",
+                    address.port()
+                ),
+                port_use: match self.address(node) == Some(*address) {
+                    true => PortUse::ByPeers,
+                    false => PortUse::ByAnyone,
+                },
+            });
+        ports.min_by_key(|it| Reverse(it.port_use))
     }
 }

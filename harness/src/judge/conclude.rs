@@ -29,6 +29,9 @@ pub struct ExecutionOutcome {
     /// Why the run ended before its first fault, if the system did not work.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub broken_setup: Option<String>,
+    /// A port of a node that faults of links could not reach.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unproxied: Option<String>,
 }
 
 /// A run whose nodes are paused at the first anomaly.
@@ -45,7 +48,7 @@ pub fn conclude(plan: &Plan, judgement: &Judgement, execution: &ExecutionOutcome
     withdraw_effects_of_full_disk(plan, &mut judgement, execution);
     let gates = gates::judge(&plan.gates, &judgement.evidence);
     if execution.error.is_none() && judgement.error.is_none() && execution.broken_setup.is_none() {
-        add_run_gaps(plan, &mut judgement, &gates);
+        add_run_gaps(plan, &mut judgement, &gates, execution);
     }
     let gaps = Vec::from_iter(judgement.verdicts.iter().flat_map(Verdict::all_gaps));
     let mut conclusion = describe_ending(plan, &judgement, execution)
@@ -138,7 +141,12 @@ fn withdraw_unsettled_rules(
 }
 
 /// Adds the gaps of the run as a whole, and marks those that the suite forbids as required.
-fn add_run_gaps(plan: &Plan, judgement: &mut Judgement, gates: &[GateOutcome]) {
+fn add_run_gaps(
+    plan: &Plan,
+    judgement: &mut Judgement,
+    gates: &[GateOutcome],
+    execution: &ExecutionOutcome,
+) {
     let Judgement {
         verdicts, evidence, ..
     } = judgement;
@@ -146,7 +154,14 @@ fn add_run_gaps(plan: &Plan, judgement: &mut Judgement, gates: &[GateOutcome]) {
         .iter()
         .position(|verdict| verdict.checker == EVIDENCE);
     let blank = Verdict::valid(EVIDENCE, "");
-    let mut added = Vec::new();
+    let mut added = Vec::from_iter(execution.unproxied.iter().map(|port| {
+        let gap = Gap::new(
+            GapKind::Unchecked,
+            format!("{port}, so no fault affects its traffic"),
+        );
+        gap.with_subject("unproxied port")
+            .with_remedy("if nodes use it, set `fabric: switch`")
+    }));
     let (info, total) = (evidence.total.info, evidence.total.total());
     if info > total / 2 {
         let text = format!("most operations are indeterminate ({info} of {total})");

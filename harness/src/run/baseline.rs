@@ -16,8 +16,8 @@ use super::context::ActiveRun;
 use super::drive::ClientDriver;
 use super::obligations::ok_and_total_counts;
 use super::recorded::{RecordedRun, ShelvedRecord};
-use super::resources::{RunningSystem, SetupFindings};
-use crate::cluster::{UnproxiedPort, explain_bypass};
+use super::resources::RunningSystem;
+use crate::cluster::{PortUse, UnproxiedPort};
 use crate::judge::{self, ExecutionOutcome};
 use crate::record;
 use crate::suite::plan::{Plan, node_names};
@@ -40,7 +40,9 @@ pub(crate) fn profile_file(dir: &RunDir) -> PathBuf {
     dir.path().join("measured.json")
 }
 
-pub(super) fn write_profile(dir: &RunDir, profile: &SystemProfile) -> anyhow::Result<()> {
+/// The run itself then starts with empty nodes.
+pub(super) fn replace_record(dir: &RunDir, profile: &SystemProfile) -> anyhow::Result<()> {
+    drop(ShelvedRecord::take(dir)?);
     Ok(dir.write(&profile_file(dir), &serde_json::to_vec_pretty(profile)?)?)
 }
 
@@ -49,24 +51,9 @@ pub(super) fn write_profile(dir: &RunDir, profile: &SystemProfile) -> anyhow::Re
 pub(super) struct BaselineObservations {
     links: Vec<UsedLink>,
     unproxied: Option<UnproxiedPort>,
+    reaches_host: bool,
     /// When the system began to work.
     works_since: Nanos,
-}
-
-impl BaselineObservations {
-    /// Adds the ports without a proxy to `findings`. Fails if the nodes depend on one of them.
-    pub(super) fn judge_traffic(&self, findings: &mut SetupFindings) -> anyhow::Result<()> {
-        let Some(port) = self
-            .unproxied
-            .as_ref()
-            .filter(|_| findings.unproxied.is_none())
-        else {
-            return Ok(());
-        };
-        findings.unproxied = Some(port.description.clone());
-        anyhow::ensure!(!port.is_for_peers, explain_bypass(&port.description));
-        Ok(())
-    }
 }
 
 pub(super) async fn drive(
@@ -76,8 +63,7 @@ pub(super) async fn drive(
     generator: &mut dyn Generator,
 ) -> BaselineObservations {
     let (fabric, mut stop) = (system.fabric, run.context.stop.clone());
-    let needs_survey = fabric.kind() == FabricKind::Proxy && run.plan.breaks_peer_links();
-    let survey = needs_survey.then(|| system.cluster.begin_survey(fabric));
+    let survey = (fabric.kind() == FabricKind::Proxy).then(|| system.cluster.begin_survey(fabric));
     let start = system.recorder.clock().now();
     let works_since = || {
         system
@@ -93,9 +79,12 @@ pub(super) async fn drive(
         () = clients.run_for_at_least(Duration::ZERO, time, generator, &mut stop) => {}
         () = system.bypass.search_closely() => {}
     }
+    let surveyed = survey.map(|survey| system.cluster.end_survey(&survey, fabric));
+    let (unproxied, reaches_host) = surveyed.unwrap_or_default();
     BaselineObservations {
         links: fabric.used_links(),
-        unproxied: survey.and_then(|survey| system.cluster.end_survey(&survey, fabric)),
+        unproxied: unproxied.filter(|_| run.plan.breaks_peer_links()),
+        reaches_host,
         works_since: works_since(),
     }
 }
@@ -109,33 +98,30 @@ async fn has_violation(run: ActiveRun<'_>) -> bool {
     verdicts.iter().any(|verdict| !verdict.anomalies.is_empty())
 }
 
-/// Replaces the record by its profile, unless the run has failed. The run itself then starts with empty
-/// nodes.
+/// Adds the profile, unless the baseline has failed.
 pub(super) async fn conclude(
     run: ActiveRun<'_>,
     mut recorded: RecordedRun,
-    observed: BaselineObservations,
+    mut observed: BaselineObservations,
 ) -> RecordedRun {
     if let Err(error) = std::fs::write(judge::unsettled::marker_file(run.dir), "") {
         let text = format!("cannot mark the record as a baseline: {error}");
         recorded.ending.error.get_or_insert(text);
     }
+    (recorded.unproxied, recorded.reaches_host) =
+        (observed.unproxied.take(), observed.reaches_host);
     if recorded.ending == ExecutionOutcome::default() && !has_violation(run).await {
-        let unproxied = observed.unproxied.clone();
-        let measured = measure(run.plan, run.dir, &recorded.requests.0, observed);
-        if let (Some(port), Ok(Some(profile))) = (unproxied, &measured)
-            && profile.has_isolated_node(&node_names(run.plan))
-        {
-            recorded.ending.error = Some(explain_bypass(&port.description));
-            return recorded;
-        }
-        let discard = |profile| ShelvedRecord::take(run.dir).map(|_| profile);
-        match measured.and_then(|profile| profile.map(discard).transpose()) {
+        match measure(run.plan, run.dir, &recorded.requests.0, observed) {
             Ok(profile) => recorded.profile = profile,
             Err(error) => {
                 recorded.ending.error = Some(format!("cannot measure the baseline: {error:#}"));
             }
         }
+    }
+    if let (Some(port), Some(profile)) = (&mut recorded.unproxied, &recorded.profile)
+        && profile.has_isolated_node()
+    {
+        port.port_use = PortUse::ByPeers;
     }
     recorded
 }
@@ -255,6 +241,7 @@ fn measure(
             .filter(|lease| *lease != LockGrant::UNLIMITED)
             .map(HumanDuration::millis),
         fabric_choice: None,
+        unproxied: None,
         links: observed.links,
         writing_groups: find_writing_groups(plan, dir),
         parsed_groups: requests

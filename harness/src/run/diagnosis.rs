@@ -100,8 +100,9 @@ pub(super) fn diagnose(
     RecordedRun {
         ending,
         stage,
-        network_doubt: findings.unproxied.or(conflict).or(symptom),
-        profile: None,
+        network_doubt: findings.bypass.or(conflict).or(symptom),
+        unproxied: findings.udp_port,
         requests,
+        ..RecordedRun::default()
     }
 }

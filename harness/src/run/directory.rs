@@ -56,21 +56,6 @@ pub(super) fn write_plan(
     Ok(info)
 }
 
-/// Like [`write_plan`], but keeps the key suffix, which the record already uses.
-pub(super) fn rewrite_plan(
-    plan: &Plan,
-    context: &RunContext,
-    previous: &RunInfo,
-    dir: &RunDir,
-) -> anyhow::Result<RunInfo> {
-    let info = RunInfo {
-        machine: previous.machine.clone(),
-        ..write_plan(plan, context, previous.started.clone(), dir)?
-    };
-    record::write_info(dir, &info)?;
-    Ok(info)
-}
-
 /// Creates a directory with an unused name. Returns it with the run's start time, in UTC.
 fn create_unique_directory(out: &Path, plan: &Plan) -> anyhow::Result<(RunDir, String)> {
     let now = jiff::Timestamp::now();

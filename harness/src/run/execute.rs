@@ -1,18 +1,21 @@
 //! Executes one run, from its plan to its report. [`execute`] lists the steps.
 
 use anyhow::Context as _;
+use tribunal_nemesis::fabric::FabricKind;
 use tribunal_results::RunVerdict;
 use tribunal_results::run::{RunDir, RunInfo};
 
 use super::context::{ActiveRun, PhaseTimer, RunContext, RunOutcome};
 use super::directory::{self, DiskReserve};
+use super::fabric_choice::{find_doubt, keep_proxies, prefers_switch};
 use super::leftovers::LeftoverRegister;
-use super::recorded::{RecordedRun, RecordingKind};
+use super::recorded::{RecordedRun, RecordingKind, ShelvedRecord};
 use super::report::judge_and_report;
 use super::status::StatusDisplay;
 use super::steps::record_here;
-use super::switch_process::{reconsider_fabric, record_on_switch};
+use super::switch_process::record_on_switch;
 use super::{baseline, deterministic, logging};
+use crate::record;
 use crate::suite::PlanOrigin;
 use crate::suite::plan::Plan;
 
@@ -45,6 +48,8 @@ pub async fn execute(
 /// What a run measures before step 2.
 pub(crate) enum Measuring {
     Nothing,
+    /// Nothing either. The plan may use the switch, although this process has not entered its network.
+    StoredPlan,
     /// The baseline, if the suite leaves open what follows from it.
     OpenSettings(PlanOrigin),
     /// The baseline, with this very plan. Unless that fails, the run then ends without a verdict.
@@ -66,9 +71,16 @@ pub(crate) async fn execute_with(
         LeftoverRegister::begin(&dir).context("cannot create the run's `leftovers` file")?;
     logging::to_file(&dir.log());
 
-    let output = (&dir, &mut info);
-    let recorded = measure_and_record(plan, measuring, output, (context, status), &mut phases);
-    let recorded = recorded.await?.map(|it| (it.ending, it.requests));
+    let mut execution = Execution {
+        plan,
+        dir: &dir,
+        info: &mut info,
+        context,
+        status,
+        phases: &mut phases,
+    };
+    let recorded = execution.measure_and_record(measuring).await?;
+    let recorded = recorded.map(|it| (it.ending, it.requests));
     drop(reserve);
     let frozen = matches!(&recorded, Some((ending, _)) if ending.frozen.is_some());
     let verdict = match recorded {
@@ -91,85 +103,128 @@ pub(crate) async fn execute_with(
     })
 }
 
-/// Records the baseline, and then the run with the settings that follow from it. Returns the recording
-/// to judge, if any.
-async fn measure_and_record(
-    plan: &mut Plan,
-    measuring: Measuring,
-    (dir, info): (&RunDir, &mut RunInfo),
-    (context, status): (&RunContext, &StatusDisplay),
-    phases: &mut PhaseTimer,
-) -> anyhow::Result<Option<RecordedRun>> {
-    let (baseline, mut origin, has_run) = match measuring {
-        Measuring::Nothing => (None, None, true),
-        Measuring::OpenSettings(origin) => {
-            let baseline = plan.baseline_plan(&origin);
-            (
-                baseline.filter(|_| !plan.may_inherit_state()),
-                Some(origin),
-                true,
-            )
-        }
-        Measuring::OnlyBaseline(origin) => (Some(plan.clone()), Some(origin), false),
-    };
-    let fabric = plan.fabric;
-    if let Some((baseline, origin)) = baseline.zip(origin.as_mut()) {
-        let run = ActiveRun::new(&baseline, (dir, info), context, status);
-        let recording = record_with_any_fabric(run, RecordingKind::Baseline, origin, phases);
-        let (mut recorded, uses_switch) = recording.await?;
-        if uses_switch {
-            plan.move_to_switch(origin);
-            *info = directory::rewrite_plan(plan, context, info, dir)?;
-        }
-        let Some(profile) = recorded.profile.take() else {
-            return Ok(Some(recorded));
-        };
-        baseline::write_profile(dir, &profile)?;
-        origin.profile = Some(profile);
-    }
-    if !has_run {
-        return Ok(None);
-    }
-    if let Some(origin) = &origin {
-        if let Some(text) = plan.derive_settings(origin) {
-            status.remark(&format!("{}: {text}", plan.name));
-        }
-        *info = directory::write_plan(plan, context, info.started.clone(), dir)?;
-    }
-    let initial = info.clone();
-    let run = ActiveRun::new(plan, (dir, &initial), context, status);
-    Ok(Some(match &origin {
-        _ if plan.deterministic.is_some() => RecordedRun {
-            ending: deterministic::run_in_machine(run, phases, info).await,
-            ..RecordedRun::default()
-        },
-        _ if plan.fabric != fabric => record_on_switch(run, RecordingKind::Run, phases).await,
-        None => record_here(run, RecordingKind::Run, phases).await,
-        Some(origin) => {
-            let recording = record_with_any_fabric(run, RecordingKind::Run, origin, phases);
-            let (recorded, uses_switch) = recording.await?;
-            if uses_switch {
-                plan.move_to_switch(origin);
-                *info = directory::rewrite_plan(plan, context, info, dir)?;
-            }
-            recorded
-        }
-    }))
+/// A run, between the creation of its directory and its verdict.
+struct Execution<'a> {
+    plan: &'a mut Plan,
+    dir: &'a RunDir,
+    info: &'a mut RunInfo,
+    context: &'a RunContext,
+    status: &'a StatusDisplay,
+    phases: &'a mut PhaseTimer,
 }
 
-/// Records with the plan's fabric, and then on the switch if the suite allows that and the system needs
-/// it. Also returns whether it does.
-async fn record_with_any_fabric(
-    run: ActiveRun<'_>,
-    kind: RecordingKind,
-    origin: &PlanOrigin,
-    phases: &mut PhaseTimer,
-) -> anyhow::Result<(RecordedRun, bool)> {
-    let recorded = record_here(run, kind, phases).await;
-    if !run.plan.may_use_switch(origin) {
-        return Ok((recorded, false));
+impl Execution<'_> {
+    /// Writes the plan again, with a new key suffix.
+    fn write_plan(&mut self) -> anyhow::Result<()> {
+        let started = self.info.started.clone();
+        *self.info = directory::write_plan(self.plan, self.context, started, self.dir)?;
+        Ok(())
     }
-    let mut on_switch = run.plan.clone();
-    on_switch.move_to_switch(origin);
-    reconsider_fabric(run, (recorded, kind), &on_switch, phases).await
+
+    /// Records the baseline, and then the run with the settings that follow from it. Returns the
+    /// recording to judge, if any.
+    async fn measure_and_record(
+        &mut self,
+        measuring: Measuring,
+    ) -> anyhow::Result<Option<RecordedRun>> {
+        let (plan, fabric) = (self.plan.clone(), self.plan.fabric);
+        let (baseline, mut origin, has_run) = match measuring {
+            Measuring::Nothing => return Ok(Some(self.record_run(false).await)),
+            Measuring::StoredPlan => return Ok(Some(self.record_run(true).await)),
+            Measuring::OnlyBaseline(origin) => (Some(plan), origin, false),
+            Measuring::OpenSettings(origin) => {
+                let baseline = plan.baseline_plan(&origin);
+                (baseline.filter(|_| !plan.may_inherit_state()), origin, true)
+            }
+        };
+        if let Some(baseline) = baseline {
+            let run = ActiveRun::new(&baseline, (self.dir, self.info), self.context, self.status);
+            let first = record_here(run, RecordingKind::Baseline, self.phases).await;
+            let recording = (baseline, RecordingKind::Baseline);
+            let mut recorded = self.choose_fabric(recording, first, &origin).await?;
+            let Some(profile) = recorded.profile.take() else {
+                return Ok(Some(recorded));
+            };
+            baseline::replace_record(self.dir, &profile)?;
+            origin.profile = Some(profile);
+        }
+        if !has_run {
+            return Ok(None);
+        }
+        if let Some(text) = self.plan.derive_settings(&origin) {
+            self.status.remark(&format!("{}: {text}", self.plan.name));
+        }
+        self.write_plan()?;
+        let mut first = self.record_run(self.plan.fabric != fabric).await;
+        let unproxied = origin.profile.as_ref().and_then(|it| it.unproxied.clone());
+        first.ending.unproxied = first.ending.unproxied.or(unproxied);
+        let recording = (self.plan.clone(), RecordingKind::Run);
+        self.choose_fabric(recording, first, &origin)
+            .await
+            .map(Some)
+    }
+
+    /// With `may_spawn`, a child process records the run if this one lacks the switch that it needs.
+    async fn record_run(&mut self, may_spawn: bool) -> RecordedRun {
+        let info = self.info.clone();
+        let run = ActiveRun::new(self.plan, (self.dir, &info), self.context, self.status);
+        if run.plan.deterministic.is_some() {
+            return RecordedRun {
+                ending: deterministic::run_in_machine(run, self.phases, self.info).await,
+                ..RecordedRun::default()
+            };
+        }
+        if may_spawn && run.plan.fabric == FabricKind::Switch && run.context.private.is_err() {
+            return record_on_switch(run, RecordingKind::Run, self.phases).await;
+        }
+        let mut recorded = record_here(run, RecordingKind::Run, self.phases).await;
+        recorded.ending.unproxied = recorded.unproxied.take().map(|port| port.description);
+        recorded
+    }
+
+    /// Repeats `first`, a recording of `plan`, on the switch if the suite allows that and the system may
+    /// need it. Returns the recording that counts.
+    async fn choose_fabric(
+        &mut self,
+        (mut plan, kind): (Plan, RecordingKind),
+        mut first: RecordedRun,
+        origin: &PlanOrigin,
+    ) -> anyhow::Result<RecordedRun> {
+        let run = ActiveRun::new(&plan, (self.dir, self.info), self.context, self.status);
+        let doubt = match plan.may_use_switch(origin) {
+            true => find_doubt(run, kind, &first).await,
+            false => None,
+        };
+        let Some(doubt) = doubt else {
+            keep_proxies(&mut first, None);
+            return Ok(first);
+        };
+        self.status.phase(&format!("{doubt}; trying the switch"));
+        let (shelved, previous) = (
+            ShelvedRecord::take(self.dir)?,
+            (self.plan.clone(), self.info.clone()),
+        );
+        plan.move_to_switch(origin);
+        self.plan.move_to_switch(origin);
+        // Nodes may keep the keys of the first recording outside of their data directories.
+        self.write_plan()?;
+        let run = ActiveRun::new(&plan, (self.dir, self.info), self.context, self.status);
+        let mut second = record_on_switch(run, kind, self.phases).await;
+        if prefers_switch(&first, &second) {
+            let line = format!("using `fabric: switch`, since {doubt}");
+            self.status.remark(&format!("{}: {line}", plan.name));
+            second
+                .profile
+                .iter_mut()
+                .for_each(|it| it.fabric_choice = Some(line.clone()));
+            return Ok(second);
+        }
+        *self.plan = previous.0;
+        self.write_plan()?;
+        *self.info = previous.1;
+        record::write_info(self.dir, self.info)?;
+        shelved.restore(self.dir)?;
+        keep_proxies(&mut first, Some(second));
+        Ok(first)
+    }
 }

@@ -13,7 +13,7 @@
 //! | `execute`, `steps` | the order of baseline, run and report; the steps of one recording |
 //! | `baseline` | measures the system before the run |
 //! | `recorded`, `diagnosis` | the outcome of a recording; explains a set-up that does not work |
-//! | `switch_process`, `switch_child` | moves a run to the switch if the proxies do not suffice |
+//! | `fabric_choice`, `switch_process`, `switch_child` | moves a run to the switch if the proxies do not suffice |
 //! | `context` | the inputs and outcome of a run; runtimes; phase timing |
 //! | `directory` | the run directory, with plan and `run.json` |
 //! | `resources` | opens the record and the network, starts the nodes, and releases them all |
@@ -49,6 +49,7 @@ mod diagnosis;
 pub(crate) mod directory;
 pub mod drive;
 mod execute;
+mod fabric_choice;
 pub(crate) mod guest;
 pub mod leftovers;
 mod load;

@@ -8,6 +8,7 @@ use tempfile::TempDir;
 use tribunal_results::run::RunDir;
 
 use super::requests::ObservedRequests;
+use crate::cluster::{PortUse, UnproxiedPort};
 use crate::judge::{self, ExecutionOutcome};
 use crate::record;
 use crate::suite::system_profile::SystemProfile;
@@ -21,6 +22,8 @@ pub(crate) enum RecordingKind {
 /// How far a system has come.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum SetupStage {
+    /// This machine does not permit the switch.
+    NoSwitch,
     #[default]
     NotStarted,
     /// Its nodes were ready, but it served no call or no write.
@@ -32,15 +35,23 @@ pub(super) enum SetupStage {
 pub(super) struct RecordedRun {
     pub(super) ending: ExecutionOutcome,
     pub(super) stage: SetupStage,
-    /// Why the system may need the switch, if it ran with proxies.
+    /// What went wrong with proxies that the switch may cure.
     pub(super) network_doubt: Option<String>,
-    /// Set if this is a baseline that showed nothing wrong. Its record is then gone.
+    #[serde(skip)]
+    pub(super) unproxied: Option<UnproxiedPort>,
+    /// Whether a node was seen to use a server outside of the run.
+    pub(super) reaches_host: bool,
+    /// Set if this is a baseline that showed nothing wrong.
     pub(super) profile: Option<SystemProfile>,
     #[serde(skip)]
     pub(super) requests: ObservedRequests,
 }
 
 impl RecordedRun {
+    pub(super) fn port_use(&self) -> Option<PortUse> {
+        self.unproxied.as_ref().map(|port| port.port_use)
+    }
+
     pub(super) fn from_error(error: &anyhow::Error) -> Self {
         let mut recorded = Self::default();
         recorded.ending.error = Some(format!("{error:#}"));

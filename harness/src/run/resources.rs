@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tribunal_nemesis::FaultContext;
 use tribunal_nemesis::context::{ClusterRoles, FaultTasks};
-use tribunal_nemesis::fabric::Fabric;
+use tribunal_nemesis::fabric::{Fabric, FabricKind};
 use tribunal_results::history::journal::JournalHeader;
 use tribunal_results::run::RunDir;
 use tribunal_results::{EventBody, FaultEvent, NodeEvent, NodeId, Process};
@@ -25,7 +25,7 @@ use super::network::RunNetwork;
 use super::node_names;
 use super::recorder::Recorder;
 use super::stalls::StallMonitor;
-use crate::cluster::{BypassMonitor, Cluster, ClusterError};
+use crate::cluster::{BypassMonitor, Cluster, ClusterError, UnproxiedPort};
 use crate::program::clock::RunClock;
 use crate::program::secrets::mask_secrets;
 use crate::suite::plan::Plan;
@@ -54,8 +54,9 @@ pub(super) struct RunResources {
 pub(super) struct SetupFindings {
     pub(super) has_started: bool,
     pub(super) failure: Option<SetupFailure>,
-    /// The traffic that no proxy has carried.
-    pub(super) unproxied: Option<String>,
+    /// A connection that has bypassed the proxies.
+    pub(super) bypass: Option<String>,
+    pub(super) udp_port: Option<UnproxiedPort>,
 }
 
 /// A system whose nodes are ready.
@@ -125,8 +126,8 @@ impl RunResources {
             let interrupted = async {
                 unless_stopped(&mut stop, std::future::pending::<()>()).await;
             };
-            let fabric = Some(Arc::clone(&network.fabric));
-            let cluster = Cluster::start_until(setup, fabric, interrupted).await?;
+            let (fabric, patience) = (Some(Arc::clone(&network.fabric)), plan.restart_patience());
+            let cluster = Cluster::start_until(setup, fabric, (interrupted, patience)).await?;
             let bypass = BypassMonitor::start_with(&cluster, plan.breaks_peer_links());
             let (cluster, bypass) = &*nodes.insert((cluster, bypass));
             let watched = stalls.watch_nodes(cluster);
@@ -135,7 +136,7 @@ impl RunResources {
             let ready = async {
                 tokio::select! {
                     result = ready => result,
-                    error = cluster.detect_restart_loop() => Err(error),
+                    error = cluster.detect_restart_loop(patience) => Err(error),
                 }
             };
             let ready = unless_stopped(&mut stop, ready).await;
@@ -157,11 +158,14 @@ impl RunResources {
         }))
     }
 
-    pub(super) async fn inspect_setup(&self) -> SetupFindings {
+    pub(super) async fn inspect_setup(&self, plan: &Plan) -> SetupFindings {
         SetupFindings {
             has_started: self.has_started,
             failure: self.setup_check.as_ref().and_then(|check| check.failure()),
-            unproxied: match &self.nodes {
+            udp_port: (self.nodes.as_ref())
+                .filter(|_| plan.fabric == FabricKind::Proxy && plan.breaks_peer_links())
+                .and_then(|(cluster, _)| cluster.find_udp_port()),
+            bypass: match &self.nodes {
                 Some((_, bypass)) => bypass.search().await,
                 None => None,
             },

@@ -29,9 +29,7 @@ use super::obligations::{
 };
 use super::probe::probe_resource_support;
 use super::recorded::{RecordedRun, RecordingKind};
-use super::resources::{
-    RunResources, RunningSystem, SetupFindings, unless_stopped, wait_recovered,
-};
+use super::resources::{RunResources, RunningSystem, unless_stopped, wait_recovered};
 use super::status::StatusDisplay;
 use super::{baseline, redact, requests};
 use crate::cluster::{ClusterError, pending_heals};
@@ -52,8 +50,7 @@ pub(super) async fn record_here(
             let mut resources = RunResources::new(requests::should_log(run.plan));
             let mut frozen = None;
             let result = start_and_run_load(&mut resources, run, phases, &mut frozen).await;
-            let findings = resources.inspect_setup().await;
-            finish_recording(resources, run, phases, (result, findings), frozen).await
+            finish_recording(resources, run, phases, result, frozen).await
         }
     }
 }
@@ -62,10 +59,13 @@ async fn finish_recording(
     resources: RunResources,
     run: ActiveRun<'_>,
     phases: &mut PhaseTimer,
-    (result, findings): (anyhow::Result<()>, SetupFindings),
+    result: anyhow::Result<()>,
     frozen: Option<FrozenRun>,
 ) -> RecordedRun {
-    let fabric = resources.logging_fabric();
+    let (findings, fabric) = (
+        resources.inspect_setup(run.plan).await,
+        resources.logging_fabric(),
+    );
     let ending = tear_down(resources, run, phases, result, frozen).await;
     let observed = fabric.map(|fabric| fabric.take_request_log());
     diagnose(run, findings, (ending, observed.unwrap_or_default()))
@@ -90,9 +90,7 @@ async fn record_baseline(run: ActiveRun<'_>) -> RecordedRun {
         Ok(())
     };
     let result = result.await;
-    let mut findings = resources.inspect_setup().await;
-    let result = result.and(observed.judge_traffic(&mut findings));
-    let recorded = finish_recording(resources, run, phases, (result, findings), None).await;
+    let recorded = finish_recording(resources, run, phases, result, None).await;
     baseline::conclude(run, recorded, observed).await
 }
 
@@ -138,7 +136,7 @@ pub(super) async fn tear_down(
         error,
         interrupted,
         frozen,
-        broken_setup: None,
+        ..ExecutionOutcome::default()
     }
 }
 

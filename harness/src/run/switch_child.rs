@@ -8,7 +8,7 @@ use tribunal_nemesis::fabric::switch::{self, PrivateNetwork};
 use tribunal_results::run::RunDir;
 
 use super::context::{ActiveRun, ControllerRuntimes, PhaseTimer, RunContext};
-use super::recorded::{RecordedRun, RecordingKind};
+use super::recorded::{RecordedRun, RecordingKind, SetupStage};
 use super::status::StatusDisplay;
 use super::steps::record_here;
 use super::switch_process::SwitchReport;
@@ -33,10 +33,16 @@ impl SwitchRecording {
         watch_stop: fn() -> std::io::Result<watch::Receiver<bool>>,
     ) -> anyhow::Result<()> {
         let mut phases = PhaseTimer::start();
-        let private = switch::enter().map_err(|refusal| anyhow::anyhow!("{refusal:#}"));
-        let recorded = private.and_then(|private| self.record(private, watch_stop, &mut phases));
+        let recorded = match switch::enter() {
+            Ok(private) => (self.record(private, watch_stop, &mut phases))
+                .unwrap_or_else(|error| RecordedRun::from_error(&error)),
+            Err(refusal) => RecordedRun {
+                stage: SetupStage::NoSwitch,
+                ..RecordedRun::from_error(&anyhow::anyhow!("{refusal:#}"))
+            },
+        };
         let outcome = SwitchReport {
-            recorded: recorded.unwrap_or_else(|error| RecordedRun::from_error(&error)),
+            recorded,
             phases: phases.into_phases(),
         };
         Ok(std::fs::write(report, serde_json::to_vec(&outcome)?)?)

@@ -1,8 +1,7 @@
-//! Moves a run to the switch if its suite names no fabric, and the proxies do not suffice.
+//! Records a run on the switch, although the controller has not entered its network.
 //!
-//! Proxies come first, because only with them can nodes reach servers on this machine. A process can
-//! enter the switch's network only at its start, and never leave it. So a child process records into the
-//! run's directory, and the controller judges that record as usual.
+//! A process can enter that network only at its start, and never leave it. So a child process records into
+//! the run's directory, and the controller judges that record as usual.
 
 use std::io::Write as _;
 use std::process::Stdio;
@@ -14,11 +13,10 @@ use serde::{Deserialize, Serialize};
 use tokio::process::Command;
 
 use super::context::{ActiveRun, PhaseTimer};
-use super::recorded::{RecordedRun, RecordingKind, SetupStage, ShelvedRecord};
+use super::recorded::{RecordedRun, RecordingKind};
 use super::resources::unless_stopped;
 use crate::program::child::die_with_parent;
 use crate::program::secrets;
-use crate::suite::plan::Plan;
 use crate::suite::plan_to_yaml;
 
 /// What the child process prints.
@@ -82,56 +80,4 @@ async fn run_child(run: ActiveRun<'_>, kind: RecordingKind) -> anyhow::Result<Sw
     };
     crate::record::read_json(report.path())
         .with_context(|| format!("the switch's process ended without a result ({status})"))
-}
-
-/// Records `on_switch` if `first`, the recording with proxies, casts doubt on them. Returns the better
-/// recording, and whether it is the new one.
-pub(super) async fn reconsider_fabric(
-    run: ActiveRun<'_>,
-    (mut first, kind): (RecordedRun, RecordingKind),
-    on_switch: &Plan,
-    phases: &mut PhaseTimer,
-) -> anyhow::Result<(RecordedRun, bool)> {
-    // Only an error makes it worth repeating a whole run.
-    let has_failed = first.ending.error.is_some() || first.stage < SetupStage::Working;
-    let is_open = (has_failed || kind == RecordingKind::Baseline) && !*run.context.stop.borrow();
-    let Some(doubt) = first.network_doubt.clone().filter(|_| is_open) else {
-        return Ok((first, false));
-    };
-    run.status.phase(&format!("{doubt}; trying the switch"));
-    let shelved = ShelvedRecord::take(run.dir)?;
-    let run = ActiveRun {
-        plan: on_switch,
-        ..run
-    };
-    let mut second = record_on_switch(run, kind, phases).await;
-    if second.stage == SetupStage::Working || second.stage > first.stage {
-        let line = format!("using `fabric: switch`, since {doubt}");
-        run.status.remark(&format!("{}: {line}", run.plan.name));
-        if let Some(profile) = &mut second.profile {
-            profile.fabric_choice = Some(line);
-        }
-        return Ok((second, true));
-    }
-    shelved.restore(run.dir)?;
-    first.ending.interrupted |= second.ending.interrupted;
-    let ending = &mut first.ending;
-    let cause = second.ending.error.or(second.ending.broken_setup);
-    if let (Some(text), Some(cause)) = (
-        ending.error.as_mut().or(ending.broken_setup.as_mut()),
-        cause,
-    ) {
-        *text += &if is_same_error(text, &cause) {
-            "\nthe same happens with `fabric: switch`".into()
-        } else {
-            format!("\n`fabric: switch` does not help: {cause}")
-        };
-    }
-    Ok((first, false))
-}
-
-/// Whether two messages differ only in addresses, counts and the numbers of nodes.
-fn is_same_error(a: &str, b: &str) -> bool {
-    let without_numbers = |text: &str| text.replace(|c: char| c.is_ascii_digit() || c == '.', "");
-    without_numbers(a) == without_numbers(b)
 }

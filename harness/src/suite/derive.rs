@@ -11,6 +11,7 @@ use tribunal_results::options::HumanDuration;
 
 use super::origin::PlanOrigin;
 use super::plan::{Plan, client_nodes, node_names, workload_context};
+use super::resolve::DEFAULT_READY;
 use super::system_profile::SystemProfile;
 
 /// The timeout while it is being measured. A request for a lock may wait for all of it.
@@ -118,6 +119,16 @@ impl Plan {
         let workload = self.parts.workload(&self.workload.workload);
         let needs = workload.map_or(&[][..], |workload| workload.needs());
         needs.contains(&OperationKind::Acquire) || needs.contains(&OperationKind::AcquirePermits)
+    }
+
+    /// How long a node may keep exiting at the start. A suite that raises `ready` expects a long wait.
+    pub(crate) fn restart_patience(&self) -> Duration {
+        let is_default = self.ready == DEFAULT_READY && self.nemesis.has_auto_faults();
+        if is_default {
+            Self::default().ready.0
+        } else {
+            self.ready.0
+        }
     }
 
     /// The plan of the run that measures the baseline; `None` if this plan gets none.

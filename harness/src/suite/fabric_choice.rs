@@ -1,4 +1,4 @@
-//! Moves a plan from proxies to the switch. `run::switch_process` decides when.
+//! Moves a plan from proxies to the switch. `run::fabric_choice` decides when.
 
 use tribunal_nemesis::fabric::FabricKind;
 use tribunal_nemesis::profile::FaultScope;

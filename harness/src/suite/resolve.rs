@@ -13,7 +13,7 @@ use tribunal_results::text::join;
 use tribunal_results::{NodeId, OperationKind, options};
 use tribunal_targets::custom::command::template::stray_variable;
 
-pub(super) use self::auto::AutoOptions;
+pub(super) use self::auto::{AutoOptions, DEFAULT_READY};
 use super::catalogue::{Catalogue, PlanParts, TargetEntry, WorkloadEntry};
 use super::common_options::CommonOptions;
 use super::error::{SuiteProblem, SuiteProblems};
@@ -58,7 +58,7 @@ pub(super) fn resolve_plan(
         plan.time = auto::DEFAULT_TIME;
     }
     if origin.is_auto && !origin.stated.contains("ready") {
-        plan.ready = auto::DEFAULT_READY;
+        plan.ready = DEFAULT_READY;
     }
     if !is_recorded {
         resolver.quicken_aimed_faults(&mut plan);

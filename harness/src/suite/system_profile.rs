@@ -31,6 +31,8 @@ pub(crate) struct SystemProfile {
     pub(crate) lease: Option<HumanDuration>,
     /// The line that explains the move to the switch, if the system needed one.
     pub(crate) fabric_choice: Option<String>,
+    /// A port that faults of links cannot reach, if it keeps its proxies.
+    pub(crate) unproxied: Option<String>,
     pub(crate) links: Vec<UsedLink>,
     /// The groups that have files, and those that get requests in a protocol that Tribunal parses.
     pub(crate) writing_groups: BTreeSet<String>,
@@ -81,11 +83,16 @@ impl SystemProfile {
         nodes.iter().filter(talks).cloned().collect()
     }
 
+    pub(crate) fn has_peer_links(&self) -> bool {
+        let is_of_peers = |link: &UsedLink| ![&*link.from, &*link.to].contains(&CLIENTS);
+        self.links.iter().any(is_of_peers)
+    }
+
     /// Whether no node talks to another, and one of them has served none of its clients.
-    pub(crate) fn has_isolated_node(&self, nodes: &[String]) -> bool {
+    pub(crate) fn has_isolated_node(&self) -> bool {
         let serves = |node: &NodeId| self.operations.values().any(|it| it.servers.contains(node));
         let mut asked = self.links.iter().filter(|link| &*link.from == CLIENTS);
-        self.find_talkers(nodes).is_empty() && asked.any(|link| !serves(&link.to))
+        !self.has_peer_links() && asked.any(|link| !serves(&link.to))
     }
 
     /// Whether a single one of several nodes serves some operation.

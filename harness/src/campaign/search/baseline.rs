@@ -40,6 +40,9 @@ impl SearchOptions {
                         note!("{}: {choice}", plan.name);
                         plan.move_to_switch(origin);
                     }
+                    if let Some(port) = &profile.unproxied {
+                        note!("{}: {port}, so no fault affects its traffic", plan.name);
+                    }
                     origin.profile = Some(profile);
                 }
                 Some(Err(trial)) => {
@@ -56,6 +59,14 @@ impl SearchOptions {
         }
         self.lasts -= Duration::from_nanos(clock.now()).min(self.lasts / 4);
         Ok(failures)
+    }
+
+    /// Leaves a plan out of the search.
+    pub(crate) fn drop_plan(&mut self, name: &str) {
+        if let Some(index) = self.plans.iter().position(|plan| plan.name == name) {
+            self.plans.remove(index);
+            self.origins.remove(index);
+        }
     }
 
     async fn measure(

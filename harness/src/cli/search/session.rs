@@ -112,17 +112,18 @@ impl<'a> SearchSession<'a> {
         }
         print::print_header(self.args, options);
         self.clock = RunClock::start();
-        let mut is_broken = false;
         for trial in options.apply_baselines(stop).await? {
             self.record_trial(&trial, &BehaviourCoverage::default(), options);
-            is_broken |= print::print_broken_setup(&trial);
+            if print::print_broken_setup(&trial) {
+                options.drop_plan(&trial.name);
+            }
         }
         let (mut search, mut result) = (SearchState::new(options, corpus)?, Ok(()));
         loop {
             if self.should_pause() {
                 self.shrink_pending(stop).await;
             }
-            if is_broken || result.is_err() || self.is_over(stop) || search.is_out_of_time() {
+            if result.is_err() || self.is_over(stop) || search.is_out_of_time() {
                 break;
             }
             result = search

@@ -54,8 +54,7 @@ pub(in crate::run) async fn run_in_machine(
     result.unwrap_or_else(|error| ExecutionOutcome {
         error: Some(secrets::mask_secrets(&format!("{error:#}"))),
         interrupted,
-        frozen: None,
-        broken_setup: None,
+        ..ExecutionOutcome::default()
     })
 }
 
@@ -67,8 +66,7 @@ async fn write_empty_history(plan: &Plan, dir: &RunDir) -> anyhow::Result<Execut
     Ok(ExecutionOutcome {
         error: (!problems.is_empty()).then(|| problems.join("; ")),
         interrupted: true,
-        frozen: None,
-        broken_setup: None,
+        ..ExecutionOutcome::default()
     })
 }
 

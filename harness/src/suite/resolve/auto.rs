@@ -30,7 +30,7 @@ use crate::suite::plan::{Plan, node_names};
 /// The default `time` with `auto`. The usual one suffices for only a few faults.
 pub(super) const DEFAULT_TIME: HumanDuration = HumanDuration::millis(30_000);
 /// The default `ready` with `auto`. The layer for disk faults slows down a setup such as `initdb`.
-pub(super) const DEFAULT_READY: HumanDuration = HumanDuration::millis(60_000);
+pub(in crate::suite) const DEFAULT_READY: HumanDuration = HumanDuration::millis(60_000);
 
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
