@@ -38,6 +38,7 @@ mod jepsen;
 mod jepsen_oracle;
 mod jobs;
 mod judging;
+mod late_grants;
 mod lattice;
 mod levels;
 mod linearizable;

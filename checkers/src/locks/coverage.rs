@@ -1,4 +1,4 @@
-//! Finds what the faults of a run left untested about its locks or semaphores.
+//! Finds what a history left untested about its locks or semaphores.
 
 use rustc_hash::FxHashMap;
 use tribunal_results::verdict::gap::{Gap, GapKind};
@@ -7,14 +7,27 @@ use tribunal_results::{
 };
 
 use super::holds::locks_end_with_nodes;
+use super::late_grants::{GrantKind, find_late_grants};
 use super::losses::is_loss;
 use crate::findings::explain::{end_time, pluralize};
 
-pub(super) fn add_gaps(verdict: Verdict, record: &RunRecord) -> Verdict {
-    if verdict.validity != Validity::Valid {
-        return verdict;
+pub(super) fn add_lock_gaps(verdict: Verdict, record: &RunRecord) -> Verdict {
+    add_gaps(verdict, record, GrantKind::Lock)
+}
+
+pub(super) fn add_permit_gaps(verdict: Verdict, record: &RunRecord) -> Verdict {
+    add_gaps(verdict, record, GrantKind::Permits)
+}
+
+fn add_gaps(verdict: Verdict, record: &RunRecord, kind: GrantKind) -> Verdict {
+    match verdict.validity {
+        Validity::Invalid => return verdict,
+        // Late grants may be the reason why there was nothing to judge.
+        Validity::Unknown => return verdict.with_gaps(find_late_grants(record, kind)),
+        Validity::Valid => {}
     }
     let gaps = [
+        find_late_grants(record, kind),
         find_short_holds(record),
         find_idle_restarts(&record.history),
         find_losses(record),

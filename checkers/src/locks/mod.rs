@@ -13,3 +13,4 @@ pub mod wakeup;
 // These modules are not checkers. They serve those above.
 mod coverage;
 pub(crate) mod holds;
+mod late_grants;

@@ -26,9 +26,10 @@ define_checker! {
         (Dijkstra 1965; leases: Gray & Cheriton 1989)",
     anomalies: &["double-hold", "foreign-release"],
     blind_to: "overlaps shorter than the response latency or the allowed clock drift; grants that no \
-               client received; a client that holds a lock twice, if grants have no tokens; a release \
+               client received; grants that arrive after their lease may have ended, which are a gap; \
+               a client that holds a lock twice, if grants have no tokens; a release \
                by a non-holder that causes no double hold, if grants have no tokens",
-    check: |record, _| super::coverage::add_gaps(stream::fold(MutualExclusionFold::new(&record.assume), &record.history), record),
+    check: |record, _| super::coverage::add_lock_gaps(stream::fold(MutualExclusionFold::new(&record.assume), &record.history), record),
     fold: |assume, _| Box::new(MutualExclusionFold::new(assume)),
 }
 

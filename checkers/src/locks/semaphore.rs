@@ -37,11 +37,11 @@ define_checker! {
         permits (Dijkstra 1965)",
     anomalies: &["over-grant", "foreign-release"],
     blind_to: "permits that the system loses, since a refused acquire does not show whether any \
-               were free; permits that a client keeps after a refused release; grants whose lease \
-               had expired when the response arrived; indeterminate releases of more permits than \
-               the client holds; releases of permits that no client held, if any client may \
+               were free; permits that a client keeps after a refused release; grants that arrive \
+               after their lease may have ended, which are a gap; indeterminate releases of more \
+               permits than the client holds; releases of permits that no client held, if any client may \
                release permits",
-    check: |record, _| super::coverage::add_gaps(stream::fold(SemaphoreFold::new(&record.assume), &record.history), record),
+    check: |record, _| super::coverage::add_permit_gaps(stream::fold(SemaphoreFold::new(&record.assume), &record.history), record),
     fold: |assume, _| Box::new(SemaphoreFold::new(assume)),
 }
 
