@@ -125,6 +125,8 @@ pub mod model {
     pub use crate::linearizability::model::{Model, TimedStep};
 }
 
+#[doc(hidden)]
+pub use catalogue::final_reads::judge_without_final_reads;
 pub use catalogue::isolation::IsolationJudge;
 pub use catalogue::strongest::{ModelStatus, ModelVerdict, strongest, strongest_isolation};
 pub use catalogue::{ALL, applicable, checkers_for_calls, find, is_moot, judge_parts, of_messages};

@@ -19,8 +19,8 @@ fn apply(mut balances: Balances, (from, to, amount, _): Transfer) -> Balances {
     balances
 }
 
-/// Judges a read, the transfers and the final reads. Events are a second apart.
-fn judge(transfers: &[Transfer], finals: &[Balances], staleness_ms: Option<u64>) -> Verdict {
+/// A read, the transfers and the final reads. Events are a second apart.
+fn record(transfers: &[Transfer], finals: &[Balances], staleness_ms: Option<u64>) -> RunRecord {
     let read = |balances: &Balances| {
         (
             "balances",
@@ -52,6 +52,11 @@ fn judge(transfers: &[Transfer], finals: &[Balances], staleness_ms: Option<u64>)
     }
     let mut record = RunRecord::from(journal::read(text.as_bytes()).unwrap().history);
     record.assume.staleness_ms = staleness_ms;
+    record
+}
+
+fn judge(transfers: &[Transfer], finals: &[Balances], staleness_ms: Option<u64>) -> Verdict {
+    let record = record(transfers, finals, staleness_ms);
     confirmed(
         &record,
         find("bank").unwrap().check(&record, Budget::default()),
@@ -113,4 +118,28 @@ fn stale_reads_and_standing_orders_are_no_violation() {
         (verdict.validity, verdict.gaps().len()),
         (Validity::Valid, 1)
     );
+}
+
+#[test]
+fn unchecked_final_balances_are_a_gap() {
+    let transfer = (0, 1, 5, "ok");
+    let finals = [apply(INITIAL, transfer)];
+    let gaps = judge(&[transfer], &finals, None).gaps();
+    assert!(gaps[0].text.contains("only the totals"), "{gaps:?}");
+    assert!(!gaps[0].is_required);
+    assert_eq!(judge(&[transfer], &finals, Some(0)).gaps(), []);
+}
+
+#[test]
+fn a_run_without_a_final_read_does_not_pass() {
+    let mut record = record(&[(0, 1, 5, "ok")], &[], Some(0));
+    for is_run in [false, true] {
+        record.is_run = is_run;
+        let gaps = find("bank")
+            .unwrap()
+            .check(&record, Budget::default())
+            .gaps();
+        assert!(gaps[0].text.contains("no read followed"), "{gaps:?}");
+        assert_eq!(gaps[0].is_required, is_run);
+    }
 }

@@ -586,3 +586,43 @@ fn a_message_journal_that_is_none_is_refused_with_file_and_line() {
         assert!(text.contains(said), "{text}");
     }
 }
+
+/// A history in EDN of one client, from each operation's name, outcome and value.
+fn sequential_history(operations: &[(&str, &str, &str)]) -> String {
+    let events = operations.iter().map(|(f, outcome, value)| {
+        let argument = if *f == "dequeue" { "nil" } else { value };
+        let process = u8::from(*outcome == "info");
+        format!(
+            "{{:process {process}, :type :invoke, :f :{f}, :value {argument}}}\n\
+             {{:process {process}, :type :{outcome}, :f :{f}, :value {value}}}\n"
+        )
+    });
+    events.collect()
+}
+
+#[test]
+fn a_queue_without_a_drain_says_what_was_not_judged() {
+    let start = [
+        ("enqueue", "ok", "1"),
+        ("enqueue", "ok", "2"),
+        ("dequeue", "ok", "1"),
+    ];
+    let (empty, unknown) = (("dequeue", "ok", "nil"), ("dequeue", "info", "nil"));
+    for (end, words) in [
+        (vec![], "total-queue was not judged"),
+        (vec![("dequeue", "ok", "2"), empty], "none lost"),
+        (vec![unknown, empty], "may have taken 1 element"),
+    ] {
+        let (code, text) = judged(&sequential_history(&[&start, &end[..]].concat()), &[]);
+        assert_eq!(code, Some(0), "{text}");
+        assert!(text.contains(words), "{text}");
+        assert_eq!(text.contains("not judged"), end.is_empty(), "{text}");
+    }
+}
+
+#[test]
+fn a_set_without_a_read_says_what_was_not_judged() {
+    let history = sequential_history(&[("add", "ok", "1"), ("add", "ok", "2")]);
+    let (_, text) = judged(&history, &["--object", "set"]);
+    assert!(text.contains("set-full was not judged"), "{text}");
+}

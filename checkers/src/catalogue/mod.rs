@@ -1,5 +1,6 @@
 //! The registry of checkers, and the selection of those that apply to a history.
 
+pub(crate) mod final_reads;
 pub mod glossary;
 pub mod isolation;
 pub mod strongest;

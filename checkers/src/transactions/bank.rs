@@ -33,8 +33,8 @@ define_checker! {
     anomalies: &ANOMALIES,
     blind_to: "stale reads; wrong balances with the right total, except at the end. A total that is \
         equally wrong in all reads is detected only if `bank_total` is assumed",
-    check: |record, _| judge_history(&record.history, &record.assume),
-    fold: |assume, _| Box::new(PerObjectFold::<BankFold>::new(judge_history, assume)),
+    check: |record, _| judge_history(&record.history, &record.assume, record.is_run),
+    fold: |assume, _| Box::new(PerObjectFold::<BankFold>::new(|history, assume| judge_history(history, assume, false), assume)),
 }
 
 const ANOMALIES: [&str; 5] = [
@@ -45,17 +45,17 @@ const ANOMALIES: [&str; 5] = [
     "wrong-balance",
 ];
 
-fn judge_history(history: &History, assume: &Assumptions) -> Verdict {
+fn judge_history(history: &History, assume: &Assumptions, is_run: bool) -> Verdict {
     let mut totals = BankTally::default();
     let mut findings = RankedFindings::new(&ANOMALIES);
     let kinds = [OperationKind::Transfer, OperationKind::Balances];
     let mut gaps = Vec::new();
     for (key, calls) in tally::group_by_key(history, &kinds) {
         totals.judge_bank(key, &calls, assume, &mut findings);
-        if let Some(staleness_ms) = assume.staleness_ms.filter(|_| totals.errors.is_empty()) {
-            let staleness = staleness_ms.saturating_mul(1_000_000);
-            match check_final_balances(history, (key, &calls), staleness, &mut findings) {
-                Ok(gap) => gaps.extend(gap),
+        if totals.errors.is_empty() {
+            let staleness = assume.staleness_ms.map(|ms| ms.saturating_mul(1_000_000));
+            match check_final_balances(history, (key, &calls), staleness, is_run, &mut findings) {
+                Ok(gap) => gaps.extend(gap.filter(|gap| !gaps.contains(gap))),
                 Err(text) => totals.undecided = Some(text),
             }
         }

@@ -17,7 +17,7 @@ use clap::builder::{PossibleValue, PossibleValuesParser};
 use tribunal_checkers::{Budget, Checker, IsolationJudge, ModelStatus, ModelVerdict};
 use tribunal_results::report::text::visible;
 use tribunal_results::run::{RunDir, RunInfo};
-use tribunal_results::verdict::gap::classify;
+use tribunal_results::verdict::gap::{Gap, classify};
 use tribunal_results::{
     Assumptions, History, MessageJournal, OperationKind, ResultClass, RunRecord, Validity, Verdict,
     import,
@@ -300,10 +300,13 @@ pub(super) fn judge_history(
         }
         anyhow::Ok(class)
     };
-    let run_checkers = |checkers: &[&dyn Checker]| {
+    let run_checkers = |checkers: &[&dyn Checker], gaps: &[Gap]| {
         let judge = |checker: &&dyn Checker| {
             progress.set_phase(&format!("checking: {}", checker.name()));
-            let verdict = tribunal_checkers::judge(*checker, record, budget);
+            let mut verdict = tribunal_checkers::judge(*checker, record, budget);
+            if checker.name() == "linearizable" {
+                verdict = verdict.with_gaps(gaps.to_vec());
+            }
             // A checker that the user named always reports its verdict. An automatically chosen
             // checker is omitted if it had nothing to check, and another one has already decided.
             let is_moot = method.is_default()
@@ -317,9 +320,14 @@ pub(super) fn judge_history(
         CheckMethod::Applicable => {
             let mut checkers = tribunal_checkers::applicable(&record.history);
             checkers.extend(tribunal_checkers::of_messages(&record.messages));
-            run_checkers(&checkers)?
+            let (decided, gaps) = tribunal_checkers::judge_without_final_reads(record, budget);
+            let mut classes = run_checkers(&checkers, &gaps)?;
+            for verdict in decided {
+                classes.push(report(verdict)?);
+            }
+            classes
         }
-        CheckMethod::Models(checkers) => run_checkers(checkers)?,
+        CheckMethod::Models(checkers) => run_checkers(checkers, &[])?,
         CheckMethod::Isolation(level) => {
             progress.set_phase("checking the transactions");
             let judge = IsolationJudge::new(record, budget);

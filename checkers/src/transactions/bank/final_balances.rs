@@ -25,13 +25,17 @@ const CHANGING_MIN: usize = 3;
 pub(super) fn check_final_balances(
     history: &History,
     (key, calls): (&Scalar, &[&Call]),
-    staleness: Nanos,
+    staleness: Option<Nanos>,
+    is_run: bool,
     findings: &mut RankedFindings,
 ) -> Result<Option<Gap>, String> {
-    let unchecked = |reason: &str| {
+    let gap = |reason: &str| {
         let text = format!("a lost or repeated transfer may go unnoticed, since {reason}");
-        Ok(Some(Gap::new(GapKind::Unchecked, text)))
+        Gap::new(GapKind::Unchecked, text)
     };
+    let unchecked = |reason: &str| Ok(Some(gap(reason)));
+    // The workload makes these reads, so a run without them has skipped a check that its suite asks for.
+    let unread = |reason: &str| Ok(Some(gap(reason).required_if(is_run)));
     let transfers = calls
         .iter()
         .filter(|call| call.operation.kind() == OperationKind::Transfer && !call.is_fail());
@@ -39,11 +43,18 @@ pub(super) fn check_final_balances(
     let Some(first) = transfers.clone().next() else {
         return Ok(None);
     };
+    let Some(staleness) = staleness else {
+        let gap = gap("only the totals were checked");
+        return Ok(Some(match is_run {
+            true => gap,
+            false => gap.with_remedy("--assume staleness_ms=10000 checks the final balances"),
+        }));
+    };
     let Some(initial) = reads
         .clone()
         .rfind(|read| tally::effect_deadline(read.call) < first.invoked.index)
     else {
-        return unchecked("no read preceded the first transfer");
+        return unread("no read preceded the first transfer");
     };
     let mut ledger = TransferLedger::default();
     let mut idle_since = Disturbances::new(history).calm_since(Nanos::MAX);
@@ -84,7 +95,7 @@ pub(super) fn check_final_balances(
     }
     match (undecided, ledger.indeterminate_count()) {
         (Some(sentence), _) => Err(format!("{sentence}; that read may only be stale")),
-        _ if nodes.is_empty() => unchecked("no read followed the last transfer and fault"),
+        _ if nodes.is_empty() => unread("no read followed the last transfer and fault"),
         (None, 0) => Ok(None),
         (None, count) => unchecked(&format!(
             "{} had an unknown outcome",
