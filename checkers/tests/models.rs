@@ -276,3 +276,23 @@ fn without_a_budget_nobody_can_tell() {
         }
     }
 }
+
+#[test]
+fn a_cyclic_conflict_is_causal_and_names_the_option_for_that() {
+    let (mut rng, mut conflicts) = (Lcg::new(97), 0);
+    for _ in 0..10_000 {
+        let ops = generate(&mut rng);
+        for (model, _) in MODELS.iter().filter(|(model, _)| *model != "sequential") {
+            for anomaly in verdict(model, history(&ops)).anomalies {
+                let sentence = &anomaly.sentence;
+                assert!(!sentence.contains("newer"), "{sentence}");
+                if anomaly.name == "cyclic-conflict" {
+                    conflicts += 1;
+                    assert!(sentence.contains("`convergence: false`"), "{sentence}");
+                    assert!(World::all(&ops).iter().any(World::causal), "{ops:#?}");
+                }
+            }
+        }
+    }
+    assert!(conflicts > 0);
+}

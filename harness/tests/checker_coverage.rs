@@ -63,3 +63,17 @@ fn a_lock_run_claims_leases_and_reentrancy_only_if_it_used_them() {
         assert_output(&Run::new().run_yaml(&suite), 0, &[claim]);
     }
 }
+
+#[test]
+fn causal_order_alone_needs_no_order_of_concurrent_writes() {
+    let suite =
+        "suite: s\nruns: [{target: causal-kv, workload: {type: causal, convergence: false}}]";
+    let file = tempfile::NamedTempFile::with_suffix(".yaml").unwrap();
+    std::fs::write(&file, suite).unwrap();
+    let source = SuiteSource::File(file.path().to_owned());
+    let plans = load(&source, &Catalogue::built_in(), &Overrides::default()).unwrap();
+    let workload = tribunal_workloads::find("causal").unwrap().checkers();
+    let mut checkers = checkers_of(&plans[0]);
+    checkers.retain(|checker| workload.contains(checker));
+    assert_eq!(checkers, ["causal"]);
+}

@@ -156,7 +156,7 @@ impl World {
         self.ids().filter(|at| *at == of || co[*at][of]).collect()
     }
 
-    fn causal(&self) -> bool {
+    pub(crate) fn causal(&self) -> bool {
         self.co().is_some_and(|co| {
             self.reads().all(|read| {
                 let past = self.past(&co, read);

@@ -45,6 +45,9 @@ pub(crate) struct Options {
     read_share: f64,
     /// The number of operations after which a client moves to the next node; 0 for never.
     moves_after: u64,
+    /// Whether all sessions must agree on one order of all writes, and all nodes on the final values.
+    /// With `false`, only causal order is checked, and concurrent writes may be seen in any order.
+    convergence: bool,
     /// If set, clients return to a key after it has been unused for this long. This tests eviction
     /// and compaction.
     idle: Option<DurationRange>,
@@ -64,6 +67,7 @@ impl Default for Options {
             skew: KeySkew::default(),
             read_share: 0.6,
             moves_after: 4,
+            convergence: true,
             idle: None,
             delete_share: None,
             value_bytes: None,
@@ -116,6 +120,16 @@ impl TypedWorkload for CausalWorkload {
         "monotonic-writes",
         "writes-follow-reads",
     ];
+
+    /// The checkers of the session guarantees assume one order of each key's writes, too. Without
+    /// that assumption, `causal` implies them.
+    fn judges(options: &Options) -> &'static [&'static str] {
+        if options.convergence {
+            Self::CHECKERS
+        } else {
+            &["causal"]
+        }
+    }
 
     fn moves_after(options: &Options) -> Option<u64> {
         (options.moves_after > 0).then_some(options.moves_after)

@@ -90,10 +90,11 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
     },
     AnomalyEntry {
         name: "cyclic-conflict",
-        what: "Clients saw two concurrent writes in opposite orders. Each view is causal, but the \
-               replicas will not converge to one value.",
+        what: "No single order of all writes explains the reads, although each respects causal \
+               order. The replicas may still converge. The option `convergence: false` of the \
+               workload `causal`, or `tribunal check --model causal`, checks causal order alone.",
         cause: "Concurrent writes without a common rule: each replica keeps the one that arrived \
-                last.",
+                last. Or a rule that orders the writes of each key alone, as in a CRDT map.",
         example: example!("causal-convergence", "cyclic-conflict-of-two-readers"),
     },
     AnomalyEntry {

@@ -52,19 +52,47 @@ pub(crate) fn check_causal_convergence<'a>(
     for (read, _, source) in sessions.reads() {
         meter.spend_steps(sessions.writes_by_session(sessions.ops[read].key).len())?;
         let Some(source) = source else { continue };
-        for newer in past.last_preceding_writes(read) {
-            if newer != source && !past.precedes(newer, source) {
+        for other in past.last_preceding_writes(read) {
+            if other != source && !past.precedes(other, source) {
                 let path = Vec::new();
-                edges.add(newer, source, PrecedenceReason::Inferred { by: read, path });
+                edges.add(other, source, PrecedenceReason::Inferred { by: read, path });
             }
         }
     }
     meter.spend_steps(edges.len())?;
     let order = PrecedenceGraph::new(&edges);
     if let Err(cycle) = order.topological_order() {
-        found.add(|| witness::describe_cycle(sessions, &order, &cycle, "cyclic-conflict"));
+        found.add(|| describe_conflict_cycle(sessions, &order, &cycle));
     }
     Ok(found)
+}
+
+/// Describes a cycle with conflict edges in a history that satisfies CC. The two writes of such an
+/// edge are concurrent: had the returned one preceded the other, the read would violate CC.
+fn describe_conflict_cycle<'a>(
+    sessions: &DifferentiatedHistory<'a>,
+    order: &PrecedenceGraph<'_>,
+    cycle: &[usize],
+) -> KeyedFinding<'a> {
+    let (key, mut finding) = witness::describe_cycle(sessions, order, cycle, "cyclic-conflict");
+    let call = |op: OpId| sessions.ops[op].call;
+    for edge in cycle.iter().map(|edge| order.edge(*edge)) {
+        if let PrecedenceReason::Inferred { by, .. } = edge.reason {
+            finding.sentence = format!(
+                "no single order of all writes explains the reads: {read_result}, which puts that \
+                 value after the concurrent {other_write} (`convergence: false` checks causal \
+                 order alone)",
+                read_result = describe_result(call(by)),
+                other_write = call(edge.from).operation,
+            );
+        }
+    }
+    finding.remarks.push(
+        "The reads respect causal order. If the store promises no more, use `workload: { type: \
+         causal, convergence: false }`, or `tribunal check --model causal`."
+            .into(),
+    );
+    (key, finding)
 }
 
 /// A vector clock for each operation, which answers causal-order queries in constant time.

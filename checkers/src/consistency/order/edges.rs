@@ -9,7 +9,7 @@ pub(crate) enum PrecedenceReason {
     ReadsFrom,
     /// The order of two writes was inferred from the read `by`. The write at the start of the edge
     /// precedes that read, yet the read returned the write at the end of the edge, which must
-    /// therefore be newer.
+    /// therefore be ordered after it.
     Inferred {
         by: OpId,
         /// The operations that show that the first write precedes `by`. If this is empty, any path

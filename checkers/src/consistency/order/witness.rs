@@ -122,10 +122,12 @@ pub(crate) fn describe_cycle<'a>(
     });
     let call = |op: OpId| sessions.ops[op].call;
     let sentence = match seen {
-        Some((read, Some(newer))) => format!(
-            "{read_result}, although {newer_write} wrote a newer value and precedes that read",
+        // The two writes may be concurrent: only the rest of the cycle orders them.
+        Some((read, Some(write))) => format!(
+            "{read_result}, although {other_write} precedes that read and must be ordered after \
+             the write of that value",
             read_result = describe_result(call(read)),
-            newer_write = call_with_result(call(newer)),
+            other_write = call_with_result(call(write)),
         ),
         Some((read, None)) => format!(
             "{read_result}, although the write of that value came after the read",
