@@ -295,6 +295,7 @@ static BUILT_IN: &[BuiltInSuite] = suites! {
     "findings/postgres-long-fork" in "postgres/postgres-long-fork"
     "findings/postgres-write-skew" in "postgres/postgres-write-skew"
     "findings/procrastinate-locks" in "procrastinate/procrastinate-locks"
+    "findings/pycrdt-reordered-updates" in "pycrdt/pycrdt-reordered-updates"
     "findings/pysyncobj-lost-writes" in "pysyncobj/pysyncobj-lost-writes"
     "findings/rabbitmq-autoheal" in "rabbitmq/rabbitmq-autoheal"
     "findings/redis-lock-renewal" in "python-redis-lock/redis-lock-renewal"
