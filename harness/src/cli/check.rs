@@ -321,11 +321,9 @@ pub(super) fn judge_history(
             let mut checkers = tribunal_checkers::applicable(&record.history);
             checkers.extend(tribunal_checkers::of_messages(&record.messages));
             let (decided, gaps) = tribunal_checkers::judge_without_final_reads(record, budget);
-            let mut classes = run_checkers(&checkers, &gaps)?;
-            for verdict in decided {
-                classes.push(report(verdict)?);
-            }
-            classes
+            let classes = run_checkers(&checkers, &gaps)?.into_iter().map(Ok);
+            let decided = decided.into_iter().map(report);
+            classes.chain(decided).collect::<Result<_, _>>()?
         }
         CheckMethod::Models(checkers) => run_checkers(checkers, &[])?,
         CheckMethod::Isolation(level) => {

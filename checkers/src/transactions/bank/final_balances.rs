@@ -29,13 +29,9 @@ pub(super) fn check_final_balances(
     is_run: bool,
     findings: &mut RankedFindings,
 ) -> Result<Option<Gap>, String> {
-    let gap = |reason: &str| {
-        let text = format!("a lost or repeated transfer may go unnoticed, since {reason}");
-        Gap::new(GapKind::Unchecked, text)
-    };
-    let unchecked = |reason: &str| Ok(Some(gap(reason)));
+    let unchecked = |reason: &str| Ok(Some(loss_gap(reason)));
     // The workload makes these reads, so a run without them has skipped a check that its suite asks for.
-    let unread = |reason: &str| Ok(Some(gap(reason).required_if(is_run)));
+    let unread = |reason: &str| Ok(Some(loss_gap(reason).required_if(is_run)));
     let transfers = calls
         .iter()
         .filter(|call| call.operation.kind() == OperationKind::Transfer && !call.is_fail());
@@ -44,11 +40,7 @@ pub(super) fn check_final_balances(
         return Ok(None);
     };
     let Some(staleness) = staleness else {
-        let gap = gap("only the totals were checked");
-        return Ok(Some(match is_run {
-            true => gap,
-            false => gap.with_remedy("--assume staleness_ms=10000 checks the final balances"),
-        }));
+        return Ok(Some(totals_only_gap(is_run)));
     };
     let Some(initial) = reads
         .clone()
@@ -97,10 +89,21 @@ pub(super) fn check_final_balances(
         (Some(sentence), _) => Err(format!("{sentence}; that read may only be stale")),
         _ if nodes.is_empty() => unread("no read followed the last transfer and fault"),
         (None, 0) => Ok(None),
-        (None, count) => unchecked(&format!(
-            "{} had an unknown outcome",
-            pluralize(count, "transfer")
-        )),
+        (None, count) => unchecked(&(pluralize(count, "transfer") + " had an unknown outcome")),
+    }
+}
+
+fn loss_gap(reason: &str) -> Gap {
+    let text = format!("a lost or repeated transfer may go unnoticed, since {reason}");
+    Gap::new(GapKind::Unchecked, text)
+}
+
+fn totals_only_gap(is_run: bool) -> Gap {
+    let gap = loss_gap("only the totals were checked");
+    if is_run {
+        gap
+    } else {
+        gap.with_remedy("--assume staleness_ms=10000 checks the final balances")
     }
 }
 
