@@ -80,7 +80,7 @@ defaults:
               outbox = outboxes[peer]
               while True:
                   if len(outbox) < BATCH_MAX:
-                      time.sleep(0.2)
+                      time.sleep(1)
                   batch = [outbox.popleft() for _ in range(min(len(outbox), BATCH_MAX))]
                   random.shuffle(batch)
                   while batch:
@@ -101,10 +101,11 @@ defaults:
           operations:
             read: { method: GET, path: "/{{key}}", value: "" }
             write: { method: PUT, path: "/{{key}}", body: "{{json:value}}" }
+  # A writer's next update hides the loss, so only its last batch counts. That needs about ten updates.
   workload: { type: convergence, settle_ms: 5000 }
   nodes: 3
-  rate: 100
-  time: 10s
+  rate: 200
+  time: 5s
   nemesis: none
 
 runs:
@@ -167,7 +168,7 @@ runs:
             /** @type {(peer: string, outbox: string[]) => Promise<never>} */
             async function sendUpdates(peer, outbox) {
               for (;;) {
-                if (outbox.length < BATCH_MAX) await sleep(200);
+                if (outbox.length < BATCH_MAX) await sleep(1000);
                 /** @type {string[]} */
                 const batch = [];
                 for (const update of outbox.splice(0, BATCH_MAX)) batch.splice(Math.random() * (batch.length + 1), 0, update);
