@@ -14,7 +14,7 @@ defaults:
         store.py: |
           """store.py ADDRESS PEERS: a replicated map in memory, on pycrdt.
 
-          A node sends each of its updates to every peer until the peer has applied it. It shuffles each batch.
+          A node sends each of its updates to every peer until the peer has applied it. Each batch is in reverse order.
           """
 
           import json
@@ -80,9 +80,9 @@ defaults:
               outbox = outboxes[peer]
               while True:
                   if len(outbox) < BATCH_MAX:
-                      time.sleep(1)
+                      time.sleep(random.uniform(0.5, 2))
                   batch = [outbox.popleft() for _ in range(min(len(outbox), BATCH_MAX))]
-                  random.shuffle(batch)
+                  batch.reverse()
                   while batch:
                       try:
                           urlopen(Request(f"http://{peer}/", json.dumps(batch).encode()), timeout=2).read()
@@ -101,21 +101,21 @@ defaults:
           operations:
             read: { method: GET, path: "/{{key}}", value: "" }
             write: { method: PUT, path: "/{{key}}", body: "{{json:value}}" }
-  # A writer's next update hides the loss, so only its last batch counts. That needs about ten updates.
-  workload: { type: convergence, settle_ms: 5000 }
+  # A writer's next update hides the loss, so only its last batch counts. The skew keeps all keys in use.
+  workload: { type: convergence, objects: 24, skew: 0.1, settle_ms: 6000 }
   nodes: 3
   rate: 200
   time: 5s
   nemesis: none
 
 runs:
-  - name: shuffled
+  - name: reversed
     expect: [diverged, lost-update-after-settling]
     finding:
       source: found by Tribunal, not yet confirmed by its authors
       says: "{version} loses keys of a map if updates arrive out of order."
 
-  # Control: the same store and the same shuffling, on Yjs.
+  # Control: the same store and the same order, on Yjs.
   - name: control-yjs
     target:
       type: command
@@ -168,10 +168,8 @@ runs:
             /** @type {(peer: string, outbox: string[]) => Promise<never>} */
             async function sendUpdates(peer, outbox) {
               for (;;) {
-                if (outbox.length < BATCH_MAX) await sleep(1000);
-                /** @type {string[]} */
-                const batch = [];
-                for (const update of outbox.splice(0, BATCH_MAX)) batch.splice(Math.random() * (batch.length + 1), 0, update);
+                if (outbox.length < BATCH_MAX) await sleep(500 + 1500 * Math.random());
+                const batch = outbox.splice(0, BATCH_MAX).toReversed();
                 while (batch.length > 0 && !(await post(peer, batch))) await sleep(200);
               }
             }
