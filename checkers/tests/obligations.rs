@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use tribunal_checkers::run::obligations::{ProbeScope, Prober, judge_obligations};
+use tribunal_checkers::run::obligations::{ProbeOptions, ProbeScope, Prober, judge_obligations};
 use tribunal_checkers::run::read_back::ReadBackGoal;
 use tribunal_checkers::run::recovery::{RecoveryPolicy, Waiter};
 use tribunal_results::{
@@ -30,12 +30,25 @@ struct Run {
 
 impl Run {
     fn new(nodes: usize, configure: impl Fn(&mut RecoveryPolicy)) -> Self {
+        Self::with_separate_writes(nodes, false, configure)
+    }
+
+    fn with_separate_writes(
+        nodes: usize,
+        separates_writes: bool,
+        configure: impl Fn(&mut RecoveryPolicy),
+    ) -> Self {
         let mut policy = RecoveryPolicy::new(LIMIT);
         policy.nodes = NODES[..nodes].iter().map(|node| (*node).into()).collect();
-        (policy.node_count, policy.delays_faults) = (nodes, true);
+        let options = ProbeOptions {
+            delays_faults: true,
+            separates_writes,
+            node_count: nodes,
+            needs: &[],
+        };
         configure(&mut policy);
         Self {
-            prober: Prober::new(policy.clone()),
+            prober: Prober::new(policy.clone(), options),
             policy,
             events: Vec::new(),
             now: 0,
@@ -120,7 +133,7 @@ impl Run {
             is_run: true,
             ..History::from_events(self.events).unwrap().into()
         };
-        record.assume.permits = self.policy.permits;
+        record.assume.permits = self.policy.locks.permits;
         let verdicts = judge_obligations(&record, self.policy);
         let texts = verdicts
             .each_ref()
@@ -214,7 +227,7 @@ impl LockService {
     /// answer is lost.
     fn exercise(&mut self, rng: &mut Lcg, careless: u64) -> Run {
         let mut run = Run::new(1 + rng.below(3) as usize, |policy| {
-            policy.permits = self.permits
+            policy.locks.permits = self.permits
         });
         for turn in 0..200 {
             let (key, lock) = (Scalar::Int(turn % 3), Scalar::Int(turn % 3));
@@ -301,7 +314,7 @@ fn a_lock_that_may_rightly_be_held_is_a_gap() {
         (100, true, "for ever"),
         (600_000, false, "had not expired"),
     ] {
-        let mut run = Run::new(1, |policy| policy.clients_may_renew = may_renew);
+        let mut run = Run::new(1, |policy| policy.locks.clients_may_renew = may_renew);
         run.answer(
             Operation::TryAcquire {
                 lock: Scalar::Int(1),
@@ -319,7 +332,7 @@ fn a_lock_that_may_rightly_be_held_is_a_gap() {
 #[test]
 fn a_permit_that_comes_only_when_another_expires_proves_nothing() {
     for (wait, is_required) in [(0, false), (500 * MS, true)] {
-        let mut run = Run::new(1, |policy| policy.permits = 2);
+        let mut run = Run::new(1, |policy| policy.locks.permits = 2);
         let acquire = Operation::AcquirePermits {
             key: Scalar::Int(1),
             permits: 1,
@@ -351,7 +364,7 @@ fn timeouts_prove_no_outage_of_a_system_that_is_slow_anyway() {
 
 fn converging(goal: ReadBackGoal) -> Run {
     Run::new(3, |policy| {
-        (policy.goal, policy.demands_agreement) = (goal, true)
+        (policy.goal, policy.agreement) = (goal, Some(0))
     })
 }
 
@@ -404,7 +417,7 @@ fn the_next_fault_does_not_cure_a_stale_replica_or_an_unreadable_object() {
 
 /// Key 1 is cautious, and key 2 is not.
 fn after_two_writes(nodes: usize, separates_writes: bool) -> Run {
-    let mut run = Run::new(nodes, |policy| policy.separates_writes = separates_writes);
+    let mut run = Run::with_separate_writes(nodes, separates_writes, |_| {});
     run.answer(write(1, 1), &DONE);
     run.answer(write(2, 1), &timeout());
     run

@@ -1,7 +1,7 @@
 //! The checkers of the positions and hashes that replicas report.
 
 use serde_json::{Value as Json, json};
-use tribunal_checkers::run::obligations::Prober;
+use tribunal_checkers::run::obligations::{ProbeOptions, Prober};
 use tribunal_checkers::run::recovery::RecoveryPolicy;
 use tribunal_checkers::{Budget, find};
 use tribunal_results::{
@@ -152,9 +152,11 @@ fn the_wait_after_a_fault_ends_when_the_replica_has_caught_up_or_is_stuck() {
         ((20, 20, 3), true),
         ((20, 20, 2), false),
     ] {
-        let mut policy = RecoveryPolicy::new(LIMIT);
-        policy.delays_faults = true;
-        let mut tracker = Prober::new(policy);
+        let options = ProbeOptions {
+            delays_faults: true,
+            ..ProbeOptions::default()
+        };
+        let mut tracker = Prober::new(RecoveryPolicy::new(LIMIT), options);
         for (time, body) in fault(1, 2) {
             tracker.observe(&HistoryEvent {
                 index: 0,

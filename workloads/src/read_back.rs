@@ -2,7 +2,7 @@
 //!
 //! Thread `t` must use node `t % nodes`. The harness uses the [`Prober`] directly.
 
-use tribunal_checkers::run::obligations::{Probe, ProbeScope, Prober};
+use tribunal_checkers::run::obligations::{Probe, ProbeOptions, ProbeScope, Prober};
 use tribunal_checkers::run::read_back::ReadBackGoal;
 use tribunal_checkers::run::recovery::RecoveryPolicy;
 use tribunal_results::{EventBody, HistoryEvent, Nanos, NodeId, Process};
@@ -85,7 +85,7 @@ impl ReadBackTracker {
             .collect();
         let mut policy = RecoveryPolicy::new(limit);
         (policy.goal, policy.nodes) = (self.goal, nodes.clone());
-        let mut prober = Prober::new(policy);
+        let mut prober = Prober::new(policy, ProbeOptions::default());
         self.events.iter().for_each(|event| prober.observe(event));
         prober.begin_round(scope, self.final_phase.take().unwrap_or(self.now()));
         prober.resume_round(0);

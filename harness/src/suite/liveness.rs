@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tribunal_checkers::custom::ResourceReads;
-use tribunal_checkers::run::obligations::{ObjectReads, REPLICA_STUCK};
+use tribunal_checkers::run::obligations::{ObjectReads, ProbeOptions, REPLICA_STUCK};
 use tribunal_checkers::run::recovery::RecoveryPolicy;
 use tribunal_nemesis::FaultRequirement;
 use tribunal_targets::custom::embedded::holds_client_locks;
@@ -40,16 +40,13 @@ impl Plan {
         let checkers = workload.map_or(&[][..], |workload| {
             workload.judges(&self.workload.own_options())
         });
-        policy.demands_agreement = checkers
+        policy.agreement = checkers
             .iter()
-            .any(|name| ["convergence", "causal-convergence"].contains(name));
-        policy.settle = nanos(Duration::from_millis(assume.settle_ms));
-        policy.delays_faults = self.demands_replica_progress();
-        policy.permits = assume.permits;
-        policy.clients_may_renew = self.has_client_library();
-        policy.locks_end_with_nodes = holds_client_locks(&self.target.target);
-        policy.separates_writes = self.nemesis.needs().contains(&FaultRequirement::Disk);
-        policy.node_count = node_names(self).len();
+            .any(|name| ["convergence", "causal-convergence"].contains(name))
+            .then(|| nanos(Duration::from_millis(assume.settle_ms)));
+        policy.locks.permits = assume.permits;
+        policy.locks.clients_may_renew = self.has_client_library();
+        policy.locks.end_with_nodes = holds_client_locks(&self.target.target);
         policy.nodes = client_nodes(self);
         for (operation, group) in self.custom_options().iter().flat_map(CustomOptions::groups) {
             policy
@@ -57,6 +54,16 @@ impl Plan {
                 .insert(operation.to_owned(), nodes_of_group(self, group));
         }
         policy
+    }
+
+    pub(crate) fn probe_options(&self) -> ProbeOptions {
+        let workload = self.parts.workload(&self.workload.workload);
+        ProbeOptions {
+            delays_faults: self.demands_replica_progress(),
+            separates_writes: self.nemesis.needs().contains(&FaultRequirement::Disk),
+            node_count: node_names(self).len(),
+            needs: workload.map_or(&[], |workload| workload.needs()),
+        }
     }
 
     /// How the objects of custom operations are read back, if they must be.
@@ -70,11 +77,7 @@ impl Plan {
 
     /// The longest wait for recovery, however long this machine stalls.
     pub(crate) fn recovery_wait_max(&self) -> Duration {
-        let policy = self.recovery_policy();
-        let limit = policy
-            .limit
-            .max(policy.settle)
-            .max(policy.catch_up.unwrap_or(0));
+        let limit = self.recovery_policy().lag_limit();
         (Duration::from_nanos(limit) + Duration::from_secs(1))
             .saturating_add(self.timeout.0)
             .saturating_mul(4)

@@ -19,7 +19,9 @@ use super::finals::{FinalOperations, is_answer};
 use super::operation::OperationSpec;
 use super::options::CustomOptions;
 use super::overtaking::Overtaking;
-use crate::generator::{Completion, Generator, GeneratorContext, Offer, Proposal, Seed, TurnRng};
+use crate::generator::{
+    Completion, Generator, GeneratorContext, Offer, Proposal, Seed, TurnRng, skipped_outcome,
+};
 use crate::workload::{LoadContext, ObjectNames};
 
 const BURST_SIZE_MAX: usize = 4;
@@ -169,6 +171,18 @@ impl BurstGenerator {
             .copied();
         if let Some(id) = oldest.filter(|_| self.objects.len() > self.active.len() + RETIRED_MAX) {
             self.objects.remove(&id);
+        }
+    }
+
+    /// Keeps later calls from referring to one that was skipped, and so is not in the history.
+    fn forget(&mut self, skipped: &Completion<'_>) {
+        self.burst.calls.clear();
+        let id = self.overtaking.note_skip(skipped.thread);
+        if let Some(log) = id.and_then(|id| self.objects.get_mut(&id)) {
+            log.remaining = log.remaining.saturating_add(1);
+            if let Some(calls) = log.invoked.get_mut(skipped.operation.name()) {
+                calls.pop_front();
+            }
         }
     }
 
@@ -494,6 +508,9 @@ impl Generator for BurstGenerator {
         completion: &Completion<'_>,
         _: &[u32],
     ) {
+        if *completion.outcome == skipped_outcome() {
+            return self.forget(completion);
+        }
         let mut finals = self.finals.lock().unwrap_or_else(PoisonError::into_inner);
         finals.observe(completion.operation, completion.outcome);
         match completion.outcome {

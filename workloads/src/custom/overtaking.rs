@@ -52,6 +52,15 @@ impl Overtaking {
         });
     }
 
+    /// Forgets a call that was never sent, and returns its object.
+    pub(super) fn note_skip(&mut self, thread: usize) -> Option<u64> {
+        let index = self
+            .outstanding
+            .iter()
+            .position(|call| call.thread == thread)?;
+        Some(self.outstanding.remove(index).object)
+    }
+
     /// Returns the object of the completed call.
     pub(super) fn note_completion(&mut self, thread: usize, is_answered: bool) -> Option<u64> {
         let index = self

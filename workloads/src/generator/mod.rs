@@ -15,6 +15,8 @@
 //! - Time never runs backwards, and a generator's range of threads never changes.
 //! - The scheduler reports each invocation and each completion once. It may take the latest offer
 //!   at any time from [`Proposal::at`] on. It reports completions before it requests new offers.
+//! - To reach a rare kind of operation, the scheduler may skip offers of a built-in workload. It
+//!   reports each as taken and then as failed, and advances the generator's time accordingly.
 //!
 //! # Generators
 //! | generator | what it does |
@@ -49,7 +51,7 @@ pub use random::{FromFn, Seed, TurnRng};
 earlier_names!(generator);
 
 use smallvec::SmallVec;
-use tribunal_results::{Nanos, Operation, Outcome};
+use tribunal_results::{Nanos, Operation, Outcome, Reason};
 
 /// Identifies the generator that made a proposal, within a tree of combinators. It lists the index
 /// of the child at each combinator, innermost first. A combinator appends its child's index in
@@ -257,6 +259,12 @@ pub struct Completion<'a> {
     pub process: u64,
     pub operation: &'a Operation,
     pub outcome: &'a Outcome,
+}
+
+/// The outcome that a generator gets for an offer that was skipped. It is not in the history.
+#[doc(hidden)]
+pub fn skipped_outcome() -> Outcome {
+    Outcome::Fail(Reason::new("not-sent", "another operation took its place"))
 }
 
 /// Decides which operation to invoke next. See the module documentation for the contract.

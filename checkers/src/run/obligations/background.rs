@@ -362,12 +362,11 @@ impl Obligations for BackgroundWork {
 
     fn is_awaited(&self, wait: &Wait<'_>) -> bool {
         match wait.waiter {
+            _ if !wait.period.follows_fault() => false,
             Waiter::NextFault => self
                 .stuck_since(wait.now)
                 .is_some_and(|since| wait.is_before_deadline(since, self.limit)),
-            Waiter::EndOfLoad => {
-                wait.period.follows_fault() && self.needs_more_work(wait.since, wait.now)
-            }
+            Waiter::EndOfLoad => self.needs_more_work(wait.since, wait.now),
         }
     }
 }

@@ -31,7 +31,7 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
 }
 
 pub(super) fn judge(record: &RunRecord, tracker: &ProgressTracker) -> Verdict {
-    let objects = &tracker.objects;
+    let objects = &tracker.owed.objects;
     let written = objects
         .all
         .iter()

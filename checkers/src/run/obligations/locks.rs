@@ -7,7 +7,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tribunal_results::verdict::gap::{Gap, GapKind};
-use tribunal_results::{Answer, Nanos, NodeId, Operation, OperationKind, Outcome, Reason, Scalar};
+use tribunal_results::{
+    Answer, FaultEvent, FaultPhase, Nanos, NodeEvent, NodeState, Operation, OperationKind, Outcome,
+    Reason, Scalar,
+};
 
 use super::attempt::{is_timeout, is_unparsable, is_unsent};
 use super::claims::Claims;
@@ -40,6 +43,8 @@ pub(super) struct Locks {
     has_seen_expiry: bool,
     /// How many faults began before each lock had been granted since the previous one.
     early_faults: usize,
+    /// The highest value of any guarded write.
+    pub(super) last_written: i64,
 }
 
 #[derive(Debug)]
@@ -110,6 +115,7 @@ impl Locks {
             can_try: false,
             has_seen_expiry: false,
             early_faults: 0,
+            last_written: 0,
         }
     }
 
@@ -119,7 +125,7 @@ impl Locks {
 
     fn capacity(&self, lock: &Lock) -> u32 {
         if lock.is_semaphore {
-            self.policy.permits
+            self.policy.locks.permits
         } else {
             1
         }
@@ -129,10 +135,10 @@ impl Locks {
         self.capacity(lock).min(PROBED_PERMITS_MAX)
     }
 
-    /// The first operation of a probe.
-    pub(super) fn probe(&self, lock: &Lock) -> Operation {
+    /// The first operation of a probe. With `must_queue`, it waits in the lock's queue.
+    pub(super) fn probe(&self, lock: &Lock, must_queue: bool) -> Operation {
         let key = lock.key.clone();
-        match (lock.is_semaphore, self.can_try) {
+        match (lock.is_semaphore, self.can_try && !must_queue) {
             (true, _) => Operation::AcquirePermits { key, permits: 1 },
             (false, true) => Operation::TryAcquire { lock: key },
             (false, false) => Operation::Request { lock: key },
@@ -154,7 +160,7 @@ impl Locks {
 
     /// Whether a lock can be expected to work. If none was ever granted, the suite is probably wrong.
     fn is_owed(&self) -> bool {
-        self.lease.is_some() || self.policy.locks_end_with_nodes
+        self.lease.is_some() || self.policy.locks.end_with_nodes
     }
 
     fn may_be_held_for_ever(&self, lock: &Lock) -> bool {
@@ -180,10 +186,13 @@ impl Locks {
 
     /// Whether the probes that began at `since` can still show that the lock is granted.
     pub(super) fn is_open(&self, lock: &Lock, since: Nanos) -> bool {
+        self.can_be_granted(lock, since) && !self.is_proven(lock, since)
+    }
+
+    /// Whether a probe that began at `since` can still expect a grant.
+    pub(super) fn can_be_granted(&self, lock: &Lock, since: Nanos) -> bool {
         let is_out_of_reach = self.awaited_lease().is_none() || self.may_be_held_for_ever(lock);
-        self.is_owed()
-            && !self.is_proven(lock, since)
-            && !(lock.denied_at >= Some(since) && is_out_of_reach)
+        self.is_owed() && !(lock.denied_at >= Some(since) && is_out_of_reach)
     }
 
     /// A system that has lost track of time in a fault may give each holder a full lease again.
@@ -197,29 +206,20 @@ impl Locks {
     /// See [`CompletedCall::is_busy_lock`].
     pub(super) fn is_busy(&self, operation: &Operation, outcome: &Outcome) -> bool {
         let has_deadline = self.lease() < Nanos::MAX
-            || (self.policy.locks_end_with_nodes
+            || (self.policy.locks.end_with_nodes
                 && operation.kind() == OperationKind::AcquirePermits);
-        let lock = requested(operation).and_then(|(key, _)| self.all.get(*self.indexes.get(key)?));
+        let lock = self.find_requested(operation);
         has_deadline && !is_error(outcome) && lock.is_some_and(|lock| lock.failures.is_none())
     }
 
-    pub(super) fn observe_restart(&mut self, node: &NodeId, time: Nanos) {
-        let lease = self.lease();
-        for lock in self
-            .all
-            .iter_mut()
-            .filter(|_| self.policy.locks_end_with_nodes)
-        {
-            lock.claims.end_with_node(node, time, lease);
-        }
+    /// Whether the operation asks for a lock whose denials nothing explains.
+    pub(super) fn has_outage(&self, operation: &Operation) -> bool {
+        self.find_requested(operation)
+            .is_some_and(|lock| lock.failures.is_some())
     }
 
-    /// Records the end of a clock fault that began after `since`.
-    pub(super) fn observe_wrong_clock(&mut self, since: Nanos) {
-        let lease = self.lease();
-        self.all
-            .iter_mut()
-            .for_each(|lock| lock.claims.distrust_leases(since, lease));
+    fn find_requested(&self, operation: &Operation) -> Option<&Lock> {
+        self.all.get(*self.indexes.get(requested(operation)?.0)?)
     }
 
     fn stop_renewals(&mut self, process: Option<u64>, time: Nanos) {
@@ -250,7 +250,7 @@ impl Locks {
             call,
             permits,
             lease,
-            self.policy.clients_may_renew && !self.has_seen_expiry,
+            self.policy.locks.clients_may_renew && !self.has_seen_expiry,
         );
         (lock.granted, lock.denied_at) = (Some((call.invoked, call.completed)), None);
         lock.changed_at = call.completed;
@@ -306,7 +306,7 @@ impl Locks {
         let kind = call.operation.kind();
         let is_pending = match call.outcome {
             // A node that holds its clients' locks releases a grant that comes too late.
-            Outcome::Info(_) => !self.policy.locks_end_with_nodes,
+            Outcome::Info(_) => !self.policy.locks.end_with_nodes,
             outcome => kind == OperationKind::Acquire && is_error(outcome),
         };
         if is_pending {
@@ -383,7 +383,8 @@ impl Locks {
         });
         let is_partial = |lock: &&Lock| {
             lock.is_semaphore
-                && (lock.proven_at < Some(healed) || lock.proven_permits < self.policy.permits)
+                && (lock.proven_at < Some(healed)
+                    || lock.proven_permits < self.policy.locks.permits)
         };
         let partial = self.all.iter().filter(is_partial).count();
         let partial = (partial > 0).then(|| {
@@ -409,7 +410,32 @@ impl Locks {
 }
 
 impl Obligations for Locks {
+    fn observe_fault(&mut self, event: &FaultEvent, since: Nanos) {
+        if event.phase == FaultPhase::Healed && event.fault.starts_with("clock") {
+            let lease = self.lease();
+            for lock in &mut self.all {
+                lock.claims.distrust_leases(since, lease);
+            }
+        }
+    }
+
+    fn observe_node(&mut self, event: &NodeEvent, time: Nanos) {
+        if event.state == NodeState::Starting && self.policy.locks.end_with_nodes {
+            let lease = self.lease();
+            for lock in &mut self.all {
+                lock.claims.end_with_node(&event.node, time, lease);
+            }
+        }
+    }
+
     fn begin_call(&mut self, call: &Invocation<'_>) {
+        if let Operation::GuardedWrite {
+            value: Scalar::Int(value),
+            ..
+        } = call.operation
+        {
+            self.last_written = self.last_written.max(*value);
+        }
         let Some((key, _)) = requested(call.operation).filter(|_| self.policy.has_read_back) else {
             return;
         };
@@ -444,7 +470,7 @@ impl Obligations for Locks {
         }
         // A node that holds its clients' locks outlives a client, and still gets a release that timed out.
         let (is_hosted, is_indeterminate) = (
-            self.policy.locks_end_with_nodes,
+            self.policy.locks.end_with_nodes,
             matches!(call.outcome, Outcome::Info(_)),
         );
         if is_indeterminate && !is_hosted {
@@ -546,7 +572,8 @@ impl Obligations for Locks {
             }
         };
         wait.waiter == Waiter::NextFault
-            && self.policy.delays_faults
+            && wait.period.follows_fault()
+            && wait.delays_faults
             && self.all.iter().filter(is_requested).any(is_awaited)
     }
 }

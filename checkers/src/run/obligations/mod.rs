@@ -7,24 +7,32 @@
 //! |---|---|---|---|
 //! | `nodes` | each node | its readiness check | it is ready |
 //! | `service` | the system | the workload | some call is served |
-//! | `operations`, `parts` | each kind of operation, at nodes, keys and clients | the workload | it succeeds |
+//! | `operations`, `parts` | each kind of operation, at nodes, keys and clients | one from the workload, out of turn | it succeeds |
 //! | `background` | counters, jobs, queues, logs, feeds | the workload | accepted work is done |
 //! | `objects`, `ledger` | each written object | a read at each node | it is answered, current, and the same everywhere |
-//! | `locks`, `claims` | each lock and semaphore | an acquisition | it is granted unless somebody may hold it |
+//! | `locks`, `claims` | each lock and semaphore | an acquisition (`lock_probes`) | it is granted unless somebody may hold it |
 //! | `replicas` | each replica | its status | it advances while it is behind |
+//! | `clients` | each client | the workload | it works again; a gap if only a new client does |
+//! | `calls` | each call | the workload | it returns |
 //!
-//! One `tracker` follows them all. During a run, the `prober` tells the nemesis when to wait, and clients
-//! which `probes` to send and which `recent` objects not to overwrite. Afterwards the tracker follows the
+//! A new kind is one `impl Obligations`, and an entry in `all`. One `tracker` follows them all. During a
+//! run, the `prober` tells the nemesis when to wait, and clients which `probes` to send, what it is
+//! `asking` of the workload, and which `recent` objects not to overwrite. Afterwards the tracker follows the
 //! record again, and `verdict` judges the outages. Signatures name checkers, so the result is reported in
 //! four parts: [`recovery`], [`read_back`], [`durability`] and `replica_progress`.
 //!
 //! The shared terms are in `obligation`, `policy`, `periods`, `attempt`, `streak` and `outage`.
 
+mod all;
+mod asking;
 mod attempt;
 mod background;
+mod calls;
 mod claims;
+mod clients;
 pub mod durability;
 mod ledger;
+mod lock_probes;
 mod locks;
 mod nodes;
 mod objects;
@@ -51,8 +59,9 @@ use tribunal_results::{RunRecord, Verdict};
 
 #[doc(hidden)]
 pub use self::{
+    asking::MissingKinds,
     outage::REPLICA_STUCK,
-    policy::ObjectReads,
+    policy::{LockTerms, ObjectReads, ProbeOptions},
     prober::Prober,
     probes::{Probe, ProbeScope},
 };

@@ -244,7 +244,7 @@ impl Objects {
         let pause_max = 2 * SECOND + 8 * (call.completed - call.invoked);
         object.forget_streaks_before(self.last_write.saturating_sub(pause_max));
         object.record_read(call, attempt);
-        if let Some(period) = call.period.filter(|_| self.policy.demands_agreement) {
+        if let Some(period) = call.period.filter(|_| self.policy.agreement.is_some()) {
             object.compare_answer(call, period);
         }
         if attempt != ReadAttempt::Complete || object.differs_since.is_some() {

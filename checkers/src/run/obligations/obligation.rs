@@ -1,6 +1,7 @@
 //! The interface of a family of obligations.
 
-use tribunal_results::{Nanos, NodeId, Operation, Outcome};
+use tribunal_results::history::replica::ReplicaRound;
+use tribunal_results::{FaultEvent, Nanos, NodeEvent, NodeId, Operation, Outcome};
 
 use super::attempt::Attempt;
 use super::outage::Outage;
@@ -11,9 +12,26 @@ pub(super) const SECOND: Nanos = 1_000 * MILLISECOND;
 /// How much longer than a deadline a run waits. Stalls do not count towards deadlines, and they are
 /// recorded up to half a second late.
 pub(super) const MARGIN: Nanos = SECOND;
+/// How long a run waits for the next attempt of an operation that it asks for. The workload may be
+/// unable to make one.
+pub(super) const OFFER_TIME: Nanos = SECOND;
 
 /// The obligations of one kind of subject.
 pub(super) trait Obligations {
+    /// Records a step of a fault that began no earlier than `since`.
+    fn observe_fault(&mut self, _event: &FaultEvent, _since: Nanos) {}
+
+    fn observe_node(&mut self, _event: &NodeEvent, _time: Nanos) {}
+
+    /// Records a sample of the replicas, after all events up to its end.
+    fn observe_replicas(
+        &mut self,
+        _round: &ReplicaRound,
+        _period: Option<&QuietPeriod>,
+        _stalls: &Stalls,
+    ) {
+    }
+
     fn begin_call(&mut self, _call: &Invocation<'_>) {}
 
     /// Returns the outages that the call ends, if they may have exceeded their deadline.
@@ -26,6 +44,11 @@ pub(super) trait Obligations {
 
     /// Whether waiting can still show that an obligation is met, or that it is not.
     fn is_awaited(&self, _wait: &Wait<'_>) -> bool {
+        false
+    }
+
+    /// Whether an outage that has not ended is already certain to be a violation.
+    fn is_violated(&self, _stalls: &Stalls) -> bool {
         false
     }
 }
@@ -50,13 +73,18 @@ pub(super) struct CompletedCall<'a> {
     pub(super) period: Option<&'a QuietPeriod>,
     /// Whether it was denied a lock whose holder will lose it, so that it shows no outage.
     pub(super) is_busy_lock: bool,
+    /// Whether a failure of this call could count towards a violation.
+    pub(super) may_be_blamed: bool,
+    /// The start of the current quiet period, and the last heal.
+    pub(super) quiet_since: Option<Nanos>,
+    pub(super) last_heal: Option<Nanos>,
 }
 
 /// What waits for the system to recover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Waiter {
-    /// The next random fault. It does not wait for rare operations, unless they keep failing.
+    /// The next random fault.
     NextFault,
     /// The end of the workload, which is the last chance to see each operation work.
     EndOfLoad,
@@ -70,14 +98,21 @@ pub(super) struct Wait<'a> {
     /// Since when clients could have invoked the awaited operations.
     pub(super) since: Nanos,
     pub(super) now: Nanos,
-    /// When the workload began.
-    pub(super) load_start: Nanos,
+    /// Whether a call from before the period is still outstanding.
+    pub(super) has_earlier_call: bool,
+    /// See `ProbeOptions::delays_faults`.
+    pub(super) delays_faults: bool,
 }
 
 impl Wait<'_> {
     /// Whether there is nothing to recover from yet.
     pub(super) fn is_for_first_fault(&self) -> bool {
         self.waiter == Waiter::NextFault && !self.period.follows_fault()
+    }
+
+    /// Whether another attempt may still come, after the last one ended at `last`.
+    pub(super) fn expects_attempt(&self, last: Nanos) -> bool {
+        self.stalls.running_time((self.since.max(last), self.now)) < OFFER_TIME
     }
 
     /// Whether an outage that began at `start` is not yet certain to exceed `limit`.

@@ -11,7 +11,7 @@ use tribunal_results::{Nanos, NodeId, Operation, Outcome};
 
 use super::attempt::{Attempt, is_tied_to_session, kind_name, may_block};
 use super::obligation::{
-    CompletedCall, Invocation, MILLISECOND, Obligations, SECOND, Wait, Waiter,
+    CompletedCall, Invocation, MARGIN, MILLISECOND, OFFER_TIME, Obligations, Wait, Waiter,
 };
 use super::outage::{Outage, REPORTED_MIN, Subject};
 use super::parts::{FailingParts, Part, SUSPECT_FAILURES, is_proven};
@@ -21,8 +21,8 @@ use super::streak::{AttemptSeries, Refusals, Streak};
 
 /// How often a failing operation is tried at a node to which no client sends it.
 const DETOUR_INTERVAL: Nanos = 250 * MILLISECOND;
-/// A run waits for an operation at each node only if the node usually answers it this often.
-const NODE_INTERVAL_MAX: Nanos = 250 * MILLISECOND;
+/// How long the workload may leave out an operation that is owed, before it is asked for one.
+const ASK_INTERVAL: Nanos = 50 * MILLISECOND;
 
 #[derive(Debug)]
 pub(super) struct Operations {
@@ -54,6 +54,41 @@ impl Operations {
             .find(is_slow)
             .map(|kind| kind.name.as_str())
     }
+
+    /// See [`CompletedCall::may_be_blamed`]. Followers may refuse an operation that works elsewhere.
+    pub(super) fn may_blame(&self, call: &CompletedCall<'_>) -> bool {
+        let kind = self.kinds.get(kind_name(call.operation));
+        kind.is_some_and(|kind| kind.overall.is_owed() || kind.parts.is_some())
+    }
+
+    /// Whether this kind of operation has worked before, and is neither known to work now nor overdue.
+    pub(super) fn is_owed(&self, name: &str, stalls: &Stalls) -> bool {
+        let is_owed = |kind: &OperationProgress| {
+            kind.overall.is_owed() || kind.judged_series().any(|(_, series)| series.is_suspect())
+        };
+        self.policy.demands_progress
+            && self.kinds.get(name).is_some_and(is_owed)
+            && !self.is_violated(stalls)
+    }
+
+    pub(super) fn has_worked(&self, name: &str) -> bool {
+        self.kinds
+            .get(name)
+            .is_some_and(|kind| kind.overall.answers > 0)
+    }
+
+    /// The kinds that are awaited, and that the workload is not invoking by itself. Those of a session
+    /// cannot be invoked out of turn.
+    pub(super) fn list_missing(&self, wait: &Wait<'_>) -> impl Iterator<Item = &str> {
+        let missing = self.kinds.values().filter(move |kind| {
+            self.policy.demands_progress
+                && !kind.is_tied_to_session
+                && kind.overall.outstanding == 0
+                && kind.overall.last_completion + ASK_INTERVAL <= wait.now
+                && kind.is_awaited(wait)
+        });
+        missing.map(|kind| kind.name.as_str())
+    }
 }
 
 impl Obligations for Operations {
@@ -62,11 +97,8 @@ impl Obligations for Operations {
             .kinds
             .entry(kind_name(call.operation).to_owned())
             .or_insert_with(|| OperationProgress::new(call.operation, &self.policy));
-        if let Some(parts) = progress
-            .parts
-            .as_mut()
-            .filter(|_| self.policy.delays_faults)
-        {
+        progress.is_retired = false;
+        if let Some(parts) = &mut progress.parts {
             parts.begin_call(call);
         }
         progress.overall.begin_attempt(call.time);
@@ -84,10 +116,9 @@ impl Obligations for Operations {
         // A call that exceeds the timeout has spent the rest on starting its client.
         if call.period.is_some() && matches!(call.outcome, Outcome::Ok(_)) {
             progress.quiet_successes += 1;
-            progress.latency = call.completed - call.invoked;
-            progress.slow_successes += u64::from(
-                (self.policy.timeout / 2..self.policy.timeout).contains(&progress.latency),
-            );
+            let latency = call.completed - call.invoked;
+            progress.slow_successes +=
+                u64::from((self.policy.timeout / 2..self.policy.timeout).contains(&latency));
         }
         let ended = [progress.end_attempt(call), progress.observe_parts(call)]
             .into_iter()
@@ -120,6 +151,15 @@ impl Obligations for Operations {
     fn is_awaited(&self, wait: &Wait<'_>) -> bool {
         self.policy.demands_progress && self.kinds.values().any(|kind| kind.is_awaited(wait))
     }
+
+    fn is_violated(&self, stalls: &Stalls) -> bool {
+        let limit = self.policy.limit.saturating_add(MARGIN);
+        self.policy.demands_progress
+            && self
+                .kinds
+                .values()
+                .any(|kind| kind.has_failed_for(limit, stalls))
+    }
 }
 
 #[derive(Debug)]
@@ -127,8 +167,8 @@ pub(super) struct OperationProgress {
     name: String,
     limit: Nanos,
     timeout: Nanos,
-    /// How long the last success without faults took.
-    latency: Nanos,
+    /// Whether the workload has not invoked it in a whole period, although it was asked to.
+    is_retired: bool,
     may_block: bool,
     is_tied_to_session: bool,
     overall: AttemptSeries,
@@ -148,7 +188,7 @@ impl OperationProgress {
             name: kind_name(operation).to_owned(),
             limit: policy.limit,
             timeout: policy.timeout.min(policy.limit),
-            latency: 0,
+            is_retired: false,
             may_block: may_block(operation.kind()),
             is_tied_to_session: is_tied_to_session(operation),
             parts: None,
@@ -228,7 +268,7 @@ impl OperationProgress {
                 let is_gone = matches!((&part, outcome), (Part::Client(_), Outcome::Info(_)));
                 let streak = parts.observe(
                     &part,
-                    invoked,
+                    (invoked, call.completed),
                     if is_gone { Attempt::Succeeded } else { attempt },
                 )?;
                 Some((part, streak))
@@ -268,7 +308,7 @@ impl OperationProgress {
         if let Some(parts) = self
             .parts
             .as_mut()
-            .map(|parts| std::mem::replace(parts, FailingParts::new(self.timeout)))
+            .map(std::mem::take)
             .filter(|_| outages.is_empty())
         {
             outages.extend(
@@ -282,8 +322,11 @@ impl OperationProgress {
             self.is_served_by_each_node = self.have_nodes_served_together();
             let is_reliable = self.is_served_by_each_node
                 || (self.nodes.len() == 1 && self.overall.is_reliable());
-            self.parts = is_reliable.then(|| FailingParts::new(self.timeout));
+            self.parts = is_reliable.then(FailingParts::default);
         }
+        let has_had_time = (period.first_invocation.zip(period.end))
+            .is_some_and(|(start, end)| end >= start + OFFER_TIME);
+        self.is_retired |= has_had_time && self.overall.last_invocation < Some(period.start);
         self.refusals.end_period();
         self.overall.end_period();
         self.nodes.values_mut().for_each(AttemptSeries::end_period);
@@ -374,7 +417,7 @@ impl OperationProgress {
     }
 
     /// Whether an outage is already proven for this long.
-    pub(super) fn has_failed_for(&self, duration: Nanos, stalls: &Stalls) -> bool {
+    fn has_failed_for(&self, duration: Nanos, stalls: &Stalls) -> bool {
         let parts = self
             .parts
             .iter()
@@ -436,32 +479,18 @@ impl OperationProgress {
         series: &AttemptSeries,
         wait: &Wait<'_>,
     ) -> bool {
-        // The usual time between two answers.
-        let load_time = series
-            .last_answer
-            .max(wait.period.start)
-            .saturating_sub(wait.load_start);
-        let Some(interval) = load_time.checked_div(series.answers) else {
-            return false;
-        };
-        let is_last_chance = wait.waiter == Waiter::EndOfLoad;
         let is_in_flight = series.outstanding > 0 && !self.may_block;
-        let has_failed = series.streak.is_some() || (is_last_chance && series.has_failed_last);
-        let is_expected = if is_one_node {
-            let is_asked = is_in_flight && series.last_invocation >= Some(wait.period.start);
-            interval <= NODE_INTERVAL_MAX && (is_last_chance || has_failed || is_asked)
-        } else {
-            let is_frequent = interval <= if is_last_chance { SECOND } else { SECOND / 10 }
-                || (!self.may_block && interval <= 4 * self.latency);
-            is_frequent || ((has_failed || is_in_flight) && series.usual_failure_rate() < 0.5)
-        };
-        // The workload may have stopped invoking the operation, so the wait for the next attempt is limited.
-        let patience = match series.answered {
-            _ if series.is_suspect() => (10 * interval).min(self.limit).max(SECOND),
-            None if is_expected && is_last_chance => (8 * interval).clamp(SECOND / 2, 3 * SECOND),
-            None if is_expected => SECOND / 2,
-            _ => return false,
-        };
-        is_in_flight || wait.now < wait.since.max(series.last_completion) + patience
+        if wait.waiter == Waiter::EndOfLoad {
+            return series.is_owed()
+                && (is_in_flight || wait.expects_attempt(series.last_completion));
+        }
+        // A fault does not wait for a node or a session that nobody uses now, nor for a series of
+        // refusals to end. The last wait and the final probes make up for that.
+        let is_tried = series.streak.is_some()
+            || (is_in_flight && series.last_invocation >= Some(wait.period.start));
+        let is_asked_for = !(is_one_node || self.is_tied_to_session || self.is_retired);
+        series.is_owed()
+            && (is_tried || is_asked_for)
+            && (is_in_flight || wait.expects_attempt(series.last_failure))
     }
 }

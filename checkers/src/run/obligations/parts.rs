@@ -7,13 +7,11 @@ use std::fmt;
 use tribunal_results::{Nanos, Operation, Scalar};
 
 use super::attempt::Attempt;
-use super::obligation::{Invocation, Wait};
+use super::obligation::{Invocation, OFFER_TIME, Wait};
 use super::streak::Streak;
 
 /// How often a failing key is written again, if the workload has moved on to other keys.
 const RETRY_INTERVAL: Nanos = 50_000_000;
-/// How long a run waits for the next attempt of a failing part to begin.
-const IDLE_MAX: Nanos = 2_000_000_000;
 /// It takes this many failures in a row to suspect a client, and this many to prove the outage of a part.
 /// One is enough to suspect a key, which the workload may never write again.
 pub(super) const SUSPECT_FAILURES: u64 = 3;
@@ -50,24 +48,16 @@ impl fmt::Display for Part {
 }
 
 /// The parts whose last attempt in this quiet period failed.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct FailingParts {
     pub(super) streaks: BTreeMap<Part, Streak>,
     /// When each process invoked its outstanding write, which may hang.
     pub(super) writes: BTreeMap<u64, Nanos>,
-    /// The longest time from the invocation of one attempt to the completion of the next.
-    patience: Nanos,
+    /// The completion of the last failure of a suspect part.
+    last_failure: Option<Nanos>,
 }
 
 impl FailingParts {
-    pub(super) const fn new(timeout: Nanos) -> Self {
-        Self {
-            streaks: BTreeMap::new(),
-            writes: BTreeMap::new(),
-            patience: timeout.saturating_mul(2).saturating_add(IDLE_MAX),
-        }
-    }
-
     pub(super) fn begin_call(&mut self, call: &Invocation<'_>) {
         if call.is_quiet
             && matches!(
@@ -83,15 +73,17 @@ impl FailingParts {
     pub(super) fn observe(
         &mut self,
         part: &Part,
-        invoked: Nanos,
+        (invoked, completed): (Nanos, Nanos),
         attempt: Attempt<'_>,
     ) -> Option<Streak> {
         match attempt {
             Attempt::Failed(reason) => {
-                self.streaks
-                    .entry(part.clone())
-                    .or_insert_with(|| Streak::new(invoked))
-                    .extend(invoked, reason);
+                let streak = self.streaks.entry(part.clone());
+                let streak = streak.or_insert_with(|| Streak::new(invoked));
+                streak.extend(invoked, reason);
+                if is_suspect((part, streak)) {
+                    self.last_failure = Some(completed);
+                }
                 None
             }
             Attempt::Succeeded | Attempt::Declined => self.streaks.remove(part).filter(is_proven),
@@ -110,11 +102,16 @@ impl FailingParts {
     }
 
     pub(super) fn is_awaited(&self, wait: &Wait<'_>) -> bool {
-        self.writes.values().any(|invoked| *invoked < wait.since)
-            || self.streaks.iter().any(|(part, streak)| {
-                (matches!(part, Part::Key(_)) || streak.failures >= SUSPECT_FAILURES)
-                    && wait.now < streak.span.1.saturating_add(self.patience)
-            })
+        let is_retried = |last| {
+            wait.expects_attempt(last)
+                || (self.keys().next().is_some()
+                    && self
+                        .writes
+                        .values()
+                        .any(|invoked| *invoked < last + OFFER_TIME))
+        };
+        (wait.delays_faults && self.writes.values().any(|invoked| *invoked < wait.since))
+            || (self.streaks.iter().any(is_suspect) && self.last_failure.is_some_and(is_retried))
     }
 
     /// Redirects a write to the key that has failed longest, if that is due for another attempt.
@@ -129,6 +126,10 @@ impl FailingParts {
             key.clone_from(failing);
         }
     }
+}
+
+const fn is_suspect((part, streak): (&Part, &Streak)) -> bool {
+    matches!(part, Part::Key(_)) || streak.failures >= SUSPECT_FAILURES
 }
 
 pub(super) const fn is_proven(streak: &Streak) -> bool {

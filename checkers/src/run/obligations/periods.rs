@@ -24,7 +24,7 @@ pub(super) struct Disruptions {
     /// How often a restart by policy has interrupted a quiet period since the last fault.
     self_restarts: u32,
     /// When the last fault was healed.
-    last_heal: Option<Nanos>,
+    pub(super) last_heal: Option<Nanos>,
     has_lost_node: bool,
 }
 

@@ -6,7 +6,7 @@ use std::panic::RefUnwindSafe;
 use std::sync::Arc;
 
 use tribunal_results::verdict::gap::Gap;
-use tribunal_results::{Nanos, NodeId, Operation, Outcome, RunRecord};
+use tribunal_results::{Nanos, NodeId, Operation, OperationKind, Outcome, RunRecord};
 
 use super::attempt::kind_name;
 use super::ledger::{ReadBackGoal, WrittenObject};
@@ -48,34 +48,52 @@ pub struct RecoveryPolicy {
     /// What the reads of objects must show.
     #[doc(hidden)]
     pub goal: ReadBackGoal,
-    /// Whether all nodes must return the same for an object that is no longer written.
+    /// If all nodes must return the same for an object that is no longer written: the time that the
+    /// suite allows for that.
     #[doc(hidden)]
-    pub demands_agreement: bool,
-    /// How long the suite lets replicas converge.
-    #[doc(hidden)]
-    pub settle: Nanos,
+    pub agreement: Option<Nanos>,
     /// `None` for the built-in operations.
     #[doc(hidden)]
     pub object_reads: Option<Arc<dyn ObjectReads>>,
-    /// Whether the next fault also waits for objects, locks and replicas.
+    /// What is known about locks and semaphores.
     #[doc(hidden)]
-    pub delays_faults: bool,
+    pub locks: LockTerms,
+}
+
+/// How locks and semaphores are held.
+#[derive(Clone, Copy, Debug)]
+pub struct LockTerms {
     /// The permits of each semaphore.
-    #[doc(hidden)]
     pub permits: u32,
     /// Whether clients use a library, which may renew a lease without being asked.
-    #[doc(hidden)]
     pub clients_may_renew: bool,
     /// Whether a node holds its clients' locks, as with file locks.
-    #[doc(hidden)]
-    pub locks_end_with_nodes: bool,
+    pub end_with_nodes: bool,
+}
+
+/// How a run probes and waits. Unlike the policy, this has no part in the verdict.
+#[derive(Clone, Copy, Debug)]
+pub struct ProbeOptions {
+    /// Whether the next fault also waits for objects, locks and replicas.
+    pub delays_faults: bool,
     /// Whether some registers get one write at a time. If the last writes overlap, the loss of one
     /// looks like a legal reordering.
-    #[doc(hidden)]
     pub separates_writes: bool,
     /// The number of all nodes.
-    #[doc(hidden)]
     pub node_count: usize,
+    /// The kinds of operations that the workload cannot do without.
+    pub needs: &'static [OperationKind],
+}
+
+impl Default for ProbeOptions {
+    fn default() -> Self {
+        Self {
+            delays_faults: false,
+            separates_writes: false,
+            node_count: 1,
+            needs: &[],
+        }
+    }
 }
 
 impl RecoveryPolicy {
@@ -91,15 +109,13 @@ impl RecoveryPolicy {
             nodes: Vec::new(),
             routes: BTreeMap::new(),
             goal: ReadBackGoal::Readable,
-            demands_agreement: false,
-            settle: 0,
+            agreement: None,
             object_reads: None,
-            delays_faults: false,
-            permits: 1,
-            clients_may_renew: false,
-            locks_end_with_nodes: false,
-            separates_writes: false,
-            node_count: 1,
+            locks: LockTerms {
+                permits: 1,
+                clients_may_renew: false,
+                end_with_nodes: false,
+            },
         }
     }
 
@@ -114,12 +130,14 @@ impl RecoveryPolicy {
     }
 
     pub(super) fn allows_stale_reads(&self) -> bool {
-        self.goal == ReadBackGoal::Visible || (self.demands_agreement && self.nodes.len() > 1)
+        self.goal == ReadBackGoal::Visible || (self.agreement.is_some() && self.nodes.len() > 1)
     }
 
     /// How long a node may show old data.
-    pub(super) fn lag_limit(&self) -> Nanos {
-        self.limit.max(self.settle).max(self.catch_up.unwrap_or(0))
+    #[doc(hidden)]
+    pub fn lag_limit(&self) -> Nanos {
+        self.limit
+            .max(self.agreement.max(self.catch_up).unwrap_or(0))
     }
 
     pub(super) fn nodes_of(&self, operation: &Operation) -> &[NodeId] {

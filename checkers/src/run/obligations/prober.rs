@@ -5,9 +5,10 @@ use std::sync::Arc;
 use tribunal_results::history::replica::ReplicaRound;
 use tribunal_results::{EventBody, HistoryEvent, Nanos, NodeId, NodeState, Operation};
 
+use super::asking::{ASK_DELAY, MissingKinds};
 use super::ledger::WrittenObject;
-use super::obligation::Waiter;
-use super::policy::RecoveryPolicy;
+use super::obligation::{Wait, Waiter};
+use super::policy::{ProbeOptions, RecoveryPolicy};
 use super::probes::{Probe, ProbeRound, ProbeScope, Target};
 use super::recent::RecentObjects;
 use super::tracker::ProgressTracker;
@@ -19,6 +20,7 @@ const SAMPLE_SIZE: usize = 8;
 #[derive(Debug)]
 pub struct Prober {
     tracker: ProgressTracker,
+    options: ProbeOptions,
     recent: RecentObjects,
     round: ProbeRound,
     /// Since when a sample is due, which waits for the current round.
@@ -27,19 +29,23 @@ pub struct Prober {
     has_sampled: bool,
     /// Until when writes were withheld after a crash. Only then can they show that they work again.
     withheld_until: Nanos,
+    /// Who waited last, and since when.
+    last_wait: (Waiter, Nanos),
 }
 
 impl Prober {
     /// Starts with all nodes ready, and no fault active.
-    pub fn new(policy: RecoveryPolicy) -> Self {
+    pub fn new(policy: RecoveryPolicy, options: ProbeOptions) -> Self {
         let tracker = ProgressTracker::new(policy);
         Self {
-            recent: RecentObjects::new(Arc::clone(&tracker.policy)),
+            recent: RecentObjects::new(Arc::clone(&tracker.policy), options),
             tracker,
+            options,
             round: ProbeRound::new(ProbeScope::Sample, 0),
             sample_due: None,
             has_sampled: false,
             withheld_until: 0,
+            last_wait: (Waiter::NextFault, 0),
         }
     }
 
@@ -87,7 +93,7 @@ impl Prober {
     fn begin_due_sample(&mut self) {
         let is_free = !self.round.is_running() && self.round.overdue_since.is_none();
         if let Some(since) = self.sample_due.take_if(|_| is_free)
-            && self.tracker.policy.delays_faults
+            && self.options.delays_faults
         {
             self.begin_round(ProbeScope::Sample, since);
         }
@@ -95,7 +101,7 @@ impl Prober {
 
     /// Replaces the current round of probes. Answers to calls from `since` on need not be repeated.
     pub fn begin_round(&mut self, scope: ProbeScope, since: Nanos) {
-        let (objects, policy) = (&self.tracker.objects, &self.tracker.policy);
+        let (objects, policy) = (&self.tracker.owed.objects, &self.tracker.policy);
         let is_of_kind = |index: &usize, test: fn(&WrittenObject) -> bool| {
             objects.all[*index].built_in.as_ref().is_none_or(test)
         };
@@ -126,11 +132,11 @@ impl Prober {
             }
             ProbeScope::All => (0..objects.all.len())
                 .filter(|index| {
-                    objects.all[*index].acknowledged.is_some() || policy.demands_agreement
+                    objects.all[*index].acknowledged.is_some() || policy.agreement.is_some()
                 })
                 .collect(),
         };
-        let locks = (0..self.tracker.locks.all.len()).filter(|_| scope == ProbeScope::All);
+        let locks = (0..self.tracker.owed.locks.all.len()).filter(|_| scope == ProbeScope::All);
         // The workload's final operations may have written, which outdates its earlier reads.
         let written = objects
             .all
@@ -153,8 +159,8 @@ impl Prober {
 
     /// Asks further nodes for all objects. The answers of the current round still count.
     pub fn repeat_round_at(&mut self, nodes: Vec<NodeId>) {
-        Arc::make_mut(&mut self.tracker.objects.policy).nodes = nodes;
-        (0..self.tracker.objects.all.len())
+        Arc::make_mut(&mut self.tracker.owed.objects.policy).nodes = nodes;
+        (0..self.tracker.owed.objects.all.len())
             .for_each(|index| self.round.add(Target::Object(index), &self.tracker));
     }
 
@@ -190,7 +196,7 @@ impl Prober {
 
     /// Whether anything other than a lock was written.
     pub const fn has_objects(&self) -> bool {
-        !self.tracker.objects.all.is_empty()
+        !self.tracker.owed.objects.all.is_empty()
     }
 
     /// Whether the run can no longer pass.
@@ -226,13 +232,12 @@ impl Prober {
     /// Whether only the operations of the workload can show that the system has recovered.
     pub fn needs_load(&self, now: Nanos) -> bool {
         !self.tracker.disruptions.has_active_fault()
-            && self
-                .tracker
-                .is_recovering(Waiter::NextFault, self.withheld_until, now)
+            && self.is_recovering(Waiter::NextFault, 0, now)
     }
 
     /// Whether `waiter`, which has been waiting since `since`, must go on waiting for an obligation.
     pub fn poll_wait(&mut self, waiter: Waiter, since: Nanos, now: Nanos) -> bool {
+        self.last_wait = (waiter, since);
         let is_healed = self
             .tracker
             .period
@@ -243,23 +248,55 @@ impl Prober {
             self.begin_due_sample();
         }
         let is_patient = waiter == Waiter::NextFault
-            && self.tracker.policy.delays_faults
+            && self.options.delays_faults
             && !self.tracker.has_violation();
         let awaits_state = is_patient
             && (self.round_progress().is_some() || self.replicas_awaited_since(now).is_some());
         awaits_state
             || (self.is_probing_crash() && now < self.recent.deadline())
-            || self
-                .tracker
-                .is_recovering(waiter, since.max(self.withheld_until), now)
+            || self.is_recovering(waiter, since, now)
+    }
+
+    fn describe_wait(&self, waiter: Waiter, since: Nanos, now: Nanos) -> Option<Wait<'_>> {
+        let since = since.max(self.withheld_until);
+        Some(Wait {
+            delays_faults: self.options.delays_faults,
+            ..self.tracker.describe_wait(waiter, since, now)?
+        })
+    }
+
+    fn is_recovering(&self, waiter: Waiter, since: Nanos, now: Nanos) -> bool {
+        self.tracker
+            .is_awaiting(self.describe_wait(waiter, since, now), waiter)
+    }
+
+    /// The kinds of operations that the workload must invoke now, out of turn.
+    pub fn find_missing_kinds(&self, now: Nanos) -> MissingKinds {
+        let (waiter, since) = self.last_wait;
+        let wait = self.describe_wait(waiter, since, now).filter(|wait| {
+            !self.is_probing_crash()
+                && now >= wait.period.start.max(self.withheld_until) + ASK_DELAY
+        });
+        wait.map(|wait| MissingKinds::find(&self.tracker, self.options.needs, &wait))
+            .unwrap_or_default()
+    }
+
+    /// Whether a newly opened client must invoke this operation, because that of the process may be stuck.
+    pub fn needs_new_client(&self, process: u64, operation: &Operation) -> bool {
+        self.tracker
+            .owed
+            .clients
+            .is_due_for_replacement(process, operation)
     }
 
     /// Since when the run has been waiting for replicas to catch up; `None` if it need not wait.
     pub fn replicas_awaited_since(&self, now: Nanos) -> Option<Nanos> {
         let tracker = &self.tracker;
-        let since = tracker
-            .replicas
-            .awaited_since(tracker.period.as_ref(), &tracker.stalls, now);
-        since.filter(|_| tracker.policy.delays_faults && !self.has_lost_node())
+        let since =
+            tracker
+                .owed
+                .replicas
+                .awaited_since(tracker.period.as_ref(), &tracker.stalls, now);
+        since.filter(|_| self.options.delays_faults && !self.has_lost_node())
     }
 }

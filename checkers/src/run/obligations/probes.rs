@@ -2,10 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use tribunal_results::{Answer, LockGrant, Nanos, NodeId, Operation, Outcome};
+use tribunal_results::{Nanos, NodeId, Operation, Outcome};
 
 use super::attempt::is_timeout;
 use super::ledger::{ReadAttempt, ReadBackGoal};
+use super::lock_probes::{
+    begin_lock_probe, continue_lock_probe, has_owed_operations, with_unique_value,
+};
 use super::objects::{NodeView, Object};
 use super::obligation::{CompletedCall, MARGIN, MILLISECOND};
 use super::tracker::ProgressTracker;
@@ -108,7 +111,7 @@ struct ActiveTask {
     task: Task,
     node: NodeId,
     next: Option<Operation>,
-    releases: Vec<Operation>,
+    planned: Vec<Operation>,
 }
 
 /// One round of probes.
@@ -145,7 +148,10 @@ impl ProbeRound {
     /// its probes would block each other.
     pub(super) fn add(&mut self, target: Target, tracker: &ProgressTracker) {
         let nodes = match target {
-            Target::Object(index) => tracker.objects.nodes_of(&tracker.objects.all[index]),
+            Target::Object(index) => tracker
+                .owed
+                .objects
+                .nodes_of(&tracker.owed.objects.all[index]),
             Target::Lock(index) => tracker
                 .policy
                 .nodes
@@ -185,7 +191,7 @@ impl ProbeRound {
         let mut active = self.active.iter();
         let continued = active.find_map(|(process, active)| {
             Some(probe(
-                active.next.clone()?,
+                with_unique_value(active.next.clone()?, tracker),
                 &active.node,
                 active.task,
                 Some(*process),
@@ -216,8 +222,8 @@ impl ProbeRound {
         });
         let (not_before, _, node, task) = tasks.min()?;
         let operation = match task.target {
-            Target::Object(index) => tracker.objects.all[index].probe(task.offset),
-            Target::Lock(index) => tracker.locks.probe(&tracker.locks.all[index]),
+            Target::Object(index) => tracker.owed.objects.all[index].probe(task.offset),
+            Target::Lock(index) => begin_lock_probe(&tracker.owed.locks.all[index], tracker),
         };
         let pause_end = self
             .last_failure
@@ -243,7 +249,7 @@ impl ProbeRound {
                     task,
                     node,
                     next: None,
-                    releases: Vec::new(),
+                    planned: Vec::new(),
                 },
             );
         }
@@ -255,9 +261,9 @@ impl ProbeRound {
             return;
         };
         if let Target::Lock(index) = active.task.target {
-            let lock = &tracker.locks.all[index];
-            let wanted = tracker.locks.wanted_permits(lock, self.since);
-            active.next = continue_lock_probe(call, &mut active.releases, wanted);
+            let lock = &tracker.owed.locks.all[index];
+            let wanted = tracker.owed.locks.wanted_permits(lock, self.since);
+            active.next = continue_lock_probe(call, &mut active.planned, wanted, tracker);
         }
         if active.next.is_some() {
             self.active.insert(call.process, active);
@@ -290,7 +296,7 @@ impl ProbeRound {
         let mut node = call.node;
         match task.target {
             Target::Object(index) => {
-                let object = &tracker.objects.all[index];
+                let object = &tracker.owed.objects.all[index];
                 let view = object.views.get(node).filter(|_| !has_failed);
                 if let Some(ReadAttempt::Partial(offset)) = view.and_then(|view| view.attempt) {
                     (task, self.progress_at) = (
@@ -315,8 +321,9 @@ impl ProbeRound {
                     .unwrap_or(node);
                 if matches!(call.outcome, Outcome::Info(reason) if is_timeout(reason)) {
                     task.not_before = tracker
+                        .owed
                         .locks
-                        .retry_time(&tracker.locks.all[index], call.completed)
+                        .retry_time(&tracker.owed.locks.all[index], call.completed)
                         + PAUSE_MIN;
                 }
             }
@@ -368,9 +375,11 @@ impl ProbeRound {
     fn is_open(&self, task: &Task, node: &NodeId, tracker: &ProgressTracker) -> bool {
         let object = match task.target {
             Target::Lock(index) => {
-                return tracker.locks.is_open(&tracker.locks.all[index], self.since);
+                let (locks, lock) = (&tracker.owed.locks, &tracker.owed.locks.all[index]);
+                return locks.is_open(lock, self.since)
+                    || (has_owed_operations(tracker) && locks.can_be_granted(lock, self.since));
             }
-            Target::Object(index) => &tracker.objects.all[index],
+            Target::Object(index) => &tracker.owed.objects.all[index],
         };
         let has_answered =
             |view: &NodeView| view.error.is_none() && view.answered >= Some((self.since, 0));
@@ -412,20 +421,20 @@ impl ProbeRound {
         let policy = &tracker.policy;
         let (outage, limit, lease) = match task.target {
             Target::Lock(index) => {
-                let failures = tracker.locks.all[index].failures.as_ref();
+                let failures = tracker.owed.locks.all[index].failures.as_ref();
                 let failures = failures.filter(|streak| streak.has_tried(&policy.nodes));
                 (
                     failures.map(|streak| streak.span),
                     policy.limit,
-                    tracker.locks.awaited_lease(),
+                    tracker.owed.locks.awaited_lease(),
                 )
             }
             Target::Object(index) => {
-                let object = &tracker.objects.all[index];
+                let object = &tracker.owed.objects.all[index];
                 let failures = object
                     .failures
                     .as_ref()
-                    .filter(|streak| streak.has_tried(tracker.objects.nodes_of(object)));
+                    .filter(|streak| streak.has_tried(tracker.owed.objects.nodes_of(object)));
                 let stale = object
                     .views
                     .get(call.node)
@@ -450,44 +459,4 @@ impl ProbeRound {
                     >= limit.saturating_add(lease.unwrap_or(0))
         })
     }
-}
-
-/// The next call of a client that acquires up to `wanted` permits one by one, and then releases them.
-fn continue_lock_probe(
-    call: &CompletedCall<'_>,
-    releases: &mut Vec<Operation>,
-    wanted: u32,
-) -> Option<Operation> {
-    let token = |answer: &Answer| match answer {
-        Answer::Grant(grant) => Some(grant.token),
-        _ => None,
-    };
-    match (call.operation.clone(), call.outcome) {
-        // The client is gone.
-        (_, Outcome::Info(_)) => return None,
-        (Operation::Request { lock }, Outcome::Ok(Answer::Ticket(ticket))) => {
-            return Some(Operation::Acquire {
-                lock,
-                ticket: Some(*ticket),
-            });
-        }
-        (Operation::TryAcquire { lock } | Operation::Acquire { lock, .. }, Outcome::Ok(answer)) => {
-            releases.push(Operation::Release {
-                lock,
-                token: token(answer).unwrap_or(LockGrant::NO_TOKEN),
-            });
-        }
-        (Operation::AcquirePermits { key, permits }, Outcome::Ok(answer)) => {
-            releases.push(Operation::ReleasePermits {
-                key,
-                permits,
-                token: token(answer),
-            });
-            if releases.len() < wanted as usize {
-                return Some(call.operation.clone());
-            }
-        }
-        _ => {}
-    }
-    releases.pop()
 }

@@ -41,8 +41,8 @@ fn describe_failure(object: &&Object) -> Option<String> {
 
 pub(super) fn judge(record: &RunRecord, tracker: &ProgressTracker) -> Verdict {
     let (objects, locks, healed) = (
-        &tracker.objects,
-        &tracker.locks,
+        &tracker.owed.objects,
+        &tracker.owed.locks,
         tracker.disruptions.healed_at(),
     );
     let written = objects

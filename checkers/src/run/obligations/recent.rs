@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tribunal_results::{Answer, Nanos, NodeEvent, NodeId, NodeState, Operation, Outcome};
 
 use super::obligation::{CompletedCall, MILLISECOND};
-use super::policy::RecoveryPolicy;
+use super::policy::{ProbeOptions, RecoveryPolicy};
 
 const OBJECTS_MAX: usize = 64;
 /// How long clients may need to notice that a node has gone or returned.
@@ -32,6 +32,7 @@ struct RecentObject {
 #[derive(Debug)]
 pub(super) struct RecentObjects {
     policy: Arc<RecoveryPolicy>,
+    options: ProbeOptions,
     /// The most recently used comes first.
     objects: VecDeque<RecentObject>,
     is_last_cautious: bool,
@@ -46,9 +47,10 @@ pub(super) struct RecentObjects {
 }
 
 impl RecentObjects {
-    pub(super) const fn new(policy: Arc<RecoveryPolicy>) -> Self {
+    pub(super) const fn new(policy: Arc<RecoveryPolicy>, options: ProbeOptions) -> Self {
         Self {
             policy,
+            options,
             objects: VecDeque::new(),
             is_last_cautious: false,
             absent: BTreeMap::new(),
@@ -146,7 +148,7 @@ impl RecentObjects {
         }
         if is_kill {
             (self.killed_at, self.is_full_restart) =
-                (time, self.absent.len() >= self.policy.node_count);
+                (time, self.absent.len() >= self.options.node_count);
             for object in &mut self.objects {
                 (object.is_unread, object.has_failed_read) = (true, false);
             }
@@ -166,14 +168,14 @@ impl RecentObjects {
         is_probing: bool,
         now: Nanos,
     ) -> Option<Operation> {
-        let is_degraded = self.absent.len() < self.policy.node_count
+        let is_degraded = self.absent.len() < self.options.node_count
             && self
                 .absent
                 .values()
                 .any(|state| *state == NodeState::Killed);
         let is_single = !matches!(operation, Operation::Txn { .. });
         let (is_separated, is_checked) = (
-            is_single && self.policy.separates_writes,
+            is_single && self.options.separates_writes,
             is_single && self.reads_each_write,
         );
         let is_protected = |object: &RecentObject| {

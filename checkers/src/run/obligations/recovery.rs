@@ -57,7 +57,7 @@ pub(super) fn judge(record: &RunRecord, tracker: &ProgressTracker) -> Verdict {
     if let Some(verdict) = judge_undecided(NAME, tracker) {
         return verdict;
     }
-    if tracker.service.last_answer.is_none() {
+    if tracker.owed.service.last_answer.is_none() {
         return Verdict::unknown(NAME, "vacuous", "the system never answered an operation");
     }
     if disruptions.has_active_fault() {
@@ -80,7 +80,7 @@ pub(super) fn judge(record: &RunRecord, tracker: &ProgressTracker) -> Verdict {
         return Verdict::unknown(NAME, "not-answering", text);
     }
     let ready = "every node was ready after all faults were healed";
-    let verdict = match tracker.operations.unconfirmed.as_slice() {
+    let verdict = match tracker.owed.operations.unconfirmed.as_slice() {
         _ if !tracker.policy.demands_progress => Verdict::valid(NAME, ready),
         [] => Verdict::valid(
             NAME,
@@ -94,8 +94,12 @@ pub(super) fn judge(record: &RunRecord, tracker: &ProgressTracker) -> Verdict {
             Verdict::valid(NAME, ready).with_gap(Gap::new(GapKind::UnprovenObligation, text))
         }
     };
-    let verdict = verdict.with_gaps(find_interrupted_outage(tracker));
-    match tracker.service.first_latency {
+    let verdict = verdict.with_gaps(
+        find_interrupted_outage(tracker)
+            .into_iter()
+            .chain(tracker.owed.clients.gap()),
+    );
+    match tracker.owed.service.first_latency {
         Some(latency) => verdict.figure("first-answer-ms", latency / MILLISECOND),
         None => verdict,
     }
@@ -104,7 +108,7 @@ pub(super) fn judge(record: &RunRecord, tracker: &ProgressTracker) -> Verdict {
 /// Single operations may get no answer. It is an outage only if none has since the system was last
 /// ready, or for as long as the limit.
 fn describe_final_silence(tracker: &ProgressTracker) -> Option<String> {
-    let (service, period) = (&tracker.service, &tracker.last_period);
+    let (service, period) = (&tracker.owed.service, &tracker.last_period);
     let streak = service
         .unanswered
         .as_ref()

@@ -29,8 +29,8 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
         return verdict;
     }
     match (
-        tracker.replicas.final_since.is_some(),
-        &tracker.replicas.catch_up,
+        tracker.owed.replicas.final_since.is_some(),
+        &tracker.owed.replicas.catch_up,
     ) {
         (true, ReplicaCatchUp::Complete) => {
             Verdict::valid(NAME, "every member that reports a position caught up")

@@ -42,8 +42,30 @@ impl Replicas {
         }
     }
 
-    /// Records a round, after all events up to its end.
-    pub(super) fn observe_round(
+    /// Since when the run has been waiting for replicas to catch up; `None` if it need not wait.
+    pub(super) fn awaited_since(
+        &self,
+        period: Option<&QuietPeriod>,
+        stalls: &Stalls,
+        now: Nanos,
+    ) -> Option<Nanos> {
+        let since = self.final_since.or(period
+            .filter(|period| period.follows_fault())
+            .map(|period| period.start))?;
+        let is_waiting = match &self.catch_up {
+            _ if !self.has_rounds || self.is_overdue => false,
+            ReplicaCatchUp::Complete => false,
+            ReplicaCatchUp::Behind(_) => true,
+            ReplicaCatchUp::Unsampled | ReplicaCatchUp::Silent(_) => {
+                stalls.running_time((since, now)) < self.limit.saturating_add(MARGIN)
+            }
+        };
+        is_waiting.then_some(since)
+    }
+}
+
+impl Obligations for Replicas {
+    fn observe_replicas(
         &mut self,
         round: &ReplicaRound,
         period: Option<&QuietPeriod>,
@@ -105,29 +127,6 @@ impl Replicas {
         }
     }
 
-    /// Since when the run has been waiting for replicas to catch up; `None` if it need not wait.
-    pub(super) fn awaited_since(
-        &self,
-        period: Option<&QuietPeriod>,
-        stalls: &Stalls,
-        now: Nanos,
-    ) -> Option<Nanos> {
-        let since = self.final_since.or(period
-            .filter(|period| period.follows_fault())
-            .map(|period| period.start))?;
-        let is_waiting = match &self.catch_up {
-            _ if !self.has_rounds || self.is_overdue => false,
-            ReplicaCatchUp::Complete => false,
-            ReplicaCatchUp::Behind(_) => true,
-            ReplicaCatchUp::Unsampled | ReplicaCatchUp::Silent(_) => {
-                stalls.running_time((since, now)) < self.limit.saturating_add(MARGIN)
-            }
-        };
-        is_waiting.then_some(since)
-    }
-}
-
-impl Obligations for Replicas {
     fn end_period(&mut self, _: &QuietPeriod) -> Vec<Outage> {
         self.lags.clear();
         self.baselines.clear();

@@ -84,10 +84,10 @@ pub(super) struct AttemptSeries {
     pub(super) answers: u64,
     /// The failures between two answers of one quiet period, which are normal for this system.
     usual_failures: u64,
-    pub(super) last_answer: Nanos,
     pub(super) outstanding: u32,
     pub(super) last_invocation: Option<Nanos>,
     pub(super) last_completion: Nanos,
+    pub(super) last_failure: Nanos,
     pub(super) has_failed_last: bool,
     /// The first and the last answer in this quiet period.
     pub(super) answered: Option<(Nanos, Nanos)>,
@@ -113,8 +113,11 @@ impl AttemptSeries {
         }
         self.last_completion = time;
         self.has_failed_last = matches!(attempt, Attempt::Failed(_));
+        if self.has_failed_last {
+            self.last_failure = time;
+        }
         if matches!(attempt, Attempt::Succeeded) {
-            (self.answers, self.last_answer) = (self.answers + 1, time);
+            self.answers += 1;
         }
         match (invoked, attempt) {
             (Some(invoked), Attempt::Failed(reason)) => self.extend_streak(invoked, reason),
@@ -145,7 +148,7 @@ impl AttemptSeries {
 
     /// Estimates how often an attempt fails while the system is healthy, as at a follower or in a
     /// conflict. The estimate is never 0 or 1.
-    pub(super) fn usual_failure_rate(&self) -> f64 {
+    fn usual_failure_rate(&self) -> f64 {
         (self.usual_failures as f64 + 0.5) / (self.usual_failures + self.answers + 1) as f64
     }
 
@@ -154,6 +157,11 @@ impl AttemptSeries {
         let failures =
             self.usual_failures + self.streak.as_ref().map_or(0, |streak| streak.failures);
         self.answered.is_some() && failures * 10 <= self.answers
+    }
+
+    /// Whether the operation has worked before, and is not known to work now.
+    pub(super) fn is_owed(&self) -> bool {
+        self.answers > 0 && (self.answered.is_none() || self.is_suspect())
     }
 
     /// Whether the streak is unusual enough to wait for its end.

@@ -6,21 +6,16 @@ use std::sync::Arc;
 use rustc_hash::FxHashMap;
 use tribunal_results::history::replica::ReplicaRound;
 use tribunal_results::{
-    Call, EventBody, FaultEvent, FaultPhase, History, HistoryEvent, Nanos, NodeEvent, NodeId,
-    NodeState, Operation, Outcome, Process, Reason, RunRecord,
+    Call, EventBody, FaultEvent, History, HistoryEvent, Nanos, NodeEvent, NodeId, Operation,
+    Outcome, Process, RunRecord,
 };
 
-use super::attempt::{Attempt, is_probe, kind_name};
-use super::background::BackgroundWork;
-use super::locks::Locks;
-use super::objects::Objects;
-use super::obligation::{CompletedCall, Invocation, MARGIN, Obligations, Wait, Waiter};
-use super::operations::Operations;
-use super::outage::{Outage, Subject};
+use super::all::AllObligations;
+use super::attempt::{Attempt, is_probe};
+use super::obligation::{CompletedCall, Invocation, MARGIN, Wait, Waiter};
+use super::outage::Outage;
 use super::periods::{Disruptions, QuietPeriod, Stalls};
 use super::policy::RecoveryPolicy;
-use super::replicas::Replicas;
-use super::service::Service;
 use crate::locks::holds::locks_end_with_nodes;
 
 /// What works and what does not, after the events so far.
@@ -37,13 +32,8 @@ pub struct ProgressTracker {
     pub(super) last_period: QuietPeriod,
     /// The invocation time and the node of each process's outstanding call.
     outstanding: BTreeMap<u64, (Nanos, NodeId)>,
-    first_invocation: Option<Nanos>,
-    pub(super) service: Service,
-    pub(super) operations: Operations,
-    background: Option<BackgroundWork>,
-    pub(super) objects: Objects,
-    pub(super) locks: Locks,
-    pub(super) replicas: Replicas,
+    pub(super) first_invocation: Option<Nanos>,
+    pub(super) owed: AllObligations,
     pub(super) outages: Vec<Outage>,
 }
 
@@ -66,34 +56,9 @@ impl ProgressTracker {
             last_period: QuietPeriod::default(),
             outstanding: BTreeMap::new(),
             first_invocation: None,
-            service: Service::new(Arc::clone(&policy)),
-            operations: Operations::new(Arc::clone(&policy)),
-            background: policy
-                .catch_up
-                .filter(|_| policy.demands_progress)
-                .map(BackgroundWork::new),
-            objects: Objects::new(Arc::clone(&policy)),
-            locks: Locks::new(Arc::clone(&policy)),
-            replicas: Replicas::new(policy.limit),
+            owed: AllObligations::new(&policy),
             outages: Vec::new(),
             policy,
-        }
-    }
-
-    /// Applies `update` to each family of obligations, and keeps the outages that it returns.
-    fn update_all(&mut self, update: impl Fn(&mut dyn Obligations) -> Vec<Outage>) {
-        let all: [&mut dyn Obligations; 5] = [
-            &mut self.service,
-            &mut self.operations,
-            &mut self.objects,
-            &mut self.locks,
-            &mut self.replicas,
-        ];
-        for obligations in all
-            .into_iter()
-            .chain(self.background.as_mut().map(|work| work as _))
-        {
-            self.outages.extend(update(obligations));
         }
     }
 
@@ -104,7 +69,7 @@ impl ProgressTracker {
         mut policy: RecoveryPolicy,
     ) -> Self {
         let history = &record.history;
-        (policy.permits, policy.locks_end_with_nodes) =
+        (policy.locks.permits, policy.locks.end_with_nodes) =
             (record.assume.permits, locks_end_with_nodes(history));
         // The final probes of one broken object do not show that their kind of operation has stopped.
         let is_of_load = |call: &&Call| match &policy.object_reads {
@@ -194,23 +159,25 @@ impl ProgressTracker {
     }
 
     pub(super) fn observe_replicas(&mut self, round: &ReplicaRound) {
-        self.replicas
-            .observe_round(round, self.period.as_ref(), &self.stalls);
+        let period = self.period.as_ref();
+        self.owed
+            .iter_mut()
+            .for_each(|kind| kind.observe_replicas(round, period, &self.stalls));
     }
 
     fn observe_fault(&mut self, time: Nanos, event: &FaultEvent) {
-        if event.phase == FaultPhase::Healed && event.fault.starts_with("clock") {
-            self.locks
-                .observe_wrong_clock(self.last_period.end.unwrap_or(0));
-        }
+        let since = self.last_period.end.unwrap_or(0);
+        self.owed
+            .iter_mut()
+            .for_each(|kind| kind.observe_fault(event, since));
         self.disruptions.observe_fault(time, event);
         self.update_period(time);
     }
 
     fn observe_node(&mut self, time: Nanos, event: &NodeEvent) {
-        if event.state == NodeState::Starting {
-            self.locks.observe_restart(&event.node, time);
-        }
+        self.owed
+            .iter_mut()
+            .for_each(|kind| kind.observe_node(event, time));
         self.disruptions.observe_node(time, event);
         self.update_period(time);
     }
@@ -230,7 +197,11 @@ impl ProgressTracker {
         period.end = end;
         period.is_baseline =
             !period.follows_fault() || period.first_invocation == self.first_invocation;
-        self.update_all(|obligations| obligations.end_period(&period));
+        self.outages.extend(
+            self.owed
+                .iter_mut()
+                .flat_map(|kind| kind.end_period(&period)),
+        );
         self.last_period = period;
     }
 
@@ -249,10 +220,7 @@ impl ProgressTracker {
             time,
             is_quiet: self.period.is_some(),
         };
-        self.update_all(|obligations| {
-            obligations.begin_call(&call);
-            Vec::new()
-        });
+        self.owed.iter_mut().for_each(|kind| kind.begin_call(&call));
         if let Some(period) = &mut self.period {
             period.first_invocation.get_or_insert(time);
         }
@@ -271,7 +239,7 @@ impl ProgressTracker {
             return;
         };
         let period = self.period.clone().filter(|period| invoked >= period.start);
-        let call = CompletedCall {
+        let mut call = CompletedCall {
             process,
             node: &node,
             operation,
@@ -280,69 +248,60 @@ impl ProgressTracker {
             invoked,
             completed: time,
             period: period.as_ref(),
-            is_busy_lock: self.locks.is_busy(operation, outcome),
+            is_busy_lock: false,
+            may_be_blamed: false,
+            quiet_since: self.period.as_ref().map(|period| period.start),
+            last_heal: self.disruptions.last_heal,
         };
-        self.update_all(|obligations| obligations.end_call(&call));
-        if outcome
-            .reason()
-            .is_some_and(|reason| reason.code == Reason::NEVER_RETURNED)
-        {
-            let symptom = format!("p{process}'s {operation} at {node} did not return");
-            let period = self.disruptions.begin_period(time);
-            self.outages.push(Outage {
-                proven: self
-                    .period
-                    .as_ref()
-                    .map(|period| (invoked.max(period.start), time)),
-                ..Outage::new(
-                    Subject::Call,
-                    symptom,
-                    (invoked, time),
-                    self.policy.limit,
-                    &period,
-                )
-            });
-        }
+        self.owed.annotate(&mut call);
+        self.outages
+            .extend(self.owed.iter_mut().flat_map(|kind| kind.end_call(&call)));
         then(self, &call);
     }
 
     /// Whether `waiter`, which has been waiting from `since` to `now`, should go on waiting: something
     /// is not yet known to work again, and its time limit has not expired.
     pub fn is_recovering(&self, waiter: Waiter, since: Nanos, now: Nanos) -> bool {
+        self.is_awaiting(self.describe_wait(waiter, since, now), waiter)
+    }
+
+    /// Like [`is_recovering`](Self::is_recovering); `wait` is `None` outside of quiet periods.
+    pub(super) fn is_awaiting(&self, wait: Option<Wait<'_>>, waiter: Waiter) -> bool {
         if self.has_violation() {
             return false;
         }
-        let Some(period) = &self.period else {
+        let Some(wait) = wait else {
             let is_starting =
                 self.policy.demands_progress && !self.disruptions.starting_nodes().is_empty();
             let is_restarting = waiter == Waiter::EndOfLoad && self.disruptions.is_restarting();
             return is_starting || is_restarting || self.disruptions.has_active_fault();
         };
-        if waiter == Waiter::NextFault && period.follows_fault() {
-            let has_old_call = self
-                .outstanding
-                .values()
-                .any(|(invoked, _)| *invoked < period.start);
-            if self.policy.demands_returns && has_old_call {
-                return true;
-            }
-        }
+        self.owed.iter().any(|kind| kind.is_awaited(&wait))
+    }
+
+    pub(super) fn describe_wait(
+        &self,
+        waiter: Waiter,
+        since: Nanos,
+        now: Nanos,
+    ) -> Option<Wait<'_>> {
+        let period = self.period.as_ref()?;
         // If all clients are still busy with calls from before the heal, they could not try anything yet.
         let first_try = period
             .first_invocation
             .or((!self.outstanding.is_empty()).then_some(now));
-        let wait = Wait {
+        Some(Wait {
             waiter,
             period,
             stalls: &self.stalls,
             since: first_try.unwrap_or(period.start).max(since),
             now,
-            load_start: self.first_invocation.unwrap_or(0),
-        };
-        self.operations.is_awaited(&wait)
-            || (!wait.is_for_first_fault()
-                && (self.locks.is_awaited(&wait)
-                    || self.background.iter().any(|work| work.is_awaited(&wait))))
+            has_earlier_call: self
+                .outstanding
+                .values()
+                .any(|(invoked, _)| *invoked < period.start),
+            delays_faults: false,
+        })
     }
 
     fn limit_with_margin(&self) -> Nanos {
@@ -353,12 +312,7 @@ impl ProgressTracker {
         self.outages
             .iter()
             .any(|outage| outage.is_violation(&self.stalls))
-            || self
-                .operations
-                .kinds
-                .values()
-                .filter(|_| self.policy.demands_progress)
-                .any(|progress| progress.has_failed_for(self.limit_with_margin(), &self.stalls))
+            || self.owed.iter().any(|kind| kind.is_violated(&self.stalls))
     }
 
     /// Whether a call that was invoked at this time need not be awaited any longer.
@@ -379,25 +333,6 @@ impl ProgressTracker {
                 self.policy.demands_progress && *time >= limit.saturating_add(MARGIN)
             })
             .collect()
-    }
-
-    /// The node to which this operation should go instead of its client's node, if any. The leader may
-    /// have moved to a node that gets no such operations.
-    pub fn find_detour(&self, operation: &Operation, now: Nanos) -> Option<&NodeId> {
-        self.operations
-            .kinds
-            .get(kind_name(operation))?
-            .find_detour(now)
-    }
-
-    /// Now and then, changes the key of a write to one for which writes keep failing. The workload
-    /// would otherwise move on to other keys before the time limit expires.
-    pub fn redirect_to_failing_key(&self, operation: &mut Operation, now: Nanos) {
-        if self.policy.demands_progress
-            && let Some(progress) = self.operations.kinds.get(kind_name(operation))
-        {
-            progress.redirect_to_failing_key(operation, now);
-        }
     }
 }
 

@@ -31,7 +31,7 @@ fn list_outages<'t>(
                         && overlaps(other)
                         && other.is_violation(&tracker.stalls)
                 };
-                let has_answered = tracker.service.last_answer >= Some(outage.span.1);
+                let has_answered = tracker.owed.service.last_answer >= Some(outage.span.1);
                 tracker.disruptions.has_lost_node()
                     || operations.any(overlaps)
                     || (outage.period.end.is_none() && has_answered && others.any(is_probed))
@@ -56,6 +56,7 @@ fn list_outages<'t>(
 /// The slow operation, if the outage may be one that the load has caused.
 fn find_overload<'t>(outage: &Outage, tracker: &'t ProgressTracker) -> Option<&'t str> {
     tracker
+        .owed
         .operations
         .find_overloaded()
         .filter(|_| outage.last_error.as_ref().is_some_and(is_timeout))

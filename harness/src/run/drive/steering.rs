@@ -31,7 +31,7 @@ impl Steering {
             call_wait_max: policy
                 .demands_returns
                 .then(|| plan.recovery_wait_max().saturating_add(plan.time.0)),
-            prober: Mutex::new(Prober::new(policy)),
+            prober: Mutex::new(Prober::new(policy, plan.probe_options())),
             clock,
             can_rewrite: plan.parts.workloads.is_empty() && !plan.has_linked_operations(),
             is_halted: AtomicBool::new(false),

@@ -1,0 +1,77 @@
+//! The list of all kinds of obligations.
+
+use std::sync::Arc;
+
+use super::background::BackgroundWork;
+use super::calls::Calls;
+use super::clients::Clients;
+use super::locks::Locks;
+use super::objects::Objects;
+use super::obligation::{CompletedCall, Obligations};
+use super::operations::Operations;
+use super::policy::RecoveryPolicy;
+use super::replicas::Replicas;
+use super::service::Service;
+
+#[derive(Debug)]
+pub(super) struct AllObligations {
+    pub(super) service: Service,
+    pub(super) operations: Operations,
+    pub(super) objects: Objects,
+    pub(super) locks: Locks,
+    pub(super) replicas: Replicas,
+    pub(super) clients: Clients,
+    background: Option<BackgroundWork>,
+    calls: Calls,
+}
+
+impl AllObligations {
+    pub(super) fn new(policy: &Arc<RecoveryPolicy>) -> Self {
+        let catch_up = policy.catch_up.filter(|_| policy.demands_progress);
+        Self {
+            service: Service::new(Arc::clone(policy)),
+            operations: Operations::new(Arc::clone(policy)),
+            objects: Objects::new(Arc::clone(policy)),
+            locks: Locks::new(Arc::clone(policy)),
+            replicas: Replicas::new(policy.limit),
+            clients: Clients::new(policy.limit),
+            background: catch_up.map(BackgroundWork::new),
+            calls: Calls(Arc::clone(policy)),
+        }
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &dyn Obligations> {
+        let all: [&dyn Obligations; 7] = [
+            &self.service,
+            &self.operations,
+            &self.objects,
+            &self.locks,
+            &self.replicas,
+            &self.clients,
+            &self.calls,
+        ];
+        all.into_iter()
+            .chain(self.background.as_ref().map(|work| work as _))
+    }
+
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut dyn Obligations> {
+        let all: [&mut dyn Obligations; 7] = [
+            &mut self.service,
+            &mut self.operations,
+            &mut self.objects,
+            &mut self.locks,
+            &mut self.replicas,
+            &mut self.clients,
+            &mut self.calls,
+        ];
+        all.into_iter()
+            .chain(self.background.as_mut().map(|work| work as _))
+    }
+
+    /// Adds what one kind of obligation must know from another.
+    pub(super) fn annotate(&self, call: &mut CompletedCall<'_>) {
+        call.is_busy_lock = self.locks.is_busy(call.operation, call.outcome);
+        call.may_be_blamed =
+            self.operations.may_blame(call) || self.locks.has_outage(call.operation);
+    }
+}

@@ -1,0 +1,75 @@
+//! What a run asks of its workload so that each kind of operation can be judged: which kinds to invoke,
+//! at which node, and for which key.
+
+use tribunal_results::{Nanos, NodeId, Operation, OperationKind};
+
+use super::attempt::{is_tied_to_session, kind_name};
+use super::obligation::{MILLISECOND, OFFER_TIME, Wait};
+use super::tracker::ProgressTracker;
+
+/// How long the workload has to invoke each kind by itself, once a quiet period has begun.
+pub(super) const ASK_DELAY: Nanos = 200 * MILLISECOND;
+
+/// The kinds of operations that the run waits for, and that the workload is not invoking.
+#[derive(Debug, Default)]
+pub struct MissingKinds(Vec<String>);
+
+impl MissingKinds {
+    pub(super) fn find(
+        tracker: &ProgressTracker,
+        needs: &[OperationKind],
+        wait: &Wait<'_>,
+    ) -> Self {
+        use OperationKind::{Add, Enqueue, Increment, Transfer, Write};
+        let operations = &tracker.owed.operations;
+        let mut names = Vec::from_iter(operations.list_missing(wait).map(str::to_owned));
+        // An update that was never tried before a fault cannot be shown to have stopped working.
+        let is_early = tracker.first_invocation.is_some_and(|start| {
+            (start + ASK_DELAY..start + ASK_DELAY + OFFER_TIME).contains(&wait.now)
+        });
+        let untried = needs.iter().filter(|kind| {
+            is_early
+                && matches!(kind, Write | Add | Increment | Enqueue | Transfer)
+                && !operations.kinds.contains_key(kind.name())
+        });
+        names.extend(untried.map(|kind| kind.name().to_owned()));
+        Self(names)
+    }
+
+    /// Whether nothing is missing.
+    pub const fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Whether the operation is of a missing kind.
+    pub fn contains(&self, operation: &Operation) -> bool {
+        self.0.iter().any(|name| name == kind_name(operation))
+    }
+
+    /// Whether the operation may be left out. Those of a lock or a subscription must keep their turn.
+    pub fn can_skip(operation: &Operation) -> bool {
+        !is_tied_to_session(operation)
+    }
+}
+
+impl ProgressTracker {
+    /// The node to which this operation should go instead of its client's node, if any. The leader may
+    /// have moved to a node that gets no such operations.
+    pub fn find_detour(&self, operation: &Operation, now: Nanos) -> Option<&NodeId> {
+        self.owed
+            .operations
+            .kinds
+            .get(kind_name(operation))?
+            .find_detour(now)
+    }
+
+    /// Now and then, changes the key of a write to one for which writes keep failing. The workload
+    /// would otherwise move on to other keys before the time limit expires.
+    pub fn redirect_to_failing_key(&self, operation: &mut Operation, now: Nanos) {
+        if self.policy.demands_progress
+            && let Some(progress) = self.owed.operations.kinds.get(kind_name(operation))
+        {
+            progress.redirect_to_failing_key(operation, now);
+        }
+    }
+}

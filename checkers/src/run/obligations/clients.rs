@@ -1,0 +1,157 @@
+//! Tells a stuck client from an outage of the system.
+//!
+//! A client library may keep a broken connection for ever. So a client whose calls keep failing is
+//! replaced before the deadline. If the new client works, the system has met its obligation, and the old
+//! client is reported as a gap.
+
+use std::collections::BTreeMap;
+
+use rustc_hash::FxHashMap;
+use tribunal_results::verdict::gap::{Gap, GapKind};
+use tribunal_results::{Nanos, NodeId, Operation, Outcome};
+
+use super::attempt::{Attempt, is_acquisition, is_tied_to_session, is_unsent, kind_name};
+use super::obligation::{CompletedCall, MILLISECOND, Obligations};
+use super::outage::{Outage, describe_last_error};
+use super::periods::QuietPeriod;
+use super::streak::Streak;
+use crate::findings::explain::format_seconds;
+
+/// The shortest time for which a client fails before it is replaced.
+const FAILING_MIN: Nanos = 250 * MILLISECOND;
+
+#[derive(Debug, Default)]
+pub(super) struct Clients {
+    limit: Nanos,
+    clients: FxHashMap<u64, Client>,
+    /// The clients whose last call of a kind has failed in this period.
+    failing: BTreeMap<(u64, String), FailingClient>,
+    /// Describes the first client that only its replacement has cured.
+    stuck: Option<String>,
+}
+
+#[derive(Debug)]
+struct Client {
+    first_invocation: Nanos,
+    /// The permits that it has acquired, and not tried to release.
+    permits: u32,
+}
+
+#[derive(Debug)]
+struct FailingClient {
+    node: NodeId,
+    streak: Streak,
+    /// When the failures at its node began, also those of the clients that it has replaced.
+    outage_start: Nanos,
+    /// Whether the first such call of a client that was opened after the streak has worked.
+    has_successor_worked: Option<bool>,
+}
+
+impl Clients {
+    pub(super) fn new(limit: Nanos) -> Self {
+        Self {
+            limit,
+            ..Self::default()
+        }
+    }
+
+    /// Whether a new client must invoke this operation. Clients are replaced after half of the time
+    /// that remains until the deadline, since the system may recover late, and break them until then.
+    pub(super) fn is_due_for_replacement(&self, process: u64, operation: &Operation) -> bool {
+        // The workload would continue a lock or a subscription as a client that does not have it.
+        let can_leave = match operation {
+            Operation::TryAcquire { .. } | Operation::Request { .. } => true,
+            Operation::AcquirePermits { .. } => {
+                (self.clients.get(&process)).is_none_or(|client| client.permits == 0)
+            }
+            _ => !is_tied_to_session(operation) || kind_name(operation) == "subscribe",
+        };
+        let mut streaks = self.failing.iter().filter(|((at, _), _)| *at == process);
+        can_leave
+            && streaks.any(|(_, failing)| {
+                let age = failing.streak.span.1.saturating_sub(failing.outage_start);
+                let patience = self.limit.abs_diff(age);
+                failing.streak.duration() >= patience.max(FAILING_MIN.min(self.limit / 2))
+            })
+    }
+
+    pub(super) fn gap(&self) -> Option<Gap> {
+        let gap = Gap::new(GapKind::UnprovenObligation, self.stuck.clone()?);
+        let remedy = "check that the client library or the adapter reconnects after an error";
+        Some(gap.with_subject("stuck client").with_remedy(remedy))
+    }
+}
+
+impl Obligations for Clients {
+    fn end_call(&mut self, call: &CompletedCall<'_>) -> Vec<Outage> {
+        let client = self.clients.entry(call.process).or_insert(Client {
+            first_invocation: call.invoked,
+            permits: 0,
+        });
+        client.permits = match (call.operation, call.outcome) {
+            (Operation::AcquirePermits { permits, .. }, Outcome::Ok(_)) => {
+                client.permits.saturating_add(*permits)
+            }
+            (Operation::ReleasePermits { permits, .. }, _) => {
+                client.permits.saturating_sub(*permits)
+            }
+            _ => client.permits,
+        };
+        let (opened, kind) = (client.first_invocation, kind_name(call.operation));
+        let has_failed = matches!(call.attempt, Attempt::Failed(_))
+            || (is_acquisition(call.operation.kind()) && !call.is_busy_lock);
+        let failure = call.outcome.reason().filter(|_| has_failed);
+        if !call.period.is_some_and(QuietPeriod::follows_fault)
+            || (failure.is_none() && self.failing.is_empty())
+        {
+            return Vec::new();
+        }
+        let mut outage_start = call.invoked;
+        for ((_, other_kind), other) in &mut self.failing {
+            if other_kind == kind && other.node == *call.node && other.streak.span.1 < opened {
+                other.has_successor_worked.get_or_insert(failure.is_none());
+                if failure.is_none() {
+                    other.outage_start = Nanos::MAX;
+                }
+                outage_start = outage_start.min(other.outage_start);
+            }
+        }
+        let key = (call.process, kind.to_owned());
+        // After an indeterminate outcome, the client is replaced in any case.
+        let is_kept = matches!(call.outcome, Outcome::Fail(reason) if !is_unsent(reason));
+        match failure.filter(|_| is_kept && call.may_be_blamed) {
+            Some(reason) => {
+                let failing = self.failing.entry(key).or_insert_with(|| FailingClient {
+                    node: call.node.clone(),
+                    streak: Streak::new(call.invoked),
+                    outage_start,
+                    has_successor_worked: None,
+                });
+                failing.streak.extend(call.invoked, reason);
+                failing.outage_start = failing.outage_start.min(failing.streak.span.0);
+                failing.has_successor_worked = None;
+            }
+            None => drop(self.failing.remove(&key)),
+        }
+        Vec::new()
+    }
+
+    fn end_period(&mut self, _: &QuietPeriod) -> Vec<Outage> {
+        let mut failing = std::mem::take(&mut self.failing).into_iter();
+        let stuck = failing.find(|(_, failing)| {
+            failing.has_successor_worked == Some(true)
+                && failing.streak.duration() >= self.limit / 4
+        });
+        if let (None, Some(((process, kind), FailingClient { node, streak, .. }))) =
+            (&self.stuck, stuck)
+        {
+            self.stuck = Some(format!(
+                "client p{process} was not seen to recover: its `{kind}` at {node} failed from {} to {}, and then worked from a newly opened client{}",
+                format_seconds(streak.span.0),
+                format_seconds(streak.span.1),
+                describe_last_error(Some(&streak.last_error)),
+            ));
+        }
+        Vec::new()
+    }
+}
