@@ -66,6 +66,9 @@ pub struct SystemFacts {
     /// Whether clients can delete a register.
     #[doc(hidden)]
     pub has_delete: bool,
+    /// Whether the run itself reads replicas until they agree, so that the final reads need no pause.
+    #[doc(hidden)]
+    pub awaits_convergence: bool,
     /// The operations of the workload `resource` that the server supports.
     #[doc(hidden)]
     pub resource_operations: Vec<ResourceOperation>,
@@ -86,6 +89,7 @@ impl SystemFacts {
             loses_replies: false,
             clients_may_renew: false,
             has_delete: false,
+            awaits_convergence: false,
         }
     }
 }

@@ -7,6 +7,7 @@ use tribunal_results::verdict::proof::Proof;
 use tribunal_results::{Call, RunRecord, Scalar, Verdict};
 
 use crate::checker::{Budget, define_checker};
+use crate::consistency::replicas::progress::unless_catching_up;
 use crate::findings::contradiction::ProvenFinding;
 use crate::findings::explain;
 use crate::findings::tally::{self, ElementCalls, ElementListing, RankedFindings, SetCalls};
@@ -30,7 +31,7 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
     for (key, calls) in tally::group_by_key(&record.history, &SetCalls::KINDS) {
         sets.check_set(&SetCalls::from_calls(key, &calls), &mut findings);
     }
-    sets.into_verdict(findings)
+    unless_catching_up(sets.into_verdict(findings), record)
 }
 
 /// The elements of all sets, classified by outcome.

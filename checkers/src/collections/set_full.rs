@@ -19,6 +19,7 @@ use tribunal_results::{
 
 use crate::checker::{Budget, define_checker};
 use crate::collections::set::{describe_unexpected, unread_verdict};
+use crate::consistency::replicas::progress::unless_catching_up;
 use crate::findings::contradiction::ProvenFinding;
 use crate::findings::explain;
 use crate::findings::tally::{self, ElementCalls, ElementListing, RankedFindings, SetCalls};
@@ -53,7 +54,7 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
             &mut findings,
         );
     }
-    sets.into_verdict(findings)
+    unless_catching_up(sets.into_verdict(findings), record)
 }
 
 /// The reads of a set that determine how one element is classified. Each read is identified by its

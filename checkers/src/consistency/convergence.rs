@@ -11,7 +11,7 @@ use tribunal_results::{History, Nanos, RunRecord, Verdict};
 use crate::checker::{Budget, define_checker};
 use crate::consistency::replicas::agree::{Agreement, compare_final_reads};
 use crate::consistency::replicas::final_state::{FinalStateError, UpdateSummary};
-use crate::consistency::replicas::{ReplicatedObject, group_by_object, monotone, settle};
+use crate::consistency::replicas::{ReplicatedObject, group_by_object, monotone, progress, settle};
 use crate::findings::explain;
 
 earlier_names!(consistency::convergence);
@@ -36,6 +36,7 @@ define_checker! {
 fn check_record(record: &RunRecord, budget: Budget) -> Verdict {
     let mut tally = ConvergenceTally {
         has_single_node: has_single_node(&record.history),
+        is_run: record.is_run,
         steps: budget.steps,
         ..ConvergenceTally::default()
     };
@@ -51,7 +52,45 @@ fn check_record(record: &RunRecord, budget: Budget) -> Verdict {
             tally.check_object(object, &lossy, (healed, settle));
         }
     }
+    let has_mismatch = tally.late + tally.diverged.len() + tally.unexplained.len() > 0;
+    if has_mismatch && let Some(verdict) = progress::judge_unfinished_wait(NAME, record) {
+        tally.diverged.clear();
+        tally.unexplained.clear();
+        if tally.regressions.is_empty() {
+            return verdict;
+        }
+    }
     tally.into_verdict(healed.err())
+}
+
+/// Whether the last reads of each object agree on a state that its updates explain, so that a run need
+/// not wait for `settle_ms`.
+#[doc(hidden)]
+pub fn has_converged(record: &RunRecord) -> bool {
+    let healed = settle::last_heal_time(&record.history).unwrap_or(Nanos::MAX);
+    let lossy = settle::allowed_loss_intervals(&record.history, record.assume.may_lose_ms);
+    let mut steps = Budget::default().steps;
+    let mut objects = group_by_object(&record.history).into_iter();
+    objects.all(|object| count_agreeing_replicas(&object, &lossy, healed, &mut steps).is_some())
+}
+
+/// The number of replicas that were read after the object's updates and after `healed`; `None` unless their
+/// last reads agree on a state that the updates explain.
+fn count_agreeing_replicas(
+    object: &ReplicatedObject<'_>,
+    lossy: &[(Nanos, Nanos)],
+    healed: Nanos,
+    steps: &mut u64,
+) -> Option<usize> {
+    let reads = settle::final_reads(object, settle::settle_time(object, healed, 0)?);
+    let Some((call, state)) = reads.values().next() else {
+        return Some(0);
+    };
+    let is_converged = reads.values().all(|(_, other)| other == state)
+        && UpdateSummary::new(object, lossy)
+            .check_state(call, state, steps)
+            .is_ok();
+    is_converged.then_some(reads.len())
 }
 
 /// Whether clients can reach only one node, in which case there are no replicas to compare. If the
@@ -79,6 +118,7 @@ fn has_single_node(history: &History) -> bool {
 #[derive(Default)]
 struct ConvergenceTally {
     has_single_node: bool,
+    is_run: bool,
     steps: u64,
     compared: usize,
     not_compared: usize,
@@ -102,10 +142,18 @@ impl ConvergenceTally {
             return;
         };
         let finals = settle::final_reads(object, settled);
-        self.reads += finals.len();
         // An object counts as compared only if it has an acknowledged update and enough final
         // reads: two, or one if the system has a single node.
-        let is_read = finals.len() >= if self.has_single_node { 1 } else { 2 };
+        let replicas_min = if self.has_single_node { 1 } else { 2 };
+        let mut replicas = finals.len();
+        // Only a run reads every node on purpose, and goes on until they agree.
+        if replicas < replicas_min && self.is_run {
+            let agreeing =
+                count_agreeing_replicas(object, allowed_loss_intervals, healed_at, &mut self.steps);
+            replicas = agreeing.unwrap_or(replicas);
+        }
+        self.reads += replicas;
+        let is_read = replicas >= replicas_min;
         if is_read && object.updates.iter().any(|update| update.is_ok()) {
             self.compared += 1;
         } else {

@@ -325,7 +325,7 @@ async fn settle(
     let finale = async {
         let since = system.stalls.now();
         run_final_operations(plan, system, clients, generator, &mut stop).await?;
-        read_back(plan, progress, clients, since, &mut stop).await;
+        read_back((run, system), progress, clients, since, &mut stop).await?;
         repeat_finals_until_rules_hold(run, system, clients, &mut stop).await?;
         replicas.finish(&mut stop).await
     };

@@ -37,13 +37,9 @@ impl Plan {
         policy.object_reads = self.object_reads();
         policy.has_read_back = goal.is_some() || policy.object_reads.is_some();
         policy.goal = goal.unwrap_or(ReadBackGoal::Readable);
-        let checkers = workload.map_or(&[][..], |workload| {
-            workload.judges(&self.workload.own_options())
-        });
-        policy.agreement = checkers
-            .iter()
-            .any(|name| ["convergence", "causal-convergence"].contains(name))
-            .then(|| nanos(Duration::from_millis(assume.settle_ms)));
+        policy.agreement = (self.is_judged_by("convergence")
+            || self.is_judged_by("causal-convergence"))
+        .then(|| nanos(Duration::from_millis(assume.settle_ms)));
         policy.locks.permits = assume.permits;
         policy.locks.clients_may_renew = self.has_client_library();
         policy.locks.end_with_nodes = holds_client_locks(&self.target.target);
@@ -54,6 +50,16 @@ impl Plan {
                 .insert(operation.to_owned(), nodes_of_group(self, group));
         }
         policy
+    }
+
+    fn is_judged_by(&self, checker: &str) -> bool {
+        let workload = self.parts.workload(&self.workload.workload);
+        workload.is_some_and(|it| it.judges(&self.workload.own_options()).contains(&checker))
+    }
+
+    /// Whether the run reads replicas until they converge, instead of pausing for `settle_ms`.
+    pub(crate) fn awaits_convergence(&self) -> bool {
+        self.is_judged_by("convergence") && self.read_back_goal().is_some()
     }
 
     pub(crate) fn probe_options(&self) -> ProbeOptions {

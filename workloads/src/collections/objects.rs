@@ -58,7 +58,8 @@ enum JobDelivery {
 pub(crate) struct Options {
     /// The approximate number of operations per object during the main phase.
     operations_per_key: u64,
-    /// The idle time before the final reads, in milliseconds.
+    /// How long replicas may stand still before they agree, in milliseconds. If no checker compares
+    /// replicas, it is the idle time before the final reads.
     settle_ms: u64,
     /// The number of objects. By default it is computed from `operations_per_key` and the run's
     /// rate and duration.
@@ -363,7 +364,7 @@ impl ObjectLoad {
         added.nth(skipped).unwrap_or(turn)
     }
 
-    /// Builds the final reads. After the pause `settle_ms`, every object is read at every node until
+    /// Builds the final reads. After any pause for `settle_ms`, every object is read at every node until
     /// the read succeeds. Each eventual object is then reread until it shows all acknowledged updates.
     fn into_final_reads(
         self,
@@ -372,6 +373,11 @@ impl ObjectLoad {
         ledger: &UpdateLedger,
     ) -> impl Generator + use<> {
         let (settle, catch_up) = (options.settle_nanos(), options.catch_up_nanos());
+        let settle = if context.system.awaits_convergence {
+            0
+        } else {
+            settle
+        };
         // A lease may expire, and its job run again, long after every job has run once.
         let wait_min = if options.is_exactly_once() {
             catch_up

@@ -2,8 +2,8 @@
 //!
 //! Clients update and read registers, sets and counters (whichever the target supports) through all
 //! nodes, a few objects at a time. Some threads only read. Every second set and counter only grows,
-//! so that a read that shrinks exposes a replica that lost updates. At the end, after a pause,
-//! every object is read at every node.
+//! so that a read that shrinks exposes a replica that lost updates. At the end, every object is
+//! read at every node until they agree.
 
 use tribunal_results::{Assumptions, OperationKind};
 

@@ -6,6 +6,7 @@
 pub(crate) mod agree;
 pub(crate) mod final_state;
 pub(crate) mod monotone;
+pub(crate) mod progress;
 pub(crate) mod settle;
 pub(crate) mod stale;
 pub(crate) mod visible;

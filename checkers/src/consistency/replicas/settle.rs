@@ -7,6 +7,8 @@
 //! update is still pending at the end of the record.
 //!
 //! The *final read* of a node is its last successful read invoked after the object had settled.
+//! Replicas that agree on an explained state sooner need no such reads. `progress` covers those that
+//! need longer.
 //!
 //! Histories from other tools do not name nodes, so each client is taken to represent one replica.
 //! Only the client's last attempt to read can then be final, because an earlier read may have been

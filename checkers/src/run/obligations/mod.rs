@@ -58,6 +58,9 @@ mod verdict;
 use tribunal_results::{RunRecord, Verdict};
 
 #[doc(hidden)]
+pub use crate::consistency::replicas::progress::CATCH_UP_FACTOR;
+
+#[doc(hidden)]
 pub use self::{
     asking::MissingKinds,
     outage::REPLICA_STUCK,

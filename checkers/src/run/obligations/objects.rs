@@ -9,12 +9,17 @@ use tribunal_results::{Answer, Nanos, NodeId, Operation, Outcome, Reason};
 
 use super::attempt::{is_outage, is_unparsable};
 use super::ledger::{ReadAttempt, ReadBackGoal, WriteLedger, WrittenObject};
-use super::obligation::{CompletedCall, Obligations, SECOND};
+use super::obligation::{CompletedCall, MILLISECOND, Obligations, SECOND};
 use super::outage::{Outage, REPORTED_MIN, Subject};
 use super::periods::QuietPeriod;
 use super::policy::RecoveryPolicy;
 use super::streak::Streak;
+use crate::consistency::replicas::progress::ReplicaProgress;
 use crate::findings::explain::elide_middle;
+
+/// The time that a replica gets for each update of a register that may change nothing, because the
+/// register holds a later one.
+const HIDDEN_UPDATE_TIME: Nanos = 100 * MILLISECOND;
 
 #[derive(Debug)]
 pub(super) struct Objects {
@@ -27,6 +32,8 @@ pub(super) struct Objects {
     pub(super) suspects: BTreeSet<usize>,
     /// The invocation of the last write to any object.
     pub(super) last_write: Nanos,
+    last_written: usize,
+    pub(super) progress: ReplicaProgress,
 }
 
 #[derive(Debug)]
@@ -38,6 +45,7 @@ pub(super) struct Object {
     /// When the last write was acknowledged; `None` if all were indeterminate.
     pub(super) acknowledged: Option<Nanos>,
     has_indeterminate_write: bool,
+    writes: u64,
     pub(super) views: BTreeMap<NodeId, NodeView>,
     /// The failed reads since any node last answered.
     pub(super) failures: Option<Streak>,
@@ -106,6 +114,14 @@ impl Object {
         Some((since, until.max(since)))
     }
 
+    /// For how long this node is known to have lacked a write, or else nodes to have disagreed.
+    pub(super) fn lag_at(&self, node: &NodeId) -> Option<(Nanos, Nanos)> {
+        let stale = self.views.get(node).and_then(|view| view.stale.as_ref());
+        stale
+            .map(|(streak, _)| streak.span)
+            .or_else(|| self.disagreement())
+    }
+
     fn forget_contents(&mut self) {
         self.differs_since = None;
         self.views.values_mut().for_each(|view| view.content = None);
@@ -153,10 +169,7 @@ impl Object {
         else {
             return;
         };
-        if let Answer::Values(elements) = view.content.insert(answer.clone()) {
-            elements.sort();
-            elements.dedup();
-        }
+        view.content = Some(normalize(answer));
         for view in self.views.values_mut() {
             view.content
                 .take_if(|_| view.answered < Some((period.start, 0)));
@@ -164,6 +177,16 @@ impl Object {
         let since = self.differs_since.unwrap_or(call.completed);
         self.differs_since = self.find_difference().map(|_| since);
     }
+}
+
+/// The order of a set's elements means nothing.
+fn normalize(answer: &Answer) -> Answer {
+    let mut answer = answer.clone();
+    if let Answer::Values(elements) = &mut answer {
+        elements.sort();
+        elements.dedup();
+    }
+    answer
 }
 
 impl Objects {
@@ -175,12 +198,46 @@ impl Objects {
             indexes: FxHashMap::default(),
             suspects: BTreeSet::new(),
             last_write: 0,
+            last_written: 0,
+            progress: ReplicaProgress::default(),
         }
     }
 
     /// The nodes that can be asked for the object.
     pub(super) fn nodes_of(&self, object: &Object) -> &[NodeId] {
         self.policy.nodes_of(&object.read)
+    }
+
+    /// Whether every node has shown the object's current content.
+    pub(super) fn is_settled(&self, object: &Object) -> bool {
+        let is_current = |node| {
+            let answered = object.views.get(node).and_then(|view| view.answered);
+            answered.is_some_and(|(invoked, _)| Some(invoked) >= object.acknowledged)
+        };
+        !object.has_outage() && self.nodes_of(object).iter().all(is_current)
+    }
+
+    /// For how long a run must see no replica advance, before it gives up on them.
+    pub(super) fn stall_time(&self) -> Nanos {
+        let limit = self.progress.stall_limit(self.policy.lag_limit());
+        // If the last writes have arrived, no backlog can hide.
+        if !self
+            .all
+            .get(self.last_written)
+            .is_some_and(Object::has_outage)
+        {
+            return limit;
+        }
+        let lagging = self.suspects.iter().map(|index| &self.all[*index]);
+        let registers = lagging.filter(|object| {
+            object.has_outage()
+                && object
+                    .built_in
+                    .as_ref()
+                    .is_some_and(WrittenObject::is_register)
+        });
+        let writes = registers.map(|object| object.writes).max().unwrap_or(0);
+        limit.max(writes.saturating_mul(HIDDEN_UPDATE_TIME))
     }
 
     /// The nodes that have answered a read of the object after all writes, and after `healed`.
@@ -216,13 +273,17 @@ impl Objects {
                 built_in,
                 acknowledged: None,
                 has_indeterminate_write: false,
+                writes: 0,
                 views: BTreeMap::new(),
                 failures: None,
                 differs_since: None,
             });
             self.all.len() - 1
         });
+        self.progress.restart(call.completed);
+        self.last_written = index;
         let object = &mut self.all[index];
+        object.writes += 1;
         object.forget_contents();
         object.has_indeterminate_write |= matches!(call.outcome, Outcome::Info(_));
         if matches!(call.outcome, Outcome::Ok(_)) {
@@ -244,6 +305,13 @@ impl Objects {
         let pause_max = 2 * SECOND + 8 * (call.completed - call.invoked);
         object.forget_streaks_before(self.last_write.saturating_sub(pause_max));
         object.record_read(call, attempt);
+        self.progress.restart(call.last_heal.unwrap_or(0));
+        if let (Outcome::Ok(answer), Some(_)) = (call.outcome, call.period) {
+            let state = || format!("{:?}", normalize(answer));
+            let span = (call.invoked, call.completed);
+            self.progress
+                .record_read((call.node, call.operation), state, span);
+        }
         if let Some(period) = call.period.filter(|_| self.policy.agreement.is_some()) {
             object.compare_answer(call, period);
         }
@@ -301,7 +369,14 @@ impl Objects {
                 Outage::new(subject, symptom, span, limit, period)
             });
         // A missing write says more than the disagreement that it causes.
-        differing.into_iter().chain(stale).max_by_key(|outage| {
+        let outages = differing.into_iter().chain(stale).map(|mut outage| {
+            if self.progress.last_advance > outage.span.0 {
+                outage.proven = Some((self.progress.last_advance, outage.span.1));
+                outage.limit = self.progress.stall_limit(limit);
+            }
+            outage
+        });
+        outages.max_by_key(|outage| {
             (
                 outage.duration().min(limit),
                 outage.write.is_some(),

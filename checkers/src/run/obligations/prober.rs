@@ -7,7 +7,7 @@ use tribunal_results::{EventBody, HistoryEvent, Nanos, NodeId, NodeState, Operat
 
 use super::asking::{ASK_DELAY, MissingKinds};
 use super::ledger::WrittenObject;
-use super::obligation::{Wait, Waiter};
+use super::obligation::{Obligations as _, Wait, Waiter};
 use super::policy::{ProbeOptions, RecoveryPolicy};
 use super::probes::{Probe, ProbeRound, ProbeScope, Target};
 use super::recent::RecentObjects;
@@ -279,6 +279,30 @@ impl Prober {
         });
         wait.map(|wait| MissingKinds::find(&self.tracker, self.options.needs, &wait))
             .unwrap_or_default()
+    }
+
+    /// Whether the workload must pause, so that lagging replicas can either catch up or be seen to have
+    /// stopped. It does not while an operation is awaited, whose outage would seem to last meanwhile.
+    pub fn pauses_load(&self, now: Nanos) -> bool {
+        let (waiter, since) = self.last_wait;
+        self.round.watches_progress
+            && self.round.overdue_since.is_none()
+            && self.round_progress().is_some()
+            && (self.describe_wait(waiter, since, now))
+                .is_some_and(|wait| !self.tracker.owed.operations.is_awaited(&wait))
+    }
+
+    /// From when a read proves a loss, if replicas agree on a state that lacks an update.
+    pub fn settle_deadline(&self) -> Nanos {
+        let (progress, policy) = (&self.tracker.owed.objects.progress, &self.tracker.policy);
+        if progress.last_advance > progress.idle_since {
+            return progress
+                .last_advance
+                .saturating_add(progress.stall_limit(policy.lag_limit()));
+        }
+        progress
+            .idle_since
+            .saturating_add(policy.agreement.unwrap_or(0))
     }
 
     /// Whether a newly opened client must invoke this operation, because that of the process may be stuck.

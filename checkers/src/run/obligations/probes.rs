@@ -5,17 +5,20 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use tribunal_results::{Nanos, NodeId, Operation, Outcome};
 
 use super::attempt::is_timeout;
-use super::ledger::{ReadAttempt, ReadBackGoal};
+use super::ledger::{ReadAttempt, ReadBackGoal, WrittenObject};
 use super::lock_probes::{
     begin_lock_probe, continue_lock_probe, has_owed_operations, with_unique_value,
 };
 use super::objects::{NodeView, Object};
 use super::obligation::{CompletedCall, MARGIN, MILLISECOND};
 use super::tracker::ProgressTracker;
+use crate::consistency::replicas::progress::CATCH_UP_FACTOR;
 
 /// The pause before a retry grows with the outage, within these bounds.
 const PAUSE_MIN: Nanos = 20 * MILLISECOND;
 const PAUSE_MAX: Nanos = 400 * MILLISECOND;
+/// The same while replicas catch up, which many reads would slow down.
+const CATCH_UP_PAUSE_MAX: Nanos = 1_000 * MILLISECOND;
 /// How often a node is asked for an object that it need not return, as a follower need not.
 const OPTIONAL_ATTEMPTS: u32 = 2;
 /// A node is not asked for such objects any more after this many slow failures in a row.
@@ -123,6 +126,8 @@ pub(super) struct ProbeRound {
     queues: BTreeMap<NodeId, NodeQueue>,
     active: BTreeMap<u64, ActiveTask>,
     last_failure: Option<Nanos>,
+    /// Whether an object has lagged for so long that the round watches all objects for progress.
+    pub(super) watches_progress: bool,
     /// When the last task ended.
     pub(super) progress_at: Nanos,
     pub(super) margin: Nanos,
@@ -138,6 +143,7 @@ impl ProbeRound {
             queues: BTreeMap::new(),
             active: BTreeMap::new(),
             last_failure: None,
+            watches_progress: false,
             progress_at: since,
             margin: MARGIN,
             overdue_since: None,
@@ -209,7 +215,9 @@ impl ProbeRound {
             // Retries go first, so that an outage is proven without a timeout for each object.
             let retry = queue.retries.first();
             let task = retry
-                .filter(|task| task.not_before <= now)
+                .filter(|task| {
+                    task.not_before <= now && (task.failures > 0 || !self.watches_progress)
+                })
                 .or(queue.fresh.front())
                 .or(retry)?;
             // Nodes that fail take turns, but not after each call, which would need a new connection.
@@ -292,7 +300,13 @@ impl ProbeRound {
                 .unwrap_or(call.invoked)
         });
         let waited = task.started.map_or(0, |start| call.completed - start);
-        task.not_before = call.completed + (waited / 2).clamp(PAUSE_MIN, PAUSE_MAX);
+        let is_catching_up = self.watches_progress && !has_failed;
+        let pause_max = if is_catching_up {
+            CATCH_UP_PAUSE_MAX
+        } else {
+            PAUSE_MAX
+        };
+        task.not_before = call.completed + (waited / 2).clamp(PAUSE_MIN, pause_max);
         let mut node = call.node;
         match task.target {
             Target::Object(index) => {
@@ -308,6 +322,12 @@ impl ProbeRound {
                     );
                 }
                 self.reopen_on_difference(object, task);
+                let lag = object
+                    .lag_at(node)
+                    .map_or(0, |(from, to)| to.saturating_sub(from));
+                if lag > tracker.policy.limit / 4 {
+                    self.watch_progress(call.completed, tracker);
+                }
             }
             Target::Lock(index) => {
                 queue.targets.remove(&task.target);
@@ -339,6 +359,24 @@ impl ProbeRound {
         } else {
             queue.targets.remove(&task.target);
             self.progress_at = call.completed;
+        }
+    }
+
+    /// Adds all objects that may lag. Replicas may be working on a backlog of any of them.
+    fn watch_progress(&mut self, now: Nanos, tracker: &ProgressTracker) {
+        if self.scope == ProbeScope::Crash
+            || std::mem::replace(&mut self.watches_progress, true)
+            || self.scope == ProbeScope::All
+        {
+            return;
+        }
+        self.since = now;
+        let objects = &tracker.owed.objects;
+        for (index, object) in objects.all.iter().enumerate() {
+            let is_log = object.built_in.as_ref().is_some_and(WrittenObject::is_log);
+            if !is_log && !objects.is_settled(object) {
+                self.add(Target::Object(index), tracker);
+            }
         }
     }
 
@@ -392,9 +430,8 @@ impl ProbeRound {
         {
             return false;
         }
-        // With the goal `Readable`, the workload's own checker compares the final state.
         let must_agree =
-            self.scope == ProbeScope::Sample || tracker.policy.goal == ReadBackGoal::Visible;
+            self.scope != ProbeScope::Recent || tracker.policy.goal == ReadBackGoal::Visible;
         match object.views.get(node) {
             Some(NodeView {
                 stale: Some((_, write)),
@@ -416,47 +453,56 @@ impl ProbeRound {
         }
     }
 
-    /// Whether the task has proven an outage beyond its deadline, or has had thrice the time for that.
+    /// Whether the task has proven an outage beyond its deadline, or has had several times as long for that.
     fn is_overdue(&self, task: &Task, call: &CompletedCall<'_>, tracker: &ProgressTracker) -> bool {
         let policy = &tracker.policy;
-        let (outage, limit, lease) = match task.target {
+        let Some(start) = task.started else {
+            return false;
+        };
+        let (streak, nodes, lease) = match task.target {
             Target::Lock(index) => {
-                let failures = tracker.owed.locks.all[index].failures.as_ref();
-                let failures = failures.filter(|streak| streak.has_tried(&policy.nodes));
+                let locks = &tracker.owed.locks;
                 (
-                    failures.map(|streak| streak.span),
-                    policy.limit,
-                    tracker.owed.locks.awaited_lease(),
+                    &locks.all[index].failures,
+                    &*policy.nodes,
+                    locks.awaited_lease(),
                 )
             }
             Target::Object(index) => {
-                let object = &tracker.owed.objects.all[index];
-                let failures = object
-                    .failures
-                    .as_ref()
-                    .filter(|streak| streak.has_tried(tracker.owed.objects.nodes_of(object)));
-                let stale = object
-                    .views
-                    .get(call.node)
-                    .and_then(|view| Some(view.stale.as_ref()?.0.span));
-                match failures {
-                    Some(streak) => (Some(streak.span), policy.limit, None),
-                    None => (
-                        stale.or_else(|| object.disagreement()),
-                        policy.lag_limit(),
-                        None,
-                    ),
+                let objects = &tracker.owed.objects;
+                let object = &objects.all[index];
+                if let (None, Some(lag)) = (&object.failures, object.lag_at(call.node)) {
+                    return self.has_replication_stopped(lag, tracker)
+                        || tracker.stalls.running_time((start, call.completed)) / CATCH_UP_FACTOR
+                            >= policy.lag_limit().max(self.margin);
                 }
+                (&object.failures, objects.nodes_of(object), None)
             }
         };
-        let limit = limit.saturating_add(self.margin);
-        task.started.is_some_and(|start| {
-            let proven = outage.map_or(0, |(from, to)| {
-                tracker.stalls.running_time((from.max(start), to))
-            });
-            proven >= limit
-                || tracker.stalls.running_time((start, call.completed)) / 3
-                    >= limit.saturating_add(lease.unwrap_or(0))
-        })
+        let limit = policy.limit.saturating_add(self.margin);
+        let outage = streak.as_ref().filter(|streak| streak.has_tried(nodes));
+        let proven = outage.map_or(0, |streak| {
+            tracker
+                .stalls
+                .running_time((streak.span.0.max(start), streak.span.1))
+        });
+        proven >= limit
+            || tracker.stalls.running_time((start, call.completed)) / 3
+                >= limit.saturating_add(lease.unwrap_or(0))
+    }
+
+    /// Whether an object has lagged for long enough while nothing was written and no replica advanced.
+    fn has_replication_stopped(
+        &self,
+        (from, to): (Nanos, Nanos),
+        tracker: &ProgressTracker,
+    ) -> bool {
+        let objects = &tracker.owed.objects;
+        let from = from
+            .max(objects.progress.watched_since)
+            .max(objects.progress.last_advance);
+        let stalled = tracker.stalls.running_time((from, to));
+        stalled >= tracker.policy.lag_limit()
+            && stalled >= objects.stall_time().saturating_add(self.margin)
     }
 }

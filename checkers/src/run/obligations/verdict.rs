@@ -6,6 +6,7 @@ use tribunal_results::{Anomaly, NodeState, RunRecord, Verdict};
 use super::attempt::is_timeout;
 use super::outage::{Outage, Subject};
 use super::tracker::ProgressTracker;
+use crate::consistency::replicas::progress::CATCH_UP_REMEDY;
 
 /// The most anomalies that a verdict lists.
 const LISTED_MAX: usize = 8;
@@ -98,11 +99,15 @@ pub(super) fn judge_undecided(checker: &str, tracker: &ProgressTracker) -> Optio
         );
         return Some(Verdict::unknown(checker, "insufficient", text));
     }
+    let catching_up =
+        format!("the replicas were still catching up when the wait ended; {CATCH_UP_REMEDY}");
+    let is_lag = matches!(outage.subject, Subject::Content | Subject::Convergence);
     let (code, doubt) = match outage.proven {
         Some((from, to)) if to.saturating_sub(from) >= outage.limit => (
             "machine-stood-still",
             "this machine stalled or was busy meanwhile; run the test on one whose disk and CPU are not busy",
         ),
+        Some((from, _)) if is_lag && from > outage.span.0 => ("unsettled", &*catching_up),
         None if !outage.period.follows_fault() => ("not-answering", "recovery cannot be judged"),
         _ if outage.duration() < outage.limit => {
             ("not-answering", "the attempts ended before the limit")

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use tokio::sync::watch;
+use tribunal_results::History;
 use tribunal_results::history::journal;
 use tribunal_workloads::custom::CustomOptions;
 use tribunal_workloads::generator::Generator;
@@ -22,8 +23,8 @@ use crate::run::recorder::Recorder;
 use crate::run::resources::{RunningSystem, unless_stopped};
 
 /// The pause between two rounds doubles, since each round makes the history longer.
-const FIRST_PAUSE: Duration = Duration::from_millis(250);
-const PAUSE_MAX: Duration = Duration::from_secs(4);
+pub(super) const FIRST_PAUSE: Duration = Duration::from_millis(250);
+pub(super) const PAUSE_MAX: Duration = Duration::from_secs(4);
 
 /// Returns when the rules hold, or after a round that began when the time to catch up had passed.
 pub(in crate::run) async fn repeat_finals_until_rules_hold(
@@ -65,6 +66,17 @@ pub(in crate::run) async fn repeat_finals_until_rules_hold(
     Ok(())
 }
 
+/// The history so far; `None` if it could not be written.
+pub(super) fn read_history(recorder: &Recorder, path: &Path) -> anyhow::Result<Option<History>> {
+    recorder.flush();
+    if recorder.is_lost() {
+        return Ok(None);
+    }
+    Ok(Some(
+        journal::read(BufReader::new(File::open(path)?))?.history,
+    ))
+}
+
 /// The operations of the next round; `None` if none is needed.
 fn plan_round(
     recorder: &Recorder,
@@ -72,11 +84,9 @@ fn plan_round(
     options: &CustomOptions,
     rules: &[String],
 ) -> anyhow::Result<Option<Box<dyn Generator>>> {
-    recorder.flush();
-    if recorder.is_lost() {
+    let Some(history) = read_history(recorder, path)? else {
         return Ok(None);
-    }
-    let history = journal::read(BufReader::new(File::open(path)?))?.history;
+    };
     let is_behind =
         needs_catch_up(rules, &history, &options.spec(&history)).unwrap_or_else(|error| {
             // A rule may fail on a result that is not there yet. If the error remains, the judging

@@ -1,17 +1,22 @@
 //! Runs the operations that follow the last heal: more of the workload until the system has recovered,
 //! its final operations, and a read-back of everything that it wrote.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use anyhow::Context as _;
 use tokio::sync::watch;
-use tribunal_checkers::run::obligations::ProbeScope;
+use tribunal_checkers::consistency::convergence::has_converged;
+use tribunal_checkers::run::obligations::{CATCH_UP_FACTOR, ProbeScope};
 use tribunal_checkers::run::recovery::Waiter;
-use tribunal_results::Nanos;
+use tribunal_results::{Nanos, RunRecord};
 use tribunal_workloads::SystemFacts;
 use tribunal_workloads::generator::Generator;
 
+use super::catch_up::{FIRST_PAUSE, PAUSE_MAX, read_history};
 use super::monitor::ObligationMonitor;
+use crate::run::context::ActiveRun;
 use crate::run::drive::ClientDriver;
 use crate::run::load::build_generators;
 use crate::run::recorder::{OperationTotals, Recorder};
@@ -107,6 +112,14 @@ pub(in crate::run) async fn run_final_operations(
     let settle = Duration::from_millis(plan.assume().settle_ms);
     let time_limit = FINALE_TIMEOUT + settle + Duration::from_nanos(extra);
     clients.end_load();
+    // Nothing is probed once a node is lost, so the final reads must not come early.
+    let has_lost_node = clients
+        .steering
+        .as_ref()
+        .is_some_and(|it| it.prober().has_lost_node());
+    if has_lost_node && plan.awaits_convergence() {
+        unless_stopped(stop, tokio::time::sleep(settle)).await;
+    }
     loop {
         let (ok, total) = ok_and_total_counts(system.recorder);
         clients.run_for(time_limit, &mut *generator, stop).await;
@@ -124,27 +137,79 @@ pub(in crate::run) async fn run_final_operations(
 }
 
 /// Probes every object and lock that the workload has not probed itself since `since`. Objects are read
-/// a second time after an idle period.
+/// a second time after an idle period, and further times until they converge.
 pub(in crate::run) async fn read_back(
-    plan: &Plan,
+    (run, system): (ActiveRun<'_>, &RunningSystem<'_>),
     monitor: &ObligationMonitor,
     clients: &mut ClientDriver,
     mut since: Nanos,
     stop: &mut watch::Receiver<bool>,
-) {
+) -> anyhow::Result<()> {
+    let plan = run.plan;
     // Reference nodes never expire data, which saves their many runs the second round.
     let mut reference = tribunal_targets::reference::ALL.iter();
     let may_expire = !reference.any(|target| target.name() == plan.target.target)
         && monitor.steering.prober().has_objects();
     if !probe(monitor, clients, (ProbeScope::All, since), stop).await {
-        return;
+        return Ok(());
     }
     if may_expire {
         unless_stopped(stop, tokio::time::sleep(IDLE_TIME)).await;
         since = monitor.clock.now();
     }
     // The first round may also have shown that leases expire, and so made more permits due.
-    probe(monitor, clients, (ProbeScope::All, since), stop).await;
+    if probe(monitor, clients, (ProbeScope::All, since), stop).await && plan.awaits_convergence() {
+        read_until_converged((run, system), monitor, clients, since, stop).await?;
+    }
+    Ok(())
+}
+
+/// Replicas may agree on a state that their updates do not explain yet. Then reads all objects again,
+/// until they do, or until a round has begun after the deadline. The last one began at `since`.
+async fn read_until_converged(
+    (run, system): (ActiveRun<'_>, &RunningSystem<'_>),
+    monitor: &ObligationMonitor,
+    clients: &mut ClientDriver,
+    mut since: Nanos,
+    stop: &mut watch::Receiver<bool>,
+) -> anyhow::Result<()> {
+    let time_max = run
+        .plan
+        .recovery_policy()
+        .lag_limit()
+        .saturating_mul(CATCH_UP_FACTOR);
+    let (end, mut pause) = (since.saturating_add(time_max), FIRST_PAUSE);
+    loop {
+        let deadline = monitor.steering.prober().settle_deadline().min(end);
+        if since > deadline {
+            return Ok(());
+        }
+        let check = tokio::task::spawn_blocking({
+            let (recorder, path) = (Arc::clone(system.recorder), run.dir.history());
+            let assume = run.plan.assume();
+            move || {
+                let history = read_history(&recorder, &path)?;
+                anyhow::Ok(history.is_none_or(|history| {
+                    has_converged(&RunRecord {
+                        assume,
+                        ..history.into()
+                    })
+                }))
+            }
+        });
+        let Some(checked) = unless_stopped(stop, check).await else {
+            return Ok(());
+        };
+        if checked?.context("cannot read the history to compare the replicas")? {
+            return Ok(());
+        }
+        let remaining = Duration::from_nanos(deadline.saturating_sub(monitor.clock.now()));
+        unless_stopped(stop, tokio::time::sleep(pause.min(remaining))).await;
+        (since, pause) = (monitor.clock.now(), PAUSE_MAX.min(2 * pause));
+        if !probe(monitor, clients, (ProbeScope::All, since), stop).await {
+            return Ok(());
+        }
+    }
 }
 
 /// The number of successful operations, and of all completed ones.
