@@ -8,11 +8,13 @@
 //!
 //! The probes of obligations go before the operations of the workload (`steering`), and may take a
 //! client to another node (`routing`). If only some nodes serve, most clients follow them (`primaries`).
+//! If an obligation lacks a kind of operation, the workload is asked for one (`asking`).
 //!
 //! A fault can pause clients inside a critical section ([`CriticalSections`]). Their next
 //! operations are held back, and recorded as invoked only when the client resumes, at the latest
 //! when the time is up.
 
+mod asking;
 mod primaries;
 mod routing;
 mod setup_check;
@@ -26,9 +28,10 @@ use tokio::sync::{mpsc, watch};
 use tribunal_nemesis::context::Clients as _;
 use tribunal_results::{EventBody, NodeId, Operation, Outcome, Process, Reason};
 use tribunal_workloads::generator::{
-    ClientThreads, Completion, Generator, GeneratorContext, Offer, Proposal,
+    ClientThreads, Completion, Generator, GeneratorContext, Offer, Proposal, skipped_outcome,
 };
 
+use self::asking::Asking;
 use self::primaries::is_about_data;
 use self::routing::Routing;
 pub(super) use self::setup_check::{SetupCheck, SetupFailure};
@@ -75,6 +78,7 @@ struct Worker {
 pub struct ClientDriver {
     threads: ClientThreads,
     pub(super) routing: Routing,
+    asking: Asking,
     workers: Vec<Worker>,
     /// How many operations are outstanding.
     outstanding_count: usize,
@@ -112,6 +116,7 @@ impl ClientDriver {
         let mut clients = Self {
             threads: ClientThreads::new(count),
             routing: Routing::new(count, nodes, moves_after),
+            asking: Asking::default(),
             workers: Vec::with_capacity(count),
             outstanding_count: 0,
             held_back: Vec::new(),
@@ -212,6 +217,11 @@ impl ClientDriver {
                     }
                     Err(due) => wake_at = end.min(due),
                 }
+                if let Some(proposal) = self.ask(generator, now) {
+                    self.invoke_or_hold_back(proposal, generator).await;
+                    continue;
+                }
+                wake_at = wake_at.min(now + asking::ATTEMPT_INTERVAL);
                 offer = self.request_offer(generator, now);
             }
             match offer {
@@ -262,7 +272,7 @@ impl ClientDriver {
 
     fn generator_context(&self, time: u64) -> GeneratorContext<'_> {
         GeneratorContext {
-            time,
+            time: time.saturating_add(self.asking.lead),
             threads: &self.threads,
             range: 0..self.threads.count(),
         }
@@ -270,20 +280,6 @@ impl ClientDriver {
 
     fn load_steering(&self) -> Option<&Steering> {
         self.steering.as_deref().filter(|_| self.is_under_load)
-    }
-
-    fn request_offer(&self, generator: &dyn Generator, now: u64) -> Offer {
-        match (
-            generator.offer(&self.generator_context(now)),
-            self.load_steering(),
-        ) {
-            (Offer::Invoke(proposal), Some(steering))
-                if steering.delays(&proposal.operation, now) =>
-            {
-                Offer::Pending
-            }
-            (offer, _) => offer,
-        }
     }
 
     /// A free thread at this node. If the node has no thread at all, any free one.
@@ -313,7 +309,9 @@ impl ClientDriver {
         let has_moved = self
             .routing
             .direct(thread, &probe.operation, Some(probe.node.clone()));
-        self.threads.give_back(thread, has_moved);
+        let is_stuck = probe.process.is_none()
+            && prober.needs_new_client(self.threads.process(thread), &probe.operation);
+        self.threads.give_back(thread, has_moved || is_stuck);
         self.threads.take(thread);
         prober.begin_probe(&probe, self.threads.process(thread));
         self.workers[thread].origin = Origin::Probe;
@@ -345,7 +343,11 @@ impl ClientDriver {
             .filter(|client| client.stays);
         let node = detour.or_else(|| client?.visit.clone());
         let has_moved = self.routing.direct(*thread, operation, node);
-        self.threads.give_back(*thread, has_moved || has_followed);
+        let process = self.threads.process(*thread);
+        let is_stuck = (self.steering.as_ref())
+            .is_some_and(|it| it.prober().needs_new_client(process, operation));
+        self.threads
+            .give_back(*thread, has_moved || has_followed || is_stuck);
     }
 
     async fn invoke_or_hold_back(&mut self, mut offered: Proposal, generator: &mut dyn Generator) {
@@ -491,7 +493,7 @@ impl ClientDriver {
             Origin::Workload => Some((operation, &outcome)),
             Origin::Probe => None,
             Origin::Replaces(write) => {
-                unsent = Outcome::Fail(Reason::new("not-sent", "a read took its place"));
+                unsent = skipped_outcome();
                 Some((write, &unsent))
             }
         };

@@ -19,6 +19,8 @@ pub(in crate::run) struct Steering {
     clock: RunClock,
     /// The user's own operations may refer to earlier ones, which must then be in the history.
     can_rewrite: bool,
+    /// A generator of the user expects each offer that is taken to be invoked.
+    pub(super) can_skip: bool,
     /// The longest wait for a call, if the suite demands that calls return.
     call_wait_max: Option<Duration>,
     is_halted: AtomicBool,
@@ -34,6 +36,7 @@ impl Steering {
             prober: Mutex::new(Prober::new(policy, plan.probe_options())),
             clock,
             can_rewrite: plan.parts.workloads.is_empty() && !plan.has_linked_operations(),
+            can_skip: plan.parts.workloads.is_empty(),
             is_halted: AtomicBool::new(false),
         }
     }
