@@ -9,10 +9,12 @@
     reason = "everything here is a test, and says what it skips and measures"
 )]
 
+mod asking;
 mod bank;
 mod cache;
 mod cache_model;
 mod cache_oracle;
+mod catching_up;
 mod causes;
 mod clocks;
 mod collision;
@@ -56,6 +58,7 @@ mod owned_permits;
 mod permit_model;
 mod permit_oracle;
 mod phantoms;
+mod probed_run;
 mod proofs;
 mod random;
 mod recovery;

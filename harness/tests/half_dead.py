@@ -39,7 +39,9 @@ for line in sys.stdin:
     request, answer, count = json.loads(line), {"type": "ok"}, len(restarts.read_text())
     register = directory / str(request.get("key"))
     if request["type"] == "open":
-        node = request["node"]
+        node, opened_at = request["node"], count
+    elif mode == "stuck-client" and opened_at < count and request["type"] == "invoke":
+        answer = {"type": "fail", "error": "no-session"}
     elif mode == "hangs" and count and request.get("f") == "write" and is_first_to_hang():
         signal.pause()
     elif mode == "leader-reads" and node != ("n4" if count else "n1") and request["type"] == "invoke":

@@ -74,6 +74,59 @@ fn writes_are_tried_after_the_last_fault_unless_the_system_needs_an_operator() {
 }
 
 #[test]
+fn a_write_is_asked_for_if_the_workload_hardly_sends_any() {
+    let nemesis = "{ schedule: [{ after: { ok: write, count: 1 }, hold: 1m, type: kill }] }";
+    for (mode, code, expected) in [
+        ("read-only", 1, "`write` stopped working at n1"),
+        ("correct", 0, "nothing wrong"),
+    ] {
+        let suite = |run: &Run, recovery: &str| {
+            store_suite(&run.out(), mode, "", nemesis, recovery)
+                .replace("type: register,", "type: register, read_share: 0.995,")
+                .replace("clients: 3", "clients: 3\n    rate: 20\n    seed: 1")
+        };
+        assert_recovery_result(suite, code, &[expected]);
+    }
+}
+
+#[test]
+fn a_stuck_client_is_replaced_and_named() {
+    let suite =
+        |run: &Run, _: &str| store_suite(&run.out(), "stuck-client", "", KILL_AT_THE_END, "8s");
+    assert_recovery_result(suite, 0, &["worked from a newly opened client"]);
+}
+
+#[test]
+fn a_replica_may_catch_up_for_longer_than_the_settling_time_but_must_not_stop() {
+    let store = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/slow_replica.py");
+    for (limit, code, expected) in [(1_000, 0, "nothing wrong"), (5, 1, "diverged")] {
+        let suite = |run: &Run, recovery: &str| {
+            let folder = run.out();
+            format!(
+                r#"
+runs:
+  - target:
+      type: command
+      options:
+        command: [python3, {store}, {folder}, "{limit}", "{{{{node.host}}}}", "{{{{node.port}}}}"]
+        client: {{ adapter: [python3, {store}, {folder}, "{limit}"], operations: [add, members] }}
+    workload: {{ type: set, settle_ms: 100 }}
+    nodes: 2
+    clients: 4
+    rate: 60
+    time: 2s
+    ready: 60s
+    recovery: {recovery}
+    evidence: {{ ok_operations: 1, cross_observations: 0, concurrency: 1 }}
+    nemesis: []
+"#
+            )
+        };
+        assert_recovery_result(suite, code, &[expected]);
+    }
+}
+
+#[test]
 fn a_leader_may_move_to_a_node_without_clients() {
     assert_result("leader-moves", "", KILL_AT_THE_END, (0, "nothing wrong"));
 }
