@@ -4,7 +4,7 @@ use tribunal_checkers::consistency::convergence::has_converged;
 use tribunal_checkers::run::obligations::ProbeScope;
 use tribunal_checkers::run::read_back::ReadBackGoal;
 use tribunal_checkers::run::recovery::Waiter;
-use tribunal_checkers::{Budget, find};
+use tribunal_checkers::{Budget, find, judge, verify};
 use tribunal_results::{Answer, Nanos, Operation, Outcome, RunRecord, Scalar, Validity};
 
 use crate::probed_run::{DONE, LIMIT, MS, Run, value, write};
@@ -64,7 +64,7 @@ fn replicas_have_diverged_only_if_they_have_stopped() {
         );
         assert_eq!(has_converged(&record), expected == Validity::Valid);
         for checker in ["convergence", "set", "set-full"] {
-            let verdict = find(checker).unwrap().check(&record, Budget::default());
+            let verdict = judge(find(checker).unwrap(), &record, Budget::default());
             let text = format!("{checker}, {interval}, {last}: {}", verdict.summary);
             // Like Jepsen's, these two judge the last read, which may be one of n1.
             let may_miss = checker != "convergence" && verdict.validity == Validity::Valid;
@@ -124,5 +124,23 @@ fn the_next_fault_waits_without_load_for_a_backlog_of_objects_outside_the_sample
         run.fault();
         let (validity, text) = run.finish(&mut |_, _, _, _| value(Some(1)));
         assert_eq!(validity, expected, "{interval}, {last}: {text}");
+    }
+}
+
+#[test]
+fn the_verifier_refutes_a_divergence_of_replicas_that_still_advance() {
+    let mut run = after_updates(ReadBackGoal::Readable, add);
+    let record = read_back(&mut run, (LIMIT / 2, OBJECTS));
+    // Without a time limit, nothing says that the run has waited.
+    let history = RunRecord {
+        recovery: None,
+        ..record.clone()
+    };
+    let verdict = find("convergence")
+        .unwrap()
+        .check(&history, Budget::default());
+    for (record, is_confirmed) in [(&history, true), (&record, false)] {
+        let proofs = verify::confirmed_proofs(record, &verdict);
+        assert_eq!(proofs[0].is_ok(), is_confirmed, "{proofs:?}");
     }
 }

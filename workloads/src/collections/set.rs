@@ -1,7 +1,7 @@
 //! Adds elements to sets, and reads whole sets. An element whose addition was acknowledged must
 //! never be lost.
 //!
-//! Each element is added once. At the end, after a pause, every set is read at every node.
+//! Each element is added once. At the end, every set is read at every node until they agree.
 //!
 //! With the option `eventual`, the elements are jobs: `add` submits one, and `members` lists those
 //! that ran.
