@@ -280,15 +280,7 @@ impl ProbeRound {
         }
     }
 
-    /// Queues the task again, unless it is done.
-    fn retry(&mut self, mut task: Task, call: &CompletedCall<'_>, tracker: &ProgressTracker) {
-        let has_failed = call
-            .outcome
-            .reason()
-            .is_some_and(|reason| reason.refusal_answer().is_none());
-        let queue = self.queues.entry(call.node.clone()).or_default();
-        queue.record(has_failed, call.completed - call.invoked);
-        self.last_failure = has_failed.then_some(call.completed);
+    fn schedule_retry(&self, task: &mut Task, call: &CompletedCall<'_>, has_failed: bool) {
         task.failures = if has_failed && call.period.is_some() {
             task.failures + 1
         } else {
@@ -307,6 +299,18 @@ impl ProbeRound {
             PAUSE_MAX
         };
         task.not_before = call.completed + (waited / 2).clamp(PAUSE_MIN, pause_max);
+    }
+
+    /// Queues the task again, unless it is done.
+    fn retry(&mut self, mut task: Task, call: &CompletedCall<'_>, tracker: &ProgressTracker) {
+        let has_failed = call
+            .outcome
+            .reason()
+            .is_some_and(|reason| reason.refusal_answer().is_none());
+        self.schedule_retry(&mut task, call, has_failed);
+        let queue = self.queues.entry(call.node.clone()).or_default();
+        queue.record(has_failed, call.completed - call.invoked);
+        self.last_failure = has_failed.then_some(call.completed);
         let mut node = call.node;
         match task.target {
             Target::Object(index) => {

@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use tribunal_checkers::consistency::convergence::has_converged;
 use tribunal_checkers::run::obligations::{CATCH_UP_FACTOR, ProbeScope};
 use tribunal_checkers::run::recovery::Waiter;
+use tribunal_checkers::with_initial;
 use tribunal_results::{Nanos, RunRecord};
 use tribunal_workloads::SystemFacts;
 use tribunal_workloads::generator::Generator;
@@ -190,10 +191,10 @@ async fn read_until_converged(
             move || {
                 let history = read_history(&recorder, &path)?;
                 anyhow::Ok(history.is_none_or(|history| {
-                    has_converged(&RunRecord {
+                    has_converged(&with_initial(&RunRecord {
                         assume,
                         ..history.into()
-                    })
+                    }))
                 }))
             }
         });
