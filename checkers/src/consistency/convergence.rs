@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::verdict::proof::ProvenAnomaly;
 use tribunal_results::{History, Nanos, RunRecord, Verdict};
 
@@ -13,6 +14,7 @@ use crate::consistency::replicas::agree::{Agreement, compare_final_reads};
 use crate::consistency::replicas::final_state::{FinalStateError, UpdateSummary};
 use crate::consistency::replicas::{ReplicatedObject, group_by_object, monotone, progress, settle};
 use crate::findings::explain;
+use crate::history::followers::find_follower_refusals;
 
 earlier_names!(consistency::convergence);
 
@@ -36,6 +38,7 @@ define_checker! {
 fn check_record(record: &RunRecord, budget: Budget) -> Verdict {
     let mut tally = ConvergenceTally {
         has_single_node: has_single_node(&record.history),
+        has_followers: record.is_run && !find_follower_refusals(&record.history).is_empty(),
         is_run: record.is_run,
         steps: budget.steps,
         ..ConvergenceTally::default()
@@ -118,6 +121,8 @@ fn has_single_node(history: &History) -> bool {
 #[derive(Default)]
 struct ConvergenceTally {
     has_single_node: bool,
+    /// Whether only the primary of an object returns it.
+    has_followers: bool,
     is_run: bool,
     steps: u64,
     compared: usize,
@@ -143,8 +148,12 @@ impl ConvergenceTally {
         };
         let finals = settle::final_reads(object, settled);
         // An object counts as compared only if it has an acknowledged update and enough final
-        // reads: two, or one if the system has a single node.
-        let replicas_min = if self.has_single_node { 1 } else { 2 };
+        // reads: two, or one if no other node can be read.
+        let replicas_min = if self.has_single_node || self.has_followers {
+            1
+        } else {
+            2
+        };
         let mut replicas = finals.len();
         // Only a run reads every node on purpose, and goes on until they agree.
         if replicas < replicas_min && self.is_run {
@@ -216,6 +225,10 @@ impl ConvergenceTally {
                 "no updated object was read at two nodes after the system had settled"
             };
             Verdict::unknown(NAME, "vacuous", text)
+        } else if self.has_followers {
+            let text = "followers refuse reads, so replicas were not compared";
+            Verdict::valid(NAME, format!("{objects} ended consistent with the updates"))
+                .with_gap(Gap::new(GapKind::Unchecked, text))
         } else {
             let text = if self.has_single_node && self.reads <= self.compared {
                 format!("the only node converged on {objects}, consistent with the updates")

@@ -1,6 +1,7 @@
 //! Drives a short load, judges its record, and replaces that record by the profile of the system.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -14,13 +15,14 @@ use walkdir::WalkDir;
 
 use super::context::ActiveRun;
 use super::drive::ClientDriver;
-use super::obligations::ok_and_total_counts;
+use super::obligations::{ObligationMonitor, measure_agreement, ok_and_total_counts};
 use super::recorded::{RecordedRun, ShelvedRecord};
 use super::resources::RunningSystem;
 use crate::cluster::{PortUse, UnproxiedPort};
 use crate::judge::{self, ExecutionOutcome};
+use crate::program::clock::nanos;
 use crate::record;
-use crate::suite::plan::{Plan, node_names};
+use crate::suite::plan::{Plan, client_nodes, node_names};
 use crate::suite::system_profile::{OperationProfile, SystemProfile, group_name};
 
 /// The load lasts for the first time, and up to the second until it has this many answers.
@@ -52,14 +54,15 @@ pub(super) struct BaselineObservations {
     links: Vec<UsedLink>,
     unproxied: Option<UnproxiedPort>,
     reaches_host: bool,
-    /// When the system began to work.
-    works_since: Nanos,
+    /// From when the system began to work until the end of the load.
+    load: Range<Nanos>,
+    agreement: Option<Duration>,
 }
 
 pub(super) async fn drive(
     run: ActiveRun<'_>,
     system: &RunningSystem<'_>,
-    clients: &mut ClientDriver,
+    (clients, monitor): (&mut ClientDriver, &ObligationMonitor),
     generator: &mut dyn Generator,
 ) -> BaselineObservations {
     let (fabric, mut stop) = (system.fabric, run.context.stop.clone());
@@ -79,13 +82,21 @@ pub(super) async fn drive(
         () = clients.run_for_at_least(Duration::ZERO, time, generator, &mut stop) => {}
         () = system.bypass.search_closely() => {}
     }
+    let load_end = system.recorder.clock().now();
+    let may_lag =
+        run.plan.recovery_policy().agreement.is_some() && client_nodes(run.plan).len() > 1;
+    let agreement = match may_lag && !system.is_failing() {
+        true => measure_agreement(monitor, clients, &mut stop).await,
+        false => None,
+    };
     let surveyed = survey.map(|survey| system.cluster.end_survey(&survey, fabric));
     let (unproxied, reaches_host) = surveyed.unwrap_or_default();
     BaselineObservations {
         links: fabric.used_links(),
         unproxied: unproxied.filter(|_| run.plan.breaks_peer_links()),
         reaches_host,
-        works_since: works_since(),
+        load: works_since()..load_end,
+        agreement,
     }
 }
 
@@ -214,8 +225,9 @@ fn measure(
         .rfind(|(time, _)| *time <= first_call)
         .map_or(first_call, |(time, _)| *time);
     // The quick failures before the first election say nothing about the speed of the system.
-    let start = first_call.max(observed.works_since);
-    let calls = &calls[calls.partition_point(|call| call.invoked.time < start)..];
+    let start = first_call.max(observed.load.start);
+    let count_before = |time| calls.partition_point(|call| call.invoked.time < time);
+    let calls = &calls[count_before(start)..count_before(observed.load.end.max(start))];
     // The last calls end one by one, so only the time until the last invocation has the full load.
     let end = calls
         .last()
@@ -240,6 +252,8 @@ fn measure(
             .max()
             .filter(|lease| *lease != LockGrant::UNLIMITED)
             .map(HumanDuration::millis),
+        load_seconds: (end - start) as f64 / 1e9,
+        agreement: observed.agreement.map(|time| in_micros(nanos(time))),
         fabric_choice: None,
         unproxied: None,
         links: observed.links,

@@ -194,6 +194,11 @@ impl RunResources {
 }
 
 impl RunningSystem<'_> {
+    /// Whether it has failed its calls since the start, without any fault.
+    pub(super) fn is_failing(&self) -> bool {
+        self.setup_check.as_ref().is_some_and(|it| it.is_failing())
+    }
+
     /// Builds the context for faults, with the cluster's current members.
     pub(super) async fn fault_context(
         &self,

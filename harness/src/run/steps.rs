@@ -85,7 +85,8 @@ async fn record_baseline(run: ActiveRun<'_>) -> RecordedRun {
         {
             run.status.phase("measuring the baseline");
             let generator = &mut *load.generators.main;
-            observed = baseline::drive(run, &system, &mut load.clients, generator).await;
+            let clients = (&mut load.clients, &*load.progress);
+            observed = baseline::drive(run, &system, clients, generator).await;
         }
         Ok(())
     };
@@ -291,11 +292,7 @@ pub(super) async fn run_load(
         phases.measure("frozen", inspected).await;
         return Ok(());
     }
-    if system
-        .setup_check
-        .as_ref()
-        .is_some_and(|it| it.is_failing())
-    {
+    if system.is_failing() {
         return Ok(());
     }
 

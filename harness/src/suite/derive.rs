@@ -64,6 +64,9 @@ impl SystemProfile {
         if is_open("rate") && 2.0 * self.concurrency > self.clients as f64 && !plan.takes_locks() {
             plan.rate = plan.rate.min(10.0 * (self.rate() / 5.0).ceil().max(1.0));
         }
+        if let Some(rate) = self.replicable_rate().filter(|_| is_open("rate")) {
+            plan.rate = plan.rate.min(rate);
+        }
         let raise = |field: &str, limit: &mut HumanDuration, needed: Duration| {
             if is_open(field) && needed > limit.0 {
                 *limit = round_up(needed);
@@ -237,6 +240,18 @@ mod tests {
                 2 * queue_time <= plan.timeout.0 && 3 * plan.timeout.0 <= plan.recovery.0,
                 "{plan:?}"
             );
+        }
+    }
+
+    #[test]
+    fn the_rate_stays_within_what_lagging_replicas_can_take() {
+        // The baseline has 200 operations per second, for one second.
+        for (lag_ms, expected) in [(100, 400.0), (1_000, 50.0), (60_000, 15.0)] {
+            let (_, mut plan, mut profile) = derive(5, &[]);
+            (profile.concurrency, profile.load_seconds) = (1.0, 1.0);
+            profile.agreement = Some(HumanDuration::millis(lag_ms));
+            profile.apply(&mut plan, &PlanOrigin::default());
+            assert_eq!(plan.rate, expected);
         }
     }
 

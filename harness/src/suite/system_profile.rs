@@ -10,6 +10,9 @@ use tribunal_results::NodeId;
 use tribunal_results::options::HumanDuration;
 use tribunal_targets::custom::command::groups::group_of;
 
+/// Fewer operations per second would leave a run without evidence.
+const RATE_MIN: f64 = 15.0;
+
 /// The group of a node, or "" if it has none.
 pub(crate) fn group_name(node: &str) -> &str {
     group_of(node).unwrap_or_default()
@@ -28,6 +31,9 @@ pub(crate) struct SystemProfile {
     /// The mean number of outstanding calls.
     pub(crate) concurrency: f64,
     pub(crate) operations: BTreeMap<String, OperationProfile>,
+    /// How long the load lasted, and how long after it the replicas agreed, if they must.
+    pub(crate) load_seconds: f64,
+    pub(crate) agreement: Option<HumanDuration>,
     pub(crate) lease: Option<HumanDuration>,
     /// The line that explains the move to the switch, if the system needed one.
     pub(crate) fabric_choice: Option<String>,
@@ -63,6 +69,17 @@ impl SystemProfile {
             .values()
             .map(|operation| operation.rate)
             .sum()
+    }
+
+    /// The highest rate that leaves no backlog, if the replicas fell behind in the baseline. They worked
+    /// until they agreed. Half of that speed is left for a mix with more writes, and to catch up after faults.
+    pub(crate) fn replicable_rate(&self) -> Option<f64> {
+        let (load, lag) = (self.load_seconds, self.agreement?.0.as_secs_f64());
+        (lag > load / 4.0).then(|| {
+            (self.rate() * load / (load + lag) / 2.0)
+                .ceil()
+                .max(RATE_MIN)
+        })
     }
 
     /// Whether these nodes may talk to each other. That is decided by their groups, since a link between

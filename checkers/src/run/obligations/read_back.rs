@@ -1,7 +1,9 @@
 //! `read-back`: every object with an acknowledged write can be read, and every lock can be acquired.
 
+use std::collections::BTreeSet;
+
 use tribunal_results::verdict::gap::{Gap, GapKind};
-use tribunal_results::{RunRecord, Verdict};
+use tribunal_results::{Reason, RunRecord, Verdict};
 
 pub use super::ledger::{ReadAttempt, ReadBackGoal, WriteId, WriteLedger, WrittenObject};
 use super::objects::Object;
@@ -11,6 +13,7 @@ use super::tracker::ProgressTracker;
 use super::verdict::judge_objects;
 use crate::checker::{Budget, define_checker};
 use crate::findings::explain::pluralize;
+use crate::history::followers::find_follower_refusals;
 use crate::run::evidence;
 
 define_checker! {
@@ -29,9 +32,11 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
     )
 }
 
-/// Describes the last read at some node, if it failed.
-fn describe_failure(object: &&Object) -> Option<String> {
-    let (node, view) = object.views.iter().find(|(_, view)| view.error.is_some())?;
+/// Describes the last read at some node, if it failed with another code than the `usual` ones.
+fn describe_failure(object: &Object, usual: &BTreeSet<&str>) -> Option<String> {
+    let is_unusual = |reason: &Reason| !usual.contains(&*reason.code);
+    let mut views = object.views.iter();
+    let (node, view) = views.find(|(_, view)| view.error.as_ref().is_some_and(is_unusual))?;
     Some(format!(
         "{} at {node}{}",
         object.name(),
@@ -51,8 +56,11 @@ pub(super) fn judge(record: &RunRecord, tracker: &ProgressTracker) -> Verdict {
         .filter(|object| object.acknowledged.is_some());
     let (read, unread): (Vec<_>, Vec<_>) =
         written.partition(|object| objects.final_views(object, healed).next().is_some());
+    let refusals = find_follower_refusals(&record.history);
     let [partly_read, failing] =
-        [&read, &unread].map(|objects| Vec::from_iter(objects.iter().filter_map(describe_failure)));
+        [(&read, refusals), (&unread, BTreeSet::new())].map(|(objects, usual)| {
+            Vec::from_iter(objects.iter().filter_map(|it| describe_failure(it, &usual)))
+        });
     let read_count = read.len()
         + locks
             .all
@@ -82,7 +90,7 @@ pub(super) fn judge(record: &RunRecord, tracker: &ProgressTracker) -> Verdict {
             Verdict::unknown(NAME, "insufficient", text)
         }
         _ => {
-            // A follower may refuse reads. Another node has returned these objects.
+            // Another node has returned these objects.
             let partial = partly_read.first().map(|first| {
                 format!(
                     "the final reads of {} failed at some nodes, for example {first}",

@@ -99,6 +99,26 @@ async fn probe(
     is_met
 }
 
+/// How long the replicas take to agree from now on, without the time that reading them takes. `None` if
+/// they do not agree in time.
+pub(in crate::run) async fn measure_agreement(
+    monitor: &ObligationMonitor,
+    clients: &mut ClientDriver,
+    stop: &mut watch::Receiver<bool>,
+) -> Option<Duration> {
+    let mut durations = [0; 2];
+    for duration in &mut durations {
+        let since = monitor.clock.now();
+        probe(monitor, clients, (ProbeScope::All, since), stop)
+            .await
+            .then_some(())?;
+        *duration = monitor.clock.now() - since;
+    }
+    Some(Duration::from_nanos(
+        durations[0].saturating_sub(durations[1]),
+    ))
+}
+
 /// Invokes the workload's final operations. If none succeeds, retries until the recovery time has passed.
 pub(in crate::run) async fn run_final_operations(
     plan: &Plan,

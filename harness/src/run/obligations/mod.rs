@@ -17,7 +17,8 @@ mod replicas;
 
 pub(super) use self::catch_up::repeat_finals_until_rules_hold;
 pub(super) use self::finale::{
-    continue_until_recovered, ok_and_total_counts, read_back, run_final_operations,
+    continue_until_recovered, measure_agreement, ok_and_total_counts, read_back,
+    run_final_operations,
 };
 pub(super) use self::monitor::ObligationMonitor;
 pub(super) use self::replicas::ReplicaMonitor;

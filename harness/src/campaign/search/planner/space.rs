@@ -203,7 +203,12 @@ impl<'a> ScenarioSpace<'a> {
     pub(super) fn rate_range(&self) -> (f64, f64) {
         let rate = self.original.rate;
         if self.may_vary_load("rate") {
-            (RATE.0.min(rate), RATE.1)
+            let replicable = self
+                .origin
+                .profile
+                .as_ref()
+                .and_then(|it| it.replicable_rate());
+            (RATE.0.min(rate), replicable.unwrap_or(RATE.1).max(rate))
         } else {
             (rate, rate)
         }
