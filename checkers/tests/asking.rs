@@ -74,7 +74,11 @@ fn the_system_is_blamed_only_if_new_clients_fail_too() {
         run.fault();
         let (since, mut broken) = (run.now, None);
         while run.prober.poll_wait(Waiter::EndOfLoad, since, run.now) {
-            run.process += u64::from(run.prober.needs_new_client(run.process, &write(1, 1)));
+            run.process += u64::from(run.prober.needs_new_client(
+                run.process,
+                &write(1, 1),
+                run.now,
+            ));
             run.call("n1", write(1, 1), &mut |now, _, process, _| {
                 broken = broken.max((now < since + outage).then_some(process));
                 if broken == Some(process) {
@@ -91,6 +95,29 @@ fn the_system_is_blamed_only_if_new_clients_fail_too() {
             "{text}"
         );
     }
+}
+
+#[test]
+fn a_server_that_breaks_each_new_client_after_a_while_does_not_pass() {
+    let mut run = Run::new(1, |_| {});
+    (0..20).for_each(|_| run.answer(write(1, 1), &DONE));
+    run.fault();
+    let (end, mut calls) = (run.now + 3 * LIMIT, 0);
+    while run.now < end || calls != 1 {
+        if run
+            .prober
+            .needs_new_client(run.process, &write(1, 1), run.now)
+        {
+            (run.process, calls) = (run.process + 1, 0);
+        }
+        calls += 1;
+        run.answer(
+            write(1, 1),
+            &if calls > 3 { fail("status-500") } else { DONE },
+        );
+    }
+    let (_, text) = run.finish(&mut |_, _, _, _| value(Some(1)));
+    assert!(text.contains("got stuck without a new fault"), "{text}");
 }
 
 #[test]

@@ -4,7 +4,7 @@ use tribunal_checkers::consistency::convergence::has_converged;
 use tribunal_checkers::run::obligations::ProbeScope;
 use tribunal_checkers::run::read_back::ReadBackGoal;
 use tribunal_checkers::run::recovery::Waiter;
-use tribunal_checkers::{Budget, find, judge, verify};
+use tribunal_checkers::{Budget, find, judge};
 use tribunal_results::{Answer, Nanos, Operation, Outcome, RunRecord, Scalar, Validity};
 
 use crate::probed_run::{DONE, LIMIT, MS, Run, value, write};
@@ -102,6 +102,7 @@ fn replicas_that_agree_need_no_settling_time_unless_they_all_lack_an_update() {
             .unwrap()
             .check(&record, Budget::default());
         assert_eq!(verdict.validity, expected, "{}", verdict.summary);
+        assert_eq!(verdict.gaps().len(), usize::from(has_element));
     }
 }
 
@@ -128,19 +129,23 @@ fn the_next_fault_waits_without_load_for_a_backlog_of_objects_outside_the_sample
 }
 
 #[test]
-fn the_verifier_refutes_a_divergence_of_replicas_that_still_advance() {
+fn a_replica_that_keeps_losing_elements_is_not_catching_up() {
     let mut run = after_updates(ReadBackGoal::Readable, add);
-    let record = read_back(&mut run, (LIMIT / 2, OBJECTS));
-    // Without a time limit, nothing says that the run has waited.
-    let history = RunRecord {
-        recovery: None,
-        ..record.clone()
-    };
-    let verdict = find("convergence")
-        .unwrap()
-        .check(&history, Budget::default());
-    for (record, is_confirmed) in [(&history, true), (&record, false)] {
-        let proofs = verify::confirmed_proofs(record, &verdict);
-        assert_eq!(proofs[0].is_ok(), is_confirmed, "{proofs:?}");
+    let mut reads = 0;
+    // n2 lacks the first object, and then loses the others one by one.
+    while run.now < 4 * LIMIT {
+        (run.now, reads) = (run.now + LIMIT / 100, reads + 1);
+        let (key, lost) = (1 + reads % 4, 1 + (run.now / LIMIT).cast_signed());
+        for node in ["n1", "n2"] {
+            let elements = Vec::from_iter((node == "n1" || key > lost).then_some(Scalar::Int(1)));
+            let key = Scalar::Int(key);
+            run.call(node, Operation::Members { key }, &mut |_, _, _, _| {
+                Outcome::Ok(Answer::Values(elements.clone()))
+            });
+        }
     }
+    let mut record = run.to_record();
+    record.assume.monotone = false;
+    let verdict = judge(find("convergence").unwrap(), &record, Budget::default());
+    assert_eq!(verdict.validity, Validity::Invalid, "{}", verdict.summary);
 }

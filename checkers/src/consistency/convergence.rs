@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::verdict::proof::ProvenAnomaly;
-use tribunal_results::{History, Nanos, RunRecord, Verdict};
+use tribunal_results::{Assumptions, History, Nanos, RunRecord, Validity, Verdict};
 
 use crate::checker::{Budget, define_checker};
 use crate::consistency::replicas::agree::{Agreement, compare_final_reads};
@@ -34,6 +34,10 @@ define_checker! {
                between nodes that an indeterminate update could cause by taking effect late",
     check: check_record,
 }
+
+/// The subject of the gap for replicas that cannot be read.
+#[doc(hidden)]
+pub const UNREAD_FOLLOWERS: &str = "unread followers";
 
 fn check_record(record: &RunRecord, budget: Budget) -> Verdict {
     let mut tally = ConvergenceTally {
@@ -63,7 +67,17 @@ fn check_record(record: &RunRecord, budget: Budget) -> Verdict {
             return verdict;
         }
     }
-    tally.into_verdict(healed.err())
+    // Up to the default, the second reading of all objects comes late enough.
+    let is_cut_short =
+        tally.early > 0 && record.assume.settle_ms > Assumptions::default().settle_ms;
+    let verdict = tally.into_verdict(healed.err());
+    let gap = (is_cut_short && verdict.validity == Validity::Valid).then(|| {
+        let text =
+            "the replicas agreed before `settle_ms` had passed, and were not read afterwards";
+        Gap::new(GapKind::Unchecked, text)
+            .with_remedy("`forbid_gaps: [unchecked]` waits for all of it")
+    });
+    verdict.with_gaps(gap)
 }
 
 /// Whether the last reads of each object agree on a state that its updates explain, so that a run need
@@ -129,6 +143,8 @@ struct ConvergenceTally {
     not_compared: usize,
     reads: usize,
     late: usize,
+    /// The objects whose replicas agreed, and were no longer read when the settling time was over.
+    early: usize,
     exhausted: usize,
     diverged: Vec<ProvenAnomaly>,
     unexplained: Vec<ProvenAnomaly>,
@@ -159,6 +175,7 @@ impl ConvergenceTally {
         if replicas < replicas_min && self.is_run {
             let agreeing =
                 count_agreeing_replicas(object, allowed_loss_intervals, healed_at, &mut self.steps);
+            self.early += usize::from(agreeing >= Some(replicas_min));
             replicas = agreeing.unwrap_or(replicas);
         }
         self.reads += replicas;
@@ -228,7 +245,7 @@ impl ConvergenceTally {
         } else if self.has_followers {
             let text = "followers refuse reads, so replicas were not compared";
             Verdict::valid(NAME, format!("{objects} ended consistent with the updates"))
-                .with_gap(Gap::new(GapKind::Unchecked, text))
+                .with_gap(Gap::new(GapKind::Unchecked, text).with_subject(UNREAD_FOLLOWERS))
         } else {
             let text = if self.has_single_node && self.reads <= self.compared {
                 format!("the only node converged on {objects}, consistent with the updates")

@@ -7,20 +7,26 @@ use tribunal_results::{History, Nanos, Outcome};
 /// How often a node must refuse an object, and never return it, to be one of its followers.
 const REFUSALS_MIN: usize = 3;
 
-/// The codes with which a node kept refusing an object that another node returned, before the first fault.
+/// These say that a node is down or broken.
+const OUTAGE_CODES: [&str; 3] = ["no-connection", "status-500", "crash"];
+
+/// The codes with which a node kept refusing an object that another node served, before the first fault.
+/// A node that has accepted an update of the object is no follower.
 pub(crate) fn find_follower_refusals(history: &History) -> BTreeSet<&str> {
     let first_fault = history.fault_events().next();
     let end = first_fault.map_or(Nanos::MAX, |(time, _)| time);
-    let reads = history.calls().iter().filter(|call| {
-        call.operation.is_read_only() && call.completed.is_some_and(|stamp| stamp.time < end)
-    });
+    let calls = history.calls().iter();
     let (mut servers, mut refusals) = (BTreeMap::new(), BTreeMap::new());
-    for call in reads {
+    for call in calls.filter(|call| call.completed.is_some_and(|stamp| stamp.time < end)) {
         let (key, node) = (call.operation.key(), call.node.as_ref());
         let servers: &mut BTreeSet<_> = servers.entry(key).or_default();
         match &call.outcome {
             Outcome::Ok(_) => drop(servers.insert(node)),
-            Outcome::Fail(reason) if !servers.is_empty() && reason.code != "no-connection" => {
+            Outcome::Fail(reason)
+                if call.operation.is_read_only()
+                    && !servers.is_empty()
+                    && !OUTAGE_CODES.contains(&&*reason.code) =>
+            {
                 *refusals.entry((key, node, &*reason.code)).or_insert(0) += 1;
             }
             _ => {}
@@ -67,7 +73,7 @@ mod tests {
             refusals(&[served, refused, refused, refused]),
             ["not-leader"]
         );
-        let down = ("n2", "no-connection");
+        let down = ("n2", "status-500");
         for reads in [
             &[served, refused, refused][..],
             &[refused, refused, refused, served],

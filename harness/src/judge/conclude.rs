@@ -2,6 +2,7 @@
 //! the checkers' verdicts and from how the run ended.
 
 use serde::{Deserialize, Serialize};
+use tribunal_checkers::consistency::convergence::UNREAD_FOLLOWERS;
 use tribunal_checkers::custom::{RULES, SCOPE};
 use tribunal_results::record::FULL_COVERAGE;
 use tribunal_results::text::join;
@@ -181,11 +182,13 @@ fn add_run_gaps(
         None if added.is_empty() => {}
         None => verdicts.push(blank.with_gaps(added)),
     }
+    let compares_replicas = plan.workload.workload == "convergence";
     let forbidden = plan.workload.common_options().forbid_gaps;
     for verdict in verdicts {
         verdict.edit_gaps(|gaps| {
             for gap in gaps {
-                gap.is_required |= forbidden.contains(&gap.kind);
+                gap.is_required |= forbidden.contains(&gap.kind)
+                    || (compares_replicas && gap.subject.as_deref() == Some(UNREAD_FOLLOWERS));
             }
         });
     }

@@ -7,6 +7,7 @@ use tribunal_checkers::custom::ResourceReads;
 use tribunal_checkers::run::obligations::{ObjectReads, ProbeOptions, REPLICA_STUCK};
 use tribunal_checkers::run::recovery::RecoveryPolicy;
 use tribunal_nemesis::FaultRequirement;
+use tribunal_results::verdict::gap::GapKind;
 use tribunal_targets::custom::embedded::holds_client_locks;
 use tribunal_workloads::ReadBackGoal;
 use tribunal_workloads::custom::CustomOptions;
@@ -57,9 +58,14 @@ impl Plan {
         workload.is_some_and(|it| it.judges(&self.workload.own_options()).contains(&checker))
     }
 
-    /// Whether the run reads replicas until they converge, instead of pausing for `settle_ms`.
+    /// Whether the run reads replicas until they converge, instead of pausing for `settle_ms`. An expected
+    /// anomaly may be a loss that comes only late in that pause.
     pub(crate) fn awaits_convergence(&self) -> bool {
-        self.is_judged_by("convergence") && self.read_back_goal().is_some()
+        let forbidden = self.workload.common_options().forbid_gaps;
+        self.is_judged_by("convergence")
+            && self.read_back_goal().is_some()
+            && self.expect.is_empty()
+            && !forbidden.contains(&GapKind::Unchecked)
     }
 
     pub(crate) fn probe_options(&self) -> ProbeOptions {

@@ -1,6 +1,7 @@
 //! Samples the order and timing of random faults from the seed. A *turn* is one occurrence of one
 //! fault, and has its own random stream. A *round* has one turn for each fault of the plan.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -12,6 +13,7 @@ use tokio::time::{Instant, sleep_until};
 use super::NemesisPlan;
 use crate::fault::{Fault, InjectionChooser};
 use crate::lock_mutex;
+use crate::profile::FaultPriority;
 use crate::rng::stream;
 
 /// Maximum retries of a fault that had no effect.
@@ -160,7 +162,7 @@ fn draw_round(
     seed: u64,
     round: u64,
 ) -> Vec<FaultTurn> {
-    let round = round.to_string();
+    let (is_first, round) = (round == 0, round.to_string());
     let mut turns: Vec<FaultTurn> = entries
         .iter()
         .map(|entry| {
@@ -184,7 +186,12 @@ fn draw_round(
             }
         })
         .collect();
-    turns.sort_by_key(|turn| turn.sort_key);
+    // A run with `auto` rarely finishes a round, so its first one begins with the faults that matter most.
+    let priority = |entry: &MixedFault| match is_first && entry.is_from_auto {
+        true => entry.fault.profile().priority,
+        false => FaultPriority::High,
+    };
+    turns.sort_by_key(|turn| (Reverse(priority(&turn.entry)), turn.sort_key));
     turns
 }
 
@@ -215,6 +222,16 @@ mod tests {
             assert_eq!(choices(two.clone(), seed), of_three);
         }
         assert_ne!(choices(two.clone(), 1), choices(two, 2));
+    }
+
+    #[test]
+    fn the_first_round_of_auto_begins_with_the_faults_that_matter_most() {
+        let entry = |name| json!({ "type": name, "chosen_by": "auto" });
+        for seed in 0..20 {
+            let faults = json!(["throttle", "refuse", "partition"].map(entry));
+            let labels = Vec::from_iter(choices(faults, seed).into_iter().map(|it| it.0));
+            assert_eq!(labels[..3], ["partition#0", "refuse#0", "throttle#0"]);
+        }
     }
 
     #[test]

@@ -3,7 +3,7 @@
 
 use rand::{RngExt as _, SeedableRng as _};
 use rand_pcg::Pcg64Mcg;
-use tribunal_results::NodeId;
+use tribunal_results::{NodeId, NodeState};
 use tribunal_targets::custom::command::groups::group_of;
 
 use crate::context::FaultContext;
@@ -42,11 +42,13 @@ fn can_act(fault: &dyn Fault, injection: &Injection, context: &FaultContext) -> 
 /// idle only until one of them leads.
 fn may_be_used((from, to): &(NodeId, NodeId), context: &FaultContext) -> bool {
     let is_alike = |a: &str, b: &str| (a == CLIENTS, group_of(a)) == (b == CLIENTS, group_of(b));
-    let has_completed = |node: &NodeId| context.processes.has_completed(node);
+    let is_gone = |node: &NodeId| {
+        context.processes.has_completed(node) || context.processes.state(node) == NodeState::Died
+    };
     let used = context.fabric.used_links();
     !context.fabric.has_connections()
-        || (!has_completed(from)
-            && !has_completed(to)
+        || (!is_gone(from)
+            && !is_gone(to)
             && used.iter().any(|link| {
                 (is_alike(&link.from, from) && is_alike(&link.to, to))
                     || (is_alike(&link.from, to) && is_alike(&link.to, from))

@@ -121,8 +121,7 @@ impl TypedWorkload for CausalWorkload {
         "writes-follow-reads",
     ];
 
-    /// The checkers of the session guarantees assume one order of each key's writes, too. Without
-    /// that assumption, `causal` implies them.
+    /// The checkers of the session guarantees assume one order of each key's writes, too.
     fn judges(options: &Options) -> &'static [&'static str] {
         if options.convergence {
             Self::CHECKERS

@@ -7,9 +7,12 @@
 use std::hash::{BuildHasher as _, Hash};
 
 use rustc_hash::{FxBuildHasher, FxHashMap, FxHashSet};
-use tribunal_results::{Nanos, RunRecord, Verdict};
+use tribunal_results::{Nanos, Operation, RunRecord, Verdict};
 
-use super::{group_by_object, node_name, settle};
+use super::{
+    ReplicaObservation, ReplicatedObject, added_value, group_by_object, node_name, removed_value,
+    settle,
+};
 use crate::findings::explain::{end_time, format_seconds};
 
 /// Changes that come this soon after an update are the usual lag under load.
@@ -74,6 +77,54 @@ impl ReplicaProgress {
     }
 }
 
+/// Whether a replica has changed in a way that no late update explains: after the object's last update, it
+/// has lost an element that nobody removed, or shown a value or a count that the updates cannot give.
+fn has_moved_away(object: &ReplicatedObject<'_>) -> bool {
+    let updates = || {
+        object
+            .updates
+            .iter()
+            .copied()
+            .filter(|call| !call.is_fail())
+    };
+    let idle_since = updates().map(end_time).max().unwrap_or(0);
+    let removed = FxHashSet::from_iter(updates().filter_map(removed_value));
+    let written = FxHashSet::from_iter(updates().filter_map(added_value));
+    let (mut lowest, mut highest) = (0, 0);
+    for call in updates() {
+        if let Operation::Increment { by, .. } = call.operation {
+            (lowest, highest) = (
+                lowest + i128::from(by.min(0)),
+                highest + i128::from(by.max(0)),
+            );
+        }
+    }
+    let mut previous: FxHashMap<&str, &ReplicaObservation<'_>> = FxHashMap::default();
+    let mut reads = object
+        .reads
+        .iter()
+        .filter(|(call, _)| call.invoked.time >= idle_since);
+    reads.any(|(call, state)| {
+        let earlier = previous.insert(node_name(call), state);
+        earlier.is_some_and(|earlier| {
+            earlier != state
+                && match state {
+                    ReplicaObservation::Value(value) => {
+                        value.is_some_and(|it| !written.contains(it))
+                    }
+                    ReplicaObservation::Count(count) => {
+                        !(lowest..=highest).contains(&i128::from(*count))
+                    }
+                    ReplicaObservation::Set(elements) | ReplicaObservation::List(elements) => {
+                        let kept = FxHashSet::from_iter(elements);
+                        let mut earlier = earlier.elements().iter();
+                        earlier.any(|it| !kept.contains(it) && !removed.contains(it))
+                    }
+                }
+        })
+    })
+}
+
 /// The verdict for a run that gave up waiting while its replicas still advanced; `None` for other records.
 pub(crate) fn judge_unfinished_wait(checker: &str, record: &RunRecord) -> Option<Verdict> {
     let settle = record.assume.settle_ms.saturating_mul(1_000_000);
@@ -83,6 +134,9 @@ pub(crate) fn judge_unfinished_wait(checker: &str, record: &RunRecord) -> Option
     progress.restart(settle::last_heal_time(&record.history).ok()?);
     let mut reads = Vec::new();
     for object in &objects {
+        if has_moved_away(object) {
+            return None;
+        }
         progress.restart(settle::settle_time(object, 0, 0)?);
         reads.extend(&object.reads);
     }

@@ -1,6 +1,6 @@
 //! Verifies `Differ` facts: results that contradict each other or themselves.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashSet};
 
 use tribunal_results::verdict::proof::Fact;
 use tribunal_results::{
@@ -11,9 +11,6 @@ use super::accesses::{Access, CallAccesses, list_accesses};
 use super::facts::FactCheck;
 use super::index::IndexedObject;
 use super::{answers, logs};
-
-/// Reads that come this soon after the last update say nothing about progress.
-const USUAL_LAG: u64 = 500_000_000;
 
 impl FactCheck<'_> {
     pub(super) fn are_results_contradictory(&self, fact: &Fact, calls: &[&Call]) -> bool {
@@ -84,46 +81,6 @@ impl FactCheck<'_> {
             }
         }
         possible_updates(object, read).all(|call| is_done(&call)) && injected == healed
-    }
-
-    /// Whether the run waited for over twice its time limit after the last update and fault, and a node
-    /// still returned something new within the last limit.
-    pub(super) fn are_replicas_advancing(&self) -> bool {
-        let Some(recovery) = self.record.recovery else {
-            return false;
-        };
-        let limit = recovery.max(self.record.assume.settle_ms.saturating_mul(1_000_000));
-        let history = &self.record.history;
-        let end_of = |call: &Call| call.completed.map_or(u64::MAX, |end| end.time);
-        let (updates, reads): (Vec<&Call>, Vec<&Call>) = (history.calls().iter())
-            .filter(|call| !call.is_fail())
-            .partition(|call| call.operation.kind().mutates());
-        let faults = history.fault_events().map(|(time, _)| time);
-        let idle_since = updates
-            .into_iter()
-            .map(end_of)
-            .chain(faults)
-            .max()
-            .unwrap_or(0);
-        let mut reads = Vec::from_iter(reads.into_iter().filter(|read| read.is_ok()));
-        reads.sort_by_key(|read| end_of(read));
-        let end = reads.last().map_or(0, |read| end_of(read));
-        let mut seen: HashMap<_, Vec<_>> = HashMap::new();
-        let mut is_new = |read: &Call| {
-            let accesses = CallAccesses::new(read).reads;
-            let values = accesses.iter().flat_map(|access| access.returned).cloned();
-            let state = (BTreeSet::from_iter(values), answers::counter_value(read));
-            let states = seen
-                .entry((read.node.clone(), read.operation.clone()))
-                .or_default();
-            let is_new = !states.contains(&state);
-            states.extend(is_new.then_some(state));
-            is_new && states.len() > 1
-        };
-        end.saturating_sub(idle_since) > limit.saturating_mul(2)
-            && (reads.into_iter())
-                .filter(|read| read.invoked.time >= idle_since.saturating_add(USUAL_LAG))
-                .any(|read| is_new(read) && end - end_of(read) < limit)
     }
 
     /// Whether two replicas differ in a part that no indeterminate update can have changed.

@@ -292,7 +292,7 @@ impl<'a> AnomalyClaim<'a> {
                 .filter(|call| !call.operation.kind().mutates());
             let are_final = reads.clone().all(|read| check.is_final_read(read));
             refute_unless(
-                are_final && !check.are_replicas_advancing(),
+                are_final,
                 "a read was invoked before the replicas had settled",
             )?;
         }

@@ -27,8 +27,11 @@ impl MissingKinds {
         let is_early = tracker.first_invocation.is_some_and(|start| {
             (start + ASK_DELAY..start + ASK_DELAY + OFFER_TIME).contains(&wait.now)
         });
+        // Skipping would use up the retries of a first read that waits for the system to serve.
+        let has_served = tracker.owed.service.last_answer.is_some();
         let untried = needs.iter().filter(|kind| {
             is_early
+                && has_served
                 && matches!(kind, Write | Add | Increment | Enqueue | Transfer)
                 && !operations.kinds.contains_key(kind.name())
         });

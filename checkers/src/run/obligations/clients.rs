@@ -28,6 +28,8 @@ pub(super) struct Clients {
     failing: BTreeMap<(u64, String), FailingClient>,
     /// Describes the first client that only its replacement has cured.
     stuck: Option<String>,
+    /// The same, if that kept happening. The server may then break every connection after a while.
+    relapse: Option<String>,
 }
 
 #[derive(Debug)]
@@ -57,7 +59,12 @@ impl Clients {
 
     /// Whether a new client must invoke this operation. Clients are replaced after half of the time
     /// that remains until the deadline, since the system may recover late, and break them until then.
-    pub(super) fn is_due_for_replacement(&self, process: u64, operation: &Operation) -> bool {
+    pub(super) fn is_due_for_replacement(
+        &self,
+        process: u64,
+        operation: &Operation,
+        now: Nanos,
+    ) -> bool {
         // The workload would continue a lock or a subscription as a client that does not have it.
         let can_leave = match operation {
             Operation::TryAcquire { .. } | Operation::Request { .. } => true,
@@ -68,14 +75,26 @@ impl Clients {
         };
         let mut streaks = self.failing.iter().filter(|((at, _), _)| *at == process);
         can_leave
-            && streaks.any(|(_, failing)| {
-                let age = failing.streak.span.1.saturating_sub(failing.outage_start);
-                let patience = self.limit.abs_diff(age);
-                failing.streak.duration() >= patience.max(FAILING_MIN.min(self.limit / 2))
+            && streaks.any(|((_, kind), failing)| {
+                // After a pause, one more failure of the old client would seem to prove a long outage.
+                let (start, last) = failing.streak.span;
+                let end = if kind == kind_name(operation) {
+                    now
+                } else {
+                    last
+                };
+                let patience = self
+                    .limit
+                    .abs_diff(end.saturating_sub(failing.outage_start));
+                end.saturating_sub(start) >= patience.max(FAILING_MIN.min(self.limit / 2))
             })
     }
 
     pub(super) fn gap(&self) -> Option<Gap> {
+        if let Some(text) = &self.relapse {
+            let text = format!("{text}; but other clients then got stuck without a new fault");
+            return Some(Gap::new(GapKind::UnprovenObligation, text).required());
+        }
         let gap = Gap::new(GapKind::UnprovenObligation, self.stuck.clone()?);
         let remedy = "check that the client library or the adapter reconnects after an error";
         Some(gap.with_subject("stuck client").with_remedy(remedy))
@@ -137,20 +156,31 @@ impl Obligations for Clients {
     }
 
     fn end_period(&mut self, _: &QuietPeriod) -> Vec<Outage> {
-        let mut failing = std::mem::take(&mut self.failing).into_iter();
-        let stuck = failing.find(|(_, failing)| {
+        let mut stuck = Vec::from_iter(std::mem::take(&mut self.failing));
+        stuck.retain(|(_, failing)| {
             failing.has_successor_worked == Some(true)
                 && failing.streak.duration() >= self.limit / 4
         });
-        if let (None, Some(((process, kind), FailingClient { node, streak, .. }))) =
-            (&self.stuck, stuck)
-        {
-            self.stuck = Some(format!(
-                "client p{process} was not seen to recover: its `{kind}` at {node} failed from {} to {}, and then worked from a newly opened client{}",
-                format_seconds(streak.span.0),
-                format_seconds(streak.span.1),
-                describe_last_error(Some(&streak.last_error)),
-            ));
+        let Some(((process, kind), FailingClient { node, streak, .. })) = stuck
+            .iter()
+            .min_by_key(|(_, failing)| failing.streak.span.1)
+        else {
+            return Vec::new();
+        };
+        let text = format!(
+            "client p{process} was not seen to recover: its `{kind}` at {node} failed from {} to {}, and then worked from a newly opened client{}",
+            format_seconds(streak.span.0),
+            format_seconds(streak.span.1),
+            describe_last_error(Some(&streak.last_error)),
+        );
+        let is_successor = |process: &u64| {
+            let client = self.clients.get(process);
+            client.is_some_and(|client| client.first_invocation > streak.span.1)
+        };
+        if stuck.iter().any(|((process, _), _)| is_successor(process)) {
+            self.relapse.get_or_insert(text);
+        } else {
+            self.stuck.get_or_insert(text);
         }
         Vec::new()
     }

@@ -306,11 +306,11 @@ impl Prober {
     }
 
     /// Whether a newly opened client must invoke this operation, because that of the process may be stuck.
-    pub fn needs_new_client(&self, process: u64, operation: &Operation) -> bool {
+    pub fn needs_new_client(&self, process: u64, operation: &Operation, now: Nanos) -> bool {
         self.tracker
             .owed
             .clients
-            .is_due_for_replacement(process, operation)
+            .is_due_for_replacement(process, operation, now)
     }
 
     /// Since when the run has been waiting for replicas to catch up; `None` if it need not wait.

@@ -30,7 +30,7 @@ pub(super) fn check_final_balances(
     findings: &mut RankedFindings,
 ) -> Result<Option<Gap>, String> {
     let unchecked = |reason: &str| Ok(Some(loss_gap(reason)));
-    // The workload makes these reads, so a run without them has skipped a check that its suite asks for.
+    // The workload makes the final reads, so a run without them has skipped a check that its suite asks for.
     let unread = |reason: &str| Ok(Some(loss_gap(reason).required_if(is_run)));
     let transfers = calls
         .iter()
@@ -46,7 +46,7 @@ pub(super) fn check_final_balances(
         .clone()
         .rfind(|read| tally::effect_deadline(read.call) < first.invoked.index)
     else {
-        return unread("no read preceded the first transfer");
+        return unchecked("no read preceded the first transfer");
     };
     let mut ledger = TransferLedger::default();
     let mut idle_since = Disturbances::new(history).calm_since(Nanos::MAX);

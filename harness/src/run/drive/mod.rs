@@ -310,7 +310,7 @@ impl ClientDriver {
             .routing
             .direct(thread, &probe.operation, Some(probe.node.clone()));
         let is_stuck = probe.process.is_none()
-            && prober.needs_new_client(self.threads.process(thread), &probe.operation);
+            && prober.needs_new_client(self.threads.process(thread), &probe.operation, now);
         self.threads.give_back(thread, has_moved || is_stuck);
         self.threads.take(thread);
         prober.begin_probe(&probe, self.threads.process(thread));
@@ -345,7 +345,7 @@ impl ClientDriver {
         let has_moved = self.routing.direct(*thread, operation, node);
         let process = self.threads.process(*thread);
         let is_stuck = (self.steering.as_ref())
-            .is_some_and(|it| it.prober().needs_new_client(process, operation));
+            .is_some_and(|it| it.prober().needs_new_client(process, operation, now));
         self.threads
             .give_back(*thread, has_moved || has_followed || is_stuck);
     }
