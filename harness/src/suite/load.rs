@@ -288,6 +288,7 @@ static BUILT_IN: &[BuiltInSuite] = suites! {
     "findings/nats-buckets" in "nats/nats-buckets"
     "findings/nats-members" in "nats/nats-members"
     "findings/nats-power-failure" in "nats/nats-power-failure"
+    "findings/nomad-node-id" in "nomad/nomad-node-id"
     "findings/oxigraph-lost-updates" in "oxigraph/oxigraph-lost-updates"
     "findings/patroni-quorum-commit" in "patroni/patroni-quorum-commit"
     "findings/postgres-failover" in "postgres/postgres-failover"
