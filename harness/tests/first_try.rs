@@ -244,3 +244,11 @@ fn a_wrong_result_with_proxies_is_not_lost_by_a_move_to_the_switch() {
     plan["target"]["options"]["env"]["LIES_ONCE"] = json!(run.folder().join("has-lied"));
     assert_output(&execute(&run, &plan), 1, &["never written"]);
 }
+
+#[test]
+fn nodes_that_never_use_the_network_are_a_gap() {
+    let run = Run::new();
+    let mut plan = plan(&run, "refusing");
+    plan["evidence"] = json!({ "faults_of_each": 0 });
+    assert_output(&execute(&run, &plan), 0, &["never talked to each other"]);
+}

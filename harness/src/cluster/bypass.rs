@@ -103,8 +103,8 @@ impl Drop for BypassMonitor {
 
 pub(crate) fn explain_bypass(finding: &str) -> String {
     format!(
-        "{finding}: network faults cannot affect this traffic, so the run proves nothing; make nodes \
-         use the peer addresses that they are given, or set `fabric: switch`"
+        "{finding}: network faults cannot affect this traffic, so the run proves nothing; nodes must \
+         use the peer addresses that they are given, or with `fabric: switch` any port of those hosts"
     )
 }
 

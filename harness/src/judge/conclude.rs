@@ -33,6 +33,9 @@ pub struct ExecutionOutcome {
     /// A port of a node that faults of links could not reach.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unproxied: Option<String>,
+    /// Whether faults of links were planned, but the nodes used none.
+    #[serde(default)]
+    pub are_links_idle: bool,
 }
 
 /// A run whose nodes are paused at the first anomaly.
@@ -163,6 +166,12 @@ fn add_run_gaps(
         gap.with_subject("unproxied port")
             .with_remedy("if nodes use it, set `fabric: switch`")
     }));
+    if execution.are_links_idle {
+        let text =
+            "the nodes never talked to each other over the network, so no fault of links could act";
+        let gap = Gap::new(GapKind::Unchecked, text).with_subject("idle links");
+        added.push(gap.with_remedy("if they use Unix sockets, let them use TCP"));
+    }
     let (info, total) = (evidence.total.info, evidence.total.total());
     if info > total / 2 {
         let text = format!("most operations are indeterminate ({info} of {total})");

@@ -81,6 +81,7 @@ pub(super) fn diagnose(
         None => SetupStage::Working,
     };
     ending.broken_setup = failure.map(|failure| describe_failure(run, failure));
+    ending.are_links_idle = findings.are_links_idle;
     let conflict = nodes.iter().find_map(|node| {
         find_address_conflict(&run.dir.node(node))?;
         Some(format!("{node} finds an address in use"))

@@ -30,6 +30,7 @@ use crate::program::clock::RunClock;
 use crate::program::secrets::mask_secrets;
 use crate::suite::plan::Plan;
 use crate::suite::seed;
+use crate::suite::system_profile::is_peer_link;
 
 const FAULT_QUEUE_MAX: usize = 1024;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -57,6 +58,8 @@ pub(super) struct SetupFindings {
     /// A connection that has bypassed the proxies.
     pub(super) bypass: Option<String>,
     pub(super) udp_port: Option<UnproxiedPort>,
+    /// Whether the plan has faults of links, but no node has talked to another through the fabric.
+    pub(super) are_links_idle: bool,
 }
 
 /// A system whose nodes are ready.
@@ -162,6 +165,8 @@ impl RunResources {
         SetupFindings {
             has_started: self.has_started,
             failure: self.setup_check.as_ref().and_then(|check| check.failure()),
+            are_links_idle: plan.breaks_peer_links()
+                && (self.network.iter()).all(|it| !it.fabric.used_links().iter().any(is_peer_link)),
             udp_port: (self.nodes.as_ref())
                 .filter(|_| plan.fabric == FabricKind::Proxy && plan.breaks_peer_links())
                 .and_then(|(cluster, _)| cluster.find_udp_port()),

@@ -13,6 +13,10 @@ use tribunal_targets::custom::command::groups::group_of;
 /// Fewer operations per second would leave a run without evidence.
 const RATE_MIN: f64 = 15.0;
 
+pub(crate) fn is_peer_link(link: &UsedLink) -> bool {
+    ![&*link.from, &*link.to].contains(&CLIENTS)
+}
+
 /// The group of a node, or "" if it has none.
 pub(crate) fn group_name(node: &str) -> &str {
     group_of(node).unwrap_or_default()
@@ -101,8 +105,7 @@ impl SystemProfile {
     }
 
     pub(crate) fn has_peer_links(&self) -> bool {
-        let is_of_peers = |link: &UsedLink| ![&*link.from, &*link.to].contains(&CLIENTS);
-        self.links.iter().any(is_of_peers)
+        self.links.iter().any(is_peer_link)
     }
 
     /// Whether no node talks to another, and one of them has served none of its clients.

@@ -4,6 +4,7 @@ runs:
   - target: lock-manager
     workload: lock
     nemesis: { faults: [kill, packet-loss] }
+    fabric: proxy
   - target: lock-manager
     workload: lock
     fabric: switch

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep_until};
 use super::NemesisPlan;
 use crate::fault::{Fault, InjectionChooser};
 use crate::lock_mutex;
-use crate::profile::FaultPriority;
+use crate::profile::{FaultClass, FaultPriority};
 use crate::rng::stream;
 
 /// Maximum retries of a fault that had no effect.
@@ -187,9 +187,10 @@ fn draw_round(
         })
         .collect();
     // A run with `auto` rarely finishes a round, so its first one begins with the faults that matter most.
-    let priority = |entry: &MixedFault| match is_first && entry.is_from_auto {
-        true => entry.fault.profile().priority,
-        false => FaultPriority::High,
+    // No other fault stands in for a pause of lock holders.
+    let priority = |entry: &MixedFault| match entry.fault.profile() {
+        it if is_first && entry.is_from_auto => (it.class == FaultClass::ClientPause, it.priority),
+        _ => (false, FaultPriority::High),
     };
     turns.sort_by_key(|turn| (Reverse(priority(&turn.entry)), turn.sort_key));
     turns
@@ -228,9 +229,12 @@ mod tests {
     fn the_first_round_of_auto_begins_with_the_faults_that_matter_most() {
         let entry = |name| json!({ "type": name, "chosen_by": "auto" });
         for seed in 0..20 {
-            let faults = json!(["throttle", "refuse", "partition"].map(entry));
+            let faults = json!(["throttle", "refuse", "partition", "hold"].map(entry));
             let labels = Vec::from_iter(choices(faults, seed).into_iter().map(|it| it.0));
-            assert_eq!(labels[..3], ["partition#0", "refuse#0", "throttle#0"]);
+            assert_eq!(
+                labels[..4],
+                ["hold#0", "partition#0", "refuse#0", "throttle#0"]
+            );
         }
     }
 

@@ -47,6 +47,8 @@ struct FailingClient {
     outage_start: Nanos,
     /// Whether the first such call of a client that was opened after the streak has worked.
     has_successor_worked: Option<bool>,
+    /// A denied lock is worth a new client, but another one may only have been quicker.
+    is_only_denied: bool,
 }
 
 impl Clients {
@@ -145,10 +147,12 @@ impl Obligations for Clients {
                     streak: Streak::new(call.invoked),
                     outage_start,
                     has_successor_worked: None,
+                    is_only_denied: true,
                 });
                 failing.streak.extend(call.invoked, reason);
                 failing.outage_start = failing.outage_start.min(failing.streak.span.0);
                 failing.has_successor_worked = None;
+                failing.is_only_denied &= !matches!(call.attempt, Attempt::Failed(_));
             }
             None => drop(self.failing.remove(&key)),
         }
@@ -159,6 +163,7 @@ impl Obligations for Clients {
         let mut stuck = Vec::from_iter(std::mem::take(&mut self.failing));
         stuck.retain(|(_, failing)| {
             failing.has_successor_worked == Some(true)
+                && !failing.is_only_denied
                 && failing.streak.duration() >= self.limit / 4
         });
         let Some(((process, kind), FailingClient { node, streak, .. })) = stuck

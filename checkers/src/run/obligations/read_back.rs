@@ -32,7 +32,12 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
     )
 }
 
-/// Describes the last read at some node, if it failed with another code than the `usual` ones.
+/// Describes each object whose last read at some node failed with another code than the `usual` ones.
+fn describe_failures(objects: &[&Object], usual: &BTreeSet<&str>) -> Vec<String> {
+    let failures = objects.iter().map(|object| describe_failure(object, usual));
+    failures.flatten().collect()
+}
+
 fn describe_failure(object: &Object, usual: &BTreeSet<&str>) -> Option<String> {
     let is_unusual = |reason: &Reason| !usual.contains(&*reason.code);
     let mut views = object.views.iter();
@@ -56,11 +61,8 @@ pub(super) fn judge(record: &RunRecord, tracker: &ProgressTracker) -> Verdict {
         .filter(|object| object.acknowledged.is_some());
     let (read, unread): (Vec<_>, Vec<_>) =
         written.partition(|object| objects.final_views(object, healed).next().is_some());
-    let refusals = find_follower_refusals(&record.history);
-    let [partly_read, failing] =
-        [(&read, refusals), (&unread, BTreeSet::new())].map(|(objects, usual)| {
-            Vec::from_iter(objects.iter().filter_map(|it| describe_failure(it, &usual)))
-        });
+    let partly_read = describe_failures(&read, &find_follower_refusals(&record.history));
+    let failing = describe_failures(&unread, &BTreeSet::new());
     let read_count = read.len()
         + locks
             .all

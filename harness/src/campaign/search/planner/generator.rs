@@ -192,7 +192,8 @@ impl ScenarioGenerator<'_> {
 
     /// Draws random faults, after each of which the system must recover.
     pub(super) fn draw_sequential(&mut self) -> Scenario {
-        let indices = self.draw_kinds(|_| true);
+        let has_overdue = self.space.kinds.iter().any(FaultKind::is_overdue);
+        let indices = self.draw_kinds(|kind| !has_overdue || kind.is_overdue());
         let (mut nemesis, longest) = self.draw_random_faults(&indices);
         let kinds = Vec::from_iter(indices.iter().map(|index| &self.space.kinds[*index]));
         let has_many_places = kinds

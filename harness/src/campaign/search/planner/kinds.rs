@@ -159,6 +159,11 @@ impl FaultKind {
         self.coverage_label.is_some()
     }
 
+    /// Whether it is a pause of lock holders that no run has tried. No other fault stands in for it.
+    pub(super) fn is_overdue(&self) -> bool {
+        self.class == FaultClass::ClientPause && self.run_count == 0
+    }
+
     /// Whether a schedule can say when the fault strikes, regardless of other faults.
     pub(super) fn is_combinable(&self) -> bool {
         !self.is_aimed() && self.choices.iter().any(|choice| !choice.is_exclusive)

@@ -193,6 +193,9 @@ impl<'a> Planner<'a> {
                 Strategy::AsWritten
             };
         }
+        if space.kinds.iter().any(|kind| kind.is_overdue()) {
+            return Strategy::Sequential;
+        }
         let can_combine = |is_slowdown: bool| {
             let mut kinds = space.kinds.iter().filter(|kind| kind.is_combinable());
             f64::from(
