@@ -1,8 +1,9 @@
 //! Recognizes the errors with which followers refuse reads, in the system's own words.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
-use tribunal_results::{History, Nanos, Outcome};
+use tribunal_results::{History, Nanos, NodeId, Outcome, Scalar};
 
 /// How often a node must refuse an object, and never return it, to be one of its followers.
 const REFUSALS_MIN: usize = 3;
@@ -10,32 +11,67 @@ const REFUSALS_MIN: usize = 3;
 /// These say that a node is down or broken.
 const OUTAGE_CODES: [&str; 3] = ["no-connection", "status-500", "crash"];
 
-/// The codes with which a node kept refusing an object that another node served, before the first fault.
-/// A node that has accepted an update of the object is no follower.
+/// The codes with which a node refused an object that another node served.
+///
+/// A node must do so repeatedly before the first fault. If that time is too short, it must do so after the
+/// last fault, with a code that it gave before the first one, in a system whose objects have one server.
 pub(crate) fn find_follower_refusals(history: &History) -> BTreeSet<&str> {
-    let first_fault = history.fault_events().next();
-    let end = first_fault.map_or(Nanos::MAX, |(time, _)| time);
-    let calls = history.calls().iter();
-    let (mut servers, mut refusals) = (BTreeMap::new(), BTreeMap::new());
-    for call in calls.filter(|call| call.completed.is_some_and(|stamp| stamp.time < end)) {
-        let (key, node) = (call.operation.key(), call.node.as_ref());
-        let servers: &mut BTreeSet<_> = servers.entry(key).or_default();
-        match &call.outcome {
-            Outcome::Ok(_) => drop(servers.insert(node)),
-            Outcome::Fail(reason)
-                if call.operation.is_read_only()
-                    && !servers.is_empty()
-                    && !OUTAGE_CODES.contains(&&*reason.code) =>
-            {
-                *refusals.entry((key, node, &*reason.code)).or_insert(0) += 1;
+    let times = || history.fault_events().map(|(time, _)| time);
+    let before = Answers::collect(history, 0..times().next().unwrap_or(Nanos::MAX));
+    let after = Answers::collect(history, times().last().unwrap_or(Nanos::MAX)..Nanos::MAX);
+    let mut servers = before.servers.values().chain(after.servers.values());
+    let has_one_server = servers.all(|nodes| nodes.len() <= 1);
+    let resumed = (after.find_refusals(1))
+        .filter(|refusal| has_one_server && before.failures.contains(refusal));
+    let routine = before.find_refusals(REFUSALS_MIN).chain(resumed);
+    routine.map(|(_, code)| code).collect()
+}
+
+type Node<'a> = Option<&'a NodeId>;
+
+/// How the nodes answered in one period.
+#[derive(Default)]
+struct Answers<'a> {
+    /// The nodes at which any operation on an object succeeded.
+    servers: BTreeMap<Option<&'a Scalar>, BTreeSet<Node<'a>>>,
+    /// How often a node refused to read an object that had been served, by error code.
+    refusals: BTreeMap<(Option<&'a Scalar>, Node<'a>, &'a str), usize>,
+    /// The error codes of each node, for any operation.
+    failures: BTreeSet<(Node<'a>, &'a str)>,
+}
+
+impl<'a> Answers<'a> {
+    fn collect(history: &'a History, period: Range<Nanos>) -> Self {
+        let mut answers = Self::default();
+        let calls = history.calls().iter();
+        for call in calls.filter(|call| call.completed.is_some_and(|it| period.contains(&it.time)))
+        {
+            let (key, node) = (call.operation.key(), call.node.as_ref());
+            match &call.outcome {
+                Outcome::Ok(_) => drop(answers.servers.entry(key).or_default().insert(node)),
+                Outcome::Fail(reason) if !OUTAGE_CODES.contains(&&*reason.code) => {
+                    answers.failures.insert((node, &reason.code));
+                    let is_served = period.start > 0 || answers.servers.contains_key(&key);
+                    if call.operation.is_read_only() && is_served {
+                        *answers
+                            .refusals
+                            .entry((key, node, &reason.code))
+                            .or_insert(0) += 1;
+                    }
+                }
+                _ => {}
             }
-            _ => {}
         }
+        answers
     }
-    let routine = refusals.into_iter().filter(|((key, node, _), count)| {
-        *count >= REFUSALS_MIN && servers.get(key).is_some_and(|it| !it.contains(node))
-    });
-    routine.map(|((.., code), _)| code).collect()
+
+    /// The nodes that refused an object at least `min` times and never served it, with their codes.
+    fn find_refusals(&self, min: usize) -> impl Iterator<Item = (Node<'a>, &'a str)> {
+        let routine = self.refusals.iter().filter(move |((key, node, _), count)| {
+            **count >= min && self.servers.get(key).is_some_and(|it| !it.contains(node))
+        });
+        routine.map(|((_, node, code), _)| (*node, *code))
+    }
 }
 
 #[cfg(test)]
@@ -50,6 +86,16 @@ mod tests {
         let header = json!({ "format": "tribunal-history", "version": 1, "nodes": ["n1", "n2"] });
         let mut text = format!("{header}\n");
         for (index, (node, code)) in (0..).step_by(2).zip(reads) {
+            if *node == "fault" {
+                for (index, kind, phase) in
+                    [(index, "invoke", "inject"), (index + 1, "info", "injected")]
+                {
+                    let event = json!({ "index": index, "time": index, "process": "nemesis",
+                        "type": kind, "f": "kill", "value": { "id": 0, "phase": phase } });
+                    text += &format!("{event}\n");
+                }
+                continue;
+            }
             let mut event = json!({ "index": index, "time": index, "process": 0, "node": node,
                 "type": "invoke", "f": "read", "key": "k", "value": null });
             text += &format!("{event}\n");
@@ -79,6 +125,20 @@ mod tests {
             &[refused, refused, refused, served],
             &[served, refused, refused, refused, ("n2", "")],
             &[served, down, down, down],
+        ] {
+            assert_eq!(refusals(reads), [""; 0], "{reads:?}");
+        }
+    }
+
+    #[test]
+    fn a_refusal_after_faults_counts_only_if_the_node_refused_before_them() {
+        let (served, refused, fault) = (("n1", ""), ("n2", "not-leader"), ("fault", ""));
+        assert_eq!(refusals(&[refused, fault, refused, served]), ["not-leader"]);
+        for reads in [
+            &[served, fault, served, refused, refused, refused][..],
+            &[refused, fault, served, ("n2", "corrupt")],
+            &[refused, served, ("n2", ""), fault, served, refused],
+            &[refused, fault, refused],
         ] {
             assert_eq!(refusals(reads), [""; 0], "{reads:?}");
         }
