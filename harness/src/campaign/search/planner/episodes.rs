@@ -15,6 +15,8 @@
 //! unsent work, and comes back to other peers. In most runs, episodes follow each other without a pause,
 //! since hidden damage shows only after further failovers. A milder slowdown may affect all nodes.
 
+use std::time::Duration;
+
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 use tribunal_nemesis::profile::{FaultClass, FaultScope};
@@ -36,7 +38,9 @@ const ACTION_PERIOD: (f64, f64) = (0.1, 0.5);
 pub(super) struct EpisodeGenerator<'a> {
     pub(super) space: &'a ScenarioSpace<'a>,
     pub(super) sampler: &'a mut Sampler,
-    /// How long the load lasts.
+    /// How long the load runs before the system accepts writes.
+    pub(super) start: Duration,
+    /// How long the load lasts from then on.
     pub(super) time: f64,
     /// How long a fault may last.
     pub(super) horizon: f64,
@@ -82,10 +86,16 @@ impl<'a> EpisodeGenerator<'a> {
                 (kind.class, kind.scope) == (FaultClass::Slowdown, FaultScope::Links)
             });
         let choice = self.draw_choice(kinds.max_by_key(|kind| kind.priority)?)?;
-        Some(step(
-            self.draw_fault(choice, (&Victim::All, "both")),
-            (WARM_UP, self.time),
-        ))
+        let fault = self.draw_fault(choice, (&Victim::All, "both"));
+        Some(self.postpone(step(fault, (WARM_UP, self.time))))
+    }
+
+    /// Moves a step past the time in which a new cluster accepts no writes, as before its first election.
+    fn postpone(&self, mut step: ScheduleStep) -> ScheduleStep {
+        if let StepStart::At(start) = &mut step.start {
+            start.0 += self.start;
+        }
+        step
     }
 
     /// Draws slowdowns, and one kind of fault for each of `classes`.
@@ -139,7 +149,7 @@ impl<'a> EpisodeGenerator<'a> {
         {
             steps.extend(self.strike_new_leaders(kind));
         }
-        steps
+        steps.into_iter().map(|step| self.postpone(step)).collect()
     }
 
     fn draw_fault(&mut self, choice: &FaultChoice, aim: (&Victim, &str)) -> FaultPlan {

@@ -4,6 +4,8 @@
 //! what another broke. So each run has only a few kinds of faults, and a load and a shape of its own
 //! (Groce et al., "Swarm Testing", ISSTA 2012).
 
+use std::time::Duration;
+
 use serde_json::{Map, Value as Json, json};
 use tribunal_nemesis::profile::{FaultClass, FaultPriority, FaultScope};
 use tribunal_nemesis::schedule::{DisruptionBudget, NemesisPlan};
@@ -179,13 +181,15 @@ impl ScenarioGenerator<'_> {
             .failovers
             .median()
             .filter(|_| !self.sampler.one_in("slow terms", 4));
+        let start = Duration::from_millis((1000.0 * self.space.warm_up.min(time / 2.0)) as u64);
         EpisodeGenerator {
             timeout: failover
                 .unwrap_or(f64::MAX)
                 .min(self.space.original.timeout.0.as_secs_f64()),
             space: &self.space,
             sampler: &mut self.sampler,
-            time,
+            start,
+            time: time - start.as_secs_f64(),
             horizon: failover.map_or(horizon, |time| (8.0 * time).min(horizon)),
         }
     }
