@@ -190,14 +190,18 @@ runs:
     workload: mutex
     nodes: 3
 
-  # Nodes that keep their own value never converge.
+  # Nodes that keep their own value never converge. Replicas have `recovery` to make progress.
   - target: { type: eventual-kv, bug: keep-mine }
     workload: convergence
+    time: 2s
+    recovery: 2s
 
   # After a node is killed, its peers no longer gossip with it. It is always the same node: if each were
   # killed once, all would forget which peers they had given up on.
   - target: { type: eventual-kv, bug: no-gossip-after-heal }
     workload: convergence
+    time: 2s
+    recovery: 2s
     nodes: 3
     nemesis:
       faults: [{ type: kill, nodes: [n1] }]
