@@ -252,3 +252,11 @@ fn nodes_that_never_use_the_network_are_a_gap() {
     plan["evidence"] = json!({ "faults_of_each": 0 });
     assert_output(&execute(&run, &plan), 0, &["never talked to each other"]);
 }
+
+#[test]
+fn replicas_that_talk_over_unix_sockets_cannot_pass() {
+    let run = Run::new();
+    let mut plan = plan(&run, "unix");
+    plan["evidence"] = json!({ "faults_of_each": 0 });
+    assert_output(&execute(&run, &plan), 70, &["over a Unix socket"]);
+}

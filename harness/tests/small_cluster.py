@@ -30,6 +30,11 @@ def forward(key, value):
     if mode == "announced":
         with open(os.environ["ANNOUNCEMENT"]) as file:
             primary[:] = [file.read()]
+    if mode == "unix":
+        with socket.socket(socket.AF_UNIX) as stream:
+            stream.connect(os.environ["ANNOUNCEMENT"])
+            stream.send(key.encode() + b" " + value)
+            return stream.recv(999)
     peer, peer_port = primary[0].split(":")
     if mode == "udp":
         with socket.socket(type=socket.SOCK_DGRAM) as udp:
@@ -89,6 +94,14 @@ def serve_datagrams(udp):
         udp.sendto(apply(key.decode(), value), sender)
 
 
+def serve_unix(listener):
+    while True:
+        with listener.accept()[0] as stream:
+            key, value = stream.recv(999).split(b" ")
+            stream.send(apply(key.decode(), value))
+            stream.recv(1)
+
+
 if mode == "import-error":
     raise ImportError("no module named storage")
 if mode == "announced" and name == "n1":
@@ -100,6 +113,11 @@ if mode == "udp":
     datagrams = socket.socket(type=socket.SOCK_DGRAM)
     datagrams.bind((host, int(port)))
     threading.Thread(target=serve_datagrams, args=[datagrams], daemon=True).start()
+if mode == "unix" and name == "n1":
+    if os.path.exists(os.environ["ANNOUNCEMENT"]):
+        os.remove(os.environ["ANNOUNCEMENT"])
+    listener = socket.create_server(os.environ["ANNOUNCEMENT"], family=socket.AF_UNIX)
+    threading.Thread(target=serve_unix, args=[listener], daemon=True).start()
 if OFFSET or mode == "admin-port":
     threading.Thread(target=Server((host, int(port) + (OFFSET or 9000)), Handler).serve_forever, daemon=True).start()
 Server((host, int(port)), Handler).serve_forever()

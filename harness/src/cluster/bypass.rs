@@ -32,7 +32,7 @@ const CLOSE_SEARCH_INTERVAL: Duration = Duration::from_millis(20);
 /// The state of the searches of one run.
 struct BypassSearch {
     cluster: Arc<Cluster>,
-    /// The proxies, if the run has faults of links.
+    /// The fabric, if the run has faults of links.
     faulty_links: Option<Arc<Fabric>>,
     /// The connections on each link from a node that has completed, when it had just done so.
     final_counts: Mutex<BTreeMap<(NodeId, NodeId), u64>>,
@@ -54,7 +54,7 @@ impl BypassMonitor {
         let fabric = cluster.context.fabric.clone();
         let search = Arc::new(BypassSearch {
             cluster: Arc::clone(cluster),
-            faulty_links: fabric.filter(|it| has_link_faults && it.kind() == FabricKind::Proxy),
+            faulty_links: fabric.filter(|_| has_link_faults),
             final_counts: Mutex::default(),
             finding: Mutex::default(),
         });
@@ -129,7 +129,12 @@ impl BypassSearch {
 
     /// Finds a connection from one node to another that does not use the link between the two.
     fn find_between_nodes(&self, processes: &NodeProcesses) -> Option<String> {
-        let (fabric, table) = (self.faulty_links.as_ref()?, SocketTable::capture(processes));
+        #[cfg(target_os = "linux")]
+        if let Some(connection) = super::unix_sockets::find_unix_connection(processes) {
+            return Some(connection);
+        }
+        let fabric = (self.faulty_links.as_ref()).filter(|it| it.kind() == FabricKind::Proxy)?;
+        let table = SocketTable::capture(processes);
         let listeners = table.listeners();
         let mut open = table
             .sockets

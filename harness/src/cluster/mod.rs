@@ -14,7 +14,7 @@
 //! | [`guard`] | kills every node if the controller ends |
 //! | [`addresses`] | reserves loopback addresses |
 //! | `ownership` | which run and node a process belongs to; processes of killed runs |
-//! | `bypass`, `traffic` | find the connections and ports that bypass the proxies |
+//! | `bypass`, `traffic`, `unix_sockets` | find the connections and ports that bypass the proxies |
 //! | `pending_heals` | records the heal commands that a killed run would leave undone |
 //! | `starvation` | measures how long nodes waited for a CPU |
 //! | `mount` | mounts a FUSE layer for disk faults over a node's files |
@@ -56,6 +56,8 @@ mod startup;
 mod starvation;
 mod trace_stops;
 mod traffic;
+#[cfg(target_os = "linux")]
+mod unix_sockets;
 mod vdso;
 
 pub use self::addresses::{AddressBlock, AddressLayout, NODES_MAX};

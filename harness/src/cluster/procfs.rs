@@ -318,15 +318,19 @@ pub(super) fn connections_to(addresses: &[SocketAddr]) -> Vec<(SocketAddr, u64)>
     found.into_iter().collect()
 }
 
-pub(super) fn socket_inodes(pid: u32) -> HashSet<u64> {
+/// The descriptor and the inode of each socket of a process.
+pub(super) fn open_sockets(pid: u32) -> impl Iterator<Item = (i32, u64)> {
     let open = fs::read_dir(format!("/proc/{pid}/fd"));
-    let links = open.into_iter().flatten().flatten();
-    let targets = links.filter_map(|entry| fs::read_link(entry.path()).ok());
-    let socket = |target: std::path::PathBuf| match target.to_str()?.parse() {
-        Ok(FDTarget::Socket(inode)) => Some(inode),
-        _ => None,
-    };
-    targets.filter_map(socket).collect()
+    open.into_iter().flatten().flatten().filter_map(|entry| {
+        match fs::read_link(entry.path()).ok()?.to_str()?.parse() {
+            Ok(FDTarget::Socket(inode)) => Some((entry.file_name().to_str()?.parse().ok()?, inode)),
+            _ => None,
+        }
+    })
+}
+
+pub(super) fn socket_inodes(pid: u32) -> HashSet<u64> {
+    open_sockets(pid).map(|(_, inode)| inode).collect()
 }
 
 pub(super) fn has_socket(pid: u32, inode: u64) -> bool {
