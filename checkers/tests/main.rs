@@ -48,6 +48,7 @@ mod lock_model;
 mod locks;
 mod locks_random;
 mod logs;
+mod majority;
 mod model_oracle;
 mod models;
 mod normal;

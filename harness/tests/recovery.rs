@@ -147,6 +147,55 @@ fn a_call_that_hangs_is_mentioned_or_on_request_a_violation() {
     );
 }
 
+fn majority_suite(target: &str, is_demanded: bool, fault: &str, recovery: &str) -> String {
+    format!(
+        r#"
+runs:
+  - target: {target}
+    workload: {{ type: register, liveness: {{ majority: {is_demanded} }} }}
+    nodes: 3
+    clients: 3
+    time: 3s
+    ready: 60s
+    recovery: {recovery}
+    evidence: {{ ok_operations: 1, cross_observations: 0, concurrency: 1 }}
+    nemesis: {{ faults: [{fault}], quiet: 500ms, hold: 800ms }}
+"#
+    )
+}
+
+#[test]
+fn a_heal_does_not_hide_that_the_majority_has_stalled() {
+    let store = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/needs_all_peers.py");
+    for (is_demanded, code, expected) in [(true, 1, "served nothing"), (false, 0, "nothing wrong")]
+    {
+        let suite = |run: &Run, recovery: &str| {
+            let folder = run.out();
+            let target = format!(
+                r#"
+      type: command
+      options:
+        command: [python3, {store}, {folder}, "{{{{node.id}}}}", "{{{{node.host}}}}", "{{{{node.port}}}}", "{{{{peers}}}}"]
+        client: {{ adapter: [python3, {store}, {folder}], operations: [read, write] }}"#
+            );
+            majority_suite(
+                &target,
+                is_demanded,
+                "{ type: partition, shape: one }",
+                recovery,
+            )
+        };
+        assert_recovery_result(suite, code, &[expected]);
+    }
+}
+
+#[test]
+fn the_majority_of_raft_serves_without_its_leader() {
+    let faults = "{ type: kill, nodes: leader }, { type: partition, shape: primaries }";
+    let suite = |_: &Run, recovery: &str| majority_suite("raft-kv", true, faults, recovery);
+    assert_recovery_result(suite, 0, &["nothing wrong"]);
+}
+
 /// Runs `forgetful_server.py`, and kills it once after 30 successes of `trigger`.
 fn assert_forgetful(
     defect: &str,

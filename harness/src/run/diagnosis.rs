@@ -34,6 +34,10 @@ impl ProgressSource for WorkingSystem {
             || self.obligations.delays_next_fault(waited)
     }
 
+    fn delays_heal(&self, fault: u64, waited: Duration) -> bool {
+        self.obligations.delays_heal(fault, waited)
+    }
+
     fn has_due_points(&self, label: &str) -> bool {
         self.obligations.has_due_points(label)
     }

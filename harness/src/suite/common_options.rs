@@ -49,13 +49,16 @@ pub(crate) struct Bursts {
 #[serde(
     default,
     deny_unknown_fields,
-    expecting = "a mapping with `progress` or `calls_return`"
+    expecting = "a mapping with `progress`, `calls_return` or `majority`"
 )]
 pub(crate) struct Liveness {
     /// Whether everything that worked before a fault must work again after it.
     pub(crate) progress: bool,
     /// Whether every call must return.
     pub(crate) calls_return: bool,
+    /// Whether the connected majority must serve within `recovery` while only a minority is down or
+    /// cut off.
+    pub(crate) majority: bool,
 }
 
 impl Default for Liveness {
@@ -63,6 +66,7 @@ impl Default for Liveness {
         Self {
             progress: true,
             calls_return: false,
+            majority: false,
         }
     }
 }

@@ -7,7 +7,9 @@ use tribunal_checkers::custom::ResourceReads;
 use tribunal_checkers::run::obligations::{ObjectReads, ProbeOptions, REPLICA_STUCK};
 use tribunal_checkers::run::recovery::RecoveryPolicy;
 use tribunal_nemesis::FaultRequirement;
+use tribunal_results::NodeId;
 use tribunal_results::verdict::gap::GapKind;
+use tribunal_targets::TopologyShape;
 use tribunal_targets::custom::embedded::holds_client_locks;
 use tribunal_workloads::ReadBackGoal;
 use tribunal_workloads::custom::CustomOptions;
@@ -50,7 +52,16 @@ impl Plan {
                 .routes
                 .insert(operation.to_owned(), nodes_of_group(self, group));
         }
+        policy.majority_of = liveness.majority.then(|| self.replicas());
         policy
+    }
+
+    /// The nodes of which any majority can serve; none if some do not vote, or lack a direct link.
+    fn replicas(&self) -> Vec<NodeId> {
+        if self.topology.shape != TopologyShape::Mesh || !self.target.options["members"].is_null() {
+            return Vec::new();
+        }
+        node_names(self).into_iter().map(NodeId::from).collect()
     }
 
     fn is_judged_by(&self, checker: &str) -> bool {

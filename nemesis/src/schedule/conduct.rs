@@ -393,8 +393,9 @@ impl NemesisRunner {
         let required = fault.required_time(injection, &self.context);
         let (hold_min, extension) = required.unwrap_or_default();
         self.triggers.timeline.extend_workload(extension);
+        let random_fault = (id >= self.plan.schedule.len() as u64).then_some(id);
         tokio::select! {
-            () = sleep(hold.max(hold_min)) => {}
+            () = self.triggers.wait_for_heal(hold.max(hold_min), random_fault) => {}
             () = self.admission.wait_for_preemption(id) => {}
             () = self.triggers.wait_for_suspension() => {}
         }

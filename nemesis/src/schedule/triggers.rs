@@ -20,6 +20,13 @@ pub trait ProgressSource: std::fmt::Debug + Send + Sync {
     /// Whether the next random fault should go on waiting, after it has waited for this long.
     fn delays_next_fault(&self, waited: Duration) -> bool;
 
+    /// Whether the random fault with this id should stay active, after it has outlasted its hold by
+    /// this long.
+    #[doc(hidden)]
+    fn delays_heal(&self, _fault: u64, _waited: Duration) -> bool {
+        false
+    }
+
     /// Whether the aimed fault with this coverage label has recurring points that are not covered.
     #[doc(hidden)]
     fn has_due_points(&self, _label: &str) -> bool {
@@ -127,6 +134,18 @@ impl StepTriggers {
         };
         let since = Instant::now();
         while self.quiet.borrow().active_faults == 0 && source.delays_next_fault(since.elapsed()) {
+            sleep(PROGRESS_POLL_INTERVAL).await;
+        }
+    }
+
+    /// Waits for `hold`. A random fault then stays active for as long as its heal could hide a stall.
+    pub(super) async fn wait_for_heal(&self, hold: Duration, random_fault: Option<u64>) {
+        sleep(hold).await;
+        let Some((source, fault)) = self.progress.get().zip(random_fault) else {
+            return;
+        };
+        let since = Instant::now();
+        while source.delays_heal(fault, since.elapsed()) {
             sleep(PROGRESS_POLL_INTERVAL).await;
         }
     }

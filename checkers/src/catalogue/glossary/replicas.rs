@@ -126,8 +126,9 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
     AnomalyEntry {
         name: "not-serving",
         what: "The system, one kind of operation, or background work stood still for longer than \
-               allowed, although no fault was active and all nodes were ready. This is a liveness \
-               failure, not a wrong result.",
+               allowed, although no fault was active and all nodes were ready. With \
+               `liveness: { majority: true }`, it also reports a connected majority that served \
+               nothing during a fault. This is a liveness failure, not a wrong result.",
         cause: "Elections that never end; a lock or transaction that is never released; \
                 connections that are not re-established; a store that stays read-only. If the \
                 system needs an operator, give the workload `liveness: { progress: false }`.",

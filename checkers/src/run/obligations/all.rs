@@ -6,6 +6,7 @@ use super::background::BackgroundWork;
 use super::calls::Calls;
 use super::clients::Clients;
 use super::locks::Locks;
+use super::majority::Majority;
 use super::objects::Objects;
 use super::obligation::{CompletedCall, Obligations};
 use super::operations::Operations;
@@ -21,6 +22,7 @@ pub(super) struct AllObligations {
     pub(super) locks: Locks,
     pub(super) replicas: Replicas,
     pub(super) clients: Clients,
+    pub(super) majority: Option<Majority>,
     background: Option<BackgroundWork>,
     calls: Calls,
 }
@@ -35,6 +37,7 @@ impl AllObligations {
             locks: Locks::new(Arc::clone(policy)),
             replicas: Replicas::new(policy.limit),
             clients: Clients::new(policy.limit),
+            majority: Majority::new(policy),
             background: catch_up.map(BackgroundWork::new),
             calls: Calls(Arc::clone(policy)),
         }
@@ -52,6 +55,7 @@ impl AllObligations {
         ];
         all.into_iter()
             .chain(self.background.as_ref().map(|work| work as _))
+            .chain(self.majority.as_ref().map(|majority| majority as _))
     }
 
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut dyn Obligations> {
@@ -66,6 +70,7 @@ impl AllObligations {
         ];
         all.into_iter()
             .chain(self.background.as_mut().map(|work| work as _))
+            .chain(self.majority.as_mut().map(|majority| majority as _))
     }
 
     /// Adds what one kind of obligation must know from another.

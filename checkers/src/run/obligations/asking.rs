@@ -59,6 +59,9 @@ impl ProgressTracker {
     /// The node to which this operation should go instead of its client's node, if any. The leader may
     /// have moved to a node that gets no such operations.
     pub fn find_detour(&self, operation: &Operation, now: Nanos) -> Option<&NodeId> {
+        if let Some(majority) = self.owed.majority.as_ref().filter(|it| it.has_window()) {
+            return majority.find_detour(operation, now);
+        }
         self.owed
             .operations
             .kinds

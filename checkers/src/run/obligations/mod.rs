@@ -1,4 +1,5 @@
-//! Obligations: what a system owes its clients whenever no fault is active.
+//! Obligations: what a system owes its clients whenever no fault is active, and on request while
+//! faults affect only a minority.
 //!
 //! An obligation has a subject, a probe, a condition and a deadline. While its probes miss the condition,
 //! it has an *outage*. An outage that outlasts the deadline within a *quiet period* is a violation.
@@ -14,6 +15,7 @@
 //! | `replicas` | each replica | its status | it advances while it is behind |
 //! | `clients` | each client | the workload | it works again; a gap if only a new client does |
 //! | `calls` | each call | the workload | it returns |
+//! | `majority`, `connectivity` | the connected majority, during faults | the workload | it acknowledges an update |
 //!
 //! A new kind is one `impl Obligations`, and an entry in `all`. One `tracker` follows them all. During a
 //! run, the `prober` tells the nemesis when to wait, and clients which `probes` to send, what it is
@@ -30,10 +32,12 @@ mod background;
 mod calls;
 mod claims;
 mod clients;
+mod connectivity;
 pub mod durability;
 mod ledger;
 mod lock_probes;
 mod locks;
+mod majority;
 mod nodes;
 mod objects;
 mod obligation;

@@ -1,4 +1,4 @@
-//! The time for which an obligation was not met in a quiet period.
+//! The time for which an obligation was not met.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,12 +29,16 @@ pub(super) enum Subject {
     /// The same, if the workload's own checker compares the nodes at the end.
     Convergence,
     Replica,
+    /// The connected majority, while faults are active.
+    Majority,
 }
 
 impl Subject {
     pub(super) const fn checker(self) -> &'static str {
         match self {
-            Self::System | Self::Call | Self::Operation | Self::Convergence => "recovery",
+            Self::System | Self::Call | Self::Operation | Self::Convergence | Self::Majority => {
+                "recovery"
+            }
             Self::Object => "read-back",
             Self::Content => "durability",
             Self::Replica => "replica-progress",
@@ -43,7 +47,7 @@ impl Subject {
 
     const fn anomaly(self) -> &'static str {
         match self {
-            Self::System | Self::Operation | Self::Convergence => NOT_SERVING,
+            Self::System | Self::Operation | Self::Convergence | Self::Majority => NOT_SERVING,
             Self::Call => Reason::NEVER_RETURNED,
             Self::Object => "unreadable",
             Self::Content => "never-visible",
@@ -117,7 +121,10 @@ impl Outage {
             from = format_seconds(self.span.0),
             to = format_seconds(self.span.1),
             limit = format_seconds(self.limit),
-            start = self.period.describe_start(),
+            start = match self.subject {
+                Subject::Majority => "only a minority was down or cut off".to_owned(),
+                _ => self.period.describe_start(),
+            },
             error = describe_last_error(self.last_error.as_ref()),
         )
     }
@@ -136,7 +143,11 @@ impl Outage {
         if self.subject != Subject::Content {
             facts.push("This is a liveness failure, not a wrong result.".to_owned());
         }
-        facts.push("No fault was active in that time, and every node was ready.".to_owned());
+        let conditions = match self.subject {
+            Subject::Majority => "Its nodes were ready, and reached each other and the clients.",
+            _ => "No fault was active in that time, and every node was ready.",
+        };
+        facts.push(conditions.to_owned());
         if matches!(self.subject, Subject::System | Subject::Operation) {
             let is_within =
                 |call: &&Call| call.invoked.time >= self.span.0 && end_time(call) <= self.span.1;

@@ -58,6 +58,9 @@ pub struct RecoveryPolicy {
     /// What is known about locks and semaphores.
     #[doc(hidden)]
     pub locks: LockTerms,
+    /// The replicas, if a connected majority of them must serve during faults.
+    #[doc(hidden)]
+    pub majority_of: Option<Vec<NodeId>>,
 }
 
 /// How locks and semaphores are held.
@@ -116,6 +119,7 @@ impl RecoveryPolicy {
                 clients_may_renew: false,
                 end_with_nodes: false,
             },
+            majority_of: None,
         }
     }
 

@@ -231,8 +231,24 @@ impl Prober {
 
     /// Whether only the operations of the workload can show that the system has recovered.
     pub fn needs_load(&self, now: Nanos) -> bool {
-        !self.tracker.disruptions.has_active_fault()
-            && self.is_recovering(Waiter::NextFault, 0, now)
+        if self.tracker.disruptions.has_active_fault() {
+            return (self.tracker.owed.majority.as_ref()).is_some_and(|it| it.has_window());
+        }
+        self.is_recovering(Waiter::NextFault, 0, now)
+    }
+
+    /// Whether the suite demands a serving majority, and the effects of this injected fault are not
+    /// recorded yet.
+    pub fn awaits_fault_events(&self, fault: u64) -> bool {
+        (self.tracker.owed.majority.as_ref()).is_some_and(|it| !it.has_observed(fault))
+    }
+
+    /// Whether the faults that were due to end at `since` must stay active, because a heal could hide
+    /// that the connected majority has stalled.
+    pub fn awaits_majority(&self, since: Nanos, now: Nanos) -> bool {
+        let majority = self.tracker.owed.majority.as_ref();
+        majority.is_some_and(|it| it.is_awaited_since(since, now, &self.tracker.stalls))
+            && !self.is_decided()
     }
 
     /// Whether `waiter`, which has been waiting since `since`, must go on waiting for an obligation.
@@ -307,10 +323,10 @@ impl Prober {
 
     /// Whether a newly opened client must invoke this operation, because that of the process may be stuck.
     pub fn needs_new_client(&self, process: u64, operation: &Operation, now: Nanos) -> bool {
-        self.tracker
-            .owed
-            .clients
-            .is_due_for_replacement(process, operation, now)
+        let owed = &self.tracker.owed;
+        owed.clients.is_due_for_replacement(process, operation, now)
+            || (owed.majority.as_ref())
+                .is_some_and(|it| it.is_client_stuck(process, operation, now))
     }
 
     /// Since when the run has been waiting for replicas to catch up; `None` if it need not wait.

@@ -97,7 +97,8 @@ pub(super) fn judge(record: &RunRecord, tracker: &ProgressTracker) -> Verdict {
     let verdict = verdict.with_gaps(
         find_interrupted_outage(tracker)
             .into_iter()
-            .chain(tracker.owed.clients.gap()),
+            .chain(tracker.owed.clients.gap())
+            .chain((tracker.owed.majority.as_ref()).and_then(|it| it.find_gap(&tracker.stalls))),
     );
     match tracker.owed.service.first_latency {
         Some(latency) => verdict.figure("first-answer-ms", latency / MILLISECOND),

@@ -39,6 +39,7 @@ pub struct ProgressTracker {
 
 enum RecordedEvent<'h> {
     Fault(&'h FaultEvent),
+    SkippedFault(&'h FaultEvent),
     Node(&'h NodeEvent),
     Replicas(&'h ReplicaRound),
     Invocation(&'h Call),
@@ -100,6 +101,7 @@ impl ProgressTracker {
             match event {
                 RecordedEvent::Replicas(round) => tracker.observe_replicas(round),
                 RecordedEvent::Fault(event) => tracker.observe_fault(time, event),
+                RecordedEvent::SkippedFault(event) => tracker.update_majority(time, event),
                 RecordedEvent::Node(event) => tracker.observe_node(time, event),
                 RecordedEvent::Invocation(call) => {
                     tracker.observe_invocation(
@@ -123,8 +125,15 @@ impl ProgressTracker {
                 }
             }
         }
-        tracker.end_period(None);
+        tracker.finish(history.end().map_or(0, |end| end.time));
         tracker
+    }
+
+    fn finish(&mut self, time: Nanos) {
+        self.end_period(None);
+        if let Some(majority) = &mut self.owed.majority {
+            self.outages.extend(majority.finish(time));
+        }
     }
 
     /// Records the next event.
@@ -170,8 +179,15 @@ impl ProgressTracker {
         self.owed
             .iter_mut()
             .for_each(|kind| kind.observe_fault(event, since));
+        self.update_majority(time, event);
         self.disruptions.observe_fault(time, event);
         self.update_period(time);
+    }
+
+    fn update_majority(&mut self, time: Nanos, event: &FaultEvent) {
+        if let Some(majority) = &mut self.owed.majority {
+            majority.observe_fault_at(time, event);
+        }
     }
 
     fn observe_node(&mut self, time: Nanos, event: &NodeEvent) {
@@ -345,11 +361,15 @@ fn merge_events<'h>(
         .fault_events()
         .filter(|(_, event)| event.skipped.is_some());
     let skipped: BTreeSet<u64> = skipped.map(|(_, event)| event.id).collect();
-    let faults = history
+    let mut events: Vec<_> = history
         .fault_events()
-        .filter(|(_, event)| !skipped.contains(&event.id));
-    let mut events: Vec<_> = faults
-        .map(|(time, event)| (time, 0, RecordedEvent::Fault(event)))
+        .map(|(time, event)| {
+            if skipped.contains(&event.id) {
+                (time, 0, RecordedEvent::SkippedFault(event))
+            } else {
+                (time, 0, RecordedEvent::Fault(event))
+            }
+        })
         .collect();
     events.extend(
         history

@@ -5,14 +5,14 @@
 //! outstanding operation whose kind has never succeeded.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use tokio::time::sleep;
 use tribunal_checkers::run::recovery::Waiter;
 use tribunal_nemesis::schedule::{CoverageGoal, ProgressSource};
-use tribunal_results::HistoryEvent;
 use tribunal_results::history::points::CoverageTracker;
+use tribunal_results::{HistoryEvent, Nanos};
 
 use super::evidence::EvidenceTracker;
 use crate::cluster::Cluster;
@@ -26,6 +26,8 @@ use crate::suite::plan::Plan;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the next fault waits for any operation to succeed after an aimed one.
 const OBSERVATION_WAIT: Duration = Duration::from_secs(1);
+/// How long a heal waits for the events of its own injection, which other tasks record.
+const RECORDING_WAIT: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(in crate::run) struct ObligationMonitor {
@@ -36,6 +38,7 @@ pub(in crate::run) struct ObligationMonitor {
     pub(super) clock: RunClock,
     pub(super) wait_max: Duration,
     is_main_phase: AtomicBool,
+    overtime_start: OnceLock<Nanos>,
 }
 
 impl ObligationMonitor {
@@ -48,6 +51,7 @@ impl ObligationMonitor {
             clock,
             wait_max: plan.recovery_wait_max(),
             is_main_phase: AtomicBool::new(true),
+            overtime_start: OnceLock::new(),
         })
     }
 
@@ -71,8 +75,14 @@ impl ObligationMonitor {
         if prober.is_decided() || !self.is_main_phase.load(Ordering::Relaxed) {
             return Duration::ZERO;
         }
-        let overtime = evidence.poll_overtime(self.clock.now());
+        let now = self.clock.now();
+        let overtime = evidence.poll_overtime(now);
         prober.read_each_write(evidence.is_making_up());
+        // The end of the workload heals all faults.
+        let since = *self.overtime_start.get_or_init(|| now);
+        if prober.awaits_majority(since, now) {
+            return overtime.max(self.wait_max);
+        }
         overtime
     }
 
@@ -151,6 +161,13 @@ impl ProgressSource for ObligationMonitor {
         is_making_up
             || self.poll_wait(Waiter::NextFault, waited)
             || (waited < OBSERVATION_WAIT && lock(&self.coverage).has_unobserved_strike())
+    }
+
+    fn delays_heal(&self, fault: u64, waited: Duration) -> bool {
+        let (prober, now) = (self.steering.prober(), self.clock.now());
+        let since = now.saturating_sub(nanos(waited));
+        (waited < RECORDING_WAIT && prober.awaits_fault_events(fault))
+            || (waited < self.wait_max && prober.awaits_majority(since, now))
     }
 
     fn has_due_points(&self, label: &str) -> bool {

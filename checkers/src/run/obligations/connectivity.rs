@@ -1,0 +1,131 @@
+//! Finds the *connected majority*: the replicas that the active faults leave able to serve.
+//!
+//! This errs on the side of finding none, since a majority is blamed if it does not serve.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tribunal_results::history::fault::SelfExit;
+use tribunal_results::{FaultEvent, FaultPhase, NodeEvent, NodeId, NodeState};
+
+/// The faults that only stop nodes. The states of the nodes show where they took effect.
+const STOPPING_FAULTS: [&str; 3] = ["kill", "terminate", "pause"];
+const PARTITION: &str = "partition";
+/// The faults after whose heal a running node may have no vote.
+const LASTING_FAULTS: [&str; 7] = [
+    "add-node",
+    "remove-node",
+    "replace-node",
+    "wipe",
+    "tear",
+    "truncate",
+    "bit-flip",
+];
+
+/// The state of nodes and links, after the events so far.
+#[derive(Debug)]
+pub(super) struct Connectivity {
+    nodes: BTreeMap<NodeId, NodeState>,
+    /// The last event of each fault that is not healed.
+    faults: BTreeMap<u64, FaultEvent>,
+    has_lasting_damage: bool,
+}
+
+fn group_of(node: &str) -> Option<&str> {
+    node.rsplit_once('.').map(|(group, _)| group)
+}
+
+fn is_injected(fault: &FaultEvent) -> bool {
+    fault.phase == FaultPhase::Injected && fault.skipped.is_none()
+}
+
+impl Connectivity {
+    pub(super) fn new(replicas: &[NodeId]) -> Self {
+        let nodes = replicas.iter().map(|node| (node.clone(), NodeState::Ready));
+        Self {
+            nodes: nodes.collect(),
+            faults: BTreeMap::new(),
+            has_lasting_damage: false,
+        }
+    }
+
+    pub(super) fn observe_fault(&mut self, event: &FaultEvent) {
+        // A skipped fault may have been injected halfway, unless it had nothing to inject.
+        let is_empty = event.nodes.is_empty() && event.links.is_empty() && event.what.is_empty();
+        if event.phase == FaultPhase::Healed {
+            self.faults.remove(&event.id);
+        } else if !is_empty || is_injected(event) || self.faults.contains_key(&event.id) {
+            self.has_lasting_damage |= LASTING_FAULTS.contains(&&*event.fault);
+            self.faults.insert(event.id, event.clone());
+        }
+    }
+
+    pub(super) fn observe_node(&mut self, event: &NodeEvent) {
+        if SelfExit::of(event) == Some(SelfExit::Completion) {
+            // A job that has done its work is no replica.
+            self.nodes.remove(&event.node);
+        } else if let Some(state) = self.nodes.get_mut(&event.node) {
+            *state = event.state;
+        }
+    }
+
+    /// Whether the events so far show the injection of this fault, and the nodes that it stopped.
+    pub(super) fn has_observed(&self, id: u64) -> bool {
+        self.faults.get(&id).is_some_and(|fault| {
+            let is_stopping = STOPPING_FAULTS.contains(&&*fault.fault);
+            is_injected(fault) && !(is_stopping && fault.nodes.iter().any(|it| self.is_ready(it)))
+        })
+    }
+
+    fn is_ready(&self, node: &NodeId) -> bool {
+        self.nodes.get(node) == Some(&NodeState::Ready)
+    }
+
+    /// The ready nodes that reach each other and the clients, if they are more than half of each
+    /// group, and no other node can send to them.
+    ///
+    /// A node that can still send is neither down nor cut off. As a leader it may keep its followers,
+    /// and as a candidate it may depose every leader. Not every correct protocol survives that.
+    pub(super) fn find_majority(&self) -> Option<BTreeSet<NodeId>> {
+        let is_understood = |fault: &FaultEvent| {
+            is_injected(fault)
+                && (fault.fault == PARTITION || STOPPING_FAULTS.contains(&&*fault.fault))
+        };
+        if self.has_lasting_damage
+            || self.faults.is_empty()
+            || !self.faults.values().all(is_understood)
+        {
+            return None;
+        }
+        let partitions = self.faults.values().filter(|it| it.fault == PARTITION);
+        let cut: BTreeSet<_> = partitions
+            .flat_map(|fault| &fault.links)
+            .map(|(from, to)| (from, to))
+            .collect();
+        let senders_to = |to: &NodeId| -> BTreeSet<NodeId> {
+            let nodes = self.nodes.iter();
+            nodes
+                .filter(|(_, state)| !matches!(state, NodeState::Killed | NodeState::Paused))
+                .filter(|(from, _)| !cut.contains(&(*from, to)))
+                .map(|(from, _)| from.clone())
+                .collect()
+        };
+        self.nodes.keys().map(senders_to).find(|side| {
+            // Clients and auxiliary services are the ends of links that are not nodes.
+            let is_needed = |end: &NodeId| side.contains(end) || !self.nodes.contains_key(end);
+            self.is_proper_majority(side)
+                && !cut
+                    .iter()
+                    .any(|(from, to)| is_needed(from) && is_needed(to))
+                && (side.iter()).all(|node| self.is_ready(node) && senders_to(node) == *side)
+        })
+    }
+
+    /// Whether these are more than half of each group, but not all nodes.
+    fn is_proper_majority(&self, side: &BTreeSet<NodeId>) -> bool {
+        let mut margins: BTreeMap<Option<&str>, i64> = BTreeMap::new();
+        for node in self.nodes.keys() {
+            *margins.entry(group_of(node)).or_default() += if side.contains(node) { 1 } else { -1 };
+        }
+        side.len() < self.nodes.len() && margins.values().all(|margin| *margin > 0)
+    }
+}
