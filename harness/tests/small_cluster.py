@@ -6,6 +6,7 @@ import os
 import socket
 import sys
 import threading
+import time
 from http.client import HTTPConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
@@ -98,6 +99,7 @@ def serve_unix(listener):
     while True:
         with listener.accept()[0] as stream:
             key, value = stream.recv(999).split(b" ")
+            time.sleep(0.005)
             stream.send(apply(key.decode(), value))
             stream.recv(1)
 

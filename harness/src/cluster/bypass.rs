@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -21,12 +22,16 @@ use tribunal_targets::custom::command::short_command;
 
 use super::traffic::{NodeProcesses, SocketTable};
 use super::{Cluster, procfs};
-use crate::program::clock::{RunClock, rest};
+use crate::program::clock::RunClock;
 use crate::program::lock;
 
 /// The shortest pause between two searches for connections that bypass the fabric.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(250);
-/// The same, during a close look at a baseline.
+/// A search reads all sockets of the machine, including the closed ones of other runs. So that it takes only
+/// a small share of a processor, the pause grows with its duration.
+const PAUSE_FACTOR: u32 = 100;
+const PAUSE_MAX: Duration = Duration::from_secs(10);
+/// The shortest pause during a close look at a baseline.
 const CLOSE_SEARCH_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The state of the searches of one run.
@@ -37,6 +42,8 @@ struct BypassSearch {
     /// The connections on each link from a node that has completed, when it had just done so.
     final_counts: Mutex<BTreeMap<(NodeId, NodeId), u64>>,
     finding: Mutex<Option<String>>,
+    /// Whether nodes were seen to talk in a way that the switch cannot carry either.
+    is_beyond_switch: AtomicBool,
 }
 
 /// Searches periodically for connections that bypass the fabric, until the monitor is dropped.
@@ -57,6 +64,7 @@ impl BypassMonitor {
             faulty_links: fabric.filter(|_| has_link_faults),
             final_counts: Mutex::default(),
             finding: Mutex::default(),
+            is_beyond_switch: AtomicBool::default(),
         });
         let periodic = Arc::clone(&search);
         let task = tokio::spawn(async move {
@@ -65,7 +73,8 @@ impl BypassMonitor {
                 sleep(pause).await;
                 let started_at = clock.now();
                 periodic.run(BypassSearch::find_any).await;
-                pause = rest(SEARCH_INTERVAL, clock.now() - started_at);
+                let cost = Duration::from_nanos(clock.now() - started_at);
+                pause = (PAUSE_FACTOR * cost).clamp(SEARCH_INTERVAL, PAUSE_MAX);
             }
         });
         Self { search, task }
@@ -84,9 +93,15 @@ impl BypassMonitor {
     }
 
     /// Searches now, and describes the first bypassing connection so far.
-    pub(crate) async fn search(&self) -> Option<String> {
+    async fn search(&self) -> Option<String> {
         self.search.run(BypassSearch::find_any).await;
         lock(&self.search.finding).clone()
+    }
+
+    /// Like [`search`](Self::search), for a connection that the switch would carry.
+    pub(crate) async fn search_for_switch(&self) -> Option<String> {
+        let finding = self.search().await;
+        finding.filter(|_| !self.search.is_beyond_switch.load(Ordering::Relaxed))
     }
 
     /// Searches one last time, and describes the problem and its fix, if there is one.
@@ -131,6 +146,7 @@ impl BypassSearch {
     fn find_between_nodes(&self, processes: &NodeProcesses) -> Option<String> {
         #[cfg(target_os = "linux")]
         if let Some(connection) = super::unix_sockets::find_unix_connection(processes) {
+            self.is_beyond_switch.store(true, Ordering::Relaxed);
             return Some(connection);
         }
         let fabric = (self.faulty_links.as_ref()).filter(|it| it.kind() == FabricKind::Proxy)?;

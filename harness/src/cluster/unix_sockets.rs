@@ -3,43 +3,56 @@
 //! `/proc` does not show the other end of such a socket. So it is duplicated for a moment, and asked for
 //! the credentials of its peer. Where the kernel refuses that, nothing is found.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd};
 
 use nix::libc::{SYS_pidfd_getfd, SYS_pidfd_open, c_long, syscall};
 use nix::sys::socket::{getsockopt, sockopt::PeerCredentials};
 use procfs_core::FromRead as _;
 use procfs_core::net::{UnixNetEntries, UnixState};
+use tribunal_results::NodeId;
 
 use super::procfs;
 use super::traffic::NodeProcesses;
 use crate::suite::system_profile::group_name;
 
+/// How often a node that listens on a Unix socket is looked at in a row. A connection may last for only
+/// one message, and leaves no trace.
+const LOOKS: usize = 100;
+
 /// Describes a connection between two nodes of one group.
 pub(super) fn find_unix_connection(processes: &NodeProcesses) -> Option<String> {
     processes.iter().find_map(|(server, pids)| {
-        let accepted = list_accepted_sockets(*pids.first()?);
-        let sockets = pids
-            .iter()
-            .filter(|_| !accepted.is_empty())
-            .flat_map(|pid| {
-                let open = procfs::open_sockets(*pid).filter(|(_, inode)| accepted.contains(inode));
-                open.map(|(descriptor, _)| (*pid, descriptor))
-            });
-        sockets.filter_map(find_peer_process).find_map(|peer| {
+        let mut peers = processes.iter();
+        let is_peer = |node: &NodeId| node != server && group_name(node) == group_name(server);
+        peers.find(|(node, _)| is_peer(node))?;
+        find_named_sockets(pids, UnixState::UNCONNECTED).first()?;
+        let accepted = (0..LOOKS).flat_map(|_| find_named_sockets(pids, UnixState::CONNECTED));
+        accepted.filter_map(find_peer_process).find_map(|peer| {
             let (client, _) = processes.iter().find(|(_, pids)| pids.contains(&peer))?;
-            (client != server && group_name(client) == group_name(server))
+            is_peer(client)
                 .then(|| format!("{client} connects to {server} over a Unix socket instead of TCP"))
         })
     })
 }
 
-/// The inodes of the connections that were accepted in the network namespace of a process.
-fn list_accepted_sockets(pid: u32) -> HashSet<u64> {
-    let table = UnixNetEntries::from_file(format!("/proc/{pid}/net/unix"));
+/// The process and the descriptor of each Unix socket that has a name: listeners, and the connections that
+/// they have accepted.
+fn find_named_sockets(pids: &BTreeSet<u32>, state: UnixState) -> Vec<(u32, i32)> {
+    let table = pids
+        .first()
+        .and_then(|pid| UnixNetEntries::from_file(format!("/proc/{pid}/net/unix")).ok());
     let sockets = table.into_iter().flat_map(|table| table.0);
-    let accepted = sockets.filter(|it| it.state == UnixState::CONNECTED && it.path.is_some());
-    accepted.map(|socket| socket.inode).collect()
+    let named = sockets.filter(|it| it.state == state && it.path.is_some());
+    let inodes = HashSet::<u64>::from_iter(named.map(|socket| socket.inode));
+    let of_process = |pid: &u32| {
+        let open = procfs::open_sockets(*pid).filter(|(_, inode)| inodes.contains(inode));
+        Vec::from_iter(open.map(|(descriptor, _)| (*pid, descriptor)))
+    };
+    pids.iter()
+        .filter(|_| !inodes.is_empty())
+        .flat_map(of_process)
+        .collect()
 }
 
 #[expect(unsafe_code, reason = "`pidfd_getfd(2)` has no safe wrapper in `nix`")]

@@ -85,11 +85,11 @@ fn move_if_present(from: &Path, to: &Path) -> anyhow::Result<()> {
 impl ShelvedRecord {
     /// Moving also works for files that a container has left under another user.
     pub(super) fn take(dir: &RunDir) -> anyhow::Result<Self> {
-        let shelf = tempfile::tempdir_in(dir.path())?;
+        let folder = tempfile::tempdir_in(dir.path())?;
         for (path, name) in record_paths(dir) {
-            move_if_present(&path, &shelf.path().join(name))?;
+            move_if_present(&path, &folder.path().join(name))?;
         }
-        Ok(Self(shelf))
+        Ok(Self(folder))
     }
 
     /// Puts the record back, in place of the current one.

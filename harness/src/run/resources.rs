@@ -171,7 +171,7 @@ impl RunResources {
                 .filter(|_| plan.fabric == FabricKind::Proxy && plan.breaks_peer_links())
                 .and_then(|(cluster, _)| cluster.find_udp_port()),
             bypass: match &self.nodes {
-                Some((_, bypass)) => bypass.search().await,
+                Some((_, bypass)) => bypass.search_for_switch().await,
                 None => None,
             },
         }

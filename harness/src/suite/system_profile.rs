@@ -111,14 +111,14 @@ impl SystemProfile {
     /// Whether no node talks to another, and one of them has served none of its clients.
     pub(crate) fn has_isolated_node(&self) -> bool {
         let serves = |node: &NodeId| self.operations.values().any(|it| it.servers.contains(node));
-        let mut asked = self.links.iter().filter(|link| &*link.from == CLIENTS);
-        !self.has_peer_links() && asked.any(|link| !serves(&link.to))
+        let mut client_links = self.links.iter().filter(|link| &*link.from == CLIENTS);
+        !self.has_peer_links() && client_links.any(|link| !serves(&link.to))
     }
 
     /// Whether a single one of several nodes serves some operation.
     pub(crate) fn has_primary(&self) -> bool {
-        let asked = self.links.iter().filter(|link| &*link.from == CLIENTS);
-        asked.count() > 1 && self.operations.values().any(|it| it.servers.len() == 1)
+        let client_links = self.links.iter().filter(|link| &*link.from == CLIENTS);
+        client_links.count() > 1 && self.operations.values().any(|it| it.servers.len() == 1)
     }
 
     /// The longest start in the group that a selector such as `one of db` names, or else of any node.
