@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde_json::Value as Json;
 use tribunal_results::operation::resource::ResourceOperation;
-use tribunal_results::options::{DurationRange, OptionError, OptionsSchema, decode};
+use tribunal_results::options::{OptionError, OptionsSchema, decode};
 use tribunal_results::{Assumptions, LockGrant, Nanos, NodeId, Operation, OperationKind, Scalar};
 
 use crate::ReadBackGoal;
@@ -246,25 +246,6 @@ pub struct VariationContext {
     pub lease: Option<Duration>,
 }
 
-impl VariationContext {
-    /// The fewest operations per key with which all keys can be read at all nodes in about 2 s.
-    pub(crate) fn short_key_life(&self) -> u64 {
-        (self.run.time_limit / 2_000_000_000 * self.run.nodes as u64).clamp(8, 10_000)
-    }
-
-    /// Idle times after which a key can still be used within the run.
-    pub(crate) const fn idle_times(&self) -> DurationRange {
-        let millis = self.run.time_limit / 1_000_000;
-        DurationRange::millis(millis / 5, millis * 4 / 5)
-    }
-
-    /// Whether the system has a lease, and the run lasts at least `count` of them.
-    pub(crate) fn has_time_for_leases(&self, count: u32) -> bool {
-        self.lease
-            .is_some_and(|lease| lease <= Duration::from_nanos(self.run.time_limit) / count)
-    }
-}
-
 /// The generators of one run.
 pub struct WorkloadGenerators {
     /// The main phase, during which faults are injected. Ends at the time limit.
@@ -353,6 +334,12 @@ pub trait Workload: Send + Sync {
     #[doc(hidden)]
     fn variations(&self, _options: &Json, _context: &VariationContext) -> Vec<Variation> {
         Vec::new()
+    }
+
+    /// The options with which clients hold on to their leases through a whole failover, if they can.
+    #[doc(hidden)]
+    fn failover_options(&self, _options: &Json, _context: &VariationContext) -> Option<Json> {
+        None
     }
 
     /// Operations that run before all others and before the first fault; none by default.

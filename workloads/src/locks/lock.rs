@@ -73,6 +73,9 @@ pub(crate) struct Options {
     /// The fraction of critical sections that renew their lease and last longer than one lease
     /// period. Only the last lock in the list is held this long.
     long_share: f64,
+    /// The number of locks, at the end of the list, that each holder keeps for two or three leases. It
+    /// only renews them meanwhile, so that its hold can outlast a failover.
+    long_locks: usize,
     /// The fraction of critical sections in which the lock is never released, so that its lease
     /// expires.
     abandon_share: f64,
@@ -95,6 +98,7 @@ impl Default for Options {
             try_share: 0.15,
             stranger_share: 0.05,
             long_share: 0.25,
+            long_locks: 0,
             abandon_share: 0.02,
             stall_share: 0.0,
         }
@@ -105,6 +109,7 @@ impl Options {
     fn parse_and_check(json: &Json, available: &[OperationKind]) -> Result<Self, OptionError> {
         let options: Self = decode(json)?;
         check_in_range("locks", options.locks, 1..=LOCKS_MAX)?;
+        check_in_range("long_locks", options.long_locks, 0..=options.locks)?;
         if options.guarded_writes > GUARDED_WRITES_MAX {
             let text = format!("must be at most {GUARDED_WRITES_MAX}");
             return Err(OptionError::new("guarded_writes", text));
@@ -158,6 +163,9 @@ impl Options {
             if !is_possible {
                 *share = 0.0;
             }
+        }
+        if !has(OperationKind::Renew) {
+            self.long_locks = 0;
         }
         if !may_write {
             self.guarded_writes = 0;
@@ -291,6 +299,14 @@ impl Workload for LockWorkload {
             });
         }
         vec![locks, holds]
+    }
+
+    fn failover_options(&self, stated: &Json, context: &VariationContext) -> Option<Json> {
+        // Each lock has a holder and two waiters, and one lock keeps the usual load.
+        let long_locks = (context.run.clients / 3).clamp(1, LOCKS_MAX - 1);
+        let can_renew = context.run.available.contains(&OperationKind::Renew);
+        (can_renew && can_vary_stalls(stated) && context.has_time_for_leases(3))
+            .then(|| json!({ "locks": long_locks + 1, "long_locks": long_locks }))
     }
 
     fn options_schema(&self) -> Option<OptionsSchema> {

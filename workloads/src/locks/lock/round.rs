@@ -228,6 +228,35 @@ impl LockRoundPlan {
         script.sort_by(|a, b| a.0.total_cmp(&b.0));
         script
     }
+
+    /// Like `schedule_long_hold`, for about twice as long. An indeterminate call ends a hold, so the thread
+    /// writes only at the end. It renews often enough to meet a deposed leader, or seldom enough to miss an
+    /// election.
+    fn schedule_renewals(
+        &self,
+        parameters: &LockRoundParameters,
+        lease_nanos: f64,
+    ) -> Vec<(f64, HolderAction)> {
+        let length = lease_nanos * 1.8 * self.leases;
+        let period = lease_nanos * (0.25 + self.length / 2.0);
+        let times = (1..).map(|number| f64::from(number) * period);
+        let renewals = times.take_while(|time| *time < length);
+        let mut script = Vec::from_iter(renewals.map(|time| (time, HolderAction::Renew)));
+        let writes = parameters.options.guarded_writes;
+        script.extend(std::iter::repeat_n((length, HolderAction::Write), writes));
+        script.push((length, HolderAction::Leave));
+        script
+    }
+}
+
+/// How long a holder keeps its lock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum HoldLength {
+    Short,
+    /// See the option `long_share`.
+    BeyondLease,
+    /// See the option `long_locks`.
+    SeveralLeases,
 }
 
 /// Spreads the guarded writes evenly over a critical section that lasts `hold_nanos`.
@@ -307,23 +336,23 @@ pub(super) struct HeldLock {
 }
 
 impl HeldLock {
-    /// Records a newly granted lock, and schedules the holder's actions according to `plan`. With
-    /// `is_long`, the lock is held for longer than one lease.
+    /// Records a newly granted lock, and schedules the holder's actions according to `plan`.
     pub(super) fn new(
         plan: &LockRoundPlan,
         parameters: &LockRoundParameters,
         lock: Scalar,
         grant: ReceivedGrant,
         now: Nanos,
-        is_long: bool,
+        length: HoldLength,
     ) -> Self {
         let lease = millis_to_nanos(grant.lease_ms);
-        let mut script = if let Some(stall) = plan.stall {
-            stall.schedule(parameters, grant)
-        } else if is_long && grant.lease_ms != LockGrant::UNLIMITED {
-            plan.schedule_long_hold(parameters, lease as f64)
-        } else {
-            plan.schedule_hold(parameters, grant, lease as f64)
+        let mut script = match (plan.stall, length) {
+            (Some(stall), _) => stall.schedule(parameters, grant),
+            _ if length == HoldLength::Short || grant.lease_ms == LockGrant::UNLIMITED => {
+                plan.schedule_hold(parameters, grant, lease as f64)
+            }
+            (_, HoldLength::SeveralLeases) => plan.schedule_renewals(parameters, lease as f64),
+            _ => plan.schedule_long_hold(parameters, lease as f64),
         };
         // A guarded write needs a fencing token.
         if grant.token.is_none() {

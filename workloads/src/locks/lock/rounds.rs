@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tribunal_results::{Answer, Nanos, Operation, OperationKind, Outcome, Scalar};
 
 use super::round::{
-    HeldLock, LockRoundParameters, LockRoundPlan, ReceivedGrant, is_rejected_by_manager,
-    release_operation,
+    HeldLock, HoldLength, LockRoundParameters, LockRoundPlan, ReceivedGrant,
+    is_rejected_by_manager, release_operation,
 };
 use crate::generator::{Completion, Generator, GeneratorContext, Offer, Proposal, Seed, TurnRng};
 
@@ -264,12 +264,12 @@ impl LockRounds {
                 Operation::TryAcquire { lock }
             });
         }
-        // Allow at least two threads per lock, so that there is contention.
+        // It takes a holder and two waiters to show the order of a queue.
         let max_threads = self
             .workers
             .len()
             .div_ceil(self.parameters.locks.len())
-            .max(2);
+            .max(3);
         Some(if !self.parameters.queued {
             let lock = self.choose_lock(plan.lock, max_threads)?.clone();
             Operation::TryAcquire { lock }
@@ -313,8 +313,15 @@ impl LockRounds {
             return;
         };
         let is_last = self.parameters.locks.last() == Some(&lock);
-        let is_long =
-            is_last && is_evenly_sampled(self.last_lock_holds, self.parameters.options.long_share);
+        let options = &self.parameters.options;
+        let mut long_locks = self.parameters.locks.iter().rev().take(options.long_locks);
+        let length = if long_locks.any(|long| *long == lock) {
+            HoldLength::SeveralLeases
+        } else if is_last && is_evenly_sampled(self.last_lock_holds, options.long_share) {
+            HoldLength::BeyondLease
+        } else {
+            HoldLength::Short
+        };
         self.last_lock_holds += u64::from(is_last);
         let can_stall = self.stalls.len() < spare.max(1)
             && self.parameters.locks.contains(&lock)
@@ -323,7 +330,7 @@ impl LockRounds {
                 .iter()
                 .all(|stall| stall.thread != thread && stall.lock != lock);
         worker.plan.stall = worker.plan.stall.filter(|_| can_stall);
-        let hold = HeldLock::new(&worker.plan, &self.parameters, lock, grant, now, is_long);
+        let hold = HeldLock::new(&worker.plan, &self.parameters, lock, grant, now, length);
         if let Some(end) = worker.plan.stall.and(hold.planned_end()) {
             let until = end + (end - now) / if spare == 0 { 1 } else { 4 };
             self.stalls.push(RecentStall {
