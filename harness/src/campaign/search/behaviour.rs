@@ -1,17 +1,16 @@
 //! Extracts the *behaviours* of a run, and tracks their coverage over a search.
 //!
-//! A behaviour is a short description of an event. It refers to roles instead of nodes, so that
-//! runs can be compared.
+//! A behaviour is a short description of something that the system did. It names no node, so that runs can
+//! be compared, and no fault, since the search has chosen those itself.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 
-use tribunal_nemesis::faults::network::cut_off;
-use tribunal_results::history::fault::{FaultEvent, LeaderEvent, NodeEvent};
+use tribunal_results::history::fault::{LeaderEvent, NodeEvent};
 use tribunal_results::report::text::visible;
 use tribunal_results::run::RunDir;
-use tribunal_results::{Call, FaultPhase, History, Nanos, NodeId, NodeState, Outcome};
+use tribunal_results::{Call, History, Nanos, NodeId, NodeState, Outcome};
 
 use super::assertions;
 use super::points::SearchPoints;
@@ -37,15 +36,13 @@ const KEPT_RUNS_MAX: usize = 10;
 type LogCounts = BTreeMap<String, u64>;
 
 enum BehaviourEvent<'a> {
-    Fault(&'a FaultEvent),
     Leader(&'a LeaderEvent),
     Node(&'a NodeEvent),
     Done(&'a Call),
 }
 
+#[derive(Default)]
 struct BehaviourTracker<'a> {
-    nodes: &'a [NodeId],
-    faults: BTreeMap<u64, String>,
     /// The nodes that currently claim to be the leader.
     leaders: BTreeSet<&'a NodeId>,
     former_leaders: BTreeSet<&'a NodeId>,
@@ -56,20 +53,8 @@ struct BehaviourTracker<'a> {
 /// The behaviours of a run, each with the time of its first occurrence, if that is known.
 pub(super) type Behaviours = BTreeMap<String, Option<Nanos>>;
 
-pub(super) fn read_behaviours(
-    dir: &RunDir,
-    history: &History,
-    nodes: &[NodeId],
-    lines: &LogCounts,
-) -> Behaviours {
-    let mut tracker = BehaviourTracker {
-        nodes,
-        faults: BTreeMap::new(),
-        leaders: BTreeSet::new(),
-        former_leaders: BTreeSet::new(),
-        starts: BTreeMap::new(),
-        seen: Behaviours::new(),
-    };
+pub(super) fn read_behaviours(dir: &RunDir, history: &History, lines: &LogCounts) -> Behaviours {
+    let mut tracker = BehaviourTracker::default();
     for (time, event) in sorted_events(history) {
         tracker.observe_event(time, &event);
     }
@@ -85,10 +70,7 @@ pub(super) fn read_behaviours(
 }
 
 fn sorted_events(history: &History) -> Vec<(Nanos, BehaviourEvent<'_>)> {
-    let faults = history.fault_events();
-    let mut events: Vec<_> = faults
-        .map(|(at, event)| (at, BehaviourEvent::Fault(event)))
-        .collect();
+    let mut events = Vec::new();
     let leaders = history.leader_events().iter();
     events.extend(leaders.map(|(at, event)| (*at, BehaviourEvent::Leader(event))));
     let nodes = history.node_events().iter();
@@ -104,7 +86,6 @@ fn sorted_events(history: &History) -> Vec<(Nanos, BehaviourEvent<'_>)> {
 impl<'a> BehaviourTracker<'a> {
     fn observe_event(&mut self, time: Nanos, moment: &BehaviourEvent<'a>) {
         let behaviour = match moment {
-            BehaviourEvent::Fault(event) => self.observe_fault(event),
             BehaviourEvent::Leader(event) => self.observe_leader(event),
             BehaviourEvent::Node(event) => self.observe_node(time, event),
             BehaviourEvent::Done(call) => {
@@ -118,55 +99,7 @@ impl<'a> BehaviourTracker<'a> {
             }
         };
         if let Some(behaviour) = behaviour {
-            // The same event during other faults is a different behaviour.
-            let active_faults: BTreeSet<&str> = self.faults.values().map(String::as_str).collect();
-            let active_faults = Vec::from_iter(active_faults).join(" and ");
-            let behaviour = match active_faults.is_empty() {
-                true => behaviour,
-                false => format!("{behaviour}, during {active_faults}"),
-            };
             self.seen.entry(behaviour).or_insert(Some(time));
-        }
-    }
-
-    fn observe_fault(&mut self, event: &FaultEvent) -> Option<String> {
-        match event.phase {
-            FaultPhase::Injected if event.skipped.is_none() => {
-                let cut = cut_off(&event.links, self.nodes);
-                // The victims of a partition are the nodes that it isolates from the majority, not
-                // both ends of every blocked link.
-                let hit = if cut.is_empty() { &event.nodes } else { &cut };
-                let behaviour = format!("{} of {}", event.fault, self.describe_role(hit));
-                // A fault by itself does not count as a behaviour. What counts is that it begins
-                // while certain other faults are active.
-                let others: BTreeSet<&str> = self.faults.values().map(String::as_str).collect();
-                let earlier = Vec::from_iter(others).join(" and ");
-                self.faults.insert(event.id, behaviour.clone());
-                (!earlier.is_empty()).then(|| format!("{behaviour} begins after {earlier}"))
-            }
-            FaultPhase::Healed => {
-                self.faults.remove(&event.id);
-                None
-            }
-            _ => None,
-        }
-    }
-
-    /// Describes the nodes that a fault affected by their role, such as `the leader`.
-    fn describe_role(&self, affected: &[NodeId]) -> &'static str {
-        let leads = affected.iter().any(|node| self.leaders.contains(node));
-        let has_led = affected
-            .iter()
-            .any(|node| self.former_leaders.contains(node));
-        match (affected.len(), leads, has_led) {
-            (n, ..) if n == self.nodes.len() => "all",
-            (1, true, _) => "the leader",
-            (_, true, _) => "the leader and others",
-            (_, _, true) => "a former leader",
-            (1, ..) if self.former_leaders.is_empty() => "a node",
-            _ if self.former_leaders.is_empty() => "some nodes",
-            (1, ..) => "a follower",
-            _ => "followers",
         }
     }
 
@@ -426,22 +359,14 @@ mod tests {
 "#;
 
     #[test]
-    fn behaviours_name_roles_and_active_faults() {
+    fn behaviours_are_only_what_the_system_did() {
         let history = journal::read(HISTORY.as_bytes()).unwrap().history;
-        let nodes = ["n1", "n2", "n3"].map(NodeId::from);
         let empty = tempfile::tempdir().unwrap();
-        let seen = read_behaviours(
-            &RunDir::at(empty.path()),
-            &history,
-            &nodes,
-            &LogCounts::new(),
-        );
+        let seen = read_behaviours(&RunDir::at(empty.path()), &history, &LogCounts::new());
         let expected = [
             "a node becomes leader",
-            "a node becomes leader while another leads, during pause of the leader",
-            "kill of a follower begins after pause of the leader, during kill of a follower and \
-             pause of the leader",
-            "read fails, during kill of a follower",
+            "a node becomes leader while another leads",
+            "read fails",
             "read succeeds",
         ];
         assert_eq!(Vec::from_iter(seen.keys()), expected);

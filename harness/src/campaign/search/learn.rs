@@ -39,7 +39,7 @@ impl SearchState<'_> {
         let history = record::history(&dir.history())?.history;
         let nodes: Vec<NodeId> = node_names(plan).into_iter().map(NodeId::from).collect();
         let lines = behaviour::count_log_patterns(&dir, &nodes);
-        let mut shown = behaviour::read_behaviours(&dir, &history, &nodes, &lines);
+        let mut shown = behaviour::read_behaviours(&dir, &history, &lines);
         let repeats = &mut self.coverage.repeats;
         shown.extend(repeats.add_run(&plan.name, &dir, &history, lines));
         let new = self.coverage.add_run(&shown);
