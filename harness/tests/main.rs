@@ -56,6 +56,7 @@ mod dependent_nodes;
 mod devtools;
 mod disks;
 mod embedded;
+mod event_faults;
 mod explore;
 mod exports;
 #[cfg(target_os = "linux")]

@@ -268,6 +268,10 @@ pub trait Fault: Send + Sync {
         None
     }
 
+    /// Starts to observe the run, before the first injection.
+    #[doc(hidden)]
+    fn observe(&self, _context: &FaultContext) {}
+
     /// The fault as one that waits for a file call or a request, if it does.
     #[doc(hidden)]
     fn as_aimed(&self) -> Option<&dyn AimedFault> {
@@ -278,9 +282,6 @@ pub trait Fault: Send + Sync {
 /// A fault that waits for a point, and strikes there. The wait is not part of the recorded fault.
 #[doc(hidden)]
 pub trait AimedFault: Send + Sync {
-    /// Starts to observe the run, before the first injection.
-    fn observe(&self, context: &FaultContext);
-
     /// For a fault from which nothing has to recover: how long it repeats in each round, without
     /// pauses. Otherwise it would try only one of its many points for each slow fault of the plan.
     fn burst(&self) -> Option<Duration> {

@@ -26,6 +26,8 @@ pub enum FaultScope {
     Links,
     /// It separates nodes by a `shape`, in a `direction`.
     Cut,
+    /// It finds the messages between replicas by itself.
+    Messages,
     /// It finds connections or members by itself.
     Cluster,
     /// It acts on clients, or outside of Tribunal.
@@ -145,6 +147,14 @@ impl FaultProfile {
         parameters: &'static [(&'static str, FaultParameter)],
     ) -> Self {
         Self { parameters, ..self }
+    }
+
+    /// Whether the fault acts on the traffic between nodes.
+    pub const fn strikes_links(&self) -> bool {
+        matches!(
+            self.scope,
+            FaultScope::Links | FaultScope::Cut | FaultScope::Messages
+        )
     }
 
     /// Whether the fault harms the nodes that its option `nodes` selects.

@@ -51,6 +51,7 @@ impl Trigger {
             (Outage, FaultScope::Nodes) if fault == "pause" => (Severity::Outage, "a pause"),
             (Outage, FaultScope::Cut) => (Severity::Outage, "a partition"),
             (Outage, FaultScope::Links) => (Severity::Outage, "a broken connection"),
+            (Outage, FaultScope::Messages) => (Severity::Outage, "an overtaken message"),
             (Outage, _) if fault == "lose-reply" => (Severity::Outage, "a lost reply"),
             (Crash, FaultScope::Disks) => (Severity::PowerFailure, "a power failure"),
             (Crash, _) => (Severity::Crash, "a crash"),

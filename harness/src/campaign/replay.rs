@@ -141,6 +141,10 @@ impl ReplayCase {
             schedule: self.executed.clone(),
             ..NemesisPlan::default()
         };
+        if self.executed.iter().any(|step| !step.awaited().is_null()) {
+            // Such a step has no recorded time, which would keep it within the budget.
+            plan.nemesis.budget = self.plan.nemesis.budget;
+        }
         if plan.nemesis.can_fall_behind() {
             // The recorded run may itself have lasted longer than its time.
             for step in &self.executed {
@@ -216,7 +220,7 @@ struct RecordedFault {
     heal: Option<Nanos>,
 }
 
-/// Converts the injected faults to schedule steps. Triggered steps keep their trigger. Times are
+/// Converts the injected faults to schedule steps. Triggered steps keep their triggers. Times are
 /// relative to `load_start`, since startup takes longer in some runs.
 fn executed_steps(history: &History, plan: &NemesisPlan, load_start: Nanos) -> Vec<ScheduleStep> {
     let mut faults: BTreeMap<u64, RecordedFault> = BTreeMap::new();
@@ -241,6 +245,10 @@ fn executed_steps(history: &History, plan: &NemesisPlan, load_start: Nanos) -> V
         let planned = usize::try_from(id)
             .ok()
             .and_then(|id| plan.schedule.get(id));
+        // Its events and their node may differ in a replay, and the fault must follow them.
+        if let Some(step) = planned.filter(|step| !step.awaited().is_null()) {
+            return Some(step.clone());
+        }
         let start = match planned.map(|step| &step.start) {
             Some(StepStart::When(trigger)) => StepStart::When(trigger.clone()),
             _ => StepStart::At(truncate_to_micros(at)),

@@ -1,5 +1,7 @@
 //! The gaps that no checker can see, because they follow from the plan.
 
+use std::collections::BTreeSet;
+
 use serde_json::Value as Json;
 use tribunal_nemesis::FaultRequirement;
 use tribunal_nemesis::schedule::{AUTO_LACKS, FaultPlan};
@@ -61,6 +63,7 @@ pub(super) fn find_plan_gaps(
         evidence.faults_bitten.contains_key(fault)
     }));
     gaps.extend(find_unused_faults(plan, evidence));
+    gaps.extend(find_skipped_steps(plan, evidence));
     // A follower's refusal takes as much of this machine as a success.
     let (answered, stalled) = (
         evidence.total.ok + evidence.total.fail,
@@ -71,6 +74,23 @@ pub(super) fn find_plan_gaps(
         gaps.push(Gap::new(GapKind::Unchecked, text).with_subject("busy machine"));
     }
     gaps
+}
+
+/// Another fault of the same type must not stand in for a step whose event never occurred.
+fn find_skipped_steps(plan: &Plan, evidence: &Evidence) -> Vec<Gap> {
+    let steps = plan.nemesis.schedule.iter();
+    let awaiting = steps.filter(|step| !step.awaited().is_null());
+    let faults = BTreeSet::from_iter(awaiting.map(|step| step.act.fault()));
+    let to_gap = |fault| {
+        let text = format!(
+            "a step of `{fault}` was skipped: {}",
+            evidence.skip_reasons.get(fault)?
+        );
+        let mut gap = Gap::new(GapKind::UnusedFault, text).with_subject("awaited event");
+        gap.is_required = plan.evidence.faults_of_each > 0;
+        Some(gap)
+    };
+    faults.into_iter().filter_map(to_gap).collect()
 }
 
 /// What the machine must provide for a fault that the suite itself lists.

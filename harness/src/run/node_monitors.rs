@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinHandle, JoinSet};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use tribunal_nemesis::FaultContext;
-use tribunal_nemesis::schedule::{StepTriggers, TriggerEvent};
+use tribunal_nemesis::schedule::{EventSource, StepTriggers, TriggerEvent};
 use tribunal_results::run::RunDir;
 use tribunal_results::{EventBody, LeaderEvent, NodeId, NodeState, Process, Verdict};
 use tribunal_targets::target::quote_start;
@@ -36,8 +36,11 @@ const TRIGGER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The interval between status polls for a target that is defined in a suite file, where each poll
 /// may start a process.
 const CONFIGURED_POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// A poll for a trigger is followed by a pause of this many times its duration.
+const POLL_COST_FACTOR: u32 = 20;
 const STATUS_TIMEOUT: Duration = Duration::from_millis(200);
 const CONFIGURED_STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+const LEADER: &str = "leader";
 const DETAIL_MAX: usize = 200;
 /// The longest log line, in bytes. The rest of a longer one counts as a new line.
 const LINE_MAX: usize = 64 << 10;
@@ -117,10 +120,10 @@ impl StatusMonitor {
         let mut ticks = interval(period);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut is_recorded_leader = false;
-        let mut last = (false, String::new());
+        let mut last = LastStatus::default();
         let mut probe = self.target.probe(self.address);
         loop {
-            ticks.tick().await;
+            let polled_at = ticks.tick().await;
             let state = self.fault_context.processes.state(&self.node);
             let answer = match state {
                 NodeState::Ready | NodeState::Starting => {
@@ -134,6 +137,12 @@ impl StatusMonitor {
                 _ => Ok(Ok(Status::default())),
             };
             let answer = answer.ok().and_then(Result::ok);
+            if self.triggers.is_some() && answer.is_some() {
+                // A status that is cheap to get is polled more often.
+                ticks.reset_after(
+                    (POLL_COST_FACTOR * polled_at.elapsed()).clamp(TRIGGER_POLL_INTERVAL, period),
+                );
+            }
             self.record_leader(&mut is_recorded_leader, state, answer.as_ref());
             if let Some(triggers) = &self.triggers {
                 self.trigger_steps(triggers, &mut last, answer.unwrap_or_default());
@@ -165,18 +174,33 @@ impl StatusMonitor {
             .record(Process::Nemesis, None, EventBody::Leader(event));
     }
 
-    /// Notifies the triggers of a new leader, and of a changed status text.
-    fn trigger_steps(&self, triggers: &StepTriggers, last: &mut (bool, String), status: Status) {
+    /// Notifies the triggers of a new role, and of a changed status text.
+    fn trigger_steps(&self, triggers: &StepTriggers, last: &mut LastStatus, status: Status) {
         let is_leader = status.is_of_leader(&self.node);
-        if is_leader && !last.0 {
+        let role = match is_leader {
+            true => LEADER,
+            // It names another node as the leader.
+            false if status.has_leading_role() => "",
+            false => &status.role,
+        };
+        if role != last.role && !role.is_empty() {
+            triggers.report(EventSource::Role, &self.node, role);
+        }
+        if is_leader && last.role != LEADER {
             triggers.observe(&TriggerEvent::Leader(&self.node));
         }
         let text = format!("{}: {}", status.role, status.detail);
-        if text != last.1 {
+        if text != last.text {
             triggers.observe(&TriggerEvent::Status(&self.node, &text));
         }
-        *last = (is_leader, text);
+        (last.role, last.text) = (role.to_owned(), text);
     }
+}
+
+#[derive(Default)]
+struct LastStatus {
+    role: String,
+    text: String,
 }
 
 /// Passes each new line of a node's log to the triggers.

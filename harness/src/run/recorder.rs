@@ -16,7 +16,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use serde::Serialize;
-use tribunal_nemesis::schedule::{StepTriggers, TriggerEvent};
+use tribunal_nemesis::schedule::{EventSource, StepTriggers, TriggerEvent};
 use tribunal_results::history::journal::{JournalHeader, JournalWriter};
 use tribunal_results::{
     EventBody, FaultPhase, HistoryEvent, Nanos, NodeId, NodeState, Outcome, Process,
@@ -165,6 +165,7 @@ impl Recorder {
     /// no thread would empty the buffer.
     pub fn record(&self, process: Process, node: Option<NodeId>, mut body: EventBody) -> Nanos {
         redact::mask_event(&mut body);
+        self.notify_triggers(node.as_ref(), &body);
         self.update_totals(&body);
         let mut state = lock(&self.shared.state);
         while state.journal.pending_bytes() > PENDING_BYTES_MAX && state.error.is_none() {
@@ -226,12 +227,25 @@ impl Recorder {
         self.error().map_or(Ok(()), Err)
     }
 
-    fn update_totals(&self, body: &EventBody) {
-        if let (EventBody::Complete(operation, Outcome::Ok(_)), Some(triggers)) =
-            (body, self.shared.triggers.get())
-        {
-            triggers.observe(&TriggerEvent::Ok(operation.kind()));
+    fn notify_triggers(&self, node: Option<&NodeId>, body: &EventBody) {
+        let Some(triggers) = self.shared.triggers.get() else {
+            return;
+        };
+        match body {
+            EventBody::Complete(operation, Outcome::Ok(_)) => {
+                triggers.observe(&TriggerEvent::Ok(operation.kind()));
+                node.inspect(|node| {
+                    triggers.report(EventSource::Operation, node, operation.name())
+                });
+            }
+            EventBody::Node(event) if event.state == NodeState::Starting => {
+                triggers.report(EventSource::Restart, &event.node, &event.node);
+            }
+            _ => {}
         }
+    }
+
+    fn update_totals(&self, body: &EventBody) {
         if matches!(body, EventBody::Complete(_, outcome) if outcome.is_refusal()) {
             self.shared.refusals.fetch_add(1, Ordering::Relaxed);
         }

@@ -1,7 +1,7 @@
 //! Moves a plan from proxies to the switch. `run::fabric_choice` decides when.
 
 use tribunal_nemesis::fabric::FabricKind;
-use tribunal_nemesis::profile::FaultScope;
+use tribunal_nemesis::schedule::EventSource;
 
 use super::origin::PlanOrigin;
 use super::plan::{Plan, node_names};
@@ -14,14 +14,15 @@ impl Plan {
 
     /// Whether the plan has faults that must reach the traffic between its nodes.
     pub(crate) fn breaks_peer_links(&self) -> bool {
-        let faults = self
+        let mut faults = self
             .nemesis
             .kinds()
             .filter_map(|name| self.nemesis.fault(name));
-        let mut scopes = faults.map(|fault| fault.profile().scope);
         self.target.target == "command"
             && node_names(self).len() > 1
-            && scopes.any(|scope| matches!(scope, FaultScope::Links | FaultScope::Cut))
+            && (faults.any(|fault| fault.profile().strikes_links())
+                || self.nemesis.awaits(EventSource::Sends)
+                || self.nemesis.awaits(EventSource::Receives))
     }
 
     /// Whether the suite leaves the fabric open, and asks for nothing that only proxies can do.

@@ -318,12 +318,9 @@ impl<'a> Resolver<'a> {
             self.report_problem(SuiteProblem::from(error).nested_under(&field_path("workload")));
         }
         let faults = plan.nemesis.faults.iter().enumerate();
-        let faults = faults.map(|(i, fault)| (fault_path(i), fault));
+        let faults = faults.map(|(i, fault)| (fault_path(i), fault.clone()));
         let steps = plan.nemesis.schedule.iter().enumerate();
-        let drawn = steps.filter_map(|(i, step)| match &step.act {
-            StepAction::Drawn(fault) => Some((step_path(i), fault)),
-            StepAction::Given { .. } => None,
-        });
+        let drawn = steps.filter_map(|(i, step)| Some((step_path(i), step.drawn_fault()?)));
         for (path, fault) in faults.chain(drawn) {
             let entry = self.catalogue.fault(&fault.fault);
             if let Some(Err(error)) = entry.map(|entry| (entry.check)(&fault.own_options())) {

@@ -56,6 +56,21 @@ impl FaultContext {
         }
     }
 
+    /// Lets the disks of all nodes report their calls as points.
+    pub(crate) fn observe_file_calls(&self) {
+        for node in &self.nodes {
+            if let Ok(disk) = self.processes.disk(node) {
+                disk.observe(node, &self.tasks.file_points());
+            }
+        }
+    }
+
+    /// From now on, the messages and file calls that have hardly occurred so far count as rare.
+    pub(crate) fn end_baseline(&self) {
+        self.fabric.requests.overtaker.observer.end_baseline();
+        self.tasks.file_points().end_baseline();
+    }
+
     /// Returns a copy without the nodes that have completed their work. Faults do not choose them,
     /// and they do not count towards a majority.
     pub(crate) fn without_completed_nodes(&self) -> Self {

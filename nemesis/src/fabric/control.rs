@@ -463,6 +463,7 @@ impl Fabric {
         for link in self.links.values() {
             link.clear_all_rules();
         }
+        self.requests.overtaker.stop();
         self.gates.values().for_each(|gates| gates.apply_rules());
         self.notify_switch();
     }

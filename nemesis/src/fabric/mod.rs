@@ -13,12 +13,14 @@
 //! | `proxy` | carries bytes from socket to socket |
 //! | [`switch`] | carries packets between network namespaces |
 //! | `requests` | follows the requests on connections, for aimed faults and reports |
+//! | `messages` | learns the kinds of messages between nodes, and holds them for faults |
 //! | `lines` | applies rules to individual messages that the caller transports |
 //! | `usage` | which links the system has used |
 
 mod control;
 mod lines;
 mod links;
+mod messages;
 mod proxy;
 mod requests;
 #[cfg_attr(not(target_os = "linux"), path = "switch/absent.rs")]
@@ -34,6 +36,7 @@ pub use links::rule::{
 };
 pub use links::spread::{DelayDistribution, DelayRule};
 pub use links::tap::{Tap, TapSetup};
+pub(crate) use messages::MessagePair;
 pub use proxy::listener::SocketOwners;
 pub(crate) use requests::{HeldMessage, ReplyLoss, RequestObserver};
 #[doc(hidden)]

@@ -62,6 +62,7 @@ pub static ALL: &[&dyn Fault] = &[
     &LinkFaultWrapper(network::throttle::Throttle),
     &LinkFaultWrapper(network::stall::Stall),
     &aimed::hold_request::HoldRequest,
+    &network::overtake::Overtake,
     &LinkFaultWrapper(network::refuse::Refuse),
     &LinkFaultWrapper(network::reset::Reset),
     &LinkFaultWrapper(network::half_open::HalfOpen),

@@ -278,7 +278,7 @@ impl<H> PointTable<H> {
 
     /// Waits for the first point in the scope, for as long as a replay does.
     pub(crate) async fn await_any_point(&self, scope: &TrapScope) -> Option<Hit<H>> {
-        let mut trap = self.set_trap(scope, Wanted::Except(BTreeSet::new()), Phase::Running);
+        let mut trap = self.trap_next(scope, false);
         timeout(REPLAY_WAIT, trap.wait_for_hit()).await.ok()
     }
 

@@ -326,6 +326,8 @@ struct TableState<H> {
     next_trap: u64,
     /// The points that have occurred, in or out of any scope.
     seen: BTreeMap<String, Occurrence>,
+    /// Those that had occurred before the first fault.
+    usual: Option<BTreeSet<String>>,
     /// Why the points of a site cannot be seen.
     unsupported: BTreeMap<Site, &'static str>,
 }
@@ -347,6 +349,7 @@ impl<H> Default for PointTable<H> {
                 traps: BTreeMap::new(),
                 next_trap: 0,
                 seen: BTreeMap::new(),
+                usual: None,
                 unsupported: BTreeMap::new(),
             }),
             patterns: Mutex::default(),
@@ -486,6 +489,18 @@ impl<H> PointTable<H> {
             .points
             .into_keys()
             .collect()
+    }
+
+    pub(crate) fn end_baseline(&self) {
+        let TableState { usual, seen, .. } = &mut *lock_mutex(&self.state);
+        usual.get_or_insert_with(|| seen.keys().cloned().collect());
+    }
+
+    /// Sets a trap for the next point in the scope, or for the next that the baseline did not show.
+    pub(crate) fn trap_next(&self, scope: &TrapScope, is_rare: bool) -> Trap<'_, H> {
+        let usual = lock_mutex(&self.state).usual.clone().filter(|_| is_rare);
+        let wanted = Wanted::Except(usual.unwrap_or_default());
+        self.set_trap(scope, wanted, Phase::Running)
     }
 
     pub(super) fn with_points<R>(

@@ -1,30 +1,32 @@
 //! Runs the faults of a plan, and reports each of their phases.
 
-use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use rand::{RngExt as _, SeedableRng as _};
 use rand_pcg::Pcg64Mcg;
-use serde_json::json;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
+use tribunal_results::options::OptionError;
 use tribunal_results::{FaultEvent, FaultPhase};
 
+use super::NemesisPlan;
 use super::admission::{AdmissionOutcome, FaultAdmission, FaultClaim, RecoveringNodes};
+use super::awaited::aim_at_node;
 use super::draw::{FaultMix, FaultTurn};
 use super::events::{event_after_inject, event_before_inject};
 use super::reach::find_effective_stream;
-use super::step::{StepAction, StepStart};
+use super::step::{ScheduleStep, StepAction, StepStart};
+use super::time_limits::{
+    choose_with_timeout, heal_with_timeout, run_unless_stopped, run_with_fault_timeout,
+};
 use super::timeline::PendingStrike;
 use super::triggers::{FaultPermit, NemesisChange, StepTriggers};
-use super::{NemesisPlan, heal_all};
 use crate::context::FaultContext;
 use crate::fault::{
-    AimedFault, FAULT_TIMEOUT, Fault, HealOutcome, Injection, InjectionChooser, InjectionOutcome,
-    Strike,
+    AimedFault, Fault, HealOutcome, Injection, InjectionChooser, InjectionOutcome, Strike,
 };
 use crate::faults::process::refreshed;
 use crate::points::{AimSettings, SERVING_TIME_MAX};
@@ -43,7 +45,7 @@ const BRIEF_HOLD: Duration = Duration::from_millis(50);
 /// fault is healed immediately, and never counts as having taken effect.
 ///
 /// A fault that panics or takes longer than 10 s is skipped. If that happens during healing,
-/// [`heal_all`] runs instead. The receiver of `report` must be drained (or dropped) until this
+/// [`heal_all`](super::heal_all) runs instead. The receiver of `report` must be drained (or dropped) until this
 /// returns.
 pub async fn conduct(
     plan: &NemesisPlan,
@@ -83,10 +85,13 @@ pub async fn conduct(
     }
 }
 
-/// Lets the aimed faults of a plan observe the run.
+/// Lets the faults and steps of a plan observe the run.
 fn observe_points(plan: &NemesisPlan, context: &FaultContext) {
-    let faults = plan.kinds().filter_map(|name| plan.fault(name)?.as_aimed());
+    let faults = plan.kinds().filter_map(|name| plan.fault(name));
     faults.for_each(|fault| fault.observe(context));
+    for step in &plan.schedule {
+        step.awaited_events().observe(context);
+    }
 }
 
 /// Returns `true` once the plan changes, or `false` once all tasks have exited.
@@ -197,31 +202,12 @@ impl NemesisRunner {
             Ok(_) = changes.wait_for(has_other_faults) => return,
             () = begins => {}
         }
-        let chosen = match &step.act {
-            StepAction::Given { injection } if injection.is_at_first_start() => return,
-            StepAction::Given { injection } => {
-                let source = InjectionSource::Given(refreshed(injection, &self.context));
-                let fault = self.plan.require_fault(&injection.fault, "injection.fault");
-                fault.map(|fault| (fault, source))
-            }
-            StepAction::Drawn(fault_plan) => {
-                let seed = changes
-                    .borrow()
-                    .as_ref()
-                    .map_or(self.seed, |change| change.seed);
-                let rng = stream(seed, &["schedule", &number.to_string()]);
-                let configured = self.plan.configure_fault(fault_plan);
-                configured.map(|(fault, choose)| {
-                    let find = || find_effective_stream((fault, &choose), &self.context, &rng);
-                    let effective = fault_plan.is_from_auto().then(find).flatten();
-                    (
-                        fault,
-                        InjectionSource::Drawn(choose, effective.unwrap_or(rng)),
-                    )
-                })
-            }
-        };
-        match chosen {
+        if matches!(&step.act, StepAction::Given { injection } if injection.is_at_first_start()) {
+            return;
+        }
+        let seed = (changes.borrow().as_ref()).map_or(self.seed, |change| change.seed);
+        let rng = stream(seed, &["schedule", &number.to_string()]);
+        match self.prepare_step(step, rng, &mut stop).await {
             Ok((fault, source)) => {
                 self.run_fault(
                     fault,
@@ -236,6 +222,60 @@ impl NemesisRunner {
                 "step {number} of the schedule is skipped because it is invalid: {e}"
             ),
         }
+    }
+
+    /// Finds the fault of a step that has begun, and waits for the step's events.
+    async fn prepare_step(
+        &self,
+        step: &ScheduleStep,
+        mut rng: Pcg64Mcg,
+        stop: &mut watch::Receiver<bool>,
+    ) -> Result<(&'static dyn Fault, InjectionSource), OptionError> {
+        let context = &self.context;
+        let fault = self.plan.require_fault(step.act.fault(), "type")?;
+        let mut entry = match (&step.act, step.drawn_fault()) {
+            (StepAction::Given { injection }, _) => {
+                return Ok((fault, InjectionSource::Given(refreshed(injection, context))));
+            }
+            (StepAction::Drawn(entry), drawn) => drawn.unwrap_or_else(|| entry.clone()),
+        };
+        let events = step.awaited_events();
+        if events.sources().next().is_none() {
+            let (_, choose) = self.plan.configure_fault(&entry)?;
+            let find = || find_effective_stream((fault, &choose), context, &rng);
+            let effective = entry.is_from_auto().then(find).flatten();
+            return Ok((
+                fault,
+                InjectionSource::Drawn(choose, effective.unwrap_or(rng)),
+            ));
+        }
+        let (start, mut event) = (Instant::now(), None);
+        let wait = timeout(
+            context.recovery,
+            events.wait(context, &self.triggers.waiters),
+        );
+        run_unless_stopped(stop, async { event = wait.await.ok().flatten() }).await;
+        let Some((node, text)) = event else {
+            let reason = format!(
+                "the awaited event did not occur within {:.1?}",
+                start.elapsed()
+            );
+            let choose = Arc::new(move |_: &_, _: &mut _| Err(reason.clone()));
+            return Ok((fault, InjectionSource::Drawn(choose, rng)));
+        };
+        let is_aimed = aim_at_node(&mut entry.options, fault.profile().scope, &node);
+        let (_, choose) = self.plan.configure_fault(&entry)?;
+        let choose: InjectionChooser = Arc::new(move |context, rng| {
+            let mut injection = choose(context, rng)?;
+            injection.what += &format!(", as {node} {text}");
+            Ok(injection)
+        });
+        // To ask the nodes for their roles would take too long, since one of them is being held.
+        let injection = is_aimed.then(|| choose(&context.without_completed_nodes(), &mut rng));
+        Ok(match injection {
+            Some(Ok(injection)) => (fault, InjectionSource::Given(injection)),
+            _ => (fault, InjectionSource::Drawn(choose, rng)),
+        })
     }
 
     /// Runs random faults one after another, until the plan changes.
@@ -437,6 +477,7 @@ impl NemesisRunner {
         pending: Option<PendingStrike<'_>>,
     ) -> (Option<Injection>, InjectionOutcome) {
         pending.iter().for_each(PendingStrike::begin_strike);
+        self.context.end_baseline();
         let injection = strike.as_ref().ok().map(|strike| &strike.injection);
         self.report_event(event_before_inject(fault, id, injection))
             .await;
@@ -500,83 +541,6 @@ impl NemesisRunner {
     /// Reports an event. Errors are ignored, because faults must be healed even without a receiver.
     async fn report_event(&self, event: FaultEvent) {
         let _ = self.report.send(event).await;
-    }
-}
-
-/// Runs `work` until it completes (returns `true`) or the run is stopped (returns `false`).
-async fn run_unless_stopped(
-    stop: &mut watch::Receiver<bool>,
-    work: impl Future<Output = ()>,
-) -> bool {
-    tokio::select! {
-        biased;
-        // An error means that the sender is gone.
-        _ = stop.wait_for(|stopped| *stopped) => false,
-        () = work => true,
-    }
-}
-
-/// Queries the nodes' current roles and chooses an injection, with a timeout and protection against
-/// panics. The error explains why no injection was chosen.
-async fn choose_with_timeout(
-    choose: &InjectionChooser,
-    context: &FaultContext,
-    mut rng: Pcg64Mcg,
-) -> Result<Injection, String> {
-    let (choose, context) = (Arc::clone(choose), context.with_current_roles().await);
-    let resolved = async move { choose(&context, &mut rng) };
-    run_with_fault_timeout("choosing the fault's targets", resolved).await?
-}
-
-/// Heals the fault; if that fails, heals everything with [`heal_all`].
-async fn heal_with_timeout(
-    fault: &'static dyn Fault,
-    injection: &Injection,
-    context: &FaultContext,
-) -> HealOutcome {
-    let (injection, task_context) = (injection.clone(), context.clone());
-    let healed = run_with_fault_timeout("healing the fault", async move {
-        fault.heal(&injection, &task_context).await
-    });
-    match healed.await {
-        Ok(healed) => healed,
-        Err(problem) => HealOutcome {
-            bit: false,
-            proof: json!({ "problem": problem, "left": heal_all(context).await }),
-        },
-    }
-}
-
-/// How long to wait for a task to end after it was aborted.
-const ABORT_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Runs `work` in its own task for at most [`FAULT_TIMEOUT`], so that a fault that hangs or panics
-/// cannot abort the run. `activity` describes the work in the error message.
-pub(super) async fn run_with_fault_timeout<T: Send + 'static>(
-    activity: &str,
-    work: impl Future<Output = T> + Send + 'static,
-) -> Result<T, String> {
-    let mut task = tokio::spawn(work);
-    match timeout(FAULT_TIMEOUT, &mut task).await {
-        Ok(Ok(value)) => Ok(value),
-        Ok(Err(e)) if e.is_panic() => {
-            let payload = e.into_panic();
-            let message = payload
-                .downcast_ref::<String>()
-                .map(String::as_str)
-                .or_else(|| payload.downcast_ref::<&str>().copied())
-                .unwrap_or("no message");
-            tracing::error!("{activity} panicked: {message}");
-            Err(format!("{activity} panicked: {message}"))
-        }
-        Ok(Err(_)) => Err(format!("{activity} was cancelled")),
-        Err(_) => {
-            task.abort();
-            // The caller heals next, whether or not the task has ended.
-            let _ = timeout(ABORT_TIMEOUT, task).await;
-            tracing::error!("{activity} took longer than {FAULT_TIMEOUT:?}");
-            Err(format!("{activity} took longer than {FAULT_TIMEOUT:?}"))
-        }
     }
 }
 

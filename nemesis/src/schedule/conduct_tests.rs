@@ -3,9 +3,11 @@
 use super::*;
 use crate::context::Processes;
 use crate::context::fake::{FakeProcesses, NOWHERE, fake_context, fake_context_with};
+use crate::faults::heal_all;
 use crate::schedule::plan::plan_from_json;
 use crate::schedule::{FaultPlan, OwnFaults};
 use serde_json::Value as Json;
+use serde_json::json;
 use std::sync::Arc;
 use tokio::sync::mpsc::Receiver;
 use tokio::task::JoinHandle;

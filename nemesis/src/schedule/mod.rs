@@ -19,12 +19,15 @@
 //! | `reach` | keeps faults away from idle links and empty disks |
 //! | `events` | the events that report an injection |
 //! | `step` | steps and their triggers, as data |
+//! | `awaited` | the messages, file calls and other events at which a step strikes |
+//! | `time_limits` | keeps a fault that hangs or panics from ending the run |
 //! | `timeline` | postpones steps while a recorded aimed fault waits for its point |
 //! | `triggers` | fires triggers during a run; suspends faults and changes the plan |
 //! | `admission` | conflicts between faults, and the budget |
 //! | `rehearse` | checks before the run that each fault can happen |
 
 mod admission;
+mod awaited;
 mod conduct;
 mod coverage;
 mod draw;
@@ -34,11 +37,14 @@ mod plan;
 mod reach;
 mod rehearse;
 mod step;
+mod time_limits;
 mod timeline;
 mod triggers;
 
 pub use crate::faults::heal_all;
 pub use admission::DisruptionBudget;
+#[doc(hidden)]
+pub use awaited::{AWAIT, EventSource};
 pub use conduct::conduct;
 #[doc(hidden)]
 pub use coverage::CoverageGoal;

@@ -11,6 +11,7 @@ use tribunal_results::options::forms::{As, DurationRangeFormat, IntegerFormat, S
 use tribunal_results::options::{DurationRange, OptionError};
 
 use super::admission::DisruptionBudget;
+use super::awaited::EventSource;
 use super::step::{AUTO, FaultPlan, ScheduleStep, StepAction, StepStart};
 use crate::fault::{Fault, FaultRequirement, InjectionChooser};
 use crate::faults::aim::NodeSelector;
@@ -110,16 +111,25 @@ impl NemesisPlan {
             StepAction::Drawn(plan) => (&plan.fault, &plan.options),
             StepAction::Given { injection } => (&injection.fault, &injection.detail["options"]),
         });
+        let of_faults = (random.chain(scheduled))
+            .filter_map(|(name, options)| self.fault(name)?.needs_with(options));
+        let of_events = self
+            .awaits(EventSource::FileCall)
+            .then_some(FaultRequirement::Disk);
         let mut needs = Vec::new();
-        for need in random
-            .chain(scheduled)
-            .filter_map(|(name, options)| self.fault(name)?.needs_with(options))
-        {
+        for need in of_faults.chain(of_events) {
             if !needs.contains(&need) {
                 needs.push(need);
             }
         }
         needs
+    }
+
+    /// Whether any step awaits an event from this source.
+    #[doc(hidden)]
+    pub fn awaits(&self, source: EventSource) -> bool {
+        let mut events = self.schedule.iter().map(ScheduleStep::awaited_events);
+        events.any(|events| events.sources().any(|it| it == source))
     }
 
     /// Returns a canonical plan that requires the same node setup (clock control, disk layer) as
@@ -201,11 +211,12 @@ impl NemesisPlan {
             let checked = trigger.check();
             checked.map_err(|message| OptionError::new("when", message))?;
         }
-        match &step.act {
-            StepAction::Given { injection } => self
-                .require_fault(&injection.fault, "injection.fault")
+        step.check_awaited()?;
+        match step.drawn_fault() {
+            Some(entry) => self.configure_fault(&entry).map(drop),
+            None => self
+                .require_fault(step.act.fault(), "injection.fault")
                 .map(drop),
-            StepAction::Drawn(fault_plan) => self.configure_fault(fault_plan).map(drop),
         }
     }
 

@@ -7,9 +7,10 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value as Json};
 use tribunal_results::OperationKind;
 use tribunal_results::options::forms::{As, DurationFormat, PositiveDurationFormat};
-use tribunal_results::options::{HumanDuration, OptionsSchema};
+use tribunal_results::options::{HumanDuration, OptionError, OptionsSchema};
 use wildmatch::WildMatchPattern;
 
+use super::awaited::{AWAIT, AwaitFormat, AwaitedEvents};
 use crate::fault::Injection;
 
 /// A fault type and its options, as written in a plan.
@@ -135,6 +136,11 @@ struct StepFields {
     /// The event that starts the fault, instead of `at`.
     #[serde(default, alias = "after", deserialize_with = "deserialize_trigger")]
     when: Option<StepTrigger>,
+    /// The event at which the fault strikes once the step has begun, or several in a row at one node.
+    /// Unless the fault selects nodes, it strikes that node.
+    #[serde(rename = "await")]
+    #[schemars(with = "Option<AwaitFormat>")]
+    events: Option<Json>,
     /// How long the fault lasts.
     #[serde(
         default = "default_hold",
@@ -154,6 +160,42 @@ const fn default_hold() -> HumanDuration {
 }
 
 impl ScheduleStep {
+    /// The value of the key `await`, which is kept among the options of the step's fault; null if it has none.
+    #[doc(hidden)]
+    pub fn awaited(&self) -> &Json {
+        match &self.act {
+            StepAction::Drawn(entry) => &entry.options[AWAIT],
+            StepAction::Given { .. } => &Json::Null,
+        }
+    }
+
+    /// Invalid events, which are reported before a run, count as none.
+    pub(super) fn awaited_events(&self) -> AwaitedEvents {
+        AwaitedEvents::parse(self.awaited()).unwrap_or_default()
+    }
+
+    /// The fault without the key `await`, unless it is a recorded injection.
+    #[doc(hidden)]
+    pub fn drawn_fault(&self) -> Option<FaultPlan> {
+        let StepAction::Drawn(entry) = &self.act else {
+            return None;
+        };
+        let mut entry = entry.clone();
+        if let Some(options) = entry.options.as_object_mut() {
+            options.retain(|name, _| name != AWAIT);
+        }
+        Some(entry)
+    }
+
+    /// Checks the key `await`, and returns the nodes and groups that it names.
+    ///
+    /// # Errors
+    /// Describes the first invalid event.
+    #[doc(hidden)]
+    pub fn check_awaited(&self) -> Result<Vec<String>, OptionError> {
+        AwaitedEvents::parse(self.awaited()).map(AwaitedEvents::into_node_names)
+    }
+
     /// Describes the keys of a step, besides the type and the options of its fault.
     #[doc(hidden)]
     pub fn options_schema() -> OptionsSchema {
@@ -164,7 +206,10 @@ impl ScheduleStep {
 impl TryFrom<StepFields> for ScheduleStep {
     type Error = String;
 
-    fn try_from(fields: StepFields) -> Result<Self, String> {
+    fn try_from(mut fields: StepFields) -> Result<Self, String> {
+        fields
+            .fault
+            .extend(fields.events.map(|events| (AWAIT.into(), events)));
         let start = match (fields.at, fields.when) {
             (Some(at), None) => StepStart::At(at),
             (None, Some(trigger)) => StepStart::When(trigger),

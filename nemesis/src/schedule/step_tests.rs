@@ -5,8 +5,8 @@ use super::*;
 use crate::context::Processes;
 use crate::context::fake::fake_context;
 use crate::schedule::plan::plan_from_json;
-use crate::schedule::{DisruptionBudget, TriggerEvent};
-use serde_json::Value as Json;
+use crate::schedule::{DisruptionBudget, EventSource, TriggerEvent};
+use serde_json::{Value as Json, json};
 use tribunal_results::NodeState;
 use tribunal_results::options::DurationRange;
 
@@ -57,6 +57,45 @@ async fn a_suspension_heals_faults_and_delays_the_next() {
     assert_ne!(fake.state("n2"), NodeState::Paused);
     assert_eq!(run.next_events(4).await[3].id, 1);
     assert_eq!(elapsed_ms(start), 6000);
+    run.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_step_awaits_its_events_in_turn_and_strikes_their_node() {
+    let (context, fake) = fake_context(3).await;
+    let events = json!([{"role": "lead*"}, {"operation": "write", "count": 2}]);
+    let plan = plan_with_steps(json!([{"at": "1s", "await": events, "type": "pause"}]));
+    let mut run = Run::start(&plan, &context, 1);
+    for (wait, source, node, name) in [
+        (500, EventSource::Role, "n1", "leader"),
+        (600, EventSource::Role, "n3", "follower"),
+        (1, EventSource::Role, "n2", "leader"),
+        (1, EventSource::Operation, "n2", "write"),
+        (1, EventSource::Operation, "n1", "write"),
+        (1, EventSource::Operation, "n2", "read"),
+        (1, EventSource::Operation, "n2", "write"),
+    ] {
+        sleep(Duration::from_millis(wait)).await;
+        assert_eq!(fake.state("n2"), NodeState::Ready);
+        run.triggers.report(source, &node.into(), name);
+    }
+    let injected = run.next_events(2).await.remove(1);
+    assert_eq!(injected.what, "pause n2, as n2 has acknowledged write");
+    assert_eq!(fake.state("n2"), NodeState::Paused);
+    run.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_step_whose_event_does_not_occur_is_reported_as_skipped() {
+    let (context, _) = fake_context(3).await;
+    let plan = plan_with_steps(json!([{"at": "1s", "await": {"restart": "*"}, "type": "kill"}]));
+    let mut run = Run::start(&plan, &context, 1);
+    let skipped = run.next_events(2).await.remove(1).skipped;
+    assert!(
+        skipped
+            .unwrap()
+            .starts_with("the awaited event did not occur")
+    );
     run.stop().await;
 }
 

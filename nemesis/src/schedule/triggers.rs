@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
+use tribunal_results::NodeId;
 
+use super::awaited::{EventSource, EventWaiters};
 use super::plan::NemesisPlan;
 use super::step::{StepStart, StepTrigger, TriggerEvent};
 use super::timeline::Timeline;
@@ -47,6 +49,9 @@ pub struct StepTriggers {
     /// The wrapper keeps this public type unwind safe. The source is only queried.
     progress: OnceLock<AssertUnwindSafe<Arc<dyn ProgressSource>>>,
     pub(super) timeline: Timeline,
+    pub(super) waiters: EventWaiters,
+    /// The sources of the events that steps await.
+    sources: Vec<EventSource>,
 }
 
 /// A fault-free period that a test command requested.
@@ -106,6 +111,10 @@ impl StepTriggers {
             quiet: watch::Sender::default(),
             progress: OnceLock::new(),
             timeline: Timeline::default(),
+            waiters: EventWaiters::default(),
+            sources: (plan.schedule.iter())
+                .flat_map(|step| Vec::from_iter(step.awaited_events().sources()))
+                .collect(),
         }
     }
 
@@ -216,9 +225,11 @@ impl StepTriggers {
         self.change.subscribe()
     }
 
-    /// Whether a step waits for acknowledged operations.
+    /// Whether a step waits for acknowledged operations, or for other events of the history.
     pub fn want_operations(&self) -> bool {
         self.has_matching_trigger(|trigger| matches!(trigger, StepTrigger::Ok { .. }))
+            || self.sources.contains(&EventSource::Operation)
+            || self.sources.contains(&EventSource::Restart)
     }
 
     /// Whether a step waits for the status of nodes.
@@ -228,7 +239,7 @@ impl StepTriggers {
                 trigger,
                 StepTrigger::Leader { .. } | StepTrigger::Status { .. }
             )
-        })
+        }) || self.sources.contains(&EventSource::Role)
     }
 
     /// Whether a step waits for log lines.
@@ -257,6 +268,12 @@ impl StepTriggers {
                 armed.fired.send_replace(true);
             }
         }
+    }
+
+    /// Reports an operation, a role or a restart of a node to the steps that await it. Never blocks.
+    #[doc(hidden)]
+    pub fn report(&self, source: EventSource, node: &NodeId, name: &str) {
+        self.waiters.report(source, node, name);
     }
 
     /// Waits until the step's trigger has fired. Returns at once if the step has none.

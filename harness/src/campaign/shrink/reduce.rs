@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde_json::Value as Json;
 use tribunal_nemesis::Injection;
 use tribunal_nemesis::faults::network::cut_off;
+use tribunal_nemesis::profile::FaultScope;
 use tribunal_nemesis::schedule::{ScheduleStep, StepAction, StepStart};
 use tribunal_results::NodeId;
 use tribunal_results::options::HumanDuration;
@@ -24,12 +25,15 @@ const RATE_MIN: f64 = 20.0;
 const TAIL: Duration = Duration::from_millis(1500);
 
 /// Returns the plan with only these steps. Shortens each fault-free gap to at most `gap`, and ends
-/// the run early. If any step has a trigger, all times are left unchanged.
+/// the run early. If any step waits for events, all times are left unchanged: it may strike much later
+/// than it begins, and needs the time before to learn which events are rare.
 pub(super) fn with_steps(plan: &Plan, steps: &[ScheduleStep], gap: Duration) -> Plan {
     let mut plan = plan.clone();
     plan.nemesis.schedule = steps.to_vec();
-    let all_timed = steps.iter().all(|s| matches!(s.start, StepStart::At(_)));
-    if !all_timed || steps.is_empty() {
+    let is_timed = |step: &ScheduleStep| {
+        matches!(step.start, StepStart::At(_)) && step.awaited().is_null() && !is_overtaking(step)
+    };
+    if !steps.iter().all(is_timed) || steps.is_empty() {
         return plan;
     }
     let steps = &mut plan.nemesis.schedule;
@@ -50,6 +54,11 @@ pub(super) fn with_steps(plan: &Plan, steps: &[ScheduleStep], gap: Duration) -> 
     let tail = plan.time.0.saturating_sub(healed_at).min(TAIL);
     plan.time = round_down_to_ms((healed_at.saturating_sub(removed) + tail).min(plan.time.0));
     plan
+}
+
+pub(super) fn is_overtaking(step: &ScheduleStep) -> bool {
+    let fault = tribunal_nemesis::find(step.act.fault());
+    fault.is_some_and(|fault| fault.profile().scope == FaultScope::Messages)
 }
 
 /// Rounds a duration down to whole milliseconds, so that the suite is readable. Returns at least 1

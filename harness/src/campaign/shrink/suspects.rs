@@ -9,7 +9,7 @@ use tribunal_results::options::HumanDuration;
 use tribunal_results::{History, Nanos, NodeId};
 
 use super::GAP;
-use super::reduce::{start_time, with_steps};
+use super::reduce::{is_overtaking, start_time, with_steps};
 use super::trials::Candidate;
 use crate::campaign::replay::{ReplayCase, workload_start};
 use crate::record;
@@ -97,7 +97,27 @@ pub(super) fn guess_candidates(case: &ReplayCase) -> anyhow::Result<Vec<Candidat
     // A guess is worth its trials only if it has fewer faults than the recorded run.
     candidates
         .retain(|candidate| candidate.plan.nemesis.schedule.len() < case.executed.len().max(1));
+    candidates.splice(..0, prolong_overtakings(case, &suspects));
     Ok(candidates)
+}
+
+/// An overtaking has its effect only now and then, so it is tried for the whole time of the run.
+fn prolong_overtakings(case: &ReplayCase, suspects: &[Suspect]) -> Vec<Candidate> {
+    let base = case.again();
+    let first = case.executed.first().map(start_time).unwrap_or_default();
+    let prolong = |Suspect { step, label, .. }: &Suspect| {
+        let step = ScheduleStep {
+            start: StepStart::At(HumanDuration(first)),
+            hold: HumanDuration(base.time.0.saturating_sub(first).max(step.hold.0)),
+            ..step.clone()
+        };
+        Candidate::new(
+            format!("only {label}, throughout"),
+            with_time_for(&base, &[step]),
+        )
+    };
+    let overtakings = suspects.iter().filter(|it| is_overtaking(&it.step));
+    overtakings.take(VARIED_MAX).map(prolong).collect()
 }
 
 /// Returns the plan with only these steps, close together, even if they last longer than it does.
@@ -243,7 +263,7 @@ fn aim_at_leader(mut entry: FaultPlan) -> Option<FaultPlan> {
     let (option, leader) = match tribunal_nemesis::find(&entry.fault)?.profile().scope {
         FaultScope::Nodes | FaultScope::Disks | FaultScope::Links => ("nodes", "leader"),
         FaultScope::Cut => ("shape", "primaries"),
-        FaultScope::Cluster | FaultScope::External => return None,
+        FaultScope::Messages | FaultScope::Cluster | FaultScope::External => return None,
     };
     entry.options[option] = leader.into();
     Some(entry)

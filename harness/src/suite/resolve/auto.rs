@@ -32,6 +32,14 @@ pub(super) const DEFAULT_TIME: HumanDuration = HumanDuration::millis(30_000);
 /// The default `ready` with `auto`. The layer for disk faults slows down a setup such as `initdb`.
 pub(in crate::suite) const DEFAULT_READY: HumanDuration = HumanDuration::millis(60_000);
 
+/// Faults that a suite excludes with another, of which they are a form. They are newer than many suites.
+const IMPLIED_EXCLUSIONS: [(&str, &str); 4] = [
+    (HOLD_FILE_CALL, "pause"),
+    (HOLD_FILE_CALL, "slow-fsync"),
+    ("overtake", "partition"),
+    ("overtake", "delay"),
+];
+
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct AutoOptions {
@@ -42,8 +50,7 @@ pub(crate) struct AutoOptions {
 
 impl AutoOptions {
     fn is_excluded(&self, name: &str) -> bool {
-        // This fault is a pause that needs the disk layer, and is newer than many suites that exclude either.
-        let aliases = ["pause", "slow-fsync"].map(|alias| name.replace(HOLD_FILE_CALL, alias));
+        let aliases = IMPLIED_EXCLUSIONS.map(|(fault, alias)| name.replace(fault, alias));
         self.except
             .iter()
             .any(|excluded| excluded == name || aliases.contains(excluded))

@@ -3,9 +3,10 @@
 
 use tribunal_nemesis::Requirement;
 use tribunal_nemesis::profile::FaultScope;
-use tribunal_nemesis::schedule::{self, CUES, Conditions, FaultPlan, StepAction, StepStart};
+use tribunal_nemesis::schedule::{self, AWAIT, CUES, Conditions, FaultPlan, StepAction, StepStart};
 use tribunal_results::NodeId;
 use tribunal_results::options::DurationRange;
+use tribunal_targets::custom::command::groups::group_of;
 use tribunal_targets::custom::embedded::shares_directory;
 
 use super::{Resolver, fault_path, field_path, step_path};
@@ -127,15 +128,12 @@ impl Resolver<'_> {
         }
         let conditions = Conditions { nodes, lacks };
         let faults = plan.nemesis.faults.iter().enumerate();
-        let faults = faults.map(|(i, fault)| (fault_path(i), fault));
+        let faults = faults.map(|(i, fault)| (fault_path(i), fault.clone()));
         let steps = plan.nemesis.schedule.iter().enumerate();
-        let steps = steps.filter_map(|(i, step)| match &step.act {
-            StepAction::Drawn(fault) => Some((step_path(i), fault)),
-            StepAction::Given { .. } => None,
-        });
+        let steps = steps.filter_map(|(i, step)| Some((step_path(i), step.drawn_fault()?)));
         for (path, fault) in faults.chain(steps) {
             // `rehearse` tries to plan the fault against simulated nodes; no process is started.
-            if let Err(reason) = plan.nemesis.rehearse(fault, &conditions) {
+            if let Err(reason) = plan.nemesis.rehearse(&fault, &conditions) {
                 let help = "remove the fault, or write `evidence: {faults_of_each: 0}` to let the run \
                             pass without it";
                 self.report_problem(SuiteProblem::new(reason).help(help).at(path));
@@ -184,6 +182,13 @@ impl Resolver<'_> {
                 }
                 named.extend(trigger.node().map(|node| (step_path(i), node)));
             }
+            let watched = step.check_awaited().unwrap_or_else(|error| {
+                self.report_problem(SuiteProblem::from(error).nested_under(&step_path(i)));
+                Vec::new()
+            });
+            let is_group = |name: &str| known.iter().any(|node| group_of(node) == Some(name));
+            let watched = watched.iter().filter(|name| !is_group(name));
+            named.extend(watched.map(|name| (step_path(i).key(AWAIT), &**name)));
             if let StepAction::Given { injection } = &step.act {
                 let nodes = injection.nodes.iter().enumerate();
                 let at = step_path(i).key("injection").key("nodes");

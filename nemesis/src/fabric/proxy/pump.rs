@@ -159,7 +159,7 @@ impl<'a> Pump<'a> {
                     // A full buffer suggests bulk data, for which splicing pays off.
                     self.is_bulk = self.may_splice
                         && matches!(result, Ok(CHUNK_BYTES))
-                        && !lock_mutex(&self.shared.conversation).is_parsed();
+                        && !lock_mutex(&self.shared.conversation).is_observed();
                     self.forward_read_result(result, &buffer).await?;
                 }
             }

@@ -14,12 +14,15 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tribunal_results::NodeId;
 use tribunal_results::history::request::{ObservedRequest, RequestKind};
+use tribunal_targets::target::network::CLIENTS;
 
 use super::held::{HeldMessage, PendingDecision};
+use super::last_request::LastRequest;
 use super::log::RequestLog;
 use super::parser::{
     ParsedRequest, PathNamer, Protocol, ReplyStart, RequestParser, SecretMask, is_client_hello,
 };
+use crate::fabric::messages::Overtaker;
 use crate::lock_mutex;
 use crate::points::{Moment, Occurrence, PointTable, Site};
 
@@ -38,6 +41,7 @@ const TLS_LIMITATION: &str = "TLS hides the requests, except by their position i
 #[derive(Debug, Default)]
 pub(crate) struct RequestObserver {
     pub(crate) table: PointTable<HeldMessage>,
+    pub(crate) overtaker: Arc<Overtaker>,
     offers_points: AtomicBool,
     log: OnceLock<Arc<RequestLog>>,
     mask: OnceLock<SecretMask>,
@@ -92,6 +96,7 @@ pub(crate) struct Conversation {
     first_held: Option<usize>,
     /// The bytes of the pending requests from their start, if a fault may want to repeat them.
     pending_bytes: Option<Vec<u8>>,
+    last_request: LastRequest,
 }
 
 impl Conversation {
@@ -112,6 +117,7 @@ impl Conversation {
             log_numbers: Vec::new(),
             first_held: None,
             pending_bytes: None,
+            last_request: LastRequest::default(),
         }
     }
 
@@ -119,12 +125,24 @@ impl Conversation {
         self.observer.offers_points.load(Ordering::Relaxed)
     }
 
+    /// The node that has opened the connection, if a fault observes the messages between nodes.
+    fn observed_peer(&self) -> Option<&NodeId> {
+        let is_active = self.observer.overtaker.observer.is_active();
+        (self.site.from.as_ref()).filter(|from| is_active && ***from != *CLIENTS)
+    }
+
     /// Whether a fault or the log needs to see the bytes of this connection.
-    pub(crate) fn is_parsed(&self) -> bool {
+    pub(crate) fn is_observed(&self) -> bool {
+        self.is_parsed() || self.observed_peer().is_some()
+    }
+
+    fn is_parsed(&self) -> bool {
         let may_be_known =
             self.parser.protocol() != Protocol::Unknown || self.client_reads < HANDSHAKE_READS_MAX;
         !self.is_http2
-            && (self.offers_points() || (may_be_known && self.observer.log.get().is_some()))
+            && (self.offers_points()
+                || self.observed_peer().is_some()
+                || (may_be_known && self.observer.log.get().is_some()))
     }
 
     /// Records why the requests of this connection cannot be followed.
@@ -146,11 +164,30 @@ impl Conversation {
             Speaker::Server => self.has_server_spoken = true,
         }
         let is_offered = may_hold && self.offers_points();
-        match speaker {
+        let decision = match speaker {
             _ if !self.is_parsed() => None,
             Speaker::Client => self.hear_request(bytes, is_offered),
             Speaker::Server => self.hear_reply(bytes, is_offered),
-        }
+        };
+        let Some(caller) = self.observed_peer().cloned() else {
+            return decision;
+        };
+        let observer = &self.observer.overtaker.observer;
+        let bytes = match (speaker, self.client_reads) {
+            (Speaker::Client, 1) => observer.strip_preamble(bytes),
+            _ => bytes,
+        };
+        let message = match speaker {
+            _ if bytes.is_empty() => return decision,
+            Speaker::Client => self
+                .last_request
+                .read_request((&caller, &self.site.node), bytes),
+            Speaker::Server => self
+                .last_request
+                .read_reply((&self.site.node, &caller), bytes),
+        };
+        let release = observer.offer(&message, may_hold && decision.is_none());
+        decision.or(release)
     }
 
     /// Notes that the held bytes of one direction are passed on.
@@ -212,6 +249,10 @@ impl Conversation {
             self.log_numbers.push(self.log_request(request));
         }
         let protocol = self.parser.protocol();
+        if let Some(request) = self.pending.get(first) {
+            self.last_request
+                .set_name(self.parser.has_names().then_some(&request.name));
+        }
         // In other protocols, a request depends on earlier ones, which a new connection lacks.
         let is_kept = self.offers_points() && protocol == Protocol::Http;
         match &mut self.pending_bytes {

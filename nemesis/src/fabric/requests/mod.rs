@@ -9,10 +9,12 @@
 //! | `conversation` | pairs the requests of one connection with replies, and offers them as points |
 //! | `parser` | finds and names the requests in a stream of bytes |
 //! | `held` | what a fault can do with a held request or reply |
+//! | `last_request` | names the messages between nodes after their requests |
 //! | `log` | keeps the latest requests, for reports |
 
 mod conversation;
 mod held;
+mod last_request;
 mod log;
 mod parser;
 

@@ -172,6 +172,10 @@ impl Fault for Crash {
         self.needs().filter(|_| options["requests"].is_null())
     }
 
+    fn observe(&self, context: &FaultContext) {
+        context.observe_file_calls();
+    }
+
     fn as_aimed(&self) -> Option<&dyn AimedFault> {
         Some(self)
     }
@@ -260,14 +264,6 @@ impl Fault for Crash {
 }
 
 impl AimedFault for Crash {
-    fn observe(&self, context: &FaultContext) {
-        for node in &context.nodes {
-            if let Ok(disk) = context.processes.disk(node) {
-                disk.observe(node, &context.tasks.file_points());
-            }
-        }
-    }
-
     fn plan_first_start<'a>(
         &'a self,
         injection: &'a Injection,

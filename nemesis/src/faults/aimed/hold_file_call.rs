@@ -134,6 +134,17 @@ impl Fault for HoldFileCall {
         Some(FaultRequirement::Disk)
     }
 
+    fn observe(&self, context: &FaultContext) {
+        // A node with a disk of its own keeps its speed until the fault chooses it.
+        let disks = context
+            .nodes
+            .iter()
+            .flat_map(|node| context.processes.disk(node));
+        for disk in disks.filter(|disk| disk.is_shared()) {
+            disk.watches.disable_cache();
+        }
+    }
+
     fn as_aimed(&self) -> Option<&dyn AimedFault> {
         Some(self)
     }
@@ -173,17 +184,6 @@ impl Fault for HoldFileCall {
 }
 
 impl AimedFault for HoldFileCall {
-    fn observe(&self, context: &FaultContext) {
-        // A node with a disk of its own keeps its speed until the fault chooses it.
-        let disks = context
-            .nodes
-            .iter()
-            .flat_map(|node| context.processes.disk(node));
-        for disk in disks.filter(|disk| disk.is_shared()) {
-            disk.watches.disable_cache();
-        }
-    }
-
     fn burst(&self) -> Option<Duration> {
         Some(BURST)
     }

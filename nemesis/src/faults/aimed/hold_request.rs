@@ -136,6 +136,10 @@ impl Fault for HoldRequest {
         "#3f8fb5"
     }
 
+    fn observe(&self, context: &FaultContext) {
+        context.fabric.requests.observe();
+    }
+
     fn as_aimed(&self) -> Option<&dyn AimedFault> {
         Some(self)
     }
@@ -169,10 +173,6 @@ impl Fault for HoldRequest {
 }
 
 impl AimedFault for HoldRequest {
-    fn observe(&self, context: &FaultContext) {
-        context.fabric.requests.observe();
-    }
-
     fn burst(&self) -> Option<Duration> {
         Some(BURST)
     }

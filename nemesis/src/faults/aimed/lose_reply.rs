@@ -144,6 +144,10 @@ impl Fault for LoseReply {
         "#7a5fd0"
     }
 
+    fn observe(&self, context: &FaultContext) {
+        context.fabric.requests.observe();
+    }
+
     fn as_aimed(&self) -> Option<&dyn AimedFault> {
         Some(self)
     }
@@ -174,10 +178,6 @@ impl Fault for LoseReply {
 }
 
 impl AimedFault for LoseReply {
-    fn observe(&self, context: &FaultContext) {
-        context.fabric.requests.observe();
-    }
-
     fn aim<'a>(
         &'a self,
         injection: &'a Injection,

@@ -5,6 +5,7 @@ pub mod delay;
 pub mod duplication;
 pub mod half_open;
 pub mod omission;
+pub(super) mod overtake;
 pub mod packets;
 pub mod partition;
 pub mod refuse;

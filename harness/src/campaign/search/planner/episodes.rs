@@ -20,7 +20,7 @@ use std::time::Duration;
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 use tribunal_nemesis::profile::{FaultClass, FaultScope};
-use tribunal_nemesis::schedule::{FaultPlan, ScheduleStep, StepAction, StepStart, StepTrigger};
+use tribunal_nemesis::schedule::{FaultPlan, ScheduleStep, StepAction, StepStart};
 
 use super::aim::{Intensity, Victim};
 use super::kinds::{FaultChoice, FaultKind};
@@ -28,9 +28,11 @@ use super::sampler::Sampler;
 use super::space::{ScenarioSpace, duration};
 
 /// The load runs for this many seconds first, so that the checkers learn what works without faults.
-const WARM_UP: f64 = 0.5;
+pub(super) const WARM_UP: f64 = 0.5;
 /// A crash precedes the end of an outage by this many seconds, so that it strikes first on a busy machine.
 const CRASH_LEAD: f64 = 0.08;
+/// A node that is back within this many seconds still gets the messages that were meant for its former self.
+pub(super) const BRIEF_DOWNTIME: (f64, f64) = (0.001, CRASH_LEAD);
 /// The mean time between two occurrences of an action, in seconds. Several must fit into one term.
 const ACTION_PERIOD: (f64, f64) = (0.1, 0.5);
 
@@ -44,12 +46,14 @@ pub(super) struct EpisodeGenerator<'a> {
     pub(super) time: f64,
     /// How long a fault may last.
     pub(super) horizon: f64,
+    /// How long the system takes to replace a node, as far as is known.
+    pub(super) failover: f64,
     /// How long a client or a peer waits for a node.
     pub(super) timeout: f64,
 }
 
 impl<'a> EpisodeGenerator<'a> {
-    fn draw_kind(&mut self, class: FaultClass) -> Option<&'a FaultKind> {
+    pub(super) fn draw_kind(&mut self, class: FaultClass) -> Option<&'a FaultKind> {
         let kinds = &self.space.kinds;
         let weight = |kind: &FaultKind| {
             let is_eligible = kind.class == class && kind.is_combinable() && !kind.is_action;
@@ -71,7 +75,7 @@ impl<'a> EpisodeGenerator<'a> {
         )?)
     }
 
-    fn draw_choice(&mut self, kind: &'a FaultKind) -> Option<&'a FaultChoice> {
+    pub(super) fn draw_choice(&mut self, kind: &'a FaultKind) -> Option<&'a FaultChoice> {
         kind.choices
             .choose_weighted(&mut self.sampler.rng, |choice| {
                 usize::from(!choice.is_exclusive) * choice.victims.len().max(1)
@@ -91,7 +95,7 @@ impl<'a> EpisodeGenerator<'a> {
     }
 
     /// Moves a step past the time in which a new cluster accepts no writes, as before its first election.
-    fn postpone(&self, mut step: ScheduleStep) -> ScheduleStep {
+    pub(super) fn postpone(&self, mut step: ScheduleStep) -> ScheduleStep {
         if let StepStart::At(start) = &mut step.start {
             start.0 += self.start;
         }
@@ -143,16 +147,10 @@ impl<'a> EpisodeGenerator<'a> {
         while end > 2.0 * WARM_UP {
             end = self.draw_episode((&slowdowns, &strikes), (pace, end), &mut steps);
         }
-        if let Some(kind) = strikes
-            .last()
-            .filter(|_| self.space.has_leader && self.sampler.one_in("elections", 4))
-        {
-            steps.extend(self.strike_new_leaders(kind));
-        }
         steps.into_iter().map(|step| self.postpone(step)).collect()
     }
 
-    fn draw_fault(&mut self, choice: &FaultChoice, aim: (&Victim, &str)) -> FaultPlan {
+    pub(super) fn draw_fault(&mut self, choice: &FaultChoice, aim: (&Victim, &str)) -> FaultPlan {
         // If all nodes are slow, operations and elections of several round trips must still succeed.
         let limit = self.timeout / if *aim.0 == Victim::All { 8.0 } else { 1.5 };
         let latency = self.sampler.log_uniform(
@@ -306,11 +304,10 @@ impl<'a> EpisodeGenerator<'a> {
         }
         if is_crash {
             start -= CRASH_LEAD;
-            // A node that is back at once still gets the messages that were meant for its former self.
-            // One that stays away is replaced.
+            // A node that stays away is replaced.
             end -= 2.0 * self.space.startup + CRASH_LEAD;
             if !self.sampler.one_in("long downtime", 3) {
-                end = start + self.sampler.log_uniform("downtime", (0.001, CRASH_LEAD));
+                end = start + self.sampler.log_uniform("downtime", BRIEF_DOWNTIME);
             }
         }
         Some(step(
@@ -320,22 +317,6 @@ impl<'a> EpisodeGenerator<'a> {
             ),
             (start, end),
         ))
-    }
-
-    /// Strikes each node as soon as it leads, when it may have writes that the others lack.
-    fn strike_new_leaders(&mut self, kind: &'a FaultKind) -> Vec<ScheduleStep> {
-        let space = self.space;
-        let strike = |node: &String| {
-            let choice = self.draw_choice(kind)?;
-            Some(ScheduleStep {
-                start: StepStart::When(StepTrigger::Leader {
-                    leader: node.clone(),
-                }),
-                hold: duration(self.horizon / 8.0),
-                act: StepAction::Drawn(self.draw_fault(choice, (&Victim::Leader, "both"))),
-            })
-        };
-        space.nodes.iter().filter_map(strike).collect()
     }
 
     /// Actions are ordinary work, and suppress no fault.
@@ -378,7 +359,7 @@ struct Focus {
     directions: [&'static str; 2],
 }
 
-fn step(fault: FaultPlan, (start, end): (f64, f64)) -> ScheduleStep {
+pub(super) fn step(fault: FaultPlan, (start, end): (f64, f64)) -> ScheduleStep {
     ScheduleStep {
         start: StepStart::At(duration(start)),
         hold: duration(end - start),

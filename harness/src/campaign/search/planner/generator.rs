@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde_json::{Map, Value as Json, json};
 use tribunal_nemesis::profile::{FaultClass, FaultPriority, FaultScope};
-use tribunal_nemesis::schedule::{DisruptionBudget, NemesisPlan};
+use tribunal_nemesis::schedule::{DisruptionBudget, NemesisPlan, ScheduleStep};
 use tribunal_results::options::DurationRange;
 
 use super::aim::{Intensity, Victim};
@@ -71,8 +71,17 @@ impl ScenarioGenerator<'_> {
         self.limit_time(time + 2.0 * self.space.startup + self.space.warm_up)
     }
 
+    /// A run that saturates the system takes the processors of several others, and finds most bugs no sooner.
+    fn moderate_rate(&self) -> f64 {
+        let (min, _) = self.space.rate_range();
+        (self.throughput / 3.0)
+            .min(self.space.original.rate)
+            .max(min)
+    }
+
     /// Completes a scenario with a load and a shape.
     fn draw_workload(&mut self, nemesis: NemesisPlan, time: f64) -> Scenario {
+        let moderate = self.moderate_rate();
         let (space, sampler) = (&self.space, &mut self.sampler);
         let mut load = Load {
             time: duration(time),
@@ -82,10 +91,8 @@ impl ScenarioGenerator<'_> {
             let (min, max) = space.client_range();
             load.clients = sampler.log_uniform("clients", (min as f64, max as f64 + 1.0)) as usize;
         }
-        // A run that saturates the system takes the processors of several others, and finds most bugs
-        // no sooner. But a node without peers is cheap, and needs work to reach points such as a compaction.
-        let (min, max) = space.rate_range();
-        let moderate = (self.throughput / 3.0).min(space.original.rate).max(min);
+        // A node without peers is cheap, and needs work to reach points such as a compaction.
+        let max = space.rate_range().1;
         load.rate = if sampler.one_in("high rate", if space.is_replicated() { 4 } else { 2 }) {
             sampler.log_uniform("high", (space.original.rate, max))
         } else {
@@ -152,13 +159,83 @@ impl ScenarioGenerator<'_> {
         let confined = group.map(|group| self.space.confined_to(group));
         let mut episodes = self.episodes(time, horizon);
         episodes.space = confined.as_ref().unwrap_or(episodes.space);
-        let mut steps = episodes.draw_steps(classes);
-        steps.sort_by_key(start_time);
-        nemesis.schedule.extend(steps);
+        let steps = episodes.draw_steps(classes);
         if !self.space.origin.is_auto && has_strikes {
             nemesis.budget = DisruptionBudget::Minority;
         }
+        self.complete_schedule(nemesis, steps, (time, horizon))
+    }
+
+    /// Draws one coarse fault that repeats, and one that strikes at an event which it provokes.
+    pub(super) fn draw_triggered(&mut self) -> Scenario {
+        let horizon = self.draw_horizon();
+        let time = self.draw_time((2.0 * horizon).max(0.75 * TIME.1));
+        let has_lag = self.sampler.one_in("lag before events", 3);
+        let mut episodes = self.episodes(time, horizon);
+        let mut steps = episodes.draw_triggered_steps();
+        steps.extend(has_lag.then(|| episodes.draw_lag()).flatten());
+        self.complete_schedule(self.without_random_faults(), steps, (time, horizon))
+    }
+
+    /// Draws outages that outlast `lease`, while clients renew theirs: some at the next leader, which must
+    /// honour them, and some at the deposed one, which must not.
+    pub(super) fn draw_failovers(&mut self, lease: f64) -> Scenario {
+        let horizon = self.draw_horizon();
+        let time = self.draw_time(6.0 * lease);
+        let mut nemesis = self.without_random_faults();
+        let steps = self.episodes(time, horizon).draw_long_outages(lease);
+        nemesis.schedule.extend(steps);
+        let mut scenario = self.draw_workload(nemesis, time);
+        let options = scenario
+            .load
+            .and_then(|load| self.space.failover_options(load));
+        if let Some(Json::Object(options)) = options {
+            scenario.shape = options;
+        }
+        scenario
+    }
+
+    /// Completes steps to a scenario, in which the nodes may afterwards have to show what they have stored.
+    fn complete_schedule(
+        &mut self,
+        mut nemesis: NemesisPlan,
+        mut steps: Vec<ScheduleStep>,
+        (mut time, horizon): (f64, f64),
+    ) -> Scenario {
+        // A restart also cures some stalls, so most runs end without one.
+        if self.space.may_strike_anywhere()
+            && self.space.fixed_time().is_none()
+            && self.sampler.one_in("inspection", 3)
+        {
+            let (inspection, extra) = self.episodes(time, horizon).draw_inspection();
+            steps.extend(inspection);
+            time += extra.ceil();
+        }
+        steps.sort_by_key(start_time);
+        nemesis.schedule.extend(steps);
         self.draw_workload(nemesis, time)
+    }
+
+    /// Draws a long run with only the kind at `index`, which lets messages overtake each other. It learns
+    /// their kinds as it goes, and a light load leaves the processors to several such runs.
+    pub(super) fn draw_overtaking(&mut self, index: usize) -> Scenario {
+        let (horizon, time) = (self.draw_horizon(), self.draw_time(2.0 * TIME.1));
+        let kind = &mut self.space.kinds[index];
+        kind.run_count += 1;
+        let entries = Vec::from_iter(kind.choices.iter().map(|choice| choice.entry.clone()));
+        let mut nemesis = self.without_random_faults();
+        let steps = self.episodes(time, horizon).repeat_without_pause(&entries);
+        nemesis.schedule.extend(steps);
+        let load = Load {
+            rate: self.moderate_rate() / 4.0,
+            time: duration(time),
+            ..Load::of(self.space.original)
+        };
+        Scenario {
+            load: Some(load),
+            shape: Map::new(),
+            nemesis,
+        }
     }
 
     fn draw_classes(&mut self) -> &'static [FaultClass] {
@@ -183,6 +260,7 @@ impl ScenarioGenerator<'_> {
             .filter(|_| !self.sampler.one_in("slow terms", 4));
         let start = Duration::from_millis((1000.0 * self.space.warm_up.min(time / 2.0)) as u64);
         EpisodeGenerator {
+            failover: failover.unwrap_or(horizon / 4.0),
             timeout: failover
                 .unwrap_or(f64::MAX)
                 .min(self.space.original.timeout.0.as_secs_f64()),
@@ -196,8 +274,9 @@ impl ScenarioGenerator<'_> {
 
     /// Draws random faults, after each of which the system must recover.
     pub(super) fn draw_sequential(&mut self) -> Scenario {
-        let has_overdue = self.space.kinds.iter().any(FaultKind::is_overdue);
-        let indices = self.draw_kinds(|kind| !has_overdue || kind.is_overdue());
+        let overdue = self.space.list_overdue_kinds();
+        let indices =
+            self.draw_kinds(|kind| overdue.is_empty() || overdue.contains(&kind.identity()));
         let (mut nemesis, longest) = self.draw_random_faults(&indices);
         let kinds = Vec::from_iter(indices.iter().map(|index| &self.space.kinds[*index]));
         let has_many_places = kinds
@@ -208,7 +287,7 @@ impl ScenarioGenerator<'_> {
             && self.space.may_combine_faults()
             && kinds.iter().all(|kind| {
                 kind.class != FaultClass::Slowdown
-                    && kind.scope != FaultScope::Cluster
+                    && !matches!(kind.scope, FaultScope::Messages | FaultScope::Cluster)
                     && kind.choices.iter().all(|choice| !choice.is_exclusive)
             });
         let holds_calls = kinds

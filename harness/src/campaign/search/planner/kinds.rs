@@ -85,7 +85,7 @@ impl FaultKind {
         let is_at_requests = fault.as_aimed().is_some() && requirement.is_none();
         // Nodes that have not talked in the baseline may still do so now and then.
         let talkers = system
-            .filter(|_| matches!(profile.scope, FaultScope::Links | FaultScope::Cut))
+            .filter(|_| profile.strikes_links())
             .map(|system| system.find_talkers(&node_names(plan)));
         let is_unlikely = talkers.as_ref().is_some_and(Vec::is_empty)
             || (is_at_requests && system.is_some_and(|system| system.parsed_groups.is_empty()));
@@ -147,7 +147,10 @@ impl FaultKind {
     pub(super) fn confine_to(&mut self, group: &str, has_links: bool) {
         let can_confine = !matches!(self.class, FaultClass::Damage | FaultClass::ClientPause)
             && (has_links || !matches!(self.scope, FaultScope::Links | FaultScope::Cut))
-            && !matches!(self.scope, FaultScope::Cluster | FaultScope::External);
+            && !matches!(
+                self.scope,
+                FaultScope::Messages | FaultScope::Cluster | FaultScope::External
+            );
         for choice in &mut self.choices {
             choice.victims.retain(|node| group_of(node) == Some(group));
             choice.is_exclusive = !can_confine || choice.victims.is_empty();
@@ -155,18 +158,32 @@ impl FaultKind {
         }
     }
 
+    /// What distinguishes it from the other kinds of its plan.
+    pub(super) fn identity(&self) -> (String, Option<String>) {
+        (self.name.clone(), self.coverage_label.clone())
+    }
+
+    pub(super) const fn strikes_nodes(&self) -> bool {
+        matches!(self.scope, FaultScope::Nodes | FaultScope::Disks)
+    }
+
     pub(super) const fn is_aimed(&self) -> bool {
         self.coverage_label.is_some()
     }
 
-    /// Whether it is a pause of lock holders that no run has tried. No other fault stands in for it.
-    pub(super) fn is_overdue(&self) -> bool {
-        self.class == FaultClass::ClientPause && self.run_count == 0
+    /// Whether no run has tried a fault of its class: one that does the same to the same part of the system.
+    pub(super) fn is_overdue(&self, kinds: &[Self]) -> bool {
+        let class = |kind: &Self| (kind.class, kind.scope, kind.is_aimed(), kind.requirement);
+        let is_tried = |other: &Self| class(other) == class(self) && other.run_count > 0;
+        self.priority > FaultPriority::Low && !kinds.iter().any(is_tried)
     }
 
-    /// Whether a schedule can say when the fault strikes, regardless of other faults.
+    /// Whether a schedule can say when the fault strikes, regardless of other faults. Aimed faults and
+    /// `overtake` wait for events of their own choice; a schedule gives any other fault such events.
     pub(super) fn is_combinable(&self) -> bool {
-        !self.is_aimed() && self.choices.iter().any(|choice| !choice.is_exclusive)
+        !self.is_aimed()
+            && self.scope != FaultScope::Messages
+            && self.choices.iter().any(|choice| !choice.is_exclusive)
     }
 
     /// Replicas mask single faults at most requests, so that these points are less urgent.
@@ -201,9 +218,12 @@ impl FaultKind {
         } else {
             self.priority
         };
-        f64::from(priority as u8) * (1.0 + bonus)
-            / f64::from(1 + self.misses).powi(2)
-            / f64::from(1 + self.repeats)
+        f64::from(priority as u8) * (1.0 + bonus) * self.success()
+    }
+
+    /// Falls from 1 as runs show that it has no effect, or only a known one.
+    pub(super) fn success(&self) -> f64 {
+        1.0 / f64::from(1 + self.misses).powi(2) / f64::from(1 + self.repeats)
     }
 
     pub(super) fn record_effect(&mut self, verdict: &RunVerdict) {

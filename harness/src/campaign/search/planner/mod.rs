@@ -6,7 +6,7 @@
 //! | `space`, `kinds`, `failover` | what the suite allows, and what was measured |
 //! | `sampler` | balanced random choices |
 //! | `generator` | draws and mutates scenarios |
-//! | `aim`, `episodes`, `mutate` | the victims and parameters of a fault; schedules; their mutations |
+//! | `aim`, `episodes`, `triggered`, `mutate` | the victims and parameters of a fault; schedules; their mutations |
 //! | `fork` | continues a deterministic run in other ways |
 
 mod aim;
@@ -21,6 +21,7 @@ mod scenario;
 mod space;
 #[cfg(test)]
 mod tests;
+mod triggered;
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -32,6 +33,7 @@ use tribunal_results::run::RunDir;
 use tribunal_results::{History, Nanos, RunVerdict};
 
 use self::generator::ScenarioGenerator;
+use self::kinds::FaultKind;
 use self::sampler::Sampler;
 pub(crate) use self::scenario::{Load, Scenario, fault_name};
 use self::space::ScenarioSpace;
@@ -42,6 +44,10 @@ use crate::suite::plan::Plan;
 
 /// Maximum number of runs that are kept as a basis for mutations and forks.
 const NOVEL_RUNS_MAX: usize = 100;
+
+/// An overtaking shows its bug once in dozens of tries. A search needs about this long for that many, and
+/// about this many runs.
+const OVERTAKING_EFFORT: (Duration, f64) = (Duration::from_secs(240), 16.0);
 
 /// A run that showed new behaviours.
 pub(super) struct NovelRun {
@@ -58,6 +64,10 @@ enum Strategy {
     Sequential,
     Slowed,
     Combined,
+    Triggered,
+    Failovers,
+    /// With the index of its kind.
+    Overtaking(usize),
     Mutated,
     Forked,
 }
@@ -68,6 +78,8 @@ pub(super) struct Planner<'a> {
     novel_runs: VecDeque<NovelRun>,
     pending_forks: Vec<(Plan, String)>,
     run_count: u32,
+    /// How long the whole search lasts.
+    duration: Duration,
 }
 
 impl<'a> Planner<'a> {
@@ -86,6 +98,7 @@ impl<'a> Planner<'a> {
             novel_runs: VecDeque::new(),
             pending_forks: Vec::new(),
             run_count: 0,
+            duration: Duration::ZERO,
         }
     }
 
@@ -146,6 +159,7 @@ impl<'a> Planner<'a> {
         time_left: Duration,
     ) -> (Plan, String) {
         let original = self.generator.space.original;
+        self.duration = self.duration.max(time_left);
         self.generator.time_left = time_left.as_secs_f64();
         for kind in &mut self.generator.space.kinds {
             let label = kind.coverage_label.as_ref();
@@ -162,6 +176,12 @@ impl<'a> Planner<'a> {
             Strategy::Sequential => Some(self.generator.draw_sequential()),
             Strategy::Slowed => Some(self.generator.draw_combined(false)),
             Strategy::Combined => Some(self.generator.draw_combined(true)),
+            Strategy::Triggered => Some(self.generator.draw_triggered()),
+            Strategy::Failovers => {
+                let lease = self.generator.space.lease.unwrap_or_default();
+                Some(self.generator.draw_failovers(lease.as_secs_f64()))
+            }
+            Strategy::Overtaking(index) => Some(self.generator.draw_overtaking(index)),
             Strategy::Mutated => Some(self.mutate_novel_run()),
             Strategy::Forked => {
                 self.fork_at_rare_moment(coverage);
@@ -193,7 +213,8 @@ impl<'a> Planner<'a> {
                 Strategy::AsWritten
             };
         }
-        if space.kinds.iter().any(|kind| kind.is_overdue()) {
+        // Until each class of faults has had a run, every second run has new ones.
+        if self.run_count.is_multiple_of(2) && !space.list_overdue_kinds().is_empty() {
             return Strategy::Sequential;
         }
         let can_combine = |is_slowdown: bool| {
@@ -206,9 +227,16 @@ impl<'a> Planner<'a> {
         let has_spare_nodes = space.origin.is_auto || space.nodes.len() > 2;
         // Replicas survive single faults; their bugs lie in unfinished recoveries.
         let (combined, slowed) = match (space.has_leader, space.is_replicated()) {
-            (true, _) => (3.0, 0.2),
-            (false, true) => (1.4, 0.2),
+            (true, _) => (4.0, 0.2),
+            (false, true) => (1.6, 0.2),
             (false, false) => (0.15, 0.02),
+        };
+        let combined = combined * can_combine(false) * f64::from(has_spare_nodes);
+        // Elections have the most events to strike at.
+        let (triggered, elections) = match space.has_leader {
+            _ if !space.may_strike_anywhere() => (0.0, 0.0),
+            true => (0.6, 1.0),
+            false => (0.2, 0.05),
         };
         let (fresh, has_parents) = (
             1.0 + combined + slowed,
@@ -216,16 +244,23 @@ impl<'a> Planner<'a> {
         );
         // At first, a fresh scenario is more likely to show something new than a mutation.
         let maturity = (f64::from(self.run_count) / NOVEL_RUNS_MAX as f64).min(1.0);
+        let (overtake, overtaking) = space.find_overtaking().map_or((0, 0.0), |index| {
+            let weight = weigh_overtaking(&space.kinds[index], self.run_count, self.duration);
+            (index, fresh * elections * weight)
+        });
         // A fork repeats the beginning of an earlier run, so only about half of all runs are forks.
         let forks = f64::from(space.original.deterministic.is_some()) / fork::RUNS_PER_FORK as f64;
         sampler.pick(
             "strategy",
             [
                 (Strategy::Sequential, 1.0),
+                (Strategy::Combined, combined * (1.0 - triggered)),
+                (Strategy::Triggered, combined * triggered),
                 (
-                    Strategy::Combined,
-                    combined * can_combine(false) * f64::from(has_spare_nodes),
+                    Strategy::Failovers,
+                    elections * f64::from(space.lease.is_some()),
                 ),
+                (Strategy::Overtaking(overtake), overtaking),
                 (Strategy::Slowed, slowed * can_combine(true)),
                 (Strategy::Mutated, fresh * has_parents * maturity / 3.0),
                 (Strategy::Forked, fresh * has_parents * forks),
@@ -261,4 +296,12 @@ impl<'a> Planner<'a> {
             self.pending_forks = fork::draw_forks(plan.clone(), moment, &mut self.generator);
         }
     }
+}
+
+/// The weight of overtaking, relative to all other fresh scenarios together. It starts when the quick wins
+/// are over, if the search is long enough, and fades once it has had its chance.
+fn weigh_overtaking(kind: &FaultKind, run_count: u32, duration: Duration) -> f64 {
+    let (time, runs) = OVERTAKING_EFFORT;
+    let start = (f64::from(run_count) / runs).min(1.0) * duration.div_duration_f64(time).min(1.0);
+    3.0 * start.powi(3) * kind.success() * runs / (runs + f64::from(kind.run_count))
 }

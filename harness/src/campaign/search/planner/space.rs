@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde_json::Value as Json;
+use tribunal_nemesis::profile::{FaultClass, FaultPriority, FaultScope};
 use tribunal_nemesis::schedule::{DisruptionBudget, STEPS_MAX};
 use tribunal_nemesis::{FaultRequirement, Requirement};
 use tribunal_results::options::HumanDuration;
 use tribunal_targets::custom::command::groups::group_of;
-use tribunal_workloads::workload::{Variation, VariationContext};
+use tribunal_workloads::workload::{Variation, VariationContext, Workload};
 
 use super::failover::FailoverTimes;
 use super::kinds::FaultKind;
@@ -150,6 +151,38 @@ impl<'a> ScenarioSpace<'a> {
         self.origin.is_auto && self.original.nemesis.budget == DisruptionBudget::Any
     }
 
+    /// Whether a schedule may strike any replicas at any time.
+    pub(super) fn may_strike_anywhere(&self) -> bool {
+        self.may_lose_majority()
+            && self.may_combine_faults()
+            && self.is_replicated()
+            && self.dependent_groups().is_empty()
+    }
+
+    /// The index of the kind that lets messages overtake each other.
+    pub(super) fn find_overtaking(&self) -> Option<usize> {
+        let is_likely = |kind: &FaultKind| {
+            kind.scope == FaultScope::Messages && kind.priority > FaultPriority::Low
+        };
+        self.kinds.iter().position(is_likely)
+    }
+
+    /// The identities of the kinds that the next run with random faults must choose from. No other fault
+    /// stands in for a pause of lock holders, so that comes first.
+    pub(super) fn list_overdue_kinds(&self) -> Vec<(String, Option<String>)> {
+        let mut overdue = Vec::from_iter(self.kinds.iter().filter(|kind| {
+            // With `auto`, `overtake` has runs of its own.
+            kind.is_overdue(&self.kinds) && (kind.is_listed || kind.scope != FaultScope::Messages)
+        }));
+        if let Some(pause) = overdue
+            .iter()
+            .find(|kind| kind.class == FaultClass::ClientPause)
+        {
+            overdue = vec![pause];
+        }
+        overdue.into_iter().map(FaultKind::identity).collect()
+    }
+
     /// A list of faults has a pace for the sake of `run`. With `auto`, a stated pace is a limit.
     pub(super) fn is_pace_fixed(&self, field: &str) -> bool {
         self.origin.is_auto && self.is_stated(&format!("nemesis.{field}"))
@@ -214,8 +247,12 @@ impl<'a> ScenarioSpace<'a> {
         }
     }
 
-    /// The workload's variations under this load, without those that contradict the suite.
-    pub(super) fn variations(&self, load: Load) -> Vec<Variation> {
+    /// Asks the workload about a run with this load.
+    fn query_workload<T>(
+        &self,
+        load: Load,
+        query: impl FnOnce(&dyn Workload, &Json, &VariationContext) -> T,
+    ) -> Option<T> {
         let plan = Scenario {
             load: Some(load),
             ..Scenario::default()
@@ -225,16 +262,32 @@ impl<'a> ScenarioSpace<'a> {
             run: workload_context(&plan),
             lease: self.lease,
         };
-        let workload = plan.parts.workload(&plan.workload.workload);
-        let mut variations = workload
-            .map(|workload| workload.variations(&plan.workload.own_options(), &context))
-            .unwrap_or_default();
+        let workload = plan.parts.workload(&plan.workload.workload)?;
+        Some(query(workload, &plan.workload.own_options(), &context))
+    }
+
+    /// Whether the suite states none of these options of the workload.
+    fn are_open(&self, options: &Json) -> bool {
+        option_names(options).all(|name| self.original.workload.options[name].is_null())
+    }
+
+    /// The workload's variations under this load, without those that contradict the suite.
+    pub(super) fn variations(&self, load: Load) -> Vec<Variation> {
+        let variations =
+            self.query_workload(load, |it, options, context| it.variations(options, context));
+        let mut variations = variations.unwrap_or_default();
         for alternatives in &mut variations {
-            alternatives.retain(|options| {
-                option_names(options).all(|name| plan.workload.options[name].is_null())
-            });
+            alternatives.retain(|options| self.are_open(options));
         }
         variations
+    }
+
+    /// See [`Workload::failover_options`].
+    pub(super) fn failover_options(&self, load: Load) -> Option<Json> {
+        let options = self.query_workload(load, |it, options, context| {
+            it.failover_options(options, context)
+        });
+        options.flatten().filter(|options| self.are_open(options))
     }
 
     pub(super) fn limit_load(&self, load: Load) -> Load {
@@ -255,6 +308,7 @@ impl<'a> ScenarioSpace<'a> {
     pub(super) fn build_plan(&self, mut scenario: Scenario) -> Plan {
         let load = self.limit_load(scenario.load.unwrap_or(Load::of(self.original)));
         let mut declared = self.variations(load).concat();
+        declared.extend(self.failover_options(load));
         declared.retain(|options| {
             option_names(options).all(|name| scenario.shape.get(name) == options.get(name))
         });

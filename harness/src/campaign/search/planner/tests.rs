@@ -305,3 +305,63 @@ fn quick_failovers_make_episodes_denser_but_leadership_transfers_do_not() {
     assert!(quick > 2 * count_steps("command", "80000000"));
     assert!(count_steps("pause", "1000000") < 3 * quick);
 }
+
+#[test]
+fn a_coarse_fault_repeats_and_any_other_strikes_at_each_kind_of_event() {
+    let runs = draw_runs(&raft(3));
+    let awaits = |run: &Plan| {
+        json!(Vec::from_iter(
+            run.nemesis.schedule.iter().map(|it| it.awaited())
+        ))
+        .to_string()
+    };
+    for event in ["sends", "receives", "file_call", "role", "operation"] {
+        assert!(
+            runs[..40].iter().any(|run| awaits(run).contains(event)),
+            "{event}"
+        );
+    }
+    for fault in ["kill", "partition", "pause"] {
+        let options = options_of(&runs, fault);
+        let mut triggered = options.iter().filter(|it| !it["await"].is_null());
+        assert!(
+            triggered.clone().count() > 0 && triggered.all(|it| it["nodes"].is_null()),
+            "{fault}"
+        );
+    }
+}
+
+#[test]
+fn every_class_of_fault_is_tried_before_any_is_repeated() {
+    let (mut plan, origin) = raft(3);
+    let aimed = ["lose-reply", "hold-request", "crash-point"];
+    plan.nemesis.faults.extend(aimed.map(FaultPlan::from_auto));
+    for seed in 0..20 {
+        let mut generator = Planner::new(&plan, &origin, seed).generator;
+        let mut tried = BTreeSet::new();
+        while !generator.space.list_overdue_kinds().is_empty() {
+            let faults = generator.draw_sequential().nemesis.faults;
+            for name in BTreeSet::from_iter(faults.into_iter().map(|it| it.fault)) {
+                assert!(tried.insert(name.clone()), "{name}");
+            }
+        }
+        assert!(aimed.iter().all(|name| tried.contains(*name)), "{tried:?}");
+    }
+}
+
+#[test]
+fn no_drawn_step_begins_before_the_system_serves() {
+    let mut suite = raft(3);
+    let warm_up = HumanDuration::millis(3_000);
+    suite.1.profile = Some(SystemProfile {
+        warm_up,
+        ..SystemProfile::default()
+    });
+    let mut generator = Planner::new(&suite.0, &suite.1, 1).generator;
+    for _ in 0..20 {
+        for scenario in [generator.draw_combined(true), generator.draw_triggered()] {
+            let starts = scenario.nemesis.schedule.iter().map(start_time);
+            assert!(starts.min() > Some(warm_up.0));
+        }
+    }
+}

@@ -172,6 +172,11 @@ impl RequestParser {
         }
     }
 
+    /// Whether the names of requests come from their protocol, and are no guesses.
+    pub(super) const fn has_names(&self) -> bool {
+        self.reader.is_some() || self.unknown.has_json_lines
+    }
+
     /// Whether the next byte of an HTTP client begins a request.
     pub(super) fn is_between_requests(&self) -> bool {
         !self.requests.is_within_message()

@@ -31,7 +31,7 @@ pub(super) struct UnknownReader {
     /// Whether the bytes are encrypted or compressed, so that only positions mean something.
     pub(super) is_opaque: bool,
     /// Whether a whole JSON line was seen. From then on, only the end of a line is a message.
-    has_json_lines: bool,
+    pub(super) has_json_lines: bool,
     /// Whether the start of the current line was dropped because of its length.
     is_line_cut: bool,
     lines: Framer,

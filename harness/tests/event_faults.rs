@@ -1,0 +1,113 @@
+//! Faults strike at the system's own events, and messages overtake each other, with both fabrics.
+
+use serde_json::{Value as Json, json};
+
+use crate::common::{Run, assert_output, text_of};
+
+const NODE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/heartbeats.py");
+
+fn write_suite(run: &Run, fabric: &str, nemesis: Json) -> String {
+    let generate = json!({ "method": "POST", "path": "/", "value": "" });
+    let options = json!({
+        "command": ["python3", "-S", NODE, "{{node.host}}", "{{node.port}}", "{{peers}}"],
+        "client": { "http": { "operations": { "generate": generate } } },
+    });
+    let plan = json!({
+        "target": { "type": "command", "options": options },
+        "workload": "unique-ids", "nodes": 3, "fabric": fabric, "nemesis": nemesis,
+        "clients": 1, "rate": 10, "time": "8s", "timeout": "30s", "recovery": "30s",
+    });
+    run.write_suite(&json!({ "suite": "events", "runs": [plan] }).to_string())
+}
+
+fn read(run: &Run, file: &str) -> String {
+    std::fs::read_to_string(run.latest("events").join(file)).unwrap_or_default()
+}
+
+/// Runs until the history has `text`, and checks that the run passes.
+fn run_until(run: &Run, suite: &str, text: &str) {
+    let has_text = || read(run, "history.jsonl").contains(text);
+    let output = run.lengthen_until(suite, &[], |output| {
+        output.status.code() != Some(3) && has_text()
+    });
+    assert!(
+        output.status.success() && has_text(),
+        "{}",
+        text_of(&output)
+    );
+}
+
+/// A node exits if the messages of a connection are out of order.
+fn assert_heartbeats_overtake_votes(fabric: &str) {
+    let run = Run::new();
+    let suite = write_suite(&run, fabric, json!(["overtake"]));
+    run_until(&run, &suite, "overtook request [24 B, type 02]");
+    assert!(read(&run, "report.html").contains("request [24 B] overtakes request [24 B, type 02]"));
+}
+
+#[test]
+fn a_heartbeat_overtakes_a_vote_through_proxies() {
+    assert_heartbeats_overtake_votes("proxy");
+}
+
+#[test]
+#[ignore = "needs network namespaces"]
+fn a_heartbeat_overtakes_a_vote_across_the_switch() {
+    assert_heartbeats_overtake_votes("switch");
+}
+
+#[test]
+fn a_step_strikes_the_node_that_sends_a_rare_message() {
+    let run = Run::new();
+    let steps = json!({ "schedule": [
+        { "at": "2s", "hold": "3s", "type": "pause", "nodes": ["n1", "n3"] },
+        { "at": "2s", "await": { "sends": "rare" }, "type": "kill" },
+    ] });
+    let suite = write_suite(&run, "proxy", steps);
+    run_until(&run, &suite, "kill n2, as n2 sends request to n");
+}
+
+#[test]
+#[ignore = "needs FUSE"]
+fn a_node_crashes_between_two_writes_while_another_is_cut_off() {
+    let run = Run::new();
+    let steps = json!({ "schedule": [
+        { "at": "1s", "hold": "4s", "type": "partition", "shape": [["n3"]] },
+        { "at": "2s", "await": { "file_call": "write", "count": 5 }, "type": "kill" },
+    ] });
+    run_until(
+        &run,
+        &write_suite(&run, "proxy", steps),
+        "kill n1, as n1 is between write(log) and write(log)",
+    );
+}
+
+#[test]
+fn a_wrong_event_is_refused_before_the_run() {
+    for (event, message) in [
+        (json!({ "role": "rare" }), "only messages and file calls"),
+        (json!({ "count": 2 }), "exactly one of `sends`"),
+        (json!([{ "sends": "*", "node": "n4" }]), "unknown node"),
+    ] {
+        let run = Run::new();
+        let steps = json!({ "schedule": [{ "at": "1s", "await": event, "type": "kill" }] });
+        let suite = write_suite(&run, "proxy", steps);
+        assert_output(&run.until_evidence(&suite, &[]), 64, &[message]);
+    }
+}
+
+#[test]
+fn an_event_that_never_occurs_is_no_pass() {
+    let run = Run::new();
+    let steps = json!({ "schedule": [
+        { "at": "1s", "type": "pause" },
+        { "at": "2s", "await": { "operation": "wirte" }, "type": "pause" },
+    ] });
+    let output = crate::common::tribunal(&[
+        "run",
+        &write_suite(&run, "proxy", steps),
+        "--out",
+        run.folder().to_str().unwrap(),
+    ]);
+    assert_output(&output, 3, &["the awaited event did not occur"]);
+}

@@ -1,0 +1,90 @@
+//! Runs the parts of a fault within time limits, so that one that hangs or panics cannot end the run.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rand_pcg::Pcg64Mcg;
+use serde_json::json;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use crate::context::FaultContext;
+use crate::fault::{FAULT_TIMEOUT, Fault, HealOutcome, Injection, InjectionChooser};
+use crate::faults::heal_all;
+
+/// Runs `work` until it completes (returns `true`) or the run is stopped (returns `false`).
+pub(super) async fn run_unless_stopped(
+    stop: &mut watch::Receiver<bool>,
+    work: impl Future<Output = ()>,
+) -> bool {
+    tokio::select! {
+        biased;
+        // An error means that the sender is gone.
+        _ = stop.wait_for(|stopped| *stopped) => false,
+        () = work => true,
+    }
+}
+
+/// Queries the nodes' current roles and chooses an injection, with a timeout and protection against
+/// panics. The error explains why no injection was chosen.
+pub(super) async fn choose_with_timeout(
+    choose: &InjectionChooser,
+    context: &FaultContext,
+    mut rng: Pcg64Mcg,
+) -> Result<Injection, String> {
+    let (choose, context) = (Arc::clone(choose), context.with_current_roles().await);
+    let resolved = async move { choose(&context, &mut rng) };
+    run_with_fault_timeout("choosing the fault's targets", resolved).await?
+}
+
+/// Heals the fault; if that fails, heals everything with [`heal_all`].
+pub(super) async fn heal_with_timeout(
+    fault: &'static dyn Fault,
+    injection: &Injection,
+    context: &FaultContext,
+) -> HealOutcome {
+    let (injection, task_context) = (injection.clone(), context.clone());
+    let healed = run_with_fault_timeout("healing the fault", async move {
+        fault.heal(&injection, &task_context).await
+    });
+    match healed.await {
+        Ok(healed) => healed,
+        Err(problem) => HealOutcome {
+            bit: false,
+            proof: json!({ "problem": problem, "left": heal_all(context).await }),
+        },
+    }
+}
+
+/// How long to wait for a task to end after it was aborted.
+const ABORT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Runs `work` in its own task for at most [`FAULT_TIMEOUT`], so that a fault that hangs or panics
+/// cannot abort the run. `activity` describes the work in the error message.
+pub(super) async fn run_with_fault_timeout<T: Send + 'static>(
+    activity: &str,
+    work: impl Future<Output = T> + Send + 'static,
+) -> Result<T, String> {
+    let mut task = tokio::spawn(work);
+    match timeout(FAULT_TIMEOUT, &mut task).await {
+        Ok(Ok(value)) => Ok(value),
+        Ok(Err(e)) if e.is_panic() => {
+            let payload = e.into_panic();
+            let message = payload
+                .downcast_ref::<String>()
+                .map(String::as_str)
+                .or_else(|| payload.downcast_ref::<&str>().copied())
+                .unwrap_or("no message");
+            tracing::error!("{activity} panicked: {message}");
+            Err(format!("{activity} panicked: {message}"))
+        }
+        Ok(Err(_)) => Err(format!("{activity} was cancelled")),
+        Err(_) => {
+            task.abort();
+            // The caller heals next, whether or not the task has ended.
+            let _ = timeout(ABORT_TIMEOUT, task).await;
+            tracing::error!("{activity} took longer than {FAULT_TIMEOUT:?}");
+            Err(format!("{activity} took longer than {FAULT_TIMEOUT:?}"))
+        }
+    }
+}
