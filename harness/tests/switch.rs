@@ -7,7 +7,7 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use crate::common::{Run, processes_of, text_of, tribunal, wait_until};
+use crate::common::{Run, processes, processes_of, text_of, tribunal, wait_until};
 
 const SUITE: &str = "
 suite: switched
@@ -97,22 +97,25 @@ fn is_network(link: &Path) -> bool {
 fn after_a_sigkill_no_process_and_no_network_is_left() {
     let run = Run::new();
     let suite = suite_in(run.folder());
-    let before = networks();
     let mut controller = run.start(&["run", &suite, "--time", "60s", "--out", &run.out()]);
     wait_until("nodes run and are used", || {
         run.recorded("switched") > 20_000
     });
-    let mine: Vec<PathBuf> = networks().difference(&before).cloned().collect();
-    // The controller's and those of three nodes; other tests may have theirs.
+    // The kernel reuses the numbers of namespaces, so a comparison with earlier ones could miss some.
+    let network_of = |pid: String| std::fs::read_link(format!("/proc/{pid}/ns/net")).ok();
+    let pids = processes(&run).into_iter().map(|(pid, _)| pid.to_string());
+    let mut mine = BTreeSet::from_iter(pids.filter_map(network_of));
+    let own = network_of(controller.id().to_string()).unwrap();
+    let host = network_of("self".into()).unwrap();
+    assert_ne!(own, host);
+    mine.insert(own);
+    mine.remove(&host);
+    // The controller's and those of three nodes.
     assert!(mine.len() >= 4, "{mine:?}");
-    let own = |what: &str| std::fs::read_link(format!("/proc/{}/{what}", controller.id()));
-    assert!(mine.contains(&own("ns/net").unwrap()));
     controller.kill().unwrap();
     controller.wait().unwrap();
     wait_until("no process is left", || processes_of(&run).is_empty());
-    wait_until("no network is left", || {
-        networks().is_disjoint(&mine.iter().cloned().collect())
-    });
+    wait_until("no network is left", || networks().is_disjoint(&mine));
 }
 
 #[test]

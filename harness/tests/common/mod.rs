@@ -237,7 +237,7 @@ pub(crate) fn nodes_of(run: &Run) -> Vec<Pid> {
     all.into_iter().map(|(pid, _)| pid).collect()
 }
 
-fn processes(run: &Run) -> Vec<(Pid, String)> {
+pub(crate) fn processes(run: &Run) -> Vec<(Pid, String)> {
     let folder = run.folder().display().to_string();
     let entries = std::fs::read_dir("/proc").unwrap();
     let lines = entries.filter_map(|entry| {
