@@ -101,7 +101,7 @@ impl Failures {
 }
 
 impl Window {
-    /// The time throughout which each node was tried in vain. Any of them may be the leader.
+    /// The time throughout which calls failed at every node. Any of them may be the leader.
     fn proven_span(&self) -> Option<(Nanos, Nanos)> {
         let mut nodes = self.idle_since.keys();
         nodes.try_fold((0, Nanos::MAX), |(from, to), node| {
