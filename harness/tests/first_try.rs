@@ -4,7 +4,8 @@ use std::net::TcpListener;
 use std::process::Output;
 
 use serde_json::{Value as Json, json};
-use tribunal_results::History;
+use tribunal_results::verdict::gap_tally::GapTally;
+use tribunal_results::{History, RunVerdict};
 
 use crate::common::{Run, assert_output, processes_of, text_of, tribunal, wait_until};
 
@@ -246,11 +247,28 @@ fn a_wrong_result_with_proxies_is_not_lost_by_a_move_to_the_switch() {
 }
 
 #[test]
-fn nodes_that_never_use_the_network_are_a_gap() {
-    let run = Run::new();
-    let mut plan = plan(&run, "refusing");
-    plan["evidence"] = json!({ "faults_of_each": 0 });
-    assert_output(&execute(&run, &plan), 0, &["never talked to each other"]);
+fn idle_links_are_a_gap_which_is_required_if_the_nodes_may_talk_in_another_way() {
+    for (mode, code, text) in [
+        ("refusing", 0, "never talked to each other"),
+        ("refusing-with-control-socket", 0, "never talked"),
+        ("refusing-with-pipe", 3, "uses the named pipe"),
+        ("unix-datagrams", 3, "uses the Unix socket"),
+    ] {
+        let run = Run::new();
+        let mut plan = plan(&run, mode);
+        plan["evidence"] = json!({ "faults_of_each": 0 });
+        let suite = write_suite(&run, &plan);
+        let output = run.lengthen_until(&suite, &[], |output| output.status.code() == Some(code));
+        assert_output(&output, code, &[text]);
+        // A search forgives other kinds of required gaps in a minority of its runs.
+        let verdict: RunVerdict = serde_json::from_str(&read(&run, "verdict.json")).unwrap();
+        let mut tally = GapTally::default();
+        tally.add_run(&verdict);
+        (0..9).for_each(|_| tally.add_run(&RunVerdict::default()));
+        let gaps = tally.open_gaps("cluster", &[]);
+        let gap = gaps.iter().find(|gap| gap.text.contains(text)).unwrap();
+        assert_eq!(gap.is_required, code != 0, "{mode}");
+    }
 }
 
 #[test]

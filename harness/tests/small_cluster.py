@@ -2,6 +2,7 @@
 
 The mode says how the other nodes reach n1, or what is wrong with the set-up.
 """
+import contextlib
 import os
 import socket
 import sys
@@ -36,6 +37,12 @@ def forward(key, value):
             stream.connect(os.environ["ANNOUNCEMENT"])
             stream.send(key.encode() + b" " + value)
             return stream.recv(999)
+    if mode == "unix-datagrams":
+        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as local:
+            local.bind("")
+            local.settimeout(0.3)
+            local.sendto(key.encode() + b" " + value, os.environ["ANNOUNCEMENT"])
+            return local.recv(999)
     peer, peer_port = primary[0].split(":")
     if mode == "udp":
         with socket.socket(type=socket.SOCK_DGRAM) as udp:
@@ -58,7 +65,7 @@ def answer(key, value):
         return 404, b"no such route"
     if name.endswith("n1"):
         return 200, apply(key, value)
-    if mode == "refusing":
+    if mode.startswith("refusing"):
         return 503, b"not primary"
     try:
         return 200, forward(key, value)
@@ -92,7 +99,8 @@ def serve_datagrams(udp):
     while True:
         data, sender = udp.recvfrom(999)
         key, value = data.split(b" ")
-        udp.sendto(apply(key.decode(), value), sender)
+        with contextlib.suppress(OSError):
+            udp.sendto(apply(key.decode(), value), sender)
 
 
 def serve_unix(listener):
@@ -115,11 +123,19 @@ if mode == "udp":
     datagrams = socket.socket(type=socket.SOCK_DGRAM)
     datagrams.bind((host, int(port)))
     threading.Thread(target=serve_datagrams, args=[datagrams], daemon=True).start()
-if mode == "unix" and name == "n1":
-    if os.path.exists(os.environ["ANNOUNCEMENT"]):
-        os.remove(os.environ["ANNOUNCEMENT"])
-    listener = socket.create_server(os.environ["ANNOUNCEMENT"], family=socket.AF_UNIX)
-    threading.Thread(target=serve_unix, args=[listener], daemon=True).start()
+if mode.startswith(("unix", "refusing-")) and name == "n1":
+    path = os.environ["ANNOUNCEMENT"]
+    if os.path.exists(path):
+        os.remove(path)
+    if mode == "refusing-with-pipe":
+        os.mkfifo(path)
+        os.open(path, os.O_RDWR)
+    elif mode == "unix-datagrams":
+        datagrams = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+        datagrams.bind(path)
+        threading.Thread(target=serve_datagrams, args=[datagrams], daemon=True).start()
+    else:
+        threading.Thread(target=serve_unix, args=[socket.create_server(path, family=socket.AF_UNIX)], daemon=True).start()
 if OFFSET or mode == "admin-port":
     threading.Thread(target=Server((host, int(port) + (OFFSET or 9000)), Handler).serve_forever, daemon=True).start()
 Server((host, int(port)), Handler).serve_forever()

@@ -187,6 +187,14 @@ impl BypassSearch {
 }
 
 impl Cluster {
+    /// Describes a way other than the network in which replicas may have talked.
+    pub(crate) fn find_local_endpoint(&self) -> Option<String> {
+        #[cfg(target_os = "linux")]
+        return super::unix_sockets::find_local_endpoint(&self.node_processes());
+        #[cfg(not(target_os = "linux"))]
+        None
+    }
+
     /// Finds a process of this run that is connected to a node directly, and describes that
     /// connection. Nodes behind a switch cannot be bypassed.
     pub fn bypass(&self) -> Option<String> {

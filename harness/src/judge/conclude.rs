@@ -33,9 +33,30 @@ pub struct ExecutionOutcome {
     /// A port of a node that faults of links could not reach.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unproxied: Option<String>,
-    /// Whether faults of links were planned, but the nodes used none.
-    #[serde(default)]
-    pub are_links_idle: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub idle_links: Option<IdleLinks>,
+}
+
+/// Faults of links were planned, but no node has talked to another through the fabric.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IdleLinks {
+    /// A Unix socket or a named pipe through which they may have talked instead.
+    pub endpoint: Option<String>,
+}
+
+impl IdleLinks {
+    fn to_gap(&self) -> Gap {
+        let text =
+            "the nodes never talked to each other over the network, so no fault of links could act";
+        let gap = match &self.endpoint {
+            None => Gap::new(GapKind::Unchecked, text),
+            // Runs of a search that have other faults must not outvote this one.
+            Some(endpoint) => Gap::new(GapKind::UnusedFault, format!("{text}, and {endpoint}"))
+                .with_remedy("let them talk over TCP or UDP, or list only other faults")
+                .required(),
+        };
+        gap.with_subject("idle links")
+    }
 }
 
 /// A run whose nodes are paused at the first anomaly.
@@ -166,12 +187,7 @@ fn add_run_gaps(
         gap.with_subject("unproxied port")
             .with_remedy("if nodes use it, set `fabric: switch`")
     }));
-    if execution.are_links_idle {
-        let text =
-            "the nodes never talked to each other over the network, so no fault of links could act";
-        let gap = Gap::new(GapKind::Unchecked, text).with_subject("idle links");
-        added.push(gap.with_remedy("if they use Unix sockets, let them use TCP"));
-    }
+    added.extend(execution.idle_links.as_ref().map(IdleLinks::to_gap));
     let (info, total) = (evidence.total.info, evidence.total.total());
     if info > total / 2 {
         let text = format!("most operations are indeterminate ({info} of {total})");

@@ -122,7 +122,7 @@ pub(super) async fn conclude(
     (recorded.unproxied, recorded.reaches_host) =
         (observed.unproxied.take(), observed.reaches_host);
     // A short baseline may end before the first gossip.
-    recorded.ending.are_links_idle = false;
+    recorded.ending.idle_links = None;
     if recorded.ending == ExecutionOutcome::default() && !has_violation(run).await {
         match measure(run.plan, run.dir, &recorded.requests.0, observed) {
             Ok(profile) => recorded.profile = profile,

@@ -85,7 +85,7 @@ pub(super) fn diagnose(
         None => SetupStage::Working,
     };
     ending.broken_setup = failure.map(|failure| describe_failure(run, failure));
-    ending.are_links_idle = findings.are_links_idle;
+    ending.idle_links = findings.idle_links;
     let conflict = nodes.iter().find_map(|node| {
         find_address_conflict(&run.dir.node(node))?;
         Some(format!("{node} finds an address in use"))

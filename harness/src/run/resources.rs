@@ -26,6 +26,7 @@ use super::node_names;
 use super::recorder::Recorder;
 use super::stalls::StallMonitor;
 use crate::cluster::{BypassMonitor, Cluster, ClusterError, UnproxiedPort};
+use crate::judge::IdleLinks;
 use crate::program::clock::RunClock;
 use crate::program::secrets::mask_secrets;
 use crate::suite::plan::Plan;
@@ -58,8 +59,7 @@ pub(super) struct SetupFindings {
     /// A connection that has bypassed the proxies.
     pub(super) bypass: Option<String>,
     pub(super) udp_port: Option<UnproxiedPort>,
-    /// Whether the plan has faults of links, but no node has talked to another through the fabric.
-    pub(super) are_links_idle: bool,
+    pub(super) idle_links: Option<IdleLinks>,
 }
 
 /// A system whose nodes are ready.
@@ -162,11 +162,14 @@ impl RunResources {
     }
 
     pub(super) async fn inspect_setup(&self, plan: &Plan) -> SetupFindings {
+        let are_links_idle = plan.breaks_peer_links()
+            && (self.network.iter()).all(|it| !it.fabric.used_links().iter().any(is_peer_link));
         SetupFindings {
             has_started: self.has_started,
             failure: self.setup_check.as_ref().and_then(|check| check.failure()),
-            are_links_idle: plan.breaks_peer_links()
-                && (self.network.iter()).all(|it| !it.fabric.used_links().iter().any(is_peer_link)),
+            idle_links: are_links_idle.then(|| IdleLinks {
+                endpoint: (self.nodes.as_ref()).and_then(|(it, _)| it.find_local_endpoint()),
+            }),
             udp_port: (self.nodes.as_ref())
                 .filter(|_| plan.fabric == FabricKind::Proxy && plan.breaks_peer_links())
                 .and_then(|(cluster, _)| cluster.find_udp_port()),
