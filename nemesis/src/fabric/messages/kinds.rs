@@ -13,17 +13,18 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use tribunal_results::NodeId;
 
-/// The baseline lasts at least this long. Something is usual if it occurs in several of its slices, which
-/// the messages of the first election do not.
+/// The baseline lasts at least this long. Something is usual if it occurs in several of its slices, or in
+/// two distant ones, as a periodic probe does. The messages of the first election do neither.
 const BASELINE_MIN: Duration = Duration::from_secs(1);
 const SLICE: Duration = Duration::from_millis(100);
 const USUAL_SLICES: u32 = 4;
+const DISTANT_SLICES: u32 = 20;
 /// A type field lies within this many bytes, and takes at most this many values.
 const HEADER_BYTES: usize = 16;
 const TYPE_VALUES_MAX: usize = 8;
 /// A new value that occurs this often, at a fifth of the baseline's rate, belongs to a counter or a node's name.
 const FREQUENT_COUNT: u32 = 32;
-/// Longer messages have a payload, so that neither their exact size nor their bytes mean much.
+/// Longer messages have a payload or are a batch, so that neither their size nor their bytes mean much.
 const SHORT_BYTES: usize = 256;
 const TAGS_MAX: usize = 3;
 const NAMES_MAX: usize = 256;
@@ -38,8 +39,10 @@ pub(crate) struct Message<'a> {
     pub(crate) name: &'a str,
     /// The first byte of the connection's last request, if its protocol is unknown.
     pub(crate) request_byte: u8,
-    /// Whether it answers a request. Later messages in the same direction belong to a stream.
+    /// Whether it answers a request.
     pub(crate) is_reply: bool,
+    /// Whether many messages of its connection have had no answer, so that more will queue behind it.
+    pub(crate) is_streamed: bool,
     pub(crate) bytes: &'a [u8],
 }
 
@@ -48,6 +51,12 @@ impl Message<'_> {
     fn content(&self) -> impl Iterator<Item = u8> {
         let own = self.bytes.iter().take(SHORT_BYTES).copied();
         std::iter::once(self.request_byte).chain(own)
+    }
+
+    /// The part of its content that can make it rare.
+    fn significant_content(&self) -> impl Iterator<Item = u8> {
+        let is_short = self.bytes.len() < SHORT_BYTES;
+        self.content().take(if is_short { SHORT_BYTES } else { 1 })
     }
 
     fn size_class(&self) -> usize {
@@ -92,9 +101,9 @@ impl fmt::Display for MessageKind {
 /// How often a name or a value has occurred.
 #[derive(Clone, Copy, Debug, Default)]
 struct Frequency {
-    /// The number of the baseline's slices that had it, and the last of them.
+    /// The number of the baseline's slices that had it, and the first and the last of them.
     slices: u32,
-    last_slice: Option<u32>,
+    span: Option<(u32, u32)>,
     /// Its latest occurrences after the baseline, and the time of the first of those.
     later: u32,
     later_since: Duration,
@@ -103,8 +112,10 @@ struct Frequency {
 
 impl Frequency {
     fn add_slice(&mut self, slice: u32) {
-        self.slices += u32::from(self.last_slice.replace(slice) != Some(slice));
-        self.is_usual = self.slices >= USUAL_SLICES;
+        self.slices += u32::from(self.span.is_none_or(|(_, last)| last != slice));
+        let first = self.span.map_or(slice, |(first, _)| first);
+        self.span = Some((first, slice));
+        self.is_usual = self.slices >= USUAL_SLICES || slice - first >= DISTANT_SLICES;
     }
 
     /// `interval` is the mean time between the baseline's messages of that name.
@@ -138,7 +149,7 @@ impl NameStatistics {
             self.baseline = (self.baseline.0.saturating_add(1), age);
         }
         let interval = self.baseline.1 / self.baseline.0.max(1);
-        for (values, byte) in self.header.iter_mut().zip(message.content()) {
+        for (values, byte) in self.header.iter_mut().zip(message.significant_content()) {
             // Rare types come on top of the usual ones.
             if values.len() <= TYPE_VALUES_MAX * if slice.is_some() { 1 } else { 4 } {
                 let frequency = values.entry(byte).or_default();
@@ -173,6 +184,7 @@ struct Sample {
     kind: MessageKind,
     content: Vec<u8>,
     is_reply: bool,
+    link: (NodeId, NodeId),
 }
 
 #[derive(Debug, Default)]
@@ -206,7 +218,7 @@ impl KindLearner {
             return false;
         };
         statistics.add(message, age, slice);
-        let is_rare = slice.is_none() && statistics.is_rare(message.content());
+        let is_rare = slice.is_none() && statistics.is_rare(message.significant_content());
         let (samples, kept) = match is_rare {
             true => (&mut self.rare, SHORT_BYTES),
             false => (&mut self.common, 1),
@@ -220,8 +232,9 @@ impl KindLearner {
                 size: message.size_class(),
                 tags: Vec::new(),
             },
-            content: message.content().take(kept).collect(),
+            content: message.significant_content().take(kept).collect(),
             is_reply: message.is_reply,
+            link: (message.from.clone(), message.to.clone()),
         });
         is_rare
     }
@@ -260,6 +273,17 @@ impl KindLearner {
         kinds.sort();
         kinds.dedup();
         kinds
+    }
+
+    /// The links that have carried at least a quarter as many of the latest other messages as the busiest.
+    pub(super) fn list_busy_links(&self) -> BTreeSet<(NodeId, NodeId)> {
+        let mut counts: BTreeMap<&(NodeId, NodeId), usize> = BTreeMap::new();
+        for sample in &self.common {
+            *counts.entry(&sample.link).or_default() += 1;
+        }
+        let min = counts.values().max().map_or(0, |max| max / 4);
+        counts.retain(|_, count| *count >= min);
+        counts.into_keys().cloned().collect()
     }
 
     /// The kinds of at least a twentieth of the latest other messages.
@@ -315,6 +339,7 @@ mod tests {
             name: "message",
             request_byte: 0,
             is_reply: false,
+            is_streamed: false,
             bytes,
         })
     }
@@ -335,6 +360,21 @@ mod tests {
                 assert_eq!(stream.send(&message(kind)), kind > 2, "{position} {kind}");
             }
         }
+    }
+
+    #[test]
+    fn neither_a_periodic_probe_nor_a_batch_is_rare() {
+        let mut stream = Stream(KindLearner::default(), Instant::now());
+        for number in 0..300 {
+            stream.send(&[match number {
+                0..3 => 9,
+                50 | 290 => 7,
+                _ => 1,
+            }]);
+        }
+        stream.0.record_fault();
+        assert!(!stream.send(&[7]) && !stream.send(&[9; SHORT_BYTES]));
+        assert!(stream.send(&[9]));
     }
 
     #[test]

@@ -54,7 +54,7 @@ impl fmt::Display for MessagePair {
 #[derive(Clone, Copy, Debug)]
 struct Pace {
     timeout: Duration,
-    /// How long all links are held at least; `None` if holding them provokes nothing.
+    /// How long an outage lasts at least; `None` if outages provoke nothing.
     outage_min: Option<Duration>,
 }
 
@@ -71,6 +71,8 @@ struct OvertakingEvidence {
 struct OvertakerState {
     pace: Option<Pace>,
     tries: BTreeMap<MessagePair, u32>,
+    /// How much more often each kind has failed to come in time than it has passed.
+    misses: BTreeMap<MessageKind, u32>,
     evidence: OvertakingEvidence,
     task: Option<JoinHandle<()>>,
 }
@@ -80,10 +82,12 @@ struct OvertakerState {
 pub(crate) struct Overtaker {
     pub(crate) observer: MessageObserver,
     state: Mutex<OvertakerState>,
+    /// Locked while a message waits to be overtaken, for at most two timeouts.
+    attempt: tokio::sync::Mutex<()>,
 }
 
 impl Overtaker {
-    /// Draws one of the least tried pairs of the kinds that are known now.
+    /// Draws one of the least tried pairs of the kinds that are known now, rarely one that is unlikely to work.
     pub(crate) fn draw_pair(&self, rng: &mut Pcg64Mcg) -> Option<MessagePair> {
         let state = lock_mutex(&self.state);
         let provokes = state.pace?.outage_min.is_some();
@@ -101,7 +105,9 @@ impl Overtaker {
                 passing: passing.clone(),
             })
         });
-        let tries = |pair: &MessagePair| state.tries.get(pair).copied();
+        let tries = |pair: &MessagePair| {
+            state.tries.get(pair).unwrap_or(&0) + state.misses.get(&pair.passing).unwrap_or(&0)
+        };
         let fewest = pairs.clone().map(|pair| tries(&pair)).min()?;
         let least_tried = Vec::from_iter(pairs.filter(|pair| tries(pair) == fewest));
         least_tried.choose(rng).cloned()
@@ -146,6 +152,12 @@ impl Overtaker {
         });
         state.task.replace(task).inspect(JoinHandle::abort);
         Ok(())
+    }
+
+    /// Like [`stop`](Self::stop), when the current overtaking is over.
+    pub(crate) async fn finish(&self) -> (bool, Json) {
+        let _attempt = timeout(TIMEOUT.1, self.attempt.lock()).await;
+        self.stop()
     }
 
     /// Releases all messages. Returns whether any was overtaken since the last call, and the evidence.
@@ -205,12 +217,16 @@ impl OvertakingRounds {
         })
     }
 
-    /// Holds all links for at least `min`, and until a node sends a rare message. Returns how long that
+    /// Cuts the nodes off for at least `min`, and until one sends a rare message. Returns how long that
     /// took, unless it did not happen within `limit`.
     async fn provoke(&mut self, min: Duration, limit: Duration) -> Option<Duration> {
         let (observer, start) = (&self.overtaker.observer, Instant::now());
         let mut rare = observer.set_trap(ReportSent, self.on_links(|_, is_rare| is_rare));
-        let held = observer.hold(self.on_links(|_, _| true));
+        // A held probe on a quiet link would hide the rare message that follows it on its connection.
+        let busy = observer.with_learner(KindLearner::list_busy_links);
+        let held = observer.hold(self.on_links(move |message, is_rare| {
+            is_rare || busy.contains(&(message.from.clone(), message.to.clone()))
+        }));
         let waited = timeout(limit, rare.recv()).await.ok();
         let waited = waited.map(|_| start.elapsed().max(min).max(TIMEOUT.0));
         if let Some(waited) = waited {
@@ -256,7 +272,7 @@ impl OvertakingRounds {
             waited * 3 / 2
         };
         // Timeouts are random, and an election that is under way shortens the wait. So the longest counts.
-        pace.timeout = waited.clamp(pace.timeout * 19 / 20, TIMEOUT.1);
+        pace.timeout = waited.clamp(pace.timeout * 9 / 10, TIMEOUT.1);
         pace.outage_min = Some(min.min(TIMEOUT.1));
         self.update(|state| state.pace = Some(pace));
     }
@@ -320,18 +336,22 @@ impl OvertakingRounds {
             })
     }
 
-    /// Holds everything on its way to the receiver of `held`, except for the kind that is to pass.
+    /// Holds everything on its way to the receiver of `held`, except for the kind that is to pass, and for
+    /// streams, in which that kind would be stuck behind a held message.
     async fn overtake(
         &mut self,
         (held, pair): (TrappedMessage, &MessagePair),
         (mut trap, mut new_senders): (MessageTrap, MessageTrap),
         unit: Duration,
     ) {
-        let (observer, node) = (&self.overtaker.observer, held.to.clone());
+        let overtaker = Arc::clone(&self.overtaker);
+        let _attempt = overtaker.attempt.lock().await;
+        let (observer, node) = (&overtaker.observer, held.to.clone());
         let to_node = |is_passing: bool| {
             let (node, kind) = (node.clone(), pair.passing.clone());
             self.on_links(move |message, _| {
-                *message.to == node && kind.matches(message) == is_passing
+                (*message.to == node && kind.matches(message) == is_passing)
+                    && (is_passing || !message.is_streamed)
             })
         };
         let (others, mut passing) = (
@@ -362,7 +382,12 @@ impl OvertakingRounds {
         if passed.is_some() {
             let _ = timeout(unit / 2, answers.recv()).await;
         }
-        let Some(passed) = passed.or_else(|| passing.try_recv().ok()) else {
+        let passed = passed.or_else(|| passing.try_recv().ok());
+        self.update(|state| {
+            let misses = state.misses.entry(pair.passing.clone()).or_default();
+            *misses = misses.saturating_add_signed(if passed.is_some() { -1 } else { 1 });
+        });
+        let Some(passed) = passed else {
             return self.release(others);
         };
         self.update(|OvertakerState { evidence, .. }| {
@@ -375,9 +400,12 @@ impl OvertakingRounds {
                 .overtakings
                 .extend((evidence.overtaken <= LISTED_MAX).then_some(text));
         });
+        // The node acts on what it has got, before its peers correct it, and before it times out.
+        let isolation = self.on_links(move |it, _| *it.from == node || *it.to == node);
+        let isolation = observer.hold(isolation);
         drop((held, twins));
-        // The node acts on what it has got, but does not yet time out.
-        sleep(unit / 3).await;
+        sleep(unit / 2).await;
         self.release(others);
+        self.release(isolation);
     }
 }

@@ -71,7 +71,7 @@ impl Fault for Overtake {
     }
 
     fn profile(&self) -> FaultProfile {
-        // To provoke messages, it holds all links for longer than the nodes' timeout.
+        // To provoke messages, it cuts all nodes off for longer than the nodes' timeout.
         FaultProfile::outage(FaultScope::Messages, "partition").with_priority(FaultPriority::Medium)
     }
 
@@ -128,7 +128,7 @@ impl Fault for Overtake {
 
     fn heal<'a>(&'a self, _: &'a Injection, context: &'a FaultContext) -> Pending<'a, HealOutcome> {
         Box::pin(async move {
-            let (bit, proof) = context.fabric.requests.overtaker.stop();
+            let (bit, proof) = context.fabric.requests.overtaker.finish().await;
             HealOutcome { bit, proof }
         })
     }
