@@ -64,7 +64,16 @@ fn a_step_strikes_the_node_that_sends_a_rare_message() {
         { "at": "2s", "await": { "sends": "rare" }, "type": "kill" },
     ] });
     let suite = write_suite(&run, "proxy", steps);
-    run_until(&run, &suite, "kill n2, as n2 sends request to n");
+    let strike = "kill n2, as n2 sends request to n";
+    run_until(&run, &suite, strike);
+    let recorded = run.latest("events");
+    crate::common::tribunal(&["replay", recorded.to_str().unwrap(), "--times", "1"]);
+    let replayed = read(&run, "replay.yaml");
+    assert!(replayed.contains("sends: rare"), "{replayed}");
+    let files = walkdir::WalkDir::new(&recorded).into_iter().flatten();
+    let histories = files.filter(|file| file.file_name() == "history.jsonl");
+    let texts = histories.map(|file| std::fs::read_to_string(file.path()).unwrap());
+    assert_eq!(texts.filter(|text| text.contains(strike)).count(), 2);
 }
 
 #[test]

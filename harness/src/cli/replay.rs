@@ -56,9 +56,9 @@ A saved failure is tried against its suite as it is now, until it STILL FAILS, F
 (both exit code 1), is FIXED (0) or remains UNDECIDED (3). A run is repeated as it was recorded.
 
 The same faults are injected at the same times into the same nodes and links, and clients send the
-same operations. Timing still varies, so the result is a failure rate. Each trial ends at its
-first violation, and has its own run directory inside that of the run. replay.yaml, also written
-there, is a suite for `tribunal run`.
+same operations. A fault that waited for an event waits for it again. Timing still varies, so the
+result is a failure rate. Each trial ends at its first violation, and has its own run directory
+inside that of the run. replay.yaml, also written there, is a suite for `tribunal run`.
 
 A deterministic run (`tribunal run --deterministic`) is replayed once, and its history must be
 identical, byte for byte. With --until, it stops at an instant, and you can inspect the nodes: their
