@@ -116,7 +116,11 @@ fn prolong_overtakings(case: &ReplayCase, suspects: &[Suspect]) -> Vec<Candidate
             with_time_for(&base, &[step]),
         )
     };
-    let overtakings = suspects.iter().filter(|it| is_overtaking(&it.step));
+    let has_pair = |step: &ScheduleStep| match &step.act {
+        StepAction::Given { injection } => !injection.detail["pair"].is_null(),
+        StepAction::Drawn(_) => false,
+    };
+    let overtakings = (suspects.iter()).filter(|it| is_overtaking(&it.step) && has_pair(&it.step));
     overtakings.take(VARIED_MAX).map(prolong).collect()
 }
 

@@ -34,6 +34,11 @@ impl FailoverTimes {
         self.0.sort_by(f64::total_cmp);
     }
 
+    /// The slower ones include split votes, and status probes that waited for a paused node.
+    pub(super) fn lower_quartile(&self) -> Option<f64> {
+        self.0.get(self.0.len() / 4).copied()
+    }
+
     pub(super) fn median(&self) -> Option<f64> {
         self.0
             .get(self.0.len() / 2)

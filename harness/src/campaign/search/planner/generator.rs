@@ -22,11 +22,13 @@ use crate::campaign::shrink::start_time;
 use crate::suite::{AIMED_HOLD, AIMED_QUIET};
 
 /// The usual durations of runs, in seconds. Many short runs try more combinations than a few long ones.
-const TIME: (f64, f64) = (4.0, 12.0);
+pub(super) const TIME: (f64, f64) = (4.0, 12.0);
 /// The time between random faults, in seconds.
 const QUIET: (f64, f64) = (0.05, 1.0);
 /// The most kinds of random faults in a run.
 const KINDS_MAX: usize = 4;
+/// The length of a run with overtaking, in injections. The first three only learn.
+const OVERTAKING_STEPS: f64 = 12.0;
 
 pub(super) struct ScenarioGenerator<'a> {
     pub(super) space: ScenarioSpace<'a>,
@@ -219,12 +221,17 @@ impl ScenarioGenerator<'_> {
     /// Draws a long run with only the kind at `index`, which lets messages overtake each other. It learns
     /// their kinds as it goes, and a light load leaves the processors to several such runs.
     pub(super) fn draw_overtaking(&mut self, index: usize) -> Scenario {
-        let (horizon, time) = (self.draw_horizon(), self.draw_time(2.0 * TIME.1));
+        let failover = self.space.failovers.lower_quartile().unwrap_or_default();
+        let length = (4.0 * failover).max(TIME.0 / 2.0);
+        let time = self.draw_time(OVERTAKING_STEPS * length);
+        let horizon = self.draw_horizon();
         let kind = &mut self.space.kinds[index];
         kind.run_count += 1;
         let entries = Vec::from_iter(kind.choices.iter().map(|choice| choice.entry.clone()));
         let mut nemesis = self.without_random_faults();
-        let steps = self.episodes(time, horizon).repeat_without_pause(&entries);
+        let steps = self
+            .episodes(time, horizon)
+            .repeat_without_pause(&entries, length);
         nemesis.schedule.extend(steps);
         let load = Load {
             rate: self.moderate_rate() / 4.0,

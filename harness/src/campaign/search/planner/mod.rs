@@ -24,6 +24,7 @@ mod tests;
 mod triggered;
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::time::Duration;
 
 use rand::RngExt as _;
@@ -32,8 +33,7 @@ use tribunal_nemesis::profile::FaultClass;
 use tribunal_results::run::RunDir;
 use tribunal_results::{History, Nanos, RunVerdict};
 
-use self::generator::ScenarioGenerator;
-use self::kinds::FaultKind;
+use self::generator::{ScenarioGenerator, TIME};
 use self::sampler::Sampler;
 pub(crate) use self::scenario::{Load, Scenario, fault_name};
 use self::space::ScenarioSpace;
@@ -45,9 +45,9 @@ use crate::suite::plan::Plan;
 /// Maximum number of runs that are kept as a basis for mutations and forks.
 const NOVEL_RUNS_MAX: usize = 100;
 
-/// An overtaking shows its bug once in dozens of tries. A search needs about this long for that many, and
-/// about this many runs.
-const OVERTAKING_EFFORT: (Duration, f64) = (Duration::from_secs(240), 16.0);
+/// Overtaking has these seconds of each period of a search to itself, if the search lasts for most of them. It
+/// needs hundreds of tries in many light runs at once, whose timing a heavy run beside them would spoil.
+const OVERTAKING_TURN: (Range<u64>, u64) = (90..300, 600);
 
 /// A run that showed new behaviours.
 pub(super) struct NovelRun {
@@ -170,7 +170,7 @@ impl<'a> Planner<'a> {
         if let Some(fork) = self.pending_forks.pop() {
             return fork;
         }
-        let scenario = match self.draw_strategy() {
+        let scenario = match self.draw_strategy(self.duration - time_left) {
             Strategy::AsWritten => None,
             Strategy::Stress => Some(self.generator.stress()),
             Strategy::Sequential => Some(self.generator.draw_sequential()),
@@ -203,7 +203,21 @@ impl<'a> Planner<'a> {
         (plan, description)
     }
 
-    fn draw_strategy(&mut self) -> Strategy {
+    /// The index of the kind that overtakes, and its weight relative to all other fresh scenarios.
+    fn weigh_overtaking(&self, elapsed: Duration) -> Option<(usize, f64)> {
+        let (space, (turn, period)) = (&self.generator.space, OVERTAKING_TURN);
+        // A shorter run would end before it has learned the kinds of messages.
+        let is_possible = space.may_strike_anywhere() && self.generator.time_left >= TIME.1;
+        let index = space.find_overtaking().filter(|_| is_possible)?;
+        let has_turn = space.has_leader
+            && self.duration.as_secs() > turn.start.midpoint(turn.end)
+            && turn.contains(&(elapsed.as_secs() % period));
+        let weight = if has_turn { 100.0 } else { 0.02 };
+        Some((index, weight * space.kinds[index].success().powi(2)))
+    }
+
+    fn draw_strategy(&mut self, elapsed: Duration) -> Strategy {
+        let (overtake, overtaking) = self.weigh_overtaking(elapsed).unwrap_or_default();
         let ScenarioGenerator { space, sampler, .. } = &mut self.generator;
         self.run_count += 1;
         if self.run_count == 1 {
@@ -244,10 +258,6 @@ impl<'a> Planner<'a> {
         );
         // At first, a fresh scenario is more likely to show something new than a mutation.
         let maturity = (f64::from(self.run_count) / NOVEL_RUNS_MAX as f64).min(1.0);
-        let (overtake, overtaking) = space.find_overtaking().map_or((0, 0.0), |index| {
-            let weight = weigh_overtaking(&space.kinds[index], self.run_count, self.duration);
-            (index, fresh * elections * weight)
-        });
         // A fork repeats the beginning of an earlier run, so only about half of all runs are forks.
         let forks = f64::from(space.original.deterministic.is_some()) / fork::RUNS_PER_FORK as f64;
         sampler.pick(
@@ -260,7 +270,7 @@ impl<'a> Planner<'a> {
                     Strategy::Failovers,
                     elections * f64::from(space.lease.is_some()),
                 ),
-                (Strategy::Overtaking(overtake), overtaking),
+                (Strategy::Overtaking(overtake), fresh * overtaking),
                 (Strategy::Slowed, slowed * can_combine(true)),
                 (Strategy::Mutated, fresh * has_parents * maturity / 3.0),
                 (Strategy::Forked, fresh * has_parents * forks),
@@ -296,12 +306,4 @@ impl<'a> Planner<'a> {
             self.pending_forks = fork::draw_forks(plan.clone(), moment, &mut self.generator);
         }
     }
-}
-
-/// The weight of overtaking, relative to all other fresh scenarios together. It starts when the quick wins
-/// are over, if the search is long enough, and fades once it has had its chance.
-fn weigh_overtaking(kind: &FaultKind, run_count: u32, duration: Duration) -> f64 {
-    let (time, runs) = OVERTAKING_EFFORT;
-    let start = (f64::from(run_count) / runs).min(1.0) * duration.div_duration_f64(time).min(1.0);
-    3.0 * start.powi(3) * kind.success() * runs / (runs + f64::from(kind.run_count))
 }

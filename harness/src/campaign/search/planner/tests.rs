@@ -365,3 +365,26 @@ fn no_drawn_step_begins_before_the_system_serves() {
         }
     }
 }
+
+#[test]
+fn overtaking_has_a_turn_of_its_own_in_a_long_search() {
+    let (mut plan, origin) = raft(3);
+    plan.nemesis.faults.push(FaultPlan::from_auto("overtake"));
+    // The duration of the search, the time that has elapsed, and whether overtaking has its turn.
+    for (duration, elapsed, has_turn) in [
+        (300, 30, false),
+        (300, 100, true),
+        (120, 100, false),
+        (900, 400, false),
+        (900, 700, true),
+    ] {
+        let mut planner = Planner::new(&plan, &origin, 1);
+        planner.duration = Duration::from_secs(duration);
+        let time_left = Duration::from_secs(duration - elapsed);
+        let runs = [(); 60].map(|()| planner.next_run(&BehaviourCoverage::default(), time_left).0);
+        let is_overtaking = |run: &&Plan| run.nemesis.kinds().any(|kind| kind == "overtake");
+        let count = runs[20..].iter().filter(is_overtaking).count();
+        let expected = if has_turn { 36..=40 } else { 0..=4 };
+        assert!(expected.contains(&count), "{duration} {elapsed}: {count}");
+    }
+}

@@ -98,10 +98,15 @@ impl<'a> EpisodeGenerator<'a> {
         steps.into_iter().map(|step| self.postpone(step)).collect()
     }
 
-    /// Schedules faults that provoke their own events one after another, each for a few failovers.
-    pub(super) fn repeat_without_pause(&self, entries: &[FaultPlan]) -> Vec<ScheduleStep> {
-        let length = 4.0 * self.failover;
-        let starts = (0..).map(|number| 3.0 * WARM_UP + f64::from(number) * length);
+    /// Schedules faults that provoke their own events one after another, each for `length`.
+    /// The time before them shows the system's periodic messages, whose periods grow with its timeouts.
+    pub(super) fn repeat_without_pause(
+        &self,
+        entries: &[FaultPlan],
+        length: f64,
+    ) -> Vec<ScheduleStep> {
+        let first = (1.5 * length).min(self.time / 4.0).max(3.0 * WARM_UP);
+        let starts = (0..).map(|number| first + f64::from(number) * length);
         let turns = starts
             .take_while(|start| *start < self.time)
             .zip(entries.iter().cycle());
