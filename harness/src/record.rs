@@ -351,3 +351,20 @@ pub fn colours() -> BTreeMap<String, String> {
 fn fault_colour_entry(fault: &&'static dyn Fault) -> (String, String) {
     (fault.name().into(), fault.colour().into())
 }
+
+const LOCAL_ENDPOINT_FILE: &str = "local-endpoint.txt";
+
+/// Stores how replicas may have talked beside the network, so that a later check has that gap, too.
+pub(crate) fn write_local_endpoint(dir: &RunDir, endpoint: Option<&str>) -> std::io::Result<()> {
+    let file = dir.path().join(LOCAL_ENDPOINT_FILE);
+    match endpoint {
+        Some(text) => std::fs::write(file, crate::program::secrets::mask_secrets(text)),
+        // The baseline may have left one.
+        None if file.exists() => std::fs::remove_file(file),
+        None => Ok(()),
+    }
+}
+
+pub(crate) fn read_local_endpoint(dir: &RunDir) -> Option<String> {
+    std::fs::read_to_string(dir.path().join(LOCAL_ENDPOINT_FILE)).ok()
+}

@@ -253,6 +253,7 @@ fn idle_links_are_a_gap_which_is_required_if_the_nodes_may_talk_in_another_way()
         ("refusing-with-control-socket", 0, "never talked"),
         ("refusing-with-pipe", 3, "uses the named pipe"),
         ("unix-datagrams", 3, "uses the Unix socket"),
+        ("unix-beside-tcp", 3, "uses the Unix socket"),
     ] {
         let run = Run::new();
         let mut plan = plan(&run, mode);
@@ -260,6 +261,8 @@ fn idle_links_are_a_gap_which_is_required_if_the_nodes_may_talk_in_another_way()
         let suite = write_suite(&run, &plan);
         let output = run.lengthen_until(&suite, &[], |output| output.status.code() == Some(code));
         assert_output(&output, code, &[text]);
+        let check = ["check", &run.latest("cluster").display().to_string()];
+        assert_output(&crate::common::tribunal(&check), code, &[]);
         // A search forgives other kinds of required gaps in a minority of its runs.
         let verdict: RunVerdict = serde_json::from_str(&read(&run, "verdict.json")).unwrap();
         let mut tally = GapTally::default();
@@ -269,6 +272,23 @@ fn idle_links_are_a_gap_which_is_required_if_the_nodes_may_talk_in_another_way()
         let gap = gaps.iter().find(|gap| gap.text.contains(text)).unwrap();
         assert_eq!(gap.is_required, code != 0, "{mode}");
     }
+}
+
+#[test]
+fn a_search_that_tests_no_link_cannot_pass_if_replicas_use_unix_datagrams() {
+    let run = Run::new();
+    let mut plan = plan(&run, "unix-datagrams");
+    plan["nemesis"] = "auto".into();
+    let (suite, out) = (write_suite(&run, &plan), run.out());
+    // The only run has no faults.
+    let search = [
+        "search", &suite, "--for", "1s", "--jobs", "1", "--out", &out,
+    ];
+    assert_output(
+        &crate::common::tribunal(&search),
+        3,
+        &["uses the Unix socket"],
+    );
 }
 
 #[test]

@@ -37,7 +37,7 @@ def forward(key, value):
             stream.connect(os.environ["ANNOUNCEMENT"])
             stream.send(key.encode() + b" " + value)
             return stream.recv(999)
-    if mode == "unix-datagrams":
+    if mode == "unix-datagrams" or (mode == "unix-beside-tcp" and value):
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as local:
             local.bind("")
             local.settimeout(0.3)
@@ -130,7 +130,7 @@ if mode.startswith(("unix", "refusing-")) and name == "n1":
     if mode == "refusing-with-pipe":
         os.mkfifo(path)
         os.open(path, os.O_RDWR)
-    elif mode == "unix-datagrams":
+    elif mode in ("unix-datagrams", "unix-beside-tcp"):
         datagrams = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
         datagrams.bind(path)
         threading.Thread(target=serve_datagrams, args=[datagrams], daemon=True).start()

@@ -458,6 +458,7 @@ fn judge_as_planned(
     let ending = ExecutionOutcome {
         error: info.error.clone(),
         interrupted,
+        local_endpoint: record::read_local_endpoint(dir),
         ..ExecutionOutcome::default()
     };
     let mut verdict = judge::conclude(plan, &judgement, &ending);

@@ -20,7 +20,7 @@ use tribunal_results::NodeId;
 use tribunal_targets::Router as _;
 use tribunal_targets::custom::command::short_command;
 
-use super::traffic::{NodeProcesses, SocketTable};
+use super::traffic::{LocalEndpoint, NodeProcesses, SocketTable};
 use super::{Cluster, procfs};
 use crate::program::clock::RunClock;
 use crate::program::lock;
@@ -44,6 +44,8 @@ struct BypassSearch {
     finding: Mutex<Option<String>>,
     /// Whether nodes were seen to talk in a way that the switch cannot carry either.
     is_beyond_switch: AtomicBool,
+    /// The most suspicious one so far. A restart of its node would erase the traces of its use.
+    endpoint: Mutex<Option<LocalEndpoint>>,
 }
 
 /// Searches periodically for connections that bypass the fabric, until the monitor is dropped.
@@ -65,6 +67,7 @@ impl BypassMonitor {
             final_counts: Mutex::default(),
             finding: Mutex::default(),
             is_beyond_switch: AtomicBool::default(),
+            endpoint: Mutex::default(),
         });
         let periodic = Arc::clone(&search);
         let task = tokio::spawn(async move {
@@ -104,6 +107,17 @@ impl BypassMonitor {
         finding.filter(|_| !self.search.is_beyond_switch.load(Ordering::Relaxed))
     }
 
+    /// Describes a way other than the network in which replicas may have talked until the last search.
+    pub(crate) fn describe_local_endpoint(&self, are_links_idle: bool) -> Option<String> {
+        let endpoint = lock(&self.search.endpoint).clone();
+        let endpoint = endpoint.filter(|it| it.is_for_peers || are_links_idle);
+        #[cfg(target_os = "linux")]
+        if endpoint.is_none() && are_links_idle {
+            return super::unix_sockets::find_hidden_replica(&self.search.cluster.node_processes());
+        }
+        endpoint.map(|it| it.description)
+    }
+
     /// Searches one last time, and describes the problem and its fix, if there is one.
     pub async fn end(self) -> Option<String> {
         self.search().await.map(|finding| explain_bypass(&finding))
@@ -138,7 +152,14 @@ impl BypassSearch {
     fn find_any(&self) -> Option<String> {
         self.cluster.bypass().or_else(|| {
             self.faulty_links.as_ref()?;
-            self.find_between_nodes(&self.cluster.node_processes())
+            let processes = self.cluster.node_processes();
+            #[cfg(target_os = "linux")]
+            {
+                let found = super::unix_sockets::find_local_endpoint(&processes);
+                let mut endpoint = lock(&self.endpoint);
+                *endpoint = found.max(endpoint.take());
+            }
+            self.find_between_nodes(&processes)
         })
     }
 
@@ -187,14 +208,6 @@ impl BypassSearch {
 }
 
 impl Cluster {
-    /// Describes a way other than the network in which replicas may have talked.
-    pub(crate) fn find_local_endpoint(&self) -> Option<String> {
-        #[cfg(target_os = "linux")]
-        return super::unix_sockets::find_local_endpoint(&self.node_processes());
-        #[cfg(not(target_os = "linux"))]
-        None
-    }
-
     /// Finds a process of this run that is connected to a node directly, and describes that
     /// connection. Nodes behind a switch cannot be bypassed.
     pub fn bypass(&self) -> Option<String> {

@@ -37,6 +37,14 @@ pub(crate) struct UnproxiedPort {
 /// The processes of each running node.
 pub(super) type NodeProcesses = Vec<(NodeId, BTreeSet<u32>)>;
 
+/// A Unix socket or a named pipe of a replica.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct LocalEndpoint {
+    /// Whether other replicas probably use it, even if they also use the network.
+    pub(super) is_for_peers: bool,
+    pub(super) description: String,
+}
+
 /// The TCP sockets of this machine at one moment, and which nodes have them open.
 pub(super) struct SocketTable {
     pub(super) sockets: Vec<TcpSocket>,

@@ -6,11 +6,12 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::fs;
+use std::io::ErrorKind;
 use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd};
-use std::os::unix::fs::FileTypeExt as _;
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
-use nix::libc::{SYS_pidfd_getfd, SYS_pidfd_open, c_long, syscall};
+use nix::libc::{SOCK_DGRAM, SYS_pidfd_getfd, SYS_pidfd_open, c_long, syscall};
 use nix::sys::socket::{getsockopt, sockopt::PeerCredentials};
 use nix::sys::statvfs::{FsFlags, statvfs};
 use procfs_core::FromRead as _;
@@ -18,7 +19,7 @@ use procfs_core::net::{UnixNetEntries, UnixState};
 use tribunal_results::NodeId;
 
 use super::procfs;
-use super::traffic::NodeProcesses;
+use super::traffic::{LocalEndpoint, NodeProcesses};
 use crate::suite::system_profile::group_name;
 
 /// How often a node that listens on a Unix socket is looked at in a row. A connection may last for only
@@ -30,6 +31,7 @@ struct NamedSocket {
     pid: u32,
     descriptor: i32,
     name: PathBuf,
+    is_datagram: bool,
 }
 
 impl NamedSocket {
@@ -69,24 +71,56 @@ pub(super) fn find_unix_connection(processes: &NodeProcesses) -> Option<String> 
     })
 }
 
-/// Describes a Unix socket or a named pipe through which a replica may have heard from the others.
-pub(super) fn find_local_endpoint(processes: &NodeProcesses) -> Option<String> {
-    list_replicas(processes).find_map(|(node, pids)| {
+/// Finds a Unix socket or a named pipe through which a replica may have heard from the others.
+pub(super) fn find_local_endpoint(processes: &NodeProcesses) -> Option<LocalEndpoint> {
+    let replicas = list_replicas(processes).map(|(node, pids)| (node, pids, list_pipes(pids)));
+    let (replicas, mut endpoints) = (Vec::from_iter(replicas), Vec::new());
+    for (node, pids, pipes) in &replicas {
+        let mut add = |is_for_peers, kind: &str, name: &Path| {
+            endpoints.push(LocalEndpoint {
+                is_for_peers,
+                description: format!("{node} uses the {kind} {}", name.display()),
+            });
+        };
         let sockets = find_named_sockets(pids, UnixState::UNCONNECTED);
-        let socket = sockets.into_iter().find(NamedSocket::may_have_been_used);
-        let (kind, name) = (socket.map(|socket| ("Unix socket", socket.name)))
-            .or_else(|| Some(("named pipe", pids.iter().find_map(find_named_pipe)?)))?;
-        Some(format!("{node} uses the {kind} {}", name.display()))
-    })
+        for socket in sockets.iter().filter(|it| it.may_have_been_used()) {
+            // Clients and administrators use streams, whose peers `find_unix_connection` identifies.
+            add(socket.is_datagram, "Unix socket", &socket.name);
+        }
+        for (id, name) in pipes {
+            let mut others = replicas.iter();
+            let is_shared = others.any(|it| are_peers(node, it.0) && it.2.contains_key(id));
+            add(is_shared, "named pipe", name);
+        }
+    }
+    endpoints.into_iter().max()
 }
 
-fn find_named_pipe(pid: &u32) -> Option<PathBuf> {
-    let mut open = fs::read_dir(format!("/proc/{pid}/fd")).ok()?.flatten();
-    open.find_map(|entry| {
+/// Describes a replica whose sockets and pipes this user may not list.
+pub(super) fn find_hidden_replica(processes: &NodeProcesses) -> Option<String> {
+    let is_hidden = |pid: &u32| {
+        fs::read_dir(format!("/proc/{pid}/fd"))
+            .is_err_and(|error| error.kind() == ErrorKind::PermissionDenied)
+    };
+    let (node, _) = list_replicas(processes)
+        .find(|(_, pids)| !pids.is_empty() && pids.iter().all(is_hidden))?;
+    Some(format!("the Unix sockets of {node} cannot be inspected"))
+}
+
+/// The named pipes that the processes have open, by device and inode.
+fn list_pipes(pids: &BTreeSet<u32>) -> HashMap<(u64, u64), PathBuf> {
+    let open = pids
+        .iter()
+        .flat_map(|pid| fs::read_dir(format!("/proc/{pid}/fd")));
+    let pipes = open.flatten().flatten().filter_map(|entry| {
         let name = fs::read_link(entry.path()).ok()?;
-        let is_pipe = || fs::metadata(entry.path()).is_ok_and(|it| it.file_type().is_fifo());
-        (name.is_absolute() && is_pipe()).then_some(name)
-    })
+        let file = name
+            .is_absolute()
+            .then(|| fs::metadata(entry.path()))?
+            .ok()?;
+        (file.file_type().is_fifo()).then(|| ((file.dev(), file.ino()), name))
+    });
+    pipes.collect()
 }
 
 fn find_named_sockets(pids: &BTreeSet<u32>, state: UnixState) -> Vec<NamedSocket> {
@@ -94,15 +128,17 @@ fn find_named_sockets(pids: &BTreeSet<u32>, state: UnixState) -> Vec<NamedSocket
         .first()
         .and_then(|pid| UnixNetEntries::from_file(format!("/proc/{pid}/net/unix")).ok());
     let sockets = table.into_iter().flat_map(|table| table.0);
-    let named = sockets.filter_map(|it| Some((it.inode, it.path.filter(|_| it.state == state)?)));
-    let names = HashMap::<u64, PathBuf>::from_iter(named);
+    let named = sockets.filter(|it| it.state == state && it.path.is_some());
+    let names = HashMap::<u64, _>::from_iter(named.map(|it| (it.inode, it)));
     let of_process = |pid: &u32| {
         let (pid, names) = (*pid, &names);
         procfs::open_sockets(pid).filter_map(move |(descriptor, inode)| {
+            let socket = names.get(&inode)?;
             Some(NamedSocket {
                 pid,
                 descriptor,
-                name: names.get(&inode)?.clone(),
+                name: socket.path.clone()?,
+                is_datagram: i32::from(socket.socket_type) == SOCK_DGRAM,
             })
         })
     };

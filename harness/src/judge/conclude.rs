@@ -12,7 +12,7 @@ use tribunal_results::verdict::is_liveness_checker;
 use tribunal_results::{Anomaly, ResultClass, RunVerdict, Signature, Validity, Verdict};
 
 use super::child::Judgement;
-use super::plan_gaps::find_plan_gaps;
+use super::plan_gaps::{find_plan_gaps, local_traffic_gap};
 use crate::suite::plan::Plan;
 
 /// The checker whose verdict also holds the gaps of the run as a whole.
@@ -33,30 +33,12 @@ pub struct ExecutionOutcome {
     /// A port of a node that faults of links could not reach.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unproxied: Option<String>,
+    /// Whether faults of links were planned, but no node has talked to another through the fabric.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub are_links_idle: bool,
+    /// A Unix socket or a named pipe through which replicas may have talked instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub idle_links: Option<IdleLinks>,
-}
-
-/// Faults of links were planned, but no node has talked to another through the fabric.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct IdleLinks {
-    /// A Unix socket or a named pipe through which they may have talked instead.
-    pub endpoint: Option<String>,
-}
-
-impl IdleLinks {
-    fn to_gap(&self) -> Gap {
-        let text =
-            "the nodes never talked to each other over the network, so no fault of links could act";
-        let gap = match &self.endpoint {
-            None => Gap::new(GapKind::Unchecked, text),
-            // Runs of a search that have other faults must not outvote this one.
-            Some(endpoint) => Gap::new(GapKind::UnusedFault, format!("{text}, and {endpoint}"))
-                .with_remedy("let them talk over TCP or UDP, or list only other faults")
-                .required(),
-        };
-        gap.with_subject("idle links")
-    }
+    pub local_endpoint: Option<String>,
 }
 
 /// A run whose nodes are paused at the first anomaly.
@@ -187,7 +169,13 @@ fn add_run_gaps(
         gap.with_subject("unproxied port")
             .with_remedy("if nodes use it, set `fabric: switch`")
     }));
-    added.extend(execution.idle_links.as_ref().map(IdleLinks::to_gap));
+    if let Some(endpoint) = &execution.local_endpoint {
+        added.push(local_traffic_gap(endpoint));
+    } else if execution.are_links_idle {
+        let text =
+            "the nodes never talked to each other over the network, so no fault of links could act";
+        added.push(Gap::new(GapKind::Unchecked, text).with_subject("idle links"));
+    }
     let (info, total) = (evidence.total.info, evidence.total.total());
     if info > total / 2 {
         let text = format!("most operations are indeterminate ({info} of {total})");

@@ -29,7 +29,7 @@ pub(crate) mod unsettled;
 
 pub use self::child::{Judgement, MEMORY_VARIABLE, checkers_of, in_child};
 pub(crate) use self::conclude::PASS_CLAIM_PREFIX;
-pub use self::conclude::{ExecutionOutcome, FrozenRun, IdleLinks, conclude};
+pub use self::conclude::{ExecutionOutcome, FrozenRun, conclude};
 pub use self::streaming::{LiveCheckProcess, follow};
 pub use crate::suite::catalogue::ALWAYS;
 

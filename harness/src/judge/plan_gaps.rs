@@ -177,3 +177,13 @@ fn find_unused_faults(plan: &Plan, evidence: &Evidence) -> Vec<Gap> {
     }
     gaps
 }
+
+/// Replicas may talk through `endpoint`, a Unix socket or a named pipe. The kind of this gap keeps other
+/// runs of a search from outvoting it.
+pub(crate) fn local_traffic_gap(endpoint: &str) -> Gap {
+    let text = format!("{endpoint}; faults of links cannot reach such traffic between replicas");
+    Gap::new(GapKind::UnusedFault, text)
+        .with_subject("local traffic")
+        .with_remedy("let them talk over TCP or UDP, or list only other faults")
+        .required()
+}

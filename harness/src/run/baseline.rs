@@ -57,6 +57,8 @@ pub(super) struct BaselineObservations {
     /// From when the system began to work until the end of the load.
     load: Range<Nanos>,
     agreement: Option<Duration>,
+    /// Known only after the teardown.
+    local_endpoint: Option<String>,
 }
 
 pub(super) async fn drive(
@@ -97,6 +99,7 @@ pub(super) async fn drive(
         reaches_host,
         load: works_since()..load_end,
         agreement,
+        local_endpoint: None,
     }
 }
 
@@ -122,7 +125,8 @@ pub(super) async fn conclude(
     (recorded.unproxied, recorded.reaches_host) =
         (observed.unproxied.take(), observed.reaches_host);
     // A short baseline may end before the first gossip.
-    recorded.ending.idle_links = None;
+    recorded.ending.are_links_idle = false;
+    observed.local_endpoint = recorded.ending.local_endpoint.take();
     if recorded.ending == ExecutionOutcome::default() && !has_violation(run).await {
         match measure(run.plan, run.dir, &recorded.requests.0, observed) {
             Ok(profile) => recorded.profile = profile,
@@ -244,6 +248,7 @@ fn measure(
         _ => None,
     });
     Ok(Some(SystemProfile {
+        local_endpoint: observed.local_endpoint,
         startup: measure_startup(&history),
         warm_up: in_micros(start - first_call),
         clients: plan.clients,

@@ -85,7 +85,14 @@ pub(super) fn diagnose(
         None => SetupStage::Working,
     };
     ending.broken_setup = failure.map(|failure| describe_failure(run, failure));
-    ending.idle_links = findings.idle_links;
+    (ending.are_links_idle, ending.local_endpoint) =
+        (findings.are_links_idle, findings.local_endpoint);
+    if let Err(error) =
+        crate::record::write_local_endpoint(run.dir, ending.local_endpoint.as_deref())
+    {
+        let text = format!("cannot record the traffic between nodes: {error}");
+        ending.error.get_or_insert(text);
+    }
     let conflict = nodes.iter().find_map(|node| {
         find_address_conflict(&run.dir.node(node))?;
         Some(format!("{node} finds an address in use"))

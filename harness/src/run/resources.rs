@@ -26,7 +26,6 @@ use super::node_names;
 use super::recorder::Recorder;
 use super::stalls::StallMonitor;
 use crate::cluster::{BypassMonitor, Cluster, ClusterError, UnproxiedPort};
-use crate::judge::IdleLinks;
 use crate::program::clock::RunClock;
 use crate::program::secrets::mask_secrets;
 use crate::suite::plan::Plan;
@@ -59,7 +58,8 @@ pub(super) struct SetupFindings {
     /// A connection that has bypassed the proxies.
     pub(super) bypass: Option<String>,
     pub(super) udp_port: Option<UnproxiedPort>,
-    pub(super) idle_links: Option<IdleLinks>,
+    pub(super) are_links_idle: bool,
+    pub(super) local_endpoint: Option<String>,
 }
 
 /// A system whose nodes are ready.
@@ -167,9 +167,7 @@ impl RunResources {
         SetupFindings {
             has_started: self.has_started,
             failure: self.setup_check.as_ref().and_then(|check| check.failure()),
-            idle_links: are_links_idle.then(|| IdleLinks {
-                endpoint: (self.nodes.as_ref()).and_then(|(it, _)| it.find_local_endpoint()),
-            }),
+            are_links_idle,
             udp_port: (self.nodes.as_ref())
                 .filter(|_| plan.fabric == FabricKind::Proxy && plan.breaks_peer_links())
                 .and_then(|(cluster, _)| cluster.find_udp_port()),
@@ -177,6 +175,8 @@ impl RunResources {
                 Some((_, bypass)) => bypass.search_for_switch().await,
                 None => None,
             },
+            local_endpoint: (self.nodes.as_ref())
+                .and_then(|(_, bypass)| bypass.describe_local_endpoint(are_links_idle)),
         }
     }
 

@@ -43,6 +43,8 @@ pub(crate) struct SystemProfile {
     pub(crate) fabric_choice: Option<String>,
     /// A port that faults of links cannot reach, if it keeps its proxies.
     pub(crate) unproxied: Option<String>,
+    /// A Unix socket or a named pipe through which replicas may talk.
+    pub(crate) local_endpoint: Option<String>,
     pub(crate) links: Vec<UsedLink>,
     /// The groups that have files, and those that get requests in a protocol that Tribunal parses.
     pub(crate) writing_groups: BTreeSet<String>,

@@ -19,7 +19,7 @@ use crate::campaign::problem::{Problem, Problems};
 use crate::campaign::prove::TrialOutcome;
 use crate::campaign::recorded::DEPTH_MAX;
 use crate::campaign::shard::ShardManifest;
-use crate::judge::plan_gaps::find_unavailable_faults;
+use crate::judge::plan_gaps::{find_unavailable_faults, local_traffic_gap};
 use crate::record;
 use crate::suite::plan::Plan;
 
@@ -201,7 +201,7 @@ impl SearchSummary {
             .plans
             .iter()
             .find_map(|plan| coverage.points.describe_missing_coverage(plan));
-        for plan in &options.plans {
+        for (plan, origin) in options.plans.iter().zip(&options.origins) {
             let gaps = self.gaps.entry(plan.name.clone()).or_default();
             gaps.forbidden = plan.workload.common_options().forbid_gaps;
             gaps.of_runs.expect_faults(plan.nemesis.kinds());
@@ -209,6 +209,14 @@ impl SearchSummary {
                 gaps.of_runs.has_tested(fault)
             }));
             gaps.of_plan.extend(coverage.points.find_gap(&plan.name));
+            // Only a run with a fault of links would have settled this suspicion of the baseline.
+            let endpoint = (origin.profile.iter().flat_map(|it| &it.local_endpoint)).next();
+            let mut faults = plan.nemesis.kinds().filter_map(tribunal_nemesis::find);
+            if !faults.any(|it| it.profile().strikes_links() && gaps.of_runs.has_tested(it.name()))
+            {
+                gaps.of_plan
+                    .extend(endpoint.map(|it| local_traffic_gap(it)));
+            }
             if !plan.gates.is_empty() && plan.nemesis.has_auto_faults() {
                 let gap = Gap::new(
                     GapKind::UnmeasuredGate,
