@@ -302,12 +302,10 @@ impl BehaviourCoverage {
         new
     }
 
-    /// Records the behaviours of another search's run. Returns how many of them are new.
-    pub(super) fn add_known(&mut self, behaviours: Vec<String>) -> usize {
-        let before = self.seen.len();
+    /// Records the behaviours of another search's run.
+    pub(super) fn add_known(&mut self, behaviours: Vec<String>) {
         self.seen
             .extend(behaviours.into_iter().map(|it| (it, (0, true))));
-        self.seen.len() - before
     }
 
     pub(crate) fn names(&self) -> BTreeSet<String> {

@@ -1,4 +1,4 @@
-//! Stores the runs that showed new behaviours, so that later and concurrent searches start from them.
+//! Stores the runs that showed new behaviours, so that later and concurrent searches know what is covered.
 //!
 //! Each entry is one file, named by the hash of its content. Corpora therefore merge by copying files.
 
@@ -32,7 +32,7 @@ pub(super) struct CorpusEntry {
     setting: String,
     pub(super) behaviours: Vec<String>,
     #[serde(flatten)]
-    pub(super) scenario: Scenario,
+    scenario: Scenario,
     #[serde(default, skip_serializing_if = "FaultCoverage::is_empty")]
     pub(super) points: FaultCoverage,
 }

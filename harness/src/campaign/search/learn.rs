@@ -68,7 +68,6 @@ impl SearchState<'_> {
             self.planners[plan_index].add_novel_run(NovelRun {
                 plan: plan.clone(),
                 moments: first_occurrences(&history, &shown, &new),
-                behaviour_count: new.len(),
             });
         }
         Ok(new)
@@ -82,14 +81,7 @@ impl SearchState<'_> {
         for (plan_index, entry) in corpus.read_new(&self.options.plans)? {
             let original = &self.options.plans[plan_index];
             self.coverage.points.add(&original.name, entry.points);
-            let behaviour_count = self.coverage.add_known(entry.behaviours);
-            if behaviour_count > 0 {
-                self.planners[plan_index].add_novel_run(NovelRun {
-                    plan: entry.scenario.apply_to(original),
-                    behaviour_count,
-                    moments: Vec::new(),
-                });
-            }
+            self.coverage.add_known(entry.behaviours);
         }
         Ok(())
     }

@@ -1,8 +1,8 @@
 //! Searches for a failing run: each run learns from the earlier ones.
 //!
-//! The search is coverage-guided. Coverage is measured in *behaviours*: how operations ended, how the
+//! Its progress is measured in *behaviours*: how operations ended, how the
 //! leader changed, what nodes logged, and which assertions held.
-//! The `planner` draws a scenario for each run, and mutates those that showed new behaviours.
+//! The `planner` draws a scenario for each run.
 //! The `summary` decides the result, and the `report` shows it, with the counts of the `tally`.
 
 mod assertions;

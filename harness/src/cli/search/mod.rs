@@ -38,10 +38,9 @@ Examples:
                                            continue earlier searches, as one of four
 
 `run --until-fail` repeats a suite with new seeds. `search` also varies the faults (their victims,
-durations and combinations), and what the suite leaves open of the load and the workload. It records
-what each run showed (leaders, overlapping faults, log lines), and mutates runs that show something
-new. It injects only faults that the suite lists, and takes down a majority of the nodes only if the
-suite says so, or has `nemesis: auto`. Runs that pass are deleted.
+durations and combinations), and what the suite leaves open of the load and the workload. It injects
+only faults that the suite lists, and takes down a majority of the nodes only if the suite says so,
+or has `nemesis: auto`. Runs that pass are deleted.
 
 The failures in my-suite.failures are tried first, and new ones are saved there. The reports are
 search-my-suite.html, .json, .md and .xml in the output directory.
@@ -66,7 +65,7 @@ pub(super) struct SearchArgs {
     /// Run in the deterministic machine, where the same seed gives the same history
     #[arg(long)]
     deterministic: bool,
-    /// Start from the behaviours and schedules in this directory, and add new ones to it
+    /// Start from the behaviours and covered points in this directory, and add new ones to it
     #[arg(long, value_name = "DIR")]
     corpus: Option<PathBuf>,
     /// Be the I-th of N searches, each with its own seeds; `report merge` combines their results

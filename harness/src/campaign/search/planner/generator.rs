@@ -1,4 +1,4 @@
-//! Draws and mutates scenarios.
+//! Draws scenarios.
 //!
 //! One mix of all faults hides bugs: faults suppress the load that races need, and one fault cures
 //! what another broke. So each run has only a few kinds of faults, and a load and a shape of its own
@@ -14,7 +14,6 @@ use tribunal_results::options::DurationRange;
 use super::aim::{Intensity, Victim};
 use super::episodes::EpisodeGenerator;
 use super::kinds::{FaultChoice, FaultKind};
-use super::mutate::{STRETCH, mutate_schedule, stretch};
 use super::sampler::Sampler;
 use super::scenario::{Load, Scenario};
 use super::space::{ScenarioSpace, duration};
@@ -426,45 +425,6 @@ impl ScenarioGenerator<'_> {
             (nemesis.interval, nemesis.probability) = (None, 1.0);
         }
         (nemesis, longest)
-    }
-
-    /// Varies the faults of `parent`, and sometimes its load and shape. `other` may contribute steps.
-    pub(super) fn mutate(&mut self, parent: &Scenario, other: &Scenario) -> Scenario {
-        let mut nemesis = parent.nemesis.clone();
-        let load = parent.load.unwrap_or(Load::of(self.space.original));
-        let time = self.limit_time(load.time.0.as_secs_f64());
-        if self.space.may_combine_faults() {
-            // Steps that are confined to a group must not meet others.
-            let other = if self.space.dependent_groups().is_empty() {
-                other
-            } else {
-                parent
-            };
-            mutate_schedule(&mut nemesis, &other.nemesis, &mut self.sampler);
-            for range in [&mut nemesis.quiet, &mut nemesis.hold] {
-                let factor = self
-                    .sampler
-                    .log_uniform("stretch", STRETCH)
-                    .min(time / 2.0 / range.to.0.as_secs_f64());
-                (range.from, range.to) = (stretch(range.from, factor), stretch(range.to, factor));
-            }
-        }
-        if self.sampler.one_in("same workload", 2) {
-            return Scenario {
-                load: Some(Load {
-                    time: duration(time),
-                    ..load
-                }),
-                shape: parent.shape.clone(),
-                nemesis,
-            };
-        }
-        let mut scenario = self.draw_workload(nemesis, time);
-        scenario.load = scenario.load.map(|drawn| Load {
-            timeout: load.timeout,
-            ..drawn
-        });
-        scenario
     }
 }
 

@@ -5,8 +5,8 @@
 //! | `scenario` | the data that a corpus stores |
 //! | `space`, `kinds`, `failover` | what the suite allows, and what was measured |
 //! | `sampler` | balanced random choices |
-//! | `generator` | draws and mutates scenarios |
-//! | `aim`, `episodes`, `triggered`, `mutate` | the victims and parameters of a fault; schedules; their mutations |
+//! | `generator` | draws scenarios |
+//! | `aim`, `episodes`, `triggered` | the victims and parameters of a fault; schedules |
 //! | `fork` | continues a deterministic run in other ways |
 
 mod aim;
@@ -15,7 +15,6 @@ mod failover;
 mod fork;
 mod generator;
 mod kinds;
-mod mutate;
 mod sampler;
 mod scenario;
 mod space;
@@ -28,7 +27,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use rand::RngExt as _;
-use rand::seq::{IndexedRandom as _, IteratorRandom as _};
+use rand::seq::IteratorRandom as _;
 use tribunal_nemesis::profile::FaultClass;
 use tribunal_results::run::RunDir;
 use tribunal_results::{History, Nanos, RunVerdict};
@@ -42,7 +41,7 @@ use crate::run::find_writing_groups;
 use crate::suite::PlanOrigin;
 use crate::suite::plan::Plan;
 
-/// Maximum number of runs that are kept as a basis for mutations and forks.
+/// Maximum number of runs that are kept as a basis for forks.
 const NOVEL_RUNS_MAX: usize = 100;
 
 /// Overtaking has these seconds of each period of a search to itself, if the search lasts for most of them. It
@@ -52,7 +51,6 @@ const OVERTAKING_TURN: (Range<u64>, u64) = (90..300, 600);
 /// A run that showed new behaviours.
 pub(super) struct NovelRun {
     pub(super) plan: Plan,
-    pub(super) behaviour_count: usize,
     /// The times at which they appeared, where known.
     pub(super) moments: Vec<(String, Nanos)>,
 }
@@ -68,7 +66,6 @@ enum Strategy {
     Failovers,
     /// With the index of its kind.
     Overtaking(usize),
-    Mutated,
     Forked,
 }
 
@@ -103,8 +100,7 @@ impl<'a> Planner<'a> {
     }
 
     pub(super) fn add_novel_run(&mut self, run: NovelRun) {
-        // Only a fork could vary a run without faults.
-        if run.plan.nemesis.kinds().next().is_none() && run.plan.deterministic.is_none() {
+        if run.plan.deterministic.is_none() {
             return;
         }
         // The oldest runs were novel only because nearly every behaviour is new at first.
@@ -182,7 +178,6 @@ impl<'a> Planner<'a> {
                 Some(self.generator.draw_failovers(lease.as_secs_f64()))
             }
             Strategy::Overtaking(index) => Some(self.generator.draw_overtaking(index)),
-            Strategy::Mutated => Some(self.mutate_novel_run()),
             Strategy::Forked => {
                 self.fork_at_rare_moment(coverage);
                 return self.next_run(coverage, time_left);
@@ -256,8 +251,6 @@ impl<'a> Planner<'a> {
             1.0 + combined + slowed,
             f64::from(!self.novel_runs.is_empty()),
         );
-        // At first, a fresh scenario is more likely to show something new than a mutation.
-        let maturity = (f64::from(self.run_count) / NOVEL_RUNS_MAX as f64).min(1.0);
         // A fork repeats the beginning of an earlier run, so only about half of all runs are forks.
         let forks = f64::from(space.original.deterministic.is_some()) / fork::RUNS_PER_FORK as f64;
         sampler.pick(
@@ -272,7 +265,6 @@ impl<'a> Planner<'a> {
                 ),
                 (Strategy::Overtaking(overtake), fresh * overtaking),
                 (Strategy::Slowed, slowed * can_combine(true)),
-                (Strategy::Mutated, fresh * has_parents * maturity / 3.0),
                 (Strategy::Forked, fresh * has_parents * forks),
                 (
                     Strategy::AsWritten,
@@ -280,17 +272,6 @@ impl<'a> Planner<'a> {
                 ),
             ],
         )
-    }
-
-    fn mutate_novel_run(&mut self) -> Scenario {
-        let runs = self.novel_runs.make_contiguous();
-        let weight = |run: &NovelRun| (run.behaviour_count as f64).ln_1p();
-        let [parent, other] = [(); 2].map(|()| {
-            runs.choose_weighted(&mut self.generator.sampler.rng, weight)
-                .map(|run| Scenario::of(&run.plan))
-                .unwrap_or_default()
-        });
-        self.generator.mutate(&parent, &other)
     }
 
     /// Forks a run where it showed a behaviour that no other run did.

@@ -37,17 +37,11 @@ fn raft(nodes: usize) -> (Plan, PlanOrigin) {
     auto_plan("{ type: raft-kv }", nodes)
 }
 
-/// Every run counts as novel, so that mutations are mutated again.
 fn draw_runs((plan, origin): &(Plan, PlanOrigin)) -> Vec<Plan> {
     let mut planner = Planner::new(plan, origin, 1);
     let draw = |_| {
         let (plan, _) = planner.next_run(&BehaviourCoverage::default(), Duration::MAX);
         assert_eq!(check(&plan.nemesis), Ok(()), "{:?}", plan.nemesis);
-        planner.add_novel_run(NovelRun {
-            plan: plan.clone(),
-            behaviour_count: 1,
-            moments: Vec::new(),
-        });
         plan
     };
     (0..200).map(draw).collect()
