@@ -5,6 +5,7 @@ use tribunal_results::history::fault::SelfExit;
 use tribunal_results::record::LogGap;
 use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::verdict::reasons::LOST_EVIDENCE;
+use tribunal_results::verdict::symptom::SymptomDetail;
 use tribunal_results::{
     Anomaly, Assumptions, Nanos, NodeEvent, NodeId, NodeLog, NodeState, RunRecord, Verdict,
 };
@@ -155,7 +156,11 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
     let (mut crashes, mut caveats) = (Vec::new(), restarts::describe_exits(&record.history));
     for log in logs {
         let is_restarted = failed.contains_key(&log.node);
-        crashes.extend(find_crashes(log, assume, &record.faults, is_restarted));
+        let detail = SymptomDetail::LoggedCrash {
+            node: log.node.clone(),
+        };
+        let logged = find_crashes(log, assume, &record.faults, is_restarted);
+        crashes.extend(logged.map(|crash| (crash, Some(detail.clone()))));
         caveats.extend(
             is_restarted
                 .then(|| describe_deliberate_exits(log, assume))
@@ -167,8 +172,11 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
     let died = died.filter(|(_, event)| event.state == NodeState::Died);
     let (served, unserved): (Vec<_>, Vec<_>) =
         died.partition(|(_, event)| was_node_or_run_started(&event.node, record));
-    let exits = served.into_iter().map(describe_exit);
-    let anomalies: Vec<Anomaly> = crashes.into_iter().chain(exits).collect();
+    let exits = served.into_iter().map(|exit @ (_, event)| {
+        let node = event.node.clone();
+        (describe_exit(exit), Some(SymptomDetail::Exit { node }))
+    });
+    let (anomalies, details): (Vec<_>, Vec<_>) = crashes.into_iter().chain(exits).unzip();
     let lines: usize = record
         .logs
         .iter()
@@ -183,7 +191,7 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
         Verdict::unknown(NAME, "disk-full", text)
     } else if !anomalies.is_empty() {
         let total = anomalies.len() as u64;
-        Verdict::invalid(NAME, anomalies, total)
+        Verdict::with_symptoms(NAME, anomalies.into_iter().zip(details).collect(), total)
     } else if let Some(first) = unserved.first() {
         let text = format!("no node was ever ready: {}", describe_exit(first).sentence);
         Verdict::unknown(NAME, "never-served", text)

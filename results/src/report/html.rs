@@ -19,7 +19,7 @@ use super::{ReportError, RunReport, claim, columns, common, contradiction, text}
 use crate::history::request::RequestLog;
 use crate::verdict::gap::{self, Gap};
 use crate::verdict::once::DeduplicatedVerdict;
-use crate::verdict::{cycle, held, refuted};
+use crate::verdict::{cycle, held, refuted, symptom};
 use crate::{FaultSpan, Validity, Verdict};
 
 const ROWS_MAX: usize = 500;
@@ -453,6 +453,8 @@ fn table_figures(verdict: &Verdict) -> impl Iterator<Item = (String, String)> {
         cycle::FIGURE,
         gap::FIGURE,
         gap::CAVEAT,
+        symptom::FIGURE,
+        symptom::CHECKS,
     ];
     let figures = verdict.figures.iter();
     let figures = figures.filter(move |(name, _)| !drawn.contains(&name.as_str()));

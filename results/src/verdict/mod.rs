@@ -12,6 +12,8 @@ pub mod reasons;
 pub mod refuted;
 pub mod signature;
 mod stored;
+#[doc(hidden)]
+pub mod symptom;
 
 use std::collections::{BTreeMap, BTreeSet};
 

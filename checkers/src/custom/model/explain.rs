@@ -11,6 +11,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value as Json};
+use tribunal_results::verdict::symptom::SymptomDetail;
 use tribunal_results::{Anomaly, Call};
 
 use super::objects::ModelObject;
@@ -37,9 +38,12 @@ const STEPS_SHOWN_MAX: usize = 8;
 const NAMED_MAX: usize = 4;
 const RESULT_LENGTH_MAX: usize = 120;
 
+type DetailedAnomaly = (Anomaly, Option<SymptomDetail>);
+
 /// An anomaly, with the number of reads and refusals among its calls.
 pub(super) struct Explanation {
     pub(super) anomaly: Anomaly,
+    pub(super) detail: Option<SymptomDetail>,
     observers: usize,
 }
 
@@ -64,13 +68,17 @@ pub(super) fn explain_violation(
     // A suite need not declare its reads.
     let mutating = model.transitions().list_mutating_operations();
     let is_change = |call: &Call| call.is_ok() && mutating.contains(call.operation.name());
-    let assess = |anomaly: Anomaly| {
+    let assess = |(anomaly, detail): DetailedAnomaly| {
         let named = object
             .calls
             .iter()
             .filter(|call| anomaly.calls.contains(&call.event()));
         let observers = named.filter(|call| !is_change(call)).count();
-        Explanation { anomaly, observers }
+        Explanation {
+            anomaly,
+            detail,
+            observers,
+        }
     };
     let first = assess(anomaly);
     // A conflict that begins after the violation has shown is another one, and must not hide it.
@@ -128,7 +136,7 @@ fn explain_steps(
     ops: &[TimedStep<u32>],
     last: usize,
     is_listed: bool,
-) -> Result<(Anomaly, usize), ProgramError> {
+) -> Result<(DetailedAnomaly, usize), ProgramError> {
     let steps = search_steps(ops);
     model.limit_steps(ORDER_STEPS + steps, ORDER_STEPS);
     let (mut last, mut order) = (last, None);
@@ -180,7 +188,22 @@ fn explain_steps(
         calls: calls.iter().map(|(call, _)| *call).collect(),
         remarks: remarks.unwrap_or_default(),
     };
-    Ok((finding.into_anomaly(object.key.as_ref()), last))
+    let detail = objection.map(|it| describe_symptom(object.calls[last], &finding.calls, &it));
+    Ok(((finding.into_anomaly(object.key.as_ref()), detail), last))
+}
+
+fn describe_symptom(last: &Call, calls: &[&Call], objection: &Objection) -> SymptomDetail {
+    let name = |call: &Call| call.operation.name().to_owned();
+    let (operation, reason) = (name(last), clip(&objection.reason));
+    let accepted = calls.iter().copied().filter(|call| call.is_ok());
+    let operations = accepted.chain([last]).map(name).collect();
+    match objection.is_stated {
+        true => SymptomDetail::Rejection { operation, reason },
+        false => SymptomDetail::Mismatch {
+            operation,
+            operations,
+        },
+    }
 }
 
 /// The calls that were invoked before `last` returned. Those still pending become indeterminate.

@@ -256,8 +256,8 @@ impl ModelTally {
             self.anomalies.truncate(ANOMALIES_LISTED_MAX);
             self.anomalies
                 .sort_by_key(|found| (found.complexity(), found.anomaly.span.1));
-            let anomalies = self.anomalies.into_iter().map(|found| found.anomaly);
-            Verdict::invalid(MODEL, anomalies.collect(), total as u64)
+            let anomalies = self.anomalies.into_iter().map(|it| (it.anomaly, it.detail));
+            Verdict::with_symptoms(MODEL, anomalies.collect(), total as u64)
                 .figure("names", vec!["not-linearizable"])
         } else if let Some(text) = insufficiency {
             Verdict::unknown(MODEL, "insufficient", text)

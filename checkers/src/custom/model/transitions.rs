@@ -72,6 +72,8 @@ pub(super) struct Objection {
     pub(super) reason: String,
     /// Whether the step's result is wrong, as opposed to its success or its refusal.
     pub(super) is_about_result: bool,
+    /// Whether the model gave this reason, and not only another outcome.
+    pub(super) is_stated: bool,
 }
 
 /// How one of the model's outcomes fits a call.
@@ -525,10 +527,11 @@ fn classify_calls<'a>(
 fn compare(state: TextId, ending: &Ending, predictions: &[Prediction]) -> Successors {
     let mut next = Successors::default();
     let mut objections = Vec::new();
-    let mut object = |is_about_result: bool, reason: String| {
+    let mut object = |is_about_result: bool, is_stated: bool, reason: String| {
         objections.push(Objection {
             reason: unescape_message(&reason),
             is_about_result,
+            is_stated,
         });
     };
     for prediction in predictions {
@@ -537,16 +540,16 @@ fn compare(state: TextId, ending: &Ending, predictions: &[Prediction]) -> Succes
             (Prediction::Ok { state, result }, Ending::Ok(actual)) => (*state, result, actual),
             (Prediction::Refuse { result, .. }, Ending::Refused(actual)) => (state, result, actual),
             (Prediction::Refuse { reason, .. }, _) => {
-                object(false, reason.clone());
+                object(false, true, reason.clone());
                 continue;
             }
             (Prediction::Reject { reason }, Ending::Ok(_)) => {
                 next.is_rejected = true;
-                object(true, reason.clone());
+                object(true, true, reason.clone());
                 continue;
             }
             _ => {
-                object(false, "the model expects it to succeed".into());
+                object(false, false, "the model expects it to succeed".into());
                 continue;
             }
         };
@@ -561,6 +564,7 @@ fn compare(state: TextId, ending: &Ending, predictions: &[Prediction]) -> Succes
             next.is_incomplete |= pattern::may_miss_matches(&expected);
             object(
                 true,
+                false,
                 format!("the model expects {}", clip_to(&expected, QUOTED_MAX)),
             );
         }

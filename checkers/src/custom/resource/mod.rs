@@ -15,6 +15,7 @@ use serde_json::json;
 use tribunal_results::operation::resource::ResourceOperation::{self, *};
 use tribunal_results::text::join;
 use tribunal_results::verdict::gap::{Gap, GapKind};
+use tribunal_results::verdict::symptom::CHECKS;
 use tribunal_results::{Answer, History, Operation, Outcome, Verdict};
 
 use self::facts::ResourceFacts;
@@ -50,7 +51,18 @@ pub fn check_resources(history: &History, budget: Budget) -> Verdict {
     let mut verdict = check_model(&mut ResourceModel(&facts), history, &spec, budget)
         .unwrap_or_else(|error| Verdict::unknown(RESOURCE, "unsupported", error.0));
     verdict.checker = RESOURCE.into();
+    let (is_complete, has_values) = (!facts.may_have_pages, facts.has_listed_values);
+    let checks = [
+        (List, "completeness", is_complete),
+        (List, "values", has_values),
+        (RetryCreate, "copies", is_complete && has_values),
+    ];
+    let made = checks.iter().filter(|it| it.2 && checked.contains(&it.0));
     verdict
+        .figure(
+            CHECKS,
+            Vec::from_iter(made.map(|it| json!([it.0.to_string(), it.1]))),
+        )
         .figure(SCOPE, format!("checked {}", join(&checked, ", ")))
         .with_gaps(find_gaps(&checked, &facts))
 }

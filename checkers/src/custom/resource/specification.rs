@@ -2,6 +2,8 @@
 //!
 //! Each write has a new value, and a conditional request names the `old` value of its ETag. So
 //! `If-Match` is a compare-and-set, and the state needs no ETag, which an indeterminate write would hide.
+//!
+//! The reasons identify symptoms in saved failures and known issues, so they must not be reworded.
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
