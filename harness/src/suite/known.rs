@@ -29,7 +29,8 @@ pub const FILE: &str = "known-issues.yaml";
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct KnownIssuesFile {
-    issues: Vec<Json>,
+    /// Null if the last issue was deleted.
+    issues: Option<Vec<Json>>,
 }
 
 /// A violation that is known and tracked.
@@ -78,7 +79,7 @@ fn parse_issues(
     let file: KnownIssuesFile =
         options::decode(root).map_err(|e| SuiteProblem::from(e).help(example))?;
     let mut issues: Vec<KnownIssue> = Vec::new();
-    for (index, value) in file.issues.iter().enumerate() {
+    for (index, value) in file.issues.iter().flatten().enumerate() {
         let place = ValuePath::default().key("issues").item(index);
         let read = expect_mapping("an issue", value)
             .and_then(|_| options::decode::<KnownIssue>(value).map_err(SuiteProblem::from));
@@ -99,7 +100,10 @@ fn parse_issues(
 }
 
 fn parse_non_empty<'de, D: Deserializer<'de>>(d: D) -> Result<String, D::Error> {
-    let text = String::deserialize(d)?;
+    let text = match Json::deserialize(d)? {
+        Json::Number(number) => number.to_string(),
+        other => String::deserialize(other).map_err(D::Error::custom)?,
+    };
     match text.trim().is_empty() {
         true => Err(D::Error::custom("must not be empty")),
         false => Ok(text),
@@ -127,6 +131,17 @@ fn parse_share<'de, D: Deserializer<'de>>(d: D) -> Result<Option<f64>, D::Error>
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_ticket_may_be_a_number_and_the_list_may_be_empty() {
+        let issue = "[{ signature: set/lost-element/set/command, ticket: 417, owner: ann, expires: 2026-12-31 }]";
+        for (list, expected) in [(issue, &["417"][..]), ("", &[]), ("[]", &[])] {
+            let file = tempfile::NamedTempFile::new().unwrap();
+            std::fs::write(&file, format!("issues: {list}\n")).unwrap();
+            let issues = read(file.path()).unwrap();
+            assert_eq!(Vec::from_iter(issues.iter().map(|it| &it.ticket)), expected);
+        }
+    }
 
     const GOOD: &str = "issues:
   - signature: linearizable/stale-read/register/store
