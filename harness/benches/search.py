@@ -68,7 +68,7 @@ def prepare(systems: set[str], scratch: Path) -> None:
 
 def suite_arguments(system: str, bug: str, scratch: Path) -> list[str]:
     if system == HASHICORP.name:
-        return [str(HASHICORP / "hashicorp-raft.yaml"), "--only", "general"]
+        return [str(HASHICORP / "hashicorp-raft.yaml"), "--only", "general", "--seed-corpus", str(scratch / system / "suite.failures")]
     suite = scratch / system / "suite.yaml"
     text = (SYSTEMS / system / "suite.yaml").read_text()
     suite.write_text(text if bug == "none" else text.replace("bug: null", f"bug: {bug}"))
@@ -90,6 +90,28 @@ def search(command: list[str], bug: str, out: Path) -> tuple[Result, bool]:
             stopped = True
             process.send_signal(signal.SIGINT)
     return Result(process.returncode, time.monotonic() - start), stopped
+
+
+def try_gate(tribunal: str, system: str, bug: str, scratch: Path) -> bool:
+    """Replays the saved failure in a copy at another path, with and without its bug. Returns whether to stop."""
+    with tempfile.TemporaryDirectory(dir=scratch) as directory:
+        copy = Path(directory)
+        copy.chmod(0o755)
+        shutil.copytree(SYSTEMS, copy, dirs_exist_ok=True)
+        shutil.copytree(scratch / system, copy / system, dirs_exist_ok=True, symlinks=True)
+        for file in copy.glob(f"{system}/*.failures/*.yaml"):
+            print("   ", *re.findall(r"^(?:measured|load):.*", file.read_text(), re.M))
+            # Without a measured failure, the correct version can only be undecided, after 100 trials.
+            for version in (bug,) if "{failures: 0," in file.read_text() else (bug, "none"):
+                suite_arguments(system, version, copy)
+                out = copy / f"{file.stem}-{version}"
+                result, stopped = search([tribunal, "replay", str(file)], versions(system)[version], out)
+                lines = (out / "output.txt").read_text(errors="replace").splitlines()
+                ending = " | ".join(line[:200] for line in lines if not line.startswith((" ", "trying")) and "runs done" not in line)
+                print(f"    {version}: exit code {result.code} after {result.seconds:.0f} s: {ending[-400:]}", flush=True)
+                if stopped:
+                    return True
+    return False
 
 
 def is_error(bug: str, result: Result) -> bool:
@@ -129,6 +151,7 @@ def main() -> int:
     parser.add_argument("--for", dest="limit", default="2m", metavar="TIME", help="Limit each search (default: 2m)")
     parser.add_argument("--seeds", type=seeds, default=[1], metavar="N,...", help="Search once with each seed (default: 1)")
     parser.add_argument("--keep", type=Path, metavar="DIR", help="Keep output and failing runs in DIR/SYSTEM-BUG-SEED")
+    parser.add_argument("--gates", action="store_true", help="Also save each failure, and replay it with and without its bug")
     args = parser.parse_args()
     if not shutil.which(args.tribunal):
         parser.error(f"cannot run {args.tribunal}; run `cargo build --release`, or pass --tribunal")
@@ -147,13 +170,17 @@ def main() -> int:
             prepare({system for system, _ in cases}, scratch)
             for name, (system, bug, seed) in searches.items():
                 command = [args.tribunal, "search", *suite_arguments(system, bug, scratch),
-                           "--for", args.limit, "--no-shrink", "--seed", str(seed)]
+                           "--for", args.limit, "--seed", str(seed), *([] if args.gates else ["--no-shrink"])]
                 result, stopped = search(command, versions(system)[bug], scratch / name)
                 if stopped and result.code != 1:
                     print(f"{system}:{bug} seed {seed}: interrupted, not counted")
                 else:
                     table.setdefault((system, bug), []).append(result)
                     print(f"{system}:{bug} seed {seed}: {describe(bug, result, scratch / name)}", flush=True)
+                if args.gates and not stopped and system != HASHICORP.name:
+                    stopped = try_gate(args.tribunal, system, bug, scratch)
+                for failures in scratch.glob(f"{system}/*.failures"):
+                    shutil.move(failures, scratch / name)
                 if args.keep:
                     shutil.move(scratch / name, args.keep / name)
                 shutil.rmtree(scratch / name, ignore_errors=True)

@@ -9,7 +9,7 @@ macro_rules! earlier_names {
         #[doc(hidden)]
         pub use {
             campaign::{
-                artifacts, baseline, corpus, known, pool, prove, recorded, replay, shrink, triage,
+                artifacts, baseline, corpus, known, prove, recorded, replay, shrink, triage,
             },
             judge::{show, streaming as follow},
             run::{
@@ -26,13 +26,6 @@ macro_rules! earlier_names {
         #[doc(hidden)]
         pub mod tally {
             pub use super::rounds::CampaignTotals;
-        }
-    };
-    (campaign::prove) => {
-        #[doc(hidden)]
-        pub mod trial {
-            pub use super::{Trial, TrialOutcome};
-            pub use crate::campaign::pool::{RunOutput, run_tribunal as tribunal};
         }
     };
     (explore::adversary) => {

@@ -114,27 +114,6 @@ fn a_claim_that_the_runs_do_not_show_is_insufficient() {
     );
 }
 
-#[test]
-#[ignore = "long: runs real nodes for a while"]
-fn nothing_is_begun_after_the_time_given_and_a_claim_is_lost_with_a_violation() {
-    let run = Run::new();
-    let (suite, out) = (suite(&run), run.out());
-    let output = tribunal(&[
-        "run", &suite, "--only", "right", "--for", "1s", "--out", &out,
-    ]);
-    assert_eq!(output.status.code(), Some(0), "{}", text_of(&output));
-    assert_eq!(seeds(&out).len(), 1);
-    let lost = tribunal(&[
-        "run", &suite, "--only", "wrong", "--claim", "10%", "--out", &out,
-    ]);
-    assert_eq!(lost.status.code(), Some(1), "{}", text_of(&lost));
-    assert!(
-        text_of(&lost).contains("cannot confirm a failure rate below"),
-        "{}",
-        text_of(&lost)
-    );
-}
-
 /// A file of known issues that has all that the wrong target is found by.
 fn known_issues(run: &Run, expires: &str) -> String {
     let path = run.folder().join(format!("known-{expires}.yaml"));

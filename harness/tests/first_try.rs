@@ -262,7 +262,7 @@ fn idle_links_are_a_gap_which_is_required_if_the_nodes_may_talk_in_another_way()
         let output = run.lengthen_until(&suite, &[], |output| output.status.code() == Some(code));
         assert_output(&output, code, &[text]);
         let check = ["check", &run.latest("cluster").display().to_string()];
-        assert_output(&crate::common::tribunal(&check), code, &[]);
+        assert_output(&tribunal(&check), code, &[]);
         // A search forgives other kinds of required gaps in a minority of its runs.
         let verdict: RunVerdict = serde_json::from_str(&read(&run, "verdict.json")).unwrap();
         let mut tally = GapTally::default();
@@ -284,11 +284,7 @@ fn a_search_that_tests_no_link_cannot_pass_if_replicas_use_unix_datagrams() {
     let search = [
         "search", &suite, "--for", "1s", "--jobs", "1", "--out", &out,
     ];
-    assert_output(
-        &crate::common::tribunal(&search),
-        3,
-        &["uses the Unix socket"],
-    );
+    assert_output(&tribunal(&search), 3, &["uses the Unix socket"]);
 }
 
 #[test]

@@ -133,6 +133,26 @@ fn a_saved_failure_has_no_path_or_secret_and_tests_another_checkout() {
 }
 
 #[test]
+fn a_search_without_time_left_still_saves_a_failure_that_turns_red() {
+    let project = Project::new("none", "drops");
+    let search = |time| project.tribunal("search", "suite.yaml", &["--jobs", "1", "--for", time]);
+    let output = crate::common::escalate(["1s", "2s", "20s"], search, |it| {
+        it.status.code() == Some(1)
+    });
+    assert_output(&output, 1, &["saved "]);
+    let xml = project.report("xml");
+    assert!(
+        !xml.contains("seed: 0\n") && !xml.contains("evidence: 0 ok"),
+        "{xml}"
+    );
+    assert_output(
+        &project.tribunal("run", "suite.yaml", &[]),
+        1,
+        &["STILL FAILS"],
+    );
+}
+
+#[test]
 fn only_effective_trials_without_any_violation_show_a_fix() {
     let project = Project::new(KILL, "");
     let file = project.commit_kill();
@@ -223,6 +243,9 @@ fn run_and_search_try_saved_failures_first_and_refuse_damaged_ones() {
         ("version: 1", "version: 2", "update Tribunal"),
         ("seed:", "sead:", "sead"),
         ("failures: 48", "failures: 49", "measured"),
+        ("nodes: 1", "nodes: 4000000000", "`nodes` must be"),
+        ("clients: 3", "clients: 0", "`clients` must be"),
+        ("fault: kill", "fault: kil", "kil"),
     ] {
         fs::write(&file, text.replace(old, new)).unwrap();
         assert_output(&project.tribunal("run", "suite.yaml", &[]), 64, &[error]);

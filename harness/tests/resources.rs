@@ -11,7 +11,11 @@ const NAMED: &str = "path: '/files/{{id}}', body: { title: '{{value}}' }";
 const KILL: &str = "{ faults: [kill], quiet: 1s, hold: 100ms }";
 
 fn run_server(run: &Run, variants: &str, http: &str, workload: &str, nemesis: &str) -> Output {
-    run.run_yaml(&format!(
+    run.run_yaml(&suite_of(variants, http, workload, nemesis))
+}
+
+fn suite_of(variants: &str, http: &str, workload: &str, nemesis: &str) -> String {
+    format!(
         "suite: s
 runs:
   - target:
@@ -23,7 +27,7 @@ runs:
     nemesis: {nemesis}
     rate: 300
     time: 4s"
-    ))
+    )
 }
 
 fn run_resource(variants: &str, resource: &str, nemesis: &str) -> Output {
@@ -153,4 +157,35 @@ fn a_broken_operation_is_not_taken_for_an_unsupported_one() {
         70,
         &["> DELETE /notes/", "< 500"],
     );
+}
+
+#[test]
+#[ignore = "long: saves a failure, and tries two changes of its server"]
+fn a_server_that_ignores_if_match_has_not_fixed_its_if_match_race() {
+    let (run, http) = (Run::new(), format!("resource: {{ {POSTED}, {UPDATE} }}"));
+    let write = |variants| run.write_suite(&suite_of(variants, &http, "resource", "none"));
+    let (suite, out) = (write("lost-update"), run.out());
+    assert_output(
+        &tribunal(&["search", &suite, "--for", "20s", "--out", &out]),
+        1,
+        &["commit it"],
+    );
+    let folder = std::path::Path::new(&suite).with_extension("failures");
+    let file = std::fs::read_dir(folder)
+        .unwrap()
+        .next()
+        .unwrap()
+        .unwrap()
+        .path();
+    for (variants, code, text) in [
+        ("unconditional", 3, "if-match, which was not tested"),
+        ("", 0, "FIXED"),
+    ] {
+        write(variants);
+        assert_output(
+            &tribunal(&["replay", file.to_str().unwrap(), "--out", &out]),
+            code,
+            &[text],
+        );
+    }
 }

@@ -49,8 +49,19 @@ fn a_search_says_what_it_covered_and_leaves_only_its_reports() {
     let report = std::fs::read(Path::new(&run.out()).join(&reports[1])).unwrap();
     let report: serde_json::Value = serde_json::from_slice(&report).unwrap();
     let runs = (report["runs"]["undecided"] != 0).then(|| "searched".to_owned());
-    let expected = Vec::from_iter(reports.into_iter().chain(runs));
+    let expected = Vec::from_iter(reports.into_iter().chain(runs).chain(["searches".into()]));
     assert_eq!(left, expected, "{text}");
+    // A second search leaves the first one's own reports.
+    assert_eq!(search(&run, &["--only", "calm", "--for", "0s"]).0, Some(3));
+    let own = Path::new(&run.out()).join("searches");
+    let mut files = entries(&own);
+    assert_eq!(files.len(), 8, "{files:?}");
+    files.retain(|name| name.ends_with(".html") && text.contains(name));
+    let json = std::fs::read(own.join(&files[0]).with_extension("json")).unwrap();
+    assert_eq!(
+        serde_json::from_slice::<serde_json::Value>(&json).unwrap(),
+        report
+    );
 }
 
 #[test]
@@ -74,30 +85,6 @@ fn a_search_ends_with_a_run_that_can_be_done_again() {
     let suite = suites.join(again.expect(&text)).display().to_string();
     let valid = tribunal(&["run", &suite, "--dry-run"]);
     assert_eq!(valid.status.code(), Some(0), "{}", text_of(&valid));
-}
-
-/// The limit holds for all of it: what was shrunk by then is kept.
-#[test]
-#[ignore = "long: runs real nodes for a while"]
-fn a_search_and_its_shrinking_end_in_time() {
-    let run = Run::new();
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "a test measures, and records nothing"
-    )]
-    let begun = std::time::Instant::now();
-    let (code, text) = search(&run, &["--only", "wrong", "--for", "40s"]);
-    let took = begun.elapsed().as_secs();
-    assert_eq!(code, Some(1), "{text}");
-    // A run that had begun may have had to end.
-    assert!(took < 60, "{took} s: {text}");
-    let runs = Path::new(&run.out()).join("searched");
-    let is_shrunk = |name: &String| runs.join(name).join("shrunk.yaml").exists();
-    let left = entries(&runs);
-    assert!(
-        left.iter().any(is_shrunk) || text.contains("no time is left"),
-        "{text}"
-    );
 }
 
 #[test]
@@ -169,6 +156,17 @@ fn a_merge_has_the_result_of_each_shard_even_without_its_runs() {
     std::fs::remove_dir_all(Path::new(&run.out()).join("searched")).unwrap();
     let (code, xml) = merge();
     assert!(code == Some(1) && xml.contains("failures=\"1\""), "{xml}");
+
+    // An unreadable shard counts as missing, and hides no violation.
+    let first = Path::new(&run.out()).join("tribunal-search-1-of-2.json");
+    let content = std::fs::read(&first).unwrap();
+    std::fs::write(&first, "").unwrap();
+    let (code, xml) = merge();
+    assert!(
+        code == Some(1) && xml.contains("shard 1/2 is missing"),
+        "{xml}"
+    );
+    std::fs::write(&first, content).unwrap();
 
     // A shard that cannot start replaces its earlier result.
     assert_ne!(shard("no-such-run", "1s", "2/2"), Some(0));

@@ -3,8 +3,11 @@
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
-use tribunal_results::run::RunInfo;
+use tribunal_results::run::{RunDir, RunInfo};
 use tribunal_results::{ResultClass, RunVerdict};
+
+use crate::program::paths::relative_to_cwd;
+use crate::record;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -62,12 +65,13 @@ impl FixVerdict {
     /// Its test case in JUnit and Markdown.
     pub(crate) fn to_result(&self, suite: &str) -> (RunInfo, RunVerdict) {
         let file = tribunal_results::run::quoted(&self.file.display().to_string());
+        let (info, verdict) = read_run_or_default(self.run.as_ref());
         let info = RunInfo {
             plan: self.name(),
             suite: suite.into(),
             workload: "saved failures".into(),
             reproduce: format!("tribunal replay {file}"),
-            ..RunInfo::default()
+            ..info
         };
         let verdict = RunVerdict {
             class: if self.tickets.is_empty() {
@@ -78,8 +82,17 @@ impl FixVerdict {
             reason: self.label().into(),
             claim: format!("{}: {}", self.label(), self.explanation),
             known: self.tickets.clone(),
-            ..RunVerdict::default()
+            ..verdict
         };
         (info, verdict)
     }
+}
+
+/// The seed, faults and evidence of the run behind a test case, if that run still exists.
+pub(super) fn read_run_or_default(directory: Option<&PathBuf>) -> (RunInfo, RunVerdict) {
+    let read = directory.and_then(|it| record::read(&RunDir::at(it)).ok());
+    let (mut info, verdict) = read.unwrap_or_default();
+    info.directory =
+        directory.map_or_else(String::new, |it| relative_to_cwd(it).display().to_string());
+    (info, verdict)
 }

@@ -4,19 +4,15 @@
 //! another seed. Few forks fail if they start before the decisive event, and nearly all if they
 //! start after it.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::Context as _;
-use tokio::sync::watch;
+use tribunal_results::Nanos;
 use tribunal_results::options::HumanDuration;
 use tribunal_results::report::futures::{FutureShare, steepest};
-use tribunal_results::{Nanos, ResultClass};
 
-use super::pool::{self, PoolControl, run_tribunal};
+use super::engine::{Flow, TrialEngine, TrialOutcome, TrialRequest};
 use super::replay::ReplayCase;
-use super::shrink;
-use crate::program::clock::{RunClock, nanos};
+use crate::program::clock::nanos;
 use crate::suite::plan::{Fork, Plan};
 
 /// Number of forks that are run at each probed instant while the decisive event is being located.
@@ -37,108 +33,61 @@ const TIME_LIMIT: Duration = Duration::from_secs(270);
 /// Fork times are rounded to multiples of this many nanoseconds (one millisecond).
 const RESOLUTION: Nanos = 1_000_000;
 
-/// Result classes that carry no information about the system.
-const WITHOUT_VERDICT: [ResultClass; 2] = [ResultClass::HarnessError, ResultClass::Interrupted];
-
 /// Forks a failing run at several instants, to locate its decisive event.
 #[derive(Debug)]
-pub struct FutureSearch<'a> {
+pub(crate) struct FutureSearch<'a> {
     /// The run that failed.
-    pub case: &'a ReplayCase,
+    pub(crate) case: &'a ReplayCase,
     /// The end time of the run's anomaly.
-    pub failed_at: Nanos,
-    /// A directory for plans and runs.
-    pub folder: PathBuf,
-    /// Number of forks that run in parallel.
-    pub jobs: usize,
-    /// Measures how long the search takes.
-    pub clock: RunClock,
+    pub(crate) failed_at: Nanos,
 }
 
 impl FutureSearch<'_> {
     /// Forks the run at ever earlier instants, but not before `from`, until at most half of the
-    /// forks fail. Then bisects the interval in which the failure rate rises most. Stops at the
-    /// time limit. `on_probe` receives the failure count of each probed instant.
-    ///
-    /// # Errors
-    /// Fails if a plan cannot be written, or if no fork has a verdict.
-    pub async fn narrow(
+    /// forks fail. Then bisects the interval in which the failure rate rises most. `on_probe` receives
+    /// the failure count of each probed instant. Fails if no fork of an instant has a verdict.
+    pub(crate) async fn narrow(
         &self,
         from: Nanos,
-        stop: &watch::Receiver<bool>,
+        engine: TrialEngine<'_>,
         mut on_probe: impl FnMut(&FutureShare),
     ) -> anyhow::Result<Vec<FutureShare>> {
+        let engine = engine.within(TIME_LIMIT);
         let mut shares = vec![FutureShare::failure(self.failed_at)];
-        while let Some((at, futures)) = next_probe(&shares, from) {
+        while let Some((at, total)) = next_probe(&shares, from).filter(|_| !engine.is_over()) {
             let index = shares.partition_point(|known| known.at < at);
             let known = shares.get(index).filter(|known| known.at == at).copied();
-            let new = FutureShare {
+            let mut probe = known.unwrap_or(FutureShare {
                 at,
                 ..FutureShare::default()
+            });
+            // Seeds continue after those that an earlier probe of this instant used.
+            let forks = (probe.futures..total)
+                .map(|seed| TrialRequest::of_plan(&self.forked_plan(at, seed), 0).disposable());
+            let mut last_error = String::new();
+            let count = |result| {
+                match self.case.sought.classify(&result) {
+                    TrialOutcome::Broken(reason) => last_error = reason,
+                    // A fork ends too early for a pass, so an undecided one counts.
+                    outcome => {
+                        probe.futures += 1;
+                        probe.failed += u64::from(matches!(outcome, TrialOutcome::Found(..)));
+                    }
+                }
+                Flow::Continue
             };
-            let share = self
-                .run_forks_at(known.unwrap_or(new), futures, stop)
-                .await?;
-            // Discard the result for this instant if a stop request interrupted its forks, or if
-            // none of them had a verdict.
-            if share.futures == 0 || *stop.borrow() {
+            engine.run_each(forks, count).await;
+            if engine.is_stopped() || (probe.futures == 0 && engine.is_over()) {
                 break;
             }
-            shares.splice(index..index + usize::from(known.is_some()), [share]);
-            on_probe(&share);
-            if self.is_out_of_time() {
-                break;
-            }
+            anyhow::ensure!(
+                probe.futures > 0,
+                "no forked run had a verdict; last error: {last_error}"
+            );
+            shares.splice(index..index + usize::from(known.is_some()), [probe]);
+            on_probe(&probe);
         }
         Ok(shares)
-    }
-
-    /// Runs more forks at the instant `probe.at`, until `total_forks` have run there. Returns the
-    /// updated counts.
-    async fn run_forks_at(
-        &self,
-        mut probe: FutureShare,
-        total_forks: u64,
-        stop: &watch::Receiver<bool>,
-    ) -> anyhow::Result<FutureShare> {
-        let (mut work, at) = (Vec::new(), probe.at);
-        // Seeds continue after those that an earlier probe of this instant used.
-        for seed in probe.futures..total_forks {
-            let file = self.folder.join(format!("{}-{seed}.yaml", at / RESOLUTION));
-            shrink::write(&file, &self.forked_plan(at, seed))?;
-            let (out, stop) = (self.folder.join("runs"), stop.clone());
-            work.push(async move {
-                let args = ["run".into(), file.into_os_string()];
-                run_tribunal(args, &out, Some(stop)).await
-            });
-        }
-        let mut last_error = None;
-        pool::run(work, self.jobs, stop, |output| {
-            match output.and_then(|output| output) {
-                Ok(output) if !WITHOUT_VERDICT.contains(&output.verdict.class) => {
-                    probe.futures += 1;
-                    probe.failed += u64::from(self.case.sought.find(&output.verdict).is_some());
-                }
-                Ok(output) => last_error = Some(output.verdict.claim),
-                Err(reason) => last_error = Some(reason),
-            }
-            match self.is_out_of_time() {
-                true => PoolControl::End,
-                false => PoolControl::Begin,
-            }
-        })
-        .await;
-        let is_known = probe.futures > 0 || *stop.borrow() || self.is_out_of_time();
-        is_known.then_some(probe).with_context(|| {
-            format!(
-                "no forked run had a verdict; last error: {}",
-                last_error.unwrap_or_default()
-            )
-        })
-    }
-
-    fn is_out_of_time(&self) -> bool {
-        Duration::from_nanos(self.clock.now()) > TIME_LIMIT
     }
 
     /// The plan that repeats the run until `at`, and continues with `seed`.

@@ -4,7 +4,6 @@ use jiff::civil::Date;
 use tribunal_results::run::RunInfo;
 use tribunal_results::statistics::MeasuredRate;
 use tribunal_results::{Anomaly, ResultClass, RunVerdict, Signature};
-use wildmatch::WildMatch;
 
 use super::symptom::Symptom;
 use crate::suite::known::KnownIssue;
@@ -52,20 +51,22 @@ pub(crate) fn narrow_signatures(
     for general in Signature::of_run(info, verdict) {
         let verdicts = verdict.verdicts.iter();
         let mut verdicts = verdicts.filter(|verdict| verdict.checker == general.checker);
-        let mut anomalies = Vec::from_iter(verdicts.clone().flat_map(|verdict| &verdict.anomalies));
-        anomalies.retain(|anomaly| anomaly.name == general.anomaly);
+        let mut anomalies = Vec::from_iter(Symptom::list(verdict));
+        anomalies.retain(|(it, anomaly)| {
+            it.checker == general.checker && anomaly.name == general.anomaly
+        });
         // Anomalies that are not listed may have any message.
         let has_unlisted =
             verdicts.any(|verdict| verdict.anomalies_total > verdict.anomalies.len() as u64);
         if has_unlisted || anomalies.is_empty() {
             narrowed.push(general.clone());
         }
-        for anomaly in anomalies {
+        for (symptom, anomaly) in anomalies {
             let mut known = issues.iter().map(|issue| &issue.signature);
             let matching = known.find(|signature| {
                 signature.checker == general.checker
                     && signature.concerns(info)
-                    && has_matching_pattern(signature, anomaly)
+                    && has_matching_pattern(signature, (&symptom, anomaly))
             });
             narrowed.push(matching.unwrap_or(&general).clone());
         }
@@ -87,18 +88,12 @@ pub(crate) fn is_known_anomaly(
         .any(|signature| {
             signature.checker == symptom.checker
                 && signature.concerns(info)
-                && (signature.is_of(anomaly) || has_matching_pattern(signature, anomaly))
+                && (signature.is_of(anomaly) || has_matching_pattern(signature, (symptom, anomaly)))
         })
 }
 
-fn has_matching_pattern(signature: &Signature, anomaly: &Anomaly) -> bool {
-    let parts = signature
-        .anomaly
-        .strip_suffix(']')
-        .and_then(|text| text.split_once('['));
-    parts.is_some_and(|(name, pattern)| {
-        name == anomaly.name && WildMatch::new(&format!("*{pattern}*")).matches(&anomaly.sentence)
-    })
+fn has_matching_pattern(signature: &Signature, (symptom, anomaly): (&Symptom, &Anomaly)) -> bool {
+    signature.anomaly.ends_with(']') && symptom.matches(&signature.anomaly, anomaly)
 }
 
 /// Counts how often each issue occurred in `runs`, and determines its status. An issue gets the

@@ -2,14 +2,14 @@
 //!
 //! | module | what it does |
 //! |---|---|
-//! | [`pool`] | starts runs in their own processes, several at a time |
+//! | `engine` | the one loop that runs trials; the modules below are its policies |
 //! | `rounds`, [`shard`] | repeats a suite, on one machine or several |
 //! | [`prove`] | runs every planted bug with several seeds |
 //! | [`search`] | varies faults until a run fails |
 //! | [`replay`], [`shrink`] | repeats a recorded run; reduces a failing one |
 //! | `symptom`, `problem` | tell failures apart; group those of a search |
 //! | `regression`, `fix_verdict` | saves a failure, and decides whether it is fixed |
-//! | [`futures`] | finds when a deterministic failure became inevitable |
+//! | `futures` | finds when a deterministic failure became inevitable |
 //! | [`recorded`], [`corpus`] | finds recorded runs; keeps failing ones, to run them first |
 //! | [`known`], [`triage`] | matches violations with known issues; groups them |
 //! | [`baseline`] | saves and compares the metrics of runs |
@@ -22,10 +22,10 @@
 pub mod artifacts;
 pub mod baseline;
 pub mod corpus;
+pub(crate) mod engine;
 pub(crate) mod fix_verdict;
-pub mod futures;
+pub(crate) mod futures;
 pub mod known;
-pub mod pool;
 pub(crate) mod problem;
 pub mod prove;
 pub mod recorded;
@@ -39,7 +39,8 @@ pub(crate) mod symptom;
 pub mod triage;
 
 pub use self::known::failed;
-pub use self::rounds::{CampaignOptions, CampaignRun, CampaignTotals};
+pub use self::rounds::CampaignTotals;
+pub(crate) use self::rounds::{CampaignOptions, CampaignRun};
 pub use self::shard::Shard;
 
 earlier_names!(campaign);

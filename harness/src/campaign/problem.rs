@@ -8,8 +8,9 @@ use tribunal_nemesis::profile::{FaultClass, FaultProfile, FaultScope};
 use tribunal_nemesis::schedule::{ScheduleStep, StepAction};
 use tribunal_targets::custom::command::groups::group_of;
 
-use super::pool::RunOutput;
+use super::engine::RunOutput;
 use super::symptom::{Symptom, mismatched_operations};
+use crate::program::paths::relative_to_cwd;
 
 /// The number of runs that a problem keeps.
 const RUNS_MAX: usize = 3;
@@ -100,6 +101,9 @@ pub(crate) struct Problem {
     /// The first anomaly that showed it.
     pub(crate) example: String,
     pub(crate) symptoms: BTreeSet<Symptom>,
+    /// The operations whose results contradict each other under a model.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) operations: BTreeSet<String>,
     /// For `known-issues.yaml`.
     pub(crate) signatures: BTreeSet<String>,
     pub(crate) triggers: BTreeSet<Trigger>,
@@ -142,10 +146,11 @@ impl Problem {
                 problems.push(Self {
                     plan: run.run.plan.clone(),
                     example: first_and_last_line(&anomaly.sentence),
+                    operations: mismatched_operations(&run.verdict, anomaly),
                     triggers: triggers.clone(),
                     is_shrunk: triggers.is_empty(),
                     failure_count: 1,
-                    runs: vec![run.directory.clone()],
+                    runs: vec![relative_to_cwd(&run.directory).to_owned()],
                     is_pending: true,
                     ..Self::default()
                 });
@@ -175,9 +180,7 @@ impl Problem {
             || harshest.any(|own| other.triggers.iter().any(|it| own.is_included_in(it)));
         let has_symptom = |symptom| self.symptoms.iter().any(|own| own.is_related_to(symptom));
         // If two operations contradict each other, a model blames whichever comes last.
-        let operations = mismatched_operations(&self.example);
-        let is_mirrored =
-            operations.len() == 2 && operations == mismatched_operations(&other.example);
+        let is_mirrored = self.operations.len() == 2 && self.operations == other.operations;
         self.plan == other.plan
             && is_triggered
             && (is_mirrored || other.symptoms.iter().all(has_symptom))
@@ -284,8 +287,12 @@ mod tests {
         let mut problems = Problems::default();
         for (first, last) in [("order", "retry"), ("retry", "order"), ("order", "stock")] {
             problems.add(Problem {
-                example: format!("{first}(a) succeeded and {last}(a) returned 2, and no order allows that: the model expects 1"),
-                symptoms: [Symptom { checker: "custom-model".into(), anomaly: last.into() }].into(),
+                operations: [first.into(), last.into()].into(),
+                symptoms: [Symptom {
+                    checker: "custom-model".into(),
+                    anomaly: last.into(),
+                }]
+                .into(),
                 ..Problem::default()
             });
         }

@@ -4,21 +4,19 @@
 //! Each trial stops at its first violation, if a streaming checker is available.
 
 use std::collections::BTreeMap;
-use std::ffi::OsString;
-use std::io::BufReader;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
-use tokio::sync::watch;
-use tribunal_results::history::journal;
-use tribunal_results::run::RunDir;
+use tribunal_results::run::{RunDir, quoted};
 use tribunal_results::statistics::proof::{
     ControlResult, Detection, MeasuredRate, UnexpectedTrial,
 };
 use tribunal_results::{Nanos, ResultClass};
 use tribunal_targets::Target;
 
-use super::pool::{self, PoolControl, RunOutput, run_tribunal};
+use super::engine::{Flow, TrialEngine, TrialOutcome, TrialPolicy, TrialRequest, TrialResult};
+use crate::program::clock::nanos;
+use crate::record;
 use crate::suite::plan::{Plan, PublishedAnomaly};
 
 #[derive(Clone, Debug)]
@@ -31,11 +29,9 @@ pub struct ProveOptions {
     pub until_found: bool,
     /// Whether to test the targets without their bugs, too.
     pub controls: bool,
-    pub jobs: usize,
     /// Time limit for finding an anomaly, measured from the start of its run. An anomaly whose last
     /// operation completes later does not count as found.
     pub within: Duration,
-    pub out: PathBuf,
 }
 
 #[derive(Clone, Debug)]
@@ -46,126 +42,89 @@ pub enum ProofOutcome {
 
 /// Runs all trials. Calls `on_outcome` once for each bug and each control (a target without its
 /// bug), with its result, the number of results so far, and the total number.
-pub async fn prove(
+pub(crate) async fn prove(
     options: &ProveOptions,
-    stop: &watch::Receiver<bool>,
-    mut on_outcome: impl FnMut(ProofOutcome, usize, usize),
+    engine: TrialEngine<'_>,
+    on_outcome: impl FnMut(ProofOutcome, usize, usize),
 ) {
     let subjects = list_subjects(options);
-    let total = subjects.len();
-    // With `until_found`, a trial runs only if the previous seed missed the bug. So all seeds of a
-    // plan run one after the other, as a single job.
-    let seeds_per_job = if options.until_found {
-        options.seeds
-    } else {
-        1
-    };
-    let trials = subjects.iter().enumerate().flat_map(|(index, subject)| {
-        (1..=options.seeds)
-            .step_by(seeds_per_job as usize)
-            .map(move |first| {
-                let seeds = first..first + seeds_per_job;
-                let trials = seeds.map(|seed| (seed, subject.trial_for_seed(options, seed)));
-                let batch = run_until_found(
-                    trials.collect(),
-                    subject.extra_arguments(),
-                    options.within,
-                    stop.clone(),
-                );
-                async move { (index, batch.await) }
-            })
-    });
-    let mut waiting: Vec<Vec<CompletedTrial>> = vec![Vec::new(); total];
-    let mut done = 0;
-    let on_result = |joined: Result<(usize, Vec<CompletedTrial>), String>| {
-        let Ok((index, batch)) = joined else {
-            return PoolControl::Begin;
-        };
-        let Some(subject_trials) = waiting.get_mut(index) else {
-            return PoolControl::Begin;
-        };
-        subject_trials.extend(batch);
-        // Trials finish out of order, so a bug or control is reported only when the trials of all
-        // its seeds have finished.
-        if options.until_found || subject_trials.len() as u64 == options.seeds {
-            subject_trials.sort_by_key(|(seed, ..)| *seed);
-            done += 1;
-            if let Some(subject) = subjects.get(index) {
-                on_outcome(
-                    summarize_trials(subject, options, subject_trials),
-                    done,
-                    total,
-                );
-            }
-        }
-        PoolControl::Begin
-    };
-    pool::run(trials, options.jobs, stop, on_result).await;
+    engine
+        .run(&mut Proof {
+            options,
+            subjects,
+            on_outcome,
+        })
+        .await;
 }
 
-type CompletedTrial = (u64, Trial, TrialOutcome);
-
-/// Runs trials one after the other, until one finds the expected anomaly.
-async fn run_until_found(
-    trials: Vec<(u64, Trial)>,
-    options: Vec<String>,
-    within: Duration,
-    stop: watch::Receiver<bool>,
-) -> Vec<CompletedTrial> {
-    let mut completed = Vec::new();
-    for (seed, trial) in trials {
-        let outcome = trial.run_with_arguments(&options, stop.clone()).await;
-        let is_done = outcome.is_found(within) || *stop.borrow();
-        completed.push((seed, trial, outcome));
-        if is_done {
-            break;
-        }
-    }
-    completed
+struct Proof<'a, F> {
+    options: &'a ProveOptions,
+    subjects: Vec<TrialSubject<'a>>,
+    on_outcome: F,
 }
 
 /// A plan under test: either with its planted bug, or without it as a control for false alarms.
-#[derive(Clone, Debug)]
-struct TrialSubject {
-    suite: String,
-    plan: Plan,
-    control: bool,
+struct TrialSubject<'a> {
+    suite: &'a str,
+    plan: &'a Plan,
+    is_control: bool,
+    started: u64,
+    /// By seed, with the number of operations until the anomaly.
+    trials: BTreeMap<u64, (TrialOutcome, u64)>,
+    is_complete: bool,
 }
 
-impl TrialSubject {
-    /// The command-line arguments of this subject's trials, besides [`Trial::arguments`].
-    fn extra_arguments(&self) -> Vec<String> {
-        let mode = match self.plan.deterministic.is_some() {
-            true => "--deterministic",
-            false => "--fail-fast",
-        };
-        [mode.to_owned()]
-            .into_iter()
-            .chain(self.binary_argument())
-            .collect()
-    }
+impl<F: FnMut(ProofOutcome, usize, usize)> TrialPolicy for Proof<'_, F> {
+    /// The index of the subject, and the seed.
+    type Tag = (usize, u64);
 
-    /// The `--binary` argument for the plan's version of the system, if the plan specifies one.
-    fn binary_argument(&self) -> Option<String> {
-        let name = &self.plan.target.target;
-        let option = self.plan.parts.target(name)?.binary()?;
-        let path = self.plan.target.options.get(option)?.as_str()?;
-        let new = self
+    fn next_trial(&mut self, _: Duration) -> Option<(Self::Tag, TrialRequest)> {
+        let options = self.options;
+        let (index, subject) = self.subjects.iter_mut().enumerate().find(|(_, it)| {
+            // With `until_found`, a trial runs only if the previous seed has missed the bug.
+            let must_wait = options.until_found && it.started > it.trials.len() as u64;
+            !it.is_complete && it.started < options.seeds && !must_wait
+        })?;
+        subject.started += 1;
+        let request = TrialRequest::default().with(subject.arguments(subject.started));
+        let fail_fast = subject
             .plan
-            .versions
-            .as_ref()
-            .map(|versions| format!(",{}", versions.new));
-        Some(format!("--binary={name}={path}{}", new.unwrap_or_default()))
+            .deterministic
+            .is_none()
+            .then_some("--fail-fast");
+        Some(((index, subject.started), request.with(fail_fast)))
     }
 
-    fn trial_for_seed(&self, options: &ProveOptions, seed: u64) -> Trial {
-        Trial {
-            suite: self.suite.clone(),
-            run: self.plan.name.clone(),
-            seed,
-            without_bug: self.control && self.plan.target.bug.is_some(),
-            out: options.out.clone(),
+    fn record(&mut self, (index, seed): Self::Tag, result: TrialResult) -> Flow {
+        let (options, subject) = (self.options, &mut self.subjects[index]);
+        let (outcome, mut operations) = (TrialOutcome::of_expectation(&result), 0);
+        // After another outcome, the data is needed for debugging.
+        if let Some(run) = result
+            .ok()
+            .filter(|it| it.verdict.class == ResultClass::Pass)
+        {
+            remove_node_data(&run.directory);
+            if let TrialOutcome::Found(_, at) = outcome {
+                operations = count_completions_until(&run.directory, at);
+            }
         }
+        let is_found = matches!(outcome, TrialOutcome::Found(_, at) if at <= nanos(options.within));
+        subject.trials.insert(seed, (outcome, operations));
+        subject.is_complete =
+            subject.trials.len() as u64 == options.seeds || (options.until_found && is_found);
+        if subject.is_complete {
+            let outcome = match subject.is_control {
+                true => ProofOutcome::Control(subject.summarize_control()),
+                false => ProofOutcome::Detection(subject.summarize_detection(options.within)),
+            };
+            let done = self.subjects.iter().filter(|it| it.is_complete).count();
+            (self.on_outcome)(outcome, done, self.subjects.len());
+        }
+        Flow::Continue
+    }
+
+    fn expected_trials(&self) -> Option<u64> {
+        (!self.options.until_found).then(|| self.subjects.len() as u64 * self.options.seeds)
     }
 }
 
@@ -175,110 +134,32 @@ pub fn has_something_to_find(plan: &Plan) -> bool {
 }
 
 /// Lists all plans that expect an anomaly, followed by their controls.
-fn list_subjects(options: &ProveOptions) -> Vec<TrialSubject> {
-    let to_subject = |(suite, plan): &(String, Plan), control| TrialSubject {
-        suite: suite.clone(),
-        plan: plan.clone(),
-        control,
-    };
-    let with_anomaly = options
-        .plans
-        .iter()
-        .filter(|(_, plan)| has_something_to_find(plan));
-    let bugs: Vec<TrialSubject> = with_anomaly.map(|plan| to_subject(plan, false)).collect();
+fn list_subjects(options: &ProveOptions) -> Vec<TrialSubject<'_>> {
     let mut seen = Vec::new();
-    let mut controls = Vec::new();
-    let can_be_control = |plan: &Plan| plan.target.bug.is_some() || plan.expect.is_empty();
-    for named in options
-        .plans
-        .iter()
-        .filter(|(_, plan)| options.controls && can_be_control(plan))
-    {
+    let controls = options.plans.iter().filter(|(_, plan)| {
         // Plans that differ only in bug, name, seed and expectations share one control.
-        let mut bare = named.1.clone();
+        let mut bare = plan.clone();
         (bare.target.bug, bare.name, bare.seed) = (None, String::new(), 0);
         bare.expect.clear();
-        if !seen.contains(&bare) {
-            seen.push(bare);
-            controls.push(to_subject(named, true));
-        }
-    }
-    bugs.into_iter().chain(controls).collect()
-}
-
-/// One run of a suite, with a seed of its own.
-#[derive(Clone, Debug)]
-pub struct Trial {
-    /// A built-in name or a file.
-    pub suite: String,
-    pub run: String,
-    pub seed: u64,
-    pub without_bug: bool,
-    pub out: PathBuf,
-}
-
-/// The outcome of a trial, relative to the anomaly that it expects.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum TrialOutcome {
-    Found {
-        anomaly: String,
-        /// When the last operation of the anomaly completed, measured from the start of the run.
-        at: Nanos,
-        /// Number of operations that had completed when the anomaly did.
-        operations: u64,
-    },
-    Nothing,
-    /// The trial found a violation other than the expected one. Holds the verdict's description of
-    /// it.
-    Other(String),
-    /// The run was inconclusive, or had too little evidence.
-    Undecided(String),
-    /// The run has no verdict, for this reason.
-    Broken(String),
-}
-
-impl TrialOutcome {
-    pub fn is_found(&self, within: Duration) -> bool {
-        matches!(self, Self::Found { at, .. } if u128::from(*at) <= within.as_nanos())
-    }
-}
-
-impl Trial {
-    pub fn arguments(&self) -> Vec<String> {
-        let mut args = vec!["run".to_owned(), self.suite.clone()];
-        args.extend(["--only".into(), self.run.clone()]);
-        args.extend(["--seed".into(), self.seed.to_string()]);
-        if self.without_bug {
-            args.push("--without-bug".into());
-        }
-        args
-    }
-
-    /// Runs until the first violation. When `stop` turns true, the run is asked to end.
-    pub async fn run(&self, stop: watch::Receiver<bool>) -> TrialOutcome {
-        self.run_with_arguments(&["--fail-fast".to_owned()], stop)
-            .await
-    }
-
-    async fn run_with_arguments(
-        &self,
-        options: &[String],
-        stop: watch::Receiver<bool>,
-    ) -> TrialOutcome {
-        let args = self.arguments().into_iter().map(OsString::from);
-        let args = args.chain(options.iter().map(OsString::from));
-        match run_tribunal(args, &self.out, Some(stop)).await {
-            Ok(output) => {
-                // Delete the nodes' data only after the expected outcome; otherwise it is needed
-                // for debugging.
-                if output.verdict.class == ResultClass::Pass {
-                    remove_node_data(&output.directory);
-                }
-                classify_trial(&output)
-            }
-            Err(reason) => TrialOutcome::Broken(reason),
-        }
-    }
+        let can_be_control = plan.target.bug.is_some() || plan.expect.is_empty();
+        let is_new = options.controls && can_be_control && !seen.contains(&bare);
+        seen.extend(is_new.then_some(bare));
+        is_new
+    });
+    let bugs = options
+        .plans
+        .iter()
+        .filter(|it| has_something_to_find(&it.1));
+    let plans = (bugs.map(|it| (it, false))).chain(controls.map(|it| (it, true)));
+    let subjects = plans.map(|((suite, plan), is_control)| TrialSubject {
+        suite,
+        plan,
+        is_control,
+        started: 0,
+        trials: BTreeMap::new(),
+        is_complete: false,
+    });
+    subjects.collect()
 }
 
 /// Removes the data of the nodes, which can be gigabytes. Output, history and report stay.
@@ -289,120 +170,112 @@ fn remove_node_data(directory: &Path) {
     }
 }
 
-/// Compares a run's verdict with the anomaly that the run expects.
-pub(crate) fn classify_trial(output: &RunOutput) -> TrialOutcome {
-    let verdict = &output.verdict;
-    match (verdict.class, &*verdict.reason) {
-        (ResultClass::Pass, "expected-anomaly") => first_expected_anomaly(output),
-        (ResultClass::Pass, _) => TrialOutcome::Nothing,
-        (ResultClass::Violation, "expected-anomaly-missing") if verdict.headline().is_none() => {
-            TrialOutcome::Nothing
-        }
-        (ResultClass::Violation, _) => TrialOutcome::Other(verdict.claim.clone()),
-        (ResultClass::Insufficient | ResultClass::Inconclusive, _) => {
-            TrialOutcome::Undecided(verdict.claim.clone())
-        }
-        (class, _) => TrialOutcome::Broken(format!("{}: {}", class.name(), verdict.claim)),
-    }
-}
-
-/// Returns the expected anomaly that completed first.
-fn first_expected_anomaly(output: &RunOutput) -> TrialOutcome {
-    let expected = output
-        .verdict
-        .anomalies()
-        .filter(|a| output.verdict.expected.contains(&a.name));
-    let Some(first) = expected.min_by_key(|anomaly| anomaly.span.1) else {
-        return TrialOutcome::Broken(format!(
-            "the verdict of {} does not list the expected anomaly",
-            output.run.plan
-        ));
-    };
-    TrialOutcome::Found {
-        anomaly: first.name.clone(),
-        at: first.span.1,
-        operations: count_completions_until(&output.directory, first.span.1),
-    }
-}
-
 fn count_completions_until(directory: &Path, time: Nanos) -> u64 {
-    let file = RunDir::at(directory).history();
-    let Ok(file) = std::fs::File::open(file) else {
-        return 0;
-    };
-    let Ok(journal) = journal::read(BufReader::new(file)) else {
-        return 0;
-    };
-    let ends = journal.history.calls().iter();
-    let ends = ends.filter_map(|call| call.completed.as_ref());
-    ends.filter(|end| end.time <= time).count() as u64
+    record::history(&RunDir::at(directory).history()).map_or(0, |journal| {
+        let ends = journal
+            .history
+            .calls()
+            .iter()
+            .flat_map(|call| &call.completed);
+        ends.filter(|end| end.time <= time).count() as u64
+    })
 }
 
-fn summarize_trials(
-    subject: &TrialSubject,
-    options: &ProveOptions,
-    trials: &[(u64, Trial, TrialOutcome)],
-) -> ProofOutcome {
-    match subject.control {
-        true => ProofOutcome::Control(summarize_control(subject, trials)),
-        false => ProofOutcome::Detection(summarize_detection(subject, options, trials)),
+impl TrialSubject<'_> {
+    /// The arguments of `tribunal run`.
+    fn arguments(&self, seed: u64) -> Vec<String> {
+        let (plan, seed) = (self.plan, seed.to_string());
+        let mut words = vec![self.suite, "--only", &plan.name, "--seed", &seed];
+        words.extend((self.is_control && plan.target.bug.is_some()).then_some("--without-bug"));
+        words.extend(plan.deterministic.as_ref().map(|_| "--deterministic"));
+        let words = words.into_iter().map(str::to_owned);
+        words.chain(self.binary_argument()).collect()
     }
-}
 
-fn summarize_detection(
-    subject: &TrialSubject,
-    options: &ProveOptions,
-    trials: &[(u64, Trial, TrialOutcome)],
-) -> Detection {
-    let (mut times, mut operations) = (Vec::new(), Vec::new());
-    let (mut missed, mut broken) = (Vec::new(), Vec::new());
-    let mut anomalies: BTreeMap<String, u64> = BTreeMap::new();
-    for (seed, trial, outcome) in trials {
-        let miss = |reason: String| describe_unexpected(subject, *seed, trial, reason);
-        match outcome {
-            TrialOutcome::Found {
-                anomaly,
-                at,
-                operations: ended,
-            } if outcome.is_found(options.within) => {
-                times.push(*at as f64 / 1e9);
-                operations.push(*ended);
-                *anomalies.entry(anomaly.clone()).or_default() += 1;
-            }
-            // Found too late, which counts as a miss.
-            TrialOutcome::Found { anomaly, at, .. } => {
-                let seconds = *at as f64 / 1e9;
-                missed.push(miss(format!(
-                    "{anomaly} found too late, after {seconds:.2} s"
-                )));
-            }
-            TrialOutcome::Nothing => missed.push(miss("no checker found a violation".into())),
-            TrialOutcome::Other(reason) | TrialOutcome::Undecided(reason) => {
-                missed.push(miss(reason.clone()))
-            }
-            TrialOutcome::Broken(reason) => broken.push(miss(reason.clone())),
+    /// The `--binary` argument for the plan's version of the system, if the plan specifies one.
+    fn binary_argument(&self) -> Option<String> {
+        let name = &self.plan.target.target;
+        let option = self.plan.parts.target(name)?.binary()?;
+        let path = self.plan.target.options.get(option)?.as_str()?;
+        let new = self.plan.versions.as_ref().map(|it| format!(",{}", it.new));
+        Some(format!("--binary={name}={path}{}", new.unwrap_or_default()))
+    }
+
+    fn describe_unexpected(&self, seed: u64, reason: &str) -> UnexpectedTrial {
+        let words = Vec::from_iter(self.arguments(seed).iter().map(|word| quoted(word)));
+        UnexpectedTrial {
+            seed,
+            why: reason.to_owned(),
+            reproduce: format!("tribunal run {}", words.join(" ")),
         }
     }
-    times.sort_by(f64::total_cmp);
-    operations.sort_unstable();
-    let hits = times.len() as u64;
-    let plan = &subject.plan;
-    let finding = plan.finding.as_ref();
-    let bug = plan.target.bug.clone();
-    Detection {
-        target: plan.target.target.clone(),
-        bug: bug.unwrap_or_else(|| format!("{}/{}", plan.suite, plan.name)),
-        finding: finding.map(|finding| describe_finding(finding, plan)),
-        source: finding.and_then(|finding| finding.source.clone()),
-        run: plan.name.clone(),
-        // Trials without a verdict are left out of the detection rate.
-        rate: MeasuredRate::of(hits, hits + missed.len() as u64),
-        median_s: times.get(times.len() / 2).copied(),
-        slowest_s: times.last().copied(),
-        median_operations: operations.get(operations.len() / 2).copied(),
-        anomalies,
-        missed,
-        broken,
+
+    fn summarize_detection(&self, within: Duration) -> Detection {
+        let (mut times, mut operations) = (Vec::new(), Vec::new());
+        let (mut missed, mut broken) = (Vec::new(), Vec::new());
+        let mut anomalies: BTreeMap<String, u64> = BTreeMap::new();
+        for (seed, (outcome, completed)) in &self.trials {
+            let miss = |reason: &str| self.describe_unexpected(*seed, reason);
+            match outcome {
+                TrialOutcome::Found(anomaly, at) if *at <= nanos(within) => {
+                    times.push(*at as f64 / 1e9);
+                    operations.push(*completed);
+                    *anomalies.entry(anomaly.clone()).or_default() += 1;
+                }
+                TrialOutcome::Found(anomaly, at) => {
+                    let seconds = *at as f64 / 1e9;
+                    missed.push(miss(&format!(
+                        "{anomaly} found too late, after {seconds:.2} s"
+                    )));
+                }
+                TrialOutcome::Nothing => missed.push(miss("no checker found a violation")),
+                // The checkers are under test here, and an undecided one has missed the bug.
+                TrialOutcome::Other(reason) | TrialOutcome::Undecided(reason) => {
+                    missed.push(miss(reason));
+                }
+                TrialOutcome::Broken(reason) => broken.push(miss(reason)),
+            }
+        }
+        times.sort_by(f64::total_cmp);
+        operations.sort_unstable();
+        let (hits, plan) = (times.len() as u64, self.plan);
+        let (finding, bug) = (plan.finding.as_ref(), plan.target.bug.clone());
+        Detection {
+            target: plan.target.target.clone(),
+            bug: bug.unwrap_or_else(|| format!("{}/{}", plan.suite, plan.name)),
+            finding: finding.map(|finding| describe_finding(finding, plan)),
+            source: finding.and_then(|finding| finding.source.clone()),
+            run: plan.name.clone(),
+            rate: MeasuredRate::of(hits, hits + missed.len() as u64),
+            median_s: times.get(times.len() / 2).copied(),
+            slowest_s: times.last().copied(),
+            median_operations: operations.get(operations.len() / 2).copied(),
+            anomalies,
+            missed,
+            broken,
+        }
+    }
+
+    fn summarize_control(&self) -> ControlResult {
+        let (mut false_alarms, mut broken) = (Vec::new(), Vec::new());
+        for (seed, (outcome, _)) in &self.trials {
+            let (list, text) = match outcome {
+                TrialOutcome::Nothing => continue,
+                TrialOutcome::Found(text, _) | TrialOutcome::Other(text) => {
+                    (&mut false_alarms, text)
+                }
+                TrialOutcome::Undecided(text) | TrialOutcome::Broken(text) => (&mut broken, text),
+            };
+            list.push(self.describe_unexpected(*seed, text));
+        }
+        let decided = self.trials.len() - broken.len();
+        ControlResult {
+            target: self.plan.target.target.clone(),
+            run: self.plan.name.clone(),
+            alarms: MeasuredRate::of(false_alarms.len() as u64, decided as u64),
+            false_alarms,
+            broken,
+        }
     }
 }
 
@@ -414,54 +287,45 @@ fn describe_finding(finding: &PublishedAnomaly, plan: &Plan) -> String {
     finding.says_of(&installed.unwrap_or_else(|| plan.target.target.clone()))
 }
 
-fn summarize_control(
-    subject: &TrialSubject,
-    trials: &[(u64, Trial, TrialOutcome)],
-) -> ControlResult {
-    let (mut false_alarms, mut broken, mut quiet) = (Vec::new(), Vec::new(), 0);
-    for (seed, trial, outcome) in trials {
-        match outcome {
-            TrialOutcome::Nothing => quiet += 1,
-            TrialOutcome::Found { anomaly, .. } => {
-                false_alarms.push(describe_unexpected(subject, *seed, trial, anomaly.clone()))
-            }
-            TrialOutcome::Other(claim) => {
-                false_alarms.push(describe_unexpected(subject, *seed, trial, claim.clone()))
-            }
-            TrialOutcome::Undecided(reason) | TrialOutcome::Broken(reason) => {
-                broken.push(describe_unexpected(subject, *seed, trial, reason.clone()));
-            }
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::campaign::engine::fake::{FakeExecutor, trial_with};
+
+    #[tokio::test(start_paused = true)]
+    async fn a_bug_gets_further_seeds_only_until_it_is_found() {
+        let mut plan = Plan::default();
+        plan.target.bug = Some("planted".into());
+        for (until_found, expected) in [(true, (1, 3)), (false, (3, 5))] {
+            let executor = FakeExecutor::new(|number, _| {
+                let mut run = trial_with(if number < 2 {
+                    ResultClass::Pass
+                } else {
+                    ResultClass::Violation
+                });
+                (run.verdict.class, run.verdict.expected) =
+                    (ResultClass::Pass, vec!["lost-write".into()]);
+                (1, run)
+            });
+            let (plans, within) = (vec![(String::new(), plan.clone())], Duration::from_secs(9));
+            let options = ProveOptions {
+                plans,
+                seeds: 5,
+                until_found,
+                controls: false,
+                within,
+            };
+            let mut rates = Vec::new();
+            prove(
+                &options,
+                executor.engine(4),
+                |outcome, _, _| match outcome {
+                    ProofOutcome::Detection(it) => rates.push((it.rate.hits, it.rate.trials)),
+                    ProofOutcome::Control(it) => panic!("{it:?}"),
+                },
+            )
+            .await;
+            assert_eq!(rates, [expected]);
         }
     }
-    let alarms = false_alarms.len() as u64;
-    ControlResult {
-        target: subject.plan.target.target.clone(),
-        run: subject.plan.name.clone(),
-        alarms: MeasuredRate::of(alarms, alarms + quiet),
-        false_alarms,
-        broken,
-    }
 }
-
-/// Describes a trial with an unexpected outcome, including the command that reproduces it.
-fn describe_unexpected(
-    subject: &TrialSubject,
-    seed: u64,
-    trial: &Trial,
-    reason: String,
-) -> UnexpectedTrial {
-    let mut arguments: Vec<String> = trial.arguments();
-    let is_exact = subject.plan.deterministic.is_some();
-    arguments.extend(is_exact.then(|| "--deterministic".into()));
-    arguments.extend(subject.binary_argument());
-    let arguments = arguments
-        .iter()
-        .map(|argument| tribunal_results::run::quoted(argument));
-    UnexpectedTrial {
-        seed,
-        why: reason,
-        reproduce: format!("tribunal {}", arguments.collect::<Vec<_>>().join(" ")),
-    }
-}
-
-earlier_names!(campaign::prove);

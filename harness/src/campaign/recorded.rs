@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
+use serde::de::DeserializeOwned;
 use tribunal_results::run::{RunDir, RunInfo};
 use tribunal_results::{ResultClass, RunVerdict};
 use walkdir::WalkDir;
@@ -35,10 +36,30 @@ pub struct RecordedRuns {
     /// In the order of their directories.
     pub runs: Vec<RecordedRun>,
     pub parts: Vec<ShardManifest>,
+    /// Why files of shards or runs could not be read. The other results still count.
+    pub unreadable: Vec<String>,
+}
+
+impl RecordedRuns {
+    pub(crate) fn read_json<T: DeserializeOwned>(&mut self, file: &Path) -> Option<T> {
+        let read = record::read_json(file);
+        read.map_err(|error| self.unreadable.push(format!("{error:#}")))
+            .ok()
+    }
+}
+
+/// Like `find_readable`, but fails if a file cannot be read.
+pub fn find(folders: &[PathBuf]) -> anyhow::Result<RecordedRuns> {
+    let recorded = find_readable(folders)?;
+    ensure!(
+        recorded.unreadable.is_empty(),
+        recorded.unreadable.join("\n")
+    );
+    Ok(recorded)
 }
 
 /// Searches directories for runs. Links are not followed, and each run counts once.
-pub fn find(folders: &[PathBuf]) -> anyhow::Result<RecordedRuns> {
+pub(crate) fn find_readable(folders: &[PathBuf]) -> anyhow::Result<RecordedRuns> {
     let mut seen = BTreeSet::new();
     let mut recorded = RecordedRuns::default();
     for folder in folders {
@@ -68,7 +89,8 @@ fn collect_runs_in(
         let entry = entry.with_context(|| format!("cannot read {}", folder.display()))?;
         let path = entry.path();
         if entry.file_type().is_file() && ShardManifest::is_file(path) {
-            recorded.parts.push(record::read_json(path)?);
+            let manifest = recorded.read_json::<ShardManifest>(path);
+            recorded.parts.extend(manifest);
             shard_folders.extend(path.parent().map(Path::to_owned));
         }
         if !entry.file_type().is_dir() {
@@ -84,12 +106,9 @@ fn collect_runs_in(
             // This directory was already visited, because the given folders overlap.
             walk.skip_current_dir();
         } else if dir.info().is_file() {
-            let info = record::read_json(&dir.info())?;
-            let verdict = if dir.verdict().is_file() {
-                Some(record::read_json(&dir.verdict())?)
-            } else {
-                None
-            };
+            let info = recorded.read_json(&dir.info()).unwrap_or_default();
+            let verdict = Some(dir.verdict()).filter(|file| file.is_file());
+            let verdict = verdict.and_then(|file| recorded.read_json(&file));
             // Do not descend into a run, so that the replays inside it are not counted.
             recorded.runs.push(RecordedRun { dir, info, verdict });
             walk.skip_current_dir();

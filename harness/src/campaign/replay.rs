@@ -1,22 +1,25 @@
 //! Replays a recorded run with the same faults, and counts how often it fails in the same way.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context as _;
 use serde_json::Value as Json;
-use tokio::sync::watch;
 use tribunal_nemesis::Injection;
 use tribunal_nemesis::schedule::{NemesisPlan, ScheduleStep, StepAction, StepStart};
 use tribunal_results::options::HumanDuration;
 use tribunal_results::run::{RunDir, RunInfo};
-use tribunal_results::{Anomaly, FaultPhase, History, Nanos, ResultClass, RunVerdict};
+use tribunal_results::verdict::gap::{Gap, GapKind};
+use tribunal_results::verdict::gap_tally::GapTally;
+use tribunal_results::{Anomaly, FaultPhase, History, Nanos, RunVerdict};
 
-use super::pool::{self, PoolControl, RunOutput, run_tribunal};
+use super::engine::{
+    Flow, TrialEngine, TrialOutcome, TrialRequest, TrialResult, TrialTally, trial_seed,
+};
 use super::symptom::Symptom;
 use crate::record;
-use crate::suite::plan::Plan;
+use crate::suite::{self, plan::Plan};
 
 /// A fault that was still active when the recorded history ended lasts this much longer in the
 /// replay.
@@ -50,12 +53,14 @@ impl SoughtAnomalies {
     pub fn find<'a>(&self, verdict: &'a RunVerdict) -> Option<&'a Anomaly> {
         Symptom::list(verdict)
             .filter(|(symptom, anomaly)| {
-                self.0.is_empty()
-                    || self.0.contains(&symptom.anomaly)
-                    || self.0.contains(&anomaly.name)
+                self.0.is_empty() || self.0.iter().any(|it| symptom.matches(it, anomaly))
             })
             .map(|(_, anomaly)| anomaly)
             .min_by_key(|anomaly| anomaly.span.1)
+    }
+
+    pub(crate) fn classify(&self, result: &TrialResult) -> TrialOutcome {
+        TrialOutcome::of(result, |verdict| self.find(verdict))
     }
 
     pub fn is_empty(&self) -> bool {
@@ -81,8 +86,9 @@ pub struct ReplayCase {
     pub sought: SoughtAnomalies,
     /// The injected faults, as steps that repeat them.
     pub executed: Vec<ScheduleStep>,
-    /// The end time of the anomaly, measured from the start of the nemesis.
-    pub found_at: Option<Duration>,
+    pub(crate) verdict: RunVerdict,
+    /// When the nemesis started.
+    pub(super) load_start: Nanos,
 }
 
 impl ReplayCase {
@@ -90,53 +96,45 @@ impl ReplayCase {
     pub fn read(dir: RunDir, plan: Plan) -> anyhow::Result<Self> {
         let (info, verdict) = record::read(&dir).context("this run has no verdict")?;
         let journal = record::history(&dir.history())?;
-        let sought = SoughtAnomalies::of(&plan, &verdict);
         let load_start = workload_start(&journal.history, &info);
-        let anomaly = sought.find(&verdict);
         Ok(Self {
             executed: executed_steps(&journal.history, &plan.nemesis, load_start),
-            found_at: anomaly.map(|a| Duration::from_nanos(a.span.1.saturating_sub(load_start))),
+            sought: SoughtAnomalies::of(&plan, &verdict),
             dir,
             plan,
             info,
-            sought,
+            verdict,
+            load_start,
         })
+    }
+
+    /// Reads a run that has just ended.
+    pub(super) fn open(run: &Path) -> anyhow::Result<Self> {
+        let dir = RunDir::at(run);
+        let plan = suite::load_recorded_to_run(&dir.plan())?;
+        Self::read(dir, plan.context("this run has no plan")?)
     }
 
     /// Looks for only these of the run's symptoms.
     pub(crate) fn seek(&mut self, symptoms: &BTreeSet<Symptom>) {
-        let end = |case: &Self| {
-            case.first_anomaly()
-                .ok()
-                .flatten()
-                .map_or(0, |it| it.span.1)
-        };
-        let earliest = end(self);
         self.sought = SoughtAnomalies(symptoms.iter().map(|it| it.anomaly.clone()).collect());
-        let later = Duration::from_nanos(end(self).saturating_sub(earliest));
-        self.found_at = self.found_at.map(|time| time + later);
     }
 
-    /// Returns the seed for each trial; `None` keeps the plan's seed. Trials of a deterministic
-    /// plan get distinct seeds, since they would otherwise all be identical.
-    pub(crate) fn trial_seeds(
-        plan: &Plan,
-        trials: u64,
-    ) -> impl Iterator<Item = Option<u64>> + use<> {
-        let first = plan.deterministic.is_some().then_some(plan.seed);
-        (0..trials).map(move |trial| Some(first?.wrapping_add(trial)))
+    pub(crate) fn first_anomaly(&self) -> Option<&Anomaly> {
+        self.sought.find(&self.verdict)
     }
 
-    /// Reads the verdict from disk, and returns its first matching anomaly.
-    pub(crate) fn first_anomaly(&self) -> anyhow::Result<Option<Anomaly>> {
-        let (_, verdict) = record::read(&self.dir)?;
-        let anomaly = self.sought.find(&verdict);
-        Ok(anomaly.cloned())
+    /// When the anomaly ended, measured from the start of the nemesis. A line of a log has no time.
+    pub(super) fn found_at(&self) -> Option<Duration> {
+        let end = self.first_anomaly()?.span.1;
+        (end > 0).then(|| Duration::from_nanos(end.saturating_sub(self.load_start)))
     }
 
     /// The plan with the recorded faults as its schedule, instead of random faults.
     pub fn again(&self) -> Plan {
         let mut plan = self.plan.clone();
+        // A trial seeks only anomalies.
+        plan.gates.clear();
         plan.nemesis = NemesisPlan {
             schedule: self.executed.clone(),
             ..NemesisPlan::default()
@@ -161,10 +159,78 @@ impl ReplayCase {
         plan
     }
 
-    /// Counts the recorded faults that a trial did not inject, or that missed one of their points.
-    pub(crate) fn count_missed_faults(&self, trial: &Path) -> anyhow::Result<usize> {
-        let history = record::history(&RunDir::at(trial).history())?.history;
-        Ok(count_missed_steps(&self.executed, &history))
+    /// Runs the suite `file`, which holds [`again`](Self::again). `on_trial` also gets the number of trials
+    /// so far, and the reason why a pass says little, if there is one.
+    pub(crate) async fn replay(
+        &self,
+        (file, trials, until_fail): (&Path, u64, bool),
+        engine: TrialEngine<'_>,
+        mut on_trial: impl FnMut(u64, (&TrialOutcome, &TrialResult), Option<String>),
+    ) -> ReplayTotals {
+        let (plan, mut totals) = (self.again(), ReplayTotals::default());
+        let requests = (0..trials).map(|number| {
+            let seed = Some(trial_seed(&plan, number)).filter(|seed| *seed != plan.seed);
+            let request = TrialRequest::of_suite(file).with(["--fail-fast"]);
+            request.with(seed.map(|seed| format!("--seed={seed}")))
+        });
+        let count = |result: TrialResult| {
+            let outcome = self.sought.classify(&result);
+            totals.tally.add(&outcome);
+            match &result {
+                Ok(run) => totals.gaps.add_run(&run.verdict),
+                Err(reason) => totals.gaps.add_missing_verdict(reason, false),
+            }
+            let passed = result.iter().find(|_| outcome == TrialOutcome::Nothing);
+            let doubt = passed.and_then(|run| self.describe_missed_faults(&run.directory));
+            totals.incomplete += u64::from(doubt.is_some());
+            on_trial(totals.tally.total(), (&outcome, &result), doubt);
+            match until_fail && totals.tally.found > 0 {
+                true => Flow::Cancel,
+                false => Flow::Continue,
+            }
+        };
+        engine.run_each(requests, count).await;
+        totals
+    }
+
+    fn describe_missed_faults(&self, trial: &Path) -> Option<String> {
+        let (journal, total) = (
+            record::history(&RunDir::at(trial).history()),
+            self.executed.len(),
+        );
+        match journal.map(|it| count_missed_steps(&self.executed, &it.history)) {
+            Ok(0) => None,
+            Ok(missed) => Some(format!(
+                "{missed} of the {total} faults could not be repeated in full"
+            )),
+            Err(e) => Some(format!("its faults are unknown: {e:#}")),
+        }
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct ReplayTotals {
+    pub(crate) tally: TrialTally,
+    /// The trials that passed, but may not have repeated all faults.
+    incomplete: u64,
+    gaps: GapTally,
+}
+
+impl ReplayTotals {
+    pub(crate) fn open_gaps(&self, plan: &str) -> Vec<Gap> {
+        let (mut gaps, incomplete) = (self.gaps.open_gaps(plan, &[]), self.incomplete);
+        // A replay repeats the recorded points, and seeks no others.
+        gaps.retain(|gap| gap.kind != GapKind::UncoveredPoints);
+        if self.tally.rate().trials == 0 && !gaps.iter().any(|gap| gap.is_required) {
+            gaps.push(Gap::new(GapKind::InsufficientEvidence, "no trial passed").required());
+        }
+        if incomplete > 0 {
+            let text = format!("{incomplete} of the trials passed without repeating every fault");
+            let remedy = "lower --jobs; if the system has changed, replay the failure that `shrink` has saved";
+            let gap = Gap::new(GapKind::UnusedFault, text).with_remedy(remedy);
+            gaps.push(gap.required_if(incomplete == self.tally.passed));
+        }
+        gaps
     }
 }
 
@@ -174,7 +240,7 @@ pub(super) fn count_missed_steps(steps: &[ScheduleStep], history: &History) -> u
 }
 
 /// The faults that a run has injected; none if its history cannot be read.
-pub(crate) fn read_executed_steps(run: &Path) -> Vec<ScheduleStep> {
+pub(super) fn read_executed_steps(run: &Path) -> Vec<ScheduleStep> {
     let journal = record::history(&RunDir::at(run).history());
     journal.map_or_else(
         |_| Vec::new(),
@@ -206,7 +272,7 @@ fn count_missing(recorded: &[ScheduleStep], repeated: &[ScheduleStep]) -> usize 
 }
 
 /// Returns when the nemesis started: with the first operation after the workload's preparation.
-pub(super) fn workload_start(history: &History, info: &RunInfo) -> Nanos {
+fn workload_start(history: &History, info: &RunInfo) -> Nanos {
     let first = history.calls().iter().map(|call| call.invoked.time).min();
     let preparation = info.phases.iter().find(|(name, _)| name == "preparation");
     let preparation = preparation.map_or(0, |(_, millis)| (millis * 1e6) as Nanos);
@@ -275,140 +341,6 @@ fn without_pids(mut injection: Injection) -> Injection {
 /// Rounds a time down to microseconds, the resolution of plans.
 fn truncate_to_micros(nanos: Nanos) -> HumanDuration {
     HumanDuration(Duration::from_micros(nanos / 1000))
-}
-
-#[derive(Clone, Debug, PartialEq)]
-pub enum ReplayOutcome {
-    /// The recorded anomaly occurred again. Holds its name, and its end time since the start of the
-    /// run.
-    Same(String, Duration),
-    /// A different anomaly occurred. Holds its name.
-    Other(String),
-    Nothing,
-    /// There is no verdict, for this reason.
-    Broken(String),
-}
-
-#[derive(Clone, Debug)]
-pub struct ReplayBatch {
-    /// The path of a suite file that contains only the run to replay.
-    pub file: PathBuf,
-    pub out: PathBuf,
-    pub sought: SoughtAnomalies,
-    pub jobs: usize,
-    /// Whether to remove each run directory when its trial ends.
-    pub forget: bool,
-}
-
-#[derive(Clone, Debug)]
-pub struct ReplayTrial {
-    pub shown: ReplayOutcome,
-    pub(crate) verdict: Option<RunVerdict>,
-    /// `None` if the run left no directory, or it was removed.
-    pub directory: Option<PathBuf>,
-}
-
-impl ReplayBatch {
-    /// Runs up to `max_trials` trials, until `on_trial` returns false or `stop` turns true. Kills
-    /// the trials that are still running then.
-    pub async fn run(
-        &self,
-        max_trials: u64,
-        stop: &mut watch::Receiver<bool>,
-        mut on_trial: impl FnMut(ReplayTrial) -> bool,
-    ) {
-        let seeds = (0..max_trials).map(|_| None);
-        self.run_with_seeds(seeds, stop, |_, result| on_trial(result))
-            .await;
-    }
-
-    /// Like [`run`](Self::run), with these seeds; `None` is the seed of the plan.
-    pub(crate) async fn run_with_seeds(
-        &self,
-        seeds: impl Iterator<Item = Option<u64>>,
-        stop: &mut watch::Receiver<bool>,
-        mut on_trial: impl FnMut(Option<u64>, ReplayTrial) -> bool,
-    ) {
-        let trials = seeds.map(|seed| {
-            let trial = self.clone().run_once(seed);
-            async move { (seed, trial.await) }
-        });
-        let mut stopped = stop.clone();
-        let on_result = |result: Result<(Option<u64>, ReplayTrial), String>| {
-            let broken = |reason| ReplayTrial {
-                shown: ReplayOutcome::Broken(reason),
-                verdict: None,
-                directory: None,
-            };
-            let (seed, result) = result.unwrap_or_else(|reason| (None, broken(reason)));
-            match on_trial(seed, result) {
-                true => PoolControl::Begin,
-                false => PoolControl::End,
-            }
-        };
-        // Running trials are dropped, which kills them.
-        tokio::select! {
-            biased;
-            Ok(_) = stopped.wait_for(|stopped| *stopped) => {}
-            () = pool::run(trials, self.jobs, stop, on_result) => {}
-        }
-    }
-
-    async fn run_once(self, seed: Option<u64>) -> ReplayTrial {
-        let mut args = vec![
-            "run".into(),
-            self.file.clone().into_os_string(),
-            "--fail-fast".into(),
-        ];
-        args.extend(seed.map(|seed| format!("--seed={seed}").into()));
-        let output = run_tribunal(args, &self.out, None).await;
-        let outcome = match &output {
-            Ok(output) => classify_replay(&self.sought, output),
-            Err(reason) => ReplayOutcome::Broken(reason.clone()),
-        };
-        let (verdict, mut directory) = output
-            .ok()
-            .map(|output| (output.verdict, output.directory))
-            .unzip();
-        if self.forget {
-            // A failure is harmless: `shrink` removes the whole folder when it finishes.
-            let _ignored = directory.take().map(std::fs::remove_dir_all);
-        }
-        ReplayTrial {
-            shown: outcome,
-            verdict,
-            directory,
-        }
-    }
-}
-
-pub(super) fn classify_replay(sought: &SoughtAnomalies, output: &RunOutput) -> ReplayOutcome {
-    let verdict = &output.verdict;
-    // Check the anomalies rather than the result class, because a run that finds an expected
-    // anomaly has the class `Pass`.
-    if let Some(anomaly) = sought.find(verdict) {
-        let at = Duration::from_nanos(anomaly.span.1);
-        return ReplayOutcome::Same(anomaly.name.clone(), at);
-    }
-    if let Some(other) = verdict.headline() {
-        return ReplayOutcome::Other(other.name.clone());
-    }
-    match verdict.class {
-        ResultClass::HarnessError | ResultClass::Interrupted => {
-            ReplayOutcome::Broken(verdict.claim.clone())
-        }
-        _ => ReplayOutcome::Nothing,
-    }
-}
-
-/// Re-exports that keep the import paths of earlier releases working.
-pub mod batch {
-    pub use super::{ReplayBatch, ReplayOutcome, ReplayTrial};
-}
-
-/// See [`batch`].
-pub mod case {
-    pub use super::{ReplayCase, SoughtAnomalies};
 }
 
 #[cfg(test)]
@@ -489,17 +421,5 @@ mod tests {
         let steps = json!(executed_steps(&history(), &plan, 0));
         assert_eq!(steps[0]["when"], json!({"ok": "read", "count": 9}));
         assert_eq!(steps[0]["injection"]["nodes"], json!(["n1"]));
-    }
-
-    #[test]
-    fn trials_in_the_deterministic_machine_have_seeds_of_their_own() {
-        let mut plan = Plan {
-            seed: 7,
-            ..Plan::default()
-        };
-        let seeds = |plan: &Plan| ReplayCase::trial_seeds(plan, 2).collect::<Vec<_>>();
-        assert_eq!(seeds(&plan), [None, None]);
-        plan.deterministic.get_or_insert_default();
-        assert_eq!(seeds(&plan), [Some(7), Some(8)]);
     }
 }

@@ -1,211 +1,157 @@
 //! A campaign: repeats the runs of a suite in parallel, until a stop condition is met.
 
 use std::ffi::OsString;
-use std::path::PathBuf;
 use std::time::Duration;
 
-use tokio::sync::watch;
 use tribunal_results::ResultClass;
 use tribunal_results::statistics::{MeasuredRate, trials_for};
 
-use super::pool::{self, NOT_BEGUN, PoolControl, RunOutput, run_tribunal};
+use super::engine::{
+    Flow, TrialEngine, TrialPolicy, TrialRequest, TrialResult, class_of, round_seed,
+};
+use super::failed;
 use super::shard::Shard;
-use super::{failed, known};
-use crate::program::clock::RunClock;
-use crate::run::directory;
-use crate::suite::known::KnownIssue;
 use crate::suite::plan::Plan;
-use crate::suite::seed;
 
-#[derive(Clone, Debug)]
-pub struct CampaignOptions {
+#[derive(Clone, Debug, Default)]
+pub(crate) struct CampaignOptions {
     /// The plans of a round, each with the name or file of its suite.
-    pub plans: Vec<(String, Plan)>,
-    /// Maximum number of rounds. If `None`, only `lasts`, `until_fail` or `claim` ends the campaign.
-    pub rounds: Option<u64>,
-    /// Time limit of the campaign. No run starts after it has elapsed.
-    pub lasts: Option<Duration>,
+    pub(crate) plans: Vec<(String, Plan)>,
+    /// Maximum number of rounds. If `None`, only the time limit, `until_fail` or `claim` ends the campaign.
+    pub(crate) rounds: Option<u64>,
     /// Whether the first failure ends the campaign. Known issues do not.
-    pub until_fail: bool,
+    pub(crate) until_fail: bool,
     /// An upper bound on the failure rate, as a fraction of runs. The campaign ends when enough
     /// runs have passed to show this bound at 95 % confidence, or when a run fails other than by a
     /// known issue.
-    pub claim: Option<f64>,
-    pub jobs: usize,
+    pub(crate) claim: Option<f64>,
     /// Maximum number of times that a run is retried after a harness error.
-    pub retries: u32,
-    pub same_seeds: bool,
-    pub shard: Shard,
-    /// Known issues. Violations that match them do not count as failures.
-    pub known: Vec<KnownIssue>,
+    pub(crate) retries: u32,
+    pub(crate) same_seeds: bool,
+    pub(crate) shard: Shard,
     /// Arguments for each run, in addition to its suite, name and seed.
-    pub arguments: Vec<OsString>,
-    pub out: PathBuf,
+    pub(crate) arguments: Vec<OsString>,
 }
 
 #[derive(Clone, Debug)]
-pub struct CampaignRun {
-    pub name: String,
-    pub seed: u64,
+pub(crate) struct CampaignRun {
+    pub(crate) name: String,
+    pub(crate) seed: u64,
     /// Number of retries after harness errors.
-    pub retried: u32,
-    /// The run's output, or the reason why there is none.
-    pub told: Result<RunOutput, String>,
+    pub(crate) retried: u32,
+    pub(crate) result: TrialResult,
     /// The tickets of known issues, if they explain all anomalies of the run.
-    pub known: Vec<String>,
+    pub(crate) known: Vec<String>,
 }
 
-impl CampaignRun {
-    pub fn class(&self) -> ResultClass {
-        match &self.told {
-            Ok(output) => output.verdict.class,
-            Err(reason) if reason == NOT_BEGUN => ResultClass::Interrupted,
-            Err(_) => ResultClass::HarnessError,
-        }
-    }
+/// A plan with its suite, a seed, and the number of retries so far.
+type Attempt<'a> = (&'a (String, Plan), u64, u32);
 
-    fn remove_directory(self) {
-        if let Ok(RunOutput { directory, .. }) = self.told {
-            // Failing to remove the directory is harmless.
-            let _ignored = std::fs::remove_dir_all(&directory);
-            directory
-                .parent()
-                .into_iter()
-                .for_each(directory::repair_latest_link);
-        }
-    }
+struct Rounds<'a, I, F> {
+    options: &'a CampaignOptions,
+    attempts: I,
+    /// The runs that wait for a retry.
+    harness_errors: Vec<(Attempt<'a>, TrialResult)>,
+    totals: CampaignTotals,
+    on_run: F,
 }
 
 impl CampaignOptions {
-    /// Runs the campaign, and reports each run with the totals so far. When `stop` turns true or a
-    /// failure ends the campaign, the running processes are asked to stop.
-    pub async fn run(
+    /// Runs the campaign, and reports each run with the totals so far.
+    pub(crate) async fn run(
         &self,
-        stop: &watch::Receiver<bool>,
-        mut on_run: impl FnMut(CampaignRun, &CampaignTotals),
+        engine: TrialEngine<'_>,
+        on_run: impl FnMut(CampaignRun, &CampaignTotals),
     ) -> CampaignTotals {
-        let mut totals = CampaignTotals::default();
-        let (clock, time_limit) = (RunClock::start(), self.lasts);
-        let in_time = move || {
-            let elapsed = Duration::from_nanos(clock.now());
-            time_limit.is_none_or(|time_limit| elapsed < time_limit)
+        let rounds = (0..self.rounds.unwrap_or(u64::MAX)).take_while(|_| !self.plans.is_empty());
+        let attempts = rounds.flat_map(|round| {
+            let round = if self.same_seeds { 0 } else { round };
+            self.plans
+                .iter()
+                .map(move |it| (it, round_seed(&it.1, round), 0))
+        });
+        let mut rounds = Rounds {
+            options: self,
+            attempts: self.shard.of(attempts),
+            harness_errors: Vec::new(),
+            totals: CampaignTotals::default(),
+            on_run,
         };
-        let (end, ending) = watch::channel(false);
-        let runs = self
-            .scheduled_runs()
-            .take_while(|_| in_time())
-            .map(|(round, plan)| self.start_run(round, plan, in_time, ending.clone()));
-        let on_result = |run: Result<CampaignRun, String>| {
-            let mut run = run.unwrap_or_else(|reason| CampaignRun {
-                name: String::new(),
-                seed: 0,
-                retried: 0,
-                told: Err(reason),
-                known: Vec::new(),
-            });
-            if let Ok(output) = &run.told {
-                run.known = known::tickets_alone(&self.known, &output.run, &output.verdict);
-            }
-            // Discard a run that was interrupted because the campaign ended. Report a run that the
-            // user interrupted.
-            let is_over = *ending.borrow() && !*stop.borrow();
-            if is_over && run.class() == ResultClass::Interrupted {
-                run.remove_directory();
-                return PoolControl::Finish;
-            }
-            totals.add_run(&run);
-            let next = totals.next_pool_action(self);
-            on_run(run, &totals);
-            if next == PoolControl::End {
-                // Signal the other runs to stop, but wait for them (`Finish` rather than `End`), so
-                // that they can clean up.
-                end.send_replace(true);
-                return PoolControl::Finish;
-            }
-            next
-        };
-        tokio::select! {
-            () = pool::run(runs, self.jobs, &ending, on_result) => {}
-            () = pool::pass_on(stop.clone(), &end) => {}
+        engine.run(&mut rounds).await;
+        for (attempt, result) in std::mem::take(&mut rounds.harness_errors) {
+            rounds.count(attempt, result);
         }
-        totals
-    }
-
-    /// The runs of this shard, round by round.
-    fn scheduled_runs(&self) -> impl Iterator<Item = (u64, &(String, Plan))> {
-        let rounds = 0..self.rounds.unwrap_or(u64::MAX);
-        let runs = rounds.flat_map(|round| self.plans.iter().map(move |plan| (round, plan)));
-        // Without plans, `flat_map` would loop through the empty rounds forever.
-        let runs = runs.take(if self.plans.is_empty() { 0 } else { usize::MAX });
-        self.shard.of(runs)
+        rounds.totals
     }
 
     /// The number of runs of this shard, if the rounds are limited.
-    pub fn total(&self) -> Option<u64> {
+    pub(crate) fn total(&self) -> Option<u64> {
         let total = self.rounds?.checked_mul(self.plans.len() as u64)?;
         Some(self.shard.share_of(total))
     }
+}
 
-    fn start_run(
-        &self,
-        round: u64,
-        (suite, plan): &(String, Plan),
-        has_time_left: impl Fn() -> bool + Send + 'static,
-        stop: watch::Receiver<bool>,
-    ) -> impl Future<Output = CampaignRun> + Send + 'static {
-        // The first round keeps the plan's seed, so that it equals a plain `tribunal run`.
-        let seed = match (round, self.same_seeds) {
-            (0, _) | (_, true) => plan.seed,
-            _ => round_seed(plan.seed, round),
-        };
-        let mut arguments: Vec<OsString> = vec!["run".into(), suite.into()];
-        arguments.extend(["--only".into(), OsString::from(&plan.name)]);
-        arguments.extend(["--seed".into(), OsString::from(seed.to_string())]);
-        arguments.extend(self.arguments.iter().cloned());
-        let (name, out, retries) = (plan.name.clone(), self.out.clone(), self.retries);
-        async move {
-            let mut run = CampaignRun {
+impl<I, F: FnMut(CampaignRun, &CampaignTotals)> Rounds<'_, I, F> {
+    fn count(&mut self, ((_, plan), seed, retried): Attempt<'_>, mut result: TrialResult) {
+        // At the end, the rates of known issues decide whether they excuse the run.
+        let known = result
+            .as_mut()
+            .map(|run| std::mem::take(&mut run.verdict.known));
+        let (name, known) = (plan.name.clone(), known.unwrap_or_default());
+        self.totals.retried += u64::from(retried);
+        self.totals.count(class_of(&result), !known.is_empty());
+        (self.on_run)(
+            CampaignRun {
                 name,
                 seed,
-                retried: 0,
-                told: run_tribunal(arguments.clone(), &out, Some(stop.clone())).await,
-                known: Vec::new(),
-            };
-            // Only harness errors are retried: retrying a violation could hide it.
-            while run.class() == ResultClass::HarnessError
-                && run.retried < retries
-                && has_time_left()
-                && !*stop.borrow()
-            {
-                run.retried += 1;
-                run.told = run_tribunal(arguments.clone(), &out, Some(stop.clone())).await;
-            }
-            run
-        }
+                retried,
+                result,
+                known,
+            },
+            &self.totals,
+        );
     }
 }
 
-/// Derives the seed of a run in a later round from its seed in the first round. The result has only
-/// 32 bits, so that it is short enough to type.
-fn round_seed(first_seed: u64, round: u64) -> u64 {
-    seed::stream(first_seed, &format!("round {round}")) >> 32
-}
+impl<'a, I, F> TrialPolicy for Rounds<'a, I, F>
+where
+    I: Iterator<Item = Attempt<'a>>,
+    F: FnMut(CampaignRun, &CampaignTotals),
+{
+    type Tag = Attempt<'a>;
+    const KEEPS_INTERRUPTED: bool = true;
 
-impl CampaignTotals {
-    /// Decides from the totals so far whether the campaign starts more runs.
-    fn next_pool_action(&self, options: &CampaignOptions) -> PoolControl {
-        let failed = self.rate().hits > 0;
-        // One failure also ends a campaign with `--claim`: the bound on the failure rate can only
-        // be shown if no run failed (see `excludes`).
-        if failed && (options.until_fail || options.claim.is_some()) {
-            return PoolControl::End;
+    fn next_trial(&mut self, _: Duration) -> Option<(Self::Tag, TrialRequest)> {
+        let retry = self.harness_errors.pop();
+        let retry = retry.map(|((plan, seed, retried), _)| (plan, seed, retried + 1));
+        let attempt @ ((suite, plan), seed, _) = retry.or_else(|| self.attempts.next())?;
+        let request =
+            TrialRequest::of_suite(suite).with(["--only", &plan.name, "--seed", &seed.to_string()]);
+        Some((attempt, request.with(&self.options.arguments)))
+    }
+
+    fn record(&mut self, attempt: Self::Tag, result: TrialResult) -> Flow {
+        let options = self.options;
+        // Only harness errors are retried: retrying a violation could hide it.
+        if class_of(&result) == ResultClass::HarnessError && attempt.2 < options.retries {
+            self.harness_errors.push((attempt, result));
+            return Flow::Continue;
         }
+        self.count(attempt, result);
         match options.claim {
-            // Enough runs have passed, but those in progress may still fail, so wait for them and
-            // count them.
-            Some(claim) if self.rate().below() < claim => PoolControl::Finish,
-            _ => PoolControl::Begin,
+            // A claim can only be shown if no run fails.
+            claim if self.totals.failed > 0 && (options.until_fail || claim.is_some()) => {
+                Flow::Cancel
+            }
+            // The runs in progress may still fail.
+            Some(claim) if self.totals.excludes(claim) => Flow::Drain,
+            _ => Flow::Continue,
         }
+    }
+
+    fn expected_trials(&self) -> Option<u64> {
+        let for_claim = self.options.claim.map(trials_for);
+        self.options.total().into_iter().chain(for_claim).min()
     }
 }
 
@@ -223,11 +169,6 @@ pub struct CampaignTotals {
 }
 
 impl CampaignTotals {
-    pub(super) fn add_run(&mut self, run: &CampaignRun) {
-        self.retried += u64::from(run.retried);
-        self.count(run.class(), !run.known.is_empty());
-    }
-
     pub fn count(&mut self, class: ResultClass, known: bool) {
         if known {
             self.known += 1;
@@ -267,6 +208,48 @@ impl CampaignTotals {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::campaign::engine::fake::{FakeExecutor, trial_with};
+
+    /// Runs of a second each, whose classes are `classes` and then passes.
+    async fn run(options: CampaignOptions, limit: u64, classes: &[ResultClass]) -> CampaignTotals {
+        let executor = FakeExecutor::new(|number, _| {
+            (
+                1,
+                trial_with(*classes.get(number).unwrap_or(&ResultClass::Pass)),
+            )
+        });
+        let plans = vec![(String::new(), Plan::default())];
+        let engine = executor.engine(2).within(Duration::from_secs(limit));
+        CampaignOptions { plans, ..options }
+            .run(engine, |_, _| {})
+            .await
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_claim_ends_with_enough_passes_or_with_a_failure() {
+        let options = || CampaignOptions {
+            claim: Some(0.1),
+            ..CampaignOptions::default()
+        };
+        let totals = run(options(), 999, &[]).await;
+        assert!(totals.excludes(0.1) && totals.total() <= trials_for(0.1) + 1);
+        let totals = run(options(), 999, &[ResultClass::Pass, ResultClass::Violation]).await;
+        assert!(totals.failed == 1 && totals.total() <= 2 && !totals.excludes(0.1));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_harness_errors_are_retried_and_none_is_lost_when_the_time_is_up() {
+        use ResultClass::{HarnessError, Violation};
+        let options = || CampaignOptions {
+            rounds: Some(2),
+            retries: 1,
+            ..CampaignOptions::default()
+        };
+        let totals = run(options(), 999, &[HarnessError, Violation]).await;
+        assert_eq!((totals.passed, totals.failed, totals.retried), (1, 1, 1));
+        let totals = run(options(), 1, &[HarnessError]).await;
+        assert_eq!((totals.passed, totals.undecided, totals.retried), (1, 1, 0));
+    }
 
     #[test]
     fn a_claim_needs_the_runs_of_the_rule_of_three_and_no_failure() {

@@ -6,6 +6,8 @@ use std::str::FromStr;
 use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
 
+use crate::program::paths::write_atomically;
+
 /// The part of a campaign that one machine runs. For example, shard `2/4` (`index` 2, `of` 4) has
 /// every fourth run, starting with the second. The split is deterministic, and no run is in two
 /// shards.
@@ -60,7 +62,7 @@ impl ShardManifest {
         let name = format!("{}{}-of-{}.json", Self::STEM, self.index, self.of);
         let path = out.join(name);
         let json = serde_json::to_vec_pretty(self)?;
-        std::fs::write(&path, json).with_context(|| format!("cannot write {}", path.display()))
+        write_atomically(&path, json).with_context(|| format!("cannot write {}", path.display()))
     }
 
     /// Whether the path has the file name of a manifest.

@@ -1,22 +1,22 @@
 //! Symptoms: what is the same about an anomaly each time its bug strikes.
 //!
 //! The name of an anomaly is often enough. But all failures of a user's model have one name, and so do
-//! all exits. These get a pattern of their message, in the syntax of `known-issues.yaml`.
+//! all exits. Their checkers return a [`SymptomDetail`], which becomes a pattern in the syntax of
+//! `known-issues.yaml`. Users commit these patterns, so their wording must never change.
 
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use tribunal_checkers::custom::{MODEL, RESOURCE};
 use tribunal_results::run::RunInfo;
-use tribunal_results::{Anomaly, RunVerdict, Signature};
+use tribunal_results::verdict::symptom::SymptomDetail;
+use tribunal_results::{Anomaly, RunVerdict, Signature, Verdict};
+use tribunal_targets::custom::command::groups::group_of;
+use wildmatch::WildMatch;
 
 use crate::program::secrets::mask_secrets;
 
 const NAMED_BY_USER: [&str; 2] = ["assertions", "custom-rules"];
-/// Separates the calls that a model rejects from its reason.
-const REJECTION: &str = "no order allows that: ";
-/// The start of a reason that Tribunal words, since the model only gave another result.
-const MISMATCH: &str = "the model ";
 const PATTERN_WORDS_MAX: usize = 12;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -27,29 +27,36 @@ pub(crate) struct Symptom {
 }
 
 impl Symptom {
-    fn of(checker: &str, anomaly: &Anomaly) -> Self {
-        let pattern = match checker {
-            MODEL | RESOURCE => model_pattern(&mask_secrets(&anomaly.sentence)),
-            "crash-log" => group_pattern(&anomaly.sentence),
-            _ => None,
-        };
+    pub(super) fn of(verdict: &Verdict, anomaly: &Anomaly) -> Self {
+        let (checker, name) = (verdict.checker.clone(), &anomaly.name);
+        let pattern = verdict.symptom_detail(anomaly).and_then(to_pattern);
         let anomaly = match (&anomaly.key, pattern) {
-            (Some(name), _) if NAMED_BY_USER.contains(&checker) => name.to_string(),
-            (_, Some(pattern)) => format!("{}[{pattern}]", anomaly.name),
-            _ => anomaly.name.clone(),
+            (Some(name), _) if NAMED_BY_USER.contains(&&*checker) => name.to_string(),
+            (_, Some(pattern)) => format!("{name}[{pattern}]"),
+            _ => name.clone(),
         };
-        Self {
-            checker: checker.to_owned(),
-            anomaly,
-        }
+        Self { checker, anomaly }
     }
 
     /// Each listed anomaly with its symptom, the headline first.
     pub(crate) fn list(verdict: &RunVerdict) -> impl Iterator<Item = (Self, &Anomaly)> {
         verdict.verdicts.iter().flat_map(|verdict| {
             let anomalies = verdict.anomalies.iter();
-            anomalies.map(|anomaly| (Self::of(&verdict.checker, anomaly), anomaly))
+            anomalies.map(|anomaly| (Self::of(verdict, anomaly), anomaly))
         })
+    }
+
+    /// Whether the text `stored` describes `anomaly`, whose symptom this is. Users may also write a pattern
+    /// of its message.
+    pub(super) fn matches(&self, stored: &str, anomaly: &Anomaly) -> bool {
+        let parts = stored
+            .strip_suffix(']')
+            .and_then(|text| text.split_once('['));
+        let is_in_message = |(name, pattern)| {
+            name == anomaly.name
+                && WildMatch::new(&format!("*{pattern}*")).matches(&anomaly.sentence)
+        };
+        stored == self.anomaly || stored == anomaly.name || parts.is_some_and(is_in_message)
     }
 
     /// Whether it breaks one of the user's own promises, which have no connection with each other.
@@ -90,55 +97,32 @@ pub(crate) fn has_model(checker: &str) -> bool {
     [MODEL, RESOURCE].contains(&checker)
 }
 
-/// `api.n* exited` for `api.n2 exited unexpectedly`; `None` for a node without a group.
-fn group_pattern(sentence: &str) -> Option<String> {
-    let mut words = sentence.split(' ');
-    let (group, _) = words.next()?.rsplit_once('.')?;
-    Some(format!("{group}.n* {}", words.next()?))
-}
-
-/// The model's reason, or else the operation whose result is wrong.
-fn model_pattern(sentence: &str) -> Option<String> {
-    let (calls, reason) = sentence.split_once(REJECTION)?;
-    Some(
-        match (reason.strip_prefix(MISMATCH), list_operations(calls).pop()) {
-            (Some(rest), Some(name)) => format!("{name}(*{MISMATCH}{}", rest.split(' ').next()?),
-            (_, name) if !without_values(reason).contains(char::is_alphabetic) => {
-                format!("{}(", name?)
+/// `None` for a node without a group.
+fn to_pattern(detail: SymptomDetail) -> Option<String> {
+    Some(match detail {
+        SymptomDetail::Exit { node } => format!("{}.n* exited", group_of(&node)?),
+        SymptomDetail::LoggedCrash { node } => format!("{}.n* logged", group_of(&node)?),
+        SymptomDetail::Mismatch { operation, .. } => format!("{operation}(*the model expects"),
+        SymptomDetail::Rejection { operation, reason } => {
+            let words = without_values(&mask_secrets(&reason));
+            match words.contains(char::is_alphabetic) {
+                true => words,
+                false => format!("{operation}("),
             }
-            _ => without_values(reason),
-        },
-    )
+        }
+    })
 }
 
 /// The operations of an anomaly in which a model expects another result; none for other anomalies.
-pub(super) fn mismatched_operations(sentence: &str) -> BTreeSet<String> {
-    let parts = sentence
-        .split_once(REJECTION)
-        .filter(|(_, reason)| reason.starts_with(MISMATCH));
-    parts
-        .into_iter()
-        .flat_map(|(calls, _)| list_operations(calls))
-        .map(str::to_owned)
-        .collect()
-}
-
-/// The names before the parentheses that are not within an argument or a result.
-fn list_operations(calls: &str) -> Vec<&str> {
-    let (mut names, mut depth, mut is_quoted) = (Vec::new(), 0_usize, false);
-    for (index, character) in calls.char_indices() {
-        match character {
-            '"' => is_quoted ^= true,
-            '(' if !is_quoted => {
-                let word = calls[..index].rsplit(' ').next();
-                names.extend(word.filter(|word| depth == 0 && !word.is_empty()));
-                depth += 1;
-            }
-            ')' if !is_quoted => depth = depth.saturating_sub(1),
-            _ => {}
-        }
+pub(super) fn mismatched_operations(run: &RunVerdict, anomaly: &Anomaly) -> BTreeSet<String> {
+    match run
+        .verdicts
+        .iter()
+        .find_map(|it| it.symptom_detail(anomaly))
+    {
+        Some(SymptomDetail::Mismatch { operations, .. }) => operations,
+        _ => BTreeSet::new(),
     }
-    names
 }
 
 /// Replaces all but plain words by wildcards, and drops everything from the first collection on.
@@ -161,38 +145,54 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pattern_omits_values_and_matches_its_sentence() {
-        for (calls, reason, expected) in [
-            ("put(k=1) succeeded", "3 != 4", "put("),
+    fn committed_patterns_match_their_details_whatever_the_message_says() {
+        let rejection = |reason: &str| SymptomDetail::Rejection {
+            operation: "put".into(),
+            reason: reason.into(),
+        };
+        let mismatch = SymptomDetail::Mismatch {
+            operation: "get".into(),
+            operations: BTreeSet::new(),
+        };
+        for (detail, stored) in [
+            (rejection("3 != 4"), "a[put(]"),
+            (rejection("seat s7 is paid"), "a[seat * is paid]"),
             (
-                "pay(s7) and cancel(s7) both succeeded",
-                "seat s7 is paid",
-                "seat * is paid",
+                rejection("etag 'a' 17 is not in [a, b]"),
+                "a[etag * is not in]",
+            ),
+            (mismatch, "a[get(*the model expects]"),
+            (
+                SymptomDetail::Exit {
+                    node: "api.n2".into(),
+                },
+                "a[api.n* exited]",
             ),
             (
-                "put(k=1) succeeded",
-                "etag 'a' 17 is not in [a, b]",
-                "etag * is not in",
+                SymptomDetail::LoggedCrash {
+                    node: "api.n2".into(),
+                },
+                "a[api.n* logged]",
             ),
-            (
-                "put(k=f(1)) succeeded and get(k=1) returned \"x(\"",
-                "the model expects null",
-                "get(*the model expects",
-            ),
-            (
-                "stock() returned 4 after 5 calls of order",
-                "the model expects 2",
-                "stock(*the model expects",
-            ),
+            (SymptomDetail::Exit { node: "n2".into() }, "a"),
         ] {
-            let sentence = format!("{calls}, and {REJECTION}{reason}");
-            assert_eq!(model_pattern(&sentence).unwrap(), expected);
-            assert!(wildmatch::WildMatch::new(&format!("*{expected}*")).matches(&sentence));
+            let anomaly = Anomaly {
+                name: "a".into(),
+                sentence: "reworded".into(),
+                ..Anomaly::default()
+            };
+            let verdict =
+                Verdict::with_symptoms("checker", vec![(anomaly.clone(), Some(detail))], 1);
+            let symptom = Symptom::of(&verdict, &anomaly);
+            assert_eq!(symptom.anomaly, stored);
+            for (text, expected) in [
+                (stored, true),
+                ("a", true),
+                ("a[re*ed]", true),
+                ("a[other]", false),
+            ] {
+                assert_eq!(symptom.matches(text, &anomaly), expected, "{text}");
+            }
         }
-        assert_eq!(
-            group_pattern("api.n2 exited at 1.5 s").unwrap(),
-            "api.n* exited"
-        );
-        assert_eq!(group_pattern("n2 exited at 1.5 s"), None);
     }
 }

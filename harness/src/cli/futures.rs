@@ -1,57 +1,49 @@
 //! `tribunal replay --when`: finds when a failure became inevitable.
 
-use std::path::Path;
-
 use anyhow::Context as _;
 use tribunal_results::report::futures::{FutureShare, NOWHERE, decisive};
 use tribunal_results::report::text::{counted, instant, percent};
 use tribunal_results::{Anomaly, FaultPhase, History, Nanos};
 
-use super::{CliError, CliResult, exit, output, stop};
+use super::trials::EngineSettings;
+use super::{CliError, CliResult, exit, output};
+use crate::campaign::engine::TrialEngine;
 use crate::campaign::futures::FutureSearch;
 use crate::campaign::replay::ReplayCase;
-use crate::program::clock::RunClock;
 use crate::record::{self, FUTURES_FILE};
 
 /// Maximum number of events that are listed for the interval in which the failure became inevitable.
 const EVENTS_MAX: usize = 20;
 
 /// Forks the run at several instants, and prints the instant from which most forks fail.
-pub(super) fn find_decisive_instant(case: &ReplayCase, jobs: usize, out: &Path) -> CliResult {
+pub(super) fn find_decisive_instant(case: &ReplayCase, settings: EngineSettings<'_>) -> CliResult {
     if case.plan.deterministic.is_none() {
         return Err(usage!(
             "only deterministic runs can be forked; repeat this run with `tribunal run {} --deterministic`",
             case.dir.path().join("plan.yaml").display()
         ));
     }
-    let anomaly = case.first_anomaly()?;
-    let anomaly = anomaly
+    let anomaly = case
+        .first_anomaly()
         .context("this run did not fail")
         .map_err(CliError::usage)?;
     let history = record::history(&case.dir.history())?.history;
     let load_start = history.calls().first().map_or(0, |call| call.invoked.time);
-    let folder = tempfile::Builder::new().prefix("futures-").tempdir_in(out);
-    let folder = folder.context("cannot create a temporary directory")?;
     let search = FutureSearch {
         case,
         failed_at: anomaly.span.1,
-        folder: folder.path().to_owned(),
-        jobs,
-        clock: RunClock::start(),
     };
     say!(
         "forks of this run that fail with {}, by fork time:",
         case.sought
     );
-    let mut shares = None;
-    let interrupted = stop::block_on_with_stop("cancelling the forked runs", async |stop| {
-        shares = Some(
-            search
-                .narrow(load_start, stop, print_fork_failure_rate)
-                .await,
-        );
-    })?;
-    let shares = shares.context("no fork was started")??;
+    let narrow = async |engine: TrialEngine<'_>| {
+        search
+            .narrow(load_start, engine, print_fork_failure_rate)
+            .await
+    };
+    let (shares, interrupted) = settings.run(narrow)?;
+    let shares = shares?;
     // `shares` always has an entry for the original failure, so a single entry means that no fork
     // completed.
     if shares.len() < 2 {
@@ -65,7 +57,7 @@ pub(super) fn find_decisive_instant(case: &ReplayCase, jobs: usize, out: &Path) 
         .with_context(|| format!("cannot write {}", file.display()))?;
     let (info, verdict) = record::read(&case.dir)?;
     record::write_all(&case.dir, &info, &verdict, &case.plan)?;
-    print_decisive_interval(&shares, &history, &anomaly);
+    print_decisive_interval(&shares, &history, anomaly);
     say!(
         "{}the report plots the failure rate by fork time: {}{:#}",
         output::FAINT,

@@ -24,8 +24,8 @@ Examples:
   tribunal report merge shard-1 shard-2 shard-3 --junit junit.xml --summary summary.md
   tribunal report merge results/runs --claim 1%
 
-Nothing is run or checked again. The exit code covers all runs. If a shard is missing or
-incomplete, it is 3, unless a run has a more severe result.")]
+Nothing is run or checked again. The exit code covers all runs. If a shard is missing,
+incomplete or unreadable, it is 3, unless a run has a more severe result.")]
 pub(super) struct MergeArgs {
     /// Directories that contain runs (up to six levels deep)
     #[arg(required = true, value_name = "DIR")]
@@ -61,11 +61,11 @@ const SHARDS: &str = "shards";
 
 pub(super) fn merge_results(args: &MergeArgs) -> CliResult {
     let issues = args.known.load_issues()?;
-    let recorded = recorded::find(&args.folders).map_err(CliError::usage)?;
-    let searches = SearchShard::find(&args.folders).map_err(CliError::usage)?;
+    let mut recorded = recorded::find_readable(&args.folders).map_err(CliError::usage)?;
+    let searches = SearchShard::find(&args.folders, &mut recorded).map_err(CliError::usage)?;
     let search = total_of_searches(&searches, &recorded.runs);
     let runs = runs_that_count(recorded.runs, &search);
-    if runs.is_empty() && searches.is_empty() {
+    if runs.is_empty() && searches.is_empty() && recorded.unreadable.is_empty() {
         note!("there are no runs in these directories");
         return Ok(exit::INSUFFICIENT);
     }
@@ -89,6 +89,12 @@ pub(super) fn merge_results(args: &MergeArgs) -> CliResult {
     super::search::print_problems(&search);
     let mut shards = search_results(&searches);
     shards.extend(missing_shards(&recorded.parts));
+    shards.extend(
+        recorded
+            .unreadable
+            .into_iter()
+            .map(|text| incomplete_result("", text)),
+    );
     let mut gaps = Vec::new();
     let classes = known::effective_classes(verdicts.iter().chain(shards.iter().map(|it| &it.1)));
     for (info, verdict) in shards.iter().filter(|it| it.1.class != ResultClass::Pass) {
@@ -137,7 +143,7 @@ fn total_of_searches(shards: &[SearchShard], runs: &[RecordedRun]) -> SearchSumm
             .map(|run| &run.dir)
             .filter(|dir| dir.path().file_name() == path.file_name());
         if let Some(dir) = copies.max_by_key(|dir| dir.report().exists()) {
-            dir.path().clone_into(path);
+            output::relative_to_cwd(dir.path()).clone_into(path);
         }
     }
     total
@@ -259,19 +265,20 @@ fn search_results(shards: &[SearchShard]) -> Vec<ShardResult> {
     results
 }
 
-/// A missing shard could hide a violation, so its result is insufficient.
+/// What is missing could hide a violation, so its result is insufficient.
+fn incomplete_result(suite: &str, text: String) -> ShardResult {
+    let gaps = vec![Gap::new(GapKind::InsufficientEvidence, &text).required()];
+    shard_result(
+        "incomplete".into(),
+        suite,
+        (classify([], &gaps).0, text),
+        gaps,
+    )
+}
+
 fn missing_shards(manifests: &[ShardManifest]) -> Vec<ShardResult> {
     let suite = manifests.first().map_or("", |it| &it.suite);
-    let result = |text| {
-        let text = format!("{text} ({suite})");
-        let gaps = vec![Gap::new(GapKind::InsufficientEvidence, &text).required()];
-        shard_result(
-            "incomplete".into(),
-            suite,
-            (classify([], &gaps).0, text),
-            gaps,
-        )
-    };
+    let result = |text| incomplete_result(suite, format!("{text} ({suite})"));
     ShardManifest::missing(manifests)
         .into_iter()
         .map(result)

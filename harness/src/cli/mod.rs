@@ -45,6 +45,7 @@ mod serve;
 mod shrink;
 mod stop;
 mod triage;
+mod trials;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::ExitCode;

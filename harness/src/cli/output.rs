@@ -15,6 +15,7 @@ use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::{Anomaly, ResultClass, RunVerdict, Signature, Validity, Verdict, report};
 
 use crate::campaign::symptom::list_model_signatures;
+pub(super) use crate::program::paths::relative_to_cwd;
 use crate::program::terminal;
 use crate::record;
 use crate::run::RunOutcome;
@@ -57,15 +58,6 @@ pub(super) fn pad_to_column(name: &str, width: usize) -> String {
         true => format!("{name:<width$} "),
         false => format!("{name}  "),
     }
-}
-
-/// Makes a path relative to the current directory, if it lies below it.
-pub(super) fn relative_to_cwd(path: &Path) -> &Path {
-    let here = std::env::current_dir().ok();
-    let below = here.and_then(|here| path.strip_prefix(here).ok());
-    // The current directory itself would become an empty path.
-    let below = below.filter(|below| !below.as_os_str().is_empty());
-    below.unwrap_or(path)
 }
 
 pub(super) fn print_field(name: &str, value: impl Display) {

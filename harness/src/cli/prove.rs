@@ -9,9 +9,9 @@ use tribunal_results::options::HumanDuration;
 use tribunal_results::statistics::proof::ProofReport;
 use tribunal_results::{ResultClass, report};
 
-use super::{
-    CliResult, OutputArgs, exit, exit_code_after_writing, output, replay, run, select, stop,
-};
+use super::trials::EngineSettings;
+use super::{CliResult, OutputArgs, exit, exit_code_after_writing, output, run, select};
+use crate::campaign::engine::{Jobs, processor_count};
 use crate::campaign::prove::{ProofOutcome, ProveOptions, has_something_to_find, prove};
 
 /// Width of the first column.
@@ -104,9 +104,7 @@ pub(super) fn run_prove(args: &ProveArgs) -> CliResult {
         seeds: args.seeds,
         until_found: args.until_found,
         controls: !args.bugs_only,
-        jobs: replay::job_count(args.jobs),
         within: args.within.0,
-        out: args.out.out.clone(),
     };
     let mut proof = ProofReport {
         version: crate::run::version(),
@@ -125,7 +123,7 @@ pub(super) fn run_prove(args: &ProveArgs) -> CliResult {
         detections: Vec::new(),
         controls: Vec::new(),
     };
-    let interrupted = run_trials(&options, &mut proof)?;
+    let interrupted = run_trials(args, &options, &mut proof)?;
     say!("{}", report::proof::headline(&proof));
     let written = write_reports(args, &proof);
     // A missed bug or a false alarm determines the exit code, even if the command was interrupted
@@ -140,7 +138,11 @@ pub(super) fn run_prove(args: &ProveArgs) -> CliResult {
 }
 
 /// Runs all trials, and prints each row when it is known. Returns whether it was interrupted.
-fn run_trials(options: &ProveOptions, proof: &mut ProofReport) -> anyhow::Result<bool> {
+fn run_trials(
+    args: &ProveArgs,
+    options: &ProveOptions,
+    proof: &mut ProofReport,
+) -> anyhow::Result<bool> {
     let clock = crate::program::clock::RunClock::start();
     let faint = output::FAINT;
     say!(
@@ -152,9 +154,9 @@ fn run_trials(options: &ProveOptions, proof: &mut ProofReport) -> anyhow::Result
         "slowest",
         "ops",
     );
-    let stop_message = "cancelling the current trials (press Ctrl-C again to quit at once)";
-    let interrupted = stop::block_on_with_stop(stop_message, async |stop| {
-        prove(options, stop, |outcome, done, total| {
+    let settings = EngineSettings::new(&args.out.out, Jobs::fixed(args.jobs, processor_count()));
+    let ((), interrupted) = settings.run(async |engine| {
+        prove(options, engine, |outcome, done, total| {
             print_row(proof, &outcome, done, total);
             match outcome {
                 ProofOutcome::Detection(detection) => proof.detections.push(detection),

@@ -1,24 +1,19 @@
-//! Saves failures and tries them again, for `run`, `search`, `shrink` and `replay`.
+//! Loads saved failures, and prints what becomes of them, for `run`, `search`, `shrink` and `replay`.
 
-use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
-use anyhow::{Context as _, anyhow, bail, ensure};
+use anyhow::anyhow;
 use tribunal_results::report::text::{counted, visible};
 use tribunal_results::run::RunDir;
 
-use super::{CliError, output, select};
+use super::{CliError, output, quoted, select};
+use crate::campaign::engine::TrialEngine;
 use crate::campaign::fix_verdict::{FixStatus, FixVerdict};
-use crate::campaign::problem::Problem;
 use crate::campaign::regression::{
-    FailureStore, SavedFailure, TRIALS_MAX, TrialPool, verify_fix, write_source,
+    FailureStore, Measurement, SavedFailure, verify_fix, write_source,
 };
-use crate::campaign::replay::ReplayCase;
-use crate::program::clock::RunClock;
-use crate::suite::known::KnownIssue;
 use crate::suite::plan::Plan;
-use crate::suite::{PlanOrigin, SuiteError};
+use crate::suite::{self, PlanOrigin, SuiteError};
 
 /// A saved failure with the plan of its trials; `None` if the suite no longer has its run.
 pub(super) type Regression = (PathBuf, SavedFailure, Option<Plan>);
@@ -30,10 +25,19 @@ pub(super) fn to_usage_error(error: anyhow::Error) -> CliError {
         .map_or_else(CliError::usage, CliError::from)
 }
 
-/// Trials mostly wait. More than a few at once would exceed the number that is needed.
-pub(super) fn trial_jobs(given: Option<NonZeroUsize>) -> usize {
-    let processors = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
-    given.map_or(2 * processors.min(4), NonZeroUsize::get)
+/// Applies a failure's scenario to the suite's plan, and validates the result like a suite.
+pub(super) fn prepare_regression(
+    (file, failure): (PathBuf, SavedFailure),
+    current: Option<(&Plan, &PlanOrigin)>,
+) -> Result<Regression, CliError> {
+    let plan = current.map(|(plan, origin)| failure.to_plan(plan, origin));
+    if let Some(plan) = &plan {
+        let name = format!("{}, applied to its suite", file.display());
+        suite::check_plan(name, plan).map_err(to_usage_error)?;
+        let faults = tribunal_nemesis::schedule::check(&plan.nemesis);
+        faults.map_err(|it| usage!("{}: `{}` {}", file.display(), it.path, it.message))?;
+    }
+    Ok((file, failure, plan))
 }
 
 /// Loads the suite's plan that has this name, or had it.
@@ -81,8 +85,7 @@ pub(super) fn load_regressions(
                 continue;
             }
         }
-        let plan = current.map(|(plan, origin)| failure.to_plan(plan, origin));
-        regressions.push((file, failure, plan));
+        regressions.push(prepare_regression((file, failure), current.copied())?);
     }
     Ok(regressions)
 }
@@ -91,24 +94,14 @@ pub(super) fn load_regressions(
 /// trial that fails is printed like any run.
 pub(super) async fn verify_all(
     (suite, regressions): (&str, Vec<Regression>),
-    (pool, known): (TrialPool<'_>, &[KnownIssue]),
+    engine: TrialEngine<'_>,
     is_json: bool,
 ) -> Vec<FixVerdict> {
-    let (mut verdicts, faint) = (Vec::new(), output::FAINT);
+    let mut verdicts = Vec::new();
     for (file, failure, plan) in regressions {
-        note!("{faint}trying {}{faint:#}", file.display());
+        engine.report_step(format!("trying {}", file.display()));
         let (verdict, failed) = match plan {
-            Some(plan) => {
-                // The system may not allow more copies of itself than it had then.
-                let pool = TrialPool {
-                    jobs: failure.measured.jobs.clamp(1, pool.jobs),
-                    ..pool
-                };
-                verify_fix((&file, &failure), plan, (pool, known), |line| {
-                    note!("  {faint}{}{faint:#}", visible(&line))
-                })
-                .await
-            }
+            Some(plan) => verify_fix((&file, &failure), plan, engine).await,
             None => {
                 let explanation = format!(
                     "the suite has no run {:?}; correct `run` in the file, or delete it",
@@ -163,60 +156,20 @@ fn format_verdict(verdict: &FixVerdict) -> String {
     lines.join("\n")
 }
 
-/// Saves the `shrunk` plan, or else the `recorded` one, if it fails often enough. Prints the result.
-pub(super) async fn save_failure(
-    (store, problem): (&FailureStore, &Problem),
-    (shrunk, case): (Option<&Plan>, &ReplayCase),
-    trials: (TrialPool<'_>, Duration),
-) -> Option<PathBuf> {
-    // A run that failed before its first fault does not need the random faults of its plan.
-    let without_faults = case.executed.is_empty().then(|| case.again());
-    let plans = (shrunk.or(without_faults.as_ref()), &case.plan);
-    let saved = measure_and_save((store, problem), plans, trials).await;
-    saved
-        .inspect_err(|error| note!("the failure was not saved: {error:#}"))
-        .ok()
-}
-
-async fn measure_and_save(
-    (store, problem): (&FailureStore, &Problem),
-    (shrunk, recorded): (Option<&Plan>, &Plan),
-    (pool, limit): (TrialPool<'_>, Duration),
-) -> anyhow::Result<PathBuf> {
-    let current = load_current_plan(&store.suite, &recorded.name)
-        .ok()
-        .flatten();
-    let (current, origin) = current
-        .with_context(|| format!("cannot load the run {} of {}", recorded.name, store.suite))?;
-    let (clock, mut rate) = (RunClock::start(), String::new());
-    for plan in shrunk.into_iter().chain([recorded]) {
-        let (mut failure, faint) = (SavedFailure::new(problem, plan, recorded), output::FAINT);
-        let (plan, left) = (
-            failure.to_plan(&current, &origin),
-            limit.saturating_sub(Duration::from_nanos(clock.now())),
+pub(super) fn print_saved(file: &Path, measured: &Measurement, run: &Path) {
+    let rate = format!(
+        "{} of {}",
+        measured.failures,
+        counted(measured.trials, "trial")
+    );
+    say!("saved {}", output::relative_to_cwd(file).display());
+    if measured.can_prove_fix() {
+        return say!(
+            "  commit it: it failed in {rate}, and a fix must pass {}",
+            measured.trials_needed()
         );
-        if left.is_zero() && !rate.is_empty() {
-            break;
-        }
-        say!("{faint}measuring the failure rate{faint:#}");
-        pool.measure(&mut failure, &plan, left).await;
-        ensure!(!*pool.stop.borrow(), "its measurement was interrupted");
-        rate = format!(
-            "{} of {}",
-            failure.measured.failures,
-            counted(failure.measured.trials, "trial")
-        );
-        if let needed @ ..=TRIALS_MAX = failure.measured.trials_needed() {
-            let file = store.save(&failure)?;
-            let file: &Path = output::relative_to_cwd(&file);
-            say!(
-                "saved {}\n  commit it: it failed in {rate}, and a fix must pass {needed}",
-                file.display()
-            );
-            return Ok(file.to_owned());
-        }
     }
-    bail!(
-        "it recurred in {rate}, which does not suffice to verify a fix; give `tribunal shrink` more time, or another run"
-    )
+    let run = quoted(&output::relative_to_cwd(run).display().to_string());
+    say!("  it failed in {rate}, so it can show the bug, but cannot prove a fix yet");
+    output::print_field("improve", format!("tribunal shrink {run}"));
 }

@@ -14,16 +14,18 @@ use terminal_size::{Height, Width, terminal_size};
 use tribunal_results::options::HumanDuration;
 use tribunal_results::report::text::{clip, count, counted, instant, visible};
 use tribunal_results::run::RunDir;
-use tribunal_results::statistics::proof::MeasuredRate;
 use tribunal_results::verdict::gap::{Gap, GapKind, classify};
-use tribunal_results::verdict::gap_tally::GapTally;
 use tribunal_results::{Nanos, ResultClass};
 
 use super::check::read_recorded_plan;
+use super::trials::EngineSettings;
 use super::{CliError, CliResult, exit, futures, output, regression, run, stop};
-use crate::campaign::regression::{FailureStore, TrialPool, is_failure_file, read_source};
-use crate::campaign::replay::{ReplayBatch, ReplayCase, ReplayOutcome, ReplayTrial};
-use crate::campaign::shrink;
+use crate::campaign::engine::{
+    Jobs, TrialOutcome, TrialResult, TrialTally, processor_count, write_plan,
+};
+use crate::campaign::regression::{FailureStore, is_failure_file, read_source};
+use crate::campaign::replay::ReplayCase;
+use crate::campaign::shrink::format_rate;
 use crate::program::clock::nanos;
 use crate::run::deterministic::{
     DeterministicReplay, HistoryComparison, InspectionSession, collect_shell_tools,
@@ -102,72 +104,6 @@ pub(super) struct ReplayArgs {
     out: Option<PathBuf>,
 }
 
-#[derive(Default)]
-struct ReplayTotals {
-    same: u64,
-    other: u64,
-    nothing: u64,
-    /// The trials without an anomaly that may not have repeated all faults.
-    incomplete: u64,
-    /// The trials that neither passed nor had an anomaly.
-    broken: u64,
-    gaps: GapTally,
-}
-
-/// The claim of a trial that had no anomaly, but also no pass.
-fn undecided_claim(trial: &ReplayTrial) -> Option<&str> {
-    let verdict = trial.verdict.as_ref()?;
-    matches!(
-        verdict.class,
-        ResultClass::Inconclusive | ResultClass::Insufficient
-    )
-    .then_some(&verdict.claim)
-}
-
-impl ReplayTotals {
-    fn count_trial(&mut self, trial: &ReplayTrial) {
-        let count = match trial.shown {
-            ReplayOutcome::Same(..) => &mut self.same,
-            ReplayOutcome::Other(_) => &mut self.other,
-            ReplayOutcome::Nothing if undecided_claim(trial).is_none() => &mut self.nothing,
-            ReplayOutcome::Nothing | ReplayOutcome::Broken(_) => &mut self.broken,
-        };
-        *count += 1;
-        if let Some(verdict) = &trial.verdict {
-            self.gaps.add_run(verdict);
-        } else if let ReplayOutcome::Broken(reason) = &trial.shown {
-            self.gaps.add_missing_verdict(reason, false);
-        }
-    }
-
-    fn open_gaps(&self, plan: &str) -> Vec<Gap> {
-        let mut gaps = self.gaps.open_gaps(plan, &[]);
-        // A replay repeats the recorded points, and seeks no others.
-        gaps.retain(|gap| gap.kind != GapKind::UncoveredPoints);
-        if self.rate().trials == 0 && !gaps.iter().any(|gap| gap.is_required) {
-            gaps.push(Gap::new(GapKind::InsufficientEvidence, "no trial passed").required());
-        }
-        if self.incomplete > 0 {
-            let text = format!(
-                "{} of the trials passed without repeating every fault",
-                self.incomplete
-            );
-            let remedy = "lower --jobs; if the system has changed, replay the failure that `shrink` has saved";
-            gaps.push(
-                Gap::new(GapKind::UnusedFault, text)
-                    .with_remedy(remedy)
-                    .required_if(self.incomplete == self.nothing),
-            );
-        }
-        gaps
-    }
-
-    /// The fraction of trials that reproduced the anomaly. Trials without a verdict do not count.
-    fn rate(&self) -> MeasuredRate {
-        MeasuredRate::of(self.same, self.same + self.other + self.nothing)
-    }
-}
-
 /// Decides whether the bug of a saved failure is fixed. Known issues excuse nothing here.
 fn verify_saved_failure(args: &ReplayArgs) -> CliResult {
     if args.times.or(args.until_fail).is_some() || args.until.is_some() || args.when {
@@ -176,27 +112,19 @@ fn verify_saved_failure(args: &ReplayArgs) -> CliResult {
         ));
     }
     let (suite, failure) = FailureStore::open(&args.run).map_err(regression::to_usage_error)?;
-    let plan = regression::load_current_plan(&suite, &failure.run)?
-        .map(|(plan, origin)| failure.to_plan(&plan, &origin));
+    let current = regression::load_current_plan(&suite, &failure.run)?;
+    let current = current.as_ref().map(|(plan, origin)| (plan, origin));
+    let regressions = vec![regression::prepare_regression(
+        (args.run.clone(), failure),
+        current,
+    )?];
     let out = args
         .out
         .clone()
         .unwrap_or_else(super::run_args::default_out);
     run::ensure_writable(&out)?;
-    let mut verdicts = Vec::new();
-    let is_interrupted = stop::block_on_with_stop("cancelling the trials", async |stop| {
-        let pool = TrialPool {
-            jobs: regression::trial_jobs(args.jobs),
-            out: &out,
-            stop,
-        };
-        verdicts = regression::verify_all(
-            (&suite, vec![(args.run.clone(), failure, plan)]),
-            (pool, &[]),
-            false,
-        )
-        .await;
-    })?;
+    let (verdicts, is_interrupted) = EngineSettings::new(&out, Jobs::for_gates(args.jobs))
+        .run(async |engine| regression::verify_all((&suite, regressions), engine, false).await)?;
     let classes = verdicts.iter().map(|verdict| verdict.class());
     Ok(classify(
         classes.chain(is_interrupted.then_some(ResultClass::Interrupted)),
@@ -242,44 +170,28 @@ pub(super) fn run_replay(args: &ReplayArgs) -> CliResult {
     let inside = || case.dir.path().join(REPLAYS);
     let out = args.out.clone().unwrap_or_else(inside);
     run::ensure_writable(&out)?;
+    let settings = EngineSettings::new(&out, Jobs::fixed(args.jobs, processor_count()));
     if args.when {
-        return futures::find_decisive_instant(&case, job_count(args.jobs), &out);
+        return futures::find_decisive_instant(&case, settings);
     }
     let max_trials = args.until_fail.or(args.times);
     if case.plan.deterministic.is_some() && max_trials.is_none() {
         return replay_exactly(&case, &out);
     }
-    let plan = case.again();
-    let batch = ReplayBatch {
-        file: write_suite(&case.dir, &plan, &out)?,
-        out,
-        sought: case.sought.clone(),
-        jobs: job_count(args.jobs),
-        forget: false,
-    };
+    let file = write_suite(&case.dir, &case.again(), &out)?;
     print_replay_header(&case);
-    let max_trials = max_trials.unwrap_or(DEFAULT_TRIALS);
-    let mut totals = ReplayTotals::default();
-    let interrupted = stop::block_on_with_stop("cancelling the trials", async |stop| {
-        batch
-            .run_with_seeds(
-                ReplayCase::trial_seeds(&plan, max_trials),
-                stop,
-                |_, trial| {
-                    totals.count_trial(&trial);
-                    let doubt = describe_missed_faults(&case, &trial);
-                    totals.incomplete += u64::from(doubt.is_some());
-                    print_trial(&totals, &trial, doubt);
-                    args.until_fail.is_none() || totals.same == 0
-                },
-            )
-            .await;
-    })?;
-    print_summary(&case, &totals);
+    let trials = (
+        &*file,
+        max_trials.unwrap_or(DEFAULT_TRIALS),
+        args.until_fail.is_some(),
+    );
+    let (totals, interrupted) =
+        settings.run(async |engine| case.replay(trials, engine, print_trial).await)?;
+    print_summary(&case, &totals.tally);
     let mut gaps = totals.open_gaps(&case.info.plan);
     gaps.extend(find_suite_change(&case));
     output::print_gaps(&gaps);
-    let has_anomaly = totals.same + totals.other > 0;
+    let has_anomaly = totals.tally.found + totals.tally.other > 0;
     if interrupted && !has_anomaly {
         return Ok(exit::INTERRUPTED);
     }
@@ -299,7 +211,7 @@ fn write_suite(dir: &RunDir, plan: &Plan, out: &Path) -> Result<PathBuf, CliErro
             .permissions(Permissions::from_mode(0o666))
             .tempfile_in(folder)
             .with_context(|| format!("cannot write to {}", folder.display()))?;
-        shrink::write(file.path(), plan)?;
+        write_plan(file.path(), plan)?;
         Ok(file.into_temp_path())
     };
     // Replace the file atomically: the trials of another replay may be reading it.
@@ -325,12 +237,6 @@ pub(super) fn read_replay_case(path: &Path) -> Result<ReplayCase, CliError> {
     ReplayCase::read(dir, plan).map_err(CliError::usage)
 }
 
-/// The number of parallel trials, by default one for each processor.
-pub(super) fn job_count(given: Option<NonZeroUsize>) -> usize {
-    let processors = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
-    given.map_or(processors, NonZeroUsize::get)
-}
-
 fn print_replay_header(case: &ReplayCase) {
     let (faint, info) = (output::FAINT, &case.info);
     let bug = info.bug.as_ref();
@@ -347,73 +253,47 @@ fn print_replay_header(case: &ReplayCase) {
     );
 }
 
-/// A trial without an anomaly says little if it did not repeat all faults.
-fn describe_missed_faults(case: &ReplayCase, trial: &ReplayTrial) -> Option<String> {
-    if trial.shown != ReplayOutcome::Nothing || undecided_claim(trial).is_some() {
-        return None;
-    }
-    match case.count_missed_faults(trial.directory.as_deref()?) {
-        Ok(0) => None,
-        Ok(missed) => Some(format!(
-            "{missed} of the {} faults could not be repeated in full",
-            case.executed.len()
-        )),
-        Err(e) => Some(format!("its faults are unknown: {e:#}")),
-    }
-}
-
-fn print_trial(totals: &ReplayTotals, trial: &ReplayTrial, doubt: Option<String>) {
-    let (faint, number) = (output::FAINT, totals.rate().trials + totals.broken);
-    let (style, text) = match &trial.shown {
-        ReplayOutcome::Same(name, at) => {
-            (output::BAD, format!("{name} at {:.3} s", at.as_secs_f64()))
+fn print_trial(
+    number: u64,
+    (outcome, result): (&TrialOutcome, &TrialResult),
+    doubt: Option<String>,
+) {
+    let (style, text) = match (outcome, doubt) {
+        (TrialOutcome::Found(name, at), _) => (output::BAD, format!("{name} at {}", instant(*at))),
+        (TrialOutcome::Other(claim), _) => {
+            (output::UNSURE, format!("a different anomaly: {claim}"))
         }
-        ReplayOutcome::Other(name) => (output::UNSURE, format!("{name}, a different anomaly")),
-        ReplayOutcome::Nothing => match (undecided_claim(trial), doubt) {
-            (Some(claim), _) => (output::UNSURE, format!("undecided: {}", visible(claim))),
-            (_, Some(doubt)) => (output::UNSURE, format!("passed, but {doubt}")),
-            _ => (output::GOOD, "passed".into()),
-        },
-        ReplayOutcome::Broken(reason) => (output::UNSURE, format!("no verdict: {reason}")),
+        (TrialOutcome::Nothing, None) => (output::GOOD, "passed".into()),
+        (TrialOutcome::Nothing, Some(doubt)) => (output::UNSURE, format!("passed, but {doubt}")),
+        (TrialOutcome::Undecided(claim), _) => (output::UNSURE, format!("undecided: {claim}")),
+        (TrialOutcome::Broken(reason), _) => (output::UNSURE, format!("no verdict: {reason}")),
     };
-    let directory = trial.directory.as_ref();
-    let directory = directory
-        .map(|d| d.display().to_string())
-        .unwrap_or_default();
-    say!("{number:>4}  {style}{text}{style:#}  {faint}{directory}{faint:#}");
+    let (faint, directory) = (
+        output::FAINT,
+        result.as_ref().map_or(Path::new(""), |it| &it.directory),
+    );
+    say!(
+        "{number:>4}  {style}{}{style:#}  {faint}{}{faint:#}",
+        visible(&text),
+        directory.display()
+    );
 }
 
-fn print_summary(case: &ReplayCase, totals: &ReplayTotals) {
+fn print_summary(case: &ReplayCase, tally: &TrialTally) {
     say!(
         "{} occurred again in {}",
         case.sought,
-        format_rate(totals.rate())
+        format_rate(tally.rate())
     );
-    if totals.other > 0 {
+    if tally.other > 0 {
         say!(
             "  a different anomaly was found in {} of the trials",
-            totals.other
+            tally.other
         );
     }
-    if totals.broken > 0 {
-        say!("  not counted: {} without a verdict", totals.broken);
+    if tally.undecided > 0 {
+        say!("  not counted: {} without a verdict", tally.undecided);
     }
-}
-
-pub(super) fn format_rate(rate: MeasuredRate) -> String {
-    if rate.trials == 0 {
-        return "no trial".into();
-    }
-    let share = rate.hits as f64 / rate.trials.max(1) as f64;
-    let percent = |share: f64| format!("{:.0}", 100.0 * share);
-    format!(
-        "{} of {} trials ({} %, 95 % interval {}–{} %)",
-        rate.hits,
-        rate.trials,
-        percent(share),
-        percent(rate.low),
-        percent(rate.high)
-    )
 }
 
 /// Maximum length of a printed history line, in characters.
@@ -476,7 +356,7 @@ fn replay_exactly(case: &ReplayCase, out: &Path) -> CliResult {
 
 fn report_identical(case: &ReplayCase, events: u64) -> CliResult {
     say!("identical: {}", counted(events, "event"));
-    let Some(anomaly) = case.first_anomaly()? else {
+    let Some(anomaly) = case.first_anomaly() else {
         return Ok(exit::PASS);
     };
     let at = instant(anomaly.span.1);
@@ -510,7 +390,7 @@ impl StopInstant {
         match self {
             Self::Time(time) => Ok(nanos(time.0)),
             Self::Contradiction => {
-                let anomaly = case.first_anomaly()?;
+                let anomaly = case.first_anomaly();
                 let anomaly =
                     anomaly.context("this run has no anomaly; give --until a time instead")?;
                 Ok(anomaly.span.1)

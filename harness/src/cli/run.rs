@@ -14,10 +14,12 @@ use super::campaign::{self, SuiteOutcome};
 use super::known;
 use super::output::{self, Failures};
 use super::run_args::{RunArgs, RunOutputFormat, attach_round_limit};
+use super::trials::EngineSettings;
 use super::{CliError, CliResult, exit, github, profile, regression, select, stop};
 use crate::campaign::corpus::Corpus;
+use crate::campaign::engine::{Jobs, TrialEngine};
 use crate::campaign::fix_verdict::FixVerdict;
-use crate::campaign::regression::{FailureStore, TrialPool, is_failure_file, write_source};
+use crate::campaign::regression::{FailureStore, is_failure_file, write_source};
 use crate::campaign::shard::ShardManifest;
 use crate::judge::programs::probe_programs;
 use crate::run::status::StatusDisplay;
@@ -78,8 +80,10 @@ pub(super) fn run_suite(mut args: RunArgs) -> CliResult {
         }
         return Ok(code);
     }
-    let mut options = args.campaign_options(plans);
-    options.known = known::unexpired_issues(&known);
+    let (options, unexpired) = (
+        args.campaign_options(plans),
+        known::unexpired_issues(&known),
+    );
     if options.total() == Some(0) {
         return campaign::report_empty_shard(options.shard);
     }
@@ -90,7 +94,7 @@ pub(super) fn run_suite(mut args: RunArgs) -> CliResult {
         .iter()
         .try_for_each(|manifest| manifest.write(args.out_dir()))?;
     let mut runs = Vec::new();
-    let outcome = campaign::run_campaign(&args, &options, &mut runs)?;
+    let outcome = campaign::run_campaign(&args, (&options, &unexpired), &mut runs)?;
     report_suite_results(&args, (runs, &saved), outcome, manifest, &known)
 }
 
@@ -120,25 +124,19 @@ fn try_saved_failures(
         Some((plan, origins.get(&(plan.suite.clone(), plan.name.clone()))?))
     });
     let regressions = regression::load_regressions(store.as_ref(), &Vec::from_iter(selected))?;
-    let (mut verdicts, known) = (Vec::new(), known::unexpired_issues(known));
+    let known = &known::unexpired_issues(known);
     if regressions.is_empty() || args.dry_run {
-        return Ok((verdicts, false));
+        return Ok((Vec::new(), false));
     }
     ensure_writable(args.out_dir())?;
     if let Some(unfinished) = ShardManifest::begin(args.campaign.shard, &args.suite) {
         unfinished.write(args.out_dir())?;
     }
-    let stopped = stop::block_on_with_stop("cancelling the trials", async |stop| {
-        let pool = TrialPool {
-            jobs: regression::trial_jobs(args.campaign.jobs),
-            out: args.out_dir(),
-            stop,
-        };
-        verdicts =
-            regression::verify_all((&args.suite, regressions), (pool, &known), args.is_json())
-                .await;
-    })?;
-    Ok((verdicts, stopped))
+    let settings = EngineSettings::new(args.out_dir(), Jobs::for_gates(args.campaign.jobs));
+    Ok(settings.run(async |engine| {
+        let engine = TrialEngine { known, ..engine };
+        regression::verify_all((&args.suite, regressions), engine, args.is_json()).await
+    })?)
 }
 
 /// Prints the plans, their Compose projects, and each distinct reason why one cannot run on this machine.

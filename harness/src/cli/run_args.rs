@@ -237,7 +237,7 @@ pub(super) struct CampaignArgs {
     repeat: Option<NonZeroU64>,
     /// Repeat all runs, and start no new run after this time, such as 20m
     #[arg(long = "for", id = "for", value_name = "TIME", value_parser = HumanDuration::parse)]
-    lasts: Option<HumanDuration>,
+    pub(super) lasts: Option<HumanDuration>,
     /// Repeat all runs until one fails, at most N times, and cancel the others. Known issues do not
     /// end the search
     #[arg(long, value_name = "N", num_args = 0..=1, require_equals = true)]
@@ -322,16 +322,12 @@ impl CampaignArgs {
         CampaignOptions {
             plans,
             rounds: rounds.or((!endless).then_some(1)),
-            lasts: self.lasts.map(|time| time.0),
             until_fail: self.until_fail.is_some(),
             claim: self.claim,
-            jobs: self.jobs.map_or(1, NonZeroUsize::get),
             retries: self.retries.unwrap_or(0),
             same_seeds: run.seed.is_some(),
             shard: self.shard,
-            known: Vec::new(),
             arguments,
-            out: run.out_dir().to_owned(),
         }
     }
 }

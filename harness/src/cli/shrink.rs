@@ -6,31 +6,20 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::Args;
-use tokio::sync::watch;
 use tribunal_results::options::HumanDuration;
 use tribunal_results::report::text::counted;
 
-use super::{CliError, CliResult, OutputArgs, exit, output, regression, replay, run, stop};
-use crate::campaign::pool::RunOutput;
+use super::trials::EngineSettings;
+use super::{CliError, CliResult, OutputArgs, exit, output, regression, replay, run};
+use crate::campaign::engine::{Jobs, RunOutput};
 use crate::campaign::problem::Problem;
-use crate::campaign::regression::{FailureStore, TrialPool, read_source};
+use crate::campaign::regression::{FailureSaver, FailureStore, read_source, time_for_shrinking};
 use crate::campaign::replay::ReplayCase;
-use crate::campaign::shrink::{ShrinkOptions, ShrinkOutcome, minutes, shrink_and_save};
-use crate::program::clock::RunClock;
-use crate::suite;
-use crate::suite::plan::Plan;
+use crate::campaign::shrink::{
+    self, SNAPSHOT_FILE, ShrinkOptions, ShrinkOutcome, TIME_LIMIT, minutes,
+};
 
-/// The default name of the output file, in the run directory.
-const FILE: &str = "shrunk.yaml";
-/// Default numbers of trials per candidate, and for the final suite.
-const TRIALS: u64 = 5;
-const CONFIRM: u64 = 10;
-/// The default minimum fraction of trials that must show the anomaly.
-const AT_LEAST: f64 = 0.8;
-/// The share of the time limit that is left for measuring the rate of the saved failure.
-const MEASURING_SHARE: f64 = 0.3;
-const JOBS_PER_PROCESSOR: usize = 4;
-const WITHIN: Duration = Duration::from_secs(12 * 60);
+const DEFAULT: ShrinkOptions = ShrinkOptions::DEFAULT;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -58,65 +47,30 @@ pub(super) struct ShrinkArgs {
     /// Directory of saved failures [default: NAME.failures beside the suite NAME.yaml]
     #[arg(long, value_name = "DIR")]
     seed_corpus: Option<PathBuf>,
-    #[arg(skip)]
-    is_triage: bool,
     /// File for the snapshot [default: shrunk.yaml in the run directory]
     #[arg(long, value_name = "FILE")]
     to: Option<PathBuf>,
     /// Maximum number of trials for each candidate
-    #[arg(long, default_value_t = TRIALS, value_parser = clap::value_parser!(u64).range(1..=1000))]
+    #[arg(long, default_value_t = DEFAULT.trials, value_parser = clap::value_parser!(u64).range(1..=1000))]
     trials: u64,
     /// Number of trials to confirm the final suite
-    #[arg(long, default_value_t = CONFIRM, value_parser = clap::value_parser!(u64).range(1..=1000))]
+    #[arg(long, default_value_t = DEFAULT.confirm, value_parser = clap::value_parser!(u64).range(1..=1000))]
     confirm: u64,
     /// Minimum fraction of trials in which the anomaly must occur
-    #[arg(long, visible_alias = "min-rate", default_value_t = AT_LEAST)]
+    #[arg(long, visible_alias = "min-rate", default_value_t = DEFAULT.at_least)]
     at_least: f64,
     /// Overall time limit, including the confirmation of the final suite
-    #[arg(long, value_parser = HumanDuration::parse, default_value_t = HumanDuration(WITHIN))]
+    #[arg(long, value_parser = HumanDuration::parse, default_value_t = HumanDuration(TIME_LIMIT))]
     within: HumanDuration,
     /// Run the trials in the deterministic machine, where a seed that fails once always fails. This
     /// is implied if the run was deterministic
     #[arg(long)]
     deterministic: bool,
-    /// Number of parallel trials [default: four per processor, and fewer if nodes are starved]
+    /// Number of parallel trials [default: up to four per processor, while processors are idle]
     #[arg(long)]
     jobs: Option<NonZeroUsize>,
     #[command(flatten)]
     out: OutputArgs,
-}
-
-impl ShrinkArgs {
-    /// The defaults of the command line, with a time limit of at most `within`. For triage, a candidate
-    /// needs only one failure in two trials.
-    pub(super) fn for_search(
-        run: PathBuf,
-        out: OutputArgs,
-        (jobs, within): (Option<NonZeroUsize>, Duration),
-        is_triage: bool,
-    ) -> Self {
-        let (trials, confirm, at_least) = if is_triage {
-            (2, 0, 0.5)
-        } else {
-            (TRIALS, CONFIRM, AT_LEAST)
-        };
-        Self {
-            run,
-            seed_corpus: None,
-            is_triage,
-            to: None,
-            trials,
-            confirm,
-            at_least,
-            within: HumanDuration(within.min(WITHIN)),
-            deterministic: false,
-            // With little time, a few trials that finish are worth more than many that have begun.
-            jobs: jobs.or(std::thread::available_parallelism()
-                .ok()
-                .filter(|_| is_triage)),
-            out,
-        }
-    }
 }
 
 pub(super) fn run_shrink(args: &ShrinkArgs) -> CliResult {
@@ -129,62 +83,106 @@ pub(super) fn run_shrink(args: &ShrinkArgs) -> CliResult {
         return Ok(exit::INSUFFICIENT);
     }
     run::ensure_writable(&args.out.out)?;
+    let file = args
+        .to
+        .clone()
+        .unwrap_or_else(|| case.dir.path().join(SNAPSHOT_FILE));
+    // Check that the output file can be written before running the trials, which take minutes.
+    output::check_not_input(&file, &case.dir.plan())?;
+    check_writable(&file)?;
     let store = find_store(args, &case);
-    let (run, verdict) = crate::record::read(&case.dir)?;
-    let run = RunOutput {
-        run,
-        verdict,
-        directory: args.run.clone(),
+    let problem = choose_problem(&case, store.as_ref());
+    let current = store.as_ref().and_then(|store| {
+        case.seek(&problem.symptoms);
+        let current = regression::load_current_plan(&store.suite, &case.plan.name)
+            .ok()
+            .flatten();
+        if current.is_none() {
+            note!(
+                "the failure will not be saved: cannot load the run {} of {}",
+                case.plan.name,
+                store.suite
+            );
+        }
+        current
+    });
+    let (case, problem) = (&case, &problem);
+    let saver = store.as_ref().zip(current.as_ref());
+    let saver = saver.map(|(store, it)| FailureSaver {
+        store,
+        problem,
+        case,
+        current: (&it.0, &it.1),
+    });
+    let (trials, confirm, at_least) = (args.trials, args.confirm, args.at_least.clamp(0.0, 1.0));
+    let options = ShrinkOptions {
+        trials,
+        confirm,
+        at_least,
+        ..DEFAULT
     };
-    // Each call saves another of the run's problems.
+    let settings = EngineSettings {
+        on_stop: "keeping the best result so far",
+        ..EngineSettings::new(&args.out.out, shrink::default_jobs(args.jobs, case))
+    };
+    let (result, is_interrupted) = settings.run(async |engine| {
+        let whole = engine
+            .within(args.within.0)
+            .with_jobs(Jobs::for_gates(args.jobs));
+        // If this fails, so does the next write, which says why.
+        let _saved = saver.as_ref().map(|it| it.save_recorded(whole));
+        let limit = saver
+            .as_ref()
+            .map_or(args.within.0, |_| time_for_shrinking(args.within.0));
+        let shrunk = shrink::shrink(case, (options, file), engine.within(limit)).await;
+        shrunk.iter().for_each(|it| print_outcome(case, it));
+        if let Some(saver) = &saver {
+            // Even with hardly any time, one batch of trials starts.
+            let rest = engine
+                .within(whole.time_left().max(Duration::from_secs(1)))
+                .with_jobs(whole.jobs);
+            match saver.improve(shrunk.as_ref().ok(), rest).await {
+                Ok(measured) => regression::print_saved(&saver.file(), &measured, case.dir.path()),
+                Err(error) => note!("cannot save the failure: {error:#}"),
+            }
+        }
+        shrunk
+    })?;
+    result?;
+    Ok(if is_interrupted {
+        exit::INTERRUPTED
+    } else {
+        exit::PASS
+    })
+}
+
+/// Each call saves another of the run's problems.
+fn choose_problem(case: &ReplayCase, store: Option<&FailureStore>) -> Problem {
+    let (run, verdict, directory) = (
+        case.info.clone(),
+        case.verdict.clone(),
+        case.dir.path().into(),
+    );
+    let problems = Problem::of_run(
+        &RunOutput {
+            run,
+            verdict,
+            directory,
+        },
+        &case.executed,
+        |_, _| true,
+    );
     let saved = store
-        .as_ref()
         .and_then(|store| store.load().ok())
         .unwrap_or_default();
     let is_saved = |problem: &Problem| {
-        saved
-            .iter()
-            .any(|(_, it)| it.run == problem.plan && it.symptoms == problem.symptoms)
+        let mut gates = saved.iter().filter(|(_, it)| it.measured.can_prove_fix());
+        gates.any(|(_, it)| it.run == problem.plan && it.symptoms == problem.symptoms)
     };
-    let problems = Problem::of_run(&run, &case.executed, |_, _| true);
-    let problem = problems
+    problems
         .into_iter()
         .min_by_key(is_saved)
-        .unwrap_or_default();
-    if store.is_some() {
-        case.seek(&problem.symptoms);
-    }
-    let (clock, mut result) = (RunClock::start(), Ok(None));
-    let stop_message = "keeping the best result so far (press Ctrl-C again to quit at once)";
-    let interrupted = stop::block_on_with_stop(stop_message, async |stop| {
-        result = shrink_to_suite(args, &case, store.is_some(), stop).await;
-        let is_usage_error = result
-            .as_ref()
-            .is_err_and(|error| error.code == exit::USAGE);
-        if let Some(store) = store
-            .as_ref()
-            .filter(|_| !*stop.borrow() && !is_usage_error)
-        {
-            let pool = TrialPool {
-                jobs: regression::trial_jobs(args.jobs),
-                out: &args.out.out,
-                stop,
-            };
-            let left = args
-                .within
-                .0
-                .saturating_sub(Duration::from_nanos(clock.now()));
-            let plans = (result.iter().flatten().next(), &case);
-            regression::save_failure((store, &problem), plans, (pool, left)).await;
-        }
-    })?;
-    result.map(|_| {
-        if interrupted {
-            exit::INTERRUPTED
-        } else {
-            exit::PASS
-        }
-    })
+        .unwrap_or_default()
 }
 
 /// Where the failure is saved. An expected anomaly is none.
@@ -197,71 +195,6 @@ fn find_store(args: &ShrinkArgs, case: &ReplayCase) -> Option<FailureStore> {
         );
     }
     store.filter(|_| case.plan.expect.is_empty())
-}
-
-/// Shrinks the run, and writes the suite. Returns its plan, if that has shown the anomaly.
-pub(super) async fn shrink_to_suite(
-    args: &ShrinkArgs,
-    case: &ReplayCase,
-    will_be_measured: bool,
-    stop: &watch::Receiver<bool>,
-) -> Result<Option<Plan>, CliError> {
-    let file = args.to.clone();
-    let file = file.unwrap_or_else(|| case.dir.path().join(FILE));
-    // Check that the output file can be written before running the trials, which take minutes.
-    output::check_not_input(&file, &case.dir.plan())?;
-    check_writable(&file)?;
-    let options = ShrinkOptions {
-        trials: args.trials,
-        confirm: args.confirm,
-        at_least: args.at_least.clamp(0.0, 1.0),
-        within: args
-            .within
-            .0
-            .mul_f64(1.0 - f64::from(will_be_measured) * MEASURING_SHARE),
-        is_triage: args.is_triage,
-        jobs: args
-            .jobs
-            .map_or_else(|| default_jobs(case), NonZeroUsize::get),
-        out: args.out.out.clone(),
-    };
-    say!(
-        "{faint}shrinking {} for up to {}; Ctrl-C keeps the best suite so far{faint:#}",
-        case.dir.path().display(),
-        HumanDuration(Duration::from_secs(options.within.as_secs().max(1))),
-        faint = output::FAINT,
-    );
-    // If this fails, the final write reports why.
-    let save = |shrunk: &ShrinkOutcome| drop(write_suite(&file, case, shrunk));
-    let shrunk =
-        shrink_and_save(case, &options, stop.clone(), |line| say!("{line}"), &save).await?;
-    // An earlier result is worth more than a suite that has not shown the anomaly.
-    if shrunk.rate.hits == 0 && file.exists() {
-        let trials = counted(shrunk.trials, "trial");
-        say!(
-            "no suite was confirmed in {trials}; {} was not overwritten",
-            file.display()
-        );
-    } else {
-        write_suite(&file, case, &shrunk).map_err(CliError::usage)?;
-        print_outcome(case, &shrunk);
-        say!("{}", file.display());
-    }
-    Ok((shrunk.rate.hits > 0).then_some(shrunk.plan))
-}
-
-/// Trials mostly wait, so several can share a processor. That does not hold for an emulated machine,
-/// and containers and installed systems are often heavy.
-fn default_jobs(case: &ReplayCase) -> usize {
-    let target = case.plan.target.target.as_str();
-    let is_light = ["command", "embedded", "maelstrom"].contains(&target)
-        || tribunal_targets::reference::ALL
-            .iter()
-            .any(|it| it.name() == target);
-    match is_light && case.plan.deterministic.is_none() {
-        true => JOBS_PER_PROCESSOR * replay::job_count(None),
-        false => replay::job_count(None),
-    }
 }
 
 fn check_writable(file: &Path) -> Result<(), CliError> {
@@ -282,37 +215,11 @@ fn check_writable(file: &Path) -> Result<(), CliError> {
         .map_err(CliError::usage)
 }
 
-fn describe_rate(shrunk: &ShrinkOutcome) -> String {
-    match shrunk.plan.deterministic {
-        _ if shrunk.rate.trials == 0 => "the recorded run".into(),
-        Some(_) if shrunk.rate.hits > 0 => "every run with this seed in the same machine".into(),
-        _ => replay::format_rate(shrunk.rate),
-    }
-}
-
-fn write_suite(file: &Path, case: &ReplayCase, shrunk: &ShrinkOutcome) -> anyhow::Result<()> {
-    let (from, to) = (case.executed.len(), shrunk.plan.nemesis.schedule.len());
-    let (anomaly, rate) = (&case.sought, describe_rate(shrunk));
-    let whole = match shrunk.whole.trials {
-        0 => String::new(),
-        _ => format!(
-            "; with the recorded faults: {}",
-            replay::format_rate(shrunk.whole)
-        ),
+pub(super) fn print_outcome(case: &ReplayCase, shrunk: &ShrinkOutcome) {
+    let Some(file) = &shrunk.file else {
+        let trials = counted(shrunk.trials, "trial");
+        return say!("no suite was confirmed in {trials}; the earlier one was not overwritten");
     };
-    let yaml = suite::plan_to_yaml(&shrunk.plan).context("cannot write the plan as YAML")?;
-    let text = format!(
-        "# Made from {} by `tribunal shrink`: {from} faults → {to}, {} → {}.\n\
-         # Shows {anomaly} in {rate}{whole}.\n\
-         # This is a snapshot. To test a fix, use the failure that is saved beside the suite.\n{yaml}",
-        case.dir.path().display(),
-        case.plan.time,
-        shrunk.plan.time,
-    );
-    output::write_file(file, &text)
-}
-
-fn print_outcome(case: &ReplayCase, shrunk: &ShrinkOutcome) {
     say!(
         "shrunk from {} to {} after {} in {}",
         counted(case.executed.len() as u64, "fault"),
@@ -320,7 +227,7 @@ fn print_outcome(case: &ReplayCase, shrunk: &ShrinkOutcome) {
         counted(shrunk.trials, "trial"),
         minutes(shrunk.took)
     );
-    say!("{} occurred in {}", case.sought, describe_rate(shrunk));
+    say!("{} occurred in {}", case.sought, shrunk.describe_rate());
     if shrunk.rate.hits == 0 && shrunk.rate.trials > 0 {
         say!("no suite reproduced the anomaly often enough, not even the recorded one");
     }
@@ -329,4 +236,5 @@ fn print_outcome(case: &ReplayCase, shrunk: &ShrinkOutcome) {
             "not every reduction was tried; `tribunal shrink` with a longer --within may give a smaller suite"
         );
     }
+    say!("{}", file.display());
 }

@@ -9,7 +9,7 @@
 //! | `name_service` | restricts a static binary to built-in name lookups |
 //! | `pages` | enables huge pages for the heap |
 //! | `scratch` | temporary directories outside of runs |
-//! | `paths` | relative paths |
+//! | `paths` | relative paths, and atomic writes |
 //! | `secrets` | keeps credentials out of files and output |
 //! | `child` | kills a child process when this one ends |
 //! | `seccomp` | intercepts system calls of other processes with seccomp |

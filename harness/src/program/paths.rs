@@ -1,6 +1,8 @@
-//! Paths that stay valid when a directory tree is moved.
+//! Paths that stay valid when a directory tree is moved, and files that are never half written.
 
-use std::io;
+use std::fs::Permissions;
+use std::io::{self, Write as _};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 /// Resolves the links in the directory of an existing file, but not the file itself.
@@ -20,4 +22,22 @@ pub(crate) fn relative_path(folder: &Path, file: &Path) -> io::Result<PathBuf> {
     };
     path.extend(file.iter().skip(common));
     Ok(path)
+}
+
+/// Makes a path relative to the current directory, if it lies below it.
+pub(crate) fn relative_to_cwd(path: &Path) -> &Path {
+    let here = std::env::current_dir().ok();
+    let below = here.and_then(|here| path.strip_prefix(here).ok());
+    // The current directory itself would become an empty path.
+    let below = below.filter(|below| !below.as_os_str().is_empty());
+    below.unwrap_or(path)
+}
+
+/// After a kill or on a full disk, the file has its old content or the new one.
+pub(crate) fn write_atomically(path: &Path, content: impl AsRef<[u8]>) -> io::Result<()> {
+    let mut file = tempfile::Builder::new()
+        .permissions(Permissions::from_mode(0o666))
+        .tempfile_in(path.with_file_name("."))?;
+    file.write_all(content.as_ref())?;
+    Ok(file.persist(path).map(drop)?)
 }

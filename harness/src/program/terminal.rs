@@ -9,6 +9,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Mutex;
 
 use anstream::{AutoStream, ColorChoice, adapter::strip_str};
+use indicatif::ProgressBar;
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use terminal_size::Width;
@@ -42,6 +43,27 @@ static STDOUT_ERROR: Mutex<Option<Errno>> = Mutex::new(None);
 /// Keeps the diagnostics of different threads from interleaving.
 static STDERR_LOCK: Mutex<()> = Mutex::new(());
 
+/// The live line below all other output, if there is one.
+static STATUS_LINE: Mutex<Option<ProgressBar>> = Mutex::new(None);
+
+/// Shows, changes or removes the live line. Standard error must be a terminal.
+pub(crate) fn set_status_line(text: Option<String>) {
+    let mut line = lock(&STATUS_LINE);
+    match text {
+        Some(text) => line
+            .get_or_insert_with(ProgressBar::new_spinner)
+            .set_message(text),
+        None => line.take().iter().for_each(ProgressBar::finish_and_clear),
+    }
+}
+
+fn write_above_status_line(file: BorrowedFd<'_>, text: &str) -> Result<(), Errno> {
+    let (line, write) = (lock(&STATUS_LINE).clone(), || {
+        write_all_blocking(file, text.as_bytes())
+    });
+    line.map_or_else(write, |line| line.suspend(write))
+}
+
 pub(crate) fn print_results(text: Arguments<'_>) {
     print_unmasked(format_args!("{}", secrets::mask_secrets(&text.to_string())));
 }
@@ -53,7 +75,7 @@ pub(crate) fn print_unmasked(text: Arguments<'_>) {
     let text = wrap_to_terminal(apply_colour(text, choice), &io::stdout());
     let mut error = lock(&STDOUT_ERROR);
     if error.is_none() {
-        *error = write_all_blocking(io::stdout().as_fd(), text.as_bytes()).err();
+        *error = write_above_status_line(io::stdout().as_fd(), &text).err();
     }
 }
 
@@ -66,7 +88,7 @@ pub(crate) fn print_diagnostic(text: Arguments<'_>) {
         &io::stderr(),
     );
     let _guard = lock(&STDERR_LOCK);
-    let _ignored = write_all_blocking(io::stderr().as_fd(), text.as_bytes());
+    let _ignored = write_above_status_line(io::stderr().as_fd(), &text);
 }
 
 /// The error that kept results from being printed, unless it was a broken pipe.

@@ -62,6 +62,19 @@ pub(crate) fn load_recorded_to_run(plan: &Path) -> Result<Option<Plan>, SuiteErr
     read_recorded(plan, ReadPurpose::Replay)
 }
 
+/// Validates a plan as if it were a suite with this name.
+pub(crate) fn check_plan(name: String, plan: &Plan) -> anyhow::Result<()> {
+    let yaml = super::write::plan_to_yaml(plan)?;
+    let (source, overrides) = (SuiteSource::Text { name, yaml }, Overrides::default());
+    load_plans(
+        &source,
+        &Catalogue::built_in(),
+        &overrides,
+        ReadPurpose::Inspect,
+    )?;
+    Ok(())
+}
+
 fn read_recorded(plan: &Path, purpose: ReadPurpose) -> Result<Option<Plan>, SuiteError> {
     let source = SuiteSource::File(plan.into());
     let plans = load_plans(

@@ -75,7 +75,7 @@ pub(crate) use self::document::read_versioned_file;
 pub use self::error::SuiteError;
 pub(crate) use self::error::closest_name;
 pub use self::load::{BuiltInSuite, SuiteSource, built_in, load, load_recorded};
-pub(crate) use self::load::{load_recorded_to_run, load_with, substitute_suite_dir};
+pub(crate) use self::load::{check_plan, load_recorded_to_run, load_with, substitute_suite_dir};
 pub(crate) use self::naming::match_run_names;
 pub(crate) use self::origin::{LoadedPlan, PlanOrigin};
 pub(crate) use self::overrides::LoadSettings;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value as Json, json};
 use tribunal_nemesis::fabric::FabricKind;
 use tribunal_nemesis::schedule::{FaultPlan, NemesisPlan, ScheduleStep, StepAction};
@@ -11,18 +11,20 @@ use tribunal_results::history::points::PointCoverage;
 use tribunal_results::options::{DurationRange, HumanDuration};
 use tribunal_results::run::RunInfo;
 use tribunal_results::statistics::MeasuredRate;
+use tribunal_results::{Anomaly, RunVerdict};
 
 use crate::campaign::problem::{Problem, Trigger};
 use crate::campaign::search::{Load, Scenario, remove_coverage_options};
 use crate::campaign::symptom::Symptom;
+use crate::cluster::NODES_MAX;
 use crate::suite::plan::{Plan, node_names};
 use crate::suite::{self, AIMED_QUIET, PlanOrigin};
 
 pub(super) const VERSION: u64 = 1;
 /// *Fixed* means that all trials would miss the bug with less than this probability.
 const MISS_PROBABILITY: f64 = 0.01;
-/// A failure that needs more trials than this is too rare for a gate.
-pub(crate) const TRIALS_MAX: u64 = 100;
+/// A failure that needs more trials than this is too rare for the verdict *fixed*.
+const TRIALS_MAX: u64 = 100;
 
 /// What the trials with the bug showed.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -36,6 +38,12 @@ pub(crate) struct Measurement {
     pub(super) operations: u64,
     /// The faults that took effect in each trial that failed.
     pub(super) faults: BTreeSet<String>,
+    /// The most steps of the schedule that a trial which failed could not repeat.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) missed_steps: Option<std::num::NonZeroUsize>,
+    /// The operations of the anomalies, and the checks of their results. Earlier releases did not record them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) involved: Option<BTreeSet<String>>,
     /// The violated assertions that a trial must evaluate.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) assertions: BTreeSet<String>,
@@ -56,6 +64,20 @@ impl Measurement {
             _ => (MISS_PROBABILITY.ln() / (1.0 - self.rate().low).ln() + 1.0) as u64,
         }
     }
+
+    /// A failure that is too rare for *fixed* is still sought for a while.
+    pub(super) fn trials_wanted(&self) -> u64 {
+        self.trials_needed().min(TRIALS_MAX)
+    }
+
+    pub(crate) fn can_prove_fix(&self) -> bool {
+        self.trials_needed() <= TRIALS_MAX
+    }
+}
+
+fn parse_node_count<'de, D: Deserializer<'de>>(deserializer: D) -> Result<usize, D::Error> {
+    let count = Some(usize::deserialize(deserializer)?).filter(|it| (1..=NODES_MAX).contains(it));
+    count.ok_or_else(|| serde::de::Error::custom(format!("must be from 1 to {NODES_MAX}")))
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -68,6 +90,7 @@ pub(crate) struct SavedFailure {
     pub(crate) symptoms: BTreeSet<Symptom>,
     pub(crate) measured: Measurement,
     seed: u64,
+    #[serde(deserialize_with = "parse_node_count")]
     nodes: usize,
     ready: HumanDuration,
     pub(super) recovery: HumanDuration,
@@ -128,6 +151,15 @@ impl SavedFailure {
             schedule,
             fallback,
         }
+    }
+
+    /// The anomalies of a trial that repeat the failure.
+    pub(super) fn find_anomalies<'a>(&self, verdict: &'a RunVerdict) -> Vec<&'a Anomaly> {
+        let repeats = Symptom::list(verdict).filter(|(found, anomaly)| {
+            let mut saved = self.symptoms.iter();
+            saved.any(|it| it.checker == found.checker && found.matches(&it.anomaly, anomaly))
+        });
+        repeats.map(|(_, anomaly)| anomaly).collect()
     }
 
     /// The problem that it shows, so that a search does not save it again.

@@ -6,17 +6,23 @@
 //! | `points` | the points to which a change may have moved the bug |
 //! | `promise` | whether a trial has checked the promise that was broken |
 //! | `store` | where files are kept, and how they refer to their suite |
-//! | `trials` | runs trials, and measures the failure rate |
+//! | `amplify` | scenarios in which the failure is more frequent |
+//! | `measure` | what trials with the bug show |
+//! | `save` | saves a failure at once, and improves it while time remains |
 //! | `verify` | counts effective trials until there is a verdict |
 
+mod amplify;
 mod failure;
+mod measure;
 mod points;
 mod promise;
+mod save;
 mod store;
-mod trials;
+#[cfg(test)]
+mod tests;
 mod verify;
 
-pub(crate) use self::failure::{SavedFailure, TRIALS_MAX};
+pub(crate) use self::failure::{Measurement, SavedFailure};
+pub(crate) use self::save::{FailureSaver, time_for_shrinking};
 pub(crate) use self::store::{FailureStore, is_failure_file, read_source, write_source};
-pub(crate) use self::trials::TrialPool;
 pub(crate) use self::verify::verify_fix;

@@ -62,7 +62,7 @@ impl<'a> PointSweep<'a> {
 
     fn is_covered(&self, point: &PointCoverage) -> bool {
         point.has_enough_strikes()
-            && u64::from(point.strikes) >= self.failure.measured.trials_needed()
+            && u64::from(point.strikes) >= self.failure.measured.trials_wanted()
     }
 
     pub(super) fn find_untried(&self) -> Option<&str> {
@@ -106,7 +106,7 @@ impl<'a> PointSweep<'a> {
                 }
             }
         }
-        let needed = self.failure.measured.trials_needed();
+        let needed = self.failure.measured.trials_wanted();
         let strikes = self
             .wanted
             .values()

@@ -1,14 +1,17 @@
 //! Decides whether a trial has checked the promise that a saved failure broke. A trial passes without
-//! it, too, as after a rule was deleted, or in a commit that is older than an assertion.
+//! it, too: after a rule was deleted, in a commit that is older than an assertion, or if the server no longer
+//! has an operation.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use tribunal_checkers::custom::RULES;
+use tribunal_checkers::custom::{MODEL, RESOURCE, RULES};
 use tribunal_results::assertion::AssertionLine;
+use tribunal_results::operation::resource::ResourceOperation;
 use tribunal_results::run::RunDir;
+use tribunal_results::{History, Verdict};
 
 use super::failure::SavedFailure;
-use crate::campaign::pool::RunOutput;
+use crate::campaign::engine::RunOutput;
 use crate::campaign::symptom::Symptom;
 use crate::judge::child::ASSERTIONS_CHECKER;
 use crate::record;
@@ -29,8 +32,73 @@ pub(super) fn list_required_assertions(
         .collect()
 }
 
+/// The operations that succeeded in a run, and the checks of their results, each with its operation.
+pub(super) fn list_exercised(run: &RunOutput, history: &History) -> BTreeMap<String, String> {
+    let calls = history.calls().iter().filter(|call| call.is_ok());
+    let names = BTreeSet::from_iter(calls.map(|call| call.operation.name()));
+    let succeeded = names
+        .into_iter()
+        .map(|name| (name.to_owned(), name.to_owned()));
+    let checks = run
+        .verdict
+        .verdicts
+        .iter()
+        .flat_map(Verdict::optional_checks);
+    let checks = checks.map(|(name, check)| (format!("{name} ({check})"), name));
+    succeeded.chain(checks).collect()
+}
+
+/// The operation that a symptom names or implies, for files that do not record their operations.
+fn derive_operation(Symptom { checker, anomaly }: &Symptom) -> Option<String> {
+    use ResourceOperation::{List, PutIfAbsent, ReadIfChanged, RetryCreate, UpdateIfMatch};
+    const OPERATIONS_OF_REASONS: [(&str, ResourceOperation); 6] = [
+        ("If-Match", UpdateIfMatch),
+        ("If-None-Match", PutIfAbsent),
+        ("the resource has been modified", ReadIfChanged),
+        ("the same Idempotency-Key", RetryCreate),
+        ("the list", List),
+        ("one write has created", List),
+    ];
+    let (_, pattern) = anomaly
+        .split_once('[')
+        .filter(|_| [MODEL, RESOURCE].contains(&&**checker))?;
+    let mut reasons = OPERATIONS_OF_REASONS.iter().filter(|_| checker == RESOURCE);
+    match reasons.find(|(start, _)| pattern.starts_with(start)) {
+        Some((_, operation)) => Some(operation.to_string()),
+        None => Some(pattern.split_once('(')?.0.to_owned()),
+    }
+}
+
+/// Says what is missing if the run has not exercised what the failure's anomalies involved.
+fn describe_unexercised(
+    failure: &SavedFailure,
+    run: &RunOutput,
+    history: &History,
+) -> Option<String> {
+    let derived = || {
+        failure
+            .symptoms
+            .iter()
+            .filter_map(derive_operation)
+            .collect()
+    };
+    let (involved, exercised) = (
+        failure.measured.involved.clone(),
+        list_exercised(run, history),
+    );
+    let mut involved = involved.unwrap_or_else(derived).into_iter();
+    let missing = involved.find(|it| !exercised.contains_key(it))?;
+    Some(format!(
+        "the failure involved {missing}, which was not tested or never succeeded"
+    ))
+}
+
 /// Says what is missing if the run could not have shown any of the failure's symptoms.
-pub(super) fn describe_unchecked(failure: &SavedFailure, run: &RunOutput) -> Option<String> {
+pub(super) fn describe_unchecked(
+    failure: &SavedFailure,
+    run: &RunOutput,
+    history: &History,
+) -> Option<String> {
     let describe = |Symptom { checker, anomaly }: &Symptom| {
         let mut verdicts = run.verdict.verdicts.iter();
         match verdicts.find(|it| it.checker == *checker) {
@@ -50,6 +118,7 @@ pub(super) fn describe_unchecked(failure: &SavedFailure, run: &RunOutput) -> Opt
         }
     };
     let reasons: Option<Vec<String>> = failure.symptoms.iter().map(describe).collect();
-    let reason = reasons?.into_iter().next()?;
+    let reason = reasons.and_then(|all| all.into_iter().next());
+    let reason = reason.or_else(|| describe_unexercised(failure, run, history))?;
     Some(format!("{reason}; if that is intended, delete this file"))
 }

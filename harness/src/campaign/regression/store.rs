@@ -8,7 +8,8 @@ use anyhow::{Context as _, ensure};
 use serde_json::{Value as Json, json};
 
 use super::failure::{SavedFailure, VERSION};
-use crate::program::paths::{real_path, relative_path};
+use crate::campaign::problem::Problem;
+use crate::program::paths::{real_path, relative_path, write_atomically};
 use crate::{record, suite};
 
 const SUFFIX: &str = ".failure.yaml";
@@ -154,8 +155,19 @@ impl FailureStore {
         paths.iter().filter(is_orphan).cloned().collect()
     }
 
-    /// Writes a new file, which is named after the symptom and the content.
-    pub(crate) fn save(&self, failure: &SavedFailure) -> anyhow::Result<PathBuf> {
+    /// The file for a problem of this run. It is named after the symptom.
+    pub(super) fn file_for(&self, problem: &Problem, run: &Path) -> PathBuf {
+        let symptom = problem.symptoms.first().map_or("", |it| &it.anomaly);
+        let words = symptom.split(|c: char| !c.is_ascii_alphanumeric());
+        let mut name = Vec::from_iter(words.filter(|word| !word.is_empty())).join("-");
+        name.truncate(NAME_LENGTH_MAX);
+        let run = run.file_name().unwrap_or_default().display();
+        let hash = const_fnv1a_hash::fnv1a_hash_str_32(&format!("{run} {symptom}"));
+        let name = format!("{}-{hash:08x}{SUFFIX}", name.trim_end_matches('-'));
+        self.folder.join(name.trim_start_matches('-'))
+    }
+
+    pub(super) fn save(&self, path: &Path, failure: &SavedFailure) -> anyhow::Result<()> {
         let advice = || {
             format!(
                 "cannot write to {}; choose a directory with --seed-corpus",
@@ -177,31 +189,18 @@ impl FailureStore {
             }
         }
         let text = render(&fields, &serde_yaml::to_value(failure)?);
-        let symptom = failure.symptoms.first().map_or("", |it| &it.anomaly);
-        let words = symptom
-            .split(|c: char| !c.is_ascii_alphanumeric())
-            .filter(|word| !word.is_empty());
-        let mut name = Vec::from_iter(words).join("-");
-        name.truncate(NAME_LENGTH_MAX);
-        let hash = const_fnv1a_hash::fnv1a_hash_str_32(&text);
-        let path = self.folder.join(
-            format!("{}-{hash:08x}{SUFFIX}", name.trim_end_matches('-')).trim_start_matches('-'),
-        );
         // A file that is cut off after a line would be valid, with fewer faults.
-        let partial = tempfile::TempPath::try_from_path(path.with_extension("partial"))?;
-        std::fs::write(&partial, text).with_context(advice)?;
-        partial.persist(&path).with_context(advice)?;
-        Ok(path)
+        write_atomically(path, text).with_context(advice)
     }
 }
 
-fn parse(file: &Path) -> anyhow::Result<SavedFailure> {
+pub(super) fn parse(file: &Path) -> anyhow::Result<SavedFailure> {
     let failure: Option<SavedFailure> = suite::read_versioned_file(file, "saved failure", VERSION)?;
     let failure = failure.context("the saved failure is empty")?;
     ensure!(
-        (1..=failure.measured.trials).contains(&failure.measured.failures)
+        failure.measured.failures <= failure.measured.trials
             && failure.measured.trials <= 1_000_000,
-        "{}: `measured.failures` must be from 1 to `measured.trials`, and that at most a million",
+        "{}: `measured.failures` must be at most `measured.trials`, and that at most a million",
         file.display()
     );
     Ok(failure)

@@ -15,17 +15,17 @@ use tribunal_results::report::text::{counted, small_percent};
 use tribunal_results::run::RunDir;
 use tribunal_results::{History, ResultClass};
 
-use super::failure::{SavedFailure, TRIALS_MAX};
+use super::failure::SavedFailure;
 use super::points::{PointSweep, hash_point, serving_points};
 use super::promise::describe_unchecked;
-use super::trials::{TrialPool, find_symptom, remove_run};
+use crate::campaign::engine::{
+    Flow, Jobs, RunOutput, TrialEngine, TrialPolicy, TrialRequest, TrialResult,
+};
 use crate::campaign::fix_verdict::{FixStatus, FixVerdict};
-use crate::campaign::known::tickets_alone;
-use crate::campaign::pool::RunOutput;
 use crate::campaign::replay::count_missed_steps;
 use crate::campaign::symptom::Symptom;
+use crate::program::paths::relative_to_cwd;
 use crate::record;
-use crate::suite::known::KnownIssue;
 use crate::suite::plan::Plan;
 
 /// The verdict is *undecided* once the trials exceed the effective ones by this factor, plus the slack.
@@ -42,7 +42,10 @@ const INCOMPLETE_MIN: f64 = 3.0;
 
 struct Verification<'a> {
     failure: &'a SavedFailure,
-    known: &'a [KnownIssue],
+    file: &'a Path,
+    recorded: Plan,
+    engine: TrialEngine<'a>,
+    started: u64,
     trials: u64,
     trials_before_sweep: u64,
     /// The number of the last trial that advanced the sweep.
@@ -66,13 +69,17 @@ struct Verification<'a> {
 pub(crate) async fn verify_fix(
     (file, failure): (&Path, &SavedFailure),
     recorded: Plan,
-    (pool, known): (TrialPool<'_>, &[KnownIssue]),
-    mut on_progress: impl FnMut(String),
+    engine: TrialEngine<'_>,
 ) -> (FixVerdict, Option<RunOutput>) {
-    let needed = failure.measured.trials_needed();
+    // The system may not allow more copies of itself than it had then.
+    let jobs = Jobs::fixed(None, failure.measured.jobs.min(engine.jobs.count()));
+    let engine = engine.with_jobs(jobs);
     let mut state = Verification {
         failure,
-        known,
+        file,
+        recorded,
+        engine,
+        started: 0,
         trials: 0,
         trials_before_sweep: 0,
         last_progress: None,
@@ -84,32 +91,61 @@ pub(crate) async fn verify_fix(
         doubt: "the trials were cut short".into(),
         witness: None,
     };
-    while state.is_open() && !*pool.stop.borrow() {
-        // Whole batches keep the load of the machine as it was in the measurement.
-        let (plan, lead_time) = (state.adapt(recorded.clone()), state.lead_time);
-        let numbers = state.trials..state.trials + pool.jobs as u64;
-        pool.run((&plan, Some(file)), numbers, |result| {
-            state.add_trial((&plan, lead_time), result)
-        })
-        .await;
-        if let Some(reason) = state.start_sweep() {
-            on_progress(reason.into());
-        } else if state.is_open() {
-            let doubt = if state.effective < (state.trials - state.trials_before_sweep) as f64 {
-                format!(": {}", state.doubt)
-            } else {
-                String::new()
-            };
-            on_progress(format!(
-                "{} of {needed} effective trials, in {}{doubt}",
-                state.effective as u64,
-                counted(state.trials, "trial")
-            ));
+    engine.run(&mut state).await;
+    state.conclude()
+}
+
+impl TrialPolicy for Verification<'_> {
+    /// The trial's plan and lead time.
+    type Tag = (Plan, Duration);
+
+    fn next_trial(&mut self, _: Duration) -> Option<(Self::Tag, TrialRequest)> {
+        let running = self.started - self.trials;
+        if let Some((new_points, reason)) = self.find_reason_to_sweep() {
+            // The trials that run still belong to the recorded points.
+            (running == 0).then(|| self.engine.report_step(reason))?;
+            self.sweep = Some(PointSweep::new(self.failure, new_points));
+            (self.effective, self.trials_before_sweep) = (0.0, self.trials);
         }
+        // Whole batches keep the load of the machine as it was in the measurement.
+        let wanted = self
+            .failure
+            .measured
+            .trials_wanted()
+            .next_multiple_of(self.engine.jobs.count() as u64);
+        if !self.is_open() || (self.sweep.is_none() && self.effective as u64 + running >= wanted) {
+            return None;
+        }
+        // Another anomaly must not end the trial before the symptom can show.
+        let fails_fast =
+            self.engine.known.is_empty() && self.status() != Some(FixStatus::FailsDifferently);
+        let plan = self.adapt(self.recorded.clone());
+        let request = TrialRequest::of_plan(&plan, self.started)
+            .with([format!("--trial-of={}", self.file.display())])
+            .with(fails_fast.then_some("--fail-fast"));
+        self.started += 1;
+        Some(((plan, self.lead_time), request))
     }
-    let verdict = state.conclude(file, pool.jobs);
-    crate::run::directory::repair_latest_link(&pool.out.join(&recorded.suite));
-    verdict
+
+    /// Trials that run when there are enough passes must finish, since those that fail may take longer.
+    fn record(&mut self, (plan, lead_time): Self::Tag, result: TrialResult) -> Flow {
+        if !self.add_trial((&plan, lead_time), result) {
+            return Flow::Cancel;
+        }
+        if self.is_open() && self.trials.is_multiple_of(self.engine.jobs.count() as u64) {
+            let (effective, wanted) =
+                (self.effective as u64, self.failure.measured.trials_wanted());
+            let mut text = format!(
+                "{effective} of {wanted} effective trials, in {}",
+                counted(self.trials, "trial")
+            );
+            if effective < self.trials - self.trials_before_sweep {
+                let _ = write!(text, ": {}", self.doubt);
+            }
+            self.engine.report_step(text);
+        }
+        Flow::Continue
+    }
 }
 
 impl Verification<'_> {
@@ -121,32 +157,21 @@ impl Verification<'_> {
         self.sweep.as_ref()?.find_untried()
     }
 
-    /// Turns to other points than the recorded ones if that is due, and says why.
-    fn start_sweep(&mut self) -> Option<&'static str> {
+    /// Says which other points than the recorded ones are due, and why.
+    fn find_reason_to_sweep(&self) -> Option<(Option<BTreeSet<String>>, &'static str)> {
         let has_failed = self.status().is_some_and(|it| it != FixStatus::Undecided);
         if self.sweep.is_some()
             || self.failure.fallback.is_empty()
             || (has_failed && !self.is_open())
         {
-            return None;
-        }
-        let (new, reason) = if self.is_sufficient() && !self.new_points.is_empty() {
-            (
-                Some(std::mem::take(&mut self.new_points)),
-                "the recorded points pass; trying the points that are new",
-            )
-        } else if !self.is_sufficient() && self.incomplete as f64 >= INCOMPLETE_MIN + self.effective
-        {
-            (
-                None,
-                "a recorded point did not occur; trying the points that exist now",
-            )
+            None
+        } else if self.is_sufficient() {
+            let reason = "the recorded points pass; trying the points that are new";
+            (!self.new_points.is_empty()).then(|| (Some(self.new_points.clone()), reason))
         } else {
-            return None;
-        };
-        self.sweep = Some(PointSweep::new(self.failure, new));
-        (self.effective, self.trials_before_sweep) = (0.0, self.trials);
-        Some(reason)
+            let reason = "a recorded point did not occur; trying the points that exist now";
+            (self.incomplete as f64 >= INCOMPLETE_MIN + self.effective).then_some((None, reason))
+        }
     }
 
     /// The plan of the next trials.
@@ -165,14 +190,14 @@ impl Verification<'_> {
     }
 
     fn is_sufficient(&self) -> bool {
-        self.effective >= self.failure.measured.trials_needed() as f64
+        self.effective >= self.failure.measured.trials_wanted() as f64
             && self.find_untried_point().is_none()
     }
 
     fn is_open(&self) -> bool {
         let useful = self
             .effective
-            .min(self.failure.measured.trials_needed().min(TRIALS_MAX) as f64);
+            .min(self.failure.measured.trials_wanted() as f64);
         let trials_since = |start: u64| (self.trials - start) as f64;
         self.status() != Some(FixStatus::StillFails)
             && !self.is_sufficient()
@@ -183,13 +208,12 @@ impl Verification<'_> {
     }
 
     /// Returns whether further trials can change the verdict.
-    fn add_trial(&mut self, trial: (&Plan, Duration), result: Result<RunOutput, String>) -> bool {
+    fn add_trial(&mut self, trial: (&Plan, Duration), result: TrialResult) -> bool {
         self.trials += 1;
-        let Ok(mut run) = result.map_err(|reason| self.doubt = reason) else {
+        let Ok(run) = result.map_err(|reason| self.doubt = reason) else {
             return true;
         };
-        run.verdict.known = tickets_alone(self.known, &run.run, &run.verdict);
-        let status = if find_symptom(self.failure, &run).is_some() {
+        let status = if !self.failure.find_anomalies(&run.verdict).is_empty() {
             FixStatus::StillFails
         } else if run.verdict.class == ResultClass::Violation && run.verdict.known.is_empty() {
             // The verdict cannot be *fixed* any more, so this only bounds the search for the old symptom.
@@ -198,7 +222,7 @@ impl Verification<'_> {
         } else {
             match self.count_pass(trial, &run) {
                 Ok(()) => {
-                    remove_run(&run);
+                    run.remove();
                     return true;
                 }
                 Err(reason) => self.doubt = reason,
@@ -219,9 +243,9 @@ impl Verification<'_> {
             .as_ref()
             .is_some_and(|(status, run)| rank(*status, run) > own)
         {
-            remove_run(&run);
+            run.remove();
         } else if let Some((_, replaced)) = self.witness.replace((status, run)) {
-            remove_run(&replaced);
+            replaced.remove();
         }
         own != [true; 3]
     }
@@ -239,7 +263,13 @@ impl Verification<'_> {
         let history = record::history(&RunDir::at(&run.directory).history())
             .map_err(|e| format!("{e:#}"))?
             .history;
-        if count_missed_steps(&plan.nemesis.schedule, &history) > 0 {
+        // A trial with the bug may have missed many steps only because the bug ended it.
+        let steps = &plan.nemesis.schedule;
+        let tolerated = measured
+            .missed_steps
+            .map_or(0, usize::from)
+            .min(steps.len() / 2);
+        if count_missed_steps(steps, &history) > tolerated {
             self.incomplete += 1;
             let reason = verdict.evidence.skip_reasons.values().next();
             return Err(reason
@@ -262,7 +292,7 @@ impl Verification<'_> {
         if verdict.class != ResultClass::Pass && !is_excused {
             return Err(verdict.claim.clone());
         }
-        if let Some(reason) = describe_unchecked(self.failure, run) {
+        if let Some(reason) = describe_unchecked(self.failure, run, &history) {
             return Err(reason);
         }
         if let Some(idle) = measured
@@ -315,8 +345,12 @@ impl Verification<'_> {
     }
 
     /// A sentence for each way in which the trials differed from those that measured the rate.
-    fn describe_deviations(&self, jobs: usize) -> String {
-        let (mut text, measured_jobs) = (String::new(), self.failure.measured.jobs);
+    fn describe_deviations(&self) -> String {
+        let (jobs, measured_jobs) = (self.engine.jobs.count(), self.failure.measured.jobs);
+        let mut text = String::new();
+        if self.failure.measured.involved.is_none() {
+            text += "The file does not record the operations of its anomaly, so only those that its symptoms name were required. ";
+        }
         if !self.lead_time.is_zero() {
             let _ = write!(
                 text,
@@ -333,18 +367,29 @@ impl Verification<'_> {
         text
     }
 
-    fn conclude(mut self, file: &Path, jobs: usize) -> (FixVerdict, Option<RunOutput>) {
+    fn conclude(mut self) -> (FixVerdict, Option<RunOutput>) {
         let (measured, trials) = (&self.failure.measured, counted(self.trials, "trial"));
         let (status, explanation) = match &self.witness {
             Some((status @ (FixStatus::StillFails | FixStatus::FailsDifferently), run)) => {
-                let sentence = find_symptom(self.failure, run).unwrap_or(&run.verdict.claim);
-                (*status, sentence.to_owned())
+                let anomalies = self.failure.find_anomalies(&run.verdict);
+                (
+                    *status,
+                    anomalies
+                        .first()
+                        .map_or(&run.verdict.claim, |it| &it.sentence)
+                        .clone(),
+                )
             }
-            _ if self.is_sufficient() => {
-                self.witness
-                    .take()
-                    .iter()
-                    .for_each(|(_, run)| remove_run(run));
+            _ if self.is_sufficient() && !measured.can_prove_fix() => {
+                let text = format!(
+                    "no failure in {trials}, but the bug struck in only {} of {}, which cannot prove a fix; if you have fixed it, delete this file",
+                    measured.failures, measured.trials
+                );
+                (FixStatus::Undecided, text)
+            }
+            // The user may have stopped the trials before a sweep, or before one of them failed.
+            _ if self.is_sufficient() && !self.engine.is_stopped() => {
+                self.witness.take().iter().for_each(|(_, run)| run.remove());
                 let low = measured.rate().low;
                 let points = self
                     .sweep
@@ -357,12 +402,13 @@ impl Verification<'_> {
                     measured.failures,
                     measured.trials,
                     small_percent(low),
-                    self.describe_deviations(jobs),
+                    self.describe_deviations(),
                 );
                 (FixStatus::Fixed, text)
             }
             _ => {
-                let (effective, needed) = (self.effective as u64, measured.trials_needed());
+                let (effective, needed) =
+                    (self.effective as u64, self.failure.measured.trials_wanted());
                 (
                     FixStatus::Undecided,
                     format!(
@@ -373,7 +419,9 @@ impl Verification<'_> {
             }
         };
         let run = self.witness.map(|(_, run)| run);
-        let directory = run.as_ref().map(|run| run.directory.clone());
+        let directory = run
+            .as_ref()
+            .map(|run| relative_to_cwd(&run.directory).to_owned());
         let failed = run.filter(|_| status != FixStatus::Undecided);
         let tickets = failed
             .as_ref()
@@ -381,7 +429,7 @@ impl Verification<'_> {
             .unwrap_or_default();
         (
             FixVerdict {
-                file: file.to_owned(),
+                file: self.file.to_owned(),
                 status,
                 explanation,
                 run: directory,

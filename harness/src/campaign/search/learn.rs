@@ -46,8 +46,11 @@ impl SearchState<'_> {
         let points = self.coverage.points.add_run(&plan.name, &history);
         self.planners[plan_index].record_history(plan, &history);
         self.tally.add_history(&history);
-        self.tally
-            .add_point_count(self.coverage.points.count_at(self.elapsed().as_secs()));
+        self.tally.add_point_count(
+            self.coverage
+                .points
+                .count_at(self.clock.now() / 1_000_000_000),
+        );
         if let Some(corpus) = self
             .corpus
             .as_mut()

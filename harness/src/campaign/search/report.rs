@@ -1,22 +1,24 @@
 //! The report of a search, or of its merged shards, as HTML, JSON, Markdown and JUnit.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use anyhow::Context as _;
 use askama::Template;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value as Json, json};
 use tribunal_results::report::html::STYLE;
-use tribunal_results::report::markdown;
 use tribunal_results::report::text::{count, counted};
+use tribunal_results::report::{junit, markdown};
 use tribunal_results::run::RunInfo;
 use tribunal_results::verdict::gap::Gap;
 use tribunal_results::{ResultClass, RunVerdict, Verdict};
 
 use super::summary::SearchSummary;
 use super::tally::PointCount;
+use crate::campaign::fix_verdict::read_run_or_default;
 use crate::campaign::problem::Problem;
-use crate::program::paths::relative_path;
+use crate::program::paths::{relative_path, write_atomically};
 
 const ESCAPED_IN_LINKS: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'/')
@@ -158,26 +160,38 @@ impl SearchReport<'_> {
         Ok(format!("{report:#}\n"))
     }
 
+    pub(crate) fn to_junit(&self) -> anyhow::Result<String> {
+        let results = self.to_results();
+        Ok(junit::render(&Vec::from_iter(
+            results.iter().map(|(info, verdict)| (info, verdict)),
+        ))?)
+    }
+
+    /// Writes all formats, to `stem` with their extensions.
+    pub(super) fn write(&self, stem: &Path) -> anyhow::Result<()> {
+        for (extension, text) in [
+            ("html", self.to_html(stem)?),
+            ("json", self.to_json()?),
+            ("md", self.to_markdown()?),
+            ("xml", self.to_junit()?),
+        ] {
+            let file = PathBuf::from(format!("{}.{extension}", stem.display()));
+            write_atomically(&file, text)
+                .with_context(|| format!("cannot write {}", file.display()))?;
+        }
+        Ok(())
+    }
+
     /// A test case for each saved failure and each new problem. Without a problem, one is for the search.
     pub(crate) fn to_results(&self) -> Vec<(RunInfo, RunVerdict)> {
-        let case = |plan: String, class, claim: String| {
-            let info = RunInfo {
-                plan,
-                suite: self.suite.into(),
-                workload: "search".into(),
-                ..RunInfo::default()
-            };
-            let verdicts = vec![Verdict::valid("search", "").with_gaps(self.gaps.clone())];
-            (
-                info,
-                RunVerdict {
-                    class,
-                    reason: claim.clone(),
-                    claim,
-                    verdicts,
-                    ..RunVerdict::default()
-                },
-            )
+        let case = |plan: String, class, claim: String, run: Option<&PathBuf>| {
+            let (mut info, mut verdict) = read_run_or_default(run);
+            (info.plan, info.suite, info.workload) = (plan, self.suite.into(), "search".into());
+            (verdict.class, verdict.reason, verdict.claim) = (class, claim.clone(), claim);
+            verdict
+                .verdicts
+                .push(Verdict::valid("search", "").with_gaps(self.gaps.clone()));
+            (info, verdict)
         };
         let of_problem = |problem: &Problem| {
             let symptom = problem.symptoms.first().map_or("", |it| &it.anomaly);
@@ -186,13 +200,8 @@ impl SearchReport<'_> {
                 problem.plan,
                 problem.describe_triggers()
             );
-            let (mut info, mut verdict) =
-                case(name, ResultClass::Violation, problem.example.clone());
-            info.directory = problem
-                .runs
-                .first()
-                .map(|run| run.display().to_string())
-                .unwrap_or_default();
+            let (class, claim) = (ResultClass::Violation, problem.example.clone());
+            let (mut info, mut verdict) = case(name, class, claim, problem.runs.first());
             info.reproduce = tribunal_results::run::replay(&info.directory);
             info.faults = Vec::from_iter(BTreeSet::from_iter(
                 problem.triggers.iter().map(|it| it.fault.clone()),
@@ -208,7 +217,7 @@ impl SearchReport<'_> {
         };
         let mut results = Vec::from_iter(problems.iter().filter(is_new).map(of_problem));
         if problems.is_empty() {
-            results.push(case("search".into(), self.class, self.headline()));
+            results.push(case("search".into(), self.class, self.headline(), None));
         }
         results.extend(saved.iter().map(|it| it.to_result(self.suite)));
         results

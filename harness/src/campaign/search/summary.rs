@@ -14,12 +14,13 @@ use walkdir::WalkDir;
 
 use super::tally::SearchTally;
 use super::{BehaviourCoverage, SearchOptions, SearchTrial};
+use crate::campaign::engine::TrialOutcome;
 use crate::campaign::fix_verdict::{FixStatus, FixVerdict};
 use crate::campaign::problem::{Problem, Problems};
-use crate::campaign::prove::TrialOutcome;
-use crate::campaign::recorded::DEPTH_MAX;
+use crate::campaign::recorded::{DEPTH_MAX, RecordedRuns};
 use crate::campaign::shard::ShardManifest;
 use crate::judge::plan_gaps::{find_unavailable_faults, local_traffic_gap};
+use crate::program::paths::write_atomically;
 use crate::record;
 use crate::suite::plan::Plan;
 
@@ -78,7 +79,8 @@ fn has_full_evidence(original: &Plan, evidence: &Evidence) -> bool {
 
 /// Whether the run suffices for its plan to pass.
 fn is_decisive(trial: &SearchTrial, options: &SearchOptions) -> bool {
-    let (TrialOutcome::Nothing, false, Some(run)) = (&trial.came, trial.omits_faults, &trial.told)
+    let (TrialOutcome::Nothing, false, Some(run)) =
+        (&trial.outcome, trial.omits_faults, &trial.run)
     else {
         return false;
     };
@@ -121,11 +123,11 @@ impl SearchSummary {
     }
 
     pub(crate) fn count(&mut self, trial: &SearchTrial, options: &SearchOptions) {
-        let is_nothing = matches!(trial.came, TrialOutcome::Nothing);
+        let is_nothing = matches!(trial.outcome, TrialOutcome::Nothing);
         *self.decided.entry(trial.name.clone()).or_default() |= is_decisive(trial, options);
         let tally = &mut self.gaps.entry(trial.name.clone()).or_default().of_runs;
-        let Some(run) = &trial.told else {
-            if let TrialOutcome::Broken(reason) = &trial.came {
+        let Some(run) = &trial.run else {
+            if let TrialOutcome::Broken(reason) = &trial.outcome {
                 tally.add_missing_verdict(reason, false);
             }
             return;
@@ -355,13 +357,21 @@ pub(crate) struct SearchShard {
 impl SearchShard {
     pub(crate) fn write(&self, out: &Path) -> anyhow::Result<()> {
         let ShardManifest { index, of, .. } = self.manifest;
-        let path = out.join(format!("{STEM}{index}-of-{of}.json"));
-        std::fs::write(&path, serde_json::to_vec_pretty(self)?)
+        let mut path = out.join(format!("{STEM}{index}-of-{of}.json"));
+        // The shard of another suite may have the same number.
+        if record::read_json(&path).is_ok_and(|it: ShardManifest| it.suite != self.manifest.suite) {
+            let suite = const_fnv1a_hash::fnv1a_hash_str_32(&self.manifest.suite);
+            path.set_extension(format!("{suite:08x}.json"));
+        }
+        write_atomically(&path, serde_json::to_vec_pretty(self)?)
             .with_context(|| format!("cannot write {}", path.display()))
     }
 
     /// Reads the shards in these directories. Copies count once.
-    pub(crate) fn find(folders: &[PathBuf]) -> anyhow::Result<Vec<Self>> {
+    pub(crate) fn find(
+        folders: &[PathBuf],
+        recorded: &mut RecordedRuns,
+    ) -> anyhow::Result<Vec<Self>> {
         let walk = |folder| {
             WalkDir::new(folder)
                 .max_depth(DEPTH_MAX + 1)
@@ -372,10 +382,8 @@ impl SearchShard {
             let file = file?;
             let name = file.file_name().to_string_lossy();
             if name.starts_with(STEM) && name.ends_with(".json") {
-                let shard: Self = record::read_json(file.path())?;
-                if !shards.contains(&shard) {
-                    shards.push(shard);
-                }
+                let shard = recorded.read_json::<Self>(file.path());
+                shards.extend(shard.filter(|it| !shards.contains(it)));
             }
         }
         Ok(shards)

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tribunal_results::NodeId;
 use tribunal_results::options::HumanDuration;
 
-use super::trials::Candidate;
+use super::race::Candidate;
 use super::{GAP, reduce, with_compact_steps};
 use crate::campaign::replay::ReplayCase;
 use crate::suite::plan::{Plan, node_names};
@@ -17,7 +17,7 @@ const ROTATED_MAX: usize = 4;
 
 /// Schedules from which delta debugging is faster than from the recorded one, the smallest first.
 pub(super) fn shorter_schedules(case: &ReplayCase) -> Vec<Candidate> {
-    let (base, found_at) = (case.again(), case.found_at.unwrap_or(Duration::MAX));
+    let (base, found_at) = (case.again(), case.found_at().unwrap_or(Duration::MAX));
     if case.executed.is_empty() {
         return Vec::new();
     }

@@ -8,53 +8,66 @@
 //! 3. Confirm the smallest plan by further trials. If that fails, fall back to a larger one.
 //! 4. Shorten the faults, reduce nodes, clients and operations, and confirm again.
 //!
-//! `reduce` builds smaller plans, `candidates` lists them for steps 2 and 4, and `trials` runs several of them at once.
+//! `reduce` builds smaller plans, `candidates` lists them for steps 2 and 4, and `race` runs several of them at once.
 
 mod candidates;
+mod race;
 mod reduce;
 mod suspects;
-mod trials;
 
-use std::path::{Path, PathBuf};
+use std::num::NonZeroUsize;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use tempfile::TempDir;
-use tokio::sync::watch;
 use tribunal_nemesis::schedule::ScheduleStep;
-use tribunal_results::report::text::{counted, visible};
+use tribunal_results::options::HumanDuration;
+use tribunal_results::report::text::counted;
 use tribunal_results::statistics::proof::MeasuredRate;
 
 use self::reduce::Ddmin;
-use self::trials::{Candidate, Threshold, TrialRunner};
+use super::engine::{Jobs, TrialEngine};
 use super::replay::ReplayCase;
-use crate::cluster::CleanupGuard;
 use crate::program::clock::RunClock;
 use crate::suite;
 use crate::suite::plan::Plan;
 
+pub(super) use self::race::{Candidate, Race, Threshold};
 pub(super) use self::reduce::start_time;
+pub(super) use self::suspects::steps_in_roles;
 
+/// The default name of the resulting suite, in the run directory.
+pub(crate) const SNAPSHOT_FILE: &str = "shrunk.yaml";
+pub(crate) const TIME_LIMIT: Duration = Duration::from_secs(12 * 60);
 /// The fault-free time before each fault is shortened to at most this.
 const GAP: Duration = Duration::from_millis(300);
 
-#[derive(Clone, Debug)]
-pub struct ShrinkOptions {
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ShrinkOptions {
     /// Maximum number of trials per candidate plan.
-    pub trials: u64,
+    pub(crate) trials: u64,
     /// Number of trials that confirm the final plan.
-    pub confirm: u64,
+    pub(crate) confirm: u64,
     /// Minimum fraction of a candidate plan's trials that must show the anomaly.
-    pub at_least: f64,
-    /// Overall time limit. Trials that are still running then are killed.
-    pub within: Duration,
-    /// Maximum number of trials at once. Fewer run if nodes are starved of CPU.
-    pub jobs: usize,
-    /// The trials run in a temporary folder within this one.
-    pub out: PathBuf,
+    pub(crate) at_least: f64,
     /// Whether only faults are removed, in a system that may have further bugs. Trials then go on after
     /// other anomalies, and no plan is confirmed.
-    pub is_triage: bool,
+    pub(crate) is_triage: bool,
+}
+
+impl ShrinkOptions {
+    pub(crate) const DEFAULT: Self = Self {
+        trials: 5,
+        confirm: 10,
+        at_least: 0.8,
+        is_triage: false,
+    };
+    pub(super) const TRIAGE: Self = Self {
+        trials: 2,
+        confirm: 0,
+        at_least: 0.5,
+        is_triage: true,
+    };
 }
 
 #[derive(Clone, Debug)]
@@ -62,87 +75,73 @@ pub struct ShrinkOutcome {
     pub plan: Plan,
     /// The plan's reproduction rate during confirmation, or its earlier rate if time ran out.
     pub rate: MeasuredRate,
-    /// The fraction of trials that reproduced the anomaly with all recorded faults. It has no
-    /// trials if a small plan was found without measuring that.
-    pub whole: MeasuredRate,
     pub trials: u64,
     pub took: Duration,
     /// Whether every reduction was tried.
     pub is_minimal: bool,
+    /// The candidate that showed the anomaly most often, although it was not kept.
+    pub runner_up: Option<Plan>,
+    /// The suite with the plan; `None` if it has kept an earlier result.
+    pub file: Option<PathBuf>,
 }
 
-/// Shrinks a run until it is minimal, time runs out or `stop` turns true. `on_progress` receives
-/// lines of text. Fails if no trial has a verdict, or the recorded faults do not reproduce the
-/// anomaly.
-pub async fn shrink(
-    case: &ReplayCase,
-    options: &ShrinkOptions,
-    stop: watch::Receiver<bool>,
-    on_progress: impl FnMut(String),
-) -> anyhow::Result<ShrinkOutcome> {
-    shrink_and_save(case, options, stop, on_progress, &|_| {}).await
+impl ShrinkOutcome {
+    pub(crate) fn describe_rate(&self) -> String {
+        match self.plan.deterministic {
+            _ if self.rate.trials == 0 => "the recorded run".into(),
+            Some(_) if self.rate.hits > 0 => "every run with this seed in the same machine".into(),
+            _ => format_rate(self.rate),
+        }
+    }
 }
 
-/// Like [`shrink`]. Passes each confirmed plan to `save`, so that a kill does not lose it.
-pub(crate) async fn shrink_and_save(
+/// Trials mostly wait, so several can share a processor, unless each is an emulated machine.
+pub(crate) fn default_jobs(given: Option<NonZeroUsize>, case: &ReplayCase) -> Jobs {
+    Jobs::adaptive(given, 1 + usize::from(case.plan.deterministic.is_none()))
+}
+
+/// Shrinks a run until it is minimal or the engine stops. Writes each confirmed plan to `file`, so that a
+/// kill does not lose it. Fails if no trial has a verdict, or the recorded faults do not reproduce the anomaly.
+pub(crate) async fn shrink(
     case: &ReplayCase,
-    options: &ShrinkOptions,
-    stop: watch::Receiver<bool>,
-    on_progress: impl FnMut(String),
-    save: &(dyn Fn(&ShrinkOutcome) + Sync),
+    (options, file): (ShrinkOptions, PathBuf),
+    engine: TrialEngine<'_>,
 ) -> anyhow::Result<ShrinkOutcome> {
-    let (guard, folder) = create_guarded_folder(&options.out).await?;
-    let is_deterministic = case.plan.deterministic.is_some();
+    let limit = engine.time_left();
+    engine.report_step(format!(
+        "shrinking {} for up to {}; Ctrl-C keeps the best suite so far",
+        case.dir.path().display(),
+        HumanDuration(Duration::from_secs(limit.as_secs().max(1))),
+    ));
+    // In the deterministic machine a failing seed always fails, so one failing trial is enough.
+    let (min_share, confirmations) = match case.plan.deterministic {
+        Some(_) => (0.0, 1),
+        None => (options.at_least, options.confirm),
+    };
     let mut state = ShrinkState {
         case,
         options,
-        runner: TrialRunner {
-            folder: folder.path(),
-            sought: &case.sought,
-            stop,
-            jobs: options.jobs,
-            trials: 0,
-            fails_fast: !options.is_triage,
-        },
+        file,
+        engine,
         clock: RunClock::start(),
-        on_progress,
-        save,
-        // In the deterministic machine a failing seed always fails, so one failing trial is enough.
-        min_share: if is_deterministic {
-            0.0
-        } else {
-            options.at_least
-        },
-        confirmations: if is_deterministic { 1 } else { options.confirm },
+        trials: 0,
+        min_share,
+        confirmations,
         recorded: MeasuredRate::of(0, 0),
         kept: Vec::new(),
+        runner_up: None,
         is_cut_short: false,
     };
     if !state.try_suspects().await? {
         state.replay_recorded().await?;
-        state.remove_faults().await?;
-        state.confirm_smallest().await?;
+        state.remove_faults().await;
+        state.confirm_smallest().await;
     }
     if !options.is_triage {
-        state.reduce_details().await?;
-        state.confirm_smallest().await?;
+        state.reduce_details().await;
+        state.confirm_smallest().await;
     }
-    let outcome = state.outcome();
-    if let Some(problem) = guard.end().await {
-        tracing::warn!("{problem}");
-    }
-    Ok(outcome)
-}
-
-/// A temporary folder for trials. The guard removes it even if this process is killed.
-pub(super) async fn create_guarded_folder(
-    parent: &Path,
-) -> anyhow::Result<(CleanupGuard, TempDir)> {
-    let guard = CleanupGuard::start().await?;
-    let folder = tempfile::tempdir_in(parent)
-        .with_context(|| format!("cannot create a directory in {}", parent.display()))?;
-    guard.remove(folder.path());
-    Ok((guard, folder))
+    state.write_outcome()
 }
 
 #[derive(Clone, Debug)]
@@ -152,13 +151,13 @@ struct ReproducingPlan {
     is_confirmed: bool,
 }
 
-struct ShrinkState<'a, T> {
+struct ShrinkState<'a> {
     case: &'a ReplayCase,
-    options: &'a ShrinkOptions,
-    runner: TrialRunner<'a>,
+    options: ShrinkOptions,
+    file: PathBuf,
+    engine: TrialEngine<'a>,
     clock: RunClock,
-    on_progress: T,
-    save: &'a (dyn Fn(&ShrinkOutcome) + Sync),
+    trials: u64,
     /// The fraction of trials in which a candidate plan must reproduce the anomaly. It is never
     /// higher than the fraction measured for the recorded faults.
     min_share: f64,
@@ -167,25 +166,25 @@ struct ShrinkState<'a, T> {
     recorded: MeasuredRate,
     /// The plans that reproduced the anomaly, from the largest to the smallest.
     kept: Vec<ReproducingPlan>,
+    /// With its number of hits.
+    runner_up: Option<(u64, Plan)>,
     /// Whether a candidate was left undecided for lack of time.
     is_cut_short: bool,
 }
 
-impl<T: FnMut(String)> ShrinkState<'_, T> {
+impl ShrinkState<'_> {
     fn elapsed(&self) -> Duration {
         Duration::from_nanos(self.clock.now())
     }
 
     /// The time left for trying candidates. Reserves up to a third of the limit for confirming one.
     fn time_to_try(&self) -> Duration {
-        let (within, elapsed) = (self.options.within, self.elapsed());
-        let per_trial = elapsed.checked_div(u32::try_from(self.runner.trials).unwrap_or(u32::MAX));
+        let (left, elapsed) = (self.engine.time_left(), self.elapsed());
+        let per_trial = elapsed.checked_div(u32::try_from(self.trials).unwrap_or(u32::MAX));
         let confirmation = per_trial
             .unwrap_or_default()
             .saturating_mul(u32::try_from(self.confirmations).unwrap_or(u32::MAX));
-        within
-            .saturating_sub(confirmation.min(within / 3))
-            .saturating_sub(elapsed)
+        left.saturating_sub(confirmation.min(left.saturating_add(elapsed) / 3))
     }
 
     fn threshold(&self) -> Threshold {
@@ -200,61 +199,63 @@ impl<T: FnMut(String)> ShrinkState<'_, T> {
     async fn race(
         &mut self,
         candidates: &mut [Candidate],
-        rule: (Threshold, Duration),
+        (threshold, limit): (Threshold, Duration),
         words: [&str; 2],
-    ) -> anyhow::Result<()> {
-        let (clock, on_progress) = (self.clock, &mut self.on_progress);
+    ) {
+        let total = |all: &[Candidate]| all.iter().map(|it| it.tally.total()).sum::<u64>();
         let report = |candidate: &Candidate| {
             let (took, MeasuredRate { hits, trials, .. }) =
-                (minutes(Duration::from_nanos(clock.now())), candidate.rate);
-            let end = match &candidate.last_error {
-                Some(reason) if trials == 0 => format!("no verdict: {}", visible(reason)),
+                (minutes(self.elapsed()), candidate.tally.rate());
+            let end = match &candidate.tally.doubt {
+                Some(reason) if trials == 0 => format!("no anomaly and no pass: {}", reason),
                 _ => words[usize::from(candidate.holds != Some(true))].to_owned(),
             };
-            let line = format!(
-                "{took:>5}  {}: {hits} of {trials}  {end}",
-                visible(&candidate.label)
-            );
-            on_progress(line.trim_end().to_owned());
+            let line = format!("{took:>5}  {}: {hits} of {trials}  {end}", candidate.label);
+            self.engine.report_step(line.trim_end());
         };
-        if !rule.1.is_zero() && !*self.runner.stop.borrow() {
-            self.runner.race(candidates, rule, report).await?;
+        let before = total(candidates);
+        let mut race = Race {
+            candidates,
+            threshold,
+            sought: &self.case.sought,
+            fails_fast: !self.options.is_triage,
+            on_decided: &report,
+            running: Vec::new(),
+        };
+        self.engine.within(limit).run(&mut race).await;
+        self.trials += total(candidates) - before;
+        for Candidate { tally, plan, .. } in candidates.iter().filter(|it| it.holds != Some(true)) {
+            if tally.found > self.runner_up.as_ref().map_or(0, |it| it.0) {
+                self.runner_up = Some((tally.found, plan.clone()));
+            }
         }
         let has = |holds| candidates.iter().any(|it| it.holds == holds);
         self.is_cut_short |= has(None) && !has(Some(true));
-        Ok(())
     }
 
     /// Keeps the first candidate that reproduces the anomaly often enough, and removes it from the
     /// list. Returns whether there was one.
-    async fn keep_one(
-        &mut self,
-        candidates: &mut Vec<Candidate>,
-        threshold: Threshold,
-    ) -> anyhow::Result<bool> {
-        self.race(
-            candidates,
-            (threshold, self.time_to_try()),
-            ["kept", "not kept"],
-        )
-        .await?;
+    async fn keep_one(&mut self, candidates: &mut Vec<Candidate>, threshold: Threshold) -> bool {
+        let rule = (threshold, self.time_to_try());
+        self.race(candidates, rule, ["kept", "not kept"]).await;
         let Some(index) = candidates.iter().position(|it| it.holds == Some(true)) else {
-            return Ok(false);
+            return false;
         };
-        let Candidate { plan, rate, .. } = candidates.remove(index);
+        let Candidate { plan, tally, .. } = candidates.remove(index);
+        let (rate, is_confirmed) = (tally.rate(), self.options.is_triage);
         self.kept.push(ReproducingPlan {
             plan,
             rate,
-            is_confirmed: self.options.is_triage,
+            is_confirmed,
         });
-        Ok(true)
+        true
     }
 
     /// Returns whether one of the plans that the record suggests is kept.
     async fn try_suspects(&mut self) -> anyhow::Result<bool> {
         let mut candidates = suspects::guess_candidates(self.case)?;
-        while self.kept.is_empty() && self.keep_one(&mut candidates, self.threshold()).await? {
-            self.confirm_smallest().await?;
+        while self.kept.is_empty() && self.keep_one(&mut candidates, self.threshold()).await {
+            self.confirm_smallest().await;
         }
         Ok(!self.kept.is_empty())
     }
@@ -274,17 +275,14 @@ impl<T: FnMut(String)> ShrinkState<'_, T> {
             ..self.threshold()
         };
         self.race(&mut recorded, (threshold, self.time_to_try()), ["", ""])
-            .await?;
+            .await;
         let [
             Candidate {
-                plan,
-                rate,
-                last_error,
-                holds,
-                ..
+                plan, tally, holds, ..
             },
         ] = recorded;
-        if let (0, Some(reason)) = (rate.trials, last_error) {
+        let rate = tally.rate();
+        if let (0, Some(reason)) = (rate.trials, &tally.doubt) {
             anyhow::bail!("no trial had a verdict: {reason}");
         }
         if rate.hits == 0 && holds.is_some() {
@@ -297,7 +295,7 @@ impl<T: FnMut(String)> ShrinkState<'_, T> {
         }
         self.min_share = self
             .min_share
-            .min(rate.hits as f64 / rate.trials.max(1) as f64);
+            .min(rate.hits as f64 / tally.total().max(1) as f64);
         self.recorded = rate;
         // There is nothing larger to fall back to, so this plan needs no confirmation.
         self.kept.push(ReproducingPlan {
@@ -308,9 +306,9 @@ impl<T: FnMut(String)> ShrinkState<'_, T> {
         Ok(())
     }
 
-    async fn remove_faults(&mut self) -> anyhow::Result<()> {
+    async fn remove_faults(&mut self) {
         let mut candidates = candidates::shorter_schedules(self.case);
-        self.keep_one(&mut candidates, self.threshold()).await?;
+        self.keep_one(&mut candidates, self.threshold()).await;
         // Each accepted subset becomes the smallest plan so far, so stopping early loses nothing.
         let base = self.smallest_plan();
         let mut ddmin = Ddmin::new(base.nemesis.schedule.clone());
@@ -322,39 +320,29 @@ impl<T: FnMut(String)> ShrinkState<'_, T> {
                 names.join(", ")
             );
             let mut candidate = vec![Candidate::new(label, with_compact_steps(&base, &fewer))];
-            match self.keep_one(&mut candidate, self.threshold()).await? {
+            match self.keep_one(&mut candidate, self.threshold()).await {
                 true => ddmin.accept_subset(),
                 false => ddmin.reject_subset(),
             }
         }
-        Ok(())
     }
 
     /// Applies small reductions for as long as one holds. They are not worth a less reliable suite, so
     /// a candidate may not miss more often than the plan that it replaces.
-    async fn reduce_details(&mut self) -> anyhow::Result<()> {
+    async fn reduce_details(&mut self) {
         let mut rejected: Vec<String> = Vec::new();
         let is_reliable = self
             .kept
             .last()
             .is_some_and(|it| it.rate.hits == it.rate.trials)
             && self.min_share > 0.0;
-        let threshold = self.threshold();
-        let misses_max = if is_reliable { 0 } else { threshold.misses_max };
+        let mut threshold = self.threshold();
+        threshold.misses_max *= u64::from(!is_reliable);
         loop {
             let mut candidates = candidates::smaller_plans(&self.smallest_plan());
             candidates.retain(|it| !rejected.contains(&it.label));
-            if !self
-                .keep_one(
-                    &mut candidates,
-                    Threshold {
-                        misses_max,
-                        ..threshold
-                    },
-                )
-                .await?
-            {
-                return Ok(());
+            if !self.keep_one(&mut candidates, threshold).await {
+                return;
             }
             rejected.extend(
                 candidates
@@ -367,22 +355,23 @@ impl<T: FnMut(String)> ShrinkState<'_, T> {
 
     /// Confirms the smallest plan with fresh trials, since it may have been kept by luck. Drops plans
     /// until one is confirmed.
-    async fn confirm_smallest(&mut self) -> anyhow::Result<()> {
+    async fn confirm_smallest(&mut self) {
         while let Some(smallest) = self.kept.pop_if(|it| !it.is_confirmed) {
             let fault_count = smallest.plan.nemesis.schedule.len();
             let label = format!("confirming {}", counted(fault_count as u64, "fault"));
             let mut candidate = [Candidate::new(label, smallest.plan.clone())];
             let rule = (
                 Threshold::of(self.confirmations, self.min_share),
-                self.options.within.saturating_sub(self.elapsed()),
+                Duration::MAX,
             );
             self.race(&mut candidate, rule, ["confirmed", "not confirmed"])
-                .await?;
+                .await;
             let [
                 Candidate {
-                    plan, rate, holds, ..
+                    plan, tally, holds, ..
                 },
             ] = candidate;
+            let rate = tally.rate();
             // Without time to confirm it, a plan is still better than a confirmed one with more faults.
             let is_best = !self
                 .kept
@@ -395,7 +384,8 @@ impl<T: FnMut(String)> ShrinkState<'_, T> {
                         rate,
                         is_confirmed: true,
                     });
-                    (self.save)(&self.outcome());
+                    // If this fails, the last write says why.
+                    let _written = self.write_outcome();
                 }
                 None if is_best => {
                     let rate = MeasuredRate::of(
@@ -408,18 +398,45 @@ impl<T: FnMut(String)> ShrinkState<'_, T> {
                 _ => {}
             }
         }
-        Ok(())
     }
 
-    fn outcome(&self) -> ShrinkOutcome {
-        ShrinkOutcome {
+    fn write_outcome(&self) -> anyhow::Result<ShrinkOutcome> {
+        let (case, rate) = (
+            self.case,
+            self.kept.last().map_or(self.recorded, |it| it.rate),
+        );
+        let outcome = ShrinkOutcome {
             plan: self.smallest_plan(),
-            rate: self.kept.last().map_or(self.recorded, |it| it.rate),
-            whole: self.recorded,
-            trials: self.runner.trials,
+            rate,
+            trials: self.trials,
             took: self.elapsed(),
             is_minimal: !self.is_cut_short,
-        }
+            runner_up: self.runner_up.clone().map(|(_, plan)| plan),
+            // An earlier result is worth more than a suite that has not shown the anomaly.
+            file: Some(self.file.clone()).filter(|file| rate.hits > 0 || !file.exists()),
+        };
+        let Some(file) = &outcome.file else {
+            return Ok(outcome);
+        };
+        let whole = match self.recorded.trials {
+            0 => String::new(),
+            _ => format!("; with the recorded faults: {}", format_rate(self.recorded)),
+        };
+        let yaml = suite::plan_to_yaml(&outcome.plan).context("cannot write the plan as YAML")?;
+        let text = format!(
+            "# Made from {} by `tribunal shrink`: {} faults → {}, {} → {}.\n\
+             # Shows {} in {}{whole}.\n\
+             # This is a snapshot. To test a fix, use the failure that is saved beside the suite.\n{yaml}",
+            case.dir.path().display(),
+            case.executed.len(),
+            outcome.plan.nemesis.schedule.len(),
+            case.plan.time,
+            outcome.plan.time,
+            case.sought,
+            outcome.describe_rate(),
+        );
+        std::fs::write(file, text).with_context(|| format!("cannot write {}", file.display()))?;
+        Ok(outcome)
     }
 }
 
@@ -434,8 +451,19 @@ pub fn minutes(time: Duration) -> String {
     format!("{}:{:02}", seconds / 60, seconds % 60)
 }
 
-/// Writes a plan as a suite of one run.
-pub fn write(file: &Path, plan: &Plan) -> anyhow::Result<()> {
-    let yaml = suite::plan_to_yaml(plan).context("cannot serialize the plan as YAML")?;
-    std::fs::write(file, yaml).with_context(|| format!("cannot write {}", file.display()))
+pub(crate) fn format_rate(
+    MeasuredRate {
+        hits,
+        trials,
+        low,
+        high,
+    }: MeasuredRate,
+) -> String {
+    let [share, low, high] = [hits as f64 / trials as f64, low, high].map(|it| 100.0 * it);
+    match trials {
+        0 => "no trial".into(),
+        _ => {
+            format!("{hits} of {trials} trials ({share:.0} %, 95 % interval {low:.0}–{high:.0} %)")
+        }
+    }
 }

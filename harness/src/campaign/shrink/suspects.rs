@@ -9,9 +9,10 @@ use tribunal_results::options::HumanDuration;
 use tribunal_results::{History, Nanos, NodeId};
 
 use super::GAP;
+use super::race::Candidate;
 use super::reduce::{is_overtaking, start_time, with_steps};
-use super::trials::Candidate;
-use crate::campaign::replay::{ReplayCase, workload_start};
+use crate::campaign::replay::ReplayCase;
+use crate::program::clock::nanos;
 use crate::record;
 use crate::suite::plan::{Plan, node_names};
 
@@ -35,7 +36,7 @@ struct Suspect {
 
 /// Returns small plans that may show the anomaly, the most promising first.
 pub(super) fn guess_candidates(case: &ReplayCase) -> anyhow::Result<Vec<Candidate>> {
-    let (base, found_at) = (case.again(), case.found_at.unwrap_or(case.plan.time.0));
+    let (base, found_at) = (case.again(), case.found_at().unwrap_or(case.plan.time.0));
     let suspects = rank_suspects(case)?;
     let compact = |steps: &[ScheduleStep]| with_time_for(&base, steps);
     let mut singles = suspects.iter().map(|suspect| {
@@ -139,20 +140,17 @@ fn end_time(step: &ScheduleStep) -> Duration {
 /// The different faults before the anomaly, those nearest to its operations first.
 fn rank_suspects(case: &ReplayCase) -> anyhow::Result<Vec<Suspect>> {
     let history = record::history(&case.dir.history())?.history;
-    let origin = workload_start(&history, &case.info);
+    let origin = case.load_start;
     let since_origin = |time: Nanos| Duration::from_nanos(time.saturating_sub(origin));
-    let events = case
-        .first_anomaly()?
-        .map(|anomaly| anomaly.calls)
-        .unwrap_or_default();
-    let calls = events.iter().filter_map(|event| history.call_at(*event));
+    let events = case.first_anomaly().into_iter().flat_map(|it| &it.calls);
+    let calls = events.filter_map(|event| history.call_at(*event));
     let interval = |call: &tribunal_results::Call| {
         (
             since_origin(call.invoked.time),
             since_origin(call.completed.unwrap_or(call.invoked).time),
         )
     };
-    let found_at = case.found_at.unwrap_or(Duration::MAX);
+    let found_at = case.found_at().unwrap_or(Duration::MAX);
     let mut intervals: Vec<_> = calls.map(interval).collect();
     if intervals.is_empty() {
         intervals.push((found_at, found_at));
@@ -174,12 +172,7 @@ fn rank_suspects(case: &ReplayCase) -> anyhow::Result<Vec<Suspect>> {
     steps.sort_by_key(|(index, step)| (distance(step), std::cmp::Reverse(*index)));
     let (mut suspects, mut kinds) = (Vec::new(), Vec::new());
     for (index, step) in steps {
-        let suspect = in_its_role(
-            index,
-            step,
-            case,
-            &leaders_at(&history, origin + start_time(step).as_nanos() as Nanos),
-        );
+        let suspect = in_its_role(index, step, case, &history);
         // Repeats of one fault would give nearly the same plan, so only the nearest is kept.
         let kind = match &suspect.step.act {
             StepAction::Given { injection } => (injection
@@ -195,6 +188,15 @@ fn rank_suspects(case: &ReplayCase) -> anyhow::Result<Vec<Suspect>> {
         }
     }
     Ok(suspects)
+}
+
+/// The recorded faults, each [in its role](in_its_role).
+pub(crate) fn steps_in_roles(case: &ReplayCase) -> anyhow::Result<Vec<ScheduleStep>> {
+    let history = record::history(&case.dir.history())?.history;
+    let steps = case.executed.iter().enumerate();
+    Ok(steps
+        .map(|(index, step)| in_its_role(index, step, case, &history).step)
+        .collect())
 }
 
 fn leaders_at(history: &History, time: Nanos) -> Vec<NodeId> {
@@ -220,12 +222,8 @@ fn without_victims(fault: &FaultPlan) -> FaultPlan {
 }
 
 /// Another node may lead in a trial, so a fault that hit the leader is aimed at that role.
-fn in_its_role(
-    index: usize,
-    step: &ScheduleStep,
-    case: &ReplayCase,
-    leaders: &[NodeId],
-) -> Suspect {
+fn in_its_role(index: usize, step: &ScheduleStep, case: &ReplayCase, history: &History) -> Suspect {
+    let leaders = leaders_at(history, case.load_start + nanos(start_time(step)));
     let (mut step, mut label) = (step.clone(), step.act.fault().to_owned());
     if let StepAction::Given { injection } = &step.act {
         label.clone_from(&injection.what);

@@ -1,8 +1,6 @@
-//! `tribunal search`: varies the faults of a suite until a run fails. `session` has the steps, and
-//! `print` the output.
+//! `tribunal search`: varies the faults of a suite until a run fails. `print` has the output.
 
 mod print;
-mod session;
 
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
@@ -11,13 +9,15 @@ use clap::Args;
 use tribunal_results::ResultClass;
 use tribunal_results::options::HumanDuration;
 
-use self::session::{Ending, SearchSession};
 use super::known::{self, KnownIssuesArgs};
+use super::regression::{self, Regression};
+use super::trials::EngineSettings;
 use super::{
-    CliError, CliResult, OutputArgs, exit_code_after_writing, github, output, regression, replay,
-    run, select, stop,
+    CliError, CliResult, OutputArgs, exit_code_after_writing, github, output, run, select,
 };
-use crate::campaign::search::{SearchCorpus, SearchOptions};
+use crate::campaign::engine::{Jobs, TrialEngine};
+use crate::campaign::regression::FailureStore;
+use crate::campaign::search::{Ending, SearchCorpus, SearchEvent, SearchOptions, SearchSession};
 use crate::campaign::shard::{Shard, ShardManifest};
 use crate::program::secrets::mask_secrets;
 use crate::suite::seed;
@@ -27,7 +27,7 @@ pub(super) use self::print::print_problems;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  tribunal search my-suite.yaml            search for 10 minutes, then shrink and save a failure
+  tribunal search my-suite.yaml            search for 10 minutes, then save and shrink a failure
   tribunal search my-suite.yaml --keep-going
                                            list all distinct problems
   tribunal search hard --only commit-old-term --for 1h
@@ -42,8 +42,8 @@ durations and combinations), and what the suite leaves open of the load and the 
 only faults that the suite lists, and takes down a majority of the nodes only if the suite says so,
 or has `nemesis: auto`. Runs that pass are deleted.
 
-The failures in my-suite.failures are tried first, and new ones are saved there. The reports are
-search-my-suite.html, .json, .md and .xml in the output directory.
+The failures in my-suite.failures are tried first, and new ones are saved there. The reports of the
+latest search are search-my-suite.html, .json, .md and .xml in the output directory.
 
 Exit codes: 0 nothing was found · 1 a violation was found · 2 most runs were inconclusive ·
 3 something that the suite asks for was not tested · 70 runs had no verdict · 130 interrupted.")]
@@ -115,14 +115,35 @@ fn search_options(
     Ok(SearchOptions {
         seed,
         lasts: args.lasts.0,
-        jobs: replay::job_count(args.jobs),
-        adapts_jobs: args.jobs.is_none(),
-        fails_fast: !args.keep_going,
-        known: known::unexpired_issues(&args.known.load_issues()?),
+        jobs: args.jobs,
+        keeps_going: args.keep_going,
+        shrinks: !args.no_shrink,
         out: args.out.out.clone(),
         plans,
         origins,
     })
+}
+
+/// Tries the saved failures, and then searches unless one of them fails.
+async fn verify_and_search(
+    (args, session): (&SearchArgs, &mut SearchSession<'_>),
+    (options, corpus): (&SearchOptions, Option<&mut SearchCorpus>),
+    (regressions, engine): (Vec<Regression>, TrialEngine<'_>),
+) -> anyhow::Result<()> {
+    let problems = Vec::from_iter(regressions.iter().map(|(file, failure, plan)| {
+        Some(failure.to_problem(file, plan.as_ref().filter(|_| args.keep_going)?))
+    }));
+    let for_gates = engine.with_jobs(Jobs::for_gates(args.jobs));
+    let verdicts = regression::verify_all((&args.suite, regressions), for_gates, false).await;
+    for (verdict, problem) in verdicts.into_iter().zip(problems) {
+        session.summary.add_saved_failure(verdict, problem);
+    }
+    if engine.is_stopped() || (session.summary.has_violation() && !args.keep_going) {
+        say!("the search did not start; --keep-going searches although a saved failure fails");
+        return Ok(());
+    }
+    print::print_header(args, options, engine.jobs);
+    session.run((options, corpus), engine).await
 }
 
 pub(super) fn run_search(args: &SearchArgs) -> CliResult {
@@ -131,22 +152,27 @@ pub(super) fn run_search(args: &SearchArgs) -> CliResult {
     }
     // This comes first, so that an earlier result never counts for a search that cannot start.
     run::ensure_writable(&args.out.out)?;
-    let mut session = SearchSession::new(args);
-    session.write_reports(&session.report(Some(Ending::unfinished())), false)?;
-    let mut options = search_options(args, session.manifest.as_ref())?;
+    let manifest = ShardManifest::begin(args.shard, &args.suite);
+    let store = FailureStore::of(&args.suite, args.seed_corpus.as_deref());
+    let on_event = |event: SearchEvent<'_>| print::print_event(args, event);
+    let mut session =
+        SearchSession::new((&args.suite, &args.out.out), (manifest, store), &on_event)?;
+    let unfinished = session.report(Some(Ending::unfinished()));
+    session
+        .write_reports(&unfinished, false)
+        .and_then(|()| print::write_copies(args, &unfinished))?;
+    let options = search_options(args, session.manifest.as_ref())?;
+    let known = &known::unexpired_issues(&args.known.load_issues()?);
     let selected = Vec::from_iter(options.plans.iter().zip(&options.origins));
     let regressions = regression::load_regressions(session.store.as_ref(), &selected)?;
     let regressions = args.shard.of(regressions.into_iter()).collect();
     let corpus = args.corpus.as_deref().map(SearchCorpus::open).transpose();
-    let (mut corpus, mut result) = (corpus.map_err(CliError::usage)?, Ok(()));
-    let is_interrupted = stop::block_on_with_stop(
-        "stopping the current runs (press Ctrl-C again to quit at once)",
-        async |stop| {
-            result = session
-                .run((&mut options, regressions), corpus.as_mut(), stop)
-                .await
-        },
-    )?;
+    let mut corpus = corpus.map_err(CliError::usage)?;
+    let settings = EngineSettings::new(&args.out.out, Jobs::adaptive(args.jobs, 1));
+    let (result, is_interrupted) = settings.run(async |engine| {
+        let trials = (regressions, TrialEngine { known, ..engine });
+        verify_and_search((args, &mut session), (&options, corpus.as_mut()), trials).await
+    })?;
     if let Some(corpus) = corpus {
         print::print_corpus(corpus.counts);
     }
@@ -160,6 +186,7 @@ pub(super) fn run_search(args: &SearchArgs) -> CliResult {
     let (has_ended, report) = (ending.is_none(), session.report(ending));
     let written = session
         .write_reports(&report, has_ended)
+        .and_then(|()| print::write_copies(args, &report))
         .and_then(|()| github::report_search(&report));
     match result {
         Err(error) if report.class != ResultClass::Violation => return Err(error.into()),
@@ -169,7 +196,10 @@ pub(super) fn run_search(args: &SearchArgs) -> CliResult {
     print::print_result(&report, &session.coverage);
     output::print_field(
         "report",
-        output::relative_to_cwd(&session.report_path("html")).display(),
+        format!(
+            "{}.html",
+            output::relative_to_cwd(&session.reports[0]).display()
+        ),
     );
     exit_code_after_writing(report.class, written)
 }

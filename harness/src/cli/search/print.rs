@@ -6,24 +6,25 @@ use tribunal_results::ResultClass;
 use tribunal_results::report::text::{counted, small_percent, visible};
 
 use super::SearchArgs;
-use crate::campaign::prove::TrialOutcome;
+use crate::campaign::engine::{Jobs, TrialOutcome};
 use crate::campaign::search::{
-    BehaviourCoverage, CorpusCounts, SearchOptions, SearchReport, SearchSummary, SearchTrial,
+    BehaviourCoverage, CorpusCounts, SearchEvent, SearchOptions, SearchReport, SearchSummary,
+    SearchTrial,
 };
 use crate::campaign::shrink::minutes;
-use crate::cli::output;
+use crate::cli::{output, regression, shrink};
 
 /// Maximum number of new behaviours that are printed per run.
 const PRINTED_BEHAVIOURS_MAX: usize = 2;
 
-pub(super) fn print_header(args: &SearchArgs, options: &SearchOptions) {
+pub(super) fn print_header(args: &SearchArgs, options: &SearchOptions, jobs: Jobs) {
     let (faint, runs) = (output::FAINT, counted(options.plans.len() as u64, "run"));
     say!(
         "{faint}searching {runs} of {} for {}, {}{} at a time{faint:#}",
         args.suite,
         args.lasts,
-        options.jobs,
-        if options.adapts_jobs { " or more" } else { "" }
+        jobs.count(),
+        if jobs.is_adaptive { " or more" } else { "" }
     );
 }
 
@@ -86,31 +87,45 @@ pub(in crate::cli) fn print_problems(summary: &SearchSummary) {
     }
 }
 
-/// Prints a baseline that had no verdict, and returns whether it is one. Every further run would end
-/// in the same way.
-pub(super) fn print_broken_setup(trial: &SearchTrial) -> bool {
-    let is_broken = matches!(
-        trial.came,
-        TrialOutcome::Undecided(_) | TrialOutcome::Broken(_)
-    );
-    if let Some(run) = trial.told.as_ref().filter(|_| is_broken) {
-        output::print_run(&run.clone().into(), output::OutputDetail::Brief);
-    }
-    is_broken
+/// Writes the files of `--junit` and `--summary`.
+pub(super) fn write_copies(args: &SearchArgs, report: &SearchReport<'_>) -> anyhow::Result<()> {
+    args.junit
+        .iter()
+        .try_for_each(|file| output::write_file(file, &report.to_junit()?))?;
+    args.summary
+        .iter()
+        .try_for_each(|file| output::write_file(file, &report.to_markdown()?))
 }
 
-pub(super) fn print_trial(trial: &SearchTrial, coverage: &BehaviourCoverage, elapsed: Duration) {
+pub(super) fn print_event(args: &SearchArgs, event: SearchEvent<'_>) {
+    match event {
+        SearchEvent::Trial(trial, coverage, elapsed) => print_trial(trial, coverage, elapsed),
+        SearchEvent::DecisiveRun(run) => {
+            output::print_run(&run.clone().into(), output::OutputDetail::Brief)
+        }
+        SearchEvent::NewProblem(problem) => {
+            say!("      new problem: {}", visible(&problem.example))
+        }
+        SearchEvent::Shrunk(case, outcome) => shrink::print_outcome(case, outcome),
+        SearchEvent::Saved(file, measured, run) => regression::print_saved(file, measured, run),
+        // If this fails, the last write says why.
+        SearchEvent::InterimReport(report) => drop(write_copies(args, report)),
+        SearchEvent::Warning(error) => note!("warning: {error:#}"),
+    }
+}
+
+fn print_trial(trial: &SearchTrial, coverage: &BehaviourCoverage, elapsed: Duration) {
     let tickets = trial
-        .told
+        .run
         .as_ref()
         .map(|it| it.verdict.known.join(", "))
         .unwrap_or_default();
-    let (style, label) = match &trial.came {
+    let (style, label) = match &trial.outcome {
         _ if !tickets.is_empty() => (
             output::UNSURE,
             format!("known issue {}:", visible(&tickets)),
         ),
-        TrialOutcome::Found { anomaly, .. } => (output::BAD, format!("FOUND {anomaly}")),
+        TrialOutcome::Found(anomaly, _) => (output::BAD, format!("FOUND {anomaly}")),
         TrialOutcome::Other(_) => (output::BAD, "VIOLATION".to_owned()),
         TrialOutcome::Nothing => (output::GOOD, "pass".to_owned()),
         TrialOutcome::Undecided(reason) => {
@@ -128,7 +143,7 @@ pub(super) fn print_trial(trial: &SearchTrial, coverage: &BehaviourCoverage, ela
         trial.seed,
         minutes(elapsed)
     );
-    if let (TrialOutcome::Undecided(_), Some(run)) = (&trial.came, &trial.told) {
+    if let (TrialOutcome::Undecided(_), Some(run)) = (&trial.outcome, &trial.run) {
         say!("      {faint}kept in {}{faint:#}", run.directory.display());
     }
     // Do not list the new behaviours of the first run, in which every behaviour is new.

@@ -1,0 +1,268 @@
+//! The one loop that runs trials. A [`TrialPolicy`] says which trials to run and when to stop. The
+//! [`TrialEngine`] owns the jobs, the time limit and Ctrl-C, and emits [`TrialEvent`]s.
+//!
+//! | module | what it does |
+//! |---|---|
+//! | `trial` | what is run and with which seed; how it ended, and how that counts |
+//! | `process` | runs each trial in its own process |
+//! | `jobs` | how many trials run at once |
+
+#[cfg(test)]
+pub(super) mod fake;
+mod jobs;
+mod process;
+#[cfg(test)]
+mod tests;
+mod trial;
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::task::{AbortHandle, JoinError, JoinSet};
+use tokio::time::{Instant, MissedTickBehavior};
+use tribunal_results::ResultClass;
+
+pub(crate) use self::jobs::{Jobs, processor_count};
+pub(crate) use self::process::{ProcessExecutor, write_plan};
+pub(crate) use self::trial::{
+    Execution, RunOutput, TrialExecutor, TrialOutcome, TrialRequest, TrialResult, TrialTally,
+    class_of, round_seed, trial_seed,
+};
+use super::known::tickets_alone;
+use crate::suite::known::KnownIssue;
+
+/// How often progress is reported, and the number of jobs adapted.
+const TICK: Duration = Duration::from_millis(1500);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Flow {
+    Continue,
+    /// No trial starts, but those that run may finish.
+    Drain,
+    /// The trials that run are stopped, too.
+    Cancel,
+}
+
+pub(crate) trait TrialPolicy {
+    /// Tells the policy's trials apart.
+    type Tag;
+
+    /// Cancelling trials would bias a rate, since those that fail are shorter or longer than the others.
+    const AT_TIME_LIMIT: Flow = Flow::Drain;
+    /// Whether trials that the user has interrupted are recorded and kept.
+    const KEEPS_INTERRUPTED: bool = false;
+
+    /// Called whenever a job is free. The engine ends if this returns `None` while no trial runs.
+    fn next_trial(&mut self, time_left: Duration) -> Option<(Self::Tag, TrialRequest)>;
+
+    /// Gets each trial, except one that was cancelled before it had a verdict.
+    fn record(&mut self, tag: Self::Tag, result: TrialResult) -> Flow;
+
+    /// A running trial is cancelled once this is false.
+    fn is_wanted(&self, _tag: &Self::Tag) -> bool {
+        true
+    }
+
+    /// How many trials it expects to run in all, if that is known.
+    fn expected_trials(&self) -> Option<u64> {
+        None
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct TrialProgress {
+    pub(crate) finished: u64,
+    /// The finished trials with a violation that is no known issue.
+    pub(crate) failed: u64,
+    pub(crate) running: u64,
+    pub(crate) expected: Option<u64>,
+    /// An estimate.
+    pub(crate) time_left: Option<Duration>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum TrialEvent {
+    /// A policy has begun or finished a step.
+    Step(String),
+    Progress(TrialProgress),
+    /// The last trial of a policy has ended.
+    Idle,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct TrialEngine<'a> {
+    pub(crate) executor: &'a dyn TrialExecutor,
+    pub(crate) jobs: Jobs,
+    /// Turns true when the user interrupts the command.
+    pub(crate) stop: &'a watch::Receiver<bool>,
+    /// No trial starts after it.
+    pub(crate) deadline: Option<Instant>,
+    /// They are marked in the verdicts of trials.
+    pub(crate) known: &'a [KnownIssue],
+    pub(crate) on_event: &'a dyn Fn(TrialEvent),
+}
+
+struct RunningTrial<T> {
+    tag: T,
+    start: Instant,
+    stop: watch::Sender<bool>,
+    /// Present if nothing of the trial is kept, so that it need not end in an orderly way.
+    kill: Option<AbortHandle>,
+}
+
+impl<T> RunningTrial<T> {
+    fn cancel(&self) {
+        self.stop.send_replace(true);
+        self.kill.iter().for_each(AbortHandle::abort);
+    }
+}
+
+impl TrialEngine<'_> {
+    /// The engine with a time limit that starts now. An earlier limit still holds.
+    pub(crate) fn within(self, limit: Duration) -> Self {
+        let deadline = Instant::now().checked_add(limit.min(self.time_left()));
+        Self { deadline, ..self }
+    }
+
+    pub(crate) const fn with_jobs(self, jobs: Jobs) -> Self {
+        Self { jobs, ..self }
+    }
+
+    pub(crate) fn time_left(&self) -> Duration {
+        let until = |deadline: Instant| deadline.saturating_duration_since(Instant::now());
+        self.deadline.map_or(Duration::MAX, until)
+    }
+
+    pub(crate) fn is_stopped(&self) -> bool {
+        *self.stop.borrow()
+    }
+
+    /// Whether no trial would start.
+    pub(crate) fn is_over(&self) -> bool {
+        self.is_stopped() || self.time_left().is_zero()
+    }
+
+    pub(crate) fn report_step(&self, text: impl Into<String>) {
+        (self.on_event)(TrialEvent::Step(text.into()));
+    }
+
+    /// Returns when no trial runs, and none will start.
+    pub(crate) async fn run<P: TrialPolicy>(&self, policy: &mut P) {
+        let (mut tasks, mut running) = (JoinSet::new(), HashMap::<_, RunningTrial<_>>::new());
+        let (mut flow, mut jobs, mut stop) = (Flow::Continue, self.jobs, self.stop.clone());
+        let (mut progress, mut busy_time) = (TrialProgress::default(), Duration::ZERO);
+        let mut ticks = tokio::time::interval(TICK);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            let (is_stopped, time_left) = (self.is_stopped(), self.time_left());
+            flow = match (is_stopped, time_left.is_zero()) {
+                (true, _) => Flow::Cancel,
+                (_, true) => flow.max(P::AT_TIME_LIMIT).max(Flow::Drain),
+                _ => flow,
+            };
+            let unwanted = running.values();
+            let unwanted = unwanted.filter(|it| flow == Flow::Cancel || !policy.is_wanted(&it.tag));
+            unwanted.for_each(RunningTrial::cancel);
+            while flow == Flow::Continue
+                && running.len() < jobs.count()
+                && let Some((tag, request)) = policy.next_trial(time_left)
+            {
+                let ((stop, stopped), is_disposable) =
+                    (watch::channel(false), request.is_disposable);
+                let task = tasks.spawn(self.executor.execute(request, stopped));
+                let (id, start, kill) = (task.id(), Instant::now(), is_disposable.then_some(task));
+                running.insert(
+                    id,
+                    RunningTrial {
+                        tag,
+                        start,
+                        stop,
+                        kill,
+                    },
+                );
+            }
+            tokio::select! {
+                biased;
+                joined = tasks.join_next_with_id() => {
+                    let Some(joined) = joined else { break };
+                    let id = joined.as_ref().map_or_else(JoinError::id, |(id, _)| *id);
+                    if let Some(trial) = running.remove(&id) {
+                        busy_time += trial.start.elapsed();
+                        let execution = joined.map(|(_, execution)| execution);
+                        flow = flow.max(self.finish(policy, (trial, execution), &mut progress));
+                    }
+                }
+                Ok(_) = stop.wait_for(|is_set| *is_set), if !is_stopped => {}
+                () = tokio::time::sleep(time_left), if !time_left.is_zero() => {}
+                _ = ticks.tick() => {
+                    jobs.adapt();
+                    (progress.running, progress.expected) = (running.len() as u64, policy.expected_trials());
+                    progress.time_left = self.estimate_time_left(progress, busy_time);
+                    (self.on_event)(TrialEvent::Progress(progress));
+                }
+            }
+        }
+        (self.on_event)(TrialEvent::Idle);
+    }
+
+    fn finish<P: TrialPolicy>(
+        &self,
+        policy: &mut P,
+        (trial, joined): (RunningTrial<P::Tag>, Result<Execution, JoinError>),
+        progress: &mut TrialProgress,
+    ) -> Flow {
+        // The folder must exist until the policy has read the run.
+        let (mut result, _folder) = joined.unwrap_or_else(|error| (Err(error.to_string()), None));
+        if let Ok(run) = &mut result {
+            run.verdict.known = tickets_alone(self.known, &run.run, &run.verdict);
+        }
+        let class = class_of(&result);
+        let has_verdict = !matches!(class, ResultClass::Interrupted | ResultClass::HarnessError);
+        if *trial.stop.borrow() && !has_verdict && !(P::KEEPS_INTERRUPTED && self.is_stopped()) {
+            result.iter().for_each(RunOutput::remove);
+            return Flow::Continue;
+        }
+        let is_known = result.iter().any(|run| !run.verdict.known.is_empty());
+        progress.finished += 1;
+        progress.failed += u64::from(class == ResultClass::Violation && !is_known);
+        policy.record(trial.tag, result)
+    }
+
+    fn estimate_time_left(&self, progress: TrialProgress, busy_time: Duration) -> Option<Duration> {
+        let by_count = progress.expected.filter(|_| progress.finished > 0);
+        let by_count = by_count.map(|expected| {
+            let rounds =
+                (expected.saturating_sub(progress.finished)).div_ceil(progress.running.max(1));
+            let mean = busy_time.div_f64(progress.finished as f64);
+            mean.saturating_mul(u32::try_from(rounds).unwrap_or(u32::MAX))
+        });
+        let by_time = self.deadline.map(|_| self.time_left());
+        by_count.into_iter().chain(by_time).min()
+    }
+
+    /// Runs trials that do not depend on each other's results.
+    pub(crate) async fn run_each(
+        &self,
+        requests: impl Iterator<Item = TrialRequest>,
+        on_result: impl FnMut(TrialResult) -> Flow,
+    ) {
+        self.run(&mut FixedTrials(requests, on_result)).await;
+    }
+}
+
+struct FixedTrials<I, F>(I, F);
+
+impl<I: Iterator<Item = TrialRequest>, F: FnMut(TrialResult) -> Flow> TrialPolicy
+    for FixedTrials<I, F>
+{
+    type Tag = ();
+
+    fn next_trial(&mut self, _: Duration) -> Option<((), TrialRequest)> {
+        Some(((), self.0.next()?))
+    }
+
+    fn record(&mut self, (): (), result: TrialResult) -> Flow {
+        self.1(result)
+    }
+}

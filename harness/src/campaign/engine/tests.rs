@@ -1,0 +1,95 @@
+//! The engine, in virtual time.
+
+use std::cell::RefCell;
+
+use super::fake::{FakeExecutor, trial_with};
+use super::*;
+use crate::suite::plan::Plan;
+
+fn requests(count: usize) -> impl Iterator<Item = TrialRequest> {
+    std::iter::repeat_n(TrialRequest::default(), count)
+}
+
+/// The nth trial takes 10 + n seconds. Returns the trials that were started and recorded, and the seconds.
+async fn run(flow: Flow, limit: u64, stop_after: u64) -> (usize, usize, u64) {
+    let executor =
+        FakeExecutor::new(|number, _| (10 + number as u64, trial_with(ResultClass::Pass)));
+    let (start, stop, mut recorded) = (Instant::now(), executor.stop.0.clone(), 0);
+    tokio::spawn(async move {
+        tokio::time::sleep(Duration::from_secs(stop_after)).await;
+        stop.send_replace(true);
+    });
+    let engine = executor.engine(3).within(Duration::from_secs(limit));
+    let record = |_| {
+        recorded += 1;
+        flow
+    };
+    engine.run_each(requests(6), record).await;
+    (
+        executor.requests.take().len(),
+        recorded,
+        start.elapsed().as_secs(),
+    )
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_policy_the_time_limit_and_the_user_each_end_the_trials() {
+    assert_eq!(run(Flow::Continue, 99, 99).await, (6, 6, 27));
+    assert_eq!(run(Flow::Drain, 99, 99).await, (3, 3, 12));
+    assert_eq!(run(Flow::Cancel, 99, 99).await, (3, 1, 10));
+    assert_eq!(run(Flow::Continue, 5, 99).await, (3, 3, 12));
+    assert_eq!(run(Flow::Continue, 0, 99).await, (0, 0, 0));
+    assert_eq!(run(Flow::Continue, 99, 5).await, (3, 0, 5));
+}
+
+#[tokio::test(start_paused = true)]
+async fn long_trials_report_progress() {
+    let executor = FakeExecutor::new(|_, _| (10, trial_with(ResultClass::Violation)));
+    let events = RefCell::new(Vec::new());
+    let engine = TrialEngine {
+        on_event: &|event| events.borrow_mut().push(event),
+        ..executor.engine(2)
+    };
+    engine
+        .within(Duration::from_secs(60))
+        .run_each(requests(3), |_| Flow::Continue)
+        .await;
+    let progress = TrialProgress {
+        finished: 2,
+        failed: 2,
+        running: 1,
+        expected: None,
+        time_left: Some(Duration::from_secs(45)),
+    };
+    let events = events.into_inner();
+    assert!(
+        events.contains(&TrialEvent::Progress(progress)),
+        "{events:?}"
+    );
+    assert_eq!(events.last(), Some(&TrialEvent::Idle));
+}
+
+#[test]
+fn a_trial_without_a_verdict_is_in_no_rate() {
+    let mut tally = TrialTally::default();
+    let runs = ResultClass::BY_WEIGHT.map(|class| Ok(trial_with(class)));
+    for result in runs.into_iter().chain([Err(String::new())]) {
+        tally.add(&TrialOutcome::of(&result, |verdict| verdict.headline()));
+    }
+    assert_eq!(
+        (tally.rate().hits, tally.rate().trials, tally.total()),
+        (1, 2, 8)
+    );
+}
+
+#[test]
+fn only_deterministic_trials_and_random_faults_get_seeds_of_their_own() {
+    let mut plan = Plan {
+        seed: 7,
+        ..Plan::default()
+    };
+    let seeds = |plan: &Plan| [0, 1].map(|number| trial_seed(plan, number));
+    assert_eq!(seeds(&plan), [7, 7]);
+    plan.deterministic.get_or_insert_default();
+    assert_eq!(seeds(&plan), [7, 8]);
+}

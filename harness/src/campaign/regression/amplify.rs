@@ -1,0 +1,135 @@
+//! Builds scenarios in which a failure may be more frequent. Trials decide whether it is.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use serde_json::{Value as Json, json};
+use tribunal_nemesis::schedule::{STEPS_MAX, ScheduleStep, StepAction, StepStart};
+use tribunal_results::options::HumanDuration;
+use tribunal_workloads::workload::VariationContext;
+
+use crate::campaign::replay::ReplayCase;
+use crate::campaign::shrink::{start_time, steps_in_roles};
+use crate::record;
+use crate::run::{program, workload_context};
+use crate::suite::plan::Plan;
+
+/// A scenario lasts up to this much longer than the recorded anomaly took to appear.
+const MARGIN: Duration = Duration::from_secs(3);
+/// Options of workloads that set the share of an operation.
+const SHARES: [(&str, &str); 3] = [
+    ("cas_share", "cas"),
+    ("try_share", "try-acquire"),
+    ("renew_share", "renew"),
+];
+
+const fn with_margin(time: Duration) -> Duration {
+    Duration::from_secs(time.as_secs()).saturating_add(MARGIN)
+}
+
+/// The scenarios that repeat a run up to its anomaly, the most promising first: with the faults that it has
+/// injected, and with those that it has planned.
+pub(super) fn list_recorded(case: &ReplayCase) -> Vec<Plan> {
+    let cut = |mut plan: Plan| {
+        let (end, steps) = (
+            case.found_at().unwrap_or(Duration::MAX),
+            &mut plan.nemesis.schedule,
+        );
+        steps.retain(|step| start_time(step) <= end);
+        // The run may have lasted longer than its time.
+        let last = steps.iter().map(start_time).max().map(with_margin);
+        plan.time.0 = plan
+            .time
+            .0
+            .max(last.unwrap_or_default())
+            .min(with_margin(end));
+        plan
+    };
+    let mut injected = case.again();
+    injected.nemesis.schedule = steps_in_roles(case).unwrap_or_else(|_| case.executed.clone());
+    match [cut(injected), cut(case.plan.clone())] {
+        [injected, _] if injected.nemesis.schedule.is_empty() => vec![injected],
+        // A planned schedule follows the roles of nodes, which differ from trial to trial.
+        [injected, planned] if planned.nemesis.faults.is_empty() => vec![planned, injected],
+        both => both.into(),
+    }
+}
+
+/// The scenario this many times in a row.
+pub(super) fn repeat(plan: &Plan, times: u32) -> Plan {
+    let (mut longer, period) = (plan.clone(), plan.time.0);
+    longer.time.0 *= times;
+    let copy = |round: u32, step: &ScheduleStep| {
+        let is_at_first_start = matches!(&step.act, StepAction::Given { injection }
+            if !injection.detail["first_start_points"].is_null());
+        match step.start {
+            StepStart::At(at) if at.0 < period && (round == 0 || !is_at_first_start) => {
+                Some(ScheduleStep {
+                    start: StepStart::At(HumanDuration(at.0 + period * round)),
+                    hold: HumanDuration(step.hold.0.min(period - at.0)),
+                    act: step.act.clone(),
+                })
+            }
+            _ => (round == 0).then(|| step.clone()),
+        }
+    };
+    if times > 1 {
+        let steps = &plan.nemesis.schedule;
+        let rounds =
+            (0..times).flat_map(|round| steps.iter().filter_map(move |it| copy(round, it)));
+        longer.nemesis.schedule = rounds.take(STEPS_MAX).collect();
+    }
+    longer
+}
+
+/// The names of the operations in the anomaly of a run.
+pub(super) fn list_operations(case: &ReplayCase) -> BTreeSet<String> {
+    let Ok(journal) = record::history(&case.dir.history()) else {
+        return BTreeSet::new();
+    };
+    let events = case.first_anomaly().into_iter().flat_map(|it| &it.calls);
+    let calls = events.filter_map(|event| journal.history.call_at(*event));
+    calls.map(|call| call.operation.name().to_owned()).collect()
+}
+
+/// The scenario with its load on few objects, and on these operations. It uses only options that a search
+/// may vary or turn off, and that the `suite` leaves open. `None` if there are none.
+pub(super) fn concentrate(
+    plan: &Plan,
+    suite: &Plan,
+    operations: &BTreeSet<String>,
+) -> Option<Plan> {
+    let context = VariationContext {
+        run: workload_context(plan),
+        lease: None,
+    };
+    let workload = plan.parts.workload(&plan.workload.workload)?;
+    let variations = workload
+        .variations(&suite.workload.own_options(), &context)
+        .concat();
+    let objects = |options: &Json| options["keys"].as_u64().or(options["locks"].as_u64());
+    let counted = variations.iter().filter(|it| objects(it).is_some());
+    let mut changes = Vec::from_iter(counted.min_by_key(|it| objects(it)).cloned());
+    if !operations.is_empty() {
+        let unused = SHARES
+            .iter()
+            .filter(|(_, name)| !operations.contains(*name));
+        changes.extend(unused.map(|(share, _)| json!({ *share: 0 })));
+        changes.push(json!({ "favor": operations }));
+    }
+    let mut result = plan.clone();
+    for options in changes.iter().filter_map(Json::as_object) {
+        let mut changed = result.clone();
+        options
+            .iter()
+            .for_each(|(name, value)| changed.workload.options[name] = value.clone());
+        if options
+            .keys()
+            .all(|name| suite.workload.options[name].is_null())
+            && program(&changed).is_ok()
+        {
+            result = changed;
+        }
+    }
+    (result != *plan).then_some(result)
+}

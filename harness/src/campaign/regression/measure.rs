@@ -1,0 +1,142 @@
+//! Measures what the trials of a scenario show while the bug is there.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroUsize;
+
+use tribunal_results::History;
+use tribunal_results::run::RunDir;
+
+use super::failure::{Measurement, SavedFailure};
+use super::points::{hash_point, serving_points};
+use super::promise::{list_exercised, list_required_assertions};
+use crate::campaign::engine::{
+    Flow, RunOutput, TrialEngine, TrialOutcome, TrialRequest, TrialResult, TrialTally,
+};
+use crate::campaign::replay::count_missed_steps;
+use crate::record;
+use crate::suite::plan::Plan;
+
+const MEASURED_TRIALS_MAX: u64 = 48;
+/// How often a fix is verified, at the least: by its author, and in the pipelines of its review.
+const VERIFICATIONS: u64 = 4;
+
+pub(super) struct MeasuredScenario {
+    pub(super) failure: SavedFailure,
+    /// The plan of its trials.
+    pub(super) plan: Plan,
+    tally: TrialTally,
+    /// The operations of all anomalies.
+    operations: BTreeSet<String>,
+    /// What each trial that failed has exercised, with the operation to which it belongs.
+    exercised: BTreeMap<String, String>,
+}
+
+impl MeasuredScenario {
+    pub(super) fn new(failure: SavedFailure, plan: Plan) -> Self {
+        let (tally, operations, exercised) = Default::default();
+        Self {
+            failure,
+            plan,
+            tally,
+            operations,
+            exercised,
+        }
+    }
+
+    /// Whether many trials have no verdict, as when an unimportant operation never succeeds.
+    pub(super) const fn is_wasteful(&self) -> bool {
+        3 * self.tally.undecided >= self.tally.total()
+    }
+
+    /// Whether as many trials again would save more trials of verifications than they cost.
+    pub(super) fn is_worth_measuring(&self) -> bool {
+        let now @ Measurement {
+            failures, trials, ..
+        } = &self.failure.measured;
+        let later = Measurement {
+            failures: 2 * failures,
+            trials: 2 * trials,
+            ..Measurement::default()
+        };
+        let saved = now.trials_needed().saturating_sub(later.trials_needed());
+        self.tally.total() < MEASURED_TRIALS_MAX
+            && (*failures == 0 || VERIFICATIONS * saved > *trials)
+    }
+
+    /// Runs one trial for each job. None ends at its anomaly, since its work is the standard for later ones.
+    pub(super) async fn measure_batch(&mut self, engine: TrialEngine<'_>) {
+        // A trial with the number 0 would have the seed that is known to fail.
+        let (plan, jobs, first) = (
+            self.plan.clone(),
+            engine.jobs.count(),
+            self.tally.total() + 1,
+        );
+        let requests = (first..)
+            .take(jobs)
+            .map(|it| TrialRequest::of_plan(&plan, it).disposable());
+        self.failure.measured.jobs = jobs;
+        let add = |result: TrialResult| {
+            let read = |run: RunOutput| match record::history(&RunDir::at(&run.directory).history())
+            {
+                Ok(journal) => (Ok(run), journal.history),
+                Err(error) => (Err(format!("{error:#}")), History::default()),
+            };
+            let (result, history) =
+                result.map_or_else(|reason| (Err(reason), History::default()), read);
+            let outcome = TrialOutcome::of(&result, |it| self.failure.find_anomalies(it).pop());
+            self.tally.add(&outcome);
+            if let Ok(run) = &result {
+                self.add_run(run, &history);
+                if let TrialOutcome::Found(..) = outcome {
+                    self.add_failed_run(run, &history);
+                }
+            }
+            Flow::Continue
+        };
+        engine.run_each(requests, add).await;
+    }
+
+    fn add_run(&mut self, run: &RunOutput, history: &History) {
+        let (rate, assertions) = (
+            self.tally.rate(),
+            list_required_assertions(&self.failure, run),
+        );
+        let measured = &mut self.failure.measured;
+        (measured.failures, measured.trials) = (rate.hits, rate.trials);
+        measured.assertions.extend(assertions);
+        if !self.failure.fallback.is_empty() {
+            measured
+                .points
+                .extend(serving_points(history).into_iter().map(hash_point));
+        }
+    }
+
+    fn add_failed_run(&mut self, run: &RunOutput, history: &History) {
+        let anomalies = self.failure.find_anomalies(&run.verdict).into_iter();
+        let calls = anomalies
+            .flat_map(|it| &it.calls)
+            .filter_map(|event| history.call_at(*event));
+        self.operations
+            .extend(calls.map(|call| call.operation.name().to_owned()));
+        let (evidence, exercised) = (&run.verdict.evidence, list_exercised(run, history));
+        let measured = &mut self.failure.measured;
+        if measured.failures == 1 {
+            measured.operations = evidence.total.ok;
+            measured.faults = evidence.faults_bitten.keys().cloned().collect();
+            self.exercised = exercised.clone();
+        }
+        measured.operations = measured.operations.min(evidence.total.ok);
+        measured
+            .faults
+            .retain(|fault| evidence.faults_bitten.contains_key(fault));
+        self.exercised
+            .retain(|name, _| exercised.contains_key(name));
+        let involved = self
+            .exercised
+            .iter()
+            .filter(|(_, of)| self.operations.contains(*of));
+        measured.involved = Some(involved.map(|(name, _)| name.clone()).collect());
+        let missed = NonZeroUsize::new(count_missed_steps(&self.plan.nemesis.schedule, history));
+        measured.missed_steps = measured.missed_steps.max(missed);
+    }
+}

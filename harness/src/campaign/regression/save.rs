@@ -1,0 +1,197 @@
+//! Saves a failure at once, and improves it while time remains:
+//!
+//! 1. Unless shrinking has repeated the failure, several scenarios race to do so.
+//! 2. The winner is repeated within one trial until most trials fail.
+//! 3. Its rate is measured for as long as that saves trials later. The trials of shrinking and of the race
+//!    cannot serve for that, since they chose the luckiest scenario.
+
+use std::cmp::Reverse;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use tribunal_results::report::text::counted;
+
+use super::amplify;
+use super::failure::{Measurement, SavedFailure};
+use super::measure::MeasuredScenario;
+use super::store::{self, FailureStore};
+use crate::campaign::engine::TrialEngine;
+use crate::campaign::problem::Problem;
+use crate::campaign::replay::ReplayCase;
+use crate::campaign::shrink::{Candidate, Race, ShrinkOutcome, Threshold};
+use crate::suite::PlanOrigin;
+use crate::suite::plan::Plan;
+
+/// At this rate, a fix needs about ten trials.
+const RATE_WANTED: f64 = 0.75;
+/// Repetition makes no trial longer than this.
+const TRIAL_TIME_MAX: Duration = Duration::from_secs(60);
+/// How often each scenario is repeated in the rounds of the race.
+const RACE_REPETITIONS: [u32; 4] = [1, 2, 4, 8];
+const VARIANTS_MAX: usize = 3;
+
+/// The part of the time for a failure that shrinking may take. A gate is worth more than a small scenario.
+pub(crate) fn time_for_shrinking(time: Duration) -> Duration {
+    time.saturating_sub(Duration::from_secs(120))
+        .clamp(time.mul_f64(0.4), time.mul_f64(0.7))
+}
+
+pub(crate) struct FailureSaver<'a> {
+    pub(crate) store: &'a FailureStore,
+    pub(crate) problem: &'a Problem,
+    pub(crate) case: &'a ReplayCase,
+    /// The run of the suite.
+    pub(crate) current: (&'a Plan, &'a PlanOrigin),
+}
+
+/// How often a scenario fits into a trial, of which at least two must fit into the time left.
+fn repetitions_max(plan: &Plan, engine: TrialEngine<'_>) -> u32 {
+    TRIAL_TIME_MAX
+        .min(engine.time_left() / 3)
+        .div_duration_f64(plan.time.0) as u32
+}
+
+impl FailureSaver<'_> {
+    pub(crate) fn file(&self) -> PathBuf {
+        self.store.file_for(self.problem, self.case.dir.path())
+    }
+
+    fn unmeasured(&self, scenario: &Plan, engine: TrialEngine<'_>) -> MeasuredScenario {
+        let mut failure = SavedFailure::new(self.problem, scenario, &self.case.plan);
+        failure.measured.jobs = engine.jobs.count();
+        let plan = failure.to_plan(self.current.0, self.current.1);
+        MeasuredScenario::new(failure, plan)
+    }
+
+    /// Saves the run as it was, unless it has a file already.
+    pub(crate) fn save_recorded(&self, engine: TrialEngine<'_>) -> anyhow::Result<PathBuf> {
+        let file = self.file();
+        if !file.exists() {
+            let scenario = amplify::list_recorded(self.case).swap_remove(0);
+            self.store
+                .save(&file, &self.unmeasured(&scenario, engine).failure)?;
+        }
+        Ok(file)
+    }
+
+    /// Rewrites the file after each batch of trials, unless an earlier command has left a better one.
+    /// Returns what the file then says.
+    pub(crate) async fn improve(
+        &self,
+        shrunk: Option<&ShrinkOutcome>,
+        engine: TrialEngine<'_>,
+    ) -> anyhow::Result<Measurement> {
+        let file = self.save_recorded(engine)?;
+        let mut saved = store::parse(&file)?.measured;
+        let Some(mut scenario) = self.choose_scenario(shrunk, engine).await else {
+            return Ok(saved);
+        };
+        let mut needed_max = saved.trials_needed();
+        let (mut tried, mut is_varying) = (vec![self.unmeasured(&scenario, engine)], true);
+        while !engine.is_over()
+            && let Some(latest) = tried.last_mut().filter(|it| it.is_worth_measuring())
+            // Only a file that cannot prove a fix justifies exceeding the time.
+            && (latest.plan.time.0 <= engine.time_left() || !saved.can_prove_fix())
+        {
+            latest.measure_batch(engine).await;
+            let Measurement {
+                failures, trials, ..
+            } = latest.failure.measured;
+            let concentrated = latest
+                .is_wasteful()
+                .then(|| self.concentrate(&scenario))
+                .flatten();
+            let (count, time) = (counted(trials, "trial"), latest.plan.time);
+            engine.report_step(format!(
+                "measuring the failure rate: {failures} of {count} of {time}"
+            ));
+            // A stop has cut off the slower trials, which may be those that pass.
+            if engine.is_stopped() {
+                break;
+            }
+            tried.sort_by_key(|it| Reverse(it.failure.measured.trials_needed()));
+            if let Some(best) = tried
+                .last()
+                .filter(|it| it.failure.measured.trials_needed() <= needed_max)
+            {
+                self.store.save(&file, &best.failure)?;
+                (saved, needed_max) = (best.failure.measured.clone(), u64::MAX);
+            }
+            let times = repetitions_for(failures, trials).min(repetitions_max(&scenario, engine));
+            is_varying &= (times > 1 || concentrated.is_some()) && tried.len() < VARIANTS_MAX;
+            if is_varying {
+                scenario = amplify::repeat(&concentrated.unwrap_or(scenario), times.max(1));
+                tried.push(self.unmeasured(&scenario, engine));
+            }
+        }
+        Ok(saved)
+    }
+
+    fn concentrate(&self, scenario: &Plan) -> Option<Plan> {
+        amplify::concentrate(
+            scenario,
+            self.current.0,
+            &amplify::list_operations(self.case),
+        )
+    }
+
+    /// `None` if the failure does not recur.
+    async fn choose_scenario(
+        &self,
+        shrunk: Option<&ShrinkOutcome>,
+        engine: TrialEngine<'_>,
+    ) -> Option<Plan> {
+        if let Some(ShrinkOutcome {
+            plan,
+            rate,
+            runner_up,
+            ..
+        }) = shrunk
+            && let Some(plan) = Some(plan).filter(|_| rate.hits > 0).or(runner_up.as_ref())
+        {
+            return Some(plan.clone());
+        }
+        let mut scenarios = amplify::list_recorded(self.case);
+        if repetitions_max(&scenarios[0], engine) == 0 {
+            return scenarios.into_iter().next();
+        }
+        scenarios.splice(1..1, self.concentrate(&scenarios[0]));
+        for times in RACE_REPETITIONS
+            .into_iter()
+            .take_while(|_| !engine.is_over())
+        {
+            let repeat = |it| amplify::repeat(it, times.min(repetitions_max(it, engine)).max(1));
+            let mut repeated = Vec::from_iter(scenarios.iter().map(repeat));
+            engine.report_step(format!(
+                "trying to repeat the failure in trials of {}",
+                repeated[0].time
+            ));
+            let candidate = |it| Candidate::new("", self.unmeasured(it, engine).plan);
+            let mut candidates = Vec::from_iter(repeated.iter().map(candidate));
+            let mut race = Race {
+                threshold: Threshold::of(
+                    engine.jobs.count().div_ceil(candidates.len()) as u64,
+                    0.0,
+                ),
+                candidates: &mut candidates,
+                sought: &self.case.sought,
+                fails_fast: engine.known.is_empty(),
+                on_decided: &|_| {},
+                running: Vec::new(),
+            };
+            engine.run(&mut race).await;
+            if let Some(index) = candidates.iter().position(|it| it.holds == Some(true)) {
+                return Some(repeated.swap_remove(index));
+            }
+        }
+        let times = repetitions_max(&scenarios[0], engine);
+        (!engine.is_over()).then(|| amplify::repeat(&scenarios[0], times.max(1)))
+    }
+}
+
+/// How often a scenario with this rate must be repeated within a trial. The half failure stands in for
+/// a rate that is too low to have shown.
+fn repetitions_for(failures: u64, trials: u64) -> u32 {
+    let rate = (failures as f64).max(0.5) / trials.max(1) as f64;
+    ((1.0 - RATE_WANTED).ln() / (1.0 - rate).ln()).ceil() as u32
+}

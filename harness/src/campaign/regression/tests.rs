@@ -1,0 +1,230 @@
+//! Saving and verifying, with trials in virtual time.
+
+use std::path::Path;
+use std::time::Duration;
+
+use rand::{RngExt as _, SeedableRng as _};
+use serde_json::json;
+use tribunal_results::ResultClass::{self, HarnessError, Pass, Violation};
+use tribunal_results::run::RunDir;
+
+use super::*;
+use crate::campaign::engine::fake::{FakeExecutor, trial_with};
+use crate::campaign::engine::{RunOutput, TrialRequest};
+use crate::campaign::fix_verdict::{FixStatus, FixVerdict};
+use crate::campaign::problem::Problem;
+use crate::campaign::replay::ReplayCase;
+use crate::suite::PlanOrigin;
+use crate::suite::plan::Plan;
+
+const HISTORY: &str = r#"{"format":"tribunal-history","version":2,"nodes":["n1"]}
+{"index":0,"time":1,"process":0,"node":"n1","type":"invoke","f":"write","key":1,"value":1}
+{"index":1,"time":2,"process":0,"node":"n1","type":"ok","f":"write","key":1,"value":1}
+"#;
+
+/// A run whose anomaly, if it has one, involves a write. That has succeeded unless `writes` is 0.
+fn trial_in(folder: &Path, class: ResultClass, writes: u64) -> RunOutput {
+    let mut run = trial_with(class);
+    run.directory = tempfile::tempdir_in(folder).unwrap().keep();
+    let history = HISTORY.replace("\"ok\"", if writes == 0 { "\"info\"" } else { "\"ok\"" });
+    std::fs::write(RunDir::at(&run.directory).history(), history).unwrap();
+    run.verdict.verdicts[0]
+        .anomalies
+        .iter_mut()
+        .for_each(|it| it.calls = vec![0]);
+    run.verdict.evidence.total.ok = 100;
+    run
+}
+
+/// Saves a bug that strikes with this probability in each second. Also returns the seconds of overrun,
+/// and the plan of the trials.
+async fn save(per_second: f64, limit: u64, seed: u64) -> (SavedFailure, u64, Plan) {
+    let folder = tempfile::tempdir().unwrap();
+    let text =
+        "{ name: a, target: { type: raft-kv }, workload: { type: register }, nodes: 3, time: 5s }";
+    let (plan, origin): (Plan, _) = (serde_yaml::from_str(text).unwrap(), PlanOrigin::default());
+    let run = trial_in(folder.path(), Violation, 1);
+    let problem = &Problem::of_run(&run, &[], |_, _| true)[0];
+    let case = ReplayCase {
+        dir: RunDir::at(&run.directory),
+        plan: plan.clone(),
+        info: run.run,
+        sought: Default::default(),
+        executed: Vec::new(),
+        verdict: run.verdict,
+        load_start: 0,
+    };
+    let store = &FailureStore::of("built-in", Some(&folder.path().join("failures"))).unwrap();
+    let saver = FailureSaver {
+        store,
+        problem,
+        case: &case,
+        current: (&plan, &origin),
+    };
+    let executor = FakeExecutor::new(|number, request: &TrialRequest| {
+        let seconds = request.plan.as_ref().unwrap().time.0.as_secs();
+        let mut rng = rand_pcg::Pcg64Mcg::seed_from_u64(1_000 * seed + number as u64);
+        let fails = (0..seconds).any(|_| rng.random_bool(per_second));
+        (
+            seconds,
+            trial_in(folder.path(), if fails { Violation } else { Pass }, 1),
+        )
+    });
+    let (start, engine) = (tokio::time::Instant::now(), executor.engine(4));
+    let measured = saver
+        .improve(None, engine.within(Duration::from_secs(limit)))
+        .await
+        .unwrap();
+    let [(_, failure)] = <[_; 1]>::try_from(store.load().unwrap()).unwrap();
+    assert_eq!(failure.measured, measured);
+    let plan = failure.to_plan(&plan, &origin);
+    (
+        failure,
+        start.elapsed().as_secs().saturating_sub(limit),
+        plan,
+    )
+}
+
+/// Also returns the number of trials.
+async fn verify(
+    failure: &SavedFailure,
+    script: impl Fn(usize) -> (u64, ResultClass, u64),
+) -> (FixVerdict, usize) {
+    let folder = tempfile::tempdir().unwrap();
+    let executor = FakeExecutor::new(|number, _| {
+        let (seconds, class, writes) = script(number);
+        (seconds, trial_in(folder.path(), class, writes))
+    });
+    let (verdict, _) = verify_fix(
+        (Path::new("a"), failure),
+        Plan::default(),
+        executor.engine(4),
+    )
+    .await;
+    (verdict, executor.requests.take().len())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rare_failure_is_repeated_until_a_fix_needs_few_trials() {
+    let mut needed = Vec::new();
+    for seed in 0..21 {
+        let (failure, _, plan) = save(0.04, 600, seed).await;
+        // The chance that the bug passes all trials, at its true rate.
+        let trials = failure.measured.trials_needed();
+        let miss = 0.96_f64.powf(plan.time.0.as_secs_f64() * trials as f64);
+        assert!(miss < 0.05, "{:?} {}", failure.measured, plan.time);
+        needed.push(trials);
+    }
+    needed.sort_unstable();
+    assert!(needed[10] <= 15, "{needed:?}");
+    let (failure, _, plan) = save(1.0, 600, 0).await;
+    assert_eq!((failure.measured.trials, plan.time.0.as_secs()), (8, 5));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failure_is_always_saved_and_the_time_is_exceeded_by_at_most_one_trial() {
+    for limit in [0, 1, 7, 20, 60, 200] {
+        for per_second in [0.0, 0.02, 1.0] {
+            let (_, overrun, _) = save(per_second, limit, 1).await;
+            assert!(
+                overrun <= 5.max(limit / 3),
+                "{limit} {per_second}: {overrun}"
+            );
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unmeasured_failure_can_still_fail_but_is_never_fixed() {
+    let (failure, ..) = save(1.0, 0, 0).await;
+    let (verdict, _) = verify(&failure, |number| {
+        (1, if number == 60 { Violation } else { Pass }, 1)
+    })
+    .await;
+    assert_eq!(verdict.status, FixStatus::StillFails);
+    let (verdict, trials) = verify(&failure, |_| (1, Pass, 1)).await;
+    assert_eq!((verdict.status, trials), (FixStatus::Undecided, 100));
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_finished_trials_that_exercise_the_anomaly_show_a_fix() {
+    let (failure, ..) = save(1.0, 600, 0).await;
+    let status = async |script: &dyn Fn(usize) -> _| verify(&failure, script).await.0.status;
+    assert_eq!(status(&|_| (1, Pass, 1)).await, FixStatus::Fixed);
+    assert_eq!(status(&|_| (1, Pass, 0)).await, FixStatus::Undecided);
+    assert_eq!(
+        status(&|_| (1, HarnessError, 1)).await,
+        FixStatus::Undecided
+    );
+    let slow_failure = |number| {
+        if number == 0 {
+            (99, Violation, 1)
+        } else {
+            (1, Pass, 1)
+        }
+    };
+    assert_eq!(status(&slow_failure).await, FixStatus::StillFails);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_old_file_requires_the_operations_that_its_symptoms_imply() {
+    let (mut failure, ..) = save(1.0, 600, 0).await;
+    failure.measured.involved = None;
+    for (checker, pattern, expected) in [
+        (
+            "http-resource",
+            "If-Match is not the current ETag",
+            "involved update-if-match",
+        ),
+        ("custom-model", "stock(*the model expects", "involved stock"),
+        (
+            "custom-model",
+            "write(*the model expects",
+            "does not record the operations",
+        ),
+    ] {
+        let symptoms = json!([
+            { "checker": checker, "anomaly": format!("not-linearizable[{pattern}]") },
+            { "checker": "linearizable", "anomaly": "lost-write" },
+        ]);
+        failure.symptoms = serde_json::from_value(symptoms).unwrap();
+        let (verdict, _) = verify(&failure, |_| (1, Pass, 1)).await;
+        assert!(verdict.explanation.contains(expected), "{verdict:?}");
+    }
+}
+
+#[test]
+fn a_repeated_schedule_keeps_its_offsets_and_no_round_reaches_into_the_next() {
+    let mut plan: Plan = serde_yaml::from_str(
+        "{ target: { type: raft-kv }, workload: { type: register }, time: 4s }",
+    )
+    .unwrap();
+    let steps = json!([
+        { "at": "1s", "hold": "9s", "type": "pause" },
+        { "when": { "ok": "read", "count": 9 }, "hold": "1s", "type": "kill" },
+    ]);
+    plan.nemesis.schedule = serde_json::from_value(steps).unwrap();
+    let repeated = amplify::repeat(&plan, 2);
+    let steps = repeated.nemesis.schedule.iter();
+    let times = steps.map(|it| {
+        (
+            crate::campaign::shrink::start_time(it).as_secs(),
+            it.hold.0.as_secs(),
+        )
+    });
+    assert_eq!(Vec::from_iter(times), [(1, 3), (0, 1), (5, 3)]);
+    assert_eq!(repeated.time.0.as_secs(), 8);
+}
+
+#[test]
+fn the_load_is_concentrated_only_by_options_that_the_suite_leaves_open() {
+    let text = "{ target: { type: raft-kv }, workload: { type: register }, nodes: 3, clients: 10 }";
+    let mut plan: Plan = serde_yaml::from_str(text).unwrap();
+    let options = |plan: &Plan| {
+        let concentrated = amplify::concentrate(plan, plan, &["read".into()].into()).unwrap();
+        ["keys", "cas_share"].map(|name| concentrated.workload.options[name].clone())
+    };
+    assert_eq!(options(&plan), [1, 0]);
+    plan.workload.options["keys"] = 2.into();
+    assert_eq!(options(&plan), [2, 0]);
+}

@@ -1,0 +1,373 @@
+//! The steps of a search: look for failures, save each at once, shrink and improve them, and report.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::Context as _;
+use tribunal_results::ResultClass;
+
+use super::{
+    BehaviourCoverage, FOLDER, SearchCorpus, SearchOptions, SearchPolicy, SearchReport,
+    SearchShard, SearchState, SearchSummary, SearchTrial, TrialResponse,
+};
+use crate::campaign::engine::{Jobs, RunOutput, TrialEngine, TrialOutcome, processor_count};
+use crate::campaign::known::is_known_anomaly;
+use crate::campaign::problem::{Problem, Trigger};
+use crate::campaign::regression::{
+    FailureSaver, FailureStore, Measurement, time_for_shrinking, write_source,
+};
+use crate::campaign::replay::{ReplayCase, read_executed_steps};
+use crate::campaign::shard::ShardManifest;
+use crate::campaign::shrink::{self, ShrinkOptions, ShrinkOutcome};
+use crate::program::clock::RunClock;
+
+pub(crate) enum SearchEvent<'a> {
+    /// With the time since the start.
+    Trial(&'a SearchTrial, &'a BehaviourCoverage, Duration),
+    /// The run that ends the search, or a baseline that shows a broken set-up.
+    DecisiveRun(&'a RunOutput),
+    NewProblem(&'a Problem),
+    Shrunk(&'a ReplayCase, &'a ShrinkOutcome),
+    /// The file of a failure, its last measurement, and its run.
+    Saved(&'a Path, &'a Measurement, &'a Path),
+    /// The report of a finding, in case the search is killed.
+    InterimReport(&'a SearchReport<'a>),
+    /// The violation counts even if shrinking or saving fails.
+    Warning(&'a anyhow::Error),
+}
+
+/// Why a search has no result of its own.
+pub(crate) struct Ending(pub(crate) ResultClass, pub(crate) String);
+
+impl Ending {
+    pub(crate) fn unfinished() -> Self {
+        Self(ResultClass::Interrupted, "The search did not finish".into())
+    }
+}
+
+pub(crate) struct SearchSession<'a> {
+    suite: &'a str,
+    out: &'a Path,
+    pub(crate) manifest: Option<ShardManifest>,
+    pub(crate) store: Option<FailureStore>,
+    pub(crate) summary: SearchSummary,
+    pub(crate) coverage: BehaviourCoverage,
+    /// The paths of the reports, without extensions: this search's own, and those of the suite's latest.
+    pub(crate) reports: [PathBuf; 2],
+    /// The failures that are saved, but not yet improved. A milder problem may still replace them.
+    provisional: BTreeSet<PathBuf>,
+    clock: RunClock,
+    on_event: &'a dyn Fn(SearchEvent<'_>),
+}
+
+/// The options before any baseline has changed them, and the engine.
+type Context<'a> = (&'a SearchOptions, TrialEngine<'a>);
+
+impl<'a> SearchSession<'a> {
+    pub(crate) fn new(
+        (suite, out): (&'a str, &'a Path),
+        (manifest, store): (Option<ShardManifest>, Option<FailureStore>),
+        on_event: &'a dyn Fn(SearchEvent<'_>),
+    ) -> anyhow::Result<Self> {
+        let folder = out.join(FOLDER);
+        std::fs::create_dir_all(&folder)
+            .with_context(|| format!("cannot create {}", folder.display()))?;
+        let part = manifest
+            .as_ref()
+            .map(|it| format!("-{}-of-{}", it.index, it.of));
+        let stem = Path::new(suite).file_stem().unwrap_or_default().display();
+        let name = format!("{stem}{}", part.unwrap_or_default());
+        let start = jiff::Timestamp::now().strftime("%Y%m%dT%H%M%SZ");
+        let own = folder.join(format!("{start}-{name}-{}", std::process::id()));
+        Ok(Self {
+            suite,
+            out,
+            manifest,
+            store,
+            summary: SearchSummary::default(),
+            coverage: BehaviourCoverage::default(),
+            reports: [own, out.join(format!("search-{name}"))],
+            provisional: BTreeSet::new(),
+            clock: RunClock::start(),
+            on_event,
+        })
+    }
+
+    /// With `keeps_going`, the first half only searches. Milder runs then make most shrinking needless.
+    fn should_pause(&self, (options, engine): Context<'_>) -> bool {
+        let has_pending = options.shrinks && self.summary.problems.pending_count() > 0;
+        match options.keeps_going {
+            true => has_pending && engine.time_left() <= options.lasts / 2,
+            false => self.summary.has_violation(),
+        }
+    }
+
+    pub(crate) async fn run(
+        &mut self,
+        (stated, corpus): (&SearchOptions, Option<&mut SearchCorpus>),
+        engine: TrialEngine<'_>,
+    ) -> anyhow::Result<()> {
+        let mut options = stated.clone();
+        self.clock = RunClock::start();
+        let baselines = options.apply_baselines(engine).await?;
+        let context @ (_, engine) = (stated, engine.within(options.lasts));
+        for trial in baselines {
+            self.record_trial(&trial, (&options, &BehaviourCoverage::default()), context);
+            // Every further run would end in the same way.
+            if let TrialOutcome::Undecided(_) | TrialOutcome::Broken(_) = trial.outcome {
+                trial
+                    .run
+                    .iter()
+                    .for_each(|run| (self.on_event)(SearchEvent::DecisiveRun(run)));
+                options.drop_plan(&trial.name);
+            }
+        }
+        let mut search = SearchState::new(&options, corpus);
+        search.read_corpus()?;
+        loop {
+            if self.should_pause(context) {
+                self.improve_pending(context).await;
+            }
+            let is_decided = self.summary.has_violation() && !options.keeps_going;
+            if is_decided || search.error.is_some() || engine.is_over() || options.plans.is_empty()
+            {
+                break;
+            }
+            let record =
+                |trial: &_, coverage: &_| self.record_trial(trial, (&options, coverage), context);
+            engine.run(&mut SearchPolicy(&mut search, record)).await;
+        }
+        self.summary
+            .finish((&search.coverage, &search.tally), &options);
+        self.coverage = search.coverage;
+        search.error.map_or(Ok(()), Err)
+    }
+
+    fn record_trial(
+        &mut self,
+        trial: &SearchTrial,
+        (options, coverage): (&SearchOptions, &BehaviourCoverage),
+        context @ (_, engine): Context<'_>,
+    ) -> TrialResponse {
+        (self.on_event)(SearchEvent::Trial(
+            trial,
+            coverage,
+            Duration::from_nanos(self.clock.now()),
+        ));
+        let (is_first, mut response) = (!self.summary.has_violation(), TrialResponse::default());
+        self.summary.count(trial, options);
+        if let Some(run) = trial.run.as_ref().filter(|_| trial.is_found()) {
+            write_source(&run.directory, self.suite);
+            let steps = read_executed_steps(&run.directory);
+            let mut failures = Problem::of_run(run, &steps, |symptom, anomaly| {
+                !is_known_anomaly(engine.known, (symptom, anomaly), &run.run)
+            });
+            if failures.is_empty() {
+                // The run has unlisted anomalies, which may be new.
+                failures = Problem::of_run(run, &steps, |_, _| true);
+            }
+            if is_first && !options.keeps_going {
+                (self.on_event)(SearchEvent::DecisiveRun(run));
+            }
+            for failure in failures {
+                if let Some(known) = self.summary.problems.find_explanation(&failure) {
+                    response
+                        .avoided_faults
+                        .extend(known.triggers.iter().map(|it| it.fault.clone()));
+                } else if options.keeps_going {
+                    (self.on_event)(SearchEvent::NewProblem(&failure));
+                }
+                self.summary.problems.add(failure);
+            }
+            // A kill must not lose the finding. If a report fails, the last write says why.
+            self.save_pending(context);
+            let report = self.report(Some(Ending::unfinished()));
+            let _written = self.write_reports(&report, false);
+            (self.on_event)(SearchEvent::InterimReport(&report));
+            response.is_redundant = options.keeps_going && !self.summary.lists_run(&run.directory);
+        }
+        response.should_pause = self.should_pause(context);
+        response
+    }
+
+    fn open_case(problem: &Problem) -> anyhow::Result<ReplayCase> {
+        let mut case = ReplayCase::open(problem.runs.first().context("the failure has no run")?)?;
+        if case.plan.expect.is_empty() {
+            case.seek(&problem.symptoms);
+        }
+        Ok(case)
+    }
+
+    /// `None` if the suite has no place for failures, or expects this anomaly.
+    fn saver<'b>(
+        &'b self,
+        problem: &'b Problem,
+        case: &'b ReplayCase,
+        options: &'b SearchOptions,
+    ) -> Option<FailureSaver<'b>> {
+        let store = self
+            .store
+            .as_ref()
+            .filter(|_| case.plan.expect.is_empty())?;
+        let current = options
+            .plans
+            .iter()
+            .zip(&options.origins)
+            .find(|it| it.0.name == problem.plan)?;
+        Some(FailureSaver {
+            store,
+            problem,
+            case,
+            current,
+        })
+    }
+
+    /// Saves the new problems as they were recorded. Without `keeps_going`, that is only the mildest.
+    fn save_pending(&mut self, (options, engine): Context<'_>) {
+        let mut problems = std::mem::take(&mut self.summary.problems);
+        let pending = problems
+            .0
+            .iter_mut()
+            .filter(|it| it.is_pending && options.shrinks);
+        for (index, problem) in pending.enumerate() {
+            if index > 0 && !options.keeps_going {
+                problem.saved_as = None;
+            } else if problem.saved_as.is_none() {
+                let saved = Self::open_case(problem).and_then(|case| {
+                    let saver = self.saver(problem, &case, options);
+                    saver
+                        .map(|it| it.save_recorded(engine.with_jobs(Jobs::for_gates(options.jobs))))
+                        .transpose()
+                });
+                // If this fails, so does the next write, which says why.
+                problem.saved_as = saved.ok().flatten();
+                self.provisional.extend(problem.saved_as.clone());
+            }
+        }
+        self.summary.problems = problems;
+        self.remove_replaced_files();
+    }
+
+    fn remove_replaced_files(&mut self) {
+        let problems = &self.summary.problems.0;
+        self.provisional.retain(|file| {
+            let is_used = problems.iter().any(|it| it.saved_as.as_ref() == Some(file));
+            is_used || std::fs::remove_file(file).is_err()
+        });
+    }
+
+    /// The problems share the remaining time. Without `keeps_going`, one gets all of it.
+    async fn improve_pending(&mut self, (options, engine): Context<'_>) {
+        while options.shrinks
+            && let Some(mut problem) = self.summary.problems.take_pending()
+        {
+            let others =
+                u32::from(options.keeps_going) * self.summary.problems.pending_count() as u32;
+            // Finding the triggers takes about as long again as measuring the rate.
+            let shares = 1 + u32::from(!problem.is_shrunk);
+            let engine = engine.within(engine.time_left() / (shares + others) * shares);
+            if let Err(error) = self.improve(&mut problem, (options, engine)).await {
+                (self.on_event)(SearchEvent::Warning(
+                    &error.context("cannot save the failure"),
+                ));
+            }
+            self.summary.problems.add(problem);
+            self.remove_replaced_files();
+            if !options.keeps_going {
+                break;
+            }
+        }
+    }
+
+    async fn improve(&mut self, problem: &mut Problem, context: Context<'_>) -> anyhow::Result<()> {
+        let ((options, engine), case) = (context, Self::open_case(problem)?);
+        let shrunk = self.shrink(problem, &case, context).await;
+        let known = self.summary.problems.find_explanation(problem);
+        let saver = self.saver(problem, &case, options);
+        if let Some(saver) = saver.filter(|_| known.is_none_or(|it| it.saved_as.is_none())) {
+            let engine = engine.with_jobs(Jobs::for_gates(options.jobs));
+            let (file, measured) = (saver.file(), saver.improve(shrunk.as_ref(), engine).await?);
+            (self.on_event)(SearchEvent::Saved(&file, &measured, case.dir.path()));
+            self.provisional.remove(&file);
+            problem.saved_as = Some(file);
+        }
+        Ok(())
+    }
+
+    /// Also narrows down the problem's triggers.
+    async fn shrink(
+        &self,
+        problem: &mut Problem,
+        case: &ReplayCase,
+        (options, engine): Context<'_>,
+    ) -> Option<ShrinkOutcome> {
+        let limit = match self.saver(problem, case, options) {
+            Some(_) => time_for_shrinking(engine.time_left()),
+            None => engine.time_left(),
+        };
+        // No candidate could be decided in less time.
+        let is_hopeless =
+            engine.is_stopped() || limit < case.found_at().unwrap_or(case.plan.time.0);
+        if is_hopeless || (options.keeps_going && problem.is_shrunk) {
+            return None;
+        }
+        let (rules, jobs) = match options.keeps_going {
+            // With little time, a few trials that finish are worth more than many that have begun.
+            true => (
+                ShrinkOptions::TRIAGE,
+                Jobs::fixed(options.jobs, processor_count()),
+            ),
+            false => (
+                ShrinkOptions::DEFAULT,
+                shrink::default_jobs(options.jobs, case),
+            ),
+        };
+        let engine = engine.with_jobs(jobs).within(limit.min(shrink::TIME_LIMIT));
+        let result = shrink::shrink(
+            case,
+            (rules, case.dir.path().join(shrink::SNAPSHOT_FILE)),
+            engine,
+        )
+        .await;
+        let shrunk = result
+            .map_err(|error| (self.on_event)(SearchEvent::Warning(&error)))
+            .ok()?;
+        (self.on_event)(SearchEvent::Shrunk(case, &shrunk));
+        if shrunk.rate.hits > 0 {
+            let steps = &shrunk.plan.nemesis.schedule;
+            problem.is_shrunk = steps.len() < case.executed.len().max(2);
+            problem.triggers = Trigger::of_steps(steps);
+        }
+        Some(shrunk)
+    }
+
+    /// A violation counts even if the search has had another `ending` since.
+    pub(crate) fn report(&self, ending: Option<Ending>) -> SearchReport<'_> {
+        let (suite, summary) = (self.suite, &self.summary);
+        let gaps = summary.gaps(self.manifest.is_none().then_some(summary).as_slice());
+        let (class, reason) = match ending.filter(|_| !summary.has_violation()) {
+            Some(Ending(class, reason)) => (class, reason),
+            None => summary.result_with(&gaps),
+        };
+        SearchReport {
+            suite,
+            class,
+            reason,
+            summary,
+            gaps,
+        }
+    }
+
+    pub(crate) fn write_reports(
+        &self,
+        report: &SearchReport<'_>,
+        ended: bool,
+    ) -> anyhow::Result<()> {
+        if let Some(manifest) = self.manifest.clone() {
+            let (manifest, summary) = (ShardManifest { ended, ..manifest }, self.summary.clone());
+            SearchShard { manifest, summary }.write(self.out)?;
+        }
+        self.reports.iter().try_for_each(|stem| report.write(stem))
+    }
+}
