@@ -261,8 +261,6 @@ fn idle_links_are_a_gap_which_is_required_if_the_nodes_may_talk_in_another_way()
         let suite = write_suite(&run, &plan);
         let output = run.lengthen_until(&suite, &[], |output| output.status.code() == Some(code));
         assert_output(&output, code, &[text]);
-        let check = ["check", &run.latest("cluster").display().to_string()];
-        assert_output(&tribunal(&check), code, &[]);
         // A search forgives other kinds of required gaps in a minority of its runs.
         let verdict: RunVerdict = serde_json::from_str(&read(&run, "verdict.json")).unwrap();
         let mut tally = GapTally::default();
@@ -271,6 +269,8 @@ fn idle_links_are_a_gap_which_is_required_if_the_nodes_may_talk_in_another_way()
         let gaps = tally.open_gaps("cluster", &[]);
         let gap = gaps.iter().find(|gap| gap.text.contains(text)).unwrap();
         assert_eq!(gap.is_required, code != 0, "{mode}");
+        let check = ["check", &run.latest("cluster").display().to_string()];
+        assert_output(&tribunal(&check), code, &[]);
     }
 }
 

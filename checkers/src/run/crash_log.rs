@@ -177,12 +177,7 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
         (describe_exit(exit), Some(SymptomDetail::Exit { node }))
     });
     let (anomalies, details): (Vec<_>, Vec<_>) = crashes.into_iter().chain(exits).unzip();
-    let lines: usize = record
-        .logs
-        .iter()
-        .flat_map(|log| &log.lines)
-        .map(|line| represented_line_count(line))
-        .fold(0, usize::saturating_add);
+    let lines = count_lines(record);
     // Other crashes may follow from this one, in any node.
     let verdict = if let Some(symptom) = find_full_host_disk(&anomalies, record) {
         let text = format!(
@@ -216,6 +211,13 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
             .into_iter()
             .map(|text| Gap::new(GapKind::NodeFailure, text)),
     )
+}
+
+fn count_lines(record: &RunRecord) -> usize {
+    let lines = record.logs.iter().flat_map(|log| &log.lines);
+    lines
+        .map(|line| represented_line_count(line))
+        .fold(0, usize::saturating_add)
 }
 
 /// Describes the lines of a restarted node that would count as crashes without its restart policy.

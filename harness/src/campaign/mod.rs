@@ -5,6 +5,7 @@
 //! | `engine` | the one loop that runs trials; the modules below are its policies |
 //! | `rounds`, [`shard`] | repeats a suite, on one machine or several |
 //! | [`prove`] | runs every planted bug with several seeds |
+//! | `scenario` | the load, options and faults by which a run differs from its suite |
 //! | [`search`] | varies faults until a run fails |
 //! | [`replay`], [`shrink`] | repeats a recorded run; reduces a failing one |
 //! | `symptom`, `problem` | tell failures apart; group those of a search |
@@ -32,6 +33,7 @@ pub mod recorded;
 pub(crate) mod regression;
 pub mod replay;
 mod rounds;
+mod scenario;
 pub mod search;
 pub mod shard;
 pub mod shrink;

@@ -11,7 +11,7 @@ use tribunal_results::report::text::counted;
 
 use super::trials::EngineSettings;
 use super::{CliError, CliResult, OutputArgs, exit, output, regression, replay, run};
-use crate::campaign::engine::{Jobs, RunOutput};
+use crate::campaign::engine::{Jobs, RunOutput, TrialEngine};
 use crate::campaign::problem::Problem;
 use crate::campaign::regression::{FailureSaver, FailureStore, read_source, time_for_shrinking};
 use crate::campaign::replay::ReplayCase;
@@ -114,6 +114,26 @@ pub(super) fn run_shrink(args: &ShrinkArgs) -> CliResult {
         case,
         current: (&it.0, &it.1),
     });
+    let settings = EngineSettings {
+        on_stop: "keeping the best result so far",
+        ..EngineSettings::new(&args.out.out, shrink::default_jobs(args.jobs, case))
+    };
+    let (result, is_interrupted) =
+        settings.run(async |engine| shrink_and_save(args, (case, file), saver, engine).await)?;
+    result?;
+    Ok(if is_interrupted {
+        exit::INTERRUPTED
+    } else {
+        exit::PASS
+    })
+}
+
+async fn shrink_and_save(
+    args: &ShrinkArgs,
+    (case, file): (&ReplayCase, PathBuf),
+    saver: Option<FailureSaver<'_>>,
+    engine: TrialEngine<'_>,
+) -> anyhow::Result<ShrinkOutcome> {
     let (trials, confirm, at_least) = (args.trials, args.confirm, args.at_least.clamp(0.0, 1.0));
     let options = ShrinkOptions {
         trials,
@@ -121,39 +141,22 @@ pub(super) fn run_shrink(args: &ShrinkArgs) -> CliResult {
         at_least,
         ..DEFAULT
     };
-    let settings = EngineSettings {
-        on_stop: "keeping the best result so far",
-        ..EngineSettings::new(&args.out.out, shrink::default_jobs(args.jobs, case))
-    };
-    let (result, is_interrupted) = settings.run(async |engine| {
-        let whole = engine
-            .within(args.within.0)
-            .with_jobs(Jobs::for_gates(args.jobs));
-        // If this fails, so does the next write, which says why.
-        let _saved = saver.as_ref().map(|it| it.save_recorded(whole));
-        let limit = saver
-            .as_ref()
-            .map_or(args.within.0, |_| time_for_shrinking(args.within.0));
-        let shrunk = shrink::shrink(case, (options, file), engine.within(limit)).await;
-        shrunk.iter().for_each(|it| print_outcome(case, it));
-        if let Some(saver) = &saver {
-            // Even with hardly any time, one batch of trials starts.
-            let rest = engine
-                .within(whole.time_left().max(Duration::from_secs(1)))
-                .with_jobs(whole.jobs);
-            match saver.improve(shrunk.as_ref().ok(), rest).await {
-                Ok(measured) => regression::print_saved(&saver.file(), &measured, case.dir.path()),
-                Err(error) => note!("cannot save the failure: {error:#}"),
-            }
+    let (for_gate, within) = (engine.with_jobs(Jobs::for_gates(args.jobs)), args.within.0);
+    let whole = engine.within(within);
+    // If this fails, so does the next write, which says why.
+    let _saved = saver.as_ref().map(|it| it.save_recorded(for_gate));
+    let limit = (saver.as_ref()).map_or(within, |_| time_for_shrinking(within));
+    let shrunk = shrink::shrink(case, (options, file), engine.within(limit)).await;
+    shrunk.iter().for_each(|it| print_outcome(case, it));
+    if let Some(saver) = saver {
+        // Even with hardly any time, one batch of trials starts.
+        let rest = for_gate.within(whole.time_left().max(Duration::from_secs(1)));
+        match saver.improve(shrunk.as_ref().ok(), rest).await {
+            Ok(measured) => regression::print_saved(&saver.file(), &measured, case.dir.path()),
+            Err(error) => note!("cannot save the failure: {error:#}"),
         }
-        shrunk
-    })?;
-    result?;
-    Ok(if is_interrupted {
-        exit::INTERRUPTED
-    } else {
-        exit::PASS
-    })
+    }
+    shrunk
 }
 
 /// Each call saves another of the run's problems.

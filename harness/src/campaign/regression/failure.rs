@@ -14,7 +14,7 @@ use tribunal_results::statistics::MeasuredRate;
 use tribunal_results::{Anomaly, RunVerdict};
 
 use crate::campaign::problem::{Problem, Trigger};
-use crate::campaign::search::{Load, Scenario, remove_coverage_options};
+use crate::campaign::scenario::{Load, Scenario, remove_coverage_options};
 use crate::campaign::symptom::Symptom;
 use crate::cluster::NODES_MAX;
 use crate::suite::plan::{Plan, node_names};

@@ -130,6 +130,8 @@ impl TrialPolicy for Verification<'_> {
     /// Trials that run when there are enough passes must finish, since those that fail may take longer.
     fn record(&mut self, (plan, lead_time): Self::Tag, result: TrialResult) -> Flow {
         if !self.add_trial((&plan, lead_time), result) {
+            self.engine
+                .report_step(format!("a failure in {}", counted(self.trials, "trial")));
             return Flow::Cancel;
         }
         if self.is_open() && self.trials.is_multiple_of(self.engine.jobs.count() as u64) {
@@ -367,6 +369,21 @@ impl Verification<'_> {
         text
     }
 
+    fn describe_fix(&self) -> String {
+        let measured = &self.failure.measured;
+        let points = self.sweep.as_ref().map(|it| format!(", {}", it.describe()));
+        format!(
+            "no failure in {} ({} effective){}. The bug struck in {} of {}; at a rate of {} or more, the chance of a miss is below 1 %. {}Only this scenario was tried; search again for others",
+            counted(self.trials, "trial"),
+            self.effective as u64,
+            points.unwrap_or_default(),
+            measured.failures,
+            measured.trials,
+            small_percent(measured.rate().low),
+            self.describe_deviations(),
+        )
+    }
+
     fn conclude(mut self) -> (FixVerdict, Option<RunOutput>) {
         let (measured, trials) = (&self.failure.measured, counted(self.trials, "trial"));
         let (status, explanation) = match &self.witness {
@@ -390,21 +407,7 @@ impl Verification<'_> {
             // The user may have stopped the trials before a sweep, or before one of them failed.
             _ if self.is_sufficient() && !self.engine.is_stopped() => {
                 self.witness.take().iter().for_each(|(_, run)| run.remove());
-                let low = measured.rate().low;
-                let points = self
-                    .sweep
-                    .as_ref()
-                    .map(|sweep| format!(", {}", sweep.describe()));
-                let text = format!(
-                    "no failure in {trials} ({} effective){}. The bug struck in {} of {}; at a rate of {} or more, the chance of a miss is below 1 %. {}Only this scenario was tried; search again for others",
-                    self.effective as u64,
-                    points.unwrap_or_default(),
-                    measured.failures,
-                    measured.trials,
-                    small_percent(low),
-                    self.describe_deviations(),
-                );
-                (FixStatus::Fixed, text)
+                (FixStatus::Fixed, self.describe_fix())
             }
             _ => {
                 let (effective, needed) =

@@ -15,8 +15,7 @@ use sha2::{Digest as _, Sha256};
 use tribunal_nemesis::schedule::{AUTO_LACKS, NemesisPlan, check};
 use tribunal_results::history::points::FaultCoverage;
 
-use super::planner::Scenario;
-use super::points::remove_coverage_options;
+use crate::campaign::scenario::{Scenario, remove_coverage_options};
 use crate::suite::plan::{Plan, node_names};
 
 /// The version of an entry's format, and of the wording of behaviours.

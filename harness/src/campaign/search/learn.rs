@@ -8,7 +8,8 @@ use tribunal_results::{History, Nanos, NodeId};
 use super::SearchState;
 use super::behaviour::{self, Behaviours};
 use super::corpus::CorpusEntry;
-use super::planner::{NovelRun, Scenario};
+use super::planner::NovelRun;
+use crate::campaign::scenario::Scenario;
 use crate::record;
 use crate::suite::plan::{Plan, node_names};
 

@@ -24,19 +24,18 @@ use anyhow::{Context as _, anyhow};
 use tempfile::TempPath;
 use tribunal_results::run::RunDir;
 
-use self::planner::{Planner, fault_name};
+use self::planner::Planner;
 use self::tally::SearchTally;
 use super::engine::{
     Flow, RunOutput, TrialOutcome, TrialPolicy, TrialRequest, TrialResult, write_plan,
 };
+use super::scenario::fault_name;
 use crate::program::clock::RunClock;
 use crate::suite::plan::Plan;
 use crate::suite::{PlanOrigin, seed};
 
 pub use self::behaviour::BehaviourCoverage;
 pub(crate) use self::corpus::{CorpusCounts, SearchCorpus};
-pub(crate) use self::planner::{Load, Scenario};
-pub(crate) use self::points::remove_coverage_options;
 pub(crate) use self::report::SearchReport;
 pub(crate) use self::session::{Ending, SearchEvent, SearchSession};
 pub(crate) use self::summary::{SearchShard, SearchSummary};

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use serde_json::json;
-use tribunal_nemesis::schedule::NemesisPlan;
 use tribunal_results::History;
 use tribunal_results::history::points::{CoverageTracker, FaultCoverage, PointCoverage};
 use tribunal_results::verdict::gap::{Gap, GapKind};
 
 use super::tally::PointCount;
+use crate::campaign::scenario::remove_coverage_options;
 use crate::suite::plan::Plan;
 
 /// The number of points that are kept for one fault of one plan.
@@ -17,16 +17,6 @@ const POINTS_MAX: usize = 2000;
 /// The known points of each plan, by its name.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SearchPoints(BTreeMap<String, FaultCoverage>);
-
-/// Removes the option `coverage` from the random faults.
-pub(crate) fn remove_coverage_options(nemesis: &mut NemesisPlan) {
-    for entry in &mut nemesis.faults {
-        if let Some(options) = entry.options.as_object_mut() {
-            // `remove` may reorder the others, and a corpus hashes their text.
-            options.retain(|name, _| name != "coverage");
-        }
-    }
-}
 
 impl SearchPoints {
     /// Adds the points of a run. Returns those that have advanced, for the corpus.

@@ -9,7 +9,7 @@ use tribunal_results::options::HumanDuration;
 use tribunal_results::report::text::instant;
 
 use super::generator::ScenarioGenerator;
-use super::scenario::describe_faults;
+use crate::campaign::scenario::describe_faults;
 use crate::program::clock::nanos;
 use crate::suite::plan::{Fork, Plan};
 

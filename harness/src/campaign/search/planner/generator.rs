@@ -15,8 +15,8 @@ use super::aim::{Intensity, Victim};
 use super::episodes::EpisodeGenerator;
 use super::kinds::{FaultChoice, FaultKind};
 use super::sampler::Sampler;
-use super::scenario::{Load, Scenario};
 use super::space::{ScenarioSpace, duration};
+use crate::campaign::scenario::{Load, Scenario};
 use crate::campaign::shrink::start_time;
 use crate::suite::{AIMED_HOLD, AIMED_QUIET};
 

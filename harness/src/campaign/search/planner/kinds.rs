@@ -8,7 +8,7 @@ use tribunal_results::{ResultClass, RunVerdict};
 use tribunal_targets::custom::command::groups::group_of;
 use tribunal_targets::custom::embedded::shares_directory;
 
-use super::scenario::fault_name;
+use crate::campaign::scenario::fault_name;
 use crate::suite::PlanOrigin;
 use crate::suite::plan::{Plan, node_names};
 use crate::suite::system_profile::group_name;

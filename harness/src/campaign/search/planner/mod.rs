@@ -2,7 +2,6 @@
 //!
 //! | module | what it does |
 //! |---|---|
-//! | `scenario` | the data that a corpus stores |
 //! | `space`, `kinds`, `failover` | what the suite allows, and what was measured |
 //! | `sampler` | balanced random choices |
 //! | `generator` | draws scenarios |
@@ -16,7 +15,6 @@ mod fork;
 mod generator;
 mod kinds;
 mod sampler;
-mod scenario;
 mod space;
 #[cfg(test)]
 mod tests;
@@ -34,9 +32,9 @@ use tribunal_results::{History, Nanos, RunVerdict};
 
 use self::generator::{ScenarioGenerator, TIME};
 use self::sampler::Sampler;
-pub(crate) use self::scenario::{Load, Scenario, fault_name};
 use self::space::ScenarioSpace;
 use super::behaviour::BehaviourCoverage;
+use crate::campaign::scenario::Scenario;
 use crate::run::find_writing_groups;
 use crate::suite::PlanOrigin;
 use crate::suite::plan::Plan;

@@ -13,7 +13,7 @@ use tribunal_workloads::workload::{Variation, VariationContext, Workload};
 
 use super::failover::FailoverTimes;
 use super::kinds::FaultKind;
-use super::scenario::{Load, Scenario};
+use crate::campaign::scenario::{Load, Scenario};
 use crate::run::{program, workload_context};
 use crate::suite::PlanOrigin;
 use crate::suite::plan::{Plan, client_nodes, node_names, nodes_of_group};

@@ -1,4 +1,4 @@
-//! What distinguishes one run of a search from the suite's plan.
+//! What distinguishes a run of a search, or a saved failure, from the suite's plan.
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json, json};
@@ -105,6 +105,16 @@ impl Scenario {
             (!shape.is_empty()).then(|| shape.join(", ")),
         ];
         Vec::from_iter(parts.into_iter().flatten()).join("; ")
+    }
+}
+
+/// Removes the option `coverage` from the random faults.
+pub(crate) fn remove_coverage_options(nemesis: &mut NemesisPlan) {
+    for entry in &mut nemesis.faults {
+        if let Some(options) = entry.options.as_object_mut() {
+            // `remove` may reorder the others, and a corpus hashes their text.
+            options.retain(|name, _| name != "coverage");
+        }
     }
 }
 
