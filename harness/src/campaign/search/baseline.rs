@@ -80,23 +80,21 @@ impl SearchOptions {
             Flow::Continue
         };
         engine.run_each([request].into_iter(), keep).await;
-        Ok(result.map(|result| {
-            if let Ok(run) = &result
-                && let Ok(profile) = record::read_json(&profile_file(&RunDir::at(&run.directory)))
-            {
-                run.remove();
-                return Ok(profile);
-            }
-            let trial = SearchTrial::new(plan, "baseline".into(), result);
-            if trial.is_found() {
-                let _path = file.keep();
-            }
-            Err(SearchTrial {
-                omits_faults: true,
-                listed_fault: None,
-                ..trial
-            })
-        }))
+        let Some(result) = result else {
+            return Ok(None);
+        };
+        if let Ok(run) = &result
+            && let Ok(profile) = record::read_json(&profile_file(&RunDir::at(&run.directory)))
+        {
+            run.remove();
+            return Ok(Some(Ok(profile)));
+        }
+        let mut trial = SearchTrial::new(plan, "baseline".into(), result);
+        (trial.omits_faults, trial.listed_fault) = (true, None);
+        if trial.is_found() {
+            let _path = file.keep();
+        }
+        Ok(Some(Err(trial)))
     }
 }
 
