@@ -68,7 +68,8 @@ def prepare(systems: set[str], scratch: Path) -> None:
 
 def suite_arguments(system: str, bug: str, scratch: Path) -> list[str]:
     if system == HASHICORP.name:
-        return [str(HASHICORP / "hashicorp-raft.yaml"), "--only", "general", "--seed-corpus", str(scratch / system / "suite.failures")]
+        failures = scratch / system / "suite.failures"
+        return [str(HASHICORP / "hashicorp-raft.yaml"), "--only", "general", "--seed-corpus", str(failures)]
     suite = scratch / system / "suite.yaml"
     text = (SYSTEMS / system / "suite.yaml").read_text()
     suite.write_text(text if bug == "none" else text.replace("bug: null", f"bug: {bug}"))
@@ -107,8 +108,9 @@ def try_gate(tribunal: str, system: str, bug: str, scratch: Path) -> bool:
                 out = copy / f"{file.stem}-{version}"
                 result, stopped = search([tribunal, "replay", str(file)], versions(system)[version], out)
                 lines = (out / "output.txt").read_text(errors="replace").splitlines()
-                ending = " | ".join(line[:200] for line in lines if not line.startswith((" ", "trying")) and "runs done" not in line)
-                print(f"    {version}: exit code {result.code} after {result.seconds:.0f} s: {ending[-400:]}", flush=True)
+                lines = [line[:200] for line in lines if not line.startswith((" ", "trying")) and "runs done" not in line]
+                print(f"    {version}: exit code {result.code} after {result.seconds:.0f} s: {' | '.join(lines[-2:])}",
+                      flush=True)
                 if stopped:
                     return True
     return False

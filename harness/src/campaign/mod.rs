@@ -8,7 +8,7 @@
 //! | `scenario` | the load, options and faults by which a run differs from its suite |
 //! | [`search`] | varies faults until a run fails |
 //! | [`replay`], [`shrink`] | repeats a recorded run; reduces a failing one |
-//! | `symptom`, `problem` | tell failures apart; group those of a search |
+//! | `symptom`, `stored_symptom`, `problem` | tell failures apart; group those of a search |
 //! | `regression`, `fix_verdict` | saves a failure, and decides whether it is fixed |
 //! | `futures` | finds when a deterministic failure became inevitable |
 //! | [`recorded`], [`corpus`] | finds recorded runs; keeps failing ones, to run them first |
@@ -37,6 +37,7 @@ mod scenario;
 pub mod search;
 pub mod shard;
 pub mod shrink;
+mod stored_symptom;
 pub(crate) mod symptom;
 pub mod triage;
 

@@ -14,6 +14,7 @@ use tribunal_results::{Anomaly, RunVerdict, Signature, Verdict};
 use tribunal_targets::custom::command::groups::group_of;
 use wildmatch::WildMatch;
 
+use super::stored_symptom::read_detail;
 use crate::program::secrets::mask_secrets;
 
 const NAMED_BY_USER: [&str; 2] = ["assertions", "custom-rules"];
@@ -29,7 +30,7 @@ pub(crate) struct Symptom {
 impl Symptom {
     pub(super) fn of(verdict: &Verdict, anomaly: &Anomaly) -> Self {
         let (checker, name) = (verdict.checker.clone(), &anomaly.name);
-        let pattern = verdict.symptom_detail(anomaly).and_then(to_pattern);
+        let pattern = read_detail(verdict, anomaly).and_then(to_pattern);
         let anomaly = match (&anomaly.key, pattern) {
             (Some(name), _) if NAMED_BY_USER.contains(&&*checker) => name.to_string(),
             (_, Some(pattern)) => format!("{name}[{pattern}]"),
@@ -115,11 +116,11 @@ fn to_pattern(detail: SymptomDetail) -> Option<String> {
 
 /// The operations of an anomaly in which a model expects another result; none for other anomalies.
 pub(super) fn mismatched_operations(run: &RunVerdict, anomaly: &Anomaly) -> BTreeSet<String> {
-    match run
+    let verdict = run
         .verdicts
         .iter()
-        .find_map(|it| it.symptom_detail(anomaly))
-    {
+        .find(|it| it.anomalies.contains(anomaly));
+    match verdict.and_then(|it| read_detail(it, anomaly)) {
         Some(SymptomDetail::Mismatch { operations, .. }) => operations,
         _ => BTreeSet::new(),
     }
