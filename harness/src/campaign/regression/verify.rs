@@ -92,6 +92,12 @@ pub(crate) async fn verify_fix(
         witness: None,
     };
     engine.run(&mut state).await;
+    if state.status() == Some(FixStatus::StillFails) {
+        engine.report_step(format!(
+            "it failed within {}",
+            counted(state.trials, "trial")
+        ));
+    }
     state.conclude()
 }
 
@@ -130,8 +136,6 @@ impl TrialPolicy for Verification<'_> {
     /// Trials that run when there are enough passes must finish, since those that fail may take longer.
     fn record(&mut self, (plan, lead_time): Self::Tag, result: TrialResult) -> Flow {
         if !self.add_trial((&plan, lead_time), result) {
-            self.engine
-                .report_step(format!("a failure in {}", counted(self.trials, "trial")));
             return Flow::Cancel;
         }
         if self.is_open() && self.trials.is_multiple_of(self.engine.jobs.count() as u64) {
