@@ -45,7 +45,7 @@ pub(crate) enum Flow {
 }
 
 pub(crate) trait TrialPolicy {
-    /// Tells the policy's trials apart.
+    /// Identifies a trial for the policy.
     type Tag;
 
     /// Cancelling trials would bias a rate, since those that fail are shorter or longer than the others.

@@ -9,13 +9,13 @@ use std::fmt::Write as _;
 use std::path::Path;
 use std::time::Duration;
 
-use tribunal_nemesis::schedule::StepStart;
+use tribunal_nemesis::schedule::{ScheduleStep, StepStart};
 use tribunal_results::options::HumanDuration;
 use tribunal_results::report::text::{counted, small_percent};
 use tribunal_results::run::RunDir;
 use tribunal_results::{History, ResultClass};
 
-use super::failure::SavedFailure;
+use super::failure::{Measurement, SavedFailure};
 use super::points::{PointSweep, hash_point, serving_points};
 use super::promise::describe_unchecked;
 use crate::campaign::engine::{
@@ -154,6 +154,15 @@ impl TrialPolicy for Verification<'_> {
     }
 }
 
+/// An awaited event does not occur every time, even with the bug. Any other step may be the one that
+/// matters. A trial with the bug may have missed many events only because the bug ended it.
+fn has_missed_steps(measured: &Measurement, steps: &[ScheduleStep], history: &History) -> bool {
+    let certain = Vec::from_iter(steps.iter().filter(|it| it.awaited().is_null()).cloned());
+    let tolerated = measured.missed_steps.map_or(0, usize::from);
+    count_missed_steps(&certain, history) > 0
+        || count_missed_steps(steps, history) > tolerated.min((steps.len() - certain.len()) / 2)
+}
+
 impl Verification<'_> {
     fn status(&self) -> Option<FixStatus> {
         self.witness.as_ref().map(|(status, _)| *status)
@@ -269,13 +278,7 @@ impl Verification<'_> {
         let history = record::history(&RunDir::at(&run.directory).history())
             .map_err(|e| format!("{e:#}"))?
             .history;
-        // A trial with the bug may have missed many steps only because the bug ended it.
-        let steps = &plan.nemesis.schedule;
-        let tolerated = measured
-            .missed_steps
-            .map_or(0, usize::from)
-            .min(steps.len() / 2);
-        if count_missed_steps(steps, &history) > tolerated {
+        if has_missed_steps(measured, &plan.nemesis.schedule, &history) {
             self.incomplete += 1;
             let reason = verdict.evidence.skip_reasons.values().next();
             return Err(reason
@@ -444,5 +447,43 @@ impl Verification<'_> {
             },
             failed,
         )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use tribunal_results::history::journal;
+
+    use super::*;
+
+    const ONE_KILL: &str = r#"{"format":"tribunal-history","version":1,"nodes":["n1"]}
+{"index":0,"time":1,"process":"nemesis","type":"invoke","f":"kill","value":{"id":0,"phase":"inject"}}
+{"index":1,"time":2,"process":"nemesis","type":"info","f":"kill","value":{"id":0,"phase":"injected","injection":{"fault":"kill","nodes":["n1"],"links":[],"what":"kill n1","detail":{}}}}
+"#;
+
+    #[test]
+    fn a_trial_may_miss_only_steps_that_await_events_and_at_most_half_of_them() {
+        let history = journal::read(ONE_KILL.as_bytes()).unwrap().history;
+        let measured = Measurement {
+            missed_steps: std::num::NonZeroUsize::new(9),
+            ..Measurement::default()
+        };
+        let timed = json!({ "at": "1s", "hold": "1s", "type": "kill" });
+        let awaiting =
+            json!({ "at": "1s", "hold": "1s", "type": "kill", "await": [{ "role": "leader" }] });
+        for (step, count, expected) in [
+            (&timed, 1, false),
+            (&timed, 2, true),
+            (&awaiting, 2, false),
+            (&awaiting, 3, true),
+        ] {
+            let steps: Vec<_> = serde_json::from_value(json!(vec![step; count])).unwrap();
+            assert_eq!(
+                has_missed_steps(&measured, &steps, &history),
+                expected,
+                "{count} of {step}"
+            );
+        }
     }
 }
