@@ -102,7 +102,10 @@ fn a_rule_that_accepts_every_damaged_history_is_named() {
             .unwrap();
             assert_eq!(found.validity, Validity::Valid);
             assert_eq!(
-                found.summary.contains("mine never objected"),
+                found
+                    .gaps()
+                    .iter()
+                    .any(|gap| gap.text.contains("mine never objected")),
                 name == "lsit"
             );
             assert_eq!(found.figures.contains_key("caveat"), name == "lsit");

@@ -1,4 +1,4 @@
-# The default suite of `tribunal run`; it takes about twenty seconds. One system keeps its guarantees while
+# The default suite of `tribunal run`; it takes about half a minute. One system keeps its guarantees while
 # its nodes are killed, paused and partitioned. Another has a planted bug, which must be found.
 #
 # A suite has a name, a one-line description, defaults, and a list of runs.
@@ -15,10 +15,13 @@ defaults:
 runs:
   - name: lock-manager-holds
     target: lock-manager
-    workload: lock
-    # Each round injects every fault once, in random order.
-    nemesis: [kill, pause, partition]
-    time: 7s
+    # One of the locks is held and renewed for seconds, so that it must survive restarts.
+    workload: { type: lock, long_locks: 1, long_share: 0 }
+    nemesis:
+      faults: [kill, pause, partition]  # each round injects every fault once, in random order
+      quiet: 200ms..400ms               # time between two faults
+      hold: 200ms..500ms                # duration of a fault
+    time: 12s
     # The default: every checker must find the history valid, or the run fails.
     expect: valid
     # A pass with little activity proves nothing. This is the minimum evidence.

@@ -174,14 +174,14 @@ fn faults_that_the_machine_lacks_are_named_and_can_be_demanded() {
         let mut judgement = Judgement::default();
         judgement.evidence.faults_bitten.insert("kill".into(), 1);
         let verdict = conclude(&stored, &judgement, &ExecutionOutcome::default());
+        let gaps = tribunal_results::text::join(verdict.gaps(), "; ");
         let has_all = ["power-failure", "/dev/fuse"]
             .iter()
-            .all(|part| verdict.claim.contains(part));
+            .all(|part| gaps.contains(part));
         assert_eq!(
             (has_all, verdict.class.exit_code()),
             (is_named, code),
-            "{}",
-            verdict.claim
+            "{gaps}"
         );
     }
 }

@@ -82,7 +82,7 @@ fn a_failure_is_shown_in_full_once_and_again_at_the_end() {
     assert_eq!(output.status.code(), Some(1), "{text}");
     // Three runs hardly ever fail in three ways.
     let (shown, repeated) = (
-        text.matches("  explain ").count(),
+        text.matches("  next ").count(),
         text.matches("  same failure as seed ").count(),
     );
     assert!(shown + repeated == 3 && repeated > 0, "{text}");

@@ -51,7 +51,7 @@ fn every_checker_is_run_or_listed_as_manual() {
 
 #[test]
 fn a_lock_run_claims_leases_and_reentrancy_only_if_it_used_them() {
-    for (share, claim) in [(1, "fifo, reentrancy, leases)"), (0, "fifo)")] {
+    for (share, claim) in [(1, "fifo, reentrancy, leases"), (0, "fifo")] {
         let suite = format!(
             "runs:
   - target: {{ type: lock-manager, options: {{ lease_ms: 30000 }} }}
@@ -60,7 +60,11 @@ fn a_lock_run_claims_leases_and_reentrancy_only_if_it_used_them() {
     nemesis: none
     time: 2s"
         );
-        assert_output(&Run::new().run_yaml(&suite), 0, &[claim]);
+        let output = Run::new().run_yaml(&suite);
+        assert_output(&output, 0, &[]);
+        let text = crate::common::text_of(&output);
+        let checked = text.lines().find(|line| line.starts_with("  checked "));
+        assert!(checked.unwrap().ends_with(claim), "{text}");
     }
 }
 

@@ -57,7 +57,7 @@ fn what_is_no_suite_gets_the_way_to_one() {
     for (given, told) in [
         ("lokc", "did you mean `lock`?"),
         ("./server.js", "`tribunal init` makes one"),
-        ("missing.yaml", "the name of a built-in suite: cache"),
+        ("missing.yaml", "a name from `tribunal list suites`"),
     ] {
         let refused = tribunal(&["run", given]);
         assert_eq!(refused.status.code(), Some(64), "{given}");

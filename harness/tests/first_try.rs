@@ -88,7 +88,7 @@ fn a_search_chooses_the_switch_once_and_its_faults_with_it() {
     let mut plan = plan(&run, "udp");
     plan["nemesis"] = json!({ "type": "auto", "except": ["kill", "kill-starting", "terminate", "restart", "crash-point", "power-failure", "lose-unsynced", "packet-duplication", "packet-reordering", "delay", "throttle", "pause", "slow-cpu"] });
     let suite = write_suite(&run, &plan);
-    let output = tribunal(&["search", &suite, "--for", "15s", "--out", &run.out()]);
+    let output = tribunal(&["search", &suite, "-v", "--for", "15s", "--out", &run.out()]);
     let text = text_of(&output);
     assert_eq!(text.matches(SWITCH).count(), 1, "{text}");
     assert!(
@@ -264,8 +264,8 @@ fn idle_links_are_a_gap_which_is_required_if_the_nodes_may_talk_in_another_way()
         // A search forgives other kinds of required gaps in a minority of its runs.
         let verdict: RunVerdict = serde_json::from_str(&read(&run, "verdict.json")).unwrap();
         let mut tally = GapTally::default();
-        tally.add_run(&verdict);
-        (0..9).for_each(|_| tally.add_run(&RunVerdict::default()));
+        tally.add_run(&Default::default(), &verdict);
+        (0..9).for_each(|_| tally.add_run(&Default::default(), &RunVerdict::default()));
         let gaps = tally.open_gaps("cluster", &[]);
         let gap = gaps.iter().find(|gap| gap.text.contains(text)).unwrap();
         assert_eq!(gap.is_required, code != 0, "{mode}");

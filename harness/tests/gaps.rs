@@ -85,6 +85,7 @@ fn search_until(run: &Run, suite: &str, parts: &[&str]) -> Output {
     let search = |time| {
         tribunal(&[
             "search",
+            "-v",
             suite,
             "--jobs",
             "1",
@@ -131,7 +132,15 @@ fn errors_outside_faults_pass_and_are_in_every_format() {
         0,
         &["gap server:", "::warning title=", parts[2]],
     );
-    assert_output(&search_until(&run, &suite, &[" pass "]), 0, &parts);
+    let searched = search_until(&run, &suite, &[" pass "]);
+    assert_output(&searched, 0, &parts);
+    // Runs that pass are deleted, but not the one that a gap names.
+    let text = text_of(&searched);
+    let example = text
+        .lines()
+        .find_map(|line| line.trim().strip_prefix("as in "))
+        .unwrap();
+    assert_output(&tribunal(&["report", example.trim()]), 0, &[]);
 }
 
 #[test]

@@ -41,11 +41,11 @@ fn what_it_writes_for_the_tutorials_server_finds_its_bug_and_passes_when_it_is_m
     let text = text_of(&output);
     assert_eq!(output.status.code(), Some(1), "{text}");
     assert!(text.contains("VIOLATION load"), "{text}");
-    assert!(text.contains("explain    tribunal explain "), "{text}");
+    assert!(text.contains("tribunal shrink "), "{text}");
 
     let fixed = ["--force", "--", "{{node.addr}}", "{{data_dir}}", "--fixed"];
     assert_eq!(init(&project, &fixed).status.code(), Some(0));
-    let output = run.until_evidence(&suite, &["--time", "10s"]);
+    let output = run.until_evidence(&suite, &["--time", "10s", "-v"]);
     let text = text_of(&output);
     assert_eq!(output.status.code(), Some(0), "{text}");
     assert!(text.contains("kill") && text.contains("pause"), "{text}");

@@ -325,7 +325,7 @@ runs:
 fn recovery_is_measured_for_each_kind_of_fault_and_is_no_failure_in_time() {
     let run = Run::new();
     let suite = run.write_suite(BACK);
-    let done = tribunal(&["run", &suite, "--out", &run.out()]);
+    let done = tribunal(&["run", &suite, "-v", "--out", &run.out()]);
     let text = text_of(&done);
     assert_eq!(done.status.code(), Some(0), "{text}");
     assert!(

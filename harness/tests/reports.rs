@@ -262,6 +262,7 @@ fn whatever_nodes_and_histories_say_stays_text_in_every_format() {
     std::fs::write(history, text).unwrap();
     let mut verdict: Json = serde_json::from_str(&read(&latest, "verdict.json")).unwrap();
     verdict["claim"] = HOSTILE.into();
+    verdict["verdicts"][0]["gaps"] = serde_json::json!([{ "kind": "errors", "text": HOSTILE }]);
     std::fs::write(latest.join("verdict.json"), verdict.to_string()).unwrap();
     let path = latest.display().to_string();
 

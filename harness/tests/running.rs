@@ -85,7 +85,7 @@ impl Service {
             .to_string();
         // The lazy server's bug shows only if it restarts while clients still run.
         let control = std::fs::read_to_string(self.folder.folder().join("ctl.sh")).unwrap();
-        let output = self.folder.lengthen_until(&suite, &[], |output| {
+        let output = self.folder.lengthen_until(&suite, &["-v"], |output| {
             let has_missed_bug = control.contains("--lazy") && output.status.success();
             !has_missed_bug && !is_starved(output)
         });

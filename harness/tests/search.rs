@@ -41,14 +41,24 @@ fn a_search_says_what_it_covered_and_leaves_only_its_reports() {
     let (code, text) = search(&run, &["--only", "right", "--for", "8s"]);
     assert_eq!(code, Some(0), "{text}");
     assert!(text.contains("no violation in "), "{text}");
-    assert!(text.contains(" behaviours; the next run would"), "{text}");
+    assert!(text.contains("chance of a new behaviour"), "{text}");
     let mut left = entries(Path::new(&run.out()));
     left.sort();
     let reports = ["html", "json", "md", "xml"].map(|it| format!("search-searched.{it}"));
-    // On a busy machine a run can be undecided, and is then kept.
+    // On a busy machine a run can be undecided, and is then kept, like the example of a gap.
     let report = std::fs::read(Path::new(&run.out()).join(&reports[1])).unwrap();
     let report: serde_json::Value = serde_json::from_slice(&report).unwrap();
-    let runs = (report["runs"]["undecided"] != 0).then(|| "searched".to_owned());
+    let mut examples = report["gaps"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .filter_map(|gap| gap["run"].as_str());
+    assert!(
+        examples.clone().all(|run| Path::new(run).is_dir()),
+        "{text}"
+    );
+    let runs = (report["runs"]["undecided"] != 0 || examples.next().is_some())
+        .then(|| "searched".to_owned());
     let expected = Vec::from_iter(reports.into_iter().chain(runs).chain(["searches".into()]));
     assert_eq!(left, expected, "{text}");
     // A second search leaves the first one's own reports.
@@ -67,7 +77,10 @@ fn a_search_says_what_it_covered_and_leaves_only_its_reports() {
 #[test]
 fn a_search_ends_with_a_run_that_can_be_done_again() {
     let run = Run::new();
-    let (code, text) = search(&run, &["--only", "wrong", "--for", "2m", "--no-shrink"]);
+    let (code, text) = search(
+        &run,
+        &["--only", "wrong", "--for", "2m", "--no-shrink", "-v"],
+    );
     assert_eq!(code, Some(1), "{text}");
     assert!(text.contains("VIOLATION"), "{text}");
     // Of several runs at once, another one may have failed, too. None is left without a verdict.
@@ -191,7 +204,13 @@ fn a_known_issue_is_named_and_the_search_goes_on() {
         ),
     )
     .unwrap();
-    let args = ["--only", "wrong", "--known-issues", file.to_str().unwrap()];
+    let args = [
+        "-v",
+        "--only",
+        "wrong",
+        "--known-issues",
+        file.to_str().unwrap(),
+    ];
     let (code, text) = escalate(
         ["1s", "15s", "60s"],
         |time| search(&run, &[&args[..], &["--for", time]].concat()),

@@ -444,7 +444,7 @@ fn a_comparison_that_compares_nothing_is_never_green() {
     let other = latencies(&run, "other", "q", &[10]);
     let text = exits(&tribunal(&["compare", &file, &other]), 3);
     assert!(text.contains("has no comparable run"), "{text}");
-    assert!(text.contains("s/q  is not in the baseline"), "{text}");
+    assert!(text.contains("s/q  is not in the reference"), "{text}");
     // A violation is worse than any figure.
     Fake::violation(7, &["non-linearizable"]).write(&then);
     let text = exits(&tribunal(&["compare", &file, &then]), 1);

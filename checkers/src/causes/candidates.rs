@@ -17,6 +17,8 @@
 //! It replaces a repeated or milder kind if the list is full, but never the best fault by timing. Of
 //! the faults before the anomaly, the most destructive comes first.
 //!
+//! The node that showed the anomaly is its *victim*. The worst damage to it is always among the first two.
+//!
 //! After three faults of one kind, other kinds go first. Of the held requests in the third group that
 //! overlap none of the operations, only the nearest is listed.
 
@@ -26,7 +28,9 @@ use std::collections::BTreeMap;
 use tribunal_results::history::points::HARMLESS_FAULTS;
 use tribunal_results::text::join;
 use tribunal_results::verdict::CANDIDATE_FAULTS;
-use tribunal_results::{Anomaly, Call, History, Nanos, OperationKind, Outcome, Scalar};
+use tribunal_results::{
+    Anomaly, Call, History, Nanos, NodeId, NodeState, OperationKind, Outcome, Scalar,
+};
 
 use super::faults::{FaultInterval, completion_time};
 use crate::findings::explain::format_seconds;
@@ -73,10 +77,11 @@ impl Damage {
     }
 }
 
-/// Returns a heading, a line for each listed fault, and one that counts the others by kind.
+/// Returns a heading, a line for each listed fault, and one that counts the others by kind. `node` is
+/// the victim, if the checker has named it.
 pub(super) fn describe_candidates(
     faults: &[FaultInterval],
-    anomaly: &Anomaly,
+    (anomaly, node): (&Anomaly, Option<&NodeId>),
     history: &History,
 ) -> Vec<String> {
     if faults.is_empty() {
@@ -116,14 +121,53 @@ pub(super) fn describe_candidates(
             Reverse(fault.end_time()),
         )
     });
-    let mut listed = select_faults(&rank_faults(during, anomaly, &calls), &earlier);
+    let during = rank_faults(during, anomaly, &calls);
+    let mut listed = select_faults(&during, &earlier);
     listed.sort_by_key(|fault| (fault.end_time() < from).then(|| Damage::of(fault)));
+    let victims = node.map_or_else(|| find_victims(&calls, history, until), |node| vec![node]);
+    let mut own = [during, earlier].concat();
+    own.retain(|fault| {
+        Damage::of(fault) <= Damage::Process
+            && fault.nodes.iter().any(|node| victims.contains(&node))
+    });
+    promote_faults(&mut listed, &own, calls.is_empty());
     let mut lines = vec![format!(
         "{CANDIDATE_FAULTS} ({remark}; the bug may need none):"
     )];
     lines.extend(listed.iter().map(|fault| fault.describe(&calls)));
     lines.extend(describe_unlisted(&all, &listed));
     lines
+}
+
+/// The node that answered the last call, or without calls those that were not ready at the end.
+fn find_victims<'a>(calls: &[&'a Call], history: &'a History, end: Nanos) -> Vec<&'a NodeId> {
+    if let Some(last) = calls.iter().max_by_key(|call| call.invoked) {
+        return Vec::from_iter(&last.node);
+    }
+    let events = history
+        .node_events()
+        .iter()
+        .take_while(|(time, _)| *time <= end);
+    let mut states = BTreeMap::new();
+    states.extend(events.map(|(_, event)| (&event.node, event.state)));
+    states.retain(|_, state| *state != NodeState::Ready);
+    states.into_keys().collect()
+}
+
+/// Moves the most destructive of the victim's `own` faults to the second place or higher. Without calls,
+/// timing says little about other nodes, so the victim's latest fault comes first.
+fn promote_faults<'a>(
+    listed: &mut Vec<&'a FaultInterval>,
+    own: &[&'a FaultInterval],
+    has_no_calls: bool,
+) {
+    let first = own.first().filter(|_| has_no_calls).or(listed.first());
+    let worst = own.iter().min_by_key(|fault| Damage::of(fault));
+    for fault in [worst.copied(), first.copied()].into_iter().flatten() {
+        listed.retain(|other| !std::ptr::eq(*other, fault));
+        listed.insert(0, fault);
+    }
+    listed.truncate(LISTED_MAX);
 }
 
 /// Takes the first faults of both rankings, and then makes room for each kind that does more damage.
@@ -251,21 +295,26 @@ mod tests {
         let mut events = Vec::new();
         for (time, f, value) in [(2000, "write", json!(5)), (5000, "read", json!(null))] {
             for (time, kind) in [(time, "invoke"), (time + 100, "ok")] {
-                let event =
-                    json!({"process": 1, "type": kind, "f": f, "key": "k1", "value": value});
+                let event = json!({"process": 1, "type": kind, "f": f, "key": "k1", "value": value, "node": "n1"});
                 events.push((time, event));
             }
         }
         for (id, &(description, from, to)) in faults.iter().enumerate() {
             let f = description.split(' ').next();
             for (time, kind, phase) in [(from, "invoke", "inject"), (to, "info", "healed")] {
-                let value = json!({"id": id, "phase": phase, "what": description});
+                let nodes = Vec::from_iter(
+                    description
+                        .split(' ')
+                        .filter(|word| ["n1", "n2"].contains(word)),
+                );
+                let value = json!({"id": id, "phase": phase, "what": description, "nodes": nodes});
                 let event = json!({"process": "nemesis", "type": kind, "f": f, "value": value});
                 events.push((time, event));
             }
         }
         events.sort_by_key(|(time, _)| *time);
-        let mut text = r#"{"format":"tribunal-history","version":2,"nodes":["n1"]}"#.to_owned();
+        let mut text =
+            r#"{"format":"tribunal-history","version":2,"nodes":["n1","n2"]}"#.to_owned();
         for (index, (time, mut event)) in events.into_iter().enumerate() {
             event["index"] = json!(index);
             event["time"] = json!(time * 1_000_000);
@@ -280,7 +329,11 @@ mod tests {
             span,
             ..Anomaly::default()
         };
-        describe_candidates(&FaultInterval::from_history(&history), &anomaly, &history)
+        describe_candidates(
+            &FaultInterval::from_history(&history),
+            (&anomaly, None),
+            &history,
+        )
     }
 
     /// The lines below the heading, without times and positions.
@@ -315,6 +368,16 @@ mod tests {
             "pause",
         ];
         assert_eq!(list("stale-read", &faults), expected);
+    }
+
+    #[test]
+    fn the_damage_to_the_victim_is_not_hidden_by_that_to_others() {
+        let mut faults = vec![("power-failure n1", 100, 200), ("kill n1", 300, 400)];
+        faults.extend((0..9).map(|n| ("power-failure n2", 2050 + 100 * n, 2060 + 100 * n)));
+        assert_eq!(
+            list("stale-read", &faults)[..2],
+            ["power-failure n2", "power-failure n1"]
+        );
     }
 
     #[test]

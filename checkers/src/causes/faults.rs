@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 
 use tribunal_results::{
-    Call, FaultPhase, FaultSpan, History, Nanos, Operation, OperationKind, Outcome,
+    Call, FaultPhase, FaultSpan, History, Nanos, NodeId, Operation, OperationKind, Outcome,
 };
 
 use crate::findings::explain::{
@@ -18,6 +18,7 @@ const CALL_NAME_CHARS_MAX: usize = 60;
 pub(super) struct FaultInterval {
     /// The fault's name, as in suites.
     pub(super) name: String,
+    pub(super) nodes: Vec<NodeId>,
     /// The description of the injection, or else the fault's name.
     description: String,
     /// Sentences about the data that power failures destroyed, each after a space.
@@ -49,6 +50,7 @@ impl FaultInterval {
                 description: span.description().to_owned(),
                 losses: describe_losses(&span),
                 name: span.fault,
+                nodes: span.nodes,
             }
         };
         effective.map(fault).collect()

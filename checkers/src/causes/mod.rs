@@ -10,6 +10,7 @@ mod candidates;
 mod divergence;
 mod faults;
 
+use tribunal_results::verdict::symptom::SymptomDetail;
 use tribunal_results::{Anomaly, History, Nanos, NodeId, Verdict};
 
 use self::candidates::describe_candidates;
@@ -50,11 +51,17 @@ impl<'a> FaultsAndLeaders<'a> {
     /// their end. The anomaly's sentence remains the symptom, which includes diverged replicas.
     pub fn annotate(&self, verdict: &mut Verdict) {
         lead_with_divergence(self.history, verdict);
-        for anomaly in &mut verdict.anomalies {
+        let details = verdict
+            .anomalies
+            .iter()
+            .map(|it| verdict.symptom_detail(it));
+        let details = Vec::from_iter(details);
+        for (anomaly, detail) in verdict.anomalies.iter_mut().zip(details) {
             if let Some(leaders) = self.describe_rival_leaders(anomaly) {
                 insert_leading_fact(anomaly, leaders);
             }
-            let candidates = describe_candidates(&self.faults, anomaly, self.history);
+            let node = detail.as_ref().and_then(SymptomDetail::node);
+            let candidates = describe_candidates(&self.faults, (anomaly, node), self.history);
             anomaly.facts.extend(candidates);
         }
     }

@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use rustc_hash::FxHashMap;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
-use tribunal_results::text::join;
 use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::{Anomaly, Call, History, Operation, Verdict};
 
@@ -115,10 +114,7 @@ fn judge_calls(
                 "the history is too long to test whether the rules can fail",
             )],
         });
-        match join(&gaps, "; ") {
-            text if text.is_empty() => Verdict::valid(RULES, summary),
-            text => Verdict::valid(RULES, format!("{summary}, but {text}")).with_gaps(gaps),
-        }
+        Verdict::valid(RULES, summary).with_gaps(gaps)
     };
     let names = Json::from_iter(rules.iter().map(|rule| rule.name.as_str()));
     Ok(verdict

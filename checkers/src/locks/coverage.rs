@@ -86,8 +86,9 @@ fn find_short_holds(record: &RunRecord) -> Option<Gap> {
         return (!is_any("released_late")).then(|| Gap::new(GapKind::Unchecked, text));
     }
     let text = format!("no `hold` outlasted the lease of {lease_ms} ms");
-    let gap = Gap::new(GapKind::ShortHold, text)
-        .with_remedy("shorten the lease, or set `time` and the `hold` of the nemesis above it");
+    let gap = Gap::new(GapKind::ShortHold, text).with_scenario_remedy(
+        "shorten the lease, or set `time` and the `hold` of the nemesis above it",
+    );
     // A suite that gives a duration has got what it asked for.
     let is_required = is_any("outlast_lease") && record.floor.faults_of_each > 0;
     Some(if is_required { gap.required() } else { gap })
@@ -112,12 +113,13 @@ fn find_idle_restarts(history: &History) -> Option<Gap> {
             .any(|(killed, ready)| from < *killed && *ready < to)
     };
     (!list_hold_times(history).into_iter().any(spans_restart)).then(|| {
-        Gap::new(GapKind::Unchecked, "no lock was held across a restart")
-            .with_remedy("raise the lease and the workload's `hold` above the downtime")
+        Gap::new(GapKind::Unchecked, "no lock was held across a restart").with_scenario_remedy(
+            "keep nodes down for less than the lease and the workload's `hold`",
+        )
     })
 }
 
-/// The time from each grant to its client's next release, or to the end of its lease.
+/// The time from each grant to its client's next release, or to the end of its last renewed lease.
 fn list_hold_times(history: &History) -> Vec<(Nanos, Nanos)> {
     use OperationKind::{Acquire, AcquirePermits, Release, ReleasePermits, Renew, TryAcquire};
     let (mut open, mut times) = (FxHashMap::default(), Vec::new());
@@ -126,7 +128,13 @@ fn list_hold_times(history: &History) -> Vec<(Nanos, Nanos)> {
         match (call.operation.kind(), &call.outcome) {
             (Acquire | TryAcquire | AcquirePermits | Renew, Outcome::Ok(Answer::Grant(grant))) => {
                 let expiry = time.saturating_add(grant.lease_ms.saturating_mul(1_000_000));
-                let earlier = open.insert(holder, (end_time(call), expiry));
+                let earlier = open.remove(&holder);
+                let renewed =
+                    earlier.filter(|(_, expiry)| call.operation.kind() == Renew && time < *expiry);
+                open.insert(
+                    holder,
+                    (renewed.map_or(end_time(call), |(from, _)| from), expiry),
+                );
                 times.extend(earlier.map(|(from, expiry)| (from, expiry.min(time))));
             }
             (Acquire | TryAcquire | AcquirePermits, Outcome::Ok(_)) => {

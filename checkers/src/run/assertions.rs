@@ -4,6 +4,7 @@ use tribunal_results::assertion::{Assertion, AssertionLine, AssertionTally, OUTP
 use tribunal_results::verdict::ANOMALIES_LISTED_MAX;
 use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::verdict::reasons::LOST_EVIDENCE;
+use tribunal_results::verdict::symptom::SymptomDetail;
 use tribunal_results::{Anomaly, Nanos, NodeLog, NodeState, RunRecord, Scalar, Verdict};
 
 use crate::checker::{Budget, define_checker};
@@ -29,19 +30,22 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
     for log in &record.logs {
         for line in log.lines.iter().filter_map(|line| AssertionLine::of(line)) {
             tally.add(&line);
-            anomalies.extend(describe_violation(record, log, &line));
+            anomalies.extend(describe_violation(record, log, &line).map(|anomaly| {
+                let node = log.node.clone();
+                (anomaly, Some(SymptomDetail::Assertion { node }))
+            }));
             let with_node = |text: &str| format!("{} {text}", log.node);
             problems.extend(line.problem.as_deref().map(with_node));
             omissions.extend(line.omission().map(with_node));
         }
     }
-    anomalies.sort_by_key(|anomaly: &Anomaly| anomaly.span);
+    anomalies.sort_by_key(|(anomaly, _)| anomaly.span);
     let total = anomalies.len() as u64;
     // A suite that keeps the output for itself did not ask for this check.
     let is_redirected = omissions.iter().any(|text| text.ends_with(OUTPUT_VARIABLE));
     let mut verdict = if !anomalies.is_empty() {
         anomalies.truncate(ANOMALIES_LISTED_MAX);
-        Verdict::invalid(NAME, anomalies, total)
+        Verdict::with_symptoms(NAME, anomalies, total)
     } else if !problems.is_empty() {
         Verdict::unknown(NAME, LOST_EVIDENCE, problems.join("; "))
     } else if tally.is_empty() && !is_redirected {
@@ -67,10 +71,13 @@ fn describe_violation(record: &RunRecord, log: &NodeLog, line: &AssertionLine) -
         _ => ("assertion-violated", "violated its assertion"),
     };
     let at = explain::format_seconds(line.time);
-    let mut facts = vec![format!(
-        "The assertion is at {}:{}, in `{}`.",
-        location.file, location.begin_line, location.function
-    )];
+    let mut facts = Vec::from_iter((!location.file.is_empty()).then(|| {
+        let place = format!("{}:{}", location.file, location.begin_line);
+        match location.function.as_str() {
+            "" => format!("The assertion is at {place}."),
+            function => format!("The assertion is at {place}, in `{function}`."),
+        }
+    }));
     facts.extend(describe_restart(record, log, line));
     if !assertion.details.is_null() {
         let details = assertion.details.to_string();

@@ -3,6 +3,7 @@
 use tribunal_results::assertion::AssertionLine;
 use tribunal_results::history::fault::SelfExit;
 use tribunal_results::record::LogGap;
+use tribunal_results::text::{clip, join};
 use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::verdict::reasons::LOST_EVIDENCE;
 use tribunal_results::verdict::symptom::SymptomDetail;
@@ -10,6 +11,7 @@ use tribunal_results::{
     Anomaly, Assumptions, Nanos, NodeEvent, NodeId, NodeLog, NodeState, RunRecord, Verdict,
 };
 
+use super::exceptions::{PYTHON_TRACEBACK, RUST_BACKTRACE, find_exception};
 use super::restarts;
 use crate::checker::{Budget, define_checker};
 use crate::findings::explain;
@@ -26,6 +28,8 @@ define_checker! {
 
 /// The maximum length of a quoted line, in characters.
 const QUOTED_MAX: usize = 200;
+/// The maximum number of types of exceptions that are quoted.
+const EXCEPTIONS_MAX: usize = 2;
 
 /// Maps each disk fault to the error messages that programs typically log when it affects them.
 const DISK_ERRORS: [(&str, &[&str]); 2] = [
@@ -127,9 +131,9 @@ const SESSION_SEVERITIES: [&str; 5] = [
 /// Patterns for the first line of a stack trace. A stack trace alone is not a crash, since the
 /// process may continue to run.
 const TRACEBACKS: [&str; 5] = [
-    "Traceback (most recent call last)",
+    PYTHON_TRACEBACK,
     "Exception in thread \"",
-    "stack backtrace:",
+    RUST_BACKTRACE,
     "Unhandled exception",
     "http: panic serving",
 ];
@@ -160,7 +164,8 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
             node: log.node.clone(),
         };
         let logged = find_crashes(log, assume, &record.faults, is_restarted);
-        crashes.extend(logged.map(|crash| (crash, Some(detail.clone()))));
+        let order = order_logged_crashes(log, record);
+        crashes.extend(logged.map(|crash| (order, crash, detail.clone())));
         caveats.extend(
             is_restarted
                 .then(|| describe_deliberate_exits(log, assume))
@@ -172,11 +177,15 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
     let died = died.filter(|(_, event)| event.state == NodeState::Died);
     let (served, unserved): (Vec<_>, Vec<_>) =
         died.partition(|(_, event)| was_node_or_run_started(&event.node, record));
-    let exits = served.into_iter().map(|exit @ (_, event)| {
+    crashes.extend(served.into_iter().map(|exit @ (time, event)| {
         let node = event.node.clone();
-        (describe_exit(exit), Some(SymptomDetail::Exit { node }))
-    });
-    let (anomalies, details): (Vec<_>, Vec<_>) = crashes.into_iter().chain(exits).unzip();
+        (
+            (*time, 1),
+            describe_exit(exit),
+            SymptomDetail::Exit { node },
+        )
+    }));
+    let (anomalies, details) = sort_crashes(crashes);
     let lines = count_lines(record);
     // Other crashes may follow from this one, in any node.
     let verdict = if let Some(symptom) = find_full_host_disk(&anomalies, record) {
@@ -211,6 +220,35 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
             .into_iter()
             .map(|text| Gap::new(GapKind::NodeFailure, text)),
     )
+}
+
+/// Later crashes often only follow from the first.
+fn sort_crashes(
+    mut crashes: Vec<((Nanos, u8), Anomaly, SymptomDetail)>,
+) -> (Vec<Anomaly>, Vec<Option<SymptomDetail>>) {
+    crashes.sort_by_key(|(order, ..)| *order);
+    crashes
+        .into_iter()
+        .map(|(_, crash, detail)| (crash, Some(detail)))
+        .unzip()
+}
+
+/// The place of a node's logged crashes among the exits, each of which has the key `(time, 1)`. Lines have no
+/// time, so they go before the node's first exit, unless they follow that exit's last output.
+fn order_logged_crashes(log: &NodeLog, record: &RunRecord) -> (Nanos, u8) {
+    let events = record.history.node_events().iter();
+    let mut exits = events.filter(|(_, it)| it.node == log.node && it.state == NodeState::Died);
+    let Some((time, first)) = exits.next() else {
+        return (0, 0);
+    };
+    let mut before = log
+        .lines
+        .iter()
+        .take_while(|line| !is_crash(line, &record.assume));
+    let last_output = first.detail.lines().skip(1).last();
+    let is_later =
+        exits.next().is_some() && last_output.is_none_or(|last| before.any(|line| line == last));
+    (*time, if is_later { 2 } else { 0 })
 }
 
 fn count_lines(record: &RunRecord) -> usize {
@@ -253,21 +291,40 @@ fn describe_unchecked_output(record: &RunRecord) -> Option<String> {
     (!gaps.is_empty()).then(|| gaps.join("; "))
 }
 
+/// Counts the tracebacks, and quotes the first exception of each type.
 fn describe_tracebacks(record: &RunRecord) -> Option<String> {
-    let (mut total, mut nodes) = (0, Vec::new());
+    let (mut total, mut nodes, mut exceptions) = (0, Vec::new(), Vec::<&str>::new());
     for log in &record.logs {
-        let lines = log.lines.iter();
-        let count = lines
-            .filter(|line| is_traceback(line, &record.assume))
-            .count();
-        if count > 0 {
-            total += count;
-            nodes.push(&*log.node);
+        let starts =
+            (0..log.lines.len()).filter(|at| is_traceback(&log.lines[*at], &record.assume));
+        for start in starts {
+            total += 1;
+            nodes.extend((nodes.last() != Some(&&*log.node)).then_some(&*log.node));
+            if exceptions.len() < EXCEPTIONS_MAX
+                && let Some(line) = find_exception(&log.lines, start)
+                && exceptions
+                    .iter()
+                    .all(|it| it.split(':').next() != line.split(':').next())
+            {
+                exceptions.push(line);
+            }
         }
     }
     let logs = if nodes.len() == 1 { "log" } else { "logs" };
     let tracebacks = explain::pluralize(total, "traceback");
-    (total > 0).then(|| format!("{tracebacks} in the {logs} of {}", nodes.join(", ")))
+    let quotes = exceptions
+        .iter()
+        .map(|line| format!("`{}`", clip(line, QUOTED_MAX)));
+    let examples = match exceptions.is_empty() {
+        true => String::new(),
+        false => format!(", such as {}", join(quotes, " and ")),
+    };
+    (total > 0).then(|| {
+        format!(
+            "{tracebacks} in the {logs} of {}{examples}",
+            nodes.join(", ")
+        )
+    })
 }
 
 fn find_crashes<'a>(
@@ -632,6 +689,62 @@ mod tests {
             "Segmentation fault",
         ] {
             assert_eq!(judge(log).anomalies_total, 1, "{log}");
+        }
+    }
+
+    #[test]
+    fn the_first_crash_is_the_headline() {
+        let headline = |log: &str, exits: &[(&str, &str)]| {
+            let mut text =
+                r#"{"format":"tribunal-history","version":2,"nodes":["n1","n2"]}"#.to_owned();
+            for (index, (node, output)) in exits.iter().enumerate() {
+                let event = serde_json::json!({
+                    "index": index, "time": index + 1, "process": "nemesis", "node": node, "type": "info", "f": "node",
+                    "value": { "state": "died", "detail": format!("exit code 1\n{output}") },
+                });
+                text += &format!("\n{event}");
+            }
+            let record = RunRecord {
+                history: tribunal_results::history::journal::read(text.as_bytes())
+                    .unwrap()
+                    .history,
+                logs: vec![NodeLog {
+                    node: "n1".into(),
+                    lines: log.lines().map(str::to_owned).collect(),
+                }],
+                ..RunRecord::default()
+            };
+            CrashLogChecker.check(&record, Budget::default()).summary
+        };
+        for (log, exits, expected) in [
+            (
+                "bad log\npanic: locked",
+                &[("n1", "bad log"), ("n1", "panic: locked")][..],
+                "bad log",
+            ),
+            (
+                "panic: locked",
+                &[("n1", ""), ("n1", "panic: locked")],
+                "exit code 1\n",
+            ),
+            (
+                "panic: no peer",
+                &[("n2", "bad log"), ("n1", "panic: no peer")],
+                "bad log",
+            ),
+            (
+                "panic: nil\nmain.go\npanic: locked",
+                &[("n1", "main.go"), ("n1", "")],
+                "crash: panic: nil",
+            ),
+            (
+                "bye\npanic: nil\nbye",
+                &[("n1", "bye")],
+                "crash: panic: nil",
+            ),
+        ] {
+            let text = headline(log, exits);
+            assert!(text.ends_with(expected), "{log}: {text}");
         }
     }
 

@@ -6,6 +6,7 @@ pub mod echo;
 #[doc(hidden)]
 pub mod errors;
 pub mod evidence;
+mod exceptions;
 pub mod obligations;
 pub mod protocol;
 #[doc(hidden)]

@@ -167,9 +167,11 @@ impl Baseline {
     pub fn read(path: &Path) -> anyhow::Result<Self> {
         let shown = path.display();
         let baseline: Self = record::read_json(path).with_context(|| {
-            format!("{shown} is not a baseline; `tribunal compare --save {shown} RUN…` writes one")
+            format!(
+                "{shown} has no saved metrics; `tribunal compare --save {shown} RUN…` writes them"
+            )
         })?;
-        ensure!(baseline.format == FORMAT, "{shown} is not a baseline");
+        ensure!(baseline.format == FORMAT, "{shown} has no saved metrics");
         ensure!(
             baseline.version == VERSION,
             "{shown} has format version {}, but this Tribunal reads {VERSION}; save it again",

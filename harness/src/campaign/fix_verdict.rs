@@ -27,6 +27,30 @@ pub(crate) struct FixVerdict {
     pub(crate) run: Option<PathBuf>,
     /// The known issues that excuse the failure.
     pub(crate) tickets: Vec<String>,
+    /// For *fixed*, the parts of the explanation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) proof: Option<FixProof>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct FixProof {
+    /// What the trials showed.
+    pub(crate) trials: String,
+    /// Why they suffice.
+    pub(crate) confidence: String,
+    /// What they do not show.
+    pub(crate) limits: Vec<String>,
+}
+
+impl FixProof {
+    pub(crate) fn describe(&self) -> String {
+        format!(
+            "{}; {}; {}",
+            self.trials,
+            self.confidence,
+            self.limits.join("; ")
+        )
+    }
 }
 
 impl FixVerdict {

@@ -6,11 +6,13 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 use tribunal_nemesis::profile::{FaultClass, FaultProfile, FaultScope};
 use tribunal_nemesis::schedule::{ScheduleStep, StepAction};
+use tribunal_results::run::RunDir;
 use tribunal_targets::custom::command::groups::group_of;
 
 use super::engine::RunOutput;
 use super::symptom::{Symptom, mismatched_operations};
 use crate::program::paths::relative_to_cwd;
+use crate::record;
 
 /// The number of runs that a problem keeps.
 const RUNS_MAX: usize = 3;
@@ -81,6 +83,23 @@ impl Trigger {
         steps.iter().flat_map(of_step).collect()
     }
 
+    /// The faults that took effect in a run.
+    fn of_run(run: &RunOutput) -> BTreeSet<Self> {
+        let Ok(journal) = record::history(&RunDir::at(&run.directory).history()) else {
+            let faults = run.verdict.evidence.faults_bitten.keys();
+            return faults.map(|fault| Self::new(fault, None)).collect();
+        };
+        let mut triggers = BTreeSet::new();
+        for span in journal.history.fault_spans() {
+            if span.skipped.is_none() && span.bit != Some(false) {
+                let nodes = span.nodes.iter().map(|node| Some(&**node));
+                let nodes = nodes.chain(span.nodes.is_empty().then_some(None));
+                triggers.extend(nodes.map(|node| Self::new(&span.fault, node)));
+            }
+        }
+        triggers
+    }
+
     /// Whether `other` can have the same effect. To a node, a long delay and an outage look alike.
     fn is_included_in(&self, other: &Self) -> bool {
         match self.severity {
@@ -120,19 +139,13 @@ pub(crate) struct Problem {
 
 impl Problem {
     /// One problem for each of the user's promises that a run has broken, and one for all its other
-    /// anomalies, which usually follow from each other. `steps` are the run's faults.
+    /// anomalies, which usually follow from each other.
     pub(crate) fn of_run(
         run: &RunOutput,
-        steps: &[ScheduleStep],
         is_included: impl Fn(&Symptom, &tribunal_results::Anomaly) -> bool,
     ) -> Vec<Self> {
         let mut problems: Vec<Self> = Vec::new();
-        let mut triggers = Trigger::of_steps(steps);
-        if triggers.is_empty() {
-            // The history may have been unreadable.
-            let faults = run.verdict.evidence.faults_bitten.keys();
-            triggers.extend(faults.map(|fault| Trigger::new(fault, None)));
-        }
+        let triggers = Trigger::of_run(run);
         for (symptom, anomaly) in
             Symptom::list(&run.verdict).filter(|(it, anomaly)| is_included(it, anomaly))
         {
@@ -148,7 +161,7 @@ impl Problem {
                     example: first_and_last_line(&anomaly.sentence),
                     operations: mismatched_operations(&run.verdict, anomaly),
                     triggers: triggers.clone(),
-                    is_shrunk: triggers.is_empty(),
+                    is_shrunk: triggers.is_empty() && run.verdict.evidence.faults_idle.is_empty(),
                     failure_count: 1,
                     runs: vec![relative_to_cwd(&run.directory).to_owned()],
                     is_pending: true,
@@ -200,7 +213,8 @@ impl Problem {
         let mut texts = Vec::from_iter(self.triggers.iter().map(|it| it.description.as_str()));
         texts.dedup();
         match (texts.is_empty(), self.is_shrunk) {
-            (true, _) => "needs no fault".into(),
+            (true, true) => "needs no fault".into(),
+            (true, false) => "seen without an effective fault (not shrunk)".into(),
             (false, true) => format!("needs {}", texts.join(" and ")),
             (false, false) => format!("seen with {} (not shrunk)", texts.join(" and ")),
         }
@@ -266,6 +280,37 @@ impl Problems {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn faults_without_effect_are_no_triggers() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut history = r#"{"format":"tribunal-history","version":2,"nodes":["n1"]}"#.to_owned();
+        for (id, (fault, bit)) in [("kill", true), ("partition", false)]
+            .into_iter()
+            .enumerate()
+        {
+            for (step, (kind, phase)) in [("invoke", "inject"), ("info", "healed")]
+                .into_iter()
+                .enumerate()
+            {
+                let (index, value) = (
+                    2 * id + step,
+                    serde_json::json!({ "id": id, "phase": phase, "bit": bit }),
+                );
+                let event = serde_json::json!({
+                    "index": index, "time": index, "process": "nemesis", "type": kind, "f": fault, "value": value,
+                });
+                history += &format!("\n{event}");
+            }
+        }
+        std::fs::write(RunDir::at(folder.path()).history(), history + "\n").unwrap();
+        let run = RunOutput {
+            run: Default::default(),
+            verdict: Default::default(),
+            directory: folder.path().into(),
+        };
+        assert_eq!(Trigger::of_run(&run), [Trigger::new("kill", None)].into());
+    }
 
     #[test]
     fn only_shrunk_problems_differ_by_their_faults() {

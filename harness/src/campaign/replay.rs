@@ -177,7 +177,7 @@ impl ReplayCase {
             let outcome = self.sought.classify(&result);
             totals.tally.add(&outcome);
             match &result {
-                Ok(run) => totals.gaps.add_run(&run.verdict),
+                Ok(run) => totals.gaps.add_run(&run.run, &run.verdict),
                 Err(reason) => totals.gaps.add_missing_verdict(reason, false),
             }
             let passed = result.iter().find(|_| outcome == TrialOutcome::Nothing);
@@ -237,15 +237,6 @@ impl ReplayTotals {
 /// Counts the steps that a history does not repeat in full.
 pub(super) fn count_missed_steps(steps: &[ScheduleStep], history: &History) -> usize {
     count_missing(steps, &executed_steps(history, &NemesisPlan::default(), 0))
-}
-
-/// The faults that a run has injected; none if its history cannot be read.
-pub(super) fn read_executed_steps(run: &Path) -> Vec<ScheduleStep> {
-    let journal = record::history(&RunDir::at(run).history());
-    journal.map_or_else(
-        |_| Vec::new(),
-        |it| executed_steps(&it.history, &NemesisPlan::default(), 0),
-    )
 }
 
 fn count_missing(recorded: &[ScheduleStep], repeated: &[ScheduleStep]) -> usize {

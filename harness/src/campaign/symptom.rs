@@ -98,11 +98,12 @@ pub(crate) fn has_model(checker: &str) -> bool {
     [MODEL, RESOURCE].contains(&checker)
 }
 
-/// `None` for a node without a group.
+/// `None` for a node without a group, and for an assertion, which has a name of its own.
 fn to_pattern(detail: SymptomDetail) -> Option<String> {
     Some(match detail {
         SymptomDetail::Exit { node } => format!("{}.n* exited", group_of(&node)?),
         SymptomDetail::LoggedCrash { node } => format!("{}.n* logged", group_of(&node)?),
+        SymptomDetail::Assertion { .. } => return None,
         SymptomDetail::Mismatch { operation, .. } => format!("{operation}(*the model expects"),
         SymptomDetail::Rejection { operation, reason } => {
             let words = without_values(&mask_secrets(&reason));

@@ -11,7 +11,7 @@ use tribunal_results::verdict::gap_tally::tally_runs;
 use super::output::{self, Failures, OutputDetail};
 use super::run_args::RunArgs;
 use super::trials::EngineSettings;
-use super::{CliResult, exit};
+use super::{CliResult, exit, run_result};
 use crate::campaign::engine::{Jobs, TrialEngine, class_of};
 use crate::campaign::{CampaignOptions, CampaignRun, CampaignTotals, Shard};
 use crate::run::RunOutcome;
@@ -133,7 +133,7 @@ impl CampaignPrinter {
             (false, Some(run)) if run.verdict.class != ResultClass::Pass => {
                 self.print_status_line(campaign_run, totals, earlier_seed);
                 if earlier_seed.is_none() {
-                    output::print_run(run, self.detail);
+                    run_result::print_run(run, self.detail);
                 }
             }
             (false, _) if self.quiet && finished.is_some() => {}

@@ -24,6 +24,7 @@ use tribunal_results::{
 };
 
 use super::history_input::{self, CheckProgress};
+use super::run_result::RunResult;
 use super::{CliError, CliResult, exit, output, stop};
 use crate::judge::child::Trust;
 use crate::judge::{self, child};
@@ -462,14 +463,22 @@ fn judge_as_planned(
         ..ExecutionOutcome::default()
     };
     let mut verdict = judge::conclude(plan, &judgement, &ending);
-    crate::run::use_display_names(&info, &mut verdict);
+    crate::run::use_display_names(plan, &info, &mut verdict);
     if !interrupted {
         info.class = verdict.class;
     }
     if args.json {
         print_json(&verdict, args, record)?;
     } else {
-        output::print_verdict(dir, &info, &verdict, output::OutputDetail::Full);
+        let (info, verdict, detail) = (&info, &verdict, output::OutputDetail::Full);
+        RunResult {
+            dir,
+            info,
+            verdict,
+            detail,
+        }
+        .describe_verdict()
+        .print();
         print_verdicts(&verdict.verdicts, 0, args, record)?;
     }
     let code = verdict.class.exit_code();
@@ -561,12 +570,7 @@ pub(super) fn print_verdict(verdict: &Verdict, prefix: &str, duplicate_of: Optio
         None => visible(&verdict.summary).into_owned(),
     };
     say!("{style}{word:<8}{style:#} {checker:<17} {prefix}{summary}");
-    output::print_gaps(
-        verdict
-            .gaps()
-            .iter()
-            .filter(|gap| !summary.contains(&gap.text)),
-    );
+    output::print_gaps(&verdict.gaps());
     if let Some(anomaly) = verdict.anomalies.first() {
         for fact in anomaly.facts.iter().filter(|_| duplicate_of.is_none()) {
             say!("  · {}", visible(fact));

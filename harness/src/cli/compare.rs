@@ -1,4 +1,4 @@
-//! `tribunal compare`: compares the metrics of runs with a saved baseline.
+//! `tribunal compare`: compares the metrics of runs with a saved reference.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -21,8 +21,8 @@ use crate::suite::closest_name;
 #[command(after_help = "\
 Examples:
   tribunal run suite.yaml --repeat 5 --out runs/main
-  tribunal compare --save baseline.json runs/main
-  tribunal compare baseline.json runs/mine --noise 15% --noise latency_p99=30%
+  tribunal compare --save metrics.json runs/main
+  tribunal compare metrics.json runs/mine --noise 15% --noise latency_p99=30%
 
 The medians of each plan's runs are compared. With four or more runs on each side, a metric is
 worse only if the 95 % confidence interval shows it, too. Fractions that differ by less than half a
@@ -33,13 +33,13 @@ names them.
 Exit codes: 0 no metric is worse · 1 a run found a violation · 3 nothing to compare, or a metric
 was not measured · 4 a metric is worse.")]
 pub(super) struct CompareArgs {
-    /// Saved baseline, then directories that contain runs (up to six levels deep)
-    #[arg(required = true, value_name = "BASELINE> <RUN")]
+    /// Saved reference, then directories that contain runs (up to six levels deep)
+    #[arg(required = true, value_name = "REFERENCE> <RUN")]
     paths: Vec<PathBuf>,
-    /// Save the metrics of the runs to this file as a baseline; all paths are then runs
+    /// Save the metrics of the runs to this file as a reference; all paths are then runs
     #[arg(long, value_name = "FILE", conflicts_with_all = ["noise", "summary"])]
     save: Option<PathBuf>,
-    /// Tolerated change for the worse, relative to the baseline; `METRIC=SHARE` sets it for one
+    /// Tolerated change for the worse, relative to the reference; `METRIC=SHARE` sets it for one
     /// metric. May be repeated [default: 10%]
     #[arg(long, visible_alias = "tolerance", value_name = "[METRIC=]SHARE", value_parser = parse_noise)]
     noise: Vec<(Option<String>, f64)>,
@@ -48,7 +48,7 @@ pub(super) struct CompareArgs {
     summary: Option<PathBuf>,
 }
 
-/// The fraction of its baseline value by which a metric may get worse if --noise is not given.
+/// The fraction of its reference value by which a metric may get worse if --noise is not given.
 const DEFAULT_TOLERANCE: f64 = 0.1;
 
 /// Parses `10%`, `0.1` or `latency_p99=30%`.
@@ -72,14 +72,14 @@ fn parse_noise(text: &str) -> Result<(Option<String>, f64), String> {
 
 pub(super) fn run_compare(args: &CompareArgs) -> CliResult {
     if let Some(file) = &args.save {
-        return save_baseline(file, &args.paths);
+        return save_reference(file, &args.paths);
     }
     let [file, folders @ ..] = args.paths.as_slice() else {
-        return Err(usage!("specify a baseline file"));
+        return Err(usage!("specify a reference file"));
     };
     if folders.is_empty() {
         return Err(usage!(
-            "specify the runs to compare with the baseline. To save a baseline: \
+            "specify the runs to compare with the reference. To save one: \
              tribunal compare --save {} RUN…",
             file.display()
         ));
@@ -95,7 +95,7 @@ pub(super) fn run_compare(args: &CompareArgs) -> CliResult {
     }
     print_differences(&then, &now);
     if then.plans.is_empty() {
-        say!("the baseline contains no metrics");
+        say!("the reference contains no metrics");
         classes.push(ResultClass::Insufficient);
     }
     let text = render_markdown(&compared);
@@ -112,9 +112,11 @@ pub(super) fn run_compare(args: &CompareArgs) -> CliResult {
 
 const fn conclusion_text(class: ResultClass) -> &'static str {
     match class {
-        ResultClass::Pass => "no metric is worse than the baseline by more than the tolerance",
-        ResultClass::Regression => "a metric is worse than the baseline by more than the tolerance",
-        ResultClass::Insufficient => "a metric of the baseline was not measured in these runs",
+        ResultClass::Pass => "no metric is worse than the reference by more than the tolerance",
+        ResultClass::Regression => {
+            "a metric is worse than the reference by more than the tolerance"
+        }
+        ResultClass::Insufficient => "a metric of the reference was not measured in these runs",
         ResultClass::Violation => "a run found a violation; fix it before you compare metrics",
         ResultClass::Inconclusive | ResultClass::HarnessError | ResultClass::Interrupted => {
             "some runs did not finish"
@@ -136,16 +138,16 @@ impl CompareArgs {
     }
 }
 
-fn save_baseline(file: &Path, folders: &[PathBuf]) -> CliResult {
+fn save_reference(file: &Path, folders: &[PathBuf]) -> CliResult {
     let runs = recorded::find(folders).map_err(CliError::usage)?.runs;
-    let baseline = Baseline::of(&runs);
+    let reference = Baseline::of(&runs);
     let classes = report_excluded_runs(&runs);
-    if baseline.plans.is_empty() {
-        note!("nothing was saved: a baseline needs runs that pass and expect no anomaly");
+    if reference.plans.is_empty() {
+        note!("nothing was saved: a reference needs runs that pass and expect no anomaly");
         return Ok(exit::INSUFFICIENT);
     }
-    baseline.write(file)?;
-    for plan in &baseline.plans {
+    reference.write(file)?;
+    for plan in &reference.plans {
         let runs = counted(plan.runs, "run");
         say!("{}  {runs}", plan.what.name());
     }
@@ -153,7 +155,7 @@ fn save_baseline(file: &Path, folders: &[PathBuf]) -> CliResult {
     Ok(ResultClass::combine(classes).map_or(exit::PASS, ResultClass::exit_code))
 }
 
-/// Prints how many runs cannot be compared with the baseline, and returns their result classes.
+/// Prints how many runs cannot be compared with the reference, and returns their result classes.
 fn report_excluded_runs(runs: &[RecordedRun]) -> Vec<ResultClass> {
     let mut excluded: BTreeMap<&str, usize> = BTreeMap::new();
     let mut classes = Vec::new();
@@ -202,7 +204,7 @@ impl PlanComparison {
 }
 
 fn compare_plans(
-    baseline_runs: &Baseline,
+    reference_runs: &Baseline,
     current_runs: &Baseline,
     noise: &NoiseTolerance,
 ) -> Vec<PlanComparison> {
@@ -210,14 +212,14 @@ fn compare_plans(
         let same_name = current_runs.plans.iter();
         let same_name = same_name.filter(|new| new.what.name() == old.what.name());
         let changes = same_name.map(|new| (new, old.what.changes(&new.what)));
-        // The baseline may have this plan under several sets of conditions. Report the differences
+        // The reference may have this plan under several sets of conditions. Report the differences
         // from the most similar set.
         let nearest = changes.min_by_key(|(_, changes)| changes.len());
         let (new, incomparable) = match nearest {
             Some((new, changes)) if changes.is_empty() => (Some(new), None),
             Some((_, changes)) => (None, Some(describe_changed_plan(&changes))),
             None => {
-                let incomparable = "this plan is in the baseline, but has no comparable run";
+                let incomparable = "this plan is in the reference, but has no comparable run";
                 (None, Some(incomparable.to_owned()))
             }
         };
@@ -229,12 +231,12 @@ fn compare_plans(
             incomparable,
         }
     };
-    baseline_runs.plans.iter().map(compare_plan).collect()
+    reference_runs.plans.iter().map(compare_plan).collect()
 }
 
 fn describe_changed_plan(changes: &[String]) -> String {
     let changes = changes.join("; ");
-    format!("the plan has changed ({changes}), so metrics cannot be compared; save a new baseline")
+    format!("the plan has changed ({changes}), so metrics cannot be compared; save a new reference")
 }
 
 fn print_table(table: &PlanComparison) {
@@ -266,36 +268,36 @@ fn print_table(table: &PlanComparison) {
     }
 }
 
-/// Prints which plans have no baseline, and whether the machine differs.
-fn print_differences(baseline_runs: &Baseline, current_runs: &Baseline) {
+/// Prints which plans have no reference, and whether the machine differs.
+fn print_differences(reference_runs: &Baseline, current_runs: &Baseline) {
     let faint = output::FAINT;
-    let names: Vec<String> = baseline_runs
+    let names: Vec<String> = reference_runs
         .plans
         .iter()
         .map(|plan| plan.what.name())
         .collect();
     let new = current_runs.plans.iter().map(|plan| plan.what.name());
     for name in new.filter(|name| !names.contains(name)) {
-        say!("{name}  {faint}is not in the baseline{faint:#}");
+        say!("{name}  {faint}is not in the reference{faint:#}");
     }
     let property = |machine: &BTreeMap<String, String>, key| machine.get(key).cloned();
     let differ: Vec<&str> = ["architecture", "processors", "memory"]
         .into_iter()
         .filter(|key| {
-            property(&current_runs.machine, *key) != property(&baseline_runs.machine, *key)
+            property(&current_runs.machine, *key) != property(&reference_runs.machine, *key)
         })
         .collect();
     if !differ.is_empty() && !current_runs.plans.is_empty() {
         let unsure = output::UNSURE;
         say!(
-            "{unsure}different machine{unsure:#}  {} differ from the baseline",
+            "{unsure}different machine{unsure:#}  {} differ from the reference",
             differ.join(", ")
         );
     }
 }
 
 fn render_markdown(tables: &[PlanComparison]) -> String {
-    let mut out = String::from("## Tribunal: compared with the baseline\n");
+    let mut out = String::from("## Tribunal: compared with the reference\n");
     for table in tables {
         let (name, then, now) = (cell(&table.name), counted(table.then, "run"), table.now);
         out.push_str(&format!("\n### {name} ({then} then, {now} now)\n\n"));
@@ -303,7 +305,7 @@ fn render_markdown(tables: &[PlanComparison]) -> String {
             out.push_str(&format!("? {incomparable}\n"));
             continue;
         }
-        out.push_str("| | metric | baseline | now | change |\n|---|---|---|---|---|\n");
+        out.push_str("| | metric | reference | now | change |\n|---|---|---|---|---|\n");
         for change in &table.changes {
             let (sign, name) = (change.sign(), cell(change.figure.name));
             let old_value = change.figure.unit.show(change.then);

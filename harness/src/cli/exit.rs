@@ -6,7 +6,7 @@
 //! | 1 | violation; for `adapter test`: a check failed |
 //! | 2 | inconclusive: a checker could not decide |
 //! | 3 | insufficient evidence, or nothing selected |
-//! | 4 | regression: no violation, but a metric fails a gate or is worse than the baseline |
+//! | 4 | regression: no violation, but a metric fails a gate or is worse than the saved metrics |
 //! | 64 | usage or suite error |
 //! | 70 | harness error |
 //! | 130 | interrupted |

@@ -11,6 +11,7 @@ use tribunal_results::verdict::gap_tally::tally_runs;
 use tribunal_results::{ResultClass, RunVerdict, Verdict};
 
 use super::known::{self, KnownIssuesArgs};
+use super::output::OutputDetail;
 use super::run_args::parse_share;
 use super::{CliError, CliResult, exit, exit_code_after_writing, github, output};
 use crate::campaign::CampaignTotals;
@@ -64,6 +65,7 @@ pub(super) fn merge_results(args: &MergeArgs) -> CliResult {
     let mut recorded = recorded::find_readable(&args.folders).map_err(CliError::usage)?;
     let searches = SearchShard::find(&args.folders, &mut recorded).map_err(CliError::usage)?;
     let search = total_of_searches(&searches, &recorded.runs);
+    let mut shards = search_results(&searches, &recorded.runs);
     let runs = runs_that_count(recorded.runs, &search);
     if runs.is_empty() && searches.is_empty() && recorded.unreadable.is_empty() {
         note!("there are no runs in these directories");
@@ -86,8 +88,7 @@ pub(super) fn merge_results(args: &MergeArgs) -> CliResult {
         true => super::campaign::print_failure_rate(&totals),
         false => say!("search: {}", visible(&search.describe())),
     }
-    super::search::print_problems(&search);
-    let mut shards = search_results(&searches);
+    super::search::describe_problems(&search, OutputDetail::Full).print();
     shards.extend(missing_shards(&recorded.parts));
     shards.extend(
         recorded
@@ -138,15 +139,20 @@ fn total_of_searches(shards: &[SearchShard], runs: &[RecordedRun]) -> SearchSumm
         .flat_map(|it| &mut it.runs)
         .chain(saved)
     {
-        let copies = runs
-            .iter()
-            .map(|run| &run.dir)
-            .filter(|dir| dir.path().file_name() == path.file_name());
-        if let Some(dir) = copies.max_by_key(|dir| dir.report().exists()) {
-            output::relative_to_cwd(dir.path()).clone_into(path);
+        if let Some(moved) = locate_run(path, runs) {
+            moved.clone_into(path);
         }
     }
     total
+}
+
+/// Where the run that was once at `path` is now.
+fn locate_run<'a>(path: &Path, runs: &'a [RecordedRun]) -> Option<&'a Path> {
+    let copies = runs
+        .iter()
+        .filter(|run| run.dir.path().file_name() == path.file_name());
+    let run = copies.max_by_key(|run| run.dir.report().exists())?;
+    Some(output::relative_to_cwd(run.dir.path()))
 }
 
 fn write_reports(
@@ -165,7 +171,7 @@ fn write_reports(
     let of_shards = results.iter().filter(|(info, _)| info.workload == SHARDS);
     let mut gaps = Vec::from_iter(of_shards.flat_map(|(_, verdict)| verdict.gaps()));
     gaps.sort_by_key(|gap| (!gap.is_required, gap.text.clone()));
-    gaps.dedup();
+    gaps.dedup_by_key(|gap| (gap.is_required, gap.text.clone()));
     let reason = worst
         .map_or(class.name(), |(_, verdict)| &verdict.claim)
         .to_owned();
@@ -205,7 +211,7 @@ fn write_reports(
     github::report_runs(results)
 }
 
-/// Leaves out copies of a run, and the undecided runs that a search has counted.
+/// Leaves out copies of a run, and the runs without a violation that a search has counted.
 fn runs_that_count(mut runs: Vec<RecordedRun>, search: &SearchSummary) -> Vec<RecordedRun> {
     let mut seen = BTreeSet::new();
     runs.retain(|run| {
@@ -213,7 +219,8 @@ fn runs_that_count(mut runs: Vec<RecordedRun>, search: &SearchSummary) -> Vec<Re
         let content = serde_json::json!([run.info, run.class()]).to_string();
         // Names can repeat in other directories, and a violation must never be left out.
         let is_counted = run.class() != ResultClass::Violation
-            && search.undecided.contains(&*name.to_string_lossy());
+            && (search.undecided.contains(&*name.to_string_lossy())
+                || search.is_example(run.dir.path()));
         !is_counted && seen.insert(content)
     });
     runs
@@ -244,13 +251,20 @@ fn shard_result(
 }
 
 /// The result of each shard that has ended or found a violation, and of those that are missing.
-fn search_results(shards: &[SearchShard]) -> Vec<ShardResult> {
+fn search_results(shards: &[SearchShard], runs: &[RecordedRun]) -> Vec<ShardResult> {
     let (mut results, mut by_suite) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
     for SearchShard { manifest, summary } in shards {
         let peers = shards
             .iter()
             .filter(|shard| shard.manifest.suite == manifest.suite);
-        let gaps = summary.gaps(&Vec::from_iter(peers.map(|shard| &shard.summary)));
+        let mut gaps = summary.gaps(&Vec::from_iter(peers.map(|shard| &shard.summary)));
+        for gap in &mut gaps {
+            let moved = gap
+                .run
+                .as_ref()
+                .and_then(|run| locate_run(run.as_ref(), runs));
+            gap.run = moved.map(|path| path.display().to_string());
+        }
         let result = summary.result_with(&gaps);
         if manifest.ended || result.0 == ResultClass::Violation {
             let name = format!("search {}/{}", manifest.index, manifest.of);
@@ -294,13 +308,18 @@ fn print_failing_runs(runs: &[RecordedRun]) {
         .filter(|run| run.class() != ResultClass::Pass)
         .collect();
     for run in failing.iter().take(LISTED_MAX) {
-        let (faint, style) = (output::FAINT, output::style_for_class(run.class()));
-        let class = run.class().name().to_uppercase();
+        let (faint, mut block) = (output::FAINT, output::Block::default());
         let claim = run
             .verdict
             .as_ref()
             .map_or("the run ended without a verdict", |v| &v.claim);
-        say!("{style}{class}{style:#} {}  {claim}", run.info.plan);
+        block.add_headline(
+            (run.class(), run.class().name()),
+            &run.info.plan,
+            claim,
+            OutputDetail::Brief,
+        );
+        block.print();
         say!("  {faint}{}{faint:#}", run.dir.path().display());
     }
     let more = failing.len().saturating_sub(LISTED_MAX);

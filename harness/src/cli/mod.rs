@@ -37,12 +37,15 @@ mod replay;
 mod report;
 mod run;
 mod run_args;
+mod run_result;
 mod schema;
 mod search;
 mod select;
 #[cfg(feature = "serve")]
 mod serve;
 mod shrink;
+#[cfg(test)]
+mod snapshot_tests;
 mod stop;
 mod triage;
 mod trials;
@@ -72,7 +75,7 @@ Exit codes:
   1    violation
   2    inconclusive: a checker could not decide
   3    insufficient evidence, or no run selected
-  4    regression: a metric fails a gate of the suite, or is worse than the baseline
+  4    regression: a metric fails a gate of the suite, or is worse than the saved metrics
   64   usage error: the command line, a suite or an input file is wrong
   70   harness error: Tribunal could not execute the run
   130  interrupted
@@ -82,7 +85,7 @@ If several runs end differently, the most severe result decides: 1, 70, 130, 3, 
 ///
 /// Tribunal starts real node processes on loopback addresses. It kills, pauses and partitions them
 /// while clients use them, and checks the recorded history: linearizability, transactions, locks
-/// and more. It needs no root, no SSH, no JVM and no containers.
+/// and more. It needs no SSH, no JVM and no containers. Disk faults need FUSE.
 #[derive(Debug, Parser)]
 #[command(name = "tribunal", version = crate::run::version(), after_help = AFTER_HELP)]
 struct Cli {
@@ -112,7 +115,7 @@ enum Command {
     Isolation(Box<isolation::IsolationArgs>),
     /// Group the violations of many runs, and show how to reproduce each group
     Triage(triage::TriageArgs),
-    /// Compare the metrics of runs with a saved baseline, or save a baseline
+    /// Compare the metrics of runs with saved ones, or save them
     Compare(compare::CompareArgs),
     /// Export a history as a trace, as EDN for Jepsen's tools, or as JSON
     Export(export::ExportArgs),

@@ -1,4 +1,4 @@
-//! Prints the results of runs on the terminal.
+//! The styles and the layout of results on the terminal, and the totals of several runs.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -8,11 +8,11 @@ use anstyle::{AnsiColor, Style};
 use anyhow::Context as _;
 use serde_json::Value as Json;
 use tribunal_results::assertion::AssertionTally;
-use tribunal_results::report::text::{counted, visible};
-use tribunal_results::run::{RunDir, RunInfo};
+use tribunal_results::report::text::{clip, counted, visible};
+use tribunal_results::run::{RunDir, RunInfo, quoted};
 use tribunal_results::verdict::AnswerCounts;
 use tribunal_results::verdict::gap::{Gap, GapKind};
-use tribunal_results::{Anomaly, ResultClass, RunVerdict, Signature, Validity, Verdict, report};
+use tribunal_results::{ResultClass, RunVerdict, Signature, Validity, Verdict, report};
 
 use crate::campaign::symptom::list_model_signatures;
 pub(super) use crate::program::paths::relative_to_cwd;
@@ -25,11 +25,12 @@ pub(super) const BAD: Style = AnsiColor::Red.on_default().bold();
 pub(super) const UNSURE: Style = AnsiColor::Yellow.on_default().bold();
 pub(super) const FAINT: Style = Style::new().dimmed();
 
-/// Maximum number of facts (steps of the explanation) that are printed per anomaly. The report has
-/// all of them.
-const FACTS_SHOWN_MAX: usize = 6;
-/// Maximum number of signatures printed per run. The verdict has all of them.
-const SIGNATURES_SHOWN_MAX: usize = 4;
+/// The width of the names of fields.
+const FIELD_WIDTH: usize = 10;
+/// Unless all details are asked for, a gap that allows a pass is cut to this many characters,
+const GAP_CHARS_MAX: usize = 240;
+/// and the output of a node to this many lines.
+const QUOTED_LINES_MAX: usize = 8;
 
 pub(super) const fn style_for_class(class: ResultClass) -> Style {
     match class {
@@ -42,13 +43,125 @@ pub(super) const fn style_for_class(class: ResultClass) -> Style {
     }
 }
 
-/// How much is printed about a run with a violation.
+/// How much is printed about a result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OutputDetail {
-    /// Print the violation, and what to do next.
+    /// What happened, what was not tested, and what to do next.
     Brief,
-    /// Also print the run's evidence and duration.
+    /// Also the evidence, the timings, and everything that is otherwise cut.
     Full,
+}
+
+impl OutputDetail {
+    pub(super) const fn from_verbose(is_verbose: bool) -> Self {
+        if is_verbose { Self::Full } else { Self::Brief }
+    }
+
+    /// `max` for a brief result, and otherwise no limit.
+    pub(super) const fn limit(self, max: usize) -> usize {
+        match self {
+            Self::Brief => max,
+            Self::Full => usize::MAX,
+        }
+    }
+}
+
+/// The styled lines of one result. The terminal wraps them.
+#[derive(Debug, Default)]
+pub(super) struct Block(pub(super) Vec<String>);
+
+impl Block {
+    pub(super) fn add_line(&mut self, line: impl Display) {
+        self.0.push(line.to_string());
+    }
+
+    /// Any lines of `text` after the first are output of a node. They are marked, since they could be
+    /// mistaken for Tribunal's own.
+    pub(super) fn add_headline(
+        &mut self,
+        (class, label): (ResultClass, &str),
+        name: &str,
+        text: &str,
+        detail: OutputDetail,
+    ) {
+        let (style, label) = (style_for_class(class), label.to_uppercase());
+        let mut lines = text.lines().map(|line| visible(line.trim()).into_owned());
+        let first = lines.next().unwrap_or_default();
+        self.add_line(format!(
+            "{style}{label}{style:#} {}  {first}",
+            visible(name)
+        ));
+        let mut quoted = Vec::from_iter(lines);
+        // Other results end with advice, or begin with a request.
+        if class == ResultClass::Violation && quoted.len() > detail.limit(QUOTED_LINES_MAX) {
+            quoted.splice(..=quoted.len() - QUOTED_LINES_MAX, ["…".to_owned()]);
+        }
+        self.0.extend(
+            quoted
+                .iter()
+                .map(|line| format!("  {FAINT}│{FAINT:#} {line}")),
+        );
+    }
+
+    pub(super) fn add_field(&mut self, name: &str, value: impl Display) {
+        self.add_line(format!("  {FAINT}{name:<FIELD_WIDTH$}{FAINT:#} {value}"));
+    }
+
+    pub(super) fn add_path(&mut self, name: &str, path: &Path) {
+        self.add_field(name, visible(&relative_to_cwd(path).display().to_string()));
+    }
+
+    pub(super) fn add_gap(&mut self, gap: &Gap, detail: OutputDetail) {
+        let (style, mut shown) = (
+            if gap.is_required {
+                UNSURE
+            } else {
+                Style::new()
+            },
+            gap.clone(),
+        );
+        if !gap.is_required {
+            shown.text = clip(&gap.text, detail.limit(GAP_CHARS_MAX)).into_owned();
+        }
+        self.add_field(
+            "gap",
+            format!("{style}{}{style:#}", visible(&shown.to_string())),
+        );
+        gap.run
+            .iter()
+            .for_each(|run| self.add_path("  as in", run.as_ref()));
+    }
+
+    pub(super) fn add_next_step(&mut self, step: &NextStep) {
+        self.add_field("next", format!("{}:", step.purpose));
+        self.add_field("", visible(&step.command));
+    }
+
+    pub(super) fn print(&self) {
+        self.0.iter().for_each(|line| say!("{line}"));
+    }
+}
+
+/// The one command that a result suggests.
+#[derive(Clone, Debug)]
+pub(super) struct NextStep {
+    purpose: &'static str,
+    command: String,
+}
+
+impl NextStep {
+    pub(super) const fn new(purpose: &'static str, command: String) -> Self {
+        Self { purpose, command }
+    }
+
+    pub(super) fn on_path(purpose: &'static str, subcommand: &str, path: &Path) -> Self {
+        let path = quoted(&relative_to_cwd(path).display().to_string());
+        Self::new(purpose, format!("tribunal {subcommand} {path}"))
+    }
+
+    pub(super) fn shrink(run: &Path) -> Self {
+        Self::on_path("reduce the run to a small regression test", "shrink", run)
+    }
 }
 
 /// Pads a name to `width` characters, plus a space. A longer name is followed by two spaces
@@ -61,21 +174,16 @@ pub(super) fn pad_to_column(name: &str, width: usize) -> String {
 }
 
 pub(super) fn print_field(name: &str, value: impl Display) {
-    say!("  {FAINT}{name:<10}{FAINT:#} {value}");
+    let mut block = Block::default();
+    block.add_field(name, value);
+    block.print();
 }
 
 pub(super) fn print_gaps<'a>(gaps: impl IntoIterator<Item = &'a Gap>) {
-    for gap in gaps {
-        let style = if gap.is_required {
-            UNSURE
-        } else {
-            Style::new()
-        };
-        print_field(
-            "gap",
-            format!("{style}{}{style:#}", visible(&gap.to_string())),
-        );
-    }
+    let mut block = Block::default();
+    gaps.into_iter()
+        .for_each(|gap| block.add_gap(gap, OutputDetail::Full));
+    block.print();
 }
 
 /// The gap for an option of the command line that the runs did not satisfy.
@@ -109,35 +217,6 @@ pub(super) fn print_assertions<'a>(
     !tally.is_empty() && missing.is_empty()
 }
 
-pub(super) fn print_run(run: &RunOutcome, detail: OutputDetail) {
-    let RunOutcome {
-        dir, info, verdict, ..
-    } = run;
-    let violation = verdict.class == ResultClass::Violation;
-    let detail = if violation {
-        detail
-    } else {
-        OutputDetail::Full
-    };
-    print_verdict(dir, info, verdict, detail);
-    if detail == OutputDetail::Full {
-        let phases = info.phases.iter();
-        let times = phases.map(|(name, ms)| format!("{name} {:.2} s", ms / 1e3));
-        let (times, overhead) = (times.collect::<Vec<_>>().join(", "), info.overhead_ms / 1e3);
-        print_field("time", format!("{times} ({overhead:.2} s overhead)"));
-    }
-    print_field("report", relative_to_cwd(&dir.report()).display());
-    if let Some(anomaly) = verdict.headline().filter(|_| violation) {
-        print_field("explain", format!("tribunal explain {}", anomaly.name));
-    }
-    let directory = relative_to_cwd(dir.path()).display().to_string();
-    if let Some(replay) = info.replay_of(&directory) {
-        print_field("replay", &replay);
-    }
-    print_field("reproduce", &info.reproduce);
-    say!();
-}
-
 pub(super) fn print_json(run: &RunOutcome) -> anyhow::Result<()> {
     let object = serde_json::json!({
         "run": run.info,
@@ -147,109 +226,6 @@ pub(super) fn print_json(run: &RunOutcome) -> anyhow::Result<()> {
     });
     terminal::print_unmasked(format_args!("{object}\n"));
     Ok(())
-}
-
-fn print_signatures(info: &RunInfo, verdict: &RunVerdict) {
-    for signature in verdict.signatures.iter().take(SIGNATURES_SHOWN_MAX) {
-        print_field("signature", visible(signature));
-    }
-    for signature in list_model_signatures(info, verdict)
-        .iter()
-        .take(SIGNATURES_SHOWN_MAX)
-    {
-        print_field("symptom", visible(&signature.to_string()));
-    }
-}
-
-pub(super) fn print_verdict(
-    dir: &RunDir,
-    info: &RunInfo,
-    verdict: &RunVerdict,
-    detail: OutputDetail,
-) {
-    let style = style_for_class(verdict.class);
-    let class = verdict.class.name().to_uppercase();
-    // Any lines of the claim after the first are output of a node. Mark them, since they could be
-    // mistaken for Tribunal's own output.
-    let mut claim = verdict.claim.lines().map(visible);
-    let first = claim.next().unwrap_or_default();
-    say!("{style}{class}{style:#} {}  {first}", info.plan);
-    claim.for_each(|line| say!("  {FAINT}│{FAINT:#} {}", line.trim()));
-    if let Some(anomaly) = verdict.headline() {
-        let once = verdict.once();
-        if let Some(common) = record::common(dir, &once.verdict) {
-            let common = record::without_key_suffix(info, &common);
-            print_field("in common", visible(&common));
-        }
-        print_facts(anomaly);
-        if let Some(finders) = once.finders() {
-            print_field("found by", visible(&finders));
-        }
-        print_requests(dir, info, anomaly);
-    }
-    if let Some(finding) = &info.finding {
-        print_field("finding", format!("{GOOD}✓{GOOD:#} {}", visible(finding)));
-    }
-    let word = |validity| match validity {
-        Validity::Valid => "held",
-        Validity::Invalid => "broken",
-        Validity::Unknown => "not shown",
-    };
-    let (safety, liveness) = (word(verdict.safety()), word(verdict.liveness()));
-    print_field("safety", format!("{safety} · liveness {liveness}"));
-    if detail == OutputDetail::Full {
-        print_field("evidence", report::text::run_evidence_line(verdict));
-    }
-    if detail == OutputDetail::Full && verdict.class != ResultClass::HarnessError {
-        print_gaps(
-            verdict
-                .gaps()
-                .iter()
-                .filter(|gap| !verdict.claim.contains(&gap.text)),
-        );
-    }
-    let has_compared = |verdict: &&Verdict| verdict.figures.contains_key("positions-compared");
-    if let Some(hashes) = verdict.verdicts.iter().find(has_compared) {
-        print_field("replicas", visible(&hashes.summary));
-    }
-    let mut checkers = verdict.verdicts.iter();
-    let refused = checkers.find_map(|verdict| verdict.figures.get("bad-answers")?.as_str());
-    if let Some(refused) = refused.filter(|refused| !verdict.claim.contains(refused)) {
-        print_field("refused", format!("{UNSURE}{}{UNSURE:#}", visible(refused)));
-    }
-    print_signatures(info, verdict);
-    for gate in &verdict.gates {
-        let style = match gate.met {
-            Some(true) => GOOD,
-            Some(false) => BAD,
-            None => UNSURE,
-        };
-        let (sign, words) = (gate.sign(), gate.words());
-        print_field("gate", format!("{style}{sign}{style:#} {words}"));
-    }
-}
-
-fn print_facts(anomaly: &Anomaly) {
-    for fact in anomaly.own_facts().iter().take(FACTS_SHOWN_MAX) {
-        say!("  · {}", visible(fact));
-    }
-    let more = anomaly.own_facts().len().saturating_sub(FACTS_SHOWN_MAX);
-    if more > 0 {
-        say!("  · and {more} more in the report");
-    }
-    if let Some((heading, faults)) = anomaly.candidate_faults().split_first() {
-        say!("  {}", visible(heading));
-        for fault in faults {
-            say!("  · {}", visible(fault));
-        }
-    }
-}
-
-fn print_requests(dir: &RunDir, info: &RunInfo, anomaly: &Anomaly) {
-    if let Some((caption, lines)) = record::draw_requests(dir, info, anomaly) {
-        print_field("requests", caption);
-        lines.iter().for_each(|line| say!("    {line}"));
-    }
 }
 
 /// Writes the results of several runs for CI: as JUnit XML, and as Markdown.
@@ -512,6 +488,7 @@ impl Failures {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use tribunal_results::Anomaly;
 
     #[test]
     fn only_checkers_that_demand_fresh_answers_call_a_system_consistent() {

@@ -6,7 +6,8 @@ use anyhow::anyhow;
 use tribunal_results::report::text::{counted, visible};
 use tribunal_results::run::RunDir;
 
-use super::{CliError, output, quoted, select};
+use super::output::{Block, NextStep, OutputDetail};
+use super::{CliError, output, select};
 use crate::campaign::engine::TrialEngine;
 use crate::campaign::fix_verdict::{FixStatus, FixVerdict};
 use crate::campaign::regression::{
@@ -114,6 +115,7 @@ pub(super) async fn verify_all(
                         explanation,
                         run: None,
                         tickets: Vec::new(),
+                        proof: None,
                     },
                     None,
                 )
@@ -121,55 +123,80 @@ pub(super) async fn verify_all(
         };
         verdict.run.iter().for_each(|run| write_source(run, suite));
         if is_json {
-            note!("{}", format_verdict(&verdict));
+            note!("{}", describe_verdict(&verdict).0.join("\n"));
             let _printed = failed.map(|run| output::print_json(&run.into()));
         } else {
-            say!("{}", format_verdict(&verdict));
+            describe_verdict(&verdict).print();
         }
         verdicts.push(verdict);
     }
     verdicts
 }
 
-fn format_verdict(verdict: &FixVerdict) -> String {
-    let (style, label) = (
-        output::style_for_class(verdict.class()),
-        verdict.label().to_uppercase(),
-    );
-    let mut lines = vec![format!(
-        "{style}{label}{style:#} {}  {}",
-        visible(&verdict.name()),
-        visible(&verdict.explanation)
-    )];
-    lines.extend(
-        verdict
-            .tickets
+pub(super) fn describe_verdict(verdict: &FixVerdict) -> Block {
+    let (mut block, label) = (Block::default(), (verdict.class(), verdict.label()));
+    let headline = verdict
+        .proof
+        .as_ref()
+        .map_or(&verdict.explanation, |proof| &proof.trials);
+    block.add_headline(label, &verdict.name(), headline, OutputDetail::Brief);
+    if let Some(proof) = &verdict.proof {
+        block.add_field("why", &proof.confidence);
+        proof
+            .limits
             .iter()
-            .map(|ticket| format!("  known issue {}", visible(ticket))),
-    );
-    lines.extend(verdict.run.iter().map(|run| {
-        format!(
-            "  report     {}",
-            output::relative_to_cwd(&RunDir::at(run).report()).display()
-        )
-    }));
-    lines.join("\n")
+            .for_each(|limit| block.add_field("gap", limit));
+    }
+    for ticket in &verdict.tickets {
+        block.add_line(format!("  known issue {}", visible(ticket)));
+    }
+    verdict
+        .run
+        .iter()
+        .for_each(|run| block.add_path("report", &RunDir::at(run).report()));
+    block
 }
 
-pub(super) fn print_saved(file: &Path, measured: &Measurement, run: &Path) {
+/// What follows the replay of a saved failure.
+pub(super) fn next_step(verdict: &FixVerdict, suite: &str) -> Option<NextStep> {
+    match verdict.status {
+        FixStatus::Fixed => Some(NextStep::on_path(
+            "keep the file, and search for other failures",
+            "search",
+            suite.as_ref(),
+        )),
+        FixStatus::FailsDifferently => verdict.run.as_deref().map(NextStep::shrink),
+        FixStatus::StillFails | FixStatus::Undecided => None,
+    }
+}
+
+pub(super) fn describe_saved(file: &Path, measured: &Measurement, run: &Path) -> (Block, NextStep) {
     let rate = format!(
         "{} of {}",
         measured.failures,
         counted(measured.trials, "trial")
     );
-    say!("saved {}", output::relative_to_cwd(file).display());
+    let mut block = Block::default();
+    block.add_line(format!("saved {}", output::relative_to_cwd(file).display()));
     if measured.can_prove_fix() {
-        return say!(
-            "  commit it: it failed in {rate}, and a fix must pass {}",
-            measured.trials_needed()
+        let needed = measured.trials_needed();
+        block.add_line(format!(
+            "  commit it: it failed in {rate}, and a fix must pass {needed}"
+        ));
+        return (
+            block,
+            NextStep::on_path("fix the bug, and prove the fix", "replay", file),
         );
     }
-    let run = quoted(&output::relative_to_cwd(run).display().to_string());
-    say!("  it failed in {rate}, so it can show the bug, but cannot prove a fix yet");
-    output::print_field("improve", format!("tribunal shrink {run}"));
+    block.add_line(format!(
+        "  it failed in {rate}, so it can show the bug, but cannot prove a fix yet"
+    ));
+    (
+        block,
+        NextStep::on_path(
+            "before you fix the bug, make the failure more frequent",
+            "shrink",
+            run,
+        ),
+    )
 }

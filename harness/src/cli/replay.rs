@@ -125,6 +125,12 @@ fn verify_saved_failure(args: &ReplayArgs) -> CliResult {
     run::ensure_writable(&out)?;
     let (verdicts, is_interrupted) = EngineSettings::new(&out, Jobs::for_gates(args.jobs))
         .run(async |engine| regression::verify_all((&suite, regressions), engine, false).await)?;
+    let mut block = output::Block::default();
+    let steps = verdicts
+        .iter()
+        .filter_map(|verdict| regression::next_step(verdict, &suite));
+    steps.for_each(|step| block.add_next_step(&step));
+    block.print();
     let classes = verdicts.iter().map(|verdict| verdict.class());
     Ok(classify(
         classes.chain(is_interrupted.then_some(ResultClass::Interrupted)),

@@ -8,6 +8,7 @@ use tribunal_results::report::text::counted;
 use tribunal_results::run::RunDir;
 
 use super::merge::{MergeArgs, merge_results};
+use super::run_result::RunResult;
 use super::{CliError, CliResult, check, exit, output};
 use crate::campaign::{artifacts, recorded};
 use crate::record;
@@ -49,7 +50,15 @@ pub(super) fn run_report(args: &ReportArgs) -> CliResult {
         CliError::usage(e.context(advice))
     })?;
     record::write_all(&dir, &info, &verdict, &plan)?;
-    output::print_verdict(&dir, &info, &verdict, output::OutputDetail::Full);
+    let (dir, detail) = (&dir, output::OutputDetail::Full);
+    RunResult {
+        dir,
+        info: &info,
+        verdict: &verdict,
+        detail,
+    }
+    .describe_verdict()
+    .print();
     say!(
         "report  {}",
         output::relative_to_cwd(&dir.report()).display()

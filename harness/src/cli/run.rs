@@ -15,7 +15,7 @@ use super::known;
 use super::output::{self, Failures};
 use super::run_args::{RunArgs, RunOutputFormat, attach_round_limit};
 use super::trials::EngineSettings;
-use super::{CliError, CliResult, exit, github, profile, regression, select, stop};
+use super::{CliError, CliResult, exit, github, profile, regression, run_result, select, stop};
 use crate::campaign::corpus::Corpus;
 use crate::campaign::engine::{Jobs, TrialEngine};
 use crate::campaign::fix_verdict::FixVerdict;
@@ -141,10 +141,19 @@ fn try_saved_failures(
 
 /// Prints the plans, their Compose projects, and each distinct reason why one cannot run on this machine.
 /// Fails if a model or rules crash at their start.
-fn print_plans(plans: &[Plan]) -> CliResult {
+fn print_plans(plans: &[Plan], origins: &PlanOrigins) -> CliResult {
     let (mut reasons, mut projects) = (BTreeSet::new(), BTreeSet::new());
     for plan in plans {
-        let yaml = suite::plan_to_yaml(plan).context("cannot write the plan as YAML")?;
+        let origin = origins.get(&(plan.suite.clone(), plan.name.clone()));
+        let comment = match origin.map(|origin| plan.list_open_settings(origin)) {
+            Some(open) if !open.is_empty() => format!(
+                "The baseline may still change these settings: {}.",
+                open.join(", ")
+            ),
+            _ => "The settings of this run, with all defaults.".into(),
+        };
+        let yaml =
+            suite::plan_to_yaml_with(plan, &comment).context("cannot write the plan as YAML")?;
         say!("# {}\n{yaml}", plan.name);
         // As comments, so that the output remains YAML.
         if let Some(project) = suite::compose::describe(plan)
@@ -201,7 +210,7 @@ fn run_in_process(
         return campaign::report_empty_shard(args.campaign.shard);
     }
     if args.dry_run {
-        return print_plans(&plans);
+        return print_plans(&plans, origins);
     }
     ensure_writable(&args.out.out)?;
     let manifest = ShardManifest::begin(args.campaign.shard, &args.suite);
@@ -375,7 +384,7 @@ async fn execute_plans(
             write_source(finished.dir.path(), &args.suite);
         }
         match args.format {
-            RunOutputFormat::Human => output::print_run(&finished, args.output_detail()),
+            RunOutputFormat::Human => run_result::print_run(&finished, args.output_detail()),
             RunOutputFormat::Json => output::print_json(&finished)?,
         }
         if let (Some(corpus), ResultClass::Violation) = (corpus, finished.verdict.class) {
@@ -413,7 +422,7 @@ fn print_run_header(plan: &Plan) {
         .as_ref()
         .map(|bug| format!(" with bug {bug}"))
         .unwrap_or_default();
-    let faults: Vec<&str> = plan.nemesis.kinds().collect();
+    let faults = plan.nemesis.listed_kinds();
     let faults = if faults.is_empty() {
         "no faults".into()
     } else {

@@ -28,7 +28,7 @@ Examples:
 
 The failures that `search` and `shrink` have saved for the suite are tried first, unless --seed is given.
 
-Each run prints the path of its report and the command that repeats it. `tribunal --help` lists
+Each run prints the path of its report; -v adds the command that repeats it. `tribunal --help` lists
 the exit codes.")]
 pub(super) struct RunArgs {
     /// Suite to run: a YAML file, a built-in suite (see `tribunal list suites`), or `all`
@@ -79,7 +79,7 @@ pub(super) struct RunArgs {
     pub(super) out: OutputArgs,
     /// Directory of failing runs: repeat those of this suite first, and add new failures. It replaces
     /// NAME.failures beside the suite NAME.yaml
-    #[arg(long, value_name = "DIR", conflicts_with_all = CAMPAIGN_OPTIONS)]
+    #[arg(long, visible_alias = "failures", value_name = "DIR", conflicts_with_all = CAMPAIGN_OPTIONS)]
     pub(super) seed_corpus: Option<PathBuf>,
     #[command(flatten)]
     pub(super) known: KnownIssuesArgs,
@@ -108,7 +108,7 @@ pub(super) struct RunArgs {
     /// Print results only
     #[arg(long, short)]
     pub(super) quiet: bool,
-    /// Print every failure in full, with the evidence and timing of its run
+    /// Print every result in full, with the evidence and timing of its run
     #[arg(long, short, conflicts_with = "quiet")]
     verbose: bool,
     /// Output format
@@ -221,10 +221,7 @@ impl RunArgs {
     }
 
     pub(super) const fn output_detail(&self) -> OutputDetail {
-        match self.verbose {
-            true => OutputDetail::Full,
-            false => OutputDetail::Brief,
-        }
+        OutputDetail::from_verbose(self.verbose)
     }
 }
 

@@ -45,7 +45,7 @@ pub(super) struct ShrinkArgs {
     /// Directory of a failed run
     run: PathBuf,
     /// Directory of saved failures [default: NAME.failures beside the suite NAME.yaml]
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, visible_alias = "failures", value_name = "DIR")]
     seed_corpus: Option<PathBuf>,
     /// File for the snapshot [default: shrunk.yaml in the run directory]
     #[arg(long, value_name = "FILE")]
@@ -115,6 +115,7 @@ pub(super) fn run_shrink(args: &ShrinkArgs) -> CliResult {
         current: (&it.0, &it.1),
     });
     let settings = EngineSettings {
+        is_verbose: true,
         on_stop: "keeping the best result so far",
         ..EngineSettings::new(&args.out.out, shrink::default_jobs(args.jobs, case))
     };
@@ -153,7 +154,10 @@ async fn shrink_and_print(
     .await;
     match saver.zip(measured) {
         Some((saver, Ok(measured))) => {
-            regression::print_saved(&saver.file(), &measured, case.dir.path())
+            let (mut block, next) =
+                regression::describe_saved(&saver.file(), &measured, case.dir.path());
+            block.add_next_step(&next);
+            block.print();
         }
         Some((_, Err(error))) => note!("cannot save the failure: {error:#}"),
         None => {}

@@ -13,8 +13,9 @@ use crate::campaign::engine::{Jobs, ProcessExecutor, TrialEngine, TrialEvent, Tr
 use crate::program::clock::{RunClock, nanos};
 use crate::program::terminal;
 
-/// Without a terminal each update is a new line in the log, so updates are rare.
-const LOG_INTERVAL: Duration = Duration::from_secs(30);
+/// Without a terminal each update is a new line in the log, so the interval doubles within these limits.
+/// Some CI services end a job after ten silent minutes.
+const LOG_INTERVALS: (Duration, Duration) = (Duration::from_secs(30), Duration::from_secs(300));
 
 pub(super) struct EngineSettings<'a> {
     /// An existing directory for the runs.
@@ -22,6 +23,8 @@ pub(super) struct EngineSettings<'a> {
     pub(super) jobs: Jobs,
     /// Whether progress is hidden.
     pub(super) is_quiet: bool,
+    /// Whether the intermediate results of steps are shown.
+    pub(super) is_verbose: bool,
     /// What happens at the first Ctrl-C.
     pub(super) on_stop: &'static str,
 }
@@ -32,6 +35,7 @@ impl<'a> EngineSettings<'a> {
             out,
             jobs,
             is_quiet: false,
+            is_verbose: false,
             on_stop: "cancelling the trials",
         }
     }
@@ -43,7 +47,8 @@ impl<'a> EngineSettings<'a> {
     ) -> anyhow::Result<(T, bool)> {
         let (clock, last_line) = (RunClock::start(), Cell::<Nanos>::new(0));
         let on_event = |event| match event {
-            TrialEvent::Step(text) => {
+            TrialEvent::Detail(_) if !self.is_verbose => {}
+            TrialEvent::Step(text) | TrialEvent::Detail(text) => {
                 note!("{}{}{:#}", output::FAINT, visible(&text), output::FAINT)
             }
             TrialEvent::Idle => terminal::set_status_line(None),
@@ -51,7 +56,7 @@ impl<'a> EngineSettings<'a> {
             TrialEvent::Progress(it) if terminal::is_stderr_terminal() => {
                 terminal::set_status_line(Some(describe_progress(it)));
             }
-            TrialEvent::Progress(it) if clock.now() - last_line.get() >= nanos(LOG_INTERVAL) => {
+            TrialEvent::Progress(it) if clock.now() >= next_log_time(last_line.get()) => {
                 last_line.set(clock.now());
                 note!("{}", describe_progress(it));
             }
@@ -78,6 +83,10 @@ impl<'a> EngineSettings<'a> {
             Ok((result, *stop.borrow()))
         })
     }
+}
+
+fn next_log_time(last: Nanos) -> Nanos {
+    last + last.clamp(nanos(LOG_INTERVALS.0), nanos(LOG_INTERVALS.1))
 }
 
 fn describe_progress(progress: TrialProgress) -> String {

@@ -5,6 +5,7 @@ use std::io::{self, Read as _, Write as _};
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, Weak};
+use std::time::{Duration, SystemTime};
 
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -13,8 +14,23 @@ use tribunal_targets::target::quote_start;
 
 use crate::program::lock;
 
-/// The maximum number of log lines that an error message quotes.
+/// The maximum number of lines of one stream that an error message quotes.
 const LINES_MAX: usize = 12;
+/// How many of a stream's last lines may explain an exit.
+const DECISIVE_LINES: usize = 3;
+/// Parts of the words, in lower case, with which programs report a failure.
+const FAILURE_WORDS: [&str; 8] = [
+    "error",
+    "exception",
+    "fatal",
+    "panic",
+    "fail",
+    "cannot",
+    "could not",
+    "unable",
+];
+/// Streams whose last writes are closer than this count as equally recent, since output may be buffered.
+const SAME_TIME: Duration = Duration::from_millis(100);
 /// How many bytes at the end of a log are read to find its last lines.
 const TAIL_BYTES_MAX: u64 = 4096;
 /// How many bytes at the end of a log are searched for "address in use". This is enough to find the
@@ -66,6 +82,43 @@ pub(super) struct LogStart {
     stderr: u64,
 }
 
+/// The last lines that a process wrote to one stream.
+struct StreamTail {
+    text: String,
+    written: SystemTime,
+}
+
+impl StreamTail {
+    fn read(path: &Path, since: u64) -> Self {
+        let written = path.metadata().and_then(|file| file.modified());
+        Self {
+            text: read_last_lines(path, since).unwrap_or_default(),
+            written: written.unwrap_or(SystemTime::UNIX_EPOCH),
+        }
+    }
+
+    fn last(&self, count: usize) -> String {
+        let lines = Vec::from_iter(self.text.lines());
+        lines[lines.len().saturating_sub(count)..].join("\n")
+    }
+
+    /// Whether this stream is more likely than the other to say why the process ended.
+    fn is_more_relevant(&self, other: &Self) -> bool {
+        let rank = |tail: &Self| {
+            let end = tail.last(DECISIVE_LINES).to_lowercase();
+            (
+                !end.is_empty(),
+                FAILURE_WORDS.iter().any(|word| end.contains(word)),
+            )
+        };
+        let is_later = self
+            .written
+            .duration_since(other.written)
+            .is_ok_and(|lead| lead > SAME_TIME);
+        !self.text.is_empty() && (rank(self), is_later) > (rank(other), false)
+    }
+}
+
 impl NodeLogFiles {
     pub(super) fn in_directory(dir: &Path) -> Self {
         Self {
@@ -110,15 +163,22 @@ impl NodeLogFiles {
         }
     }
 
-    /// The log file that the user should read first: stderr, or stdout if only stdout has grown
-    /// after `since`.
-    pub(super) fn most_relevant_file(&self, since: LogStart) -> &Path {
+    /// The ends of stdout and stderr after `since`.
+    fn read_tails(&self, since: LogStart) -> [StreamTail; 2] {
         self.flush();
-        let has_lines =
-            |path, since| read_last_lines(path, since).is_ok_and(|lines| !lines.is_empty());
-        match !has_lines(&self.stderr, since.stderr) && has_lines(&self.stdout, since.stdout) {
-            true => &self.stdout,
-            false => &self.stderr,
+        [
+            StreamTail::read(&self.stdout, since.stdout),
+            StreamTail::read(&self.stderr, since.stderr),
+        ]
+    }
+
+    /// The log file that the user should read first.
+    pub(super) fn most_relevant_file(&self, since: LogStart) -> &Path {
+        let [stdout, stderr] = self.read_tails(since);
+        if stdout.is_more_relevant(&stderr) {
+            &self.stdout
+        } else {
+            &self.stderr
         }
     }
 
@@ -134,14 +194,21 @@ impl NodeLogFiles {
         Ok((stdout, stderr, start))
     }
 
-    /// The last lines of stderr after `since`, or those of stdout if stderr has none.
+    /// The last lines of both streams after `since`, the more relevant stream last. Those of stderr are
+    /// never shortened further, because known issues may have patterns for them.
     pub(super) fn last_lines(&self, since: LogStart) -> String {
-        self.flush();
-        let last = read_last_lines(&self.stderr, since.stderr).unwrap_or_default();
-        if last.is_empty() {
-            return read_last_lines(&self.stdout, since.stdout).unwrap_or_default();
+        let [stdout, stderr] = self.read_tails(since);
+        if stdout.text.is_empty() || stderr.text.is_empty() {
+            stdout.text + &stderr.text
+        } else if stdout.is_more_relevant(&stderr) {
+            format!("stderr:\n{}\nstdout:\n{}", stderr.text, stdout.text)
+        } else {
+            format!(
+                "stdout:\n{}\nstderr:\n{}",
+                stdout.last(DECISIVE_LINES),
+                stderr.text
+            )
         }
-        last
     }
 
     /// The first line after `since` that reports that the node's address is in use.
@@ -239,8 +306,38 @@ mod tests {
             writeln!(stderr, "line {n}").unwrap();
         }
         let last = logs.last_lines(start);
-        assert_eq!(last.lines().count(), LINES_MAX);
+        assert_eq!(last.matches("line").count(), LINES_MAX);
         assert_eq!(logs.most_relevant_file(start), logs.stderr);
         assert!(last.ends_with("line 1999"), "{last}");
+    }
+
+    #[test]
+    fn the_stream_with_a_failure_or_else_the_later_one_is_quoted_last() {
+        for (out, err, lead_ms, expected) in [
+            ("[ERROR] no node-id", "notice", 0, "[ERROR] no node-id"),
+            ("GET / 200", "KeyError: 1", 2000, "KeyError: 1"),
+            (
+                "fatal: no disk",
+                "update check failed",
+                2000,
+                "fatal: no disk",
+            ),
+            ("GET /error 500", "KeyError: 1", 10, "KeyError: 1"),
+            ("bad checksum", "notice", 2000, "bad checksum"),
+        ] {
+            let dir = tempfile::tempdir().unwrap();
+            let logs = NodeLogFiles::in_directory(dir.path());
+            let (stdout, stderr, start) = logs.open_for_append().unwrap();
+            for (mut file, line, millis) in [(stdout, out, lead_ms), (stderr, err, 0)] {
+                writeln!(file, "{line}").unwrap();
+                file.set_modified(SystemTime::UNIX_EPOCH + Duration::from_millis(millis))
+                    .unwrap();
+            }
+            let last = logs.last_lines(start);
+            assert!(
+                last.ends_with(expected) && last.contains(out) && last.contains(err),
+                "{last}"
+            );
+        }
     }
 }

@@ -3,22 +3,20 @@
 
 use serde::{Deserialize, Serialize};
 use tribunal_checkers::consistency::convergence::UNREAD_FOLLOWERS;
-use tribunal_checkers::custom::{RULES, SCOPE};
-use tribunal_results::record::FULL_COVERAGE;
+use tribunal_checkers::custom::RULES;
 use tribunal_results::text::join;
-use tribunal_results::verdict::gap::{Gap, GapKind, classify};
+use tribunal_results::verdict::gap::{BROKEN_SETUP, Gap, GapKind, classify};
 use tribunal_results::verdict::gates::{self, GateOutcome};
 use tribunal_results::verdict::is_liveness_checker;
 use tribunal_results::{Anomaly, ResultClass, RunVerdict, Signature, Validity, Verdict};
 
 use super::child::Judgement;
+use super::pass::PassSummary;
 use super::plan_gaps::{find_plan_gaps, local_traffic_gap};
 use crate::suite::plan::Plan;
 
 /// The checker whose verdict also holds the gaps of the run as a whole.
 const EVIDENCE: &str = "evidence";
-/// The subject of the gap that every claim names, whatever its class.
-const INDETERMINATE: &str = "indeterminate operations";
 
 /// How the execution of a run ended, before judging.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,13 +52,21 @@ pub fn conclude(plan: &Plan, judgement: &Judgement, execution: &ExecutionOutcome
     let mut judgement = unsettled.unwrap_or_else(|| judgement.clone());
     withdraw_effects_of_full_disk(plan, &mut judgement, execution);
     let gates = gates::judge(&plan.gates, &judgement.evidence);
-    if execution.error.is_none() && judgement.error.is_none() && execution.broken_setup.is_none() {
+    if execution.broken_setup.is_some() {
+        let gap = Gap::new(
+            GapKind::InsufficientEvidence,
+            "the system does not work even without faults",
+        );
+        add_to_evidence(
+            &mut judgement.verdicts,
+            vec![gap.with_subject(BROKEN_SETUP).required()],
+        );
+    } else if execution.error.is_none() && judgement.error.is_none() {
         add_run_gaps(plan, &mut judgement, &gates, execution);
     }
     let gaps = Vec::from_iter(judgement.verdicts.iter().flat_map(Verdict::all_gaps));
-    let mut conclusion = describe_ending(plan, &judgement, execution)
+    let conclusion = describe_ending(plan, &judgement, execution)
         .unwrap_or_else(|| weigh_gaps(plan, &judgement, &gaps, &gates));
-    append_gaps(&mut conclusion, &gaps);
     let mut verdict = RunVerdict {
         class: conclusion.class,
         reason: conclusion.reason,
@@ -157,9 +163,7 @@ fn add_run_gaps(
     let Judgement {
         verdicts, evidence, ..
     } = judgement;
-    let position = verdicts
-        .iter()
-        .position(|verdict| verdict.checker == EVIDENCE);
+    let of_evidence = verdicts.iter().find(|verdict| verdict.checker == EVIDENCE);
     let blank = Verdict::valid(EVIDENCE, "");
     let mut added = Vec::from_iter(execution.unproxied.iter().map(|port| {
         let gap = Gap::new(
@@ -179,22 +183,18 @@ fn add_run_gaps(
     let (info, total) = (evidence.total.info, evidence.total.total());
     if info > total / 2 {
         let text = format!("most operations are indeterminate ({info} of {total})");
-        added.push(Gap::new(GapKind::Unchecked, text).with_subject(INDETERMINATE));
+        added.push(Gap::new(GapKind::Unchecked, text).with_subject("indeterminate operations"));
     }
     // An anomaly may end the run early, which makes its measurements meaningless.
     if plan.expect.is_empty() && verdicts.iter().all(|verdict| verdict.anomalies.is_empty()) {
         added.extend(find_plan_gaps(
             plan,
             evidence,
-            position.map_or(&blank, |index| &verdicts[index]),
+            of_evidence.unwrap_or(&blank),
             gates,
         ));
     }
-    match position {
-        Some(index) => verdicts[index].edit_gaps(|gaps| gaps.extend(added)),
-        None if added.is_empty() => {}
-        None => verdicts.push(blank.with_gaps(added)),
-    }
+    add_to_evidence(verdicts, added);
     let compares_replicas = plan.workload.workload == "convergence";
     let forbidden = plan.workload.common_options().forbid_gaps;
     for verdict in verdicts {
@@ -207,25 +207,14 @@ fn add_run_gaps(
     }
 }
 
-/// Appends gaps to the first line of the claim. A pass names all of them.
-fn append_gaps(conclusion: &mut Conclusion, gaps: &[Gap]) {
-    let Conclusion { class, claim, .. } = conclusion;
-    let (indeterminate, mut others): (Vec<_>, Vec<_>) = gaps
-        .iter()
-        .partition(|gap| gap.subject.as_deref() == Some(INDETERMINATE));
-    let is_required = |kind| gaps.iter().any(|gap| gap.kind == kind && gap.is_required);
-    others.retain(|gap| {
-        gap.code.is_none()
-            && match class {
-                ResultClass::Pass => true,
-                ResultClass::Insufficient => is_required(gap.kind),
-                _ => false,
-            }
-    });
-    for gap in indeterminate.into_iter().chain(others) {
-        if !claim.contains(&gap.text) {
-            claim.insert_str(claim.find('\n').unwrap_or(claim.len()), &format!("; {gap}"));
-        }
+fn add_to_evidence(verdicts: &mut Vec<Verdict>, added: Vec<Gap>) {
+    match verdicts
+        .iter_mut()
+        .find(|verdict| verdict.checker == EVIDENCE)
+    {
+        Some(verdict) => verdict.edit_gaps(|gaps| gaps.extend(added)),
+        None if added.is_empty() => {}
+        None => verdicts.push(Verdict::valid(EVIDENCE, "").with_gaps(added)),
     }
 }
 
@@ -311,7 +300,14 @@ fn weigh_gaps(
             "expected-anomaly-missing",
             missing_anomaly_claim(plan, &[]),
         ),
-        (class @ ResultClass::Pass, _) => (class, "valid", pass_claim(plan, judgement)),
+        (class @ ResultClass::Pass, _) => {
+            let summary = PassSummary::of_plan(plan, &judgement.verdicts, &judgement.evidence);
+            (
+                class,
+                "valid",
+                summary.to_claim(&plan.target.target, plan.target.bug.as_deref()),
+            )
+        }
         (class, _) => (
             class,
             "gate-missed",
@@ -326,14 +322,14 @@ fn weigh_gaps(
 }
 
 /// The one-line summary of a violation. If only liveness properties are violated, the summary
-/// mentions that.
+/// mentions that. An error such as status 500 counts as one, but is no lack of progress.
 fn violation_claim(anomaly: &Anomaly, judgement: &Judgement) -> String {
     let invalid = judgement
         .verdicts
         .iter()
         .filter(|v| v.validity == Validity::Invalid);
     let mut names = invalid.map(|verdict| verdict.checker.as_str());
-    match names.all(is_liveness_checker) {
+    match names.all(|name| is_liveness_checker(name) && name != "errors") {
         true => format!("liveness, not safety: {}", anomaly.sentence),
         false => anomaly.sentence.clone(),
     }
@@ -350,49 +346,6 @@ fn missing_anomaly_claim(plan: &Plan, anomalies: &[&Anomaly]) -> String {
             )
         }
     }
-}
-
-/// The prefix of the claim of a passing run.
-pub(crate) const PASS_CLAIM_PREFIX: &str = "nothing wrong in";
-
-fn pass_claim(plan: &Plan, judgement: &Judgement) -> String {
-    let workload: Vec<&str> = plan
-        .parts
-        .workload(&plan.workload.workload)
-        .map(|workload| workload.checkers().to_vec())
-        .unwrap_or_default();
-    let properties: Vec<&str> = judgement
-        .verdicts
-        .iter()
-        .filter(|v| v.validity == Validity::Valid && workload.contains(&v.checker.as_str()))
-        .map(|v| v.checker.as_str())
-        .collect();
-    let faults: u64 = judgement.evidence.faults_bitten.values().sum();
-    let subject = match &plan.target.bug {
-        Some(bug) => format!("{} with bug {bug}", plan.target.target),
-        None => plan.target.target.clone(),
-    };
-    let under = match faults {
-        0 => "with no fault".into(),
-        1 => "under 1 fault".into(),
-        n => format!("under {n} faults"),
-    };
-    let operations = judgement.evidence.total.ok;
-    let checked = match properties.is_empty() {
-        true => String::new(),
-        false => format!(" ({})", properties.join(", ")),
-    };
-    let find_clause = |figure: &str| {
-        let text = judgement
-            .verdicts
-            .iter()
-            .find_map(|verdict| verdict.figures.get(figure)?.as_str());
-        text.map_or(String::new(), |text| format!("; {text}"))
-    };
-    let coverage = [SCOPE, FULL_COVERAGE].map(find_clause).concat();
-    format!(
-        "{PASS_CLAIM_PREFIX} {operations} acknowledged operations of {subject} {under}{checked}{coverage}"
-    )
 }
 
 #[cfg(test)]
@@ -456,8 +409,11 @@ mod tests {
             let mut judgement = Judgement::default();
             judgement.evidence.total.ok = ok;
             judgement.evidence.waited_for_processor = waited;
-            let claim = conclude(&plan, &judgement, &ExecutionOutcome::default()).claim;
-            assert_eq!(claim.contains("machine was busy"), is_gap, "{claim}");
+            let gaps = join(
+                conclude(&plan, &judgement, &ExecutionOutcome::default()).gaps(),
+                "; ",
+            );
+            assert_eq!(gaps.contains("machine was busy"), is_gap, "{gaps}");
         }
     }
 
@@ -512,7 +468,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pass_names_indeterminate_operations_and_caveats() {
+    fn a_pass_counts_indeterminate_operations_and_caveats_as_gaps() {
         let mut judgement = Judgement {
             verdicts: vec![Verdict::valid("crash-log", "").figure("caveat", "1 traceback")],
             ..Judgement::default()
@@ -520,14 +476,20 @@ mod tests {
         judgement.evidence.total.ok = 51;
         let mut plan = plan("lock-manager-holds");
         plan.nemesis.faults.clear();
-        let mut claim = |info| {
+        let indeterminate = "most operations are indeterminate (52 of 103)";
+        for (info, count, gaps) in [
+            (51, "with no fault; 1 gap", vec!["1 traceback"]),
+            (
+                52,
+                "with no fault; 2 gaps",
+                vec!["1 traceback", indeterminate],
+            ),
+        ] {
             judgement.evidence.total.info = info;
-            conclude(&plan, &judgement, &endings()[0]).claim
-        };
-        assert!(claim(51).ends_with("with no fault; 1 traceback"));
-        assert!(
-            claim(52).ends_with("; most operations are indeterminate (52 of 103); 1 traceback")
-        );
+            let verdict = conclude(&plan, &judgement, &endings()[0]);
+            assert!(verdict.claim.ends_with(count), "{}", verdict.claim);
+            assert!(verdict.gaps().iter().map(|gap| &gap.text).eq(gaps));
+        }
     }
 
     #[test]
@@ -543,11 +505,8 @@ mod tests {
         judgement.evidence.faults_bitten.insert("kill".into(), 1);
         let verdict = conclude(&plan, &judgement, &execution);
         assert_eq!(verdict.class, ResultClass::Pass);
-        assert!(
-            verdict
-                .claim
-                .ends_with("; not injected: pause; without effect: delay")
-        );
+        let texts = Vec::from_iter(verdict.gaps().into_iter().map(|gap| gap.text));
+        assert_eq!(texts, ["not injected: pause", "without effect: delay"]);
     }
 
     #[test]

@@ -9,6 +9,7 @@
 //! | [`child`] | the judging process, and the controller's side of it |
 //! | `conclude` | derives the result of the run from the verdicts |
 //! | `logs` | reads the logs of nodes for the checkers |
+//! | `pass` | says what a pass has shown |
 //! | `plan_gaps` | finds what the plan asked for, and the run did not do |
 //! | `programs` | runs a user's model and rules |
 //! | `replicas` | selects the checkers of replicas, and reads their input |
@@ -21,6 +22,7 @@
 pub mod child;
 mod conclude;
 mod logs;
+pub(crate) mod pass;
 pub(crate) mod plan_gaps;
 pub(crate) mod programs;
 mod replicas;
@@ -28,7 +30,6 @@ pub mod streaming;
 pub(crate) mod unsettled;
 
 pub use self::child::{Judgement, MEMORY_VARIABLE, checkers_of, in_child};
-pub(crate) use self::conclude::PASS_CLAIM_PREFIX;
 pub use self::conclude::{ExecutionOutcome, FrozenRun, conclude};
 pub use self::streaming::{LiveCheckProcess, follow};
 pub use crate::suite::catalogue::ALWAYS;

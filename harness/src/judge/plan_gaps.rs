@@ -147,7 +147,7 @@ fn find_unused_faults(plan: &Plan, evidence: &Evidence) -> Vec<Gap> {
             let text = "there is not enough evidence: faults that took effect: 0 (min 1)";
             gaps.push(
                 Gap::new(GapKind::InsufficientEvidence, text)
-                    .with_remedy("raise `time`")
+                    .with_scenario_remedy("raise `time`")
                     .required(),
             );
         }
@@ -169,10 +169,19 @@ fn find_unused_faults(plan: &Plan, evidence: &Evidence) -> Vec<Gap> {
     let unused = plan.nemesis.kinds().filter(is_unused);
     let (idle, missing): (Vec<_>, Vec<_>) =
         unused.partition(|fault| evidence.faults_idle.contains_key(*fault));
-    for (label, faults) in [("not injected", missing), ("without effect", idle)] {
+    let search = plan
+        .nemesis
+        .has_auto_faults()
+        .then_some("`tribunal search` tries them all");
+    for (label, faults, remedy) in [
+        ("not injected", missing, search),
+        ("without effect", idle, None),
+    ] {
         if !faults.is_empty() {
             let text = format!("{label}: {}", faults.join(", "));
-            gaps.push(Gap::new(GapKind::UnusedFault, text).with_subject(FAULT_LIST));
+            let mut gap = Gap::new(GapKind::UnusedFault, text).with_subject(FAULT_LIST);
+            gap.remedy = remedy.map(str::to_owned);
+            gaps.push(gap);
         }
     }
     gaps

@@ -158,7 +158,7 @@ fn write_all_blocking(stream: BorrowedFd<'_>, mut bytes: &[u8]) -> Result<(), Er
 }
 
 /// Wraps long lines. Continuation lines are aligned with the start of the last column.
-fn wrap_lines(text: String, width: usize) -> String {
+pub(crate) fn wrap_lines(text: String, width: usize) -> String {
     let fits = |line: &str| display_width(line) <= width;
     if width < WIDTH_MIN || text.lines().all(fits) {
         return text;
@@ -219,7 +219,7 @@ fn last_column(line: &str, max: usize) -> Column {
         if c != ' ' && (blanks > 1 || !has_text) && current.width <= max {
             last = current;
         }
-        has_text |= c != ' ' && !matches!(c, '·' | '-' | '✓' | '✗');
+        has_text |= c != ' ' && !matches!(c, '·' | '│' | '-' | '✓' | '✗');
         blanks = if c == ' ' { blanks + 1 } else { 0 };
         current.characters += 1;
         current.width += display_width(c.encode_utf8(&mut [0; 4]));

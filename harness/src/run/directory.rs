@@ -15,7 +15,7 @@ use tribunal_targets::Target;
 
 use super::context::RunContext;
 use super::node_names;
-use crate::judge::PASS_CLAIM_PREFIX;
+use crate::judge::pass::PassSummary;
 use crate::program::secrets;
 use crate::suite::plan::Plan;
 use crate::{record, suite};
@@ -186,10 +186,21 @@ pub(super) fn tested_product(info: &RunInfo) -> &str {
     info.machine.get(TESTED_PRODUCT_KEY).unwrap_or(&info.target)
 }
 
+/// What users call the system of a run. `command` runs any program, so its suite names it.
+pub(crate) fn system_name(info: &RunInfo) -> &str {
+    match tested_product(info) {
+        "command" => &info.suite,
+        product => product,
+    }
+}
+
 /// Rewrites a verdict's text for users: removes the random suffix from keys, and shows the tested
-/// product instead of the target. The two can differ: `redis` also runs compatible servers, and
-/// `command` runs any program.
-pub(crate) fn use_display_names(info: &RunInfo, verdict: &mut RunVerdict) {
+/// product instead of the target. The two can differ: `redis` also runs compatible servers.
+pub(crate) fn use_display_names(plan: &Plan, info: &RunInfo, verdict: &mut RunVerdict) {
+    if verdict.class == ResultClass::Pass && verdict.expected.is_empty() {
+        let summary = PassSummary::of_plan(plan, &verdict.verdicts, &verdict.evidence);
+        verdict.claim = summary.to_claim(system_name(info), info.bug.as_deref());
+    }
     let mut texts = vec![&mut verdict.claim];
     for verdict in &mut verdict.verdicts {
         verdict.edit_gaps(|gaps| {
@@ -205,15 +216,6 @@ pub(crate) fn use_display_names(info: &RunInfo, verdict: &mut RunVerdict) {
     }
     for text in texts {
         *text = record::without_key_suffix(info, text).into_owned();
-    }
-    let named = format!(" operations of {} ", info.target);
-    if verdict.claim.starts_with(PASS_CLAIM_PREFIX) {
-        let name = match tested_product(info) {
-            "command" => &info.suite,
-            product => product,
-        };
-        let tested = format!(" operations of {name} ");
-        verdict.claim = verdict.claim.replacen(&named, &tested, 1);
     }
 }
 
@@ -241,7 +243,7 @@ impl DiskReserve {
 }
 
 /// Points the link `latest` to the run directory. Failures are only logged.
-pub(super) fn link_latest(dir: &RunDir) {
+pub(crate) fn link_latest(dir: &RunDir) {
     let (Some(suite), Some(name)) = (dir.path().parent(), dir.path().file_name()) else {
         return;
     };

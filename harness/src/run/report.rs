@@ -40,7 +40,7 @@ fn write_report(
     verdict: &mut RunVerdict,
     phases: PhaseTimer,
 ) {
-    directory::use_display_names(info, verdict);
+    directory::use_display_names(plan, info, verdict);
     info.class = verdict.class;
     if verdict.class == ResultClass::Violation {
         crate::program::abort::set_abort_exit_code(verdict.class.exit_code());

@@ -160,6 +160,16 @@ impl Plan {
         (is_needed && is_allowed).then_some(plan)
     }
 
+    /// The fields that the baseline of `tribunal run` may still change.
+    pub(crate) fn list_open_settings(&self, origin: &PlanOrigin) -> Vec<&'static str> {
+        let is_measured = self.baseline_plan(origin).is_some() && !self.may_inherit_state();
+        let fields = ["clients", "rate", "timeout", "ready", "recovery", "fabric"];
+        fields
+            .into_iter()
+            .filter(|field| is_measured && !origin.stated.contains(*field))
+            .collect()
+    }
+
     /// Whether the operations of an earlier run may have changed what this one sees.
     pub(crate) fn may_inherit_state(&self) -> bool {
         let has_own_storage = self.target.target == "embedded"

@@ -11,17 +11,17 @@ use serde_json::Value as Json;
 use tribunal_results::options;
 use tribunal_results::options::forms::As;
 use tribunal_results::template;
-use tribunal_results::text::join;
 use tribunal_targets::System;
 
 use super::catalogue::Catalogue;
 use super::document::{Document, expect_mapping};
-use super::error::{SuiteError, SuiteProblem, SuiteProblems, closest_name};
+use super::error::{SuiteError, SuiteProblem, SuiteProblems};
 use super::name::NameFormat;
 use super::naming::{self, PlanNamer};
 use super::origin::LoadedPlan;
 use super::overrides::LoadSettings;
 use super::plan::Plan;
+use super::suggest::advise_on_path;
 use super::{Overrides, compose, environment, expand, resolve};
 use crate::program::secrets;
 
@@ -417,10 +417,7 @@ impl SuiteSource {
                 None => Err(SuiteError::for_whole_file(
                     name,
                     format!("there is no built-in suite `{name}`"),
-                    format!(
-                        "available: {}; to run your own suite, give its path",
-                        join(BUILT_IN.iter().map(|suite| suite.name), ", ")
-                    ),
+                    unreadable_suite_advice(Path::new(name)),
                 )),
             },
         }
@@ -453,22 +450,7 @@ fn read_text(path: &Path, file: &str) -> Result<String, SuiteError> {
 /// Advice for a suite that cannot be read.
 fn unreadable_suite_advice(path: &Path) -> String {
     let names: Vec<&str> = built_in().iter().map(|suite| suite.name).collect();
-    let given = path.to_string_lossy();
-    if let Some(near) = closest_name(&given, &names) {
-        return format!("did you mean `{near}`? See `tribunal list suites`");
-    }
-    let kind = path.extension().map(|kind| kind.to_string_lossy());
-    match kind.filter(|kind| !["yaml", "yml", "json"].contains(&kind.as_ref())) {
-        Some(_) => {
-            "a suite is a YAML file that says what to run and how; `tribunal init` makes one \
-                    for your own server"
-                .into()
-        }
-        None => format!(
-            "give the path of a YAML file, or the name of a built-in suite: {}",
-            names.join(", ")
-        ),
-    }
+    advise_on_path(path, &names)
 }
 
 /// The name of the file without special characters, as the default name of the suite.

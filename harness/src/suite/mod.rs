@@ -38,6 +38,7 @@
 //! | `size` | amounts of memory and disk space |
 //! | `write` | plan → YAML |
 //! | `schema` | the JSON schema for editors |
+//! | `suggest` | the file or name that a mistyped one may have meant |
 //! | `error` | renders problems with their source lines |
 //! | [`profiles`], [`known`] | other files: options of `tribunal run`, and known issues |
 
@@ -65,6 +66,7 @@ mod resolve;
 mod schema;
 pub mod seed;
 pub(crate) mod size;
+mod suggest;
 pub(crate) mod system_profile;
 pub mod topology;
 mod versions;
@@ -82,6 +84,7 @@ pub(crate) use self::overrides::LoadSettings;
 pub use self::overrides::Overrides;
 pub use self::schema::schema;
 pub use self::write::plan_to_yaml;
+pub(crate) use self::write::plan_to_yaml_with;
 pub(crate) use self::write::{conceal_secrets, render_inline};
 pub(crate) use resolve::faults::{AIMED_HOLD, AIMED_QUIET};
 

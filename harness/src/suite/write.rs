@@ -22,6 +22,14 @@ struct SingleRunSuite<'a> {
 /// # Errors
 /// If YAML cannot express an option.
 pub fn plan_to_yaml(plan: &Plan) -> Result<String, serde_yaml::Error> {
+    plan_to_yaml_with(
+        plan,
+        "One run with every choice made: `tribunal run` with this file repeats it.",
+    )
+}
+
+/// Like [`plan_to_yaml`], with another first comment.
+pub(crate) fn plan_to_yaml_with(plan: &Plan, comment: &str) -> Result<String, serde_yaml::Error> {
     let plan = &conceal_secrets(plan.clone());
     // Serialize without the schedule, and insert it below in a compact form, one step per line.
     let run = Plan {
@@ -41,9 +49,7 @@ pub fn plan_to_yaml(plan: &Plan) -> Result<String, serde_yaml::Error> {
         yaml = yaml.replacen("\n  nemesis:\n", &format!("\n  nemesis:\n{steps}"), 1);
     }
     let sources = environment::source_comments(&yaml);
-    Ok(format!(
-        "# One run with every choice made: `tribunal run` with this file repeats it.\n{sources}{yaml}"
-    ))
+    Ok(format!("# {comment}\n{sources}{yaml}"))
 }
 
 /// Replaces the secrets in a plan's options with references to environment variables.

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use tribunal_results::report::text::run_evidence_line;
+use tribunal_results::report::text::{run_evidence_line, visible};
 use tribunal_results::run::{RunDir, RunInfo};
 use tribunal_results::{Anomaly, Evidence, ResultClass, RunVerdict};
 
@@ -95,6 +95,9 @@ impl fmt::Display for TestOutcome {
         let headline = self.verdict.headline().into_iter();
         for fact in headline.flat_map(|anomaly| anomaly.abridged_facts(FACTS_SHOWN_MAX)) {
             writeln!(f, "  · {fact}")?;
+        }
+        for gap in self.verdict.gaps() {
+            writeln!(f, "  gap        {}", visible(&gap.to_string()))?;
         }
         let evidence = run_evidence_line(&self.verdict);
         writeln!(f, "  evidence   {evidence}")?;

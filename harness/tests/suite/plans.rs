@@ -222,10 +222,7 @@ fn what_is_not_there_is_told_with_what_is() {
         plans.unwrap_err().to_string()
     };
     let error = refused(SuiteSource::BuiltIn("dmeo"));
-    assert!(
-        error.contains("available: ") && error.contains(", demo, disk, "),
-        "{error}"
-    );
+    assert!(error.contains("did you mean `demo`?"), "{error}");
     let error = refused(SuiteSource::File("no/such.yaml".into()));
     assert!(
         error.contains("cannot read the suite") && error.contains("no/such.yaml"),

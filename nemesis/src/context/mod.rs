@@ -66,9 +66,9 @@ impl FaultContext {
     }
 
     /// From now on, the messages and file calls that have hardly occurred so far count as rare.
-    pub(crate) fn end_baseline(&self) {
-        self.fabric.requests.overtaker.observer.end_baseline();
-        self.tasks.file_points().end_baseline();
+    pub(crate) fn end_warm_up(&self) {
+        self.fabric.requests.overtaker.observer.end_warm_up();
+        self.tasks.file_points().end_warm_up();
     }
 
     /// Returns a copy without the nodes that have completed their work. Faults do not choose them,

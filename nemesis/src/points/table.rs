@@ -491,12 +491,12 @@ impl<H> PointTable<H> {
             .collect()
     }
 
-    pub(crate) fn end_baseline(&self) {
+    pub(crate) fn end_warm_up(&self) {
         let TableState { usual, seen, .. } = &mut *lock_mutex(&self.state);
         usual.get_or_insert_with(|| seen.keys().cloned().collect());
     }
 
-    /// Sets a trap for the next point in the scope, or for the next that the baseline did not show.
+    /// Sets a trap for the next point in the scope, or for the next that the warm-up did not show.
     pub(crate) fn trap_next(&self, scope: &TrapScope, is_rare: bool) -> Trap<'_, H> {
         let usual = lock_mutex(&self.state).usual.clone().filter(|_| is_rare);
         let wanted = Wanted::Except(usual.unwrap_or_default());

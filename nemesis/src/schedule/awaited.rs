@@ -189,7 +189,7 @@ impl AwaitedEvents {
         context: &FaultContext,
         waiters: &EventWaiters,
     ) -> Option<(NodeId, String)> {
-        context.end_baseline();
+        context.end_warm_up();
         let (table, mut last) = (context.tasks.file_points(), None::<SystemEvent>);
         for event in &self.0 {
             let (source, pattern) = event.patterns().next()?;

@@ -477,7 +477,7 @@ impl NemesisRunner {
         pending: Option<PendingStrike<'_>>,
     ) -> (Option<Injection>, InjectionOutcome) {
         pending.iter().for_each(PendingStrike::begin_strike);
-        self.context.end_baseline();
+        self.context.end_warm_up();
         let injection = strike.as_ref().ok().map(|strike| &strike.injection);
         self.report_event(event_before_inject(fault, id, injection))
             .await;

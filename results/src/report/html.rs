@@ -75,7 +75,7 @@ pub fn render_with_requests(
         report,
         class: report.verdict.class.name(),
         sign: text::sign(report.verdict.class),
-        headline: capitalize(&clip(&gap::strip_gaps(&report.verdict.claim, &gaps), 2_000)),
+        headline: capitalize(&clip(&report.verdict.claim, 2_000)),
         gaps: render_gaps(&gaps)?,
         claim: claim::describe_run(report.verdict),
         run: run_summary_fields(report),

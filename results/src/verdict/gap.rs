@@ -12,6 +12,9 @@ use super::{ResultClass, RunVerdict, Validity, Verdict};
 pub(crate) const FIGURE: &str = "gaps";
 /// The key in a verdict's `figures` that repeats its gaps as one text.
 pub(crate) const CAVEAT: &str = "caveat";
+/// The subject of the gap of a run whose system did not work even before its first fault.
+#[doc(hidden)]
+pub const BROKEN_SETUP: &str = "set-up";
 /// Reason codes that also explain why other checkers had too little evidence.
 const ROOT_CAUSES: [&str; 3] = ["machine-stood-still", "disk-full", LOST_EVIDENCE];
 
@@ -55,6 +58,21 @@ pub enum GapKind {
     Other,
 }
 
+impl GapKind {
+    /// Orders gaps by their importance: what the system did, what was not checked, what was not tried.
+    const fn rank(self) -> u8 {
+        match self {
+            Self::NoVerdict | Self::NodeFailure => 0,
+            Self::Errors | Self::NotSent => 1,
+            Self::Undecided | Self::VacuousRule | Self::Unchecked | Self::Other => 2,
+            Self::UnavailableFault | Self::UnmeasuredGate => 3,
+            Self::InsufficientEvidence | Self::UnprovenObligation | Self::ShortHold => 4,
+            Self::UnusedFault => 5,
+            Self::UncoveredPoints => 6,
+        }
+    }
+}
+
 impl fmt::Display for GapKind {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.serialize(formatter)
@@ -81,6 +99,16 @@ pub struct Gap {
     /// If the gap is the unknown result of a checker, the code of its reason.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub code: Option<String>,
+    /// Whether the remedy only changes the load or the timing of faults, which a search chooses itself.
+    #[serde(
+        default,
+        rename = "scenario",
+        skip_serializing_if = "std::ops::Not::not"
+    )]
+    pub has_scenario_remedy: bool,
+    /// For a gap of several runs, the directory of one that shows it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub run: Option<String>,
 }
 
 impl Gap {
@@ -93,6 +121,8 @@ impl Gap {
             is_required: false,
             subject: None,
             code: None,
+            has_scenario_remedy: false,
+            run: None,
         }
     }
 
@@ -108,6 +138,13 @@ impl Gap {
     pub fn with_remedy(mut self, text: impl Into<String>) -> Self {
         self.remedy = Some(text.into());
         self
+    }
+
+    /// Adds a remedy that changes the load or the timing of faults. A search does not show it.
+    #[must_use]
+    pub fn with_scenario_remedy(mut self, text: impl Into<String>) -> Self {
+        self.has_scenario_remedy = true;
+        self.with_remedy(text)
     }
 
     /// Marks the gap as [required](Self::required) if the condition holds.
@@ -147,7 +184,7 @@ impl Gap {
     fn precedence(&self) -> [bool; 5] {
         [
             self.kind != GapKind::NoVerdict,
-            !ROOT_CAUSES.contains(&self.reason()),
+            !ROOT_CAUSES.contains(&self.reason()) && self.subject.as_deref() != Some(BROKEN_SETUP),
             self.code.is_none(),
             self.kind == GapKind::Undecided,
             self.subject.as_deref() != Some("stats") || self.reason() == "not-judged",
@@ -168,6 +205,15 @@ pub fn classify(
     let classes = found.into_iter().chain(gap.map(Gap::class));
     let class = ResultClass::combine(classes).unwrap_or(ResultClass::Pass);
     (class, gap.filter(|gap| gap.class() == class))
+}
+
+/// Sorts gaps by their importance. If any is required, the first is the one that decides the result.
+#[doc(hidden)]
+pub fn sort_gaps(gaps: &mut [Gap]) {
+    gaps.sort_by_key(|gap| match gap.is_required {
+        true => (false, gap.precedence(), 0),
+        false => (true, Default::default(), gap.kind.rank()),
+    });
 }
 
 impl fmt::Display for Gap {
@@ -236,19 +282,12 @@ impl Verdict {
 }
 
 impl RunVerdict {
-    /// The gaps of all checkers, the required ones first.
+    /// The gaps of all checkers, the most important first.
     pub fn gaps(&self) -> Vec<Gap> {
         let mut gaps = Vec::from_iter(self.verdicts.iter().flat_map(Verdict::all_gaps));
-        gaps.sort_by_key(|gap| !gap.is_required);
+        sort_gaps(&mut gaps);
         gaps
     }
-}
-
-/// A claim without the gaps that were appended to it, for a page that lists them below.
-#[doc(hidden)]
-pub fn strip_gaps(claim: &str, gaps: &[Gap]) -> String {
-    let strip = |claim: String, gap| claim.replacen(&format!("; {gap}"), "", 1);
-    gaps.iter().fold(claim.to_owned(), strip)
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::gap::{Gap, GapKind};
+use super::gap::{Gap, GapKind, sort_gaps};
 use super::{ResultClass, RunVerdict};
 use crate::run::RunInfo;
 use crate::text::join;
@@ -16,7 +16,7 @@ use crate::text::join;
 const TEXTS_MAX: usize = 4;
 /// One in this many runs may lack a verdict, since a long search meets rare failures of the machine.
 const RUNS_PER_MISSING_VERDICT: u64 = 20;
-/// The subject of the gaps that list unused faults, in the form `label: kill, pause`.
+/// The subject of the gaps that list the planned faults which a run did not test.
 pub const FAULT_LIST: &str = "faults";
 
 /// The gaps of several runs of one plan.
@@ -57,8 +57,25 @@ impl GapTally {
         self.faults.get(fault).is_some_and(|runs| *runs > 0)
     }
 
-    /// Adds a run.
-    pub fn add_run(&mut self, run: &RunVerdict) {
+    /// Whether the run in this directory is the example of a gap.
+    pub fn has_example(&self, directory: &str) -> bool {
+        let mut examples = self.entries.iter().filter_map(|it| it.gap.run.as_deref());
+        examples.any(|example| example == directory)
+    }
+
+    /// Adds a run. If it has a directory, it becomes the example of each of its gaps that has none.
+    pub fn add_run(&mut self, info: &RunInfo, run: &RunVerdict) {
+        self.add_verdict(info, run);
+        let own = self
+            .entries
+            .iter_mut()
+            .filter(|it| it.last_run == self.runs);
+        for entry in own.filter(|_| !info.directory.is_empty()) {
+            entry.gap.run.get_or_insert_with(|| info.directory.clone());
+        }
+    }
+
+    fn add_verdict(&mut self, info: &RunInfo, run: &RunVerdict) {
         let gaps = run.gaps();
         if matches!(
             run.class,
@@ -90,9 +107,9 @@ impl GapTally {
                 .into_iter()
                 .filter(|gap| !(has_anomaly && gap.is_required))
             {
-                match (gap.kind, gap.subject.as_deref(), gap.text.split_once(": ")) {
-                    (GapKind::UnusedFault, Some(FAULT_LIST), Some((_, faults))) => {
-                        self.expect_faults(faults.split(", "))
+                match (gap.kind, gap.subject.as_deref()) {
+                    (GapKind::UnusedFault, Some(FAULT_LIST)) => {
+                        self.expect_faults(info.faults.iter().map(String::as_str))
                     }
                     _ => self.add_gap(&verdict.checker, gap, is_pass),
                 }
@@ -204,10 +221,8 @@ impl GapTally {
             .filter(|fault| !all().any(|tally| tally.has_tested(fault)));
         let untested = join(untested, ", ");
         if !untested.is_empty() {
-            gaps.push(Gap::new(
-                GapKind::UnusedFault,
-                format!("{plan}, not tested: {untested}"),
-            ));
+            let text = format!("{plan}, faults that were not tested: {untested}");
+            gaps.push(Gap::new(GapKind::UnusedFault, text).with_subject(FAULT_LIST));
         }
         gaps
     }
@@ -225,7 +240,7 @@ pub fn tally_runs<'a>(runs: impl IntoIterator<Item = (&'a RunInfo, &'a RunVerdic
             tallies
                 .entry((&info.suite, &info.plan))
                 .or_default()
-                .add_run(verdict);
+                .add_run(info, verdict);
         }
     }
     gaps.extend(
@@ -233,6 +248,7 @@ pub fn tally_runs<'a>(runs: impl IntoIterator<Item = (&'a RunInfo, &'a RunVerdic
             .iter()
             .flat_map(|((_, plan), tally)| tally.open_gaps(plan, &[])),
     );
+    sort_gaps(&mut gaps);
     gaps
 }
 
@@ -251,7 +267,12 @@ mod tests {
                 .push(Verdict::valid("c", "").with_gaps(gap.cloned()));
             run.class = classify([], &run.gaps()).0;
             run.evidence.faults_bitten.insert((*fault).into(), 1);
-            tally.add_run(&run);
+            let info = RunInfo {
+                faults: vec!["kill".into()],
+                directory: format!("run {}", tally.runs),
+                ..RunInfo::default()
+            };
+            tally.add_run(&info, &run);
         }
         tally
     }
@@ -282,6 +303,19 @@ mod tests {
                 assert_eq!(gaps.len(), open, "{gap:?} {other:?}");
             }
         }
+    }
+
+    #[test]
+    fn a_gap_names_the_first_run_that_had_it() {
+        let errors = Gap::new(GapKind::Errors, "3 errors");
+        let tally = tally(&[
+            ("kill", None),
+            ("kill", Some(&errors)),
+            ("kill", Some(&errors)),
+        ]);
+        assert_eq!(tally.open_gaps("a", &[])[0].run.as_deref(), Some("run 1"));
+        let examples = ["run 0", "run 1", "run 2"].map(|run| tally.has_example(run));
+        assert_eq!(examples, [false, true, false]);
     }
 
     #[test]

@@ -436,7 +436,7 @@ pub enum ResultClass {
     Inconclusive,
     /// No anomaly was found, but there is too little evidence for a pass.
     Insufficient,
-    /// No anomaly was found, but a metric misses a gate of the suite or a saved baseline.
+    /// No anomaly was found, but a metric misses a gate of the suite or is worse than the saved metrics.
     Regression,
     /// The harness failed, so the run says nothing about the system.
     HarnessError,

@@ -44,6 +44,23 @@ pub enum SymptomDetail {
         /// Its name.
         node: NodeId,
     },
+    /// A node has violated an assertion.
+    Assertion {
+        /// Its name.
+        node: NodeId,
+    },
+}
+
+impl SymptomDetail {
+    /// The node at which the anomaly occurred, if it has one.
+    pub const fn node(&self) -> Option<&NodeId> {
+        match self {
+            Self::Exit { node } | Self::LoggedCrash { node } | Self::Assertion { node } => {
+                Some(node)
+            }
+            Self::Rejection { .. } | Self::Mismatch { .. } => None,
+        }
+    }
 }
 
 impl Verdict {

@@ -205,9 +205,9 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
     },
     AnomalyEntry {
         name: "rule-violated",
-        what: "The history breaks one of your own rules. In the example, the rule is that every \
-               order is charged once.",
-        cause: "See the reason that the rule gives, and the operations that it names.",
+        what: "The history breaks one of your own rules.",
+        cause: "See the reason that the rule gives, and the operations that it names. In the \
+                example, the rule is that every order is charged once.",
         example: AnomalyExample {
             checker: "custom-rules",
             history: include_str!("charged-twice.jsonl"),
@@ -223,7 +223,7 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
     },
     AnomalyEntry {
         name: "unexpected-exit",
-        what: "A node exited unexpectedly: no injected fault had killed it.",
+        what: "A node exited unexpectedly. It serves nobody until somebody restarts it.",
         cause: "A crash; a node that exits on an error from which it should recover.",
         example: example!("crash-log", "unexpected-exit-with-status"),
     },

@@ -49,7 +49,14 @@ pub(super) fn add_figures(mut verdict: Verdict, history: &History) -> Verdict {
     let verdict = match describe_coverage(&spans, &faults) {
         Some(text) if is_full => verdict.figure(FULL_COVERAGE, text),
         Some(text) => {
-            verdict.with_gap(Gap::new(GapKind::UncoveredPoints, text).with_subject("points"))
+            let mut gap = Gap::new(GapKind::UncoveredPoints, text).with_subject("points");
+            let mut coverages = last_coverages(&spans).into_values();
+            if coverages.any(|coverage| coverage["tried"].as_u64() < coverage["known"].as_u64()) {
+                gap = gap.with_scenario_remedy(
+                    "to try the other points, raise `time` or select them in the fault's options",
+                );
+            }
+            verdict.with_gap(gap)
         }
         None => verdict,
     };
@@ -71,12 +78,6 @@ fn last_coverages(spans: &[FaultSpan]) -> BTreeMap<(&String, Option<&str>), &ser
 /// Describes the last recorded coverage of each aimed fault; `None` if there is none.
 fn describe_coverage(spans: &[FaultSpan], faults: &FaultCoverage) -> Option<String> {
     let last = last_coverages(spans);
-    let advice = last
-        .values()
-        .any(|coverage| coverage["tried"].as_u64() < coverage["known"].as_u64())
-        .then(|| {
-            "to try the other points, raise `time` or select them in the fault's options".to_owned()
-        });
     let describe = |((fault, at), recorded): ((&String, Option<&str>), _)| {
         let coverage = Coverage::deserialize(recorded).ok()?;
         let label = coverage_label(fault, at);
@@ -112,11 +113,7 @@ fn describe_coverage(spans: &[FaultSpan], faults: &FaultCoverage) -> Option<Stri
             )
         ))
     };
-    let texts: Vec<String> = last
-        .into_iter()
-        .filter_map(describe)
-        .chain(advice)
-        .collect();
+    let texts: Vec<String> = last.into_iter().filter_map(describe).collect();
     (!texts.is_empty()).then(|| texts.join("; "))
 }
 
@@ -192,7 +189,7 @@ mod tests {
         assert_eq!(
             describe(&spans).unwrap(),
             "lose-reply: 2 of 3 points tried, but not `GET /`, and none where HTTP/2 is not supported \
-             (a → b); to try the other points, raise `time` or select them in the fault's options"
+             (a → b)"
         );
         let mut coverage = Coverage {
             known: 2,

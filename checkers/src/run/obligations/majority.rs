@@ -270,7 +270,7 @@ impl Majority {
         } else if !self.is_met {
             let text = "`liveness.majority` was not judged: no fault left a connected majority for long enough";
             Gap::new(GapKind::InsufficientEvidence, text)
-                .with_remedy("kill, pause or isolate a minority of three or more replicas")
+                .with_scenario_remedy("kill, pause or isolate a minority of three or more replicas")
                 .required()
         } else {
             let text = format!(

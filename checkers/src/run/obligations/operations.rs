@@ -318,7 +318,7 @@ impl OperationProgress {
                     .filter_map(|(part, streak)| self.find_outage_of_part(part, streak, period)),
             );
         }
-        if period.is_baseline {
+        if period.is_warm_up {
             self.is_served_by_each_node = self.have_nodes_served_together();
             let is_reliable = self.is_served_by_each_node
                 || (self.nodes.len() == 1 && self.overall.is_reliable());

@@ -139,7 +139,7 @@ pub(super) struct QuietPeriod {
     /// `None` if the period lasts until the end of the record.
     pub(super) end: Option<Nanos>,
     /// Whether no fault has come between the start of the workload and this period.
-    pub(super) is_baseline: bool,
+    pub(super) is_warm_up: bool,
     pub(super) first_invocation: Option<Nanos>,
     /// When the last fault before this period was healed.
     pub(super) last_heal: Option<Nanos>,

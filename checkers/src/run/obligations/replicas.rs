@@ -26,7 +26,7 @@ pub(super) struct Replicas {
     /// The start of the first round after the load.
     pub(super) final_since: Option<Nanos>,
     /// The lowest position of each replica since the wait began. Others need not reach one that it lost.
-    baselines: BTreeMap<NodeId, u64>,
+    floors: BTreeMap<NodeId, u64>,
     pub(super) catch_up: ReplicaCatchUp,
     /// The position of each member that is behind, and since when it has been behind there.
     lags: BTreeMap<NodeId, (u64, Nanos)>,
@@ -74,7 +74,7 @@ impl Obligations for Replicas {
         self.has_rounds = true;
         if round.is_final && self.final_since.is_none() {
             (self.final_since, self.catch_up) = (Some(round.from), ReplicaCatchUp::Unsampled);
-            self.baselines.clear();
+            self.floors.clear();
         }
         let Some(period) = period.filter(|period| period.start <= round.from) else {
             self.catch_up = ReplicaCatchUp::Unsampled;
@@ -89,9 +89,9 @@ impl Obligations for Replicas {
                     silent = Some(ReplicaCatchUp::Silent(node.clone()));
                     continue;
                 };
-                let baseline = self.baselines.entry(node.clone()).or_insert(applied);
-                *baseline = applied.min(*baseline);
-                goal = goal.max(*baseline);
+                let floor = self.floors.entry(node.clone()).or_insert(applied);
+                *floor = applied.min(*floor);
+                goal = goal.max(*floor);
                 positions.push((applied, node));
             }
             let Some((highest, ahead)) = positions.iter().copied().max() else {
@@ -129,7 +129,7 @@ impl Obligations for Replicas {
 
     fn end_period(&mut self, _: &QuietPeriod) -> Vec<Outage> {
         self.lags.clear();
-        self.baselines.clear();
+        self.floors.clear();
         // What happens after the last round does not undo its result.
         if self.final_since.is_none() {
             self.catch_up = ReplicaCatchUp::Unsampled;

@@ -211,7 +211,7 @@ impl ProgressTracker {
             return;
         };
         period.end = end;
-        period.is_baseline =
+        period.is_warm_up =
             !period.follows_fault() || period.first_invocation == self.first_invocation;
         self.outages.extend(
             self.owed

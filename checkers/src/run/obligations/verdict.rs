@@ -137,7 +137,7 @@ pub(super) fn find_interrupted_outage(tracker: &ProgressTracker) -> Option<Gap> 
     );
     Some(
         gap.with_subject("interrupted outage")
-            .with_remedy("leave `recovery` between scheduled faults"),
+            .with_scenario_remedy("leave `recovery` between scheduled faults"),
     )
 }
 

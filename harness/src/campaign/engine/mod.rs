@@ -85,6 +85,8 @@ pub(crate) struct TrialProgress {
 pub(crate) enum TrialEvent {
     /// A policy has begun or finished a step.
     Step(String),
+    /// One of many intermediate results.
+    Detail(String),
     Progress(TrialProgress),
     /// The last trial of a policy has ended.
     Idle,
@@ -145,6 +147,10 @@ impl TrialEngine<'_> {
 
     pub(crate) fn report_step(&self, text: impl Into<String>) {
         (self.on_event)(TrialEvent::Step(text.into()));
+    }
+
+    pub(crate) fn report_detail(&self, text: impl Into<String>) {
+        (self.on_event)(TrialEvent::Detail(text.into()));
     }
 
     /// Returns when no trial runs, and none will start.

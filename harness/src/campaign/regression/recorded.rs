@@ -24,7 +24,6 @@ pub(crate) fn choose_problem(case: &ReplayCase, store: Option<&FailureStore>) ->
             verdict,
             directory,
         },
-        &case.executed,
         |_, _| true,
     );
     let saved = store

@@ -102,7 +102,7 @@ impl FailureSaver<'_> {
                 .then(|| self.concentrate(&scenario))
                 .flatten();
             let (count, time) = (counted(trials, "trial"), latest.plan.time);
-            engine.report_step(format!(
+            engine.report_detail(format!(
                 "measuring the failure rate: {failures} of {count} of {time}"
             ));
             // A stop has cut off the slower trials, which may be those that pass.
@@ -164,7 +164,7 @@ impl FailureSaver<'_> {
         {
             let repeat = |it| amplify::repeat(it, times.min(repetitions_max(it, engine)).max(1));
             let mut repeated = Vec::from_iter(scenarios.iter().map(repeat));
-            engine.report_step(format!(
+            engine.report_detail(format!(
                 "trying to repeat the failure in trials of {}",
                 repeated[0].time
             ));

@@ -170,7 +170,7 @@ impl FailureStore {
     pub(super) fn save(&self, path: &Path, failure: &SavedFailure) -> anyhow::Result<()> {
         let advice = || {
             format!(
-                "cannot write to {}; choose a directory with --seed-corpus",
+                "cannot write to {}; choose a directory with --failures",
                 self.folder.display()
             )
         };

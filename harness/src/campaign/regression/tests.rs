@@ -44,7 +44,7 @@ async fn save(per_second: f64, limit: u64, seed: u64) -> (SavedFailure, u64, Pla
         "{ name: a, target: { type: raft-kv }, workload: { type: register }, nodes: 3, time: 5s }";
     let (plan, origin): (Plan, _) = (serde_yaml::from_str(text).unwrap(), PlanOrigin::default());
     let run = trial_in(folder.path(), Violation, 1);
-    let problem = &Problem::of_run(&run, &[], |_, _| true)[0];
+    let problem = &Problem::of_run(&run, |_, _| true)[0];
     let case = ReplayCase {
         dir: RunDir::at(&run.directory),
         plan: plan.clone(),

@@ -21,7 +21,7 @@ use super::promise::describe_unchecked;
 use crate::campaign::engine::{
     Flow, Jobs, RunOutput, TrialEngine, TrialPolicy, TrialRequest, TrialResult,
 };
-use crate::campaign::fix_verdict::{FixStatus, FixVerdict};
+use crate::campaign::fix_verdict::{FixProof, FixStatus, FixVerdict};
 use crate::campaign::replay::count_missed_steps;
 use crate::campaign::symptom::Symptom;
 use crate::program::paths::relative_to_cwd;
@@ -148,9 +148,20 @@ impl TrialPolicy for Verification<'_> {
             if effective < self.trials - self.trials_before_sweep {
                 let _ = write!(text, ": {}", self.doubt);
             }
-            self.engine.report_step(text);
+            self.engine.report_detail(text);
         }
         Flow::Continue
+    }
+
+    fn expected_trials(&self) -> Option<u64> {
+        let missing = self
+            .failure
+            .measured
+            .trials_wanted()
+            .saturating_sub(self.effective as u64);
+        self.sweep
+            .is_none()
+            .then_some(self.started.max(self.trials + missing))
     }
 }
 
@@ -363,42 +374,47 @@ impl Verification<'_> {
         }
     }
 
-    /// A sentence for each way in which the trials differed from those that measured the rate.
-    fn describe_deviations(&self) -> String {
+    /// Each way in which the trials differed from those that measured the rate.
+    fn list_deviations(&self) -> Vec<String> {
         let (jobs, measured_jobs) = (self.engine.jobs.count(), self.failure.measured.jobs);
-        let mut text = String::new();
+        let mut deviations = Vec::new();
         if self.failure.measured.involved.is_none() {
-            text += "The file does not record the operations of its anomaly, so only those that its symptoms name were required. ";
+            deviations.push("the file does not record the operations of its anomaly, so only those that its symptoms name were required".into());
         }
         if !self.lead_time.is_zero() {
-            let _ = write!(
-                text,
-                "Trials were slower than with the bug, so they began with up to {} of extra load. ",
+            deviations.push(format!(
+                "trials were slower than with the bug, so they began with up to {} of extra load",
                 HumanDuration(self.lead_time)
-            );
+            ));
         }
         if jobs < measured_jobs {
-            let _ = write!(
-                text,
-                "The rate was measured with {measured_jobs} trials at once; with {jobs}, a race may be rarer. "
-            );
+            deviations.push(format!(
+                "the rate was measured with {measured_jobs} trials at once; with {jobs}, a race may be rarer"
+            ));
         }
-        text
+        deviations
     }
 
-    fn describe_fix(&self) -> String {
+    fn prove_fix(&self) -> FixProof {
         let measured = &self.failure.measured;
         let points = self.sweep.as_ref().map(|it| format!(", {}", it.describe()));
-        format!(
-            "no failure in {} ({} effective){}. The bug struck in {} of {}; at a rate of {} or more, the chance of a miss is below 1 %. {}Only this scenario was tried; search again for others",
-            counted(self.trials, "trial"),
-            self.effective as u64,
-            points.unwrap_or_default(),
-            measured.failures,
-            measured.trials,
-            small_percent(measured.rate().low),
-            self.describe_deviations(),
-        )
+        let mut limits = self.list_deviations();
+        limits.push("only the scenario of this failure was tried".into());
+        FixProof {
+            trials: format!(
+                "no failure in {} ({} effective){}",
+                counted(self.trials, "trial"),
+                self.effective as u64,
+                points.unwrap_or_default()
+            ),
+            confidence: format!(
+                "the bug struck in {} of {}; at a rate of {} or more, the chance of a miss is below 1 %",
+                measured.failures,
+                counted(measured.trials, "trial"),
+                small_percent(measured.rate().low)
+            ),
+            limits,
+        }
     }
 
     fn conclude(mut self) -> (FixVerdict, Option<RunOutput>) {
@@ -424,7 +440,7 @@ impl Verification<'_> {
             // The user may have stopped the trials before a sweep, or before one of them failed.
             _ if self.is_sufficient() && !self.engine.is_stopped() => {
                 self.witness.take().iter().for_each(|(_, run)| run.remove());
-                (FixStatus::Fixed, self.describe_fix())
+                (FixStatus::Fixed, self.prove_fix().describe())
             }
             _ => {
                 let (effective, needed) =
@@ -438,6 +454,7 @@ impl Verification<'_> {
                 )
             }
         };
+        let proof = (status == FixStatus::Fixed).then(|| self.prove_fix());
         let run = self.witness.map(|(_, run)| run);
         let directory = run
             .as_ref()
@@ -454,6 +471,7 @@ impl Verification<'_> {
                 explanation,
                 run: directory,
                 tickets,
+                proof,
             },
             failed,
         )

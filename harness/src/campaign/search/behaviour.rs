@@ -8,7 +8,6 @@ use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 
 use tribunal_results::history::fault::{LeaderEvent, NodeEvent};
-use tribunal_results::report::text::visible;
 use tribunal_results::run::RunDir;
 use tribunal_results::{Call, History, Nanos, NodeId, NodeState, Outcome};
 
@@ -26,9 +25,9 @@ const REPEATS_MIN: u64 = 50;
 /// and this many times as often as in any earlier run,
 const REPEAT_FACTOR: f64 = 5.0;
 /// of which there are at least this many.
-const BASELINE_RUNS_MIN: u64 = 5;
+const EARLIER_RUNS_MIN: u64 = 5;
 /// Maximum number of log patterns whose counts are remembered for a plan.
-const BASELINE_PATTERNS_MAX: usize = 10_000;
+const PATTERNS_MAX: usize = 10_000;
 /// Maximum number of passing runs that are kept for their logs.
 const KEPT_RUNS_MAX: usize = 10;
 
@@ -174,14 +173,14 @@ fn log_pattern(line: &str) -> Option<String> {
 
 /// The maxima of the earlier runs of one plan.
 #[derive(Clone, Debug, Default)]
-struct LogBaseline {
+struct LogNorm {
     runs: u64,
     /// Duration, operations and faults: a pattern may repeat in proportion to any of them.
     sizes: [u64; 3],
     counts: LogCounts,
 }
 
-impl LogBaseline {
+impl LogNorm {
     /// Records a run, and returns a behaviour for each pattern that it repeats unusually.
     fn add_run(&mut self, counts: LogCounts, sizes: [u64; 3]) -> Vec<String> {
         let mut growth = 1.0_f64;
@@ -193,12 +192,12 @@ impl LogBaseline {
         for (pattern, count) in counts {
             let highest = match self.counts.get(&pattern) {
                 Some(highest) => *highest,
-                None if self.counts.len() < BASELINE_PATTERNS_MAX => 1,
+                None if self.counts.len() < PATTERNS_MAX => 1,
                 None => continue,
             };
             let is_unusual =
                 count >= REPEATS_MIN && count as f64 >= REPEAT_FACTOR * growth * highest as f64;
-            if is_unusual && self.runs >= BASELINE_RUNS_MIN {
+            if is_unusual && self.runs >= EARLIER_RUNS_MIN {
                 // Rounded down, so that the searches of a corpus use the same words.
                 behaviours.push(format!(
                     "{pattern} at least {} times",
@@ -217,10 +216,10 @@ impl LogBaseline {
 #[derive(Clone, Debug, Default)]
 pub(super) struct LogRepeats {
     /// By the name of the plan.
-    baselines: BTreeMap<String, LogBaseline>,
+    norms: BTreeMap<String, LogNorm>,
     /// The directory of the latest run and one of its behaviours, if it repeats a line unusually.
     latest: Option<(PathBuf, String)>,
-    kept: VecDeque<PathBuf>,
+    kept: VecDeque<(PathBuf, String)>,
 }
 
 impl LogRepeats {
@@ -237,8 +236,8 @@ impl LogRepeats {
             history.calls().len() as u64,
             history.fault_spans().len() as u64,
         ];
-        let baseline = self.baselines.entry(plan.to_owned()).or_default();
-        let behaviours = baseline.add_run(counts, sizes);
+        let norm = self.norms.entry(plan.to_owned()).or_default();
+        let behaviours = norm.add_run(counts, sizes);
         self.latest = behaviours
             .first()
             .map(|first| (dir.path().to_owned(), first.clone()));
@@ -254,20 +253,11 @@ impl LogRepeats {
         else {
             return std::fs::remove_dir_all(directory);
         };
-        note!(
-            "keeping {}: {}, far more often than in earlier runs",
-            path.display(),
-            visible(&behaviour)
-        );
-        self.kept.push_back(path);
+        self.kept.push_back((path, behaviour));
         // The oldest run was compared with the fewest others.
         if self.kept.len() > KEPT_RUNS_MAX
-            && let Some(oldest) = self.kept.pop_front()
+            && let Some((oldest, _)) = self.kept.pop_front()
         {
-            note!(
-                "removing {}: at most {KEPT_RUNS_MAX} such runs are kept",
-                oldest.display()
-            );
             std::fs::remove_dir_all(oldest)?;
         }
         Ok(())
@@ -306,6 +296,11 @@ impl BehaviourCoverage {
     pub(super) fn add_known(&mut self, behaviours: Vec<String>) {
         self.seen
             .extend(behaviours.into_iter().map(|it| (it, (0, true))));
+    }
+
+    /// The runs that passed, but repeat a line of their logs unusually often, each with that behaviour.
+    pub(crate) fn unusual_runs(&self) -> Vec<(PathBuf, String)> {
+        self.repeats.kept.iter().cloned().collect()
     }
 
     pub(crate) fn names(&self) -> BTreeSet<String> {
@@ -383,19 +378,19 @@ mod tests {
     #[test]
     fn a_repetition_is_unusual_unless_the_size_of_the_run_explains_it() {
         let counts = |count| LogCounts::from([("snapshot".to_owned(), count)]);
-        let mut baseline = LogBaseline::default();
-        assert!(baseline.clone().add_run(counts(108), [1; 3]).is_empty());
-        for _ in 0..BASELINE_RUNS_MIN {
-            baseline.add_run(counts(4), [10; 3]);
+        let mut norm = LogNorm::default();
+        assert!(norm.clone().add_run(counts(108), [1; 3]).is_empty());
+        for _ in 0..EARLIER_RUNS_MIN {
+            norm.add_run(counts(4), [10; 3]);
         }
         for (count, sizes) in [(40, [10; 3]), (108, [90, 10, 10]), (108, [10, 90, 10])] {
-            assert!(baseline.clone().add_run(counts(count), sizes).is_empty());
+            assert!(norm.clone().add_run(counts(count), sizes).is_empty());
         }
         assert_eq!(
-            baseline.add_run(counts(108), [20, 1, 10]),
+            norm.add_run(counts(108), [20, 1, 10]),
             ["snapshot at least 64 times"]
         );
-        assert!(baseline.add_run(counts(120), [10; 3]).is_empty());
+        assert!(norm.add_run(counts(120), [10; 3]).is_empty());
     }
 
     #[test]

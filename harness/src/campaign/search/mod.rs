@@ -123,6 +123,8 @@ struct TrialResponse {
     should_pause: bool,
     /// Whether its failure is known from enough runs, so that this one is deleted.
     is_redundant: bool,
+    /// Whether it has passed, but is kept to show a gap.
+    is_example: bool,
     avoided_faults: Vec<String>,
 }
 
@@ -168,6 +170,11 @@ impl<F: FnMut(&SearchTrial, &BehaviourCoverage) -> TrialResponse> TrialPolicy
             trial.run.iter().for_each(RunOutput::remove);
         } else if trial.is_found() {
             let _path = candidate.file.keep();
+        } else if trial.outcome == TrialOutcome::Nothing && !response.is_example {
+            trial
+                .run
+                .iter()
+                .for_each(|run| search.remove_passed_run(&run.directory));
         }
         match &trial.outcome {
             TrialOutcome::Broken(reason)
@@ -252,7 +259,7 @@ impl<'a> SearchState<'a> {
         })
     }
 
-    /// Updates the coverage with a finished run, and removes its directory if it passed.
+    /// Updates the coverage with a finished run.
     fn learn_from(&mut self, candidate: &SearchCandidate, result: TrialResult) -> SearchTrial {
         let (plan, plan_index) = (&candidate.plan, candidate.plan_index);
         let mut trial = SearchTrial::new(plan, candidate.description.clone(), result);
@@ -270,14 +277,15 @@ impl<'a> SearchState<'a> {
                 directory.display()
             ),
         }
-        if trial.outcome == TrialOutcome::Nothing {
-            // A directory that cannot be removed is no reason to stop.
-            let _kept = self.coverage.repeats.remove_unless_unusual(directory);
-            directory
-                .parent()
-                .into_iter()
-                .for_each(crate::run::directory::repair_latest_link);
-        }
         trial
+    }
+
+    fn remove_passed_run(&mut self, directory: &Path) {
+        // A directory that cannot be removed is no reason to stop.
+        let _kept = self.coverage.repeats.remove_unless_unusual(directory);
+        let suite = directory.parent();
+        suite
+            .into_iter()
+            .for_each(crate::run::directory::repair_latest_link);
     }
 }

@@ -231,6 +231,10 @@ impl HtmlPage<'_> {
         Some(utf8_percent_encode(&path.to_string_lossy(), ESCAPED_IN_LINKS).to_string())
     }
 
+    fn link_example(&self, gap: &Gap) -> Option<String> {
+        self.link(gap.run.as_ref()?.as_ref())
+    }
+
     fn about(&self, checker: &str) -> &'static str {
         tribunal_checkers::find(checker).map_or("", |checker| checker.about())
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use tribunal_results::ResultClass;
+use tribunal_results::run::RunDir;
 
 use super::{
     BehaviourCoverage, FOLDER, SearchCorpus, SearchOptions, SearchPolicy, SearchReport,
@@ -17,10 +18,11 @@ use crate::campaign::problem::{Problem, Trigger};
 use crate::campaign::regression::{
     FailureSaver, FailureStore, Measurement, time_for_shrinking, write_source,
 };
-use crate::campaign::replay::{ReplayCase, read_executed_steps};
+use crate::campaign::replay::ReplayCase;
 use crate::campaign::shard::ShardManifest;
 use crate::campaign::shrink::{self, ShrinkOptions, ShrinkOutcome};
 use crate::program::clock::RunClock;
+use crate::run::directory::link_latest;
 
 pub(crate) enum SearchEvent<'a> {
     /// With the time since the start.
@@ -57,6 +59,8 @@ pub(crate) struct SearchSession<'a> {
     pub(crate) reports: [PathBuf; 2],
     /// The failures that are saved, but not yet improved. A milder problem may still replace them.
     provisional: BTreeSet<PathBuf>,
+    /// The runs that passed, but are kept to show a gap.
+    examples: Vec<RunOutput>,
     clock: RunClock,
     on_event: &'a dyn Fn(SearchEvent<'_>),
 }
@@ -89,6 +93,7 @@ impl<'a> SearchSession<'a> {
             coverage: BehaviourCoverage::default(),
             reports: [own, out.join(format!("search-{name}"))],
             provisional: BTreeSet::new(),
+            examples: Vec::new(),
             clock: RunClock::start(),
             on_event,
         })
@@ -141,7 +146,25 @@ impl<'a> SearchSession<'a> {
         self.summary
             .finish((&search.coverage, &search.tally), &options);
         self.coverage = search.coverage;
+        self.clean_up_examples();
         search.error.map_or(Ok(()), Err)
+    }
+
+    /// Removes the examples of gaps that were closed. The others must not keep `latest` from a failure.
+    fn clean_up_examples(&mut self) {
+        self.summary.drop_closed_examples();
+        let closed = self
+            .examples
+            .iter()
+            .filter(|run| !self.summary.is_example(&run.directory));
+        closed.for_each(RunOutput::remove);
+        let failure = self
+            .summary
+            .problems
+            .0
+            .first()
+            .and_then(|problem| problem.runs.first());
+        failure.iter().for_each(|run| link_latest(&RunDir::at(run)));
     }
 
     fn record_trial(
@@ -157,15 +180,22 @@ impl<'a> SearchSession<'a> {
         ));
         let (is_first, mut response) = (!self.summary.has_violation(), TrialResponse::default());
         self.summary.count(trial, options);
+        if let Some(run) = trial
+            .run
+            .as_ref()
+            .filter(|run| self.summary.is_example(&run.directory))
+        {
+            response.is_example = true;
+            self.examples.push(run.clone());
+        }
         if let Some(run) = trial.run.as_ref().filter(|_| trial.is_found()) {
             write_source(&run.directory, self.suite);
-            let steps = read_executed_steps(&run.directory);
-            let mut failures = Problem::of_run(run, &steps, |symptom, anomaly| {
+            let mut failures = Problem::of_run(run, |symptom, anomaly| {
                 !is_known_anomaly(engine.known, (symptom, anomaly), &run.run)
             });
             if failures.is_empty() {
                 // The run has unlisted anomalies, which may be new.
-                failures = Problem::of_run(run, &steps, |_, _| true);
+                failures = Problem::of_run(run, |_, _| true);
             }
             if is_first && !options.keeps_going {
                 (self.on_event)(SearchEvent::DecisiveRun(run));
@@ -337,7 +367,10 @@ impl<'a> SearchSession<'a> {
         if shrunk.rate.hits > 0 {
             let steps = &shrunk.plan.nemesis.schedule;
             problem.is_shrunk = steps.len() < case.executed.len().max(2);
-            problem.triggers = Trigger::of_steps(steps);
+            // The steps of a run that was not reduced include those without effect.
+            if problem.is_shrunk {
+                problem.triggers = Trigger::of_steps(steps);
+            }
         }
         Some(shrunk)
     }

@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
 use tribunal_results::report::text::counted;
-use tribunal_results::verdict::gap::{Gap, GapKind, classify};
+use tribunal_results::run::RunInfo;
+use tribunal_results::verdict::gap::{Gap, GapKind, classify, sort_gaps};
 use tribunal_results::verdict::gap_tally::GapTally;
 use tribunal_results::{Evidence, ResultClass};
 use walkdir::WalkDir;
@@ -20,7 +21,7 @@ use crate::campaign::problem::{Problem, Problems};
 use crate::campaign::recorded::{DEPTH_MAX, RecordedRuns};
 use crate::campaign::shard::ShardManifest;
 use crate::judge::plan_gaps::{find_unavailable_faults, local_traffic_gap};
-use crate::program::paths::write_atomically;
+use crate::program::paths::{relative_to_cwd, write_atomically};
 use crate::record;
 use crate::suite::plan::Plan;
 
@@ -34,6 +35,9 @@ pub(crate) struct SearchSummary {
     pub(crate) tickets: BTreeSet<String>,
     /// The names of the directories of runs that neither passed nor failed.
     pub(crate) undecided: BTreeSet<String>,
+    /// The names of the directories of runs that passed, and are kept to show a gap.
+    #[serde(default)]
+    examples: BTreeSet<String>,
     /// For each plan that was run, whether any of its runs passed or showed a known issue.
     decided: BTreeMap<String, bool>,
     /// For each plan with `nemesis: auto`, the faults that it must have survived, and whether it has.
@@ -55,7 +59,7 @@ pub(crate) struct SearchSummary {
     #[serde(default)]
     pub(crate) saved_failures: Vec<FixVerdict>,
     #[serde(default)]
-    pub(super) tally: SearchTally,
+    pub(crate) tally: SearchTally,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -88,6 +92,24 @@ fn is_decisive(trial: &SearchTrial, options: &SearchOptions) -> bool {
     plans.all(|plan| has_full_evidence(plan, &run.verdict.evidence))
 }
 
+fn directory_name(run: &Path) -> String {
+    run.file_name()
+        .unwrap_or_default()
+        .to_string_lossy()
+        .into_owned()
+}
+
+/// Replaces advice on what the search has chosen itself.
+fn adapt_remedy(mut gap: Gap) -> Gap {
+    if std::mem::take(&mut gap.has_scenario_remedy) {
+        gap.remedy = match gap.kind {
+            GapKind::ShortHold => Some("shorten the lease".into()),
+            _ => gap.is_required.then(|| "raise `--for`".into()),
+        };
+    }
+    gap
+}
+
 fn auto_plans(options: &SearchOptions) -> impl Iterator<Item = &Plan> {
     let plans = options.plans.iter().zip(&options.origins);
     plans.filter_map(|(plan, origin)| origin.is_auto.then_some(plan))
@@ -103,6 +125,18 @@ impl SearchSummary {
         let saved = self.saved_failures.iter().flat_map(|it| &it.run);
         let mut runs = self.problems.0.iter().flat_map(|it| &it.runs).chain(saved);
         runs.any(|run| run.file_name() == directory.file_name())
+    }
+
+    /// Whether this run has passed, and is kept to show a gap.
+    pub(crate) fn is_example(&self, directory: &Path) -> bool {
+        self.examples.contains(&directory_name(directory))
+    }
+
+    /// Forgets the examples of gaps that later runs have closed.
+    pub(super) fn drop_closed_examples(&mut self) {
+        let open = self.gaps(&[]).into_iter().filter_map(|gap| gap.run);
+        let open = BTreeSet::from_iter(open.map(|run| directory_name(run.as_ref())));
+        self.examples.retain(|name| open.contains(name));
     }
 
     /// Adds the verdict on a saved failure, which once showed `problem`.
@@ -132,7 +166,17 @@ impl SearchSummary {
             }
             return;
         };
-        tally.add_run(&run.verdict);
+        // A run with a violation may be deleted, or else would count when shards are merged.
+        let kept = Some(relative_to_cwd(&run.directory))
+            .filter(|_| run.verdict.class != ResultClass::Violation && !trial.is_found());
+        let info = RunInfo {
+            directory: kept.map(|it| it.display().to_string()).unwrap_or_default(),
+            ..run.run.clone()
+        };
+        tally.add_run(&info, &run.verdict);
+        if is_nothing && tally.has_example(&info.directory) {
+            self.examples.insert(directory_name(&run.directory));
+        }
         self.tally.add_verdict(&run.verdict);
         for (phase, millis) in &run.run.phases {
             *self.phase_ms.entry(phase.clone()).or_default() += *millis as u64;
@@ -158,8 +202,7 @@ impl SearchSummary {
         } else if is_nothing {
             self.passed += 1;
         } else {
-            let name = run.directory.file_name().unwrap_or_default();
-            self.undecided.insert(name.to_string_lossy().into_owned());
+            self.undecided.insert(directory_name(&run.directory));
         }
     }
 
@@ -280,9 +323,10 @@ impl SearchSummary {
             }
             for gap in open.into_iter().chain(plan.of_plan.iter().cloned()) {
                 let is_forbidden = plan.forbidden.contains(&gap.kind);
-                gaps.push(gap.required_if(is_forbidden));
+                gaps.push(adapt_remedy(gap.required_if(is_forbidden)));
             }
         }
+        sort_gaps(&mut gaps);
         gaps
     }
 
@@ -339,6 +383,7 @@ impl SearchSummary {
                 .for_each(|it| total.problems.add(it.clone()));
             total.tickets.extend(part.tickets.iter().cloned());
             total.undecided.extend(part.undecided.iter().cloned());
+            total.examples.extend(part.examples.iter().cloned());
             total.behaviours.extend(part.behaviours.iter().cloned());
         }
         total
@@ -443,6 +488,21 @@ mod tests {
             summary.count_faults("a", listed.map(String::from).as_ref(), class, &evidence);
             assert_eq!(class_of(&summary), expected, "{summary:?}");
         }
+    }
+
+    #[test]
+    fn advice_is_only_about_what_the_user_has_chosen() {
+        let gap = Gap::new(GapKind::Unchecked, "");
+        let remedy = |gap: Gap| adapt_remedy(gap).remedy;
+        assert_eq!(
+            remedy(gap.clone().with_scenario_remedy("raise `hold`")),
+            None
+        );
+        assert_eq!(
+            remedy(gap.clone().with_scenario_remedy("raise `time`").required()).unwrap(),
+            "raise `--for`"
+        );
+        assert_eq!(remedy(gap.with_remedy("use TCP")).unwrap(), "use TCP");
     }
 
     #[test]

@@ -211,7 +211,7 @@ impl ShrinkState<'_> {
                 _ => words[usize::from(candidate.holds != Some(true))].to_owned(),
             };
             let line = format!("{took:>5}  {}: {hits} of {trials}  {end}", candidate.label);
-            self.engine.report_step(line.trim_end());
+            self.engine.report_detail(line.trim_end());
         };
         let before = total(candidates);
         let mut race = Race {

@@ -1,6 +1,7 @@
-//! `tribunal search`: varies the faults of a suite until a run fails. `print` has the output.
+//! `tribunal search`: varies the faults of a suite until a run fails. `print` shows its progress, and `result` its end.
 
 mod print;
+pub(super) mod result;
 
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
@@ -10,6 +11,7 @@ use tribunal_results::ResultClass;
 use tribunal_results::options::HumanDuration;
 
 use super::known::{self, KnownIssuesArgs};
+use super::output::OutputDetail;
 use super::regression::{self, Regression};
 use super::trials::EngineSettings;
 use super::{
@@ -22,7 +24,9 @@ use crate::campaign::shard::{Shard, ShardManifest};
 use crate::program::secrets::mask_secrets;
 use crate::suite::seed;
 
-pub(super) use self::print::print_problems;
+use self::print::SearchPrinter;
+pub(super) use self::result::describe_problems;
+use self::result::{SearchOutlook, SearchResult};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -40,7 +44,7 @@ Examples:
 `run --until-fail` repeats a suite with new seeds. `search` also varies the faults (their victims,
 durations and combinations), and what the suite leaves open of the load and the workload. It injects
 only faults that the suite lists, and takes down a majority of the nodes only if the suite says so,
-or has `nemesis: auto`. Runs that pass are deleted.
+or has `nemesis: auto`. Runs that pass are deleted, except one for each gap.
 
 The failures in my-suite.failures are tried first, and new ones are saved there. The reports of the
 latest search are search-my-suite.html, .json, .md and .xml in the output directory.
@@ -78,8 +82,11 @@ pub(super) struct SearchArgs {
     #[arg(long)]
     keep_going: bool,
     /// Directory of saved failures [default: NAME.failures beside the suite NAME.yaml]
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, visible_alias = "failures", value_name = "DIR")]
     seed_corpus: Option<PathBuf>,
+    /// Print each run and each step of shrinking, and every result in full
+    #[arg(long, short)]
+    verbose: bool,
     /// Also write the JUnit XML report to this file
     #[arg(long, value_name = "FILE")]
     junit: Option<PathBuf>,
@@ -142,7 +149,7 @@ async fn verify_and_search(
         say!("the search did not start; --keep-going searches although a saved failure fails");
         return Ok(());
     }
-    print::print_header(args, options, engine.jobs);
+    print::print_header(args, engine.jobs);
     session.run((options, corpus), engine).await
 }
 
@@ -154,7 +161,8 @@ pub(super) fn run_search(args: &SearchArgs) -> CliResult {
     run::ensure_writable(&args.out.out)?;
     let manifest = ShardManifest::begin(args.shard, &args.suite);
     let store = FailureStore::of(&args.suite, args.seed_corpus.as_deref());
-    let on_event = |event: SearchEvent<'_>| print::print_event(args, event);
+    let printer = SearchPrinter::new(args);
+    let on_event = |event: SearchEvent<'_>| printer.print_event(event);
     let mut session =
         SearchSession::new((&args.suite, &args.out.out), (manifest, store), &on_event)?;
     let unfinished = session.report(Some(Ending::unfinished()));
@@ -168,7 +176,10 @@ pub(super) fn run_search(args: &SearchArgs) -> CliResult {
     let regressions = args.shard.of(regressions.into_iter()).collect();
     let corpus = args.corpus.as_deref().map(SearchCorpus::open).transpose();
     let mut corpus = corpus.map_err(CliError::usage)?;
-    let settings = EngineSettings::new(&args.out.out, Jobs::adaptive(args.jobs, 1));
+    let settings = EngineSettings {
+        is_verbose: args.verbose,
+        ..EngineSettings::new(&args.out.out, Jobs::adaptive(args.jobs, 1))
+    };
     let (result, is_interrupted) = settings.run(async |engine| {
         let trials = (regressions, TrialEngine { known, ..engine });
         verify_and_search((args, &mut session), (&options, corpus.as_mut()), trials).await
@@ -193,13 +204,14 @@ pub(super) fn run_search(args: &SearchArgs) -> CliResult {
         Err(error) => note!("the search ended early: {error:#}"),
         Ok(()) => {}
     }
-    print::print_result(&report, &session.coverage);
-    output::print_field(
-        "report",
-        format!(
-            "{}.html",
-            output::relative_to_cwd(&session.reports[0]).display()
-        ),
-    );
+    let result = SearchResult {
+        report: &report,
+        outlook: SearchOutlook::new(&options, &session.coverage),
+        file: format!("{}.html", session.reports[0].display()).into(),
+        keeps_going: args.keep_going,
+        next_step: printer.next_step(),
+        detail: OutputDetail::from_verbose(args.verbose),
+    };
+    result.describe().print();
     exit_code_after_writing(report.class, written)
 }

@@ -1,6 +1,6 @@
 //! Learns the kinds of messages from their bytes.
 //!
-//! The traffic before the first fault is the *baseline*. A later message is *rare* if the baseline hardly
+//! The traffic before the first fault is the *warm-up*. A later message is *rare* if the warm-up hardly
 //! showed its name, or if it has a new value at a position that had only a few, as a type field does. Rare
 //! messages of one size are split further by the bytes that alternate between two values. That separates
 //! a granted vote from a refused one.
@@ -13,16 +13,16 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use tribunal_results::NodeId;
 
-/// The baseline lasts at least this long. Something is usual if it occurs in several of its slices, or in
+/// The warm-up lasts at least this long. Something is usual if it occurs in several of its slices, or in
 /// two distant ones, as a periodic probe does. The messages of the first election do neither.
-const BASELINE_MIN: Duration = Duration::from_secs(1);
+const WARM_UP_MIN: Duration = Duration::from_secs(1);
 const SLICE: Duration = Duration::from_millis(100);
 const USUAL_SLICES: u32 = 4;
 const DISTANT_SLICES: u32 = 20;
 /// A type field lies within this many bytes, and takes at most this many values.
 const HEADER_BYTES: usize = 16;
 const TYPE_VALUES_MAX: usize = 8;
-/// A new value that occurs this often, at a fifth of the baseline's rate, belongs to a counter or a node's name.
+/// A new value that occurs this often, at a fifth of the warm-up's rate, belongs to a counter or a node's name.
 const FREQUENT_COUNT: u32 = 32;
 /// Longer messages have a payload or are a batch, so that neither their size nor their bytes mean much.
 const SHORT_BYTES: usize = 256;
@@ -101,10 +101,10 @@ impl fmt::Display for MessageKind {
 /// How often a name or a value has occurred.
 #[derive(Clone, Copy, Debug, Default)]
 struct Frequency {
-    /// The number of the baseline's slices that had it, and the first and the last of them.
+    /// The number of the warm-up's slices that had it, and the first and the last of them.
     slices: u32,
     span: Option<(u32, u32)>,
-    /// Its latest occurrences after the baseline, and the time of the first of those.
+    /// Its latest occurrences after the warm-up, and the time of the first of those.
     later: u32,
     later_since: Duration,
     is_usual: bool,
@@ -118,7 +118,7 @@ impl Frequency {
         self.is_usual = self.slices >= USUAL_SLICES || slice - first >= DISTANT_SLICES;
     }
 
-    /// `interval` is the mean time between the baseline's messages of that name.
+    /// `interval` is the mean time between the warm-up's messages of that name.
     fn add_later(&mut self, age: Duration, interval: Duration) {
         if self.later == 0 {
             self.later_since = age;
@@ -135,20 +135,20 @@ impl Frequency {
 #[derive(Debug, Default)]
 struct NameStatistics {
     frequency: Frequency,
-    /// The number of its messages in the baseline, and the time of the last.
-    baseline: (u32, Duration),
+    /// The number of its messages in the warm-up, and the time of the last.
+    warm_up: (u32, Duration),
     /// The values at each position of the header. A position stops counting when it has too many.
     header: [BTreeMap<u8, Frequency>; HEADER_BYTES + 1],
 }
 
 impl NameStatistics {
-    /// `age` is the time since the run's first message. `slice` is `None` after the baseline.
+    /// `age` is the time since the run's first message. `slice` is `None` after the warm-up.
     fn add(&mut self, message: &Message<'_>, age: Duration, slice: Option<u32>) {
         if let Some(slice) = slice {
             self.frequency.add_slice(slice);
-            self.baseline = (self.baseline.0.saturating_add(1), age);
+            self.warm_up = (self.warm_up.0.saturating_add(1), age);
         }
-        let interval = self.baseline.1 / self.baseline.0.max(1);
+        let interval = self.warm_up.1 / self.warm_up.0.max(1);
         for (values, byte) in self.header.iter_mut().zip(message.significant_content()) {
             // Rare types come on top of the usual ones.
             if values.len() <= TYPE_VALUES_MAX * if slice.is_some() { 1 } else { 4 } {
@@ -165,8 +165,8 @@ impl NameStatistics {
     fn find_unusual_byte(&self, content: impl Iterator<Item = u8>) -> Option<Tag> {
         let mut bytes = self.header.iter().zip(content).enumerate();
         bytes.find_map(|(position, (values, byte))| {
-            let in_baseline = values.values().filter(|it| it.slices > 0).count();
-            let is_type = in_baseline <= TYPE_VALUES_MAX
+            let in_warm_up = values.values().filter(|it| it.slices > 0).count();
+            let is_type = in_warm_up <= TYPE_VALUES_MAX
                 && values.len() <= 4 * TYPE_VALUES_MAX
                 && values.values().any(|it| it.is_usual);
             (is_type && !values.get(&byte)?.is_usual).then_some((position, byte))
@@ -201,16 +201,16 @@ impl KindLearner {
         self.has_had_fault = true;
     }
 
-    /// The earliest end of the baseline; `None` before the first message.
-    pub(super) fn baseline_end(&self) -> Option<Instant> {
-        Some(self.first_message? + BASELINE_MIN)
+    /// The earliest end of the warm-up; `None` before the first message.
+    pub(super) fn warm_up_end(&self) -> Option<Instant> {
+        Some(self.first_message? + WARM_UP_MIN)
     }
 
     /// Records a message, and returns whether it is rare.
     pub(super) fn add(&mut self, message: &Message<'_>, now: Instant) -> bool {
         let age = now - *self.first_message.get_or_insert(now);
         let slice =
-            (!self.has_had_fault || age < BASELINE_MIN).then(|| age.div_duration_f32(SLICE) as u32);
+            (!self.has_had_fault || age < WARM_UP_MIN).then(|| age.div_duration_f32(SLICE) as u32);
         if !self.names.contains_key(message.name) && self.names.len() < NAMES_MAX {
             self.names.entry(message.name.to_owned()).or_default();
         }
@@ -317,7 +317,7 @@ mod tests {
     struct Stream(KindLearner, Instant);
 
     impl Stream {
-        fn after_baseline(mut usual: impl FnMut(u32) -> Vec<u8>) -> Self {
+        fn after_warm_up(mut usual: impl FnMut(u32) -> Vec<u8>) -> Self {
             let mut stream = Self(KindLearner::default(), Instant::now());
             (0..100).for_each(|number| assert!(!stream.send(&usual(number))));
             stream.0.record_fault();
@@ -355,7 +355,7 @@ mod tests {
             };
             // The first election has a type that does not recur.
             let mut stream =
-                Stream::after_baseline(|n| message(if n < 6 { 9 } else { n as u8 % 3 }));
+                Stream::after_warm_up(|n| message(if n < 6 { 9 } else { n as u8 % 3 }));
             for kind in [0, 9, 1, 2, 7, 0] {
                 assert_eq!(stream.send(&message(kind)), kind > 2, "{position} {kind}");
             }
@@ -379,7 +379,7 @@ mod tests {
 
     #[test]
     fn a_counter_is_rare_only_just_after_it_changes() {
-        let mut stream = Stream::after_baseline(|_| vec![0, 1]);
+        let mut stream = Stream::after_warm_up(|_| vec![0, 1]);
         let rare = (0..500).filter(|_| stream.send(&[0, 2])).count();
         assert_eq!(rare as u32, FREQUENT_COUNT - 1);
         assert_eq!(stream.0.list_rare_kinds(), []);
@@ -387,7 +387,7 @@ mod tests {
 
     #[test]
     fn flags_split_a_rare_kind_and_counters_and_names_do_not() {
-        let mut stream = Stream::after_baseline(|_| vec![0; 4]);
+        let mut stream = Stream::after_warm_up(|_| vec![0; 4]);
         let vote = |term: u8| [5, term / 6, term % 3, u8::from(term % 4 == 1)];
         (0..12).for_each(|term| assert!(stream.send(&vote(term))));
         let kinds = stream.0.list_rare_kinds();

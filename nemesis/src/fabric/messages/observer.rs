@@ -76,7 +76,7 @@ impl MessageObserver {
         self.is_active.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn end_baseline(&self) {
+    pub(crate) fn end_warm_up(&self) {
         lock_mutex(&self.state).learner.record_fault();
     }
 

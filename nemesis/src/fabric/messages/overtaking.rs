@@ -201,14 +201,14 @@ impl OvertakingRounds {
 
     async fn measure_pace(&mut self, limit: Duration) -> Result<Pace, String> {
         let observer = &self.overtaker.observer;
-        if observer.with_learner(KindLearner::baseline_end).is_none() {
+        if observer.with_learner(KindLearner::warm_up_end).is_none() {
             let _ = timeout(
                 FIRST_MESSAGE_WAIT,
                 observer.set_trap(ReportSent, |_, _| true).recv(),
             )
             .await;
         }
-        let end = observer.with_learner(KindLearner::baseline_end);
+        let end = observer.with_learner(KindLearner::warm_up_end);
         sleep_until(end.ok_or("the nodes sent each other no messages over TCP")?).await;
         let measured = self.provoke(Duration::ZERO, limit).await;
         Ok(Pace {

@@ -113,7 +113,7 @@ impl Fault for Overtake {
                 let detail: OvertakeDetail = injection.decode_detail()?;
                 let overtaker = &context.fabric.requests.overtaker;
                 self.observe(context);
-                overtaker.observer.end_baseline();
+                overtaker.observer.end_warm_up();
                 let rng = stream(detail.seed.into(), &[]);
                 overtaker
                     .start((&injection.links, detail.pair), context.recovery, rng)

@@ -5,7 +5,7 @@
 //! kill, at the nth vote         ├┤              ├┤           ├┤
 //! ```
 //!
-//! The coarse fault provokes what the baseline does not show: an election while it lasts, and a catch-up
+//! The coarse fault provokes what the warm-up does not show: an election while it lasts, and a catch-up
 //! when it ends. It repeats as soon as the system can have recovered.
 
 use rand::RngExt as _;
