@@ -108,7 +108,7 @@ def try_gate(tribunal: str, system: str, bug: str, scratch: Path, is_too_rare: b
                 out = copy / f"{file.stem}-{version}"
                 result, stopped = search([tribunal, "replay", str(file)], versions(system)[version], out)
                 lines = (out / "output.txt").read_text(errors="replace").splitlines()
-                lines = [line[:200] for line in lines if not line.startswith((" ", "trying")) and "runs done" not in line]
+                lines = [line[:200] for line in lines if not line.startswith((" ", "trying")) and " done, " not in line]
                 print(f"    {version}: exit code {result.code} after {result.seconds:.0f} s: {' | '.join(lines[-2:])}",
                       flush=True)
                 if stopped:

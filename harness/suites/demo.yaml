@@ -1,4 +1,4 @@
-# The default suite of `tribunal run`; it takes about half a minute. One system keeps its guarantees while
+# The default suite of `tribunal run`; it takes about twenty seconds. One system keeps its guarantees while
 # its nodes are killed, paused and partitioned. Another has a planted bug, which must be found.
 #
 # A suite has a name, a one-line description, defaults, and a list of runs.
@@ -34,6 +34,6 @@ runs:
     target: { type: lock-manager, bug: double-grant }
     workload: lock
     nemesis: none
-    time: 5s
+    time: 2s
     # The run passes only if this anomaly is found. With a list, one of them is enough.
     expect: double-hold

@@ -150,15 +150,12 @@ pub fn is_traceback(line: &str, assume: &Assumptions) -> bool {
 
 fn check_record(record: &RunRecord, _: Budget) -> Verdict {
     let assume = &record.assume;
-    let logs = record
-        .logs
-        .iter()
-        .filter(|log| was_node_or_run_started(&log.node, record));
+    let has_started = |log: &&NodeLog| was_node_or_run_started(&log.node, record);
     let restarted = restarts::count_exits(&record.history, SelfExit::is_restarted);
     // Only a process that failed can have announced its exit with a fatal message.
     let failed = restarts::count_exits(&record.history, |exit| exit == SelfExit::Restart);
     let (mut crashes, mut caveats) = (Vec::new(), restarts::describe_exits(&record.history));
-    for log in logs {
+    for log in record.logs.iter().filter(has_started) {
         let is_restarted = failed.contains_key(&log.node);
         let detail = SymptomDetail::LoggedCrash {
             node: log.node.clone(),
@@ -215,11 +212,8 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
     if !restarted.is_empty() {
         verdict = verdict.figure("restarts", restarted.values().sum::<usize>());
     }
-    verdict.with_gaps(
-        caveats
-            .into_iter()
-            .map(|text| Gap::new(GapKind::NodeFailure, text)),
-    )
+    let to_gap = |text| Gap::new(GapKind::NodeFailure, text);
+    verdict.with_gaps(caveats.into_iter().map(to_gap))
 }
 
 /// Later crashes often only follow from the first.
@@ -476,7 +470,7 @@ fn describe_exit((time, event): &(Nanos, NodeEvent)) -> Anomaly {
         ),
         key: None,
         calls: Vec::new(),
-        facts: vec!["No injected fault had killed the node.".into()],
+        facts: vec!["This exit was not one of the injected kills.".into()],
         span: (*time, *time),
     }
 }

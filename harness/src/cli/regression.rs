@@ -179,7 +179,7 @@ pub(super) fn describe_saved(file: &Path, measured: &Measurement, run: &Path) ->
     let mut block = Block::default();
     block.add_line(format!("saved {}", output::relative_to_cwd(file).display()));
     if measured.can_prove_fix() {
-        let needed = measured.trials_needed();
+        let needed = counted(measured.trials_needed(), "trial");
         block.add_line(format!(
             "  commit it: it failed in {rate}, and a fix must pass {needed}"
         ));

@@ -101,7 +101,9 @@ fn describe_progress(progress: TrialProgress) -> String {
         Some(seconds @ ..7200) => format!(", about {} min left", seconds.div_ceil(60)),
         Some(seconds) => format!(", about {} h left", seconds.div_ceil(3600)),
     };
-    format!("{finished}{total} runs done, {failed} failed, {running} running{left}")
+    let is_one = progress.expected.unwrap_or(progress.finished) == 1;
+    let runs = if is_one { "run" } else { "runs" };
+    format!("{finished}{total} {runs} done, {failed} failed, {running} running{left}")
 }
 
 #[cfg(test)]

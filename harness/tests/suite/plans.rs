@@ -350,7 +350,7 @@ fn the_switch_suite_meets_every_fault_that_only_a_switch_can_do() {
 fn the_demo_takes_about_twenty_seconds() {
     let plans = load(
         &SuiteSource::BuiltIn("demo"),
-        &catalogue(),
+        &Catalogue::built_in(),
         &Overrides::default(),
     )
     .unwrap();

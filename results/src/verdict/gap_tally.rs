@@ -120,13 +120,20 @@ impl GapTally {
     /// Adds a run that ended without a verdict. If `is_required`, it alone prevents a pass.
     pub fn add_missing_verdict(&mut self, reason: &str, is_required: bool) {
         self.runs += 1;
-        let text = format!("no verdict: {}", reason.lines().next().unwrap_or_default());
+        // A reason that quotes a node ends with the node's last words.
+        let mut lines = reason.lines().map(str::trim);
+        let ends = [lines.next(), lines.next_back()].into_iter().flatten();
+        let text = format!("no verdict: {}", join(ends, " … "));
         let gap = Gap::new(GapKind::NoVerdict, text).with_subject("run");
         self.add_gap("", gap.required_if(is_required), false);
     }
 
     fn add_gap(&mut self, checker: &str, gap: Gap, is_pass: bool) {
-        let letters = |gap: &Gap| gap.text.replace(|c: char| !c.is_alphabetic(), "");
+        // Texts are the same if they differ only in numbers and plurals.
+        let letters = |gap: &Gap| {
+            gap.text
+                .replace(|c: char| !c.is_alphabetic() || c == 's', "")
+        };
         let key = |gap: &Gap| {
             (
                 gap.kind,
@@ -316,6 +323,20 @@ mod tests {
         assert_eq!(tally.open_gaps("a", &[])[0].run.as_deref(), Some("run 1"));
         let examples = ["run 0", "run 1", "run 2"].map(|run| tally.has_example(run));
         assert_eq!(examples, [false, true, false]);
+    }
+
+    #[test]
+    fn gaps_that_differ_only_in_a_count_are_one() {
+        let [one, many, other] = ["1 traceback: A", "7 tracebacks: A", "1 traceback: B"]
+            .map(|text| Gap::new(GapKind::NodeFailure, text));
+        let tally = tally(&[&one, &many, &other].map(|gap| ("kill", Some(gap))));
+        assert_eq!(
+            Vec::from_iter(tally.open_gaps("a", &[]).into_iter().map(|gap| gap.text)),
+            [
+                "a, in 2 of 3 runs: 1 traceback: A",
+                "a, in 1 of 3 runs: 1 traceback: B"
+            ]
+        );
     }
 
     #[test]

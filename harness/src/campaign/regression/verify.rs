@@ -379,7 +379,7 @@ impl Verification<'_> {
         let (jobs, measured_jobs) = (self.engine.jobs.count(), self.failure.measured.jobs);
         let mut deviations = Vec::new();
         if self.failure.measured.involved.is_none() {
-            deviations.push("the file does not record the operations of its anomaly, so only those that its symptoms name were required".into());
+            deviations.push("the file does not record the operations that led to its anomaly, so the trials may have lacked some".into());
         }
         if !self.lead_time.is_zero() {
             deviations.push(format!(

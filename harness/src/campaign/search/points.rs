@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::json;
 use tribunal_results::History;
 use tribunal_results::history::points::{CoverageTracker, FaultCoverage, PointCoverage};
+use tribunal_results::report::text::counted;
 use tribunal_results::verdict::gap::{Gap, GapKind};
 
 use super::tally::PointCount;
@@ -108,11 +109,14 @@ impl SearchPoints {
 
     /// The gap for the points of a plan that no run has covered.
     pub(super) fn find_gap(&self, plan_name: &str) -> Option<Gap> {
-        let points = self.0.get(plan_name)?.values().flatten();
-        let count = points.filter(|(_, point)| !point.is_covered()).count();
-        let text = format!("uncovered points of aimed faults: {count}");
-        (count > 0)
-            .then(|| Gap::new(GapKind::UncoveredPoints, text).with_remedy(self.remedy(plan_name)))
+        let mut uncovered = self.0.get(plan_name)?.iter().flat_map(|(fault, points)| {
+            let uncovered = points.iter().filter(|(_, point)| !point.is_covered());
+            uncovered.map(move |(name, _)| (fault, name))
+        });
+        let (fault, name) = uncovered.next()?;
+        let count = counted(1 + uncovered.count() as u64, "point");
+        let text = format!("{count} not covered, such as {fault} at `{name}`");
+        Some(Gap::new(GapKind::UncoveredPoints, text).with_remedy(self.remedy(plan_name)))
     }
 
     fn remedy(&self, plan_name: &str) -> &'static str {
