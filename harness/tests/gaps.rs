@@ -195,6 +195,25 @@ fn a_search_does_not_pass_if_a_node_dies_at_every_other_start() {
 }
 
 #[test]
+fn a_search_does_not_pass_if_a_listed_fault_never_takes_effect() {
+    let nemesis = r#"
+    nemesis: [pause, { type: lose-reply, requests: ["GET /missing"] }]"#;
+    let run = Run::new();
+    let suite = write_suite(
+        &run,
+        "none",
+        "type: register",
+        &[REGISTER, nemesis].concat(),
+    );
+    let gap = "faults that were not tested: lose-reply (";
+    assert_output(
+        &search_until(&run, &suite, &[" pass pause", gap]),
+        3,
+        &[gap],
+    );
+}
+
+#[test]
 fn a_rule_that_cannot_fail_is_a_gap_of_a_search_and_can_be_forbidden() {
     let rules = r#"import sys
 for _ in sys.stdin: print('{"rules":[{"name":"idle","violations":[]}]}', flush=True)"#;

@@ -37,8 +37,13 @@ fn search(run: &Run, args: &[&str]) -> (Option<i32>, String) {
 
 #[test]
 fn a_search_says_what_it_covered_and_leaves_only_its_reports() {
-    let run = Run::new();
-    let (code, text) = search(&run, &["--only", "right", "--for", "8s"]);
+    let attempt = |time| {
+        let run = Run::new();
+        let result = search(&run, &["--only", "right", "--for", time]);
+        (run, result)
+    };
+    // On a busy machine, a short search may not reach both faults.
+    let (run, (code, text)) = escalate(["8s", "40s"], attempt, |(_, (code, _))| *code != Some(3));
     assert_eq!(code, Some(0), "{text}");
     assert!(text.contains("no violation in "), "{text}");
     assert!(text.contains("chance of a new behaviour"), "{text}");

@@ -82,6 +82,8 @@ pub(crate) struct SearchTrial {
     omits_faults: bool,
     /// The name of the run's only fault, if the suite itself lists it.
     listed_fault: Option<String>,
+    /// Whether each of its faults must take effect, as in a run of the unchanged suite.
+    has_fault_minimum: bool,
     pub(crate) outcome: TrialOutcome,
     /// Behaviours that no earlier run showed.
     pub(crate) new: Vec<String>,
@@ -97,6 +99,7 @@ impl SearchTrial {
             faults,
             omits_faults: false,
             listed_fault: find_only_listed_fault(plan),
+            has_fault_minimum: has_faults(plan) && plan.evidence.faults_of_each > 0,
             // The search goes on after known issues, to find new ones.
             outcome: if is_known {
                 TrialOutcome::Nothing

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use tribunal_results::report::text::counted;
 use tribunal_results::run::RunInfo;
 use tribunal_results::verdict::gap::{Gap, GapKind, classify, sort_gaps};
-use tribunal_results::verdict::gap_tally::GapTally;
+use tribunal_results::verdict::gap_tally::{FAULT_LIST, GapTally};
 use tribunal_results::{Evidence, ResultClass};
 use walkdir::WalkDir;
 
@@ -69,6 +69,22 @@ struct SearchedPlanGaps {
     /// gaps of these two kinds itself.
     of_plan: Vec<Gap>,
     forbidden: Vec<GapKind>,
+    /// Whether a run passed in which each fault had to take effect; `None` if there was no such run.
+    /// If none passed, other runs must test each fault.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    has_met_fault_minimum: Option<bool>,
+}
+
+impl SearchedPlanGaps {
+    /// Makes the gap required if the suite asked for what it lacks.
+    fn apply_demands(&self, gap: Gap) -> Gap {
+        if self.has_met_fault_minimum == Some(false) && gap.subject.as_deref() == Some(FAULT_LIST) {
+            let remedy = "raise `--for`, or correct the options of these faults";
+            return gap.with_remedy(remedy).required();
+        }
+        let is_forbidden = self.forbidden.contains(&gap.kind);
+        gap.required_if(is_forbidden)
+    }
 }
 
 /// Whether a run has the evidence that the suite demands. A run may pass with less,
@@ -159,7 +175,11 @@ impl SearchSummary {
     pub(crate) fn count(&mut self, trial: &SearchTrial, options: &SearchOptions) {
         let is_nothing = matches!(trial.outcome, TrialOutcome::Nothing);
         *self.decided.entry(trial.name.clone()).or_default() |= is_decisive(trial, options);
-        let tally = &mut self.gaps.entry(trial.name.clone()).or_default().of_runs;
+        let gaps = self.gaps.entry(trial.name.clone()).or_default();
+        if trial.has_fault_minimum {
+            *gaps.has_met_fault_minimum.get_or_insert(false) |= is_nothing;
+        }
+        let tally = &mut gaps.of_runs;
         let Some(run) = &trial.run else {
             if let TrialOutcome::Broken(reason) = &trial.outcome {
                 tally.add_missing_verdict(reason, false);
@@ -322,8 +342,7 @@ impl SearchSummary {
                 open = vec![gap.required_if(!shards.is_empty())];
             }
             for gap in open.into_iter().chain(plan.of_plan.iter().cloned()) {
-                let is_forbidden = plan.forbidden.contains(&gap.kind);
-                gaps.push(adapt_remedy(gap.required_if(is_forbidden)));
+                gaps.push(adapt_remedy(plan.apply_demands(gap)));
             }
         }
         sort_gaps(&mut gaps);
