@@ -95,6 +95,12 @@ impl BypassMonitor {
         std::future::pending().await
     }
 
+    /// Counts the connections of the set-up steps that have completed, so that later ones are noticed. On a
+    /// busy machine, the next periodic search may come only after the load.
+    pub(crate) async fn count_setup_connections(&self) {
+        self.search.run(BypassSearch::find_inherited_link).await;
+    }
+
     /// Searches now, and describes the first bypassing connection so far.
     async fn search(&self) -> Option<String> {
         self.search.run(BypassSearch::find_any).await;
@@ -163,6 +169,10 @@ impl BypassSearch {
         })
     }
 
+    fn faulty_proxies(&self) -> Option<&Fabric> {
+        (self.faulty_links.as_deref()).filter(|it| it.kind() == FabricKind::Proxy)
+    }
+
     /// Finds a connection from one node to another that does not use the link between the two.
     fn find_between_nodes(&self, processes: &NodeProcesses) -> Option<String> {
         #[cfg(target_os = "linux")]
@@ -170,7 +180,7 @@ impl BypassSearch {
             self.is_beyond_switch.store(true, Ordering::Relaxed);
             return Some(connection);
         }
-        let fabric = (self.faulty_links.as_ref()).filter(|it| it.kind() == FabricKind::Proxy)?;
+        let fabric = self.faulty_proxies()?;
         let table = SocketTable::capture(processes);
         let listeners = table.listeners();
         let mut open = table
@@ -183,12 +193,13 @@ impl BypassSearch {
             (from != to && fabric.address(from, to) != Some(address))
                 .then(|| format!("{from} connects to {to} at {address}, not through its own proxy"))
         });
-        found.or_else(|| self.find_inherited_link(fabric))
+        found.or_else(|| self.find_inherited_link())
     }
 
     /// Finds a link that is still in use although its node has completed, as when a set-up step has
     /// passed on the addresses that it was given.
-    fn find_inherited_link(&self, fabric: &Fabric) -> Option<String> {
+    fn find_inherited_link(&self) -> Option<String> {
+        let fabric = self.faulty_proxies()?;
         let (nodes, mut counts) = (self.cluster.ids(), lock(&self.final_counts));
         counts.retain(|(from, _), _| self.cluster.has_completed(from));
         let completed = nodes.iter().filter(|node| self.cluster.has_completed(node));

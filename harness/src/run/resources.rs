@@ -143,6 +143,7 @@ impl RunResources {
                 }
             };
             let ready = unless_stopped(&mut stop, ready).await;
+            bypass.count_setup_connections().await;
             cluster.sync_setup();
             anyhow::Ok(ready.transpose()?.map(|()| (cluster, bypass)))
         };
