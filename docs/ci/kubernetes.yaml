@@ -29,7 +29,7 @@ spec:
                   # New failures must outlive the pod, so their folder is a copy on the volume.
                   mkdir -p "$out/suite.failures"
                   [ ! -d tribunal/suite.failures ] || cp -R tribunal/suite.failures "$out"
-                  exec tribunal search tribunal/suite.yaml --for 1h --keep-going --corpus /corpus --shard "$shard/8" --failures "$out/suite.failures" --out "$out"
+                  exec tribunal search tribunal/suite.yaml --for 1h --keep-going --corpus /corpus --shard "$shard/8" --seed-corpus "$out/suite.failures" --out "$out"
               # Each job has a directory of its own, so that the results of earlier jobs do not count.
               env:
                 - name: JOB_UID

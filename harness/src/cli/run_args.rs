@@ -79,7 +79,7 @@ pub(super) struct RunArgs {
     pub(super) out: OutputArgs,
     /// Directory of failing runs: repeat those of this suite first, and add new failures. It replaces
     /// NAME.failures beside the suite NAME.yaml
-    #[arg(long = "failures", visible_alias = "seed-corpus", value_name = "DIR", conflicts_with_all = CAMPAIGN_OPTIONS)]
+    #[arg(long, visible_alias = "failures", value_name = "DIR", conflicts_with_all = CAMPAIGN_OPTIONS)]
     pub(super) seed_corpus: Option<PathBuf>,
     #[command(flatten)]
     pub(super) known: KnownIssuesArgs,

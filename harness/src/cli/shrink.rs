@@ -45,7 +45,7 @@ pub(super) struct ShrinkArgs {
     /// Directory of a failed run
     run: PathBuf,
     /// Directory of saved failures [default: NAME.failures beside the suite NAME.yaml]
-    #[arg(long = "failures", visible_alias = "seed-corpus", value_name = "DIR")]
+    #[arg(long, visible_alias = "failures", value_name = "DIR")]
     seed_corpus: Option<PathBuf>,
     /// File for the snapshot [default: shrunk.yaml in the run directory]
     #[arg(long, value_name = "FILE")]

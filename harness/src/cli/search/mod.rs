@@ -82,7 +82,7 @@ pub(super) struct SearchArgs {
     #[arg(long)]
     keep_going: bool,
     /// Directory of saved failures [default: NAME.failures beside the suite NAME.yaml]
-    #[arg(long = "failures", visible_alias = "seed-corpus", value_name = "DIR")]
+    #[arg(long, visible_alias = "failures", value_name = "DIR")]
     seed_corpus: Option<PathBuf>,
     /// Print each run and each step of shrinking, and every result in full
     #[arg(long, short)]
