@@ -124,7 +124,6 @@ impl SearchOptions {
         }
         let mut trial = SearchTrial::new(plan, "baseline".into(), result);
         (trial.omits_faults, trial.listed_fault) = (true, None);
-        trial.has_fault_minimum = false;
         if trial.is_found() {
             let _path = file.keep();
         }

@@ -82,7 +82,7 @@ pub(crate) struct SearchTrial {
     omits_faults: bool,
     /// The name of the run's only fault, if the suite itself lists it.
     listed_fault: Option<String>,
-    /// Whether each of its faults must take effect, as in a run of the unchanged suite.
+    /// Whether each of its faults had to take effect, as in a run of the unchanged suite without a known issue.
     has_fault_minimum: bool,
     pub(crate) outcome: TrialOutcome,
     /// Behaviours that no earlier run showed.
@@ -99,7 +99,7 @@ impl SearchTrial {
             faults,
             omits_faults: false,
             listed_fault: find_only_listed_fault(plan),
-            has_fault_minimum: has_faults(plan) && plan.evidence.faults_of_each > 0,
+            has_fault_minimum: demands_each_fault(plan) && !is_known,
             // The search goes on after known issues, to find new ones.
             outcome: if is_known {
                 TrialOutcome::Nothing
@@ -200,6 +200,10 @@ impl<F: FnMut(&SearchTrial, &BehaviourCoverage) -> TrialResponse> TrialPolicy
 
 fn has_faults(plan: &Plan) -> bool {
     plan.nemesis.kinds().next().is_some()
+}
+
+fn demands_each_fault(plan: &Plan) -> bool {
+    has_faults(plan) && !plan.nemesis.has_auto_faults() && plan.evidence.faults_of_each > 0
 }
 
 fn find_only_listed_fault(plan: &Plan) -> Option<String> {

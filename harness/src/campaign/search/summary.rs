@@ -14,7 +14,7 @@ use tribunal_results::{Evidence, ResultClass};
 use walkdir::WalkDir;
 
 use super::tally::SearchTally;
-use super::{BehaviourCoverage, SearchOptions, SearchTrial};
+use super::{BehaviourCoverage, SearchOptions, SearchTrial, demands_each_fault};
 use crate::campaign::engine::TrialOutcome;
 use crate::campaign::fix_verdict::{FixStatus, FixVerdict};
 use crate::campaign::problem::{Problem, Problems};
@@ -69,7 +69,7 @@ struct SearchedPlanGaps {
     /// gaps of these two kinds itself.
     of_plan: Vec<Gap>,
     forbidden: Vec<GapKind>,
-    /// Whether a run passed in which each fault had to take effect; `None` if there was no such run.
+    /// Whether a run passed in which each fault had to take effect; `None` if the suite does not demand that.
     /// If none passed, other runs must test each fault.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     has_met_fault_minimum: Option<bool>,
@@ -176,8 +176,10 @@ impl SearchSummary {
         let is_nothing = matches!(trial.outcome, TrialOutcome::Nothing);
         *self.decided.entry(trial.name.clone()).or_default() |= is_decisive(trial, options);
         let gaps = self.gaps.entry(trial.name.clone()).or_default();
-        if trial.has_fault_minimum {
-            *gaps.has_met_fault_minimum.get_or_insert(false) |= is_nothing;
+        let mut plans = options.plans.iter().filter(|plan| plan.name == trial.name);
+        if !trial.omits_faults && plans.any(demands_each_fault) {
+            let is_met = is_nothing && trial.has_fault_minimum;
+            *gaps.has_met_fault_minimum.get_or_insert(false) |= is_met;
         }
         let tally = &mut gaps.of_runs;
         let Some(run) = &trial.run else {
