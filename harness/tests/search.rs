@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::common::{Run, escalate, text_of, tribunal};
+use crate::common::{Run, assert_output, escalate, text_of, tribunal};
 
 /// A right target, and one that reads from a replica which always lags behind.
 const SUITE: &str = "
@@ -191,9 +191,8 @@ fn a_merge_has_the_result_of_each_shard_even_without_its_runs() {
     assert_eq!(merge().0, Some(3));
 }
 
-#[test]
-fn a_known_issue_is_named_and_the_search_goes_on() {
-    let run = Run::new();
+/// Writes a file that lists every anomaly of the run `wrong`, and returns its path.
+fn write_known_issues(run: &Run) -> String {
     let issue = |anomaly| {
         format!(
             "- {{ signature: linearizable/{anomaly}/register/quorum-register/read-one, ticket: KV-1, owner: ann, expires: 2999-01-01 }}\n"
@@ -209,13 +208,14 @@ fn a_known_issue_is_named_and_the_search_goes_on() {
         ),
     )
     .unwrap();
-    let args = [
-        "-v",
-        "--only",
-        "wrong",
-        "--known-issues",
-        file.to_str().unwrap(),
-    ];
+    file.display().to_string()
+}
+
+#[test]
+fn a_known_issue_is_named_and_the_search_goes_on() {
+    let run = Run::new();
+    let file = write_known_issues(&run);
+    let args = ["-v", "--only", "wrong", "--known-issues", &file];
     let (code, text) = escalate(
         ["1s", "15s", "60s"],
         |time| search(&run, &[&args[..], &["--for", time]].concat()),
@@ -228,6 +228,46 @@ fn a_known_issue_is_named_and_the_search_goes_on() {
         text.contains("known issue KV-1") && text.contains("no new violation"),
         "{text}"
     );
+}
+
+/// Searches `suite` for longer and longer until the output has all `parts`, and expects too little evidence.
+fn assert_insufficient(run: &Run, suite: &str, args: &[&str], parts: &[&str]) {
+    let (suite, out) = (run.write_suite(suite), run.out());
+    let search = |time| {
+        let common = ["search", "-v", &suite, "--out", &out, "--for", time];
+        tribunal(&[&common[..], args].concat())
+    };
+    let has_parts = |output: &_| parts.iter().all(|part| text_of(output).contains(part));
+    assert_output(&escalate(["4s", "15s", "60s"], search, has_parts), 3, parts);
+}
+
+#[test]
+fn a_known_issue_does_not_excuse_a_listed_fault_that_never_takes_effect() {
+    let run = Run::new();
+    let faults = "[kill, { type: lose-reply, requests: [missing] }]";
+    let suite = SUITE.replace("[partition, kill]", faults);
+    let args = [
+        "--only",
+        "wrong",
+        "--known-issues",
+        &write_known_issues(&run),
+    ];
+    let parts = ["known issue KV-1", "lose-reply (raise `--for`, or correct"];
+    assert_insufficient(&run, &suite, &args, &parts);
+}
+
+#[test]
+fn a_drawn_run_passes_without_judging_a_majority_but_the_search_does_not() {
+    let suite = "
+runs:
+  - target: quorum-register
+    workload: { type: register, liveness: { majority: true } }
+    nodes: 3
+    time: 2s
+    nemesis: [delay]
+";
+    let parts = [" pass delay", "`liveness.majority` was not judged"];
+    assert_insufficient(&Run::new(), suite, &[], &parts);
 }
 
 #[test]

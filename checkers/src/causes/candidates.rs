@@ -307,7 +307,12 @@ mod tests {
                         .split(' ')
                         .filter(|word| ["n1", "n2"].contains(word)),
                 );
-                let value = json!({"id": id, "phase": phase, "what": description, "nodes": nodes});
+                let mut value =
+                    json!({"id": id, "phase": phase, "what": description, "nodes": nodes});
+                if let Some((_, outages)) = description.split_once(" in vain ") {
+                    value["bit"] = json!(false);
+                    value["proof"] = json!({"outages": outages.parse::<u64>().unwrap()});
+                }
                 let event = json!({"process": "nemesis", "type": kind, "f": f, "value": value});
                 events.push((time, event));
             }
@@ -468,5 +473,14 @@ mod tests {
             describe("stale-read", &[]),
             ["Candidate faults: none took effect in this run."]
         );
+    }
+
+    #[test]
+    fn an_overtaking_without_success_is_a_candidate_if_it_held_the_links() {
+        let lines = |fault| describe("stale-read", &[(fault, 3000, 4000)]).concat();
+        assert!(lines("overtake in vain 2").contains("held, but none is overtaken"));
+        for fault in ["overtake in vain 0", "partition in vain 2"] {
+            assert!(lines(fault).contains("none took effect"), "{fault}");
+        }
     }
 }

@@ -29,6 +29,12 @@ pub(super) struct FaultInterval {
     healing: Option<(Nanos, Nanos)>,
 }
 
+/// An `overtake` that misses its goal counts as no test of that fault, but its outages still cause elections.
+fn has_only_held_messages(span: &FaultSpan) -> bool {
+    let has_outages = span.proof.iter().any(|it| it["outages"].as_u64() > Some(0));
+    span.fault == "overtake" && span.bit == Some(false) && has_outages
+}
+
 impl FaultInterval {
     /// The faults of a history, except those that were skipped or had no effect.
     pub(super) fn from_history(history: &History) -> Vec<Self> {
@@ -37,7 +43,9 @@ impl FaultInterval {
             moments.entry((event.id, event.phase)).or_insert(time);
         }
         let spans = history.fault_spans().into_iter();
-        let effective = spans.filter(|span| span.skipped.is_none() && span.bit != Some(false));
+        let effective = spans.filter(|span| {
+            span.skipped.is_none() && (span.bit != Some(false) || has_only_held_messages(span))
+        });
         let fault = |span: FaultSpan| {
             let heal = moments
                 .get(&(span.id, FaultPhase::Heal))
@@ -47,7 +55,10 @@ impl FaultInterval {
             Self {
                 injecting: (span.from, injected.or(heal).unwrap_or(Nanos::MAX)),
                 healing: heal.map(|heal| (heal, span.to.unwrap_or(Nanos::MAX))),
-                description: span.description().to_owned(),
+                description: match has_only_held_messages(&span) {
+                    true => "messages between nodes are held, but none is overtaken".to_owned(),
+                    false => span.description().to_owned(),
+                },
                 losses: describe_losses(&span),
                 name: span.fault,
                 nodes: span.nodes,

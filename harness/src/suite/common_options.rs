@@ -59,6 +59,9 @@ pub(crate) struct Liveness {
     /// Whether the connected majority must serve within `recovery` while only a minority is down or
     /// cut off.
     pub(crate) majority: bool,
+    /// Whether a run may pass although its faults left no majority to judge. `tribunal search` writes
+    /// this option, and demands that another of its runs judges one.
+    pub(crate) may_lack_majority: bool,
 }
 
 impl Default for Liveness {
@@ -67,6 +70,7 @@ impl Default for Liveness {
             progress: true,
             calls_return: false,
             majority: false,
+            may_lack_majority: false,
         }
     }
 }

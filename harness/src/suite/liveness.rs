@@ -53,7 +53,15 @@ impl Plan {
                 .insert(operation.to_owned(), nodes_of_group(self, group));
         }
         policy.majority_of = liveness.majority.then(|| self.replicas());
+        policy.may_lack_majority = liveness.may_lack_majority;
         policy
+    }
+
+    /// Most faults leave no majority that can be judged. Drawn ones must not fail a run for that.
+    pub(crate) fn allow_unjudged_majority(&mut self) {
+        if self.workload.common_options().liveness.majority {
+            self.workload.options["liveness"]["may_lack_majority"] = true.into();
+        }
     }
 
     /// The nodes of which any majority can serve; none if some do not vote, or lack a direct link.

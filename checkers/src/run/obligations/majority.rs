@@ -271,7 +271,7 @@ impl Majority {
             let text = "`liveness.majority` was not judged: no fault left a connected majority for long enough";
             Gap::new(GapKind::InsufficientEvidence, text)
                 .with_scenario_remedy("kill, pause or isolate a minority of three or more replicas")
-                .required()
+                .required_if(!self.policy.may_lack_majority)
         } else {
             let text = format!(
                 "the faults at {} changed before the connected majority had served",

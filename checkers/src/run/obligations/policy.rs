@@ -61,6 +61,9 @@ pub struct RecoveryPolicy {
     /// The replicas, if a connected majority of them must serve during faults.
     #[doc(hidden)]
     pub majority_of: Option<Vec<NodeId>>,
+    /// Whether the run may pass although no fault left such a majority.
+    #[doc(hidden)]
+    pub may_lack_majority: bool,
 }
 
 /// How locks and semaphores are held.
@@ -120,6 +123,7 @@ impl RecoveryPolicy {
                 end_with_nodes: false,
             },
             majority_of: None,
+            may_lack_majority: false,
         }
     }
 

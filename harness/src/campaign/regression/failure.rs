@@ -227,7 +227,12 @@ impl SavedFailure {
                 ..self.nemesis.clone().unwrap_or_default()
             },
         };
-        scenario.apply_to(&base)
+        let mut plan = scenario.apply_to(&base);
+        // A trial that judges no majority says nothing about one that has stalled.
+        if !self.symptoms.iter().any(|it| it.anomaly == "not-serving") {
+            plan.allow_unjudged_majority();
+        }
+        plan
     }
 
     /// Whether a step begins at this point.

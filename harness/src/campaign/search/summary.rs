@@ -82,8 +82,10 @@ impl SearchedPlanGaps {
             let remedy = "raise `--for`, or correct the options of these faults";
             return gap.with_remedy(remedy).required();
         }
+        let lacks_majority =
+            (gap.kind, gap.subject.as_deref()) == (GapKind::InsufficientEvidence, Some("majority"));
         let is_forbidden = self.forbidden.contains(&gap.kind);
-        gap.required_if(is_forbidden)
+        gap.required_if(is_forbidden || lacks_majority)
     }
 }
 

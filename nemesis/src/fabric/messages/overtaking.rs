@@ -64,6 +64,8 @@ struct OvertakingEvidence {
     /// The messages that waited to be overtaken, and those that were.
     trapped: usize,
     overtaken: usize,
+    /// How often the links were held to provoke rare messages.
+    outages: usize,
     overtakings: Vec<String>,
 }
 
@@ -227,6 +229,7 @@ impl OvertakingRounds {
         let held = observer.hold(self.on_links(move |message, is_rare| {
             is_rare || busy.contains(&(message.from.clone(), message.to.clone()))
         }));
+        self.update(|state| state.evidence.outages += 1);
         let waited = timeout(limit, rare.recv()).await.ok();
         let waited = waited.map(|_| start.elapsed().max(min).max(TIMEOUT.0));
         if let Some(waited) = waited {

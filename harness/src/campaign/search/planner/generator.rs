@@ -12,8 +12,8 @@ use tribunal_nemesis::schedule::{DisruptionBudget, NemesisPlan, ScheduleStep};
 use tribunal_results::options::DurationRange;
 
 use super::aim::{Intensity, Victim};
-use super::episodes::EpisodeGenerator;
 use super::kinds::{FaultChoice, FaultKind};
+use super::rounds::ScheduleGenerator;
 use super::sampler::Sampler;
 use super::space::{ScenarioSpace, duration};
 use crate::campaign::scenario::{Load, Scenario};
@@ -146,11 +146,6 @@ impl ScenarioGenerator<'_> {
     /// Draws faults that do not wait for recovery.
     pub(super) fn draw_combined(&mut self, has_strikes: bool) -> Scenario {
         let (horizon, mut nemesis) = (self.draw_horizon(), self.without_random_faults());
-        let classes = if has_strikes {
-            self.draw_classes()
-        } else {
-            &[]
-        };
         let time = self.draw_time((2.0 * horizon).max(f64::from(has_strikes) * 0.75 * TIME.1));
         let groups = self.space.dependent_groups();
         let group = self
@@ -158,24 +153,16 @@ impl ScenarioGenerator<'_> {
             .one_of("group", &groups)
             .filter(|_| self.sampler.one_in("confined", 2));
         let confined = group.map(|group| self.space.confined_to(group));
-        let mut episodes = self.episodes(time, horizon);
-        episodes.space = confined.as_ref().unwrap_or(episodes.space);
-        let steps = episodes.draw_steps(classes);
+        let mut schedule = self.schedule(time, horizon);
+        schedule.space = confined.as_ref().unwrap_or(schedule.space);
+        let steps = match has_strikes {
+            true => schedule.draw_strikes(),
+            false => schedule.draw_slow_rounds(),
+        };
         if !self.space.origin.is_auto && has_strikes {
             nemesis.budget = DisruptionBudget::Minority;
         }
         self.complete_schedule(nemesis, steps, (time, horizon))
-    }
-
-    /// Draws one coarse fault that repeats, and one that strikes at an event which it provokes.
-    pub(super) fn draw_triggered(&mut self) -> Scenario {
-        let horizon = self.draw_horizon();
-        let time = self.draw_time((2.0 * horizon).max(0.75 * TIME.1));
-        let has_lag = self.sampler.one_in("lag before events", 3);
-        let mut episodes = self.episodes(time, horizon);
-        let mut steps = episodes.draw_triggered_steps();
-        steps.extend(has_lag.then(|| episodes.draw_lag()).flatten());
-        self.complete_schedule(self.without_random_faults(), steps, (time, horizon))
     }
 
     /// Draws outages that outlast `lease`, while clients renew theirs: some at the next leader, which must
@@ -184,7 +171,7 @@ impl ScenarioGenerator<'_> {
         let horizon = self.draw_horizon();
         let time = self.draw_time(6.0 * lease);
         let mut nemesis = self.without_random_faults();
-        let steps = self.episodes(time, horizon).draw_long_outages(lease);
+        let steps = self.schedule(time, horizon).draw_long_outages(lease);
         nemesis.schedule.extend(steps);
         let mut scenario = self.draw_workload(nemesis, time);
         let options = scenario
@@ -208,7 +195,7 @@ impl ScenarioGenerator<'_> {
             && self.space.fixed_time().is_none()
             && self.sampler.one_in("inspection", 3)
         {
-            let (inspection, extra) = self.episodes(time, horizon).draw_inspection();
+            let (inspection, extra) = self.schedule(time, horizon).draw_inspection();
             steps.extend(inspection);
             time += extra.ceil();
         }
@@ -229,7 +216,7 @@ impl ScenarioGenerator<'_> {
         let entries = Vec::from_iter(kind.choices.iter().map(|choice| choice.entry.clone()));
         let mut nemesis = self.without_random_faults();
         let steps = self
-            .episodes(time, horizon)
+            .schedule(time, horizon)
             .repeat_without_pause(&entries, length);
         nemesis.schedule.extend(steps);
         let load = Load {
@@ -244,20 +231,7 @@ impl ScenarioGenerator<'_> {
         }
     }
 
-    fn draw_classes(&mut self) -> &'static [FaultClass] {
-        use FaultClass::{Crash, Outage};
-        self.sampler.pick(
-            "classes",
-            [
-                (&[Outage, Crash][..], 5.0),
-                (&[Outage, Outage], 2.0),
-                (&[Outage, Outage, Crash], 1.0),
-                (&[Crash], 1.0),
-            ],
-        )
-    }
-
-    fn episodes(&mut self, time: f64, horizon: f64) -> EpisodeGenerator<'_> {
+    fn schedule(&mut self, time: f64, horizon: f64) -> ScheduleGenerator<'_> {
         // Most runs fit in as many terms as they can. The others may outlast longer timers.
         let failover = self
             .space
@@ -265,7 +239,7 @@ impl ScenarioGenerator<'_> {
             .median()
             .filter(|_| !self.sampler.one_in("slow terms", 4));
         let start = Duration::from_millis((1000.0 * self.space.warm_up.min(time / 2.0)) as u64);
-        EpisodeGenerator {
+        ScheduleGenerator {
             failover: failover.unwrap_or(horizon / 4.0),
             timeout: failover
                 .unwrap_or(f64::MAX)
@@ -306,7 +280,7 @@ impl ScenarioGenerator<'_> {
         if may_lag && self.sampler.one_in("lag", 2) {
             nemesis
                 .schedule
-                .extend(self.episodes(time, longest).draw_lag());
+                .extend(self.schedule(time, longest).draw_lag());
         }
         let mut scenario = self.draw_workload(nemesis, time);
         if let Some(load) = scenario.load.as_mut().filter(|_| holds_calls) {
@@ -328,7 +302,7 @@ impl ScenarioGenerator<'_> {
                 let weight = match (chosen.is_empty(), kind.class) {
                     (false, _) if is_solitary || chosen.contains(&index) => 0.0,
                     (false, _) => 1.0 / f64::from(1 + kind.run_count),
-                    // Slowdowns matter most in episodes.
+                    // Slowdowns matter most beside other faults.
                     (true, FaultClass::Slowdown) if !is_solitary => {
                         kind.weight(is_replicated).min(1.0)
                     }

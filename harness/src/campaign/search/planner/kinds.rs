@@ -163,8 +163,8 @@ impl FaultKind {
         (self.name.clone(), self.coverage_label.clone())
     }
 
-    pub(super) const fn strikes_nodes(&self) -> bool {
-        matches!(self.scope, FaultScope::Nodes | FaultScope::Disks)
+    pub(super) const fn strikes_links(&self) -> bool {
+        matches!(self.scope, FaultScope::Links | FaultScope::Cut)
     }
 
     pub(super) const fn is_aimed(&self) -> bool {

@@ -5,20 +5,20 @@
 //! | `space`, `kinds`, `failover` | what the suite allows, and what was measured |
 //! | `sampler` | balanced random choices |
 //! | `generator` | draws scenarios |
-//! | `aim`, `episodes`, `triggered` | the victims and parameters of a fault; schedules |
+//! | `rounds`, `trigger`, `aim` | draws schedules; the events at which faults strike; their victims and parameters |
 //! | `fork` | continues a deterministic run in other ways |
 
 mod aim;
-mod episodes;
 mod failover;
 mod fork;
 mod generator;
 mod kinds;
+mod rounds;
 mod sampler;
 mod space;
 #[cfg(test)]
 mod tests;
-mod triggered;
+mod trigger;
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -42,9 +42,9 @@ use crate::suite::plan::Plan;
 /// Maximum number of runs that are kept as a basis for forks.
 const NOVEL_RUNS_MAX: usize = 100;
 
-/// Overtaking has these seconds of each period of a search to itself, if the search lasts for most of them. It
+/// Overtaking has these seconds of each period of a search to itself, if the search lasts that long. It
 /// needs hundreds of tries in many light runs at once, whose timing a heavy run beside them would spoil.
-const OVERTAKING_TURN: (Range<u64>, u64) = (90..300, 600);
+const OVERTAKING_TURN: (Range<u64>, u64) = (90..210, 600);
 
 /// A run that showed new behaviours.
 pub(super) struct NovelRun {
@@ -60,7 +60,6 @@ enum Strategy {
     Sequential,
     Slowed,
     Combined,
-    Triggered,
     Failovers,
     /// With the index of its kind.
     Overtaking(usize),
@@ -170,7 +169,6 @@ impl<'a> Planner<'a> {
             Strategy::Sequential => Some(self.generator.draw_sequential()),
             Strategy::Slowed => Some(self.generator.draw_combined(false)),
             Strategy::Combined => Some(self.generator.draw_combined(true)),
-            Strategy::Triggered => Some(self.generator.draw_triggered()),
             Strategy::Failovers => {
                 let lease = self.generator.space.lease.unwrap_or_default();
                 Some(self.generator.draw_failovers(lease.as_secs_f64()))
@@ -203,7 +201,7 @@ impl<'a> Planner<'a> {
         let is_possible = space.may_strike_anywhere() && self.generator.time_left >= TIME.1;
         let index = space.find_overtaking().filter(|_| is_possible)?;
         let has_turn = space.has_leader
-            && self.duration.as_secs() > turn.start.midpoint(turn.end)
+            && self.duration.as_secs() > turn.end
             && turn.contains(&(elapsed.as_secs() % period));
         let weight = if has_turn { 100.0 } else { 0.02 };
         Some((index, weight * space.kinds[index].success().powi(2)))
@@ -239,12 +237,8 @@ impl<'a> Planner<'a> {
             (false, false) => (0.15, 0.02),
         };
         let combined = combined * can_combine(false) * f64::from(has_spare_nodes);
-        // Elections have the most events to strike at.
-        let (triggered, elections) = match space.has_leader {
-            _ if !space.may_strike_anywhere() => (0.0, 0.0),
-            true => (0.6, 1.0),
-            false => (0.2, 0.05),
-        };
+        let failovers = f64::from(space.may_strike_anywhere() && space.lease.is_some())
+            * if space.has_leader { 1.0 } else { 0.05 };
         let (fresh, has_parents) = (
             1.0 + combined + slowed,
             f64::from(!self.novel_runs.is_empty()),
@@ -255,12 +249,8 @@ impl<'a> Planner<'a> {
             "strategy",
             [
                 (Strategy::Sequential, 1.0),
-                (Strategy::Combined, combined * (1.0 - triggered)),
-                (Strategy::Triggered, combined * triggered),
-                (
-                    Strategy::Failovers,
-                    elections * f64::from(space.lease.is_some()),
-                ),
+                (Strategy::Combined, combined),
+                (Strategy::Failovers, failovers),
                 (Strategy::Overtaking(overtake), fresh * overtaking),
                 (Strategy::Slowed, slowed * can_combine(true)),
                 (Strategy::Forked, fresh * has_parents * forks),

@@ -318,17 +318,18 @@ impl<'a> ScenarioSpace<'a> {
         });
         scenario.load = Some(load);
         scenario.nemesis.schedule.truncate(STEPS_MAX);
-        let plan = scenario.apply_to(self.original);
-        if program(&plan).is_ok() {
-            return plan;
+        let mut plan = scenario.apply_to(self.original);
+        if program(&plan).is_err() {
+            // Some options need a certain number of clients.
+            scenario.shape.clear();
+            scenario.load = Some(Load {
+                clients: self.original.clients,
+                ..load
+            });
+            plan = scenario.apply_to(self.original);
         }
-        // Some options need a certain number of clients.
-        scenario.shape.clear();
-        scenario.load = Some(Load {
-            clients: self.original.clients,
-            ..load
-        });
-        scenario.apply_to(self.original)
+        plan.allow_unjudged_majority();
+        plan
     }
 }
 

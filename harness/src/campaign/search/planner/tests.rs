@@ -99,8 +99,10 @@ fn a_node_restarts_while_it_is_cut_off_and_loses_power_behind_a_slow_link() {
         steps().any(|kill| {
             steps().any(|cut| match (&kill.act, &cut.act) {
                 (StepAction::Drawn(a), StepAction::Drawn(b)) => {
+                    let follows_restart = b.fault == "partition"
+                        && b.options["await"] == json!([{ "restart": "*" }]);
                     a.fault == "kill"
-                        && b.options["shape"] == json!([a.options["nodes"]])
+                        && (follows_restart || b.options["shape"] == json!([a.options["nodes"]]))
                         && start_time(kill) + Duration::from_millis(100) > start_time(cut)
                         && start_time(kill) + kill.hold.0 < start_time(cut) + cut.hold.0
                 }
@@ -124,6 +126,11 @@ fn a_majority_is_spared_under_a_budget_or_a_list_of_faults() {
     listed.0.nemesis.faults = serde_json::from_value(json!([{"type": "kill"}, {"type": "pause", "nodes": "all"}, {"type": "delay", "by": "20ms"}])).unwrap();
     let [limited, listed] = [limited, listed].each_ref().map(draw_runs);
     assert!(!kills_several(&limited) && !kills_several(&listed));
+    let mut steps = limited
+        .iter()
+        .chain(&listed)
+        .flat_map(|run| &run.nemesis.schedule);
+    assert!(steps.all(|step| step.awaited().is_null()));
     assert!(listed.iter().all(|run| {
         run.nemesis
             .schedule
@@ -277,7 +284,7 @@ fn forks_differ_only_after_their_instant() {
 }
 
 #[test]
-fn quick_failovers_make_episodes_denser_but_leadership_transfers_do_not() {
+fn quick_failovers_make_rounds_denser_but_leadership_transfers_do_not() {
     let count_steps = |fault: &str, election: &str| {
         let text = r#"{"format":"tribunal-history","version":2,"nodes":["n1","n2","n3"]}
 {"index":0,"time":0,"process":"nemesis","type":"invoke","f":"FAULT","value":{"id":0,"phase":"inject"}}
@@ -301,7 +308,7 @@ fn quick_failovers_make_episodes_denser_but_leadership_transfers_do_not() {
 }
 
 #[test]
-fn a_coarse_fault_repeats_and_any_other_strikes_at_each_kind_of_event() {
+fn a_coarse_fault_recurs_and_any_other_strikes_at_each_kind_of_event() {
     let runs = draw_runs(&raft(3));
     let awaits = |run: &Plan| {
         json!(Vec::from_iter(
@@ -309,9 +316,16 @@ fn a_coarse_fault_repeats_and_any_other_strikes_at_each_kind_of_event() {
         ))
         .to_string()
     };
-    for event in ["sends", "receives", "file_call", "role", "operation"] {
+    for event in [
+        "sends",
+        "receives",
+        "file_call",
+        "role",
+        "operation",
+        "restart",
+    ] {
         assert!(
-            runs[..40].iter().any(|run| awaits(run).contains(event)),
+            runs[..20].iter().any(|run| awaits(run).contains(event)),
             "{event}"
         );
     }
@@ -353,7 +367,7 @@ fn no_drawn_step_begins_before_the_system_serves() {
     });
     let mut generator = Planner::new(&suite.0, &suite.1, 1).generator;
     for _ in 0..20 {
-        for scenario in [generator.draw_combined(true), generator.draw_triggered()] {
+        for scenario in [true, false].map(|has_strikes| generator.draw_combined(has_strikes)) {
             let starts = scenario.nemesis.schedule.iter().map(start_time);
             assert!(starts.min() > Some(warm_up.0));
         }
@@ -368,7 +382,8 @@ fn overtaking_has_a_turn_of_its_own_in_a_long_search() {
     for (duration, elapsed, has_turn) in [
         (300, 30, false),
         (300, 100, true),
-        (120, 100, false),
+        (300, 220, false),
+        (180, 100, false),
         (900, 400, false),
         (900, 700, true),
     ] {

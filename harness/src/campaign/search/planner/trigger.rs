@@ -1,0 +1,154 @@
+//! When the precise fault of a round strikes, and which coarse fault provokes that event.
+
+use serde_json::{Value as Json, json};
+use tribunal_nemesis::FaultRequirement;
+use tribunal_nemesis::profile::FaultClass::{self, Crash, Outage};
+use tribunal_nemesis::schedule::{AWAIT, FaultPlan};
+use tribunal_targets::custom::command::groups::group_of;
+
+use super::aim::Victim;
+use super::kinds::FaultChoice;
+use super::sampler::Sampler;
+use super::space::ScenarioSpace;
+
+/// A step that precedes another by this many seconds strikes first, even on a busy machine.
+const LEAD: f64 = 0.08;
+/// The last occurrence of an event that is awaited, if it is rare, and if it is not.
+const RARE_COUNT_MAX: f64 = 5.0;
+const COMMON_COUNT_MAX: f64 = 24.0;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Trigger {
+    /// No event: just before the coarse fault. A node that crashes then has unsent work, and comes back
+    /// to other peers.
+    Clock,
+    /// Likewise, when a node has acknowledged an operation, or is about to change a file.
+    Work(&'static str),
+    /// The victim of the coarse fault starts again.
+    Restart,
+    /// It is back, and receives a message or changes a file.
+    CatchUp(&'static str),
+    /// A node sends or receives a rare message.
+    RareMessage(&'static str),
+    /// It writes files after a rare message.
+    RareUpdate,
+    /// It begins to lead, or then acknowledges an operation.
+    NewLeader(bool),
+}
+
+/// The victim of a coarse fault.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Aim {
+    #[default]
+    Anywhere,
+    /// For long enough that it is replaced.
+    Leader,
+    /// For long enough that it falls behind.
+    OneNode,
+}
+
+impl Trigger {
+    pub(super) fn draw(space: &ScenarioSpace<'_>, sampler: &mut Sampler) -> Self {
+        // An event may select any node, also while others are down.
+        if !space.may_strike_anywhere() {
+            return Self::Clock;
+        }
+        let mut kinds = space.kinds.iter();
+        let files = f64::from(kinds.any(|kind| kind.requirement == Some(FaultRequirement::Disk)));
+        let leader = f64::from(space.has_leader);
+        sampler.pick(
+            "trigger",
+            [
+                (Self::Clock, 3.0),
+                (Self::Work("operation"), 1.0),
+                (Self::Work("file_call"), files),
+                (Self::Restart, 1.0),
+                (Self::CatchUp("receives"), 1.0 + leader),
+                (Self::CatchUp("file_call"), (1.0 + leader) * files),
+                (Self::RareMessage("sends"), leader),
+                (Self::RareMessage("receives"), leader),
+                (Self::RareUpdate, leader * files),
+                (Self::NewLeader(false), leader),
+                (Self::NewLeader(true), leader),
+            ],
+        )
+    }
+
+    pub(super) const fn aim(self) -> Aim {
+        match self {
+            Self::Clock | Self::Work(_) | Self::Restart => Aim::Anywhere,
+            Self::CatchUp(_) => Aim::OneNode,
+            Self::RareMessage(_) | Self::RareUpdate | Self::NewLeader(_) => Aim::Leader,
+        }
+    }
+
+    /// The classes of the coarse fault and of the precise one.
+    pub(super) fn draw_classes(self, sampler: &mut Sampler) -> (FaultClass, FaultClass) {
+        match self {
+            Self::Restart => (Crash, Outage),
+            Self::Work(_) => (Outage, Crash),
+            _ => (
+                sampler.pick("coarse", [(Outage, 4.0), (Crash, 1.0)]),
+                sampler.pick("precise", [(Crash, 2.0), (Outage, 1.0)]),
+            ),
+        }
+    }
+
+    /// When the precise step begins, if the coarse one lasts from `start` to `end`.
+    pub(super) fn start_time(self, (start, end): (f64, f64)) -> f64 {
+        match self {
+            Self::Clock | Self::Work(_) | Self::Restart => start - LEAD,
+            Self::CatchUp(_) => end,
+            Self::RareMessage(_) | Self::RareUpdate | Self::NewLeader(_) => start,
+        }
+    }
+
+    /// Makes `fault` wait for the events, and strike their node. `coarse` is the victim of the coarse fault.
+    /// `None` if the fault must not strike that node.
+    pub(super) fn attach_to(
+        self,
+        mut fault: FaultPlan,
+        (choice, coarse): (&FaultChoice, &Victim),
+        sampler: &mut Sampler,
+    ) -> Option<FaultPlan> {
+        let mut events = self.draw_events(sampler);
+        if let Some(victim) = choice.victims.first() {
+            let watched = match coarse {
+                Victim::Nodes(nodes) if self.aim() == Aim::OneNode => Some(
+                    nodes
+                        .iter()
+                        .find(|it| choice.victims.contains(it))?
+                        .as_str(),
+                ),
+                _ => group_of(victim),
+            };
+            if let Some(name) = watched {
+                events.first_mut()?["node"] = name.into();
+            }
+            let options = fault.options.as_object_mut()?;
+            options.retain(|name, _| name != "nodes");
+        }
+        fault.options[AWAIT] = events.into();
+        Some(fault)
+    }
+
+    fn draw_events(self, sampler: &mut Sampler) -> Vec<Json> {
+        let mut nth = |source: &str, pattern: &str| {
+            let max = match pattern {
+                "rare" => RARE_COUNT_MAX,
+                _ => COMMON_COUNT_MAX,
+            };
+            json!({ source: pattern, "count": sampler.log_uniform(pattern, (1.0, max)) as u32 })
+        };
+        let leads = json!({ "role": "leader" });
+        match self {
+            Self::Clock => Vec::new(),
+            Self::Work(source) | Self::CatchUp(source) => vec![nth(source, "*")],
+            Self::Restart => vec![json!({ "restart": "*" })],
+            Self::RareMessage(source) => vec![nth(source, "rare")],
+            Self::RareUpdate => vec![nth("receives", "rare"), nth("file_call", "*")],
+            Self::NewLeader(false) => vec![leads],
+            Self::NewLeader(true) => vec![leads, json!({ "operation": "*" })],
+        }
+    }
+}
