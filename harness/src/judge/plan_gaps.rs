@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value as Json;
 use tribunal_nemesis::FaultRequirement;
-use tribunal_nemesis::schedule::{AUTO_LACKS, FaultPlan, StepAction};
+use tribunal_nemesis::schedule::{AUTO_LACKS, FaultPlan};
 use tribunal_results::history::points::uncovered_figure;
 use tribunal_results::text::join;
 use tribunal_results::verdict::gap::{Gap, GapKind};
@@ -76,14 +76,10 @@ pub(super) fn find_plan_gaps(
     gaps
 }
 
-/// Another fault of the same type must not stand in for a step whose event never occurred. A search
-/// draws steps whose event may not come, and lists the faults that none of its runs has tested.
+/// Another fault of the same type must not stand in for a step whose event never occurred.
 fn find_skipped_steps(plan: &Plan, evidence: &Evidence) -> Vec<Gap> {
     let steps = plan.nemesis.schedule.iter();
-    let awaiting = steps.filter(|step| {
-        matches!(&step.act, StepAction::Drawn(entry) if !entry.is_from_auto())
-            && !step.awaited().is_null()
-    });
+    let awaiting = steps.filter(|step| !step.awaited().is_null());
     let faults = BTreeSet::from_iter(awaiting.map(|step| step.act.fault()));
     let to_gap = |fault| {
         let text = format!(

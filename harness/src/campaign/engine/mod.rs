@@ -64,6 +64,11 @@ pub(crate) trait TrialPolicy {
         true
     }
 
+    /// Whether the progress counts a trial as failed.
+    fn is_failure(result: &TrialResult) -> bool {
+        class_of(result) == ResultClass::Violation
+    }
+
     /// How many trials it expects to run in all, if that is known.
     fn expected_trials(&self) -> Option<u64> {
         None
@@ -231,7 +236,7 @@ impl TrialEngine<'_> {
         }
         let is_known = result.iter().any(|run| !run.verdict.known.is_empty());
         progress.finished += 1;
-        progress.failed += u64::from(class == ResultClass::Violation && !is_known);
+        progress.failed += u64::from(P::is_failure(&result) && !is_known);
         policy.record(trial.tag, result)
     }
 

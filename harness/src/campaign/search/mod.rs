@@ -164,6 +164,14 @@ impl<F: FnMut(&SearchTrial, &BehaviourCoverage) -> TrialResponse> TrialPolicy
         Some((candidate, request))
     }
 
+    /// A run that misses a planted bug has the class of a violation, but has found nothing.
+    fn is_failure(result: &TrialResult) -> bool {
+        matches!(
+            TrialOutcome::of_expectation(result),
+            TrialOutcome::Found(..) | TrialOutcome::Other(_)
+        )
+    }
+
     fn record(&mut self, candidate: Self::Tag, result: TrialResult) -> Flow {
         let Self(search, on_trial) = self;
         let trial = search.learn_from(&candidate, result);

@@ -163,8 +163,15 @@ impl FaultKind {
         (self.name.clone(), self.coverage_label.clone())
     }
 
-    pub(super) const fn strikes_links(&self) -> bool {
-        matches!(self.scope, FaultScope::Links | FaultScope::Cut)
+    /// Whether the two must not be active at once. A fault of links would end the other, and two changes
+    /// of members or two commands would each restore what the other has changed.
+    pub(super) fn conflicts_with(&self, other: &Self) -> bool {
+        use FaultScope::{Cut, Disks, Links, Nodes};
+        match (self.scope, other.scope) {
+            (Nodes | Disks, _) => false,
+            (Links | Cut, Links | Cut) => true,
+            (own, other) => own == other,
+        }
     }
 
     pub(super) const fn is_aimed(&self) -> bool {

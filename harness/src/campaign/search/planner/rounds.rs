@@ -7,7 +7,7 @@
 //! transfer                   ├┤ ├┤  ├┤ ├┤├┤  ├┤ ├┤   ├┤ ├┤ ├┤  ├┤├┤
 //! ```
 //!
-//! Each *round* has a coarse fault, and a precise one at a [`Trigger`]. The coarse fault
+//! A *round* has a coarse fault, and usually a precise one at a [`Trigger`]. The coarse fault
 //! provokes what the warm-up does not show: an election while it lasts, and a catch-up when it ends.
 //! Slowdowns widen the windows of races, and actions repeat throughout.
 
@@ -166,12 +166,10 @@ impl<'a> ScheduleGenerator<'a> {
             kinds.iter().copied().min_by_key(|kind| kind.class != class)
         };
         let coarse = prefer(&kinds, classes.0);
-        // A second fault on the same links or nodes would end the first.
         kinds.retain(|kind| {
-            !coarse.is_some_and(|other| {
-                (kind.strikes_links() && other.strikes_links())
-                    || (trigger == Trigger::Clock && kind.name == other.name)
-            })
+            let is_repeat =
+                |other: &FaultKind| trigger == Trigger::Clock && kind.name == other.name;
+            !coarse.is_some_and(|other| kind.conflicts_with(other) || is_repeat(other))
         });
         Round {
             coarse,
@@ -200,14 +198,13 @@ impl<'a> ScheduleGenerator<'a> {
                 false => (round.length * stretch + restart, 0.0),
             };
             let available = end - 2.0 * WARM_UP;
-            if available <= 0.0 {
+            // The first round may have to be short, and then loses its pause first.
+            if available <= 0.0 || (available < length / 4.0 && !steps.is_empty()) {
                 return steps;
             }
-            // The first round may have to be short.
-            let scale = (available / (length + pause)).min(1.0);
             let start = (end - length - pause).max(2.0 * WARM_UP);
             let focus = self.draw_focus(round.aim);
-            steps.extend(self.draw_steps(&round, &focus, (start, start + scale * length)));
+            steps.extend(self.draw_steps(&round, &focus, (start, start + length.min(available))));
             // Queues build up before the faults strike.
             let slow_from = (start - round.length / 2.0).clamp(WARM_UP, slow_until);
             for kind in slowdowns.iter().filter(|_| slow_from < slow_until) {

@@ -99,8 +99,8 @@ fn a_node_restarts_while_it_is_cut_off_and_loses_power_behind_a_slow_link() {
         steps().any(|kill| {
             steps().any(|cut| match (&kill.act, &cut.act) {
                 (StepAction::Drawn(a), StepAction::Drawn(b)) => {
-                    let follows_restart = b.fault == "partition"
-                        && b.options["await"] == json!([{ "restart": "*" }]);
+                    let follows_restart =
+                        b.fault == "partition" && b.options["await"] == json!([{ "restart": "*" }]);
                     a.fault == "kill"
                         && (follows_restart || b.options["shape"] == json!([a.options["nodes"]]))
                         && start_time(kill) + Duration::from_millis(100) > start_time(cut)
@@ -396,4 +396,22 @@ fn overtaking_has_a_turn_of_its_own_in_a_long_search() {
         let expected = if has_turn { 36..=40 } else { 0..=4 };
         assert!(expected.contains(&count), "{duration} {elapsed}: {count}");
     }
+}
+
+#[test]
+fn a_round_has_at_most_one_change_of_members_and_awaits_no_restart_without_a_crash() {
+    let mut suite = raft(3);
+    suite.0.nemesis.faults = ["remove-node", "add-node"].map(FaultPlan::from_auto).into();
+    let mut runs = draw_runs(&suite);
+    runs.retain(|run| !run.nemesis.schedule.is_empty());
+    assert!(!runs.is_empty());
+    let mut steps = runs.iter().flat_map(|run| &run.nemesis.schedule);
+    assert!(steps.all(|step| step.awaited().is_null()));
+
+    suite.0.nemesis.faults = ["pause", "partition"].map(FaultPlan::from_auto).into();
+    let schedules = json!(Vec::from_iter(
+        draw_runs(&suite).into_iter().map(|run| run.nemesis)
+    ))
+    .to_string();
+    assert!(schedules.contains("await") && !schedules.contains("restart"));
 }

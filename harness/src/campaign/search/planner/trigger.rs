@@ -7,7 +7,7 @@ use tribunal_nemesis::schedule::{AWAIT, FaultPlan};
 use tribunal_targets::custom::command::groups::group_of;
 
 use super::aim::Victim;
-use super::kinds::FaultChoice;
+use super::kinds::{FaultChoice, FaultKind};
 use super::sampler::Sampler;
 use super::space::ScenarioSpace;
 
@@ -22,7 +22,7 @@ pub(super) enum Trigger {
     /// No event: just before the coarse fault. A node that crashes then has unsent work, and comes back
     /// to other peers.
     Clock,
-    /// Likewise, when a node has acknowledged an operation, or is about to change a file.
+    /// Early in the round, a node has acknowledged an operation, or is about to change a file.
     Work(&'static str),
     /// The victim of the coarse fault starts again.
     Restart,
@@ -53,8 +53,9 @@ impl Trigger {
         if !space.may_strike_anywhere() {
             return Self::Clock;
         }
-        let mut kinds = space.kinds.iter();
-        let files = f64::from(kinds.any(|kind| kind.requirement == Some(FaultRequirement::Disk)));
+        let has = |test: fn(&FaultKind) -> bool| f64::from(space.kinds.iter().any(test));
+        let files = has(|kind| kind.requirement == Some(FaultRequirement::Disk));
+        let crashes = has(|kind| kind.class == Crash && kind.is_combinable());
         let leader = f64::from(space.has_leader);
         sampler.pick(
             "trigger",
@@ -62,7 +63,7 @@ impl Trigger {
                 (Self::Clock, 3.0),
                 (Self::Work("operation"), 1.0),
                 (Self::Work("file_call"), files),
-                (Self::Restart, 1.0),
+                (Self::Restart, crashes),
                 (Self::CatchUp("receives"), 1.0 + leader),
                 (Self::CatchUp("file_call"), (1.0 + leader) * files),
                 (Self::RareMessage("sends"), leader),
