@@ -140,6 +140,8 @@ struct SearchState<'a> {
     planners: Vec<Planner<'a>>,
     coverage: BehaviourCoverage,
     consecutive_errors: u64,
+    /// Whether a run has shown a known issue. Runs that ended at it would hardly reach their faults.
+    has_known_issue: bool,
     /// Why the search cannot go on.
     error: Option<anyhow::Error>,
     corpus: Option<&'a mut SearchCorpus>,
@@ -159,7 +161,8 @@ impl<F: FnMut(&SearchTrial, &BehaviourCoverage) -> TrialResponse> TrialPolicy
         };
         let candidate = search.next_candidate(time_left);
         let candidate = candidate.map_err(|error| search.error = Some(error)).ok()?;
-        let fail_fast = (!search.options.keeps_going).then_some("--fail-fast");
+        let fail_fast =
+            (!search.options.keeps_going && !search.has_known_issue).then_some("--fail-fast");
         let request = TrialRequest::of_suite(&candidate.file).with(fail_fast);
         Some((candidate, request))
     }
@@ -254,6 +257,7 @@ impl<'a> SearchState<'a> {
             tally: SearchTally::default(),
             coverage: BehaviourCoverage::default(),
             consecutive_errors: 0,
+            has_known_issue: false,
             error: None,
             corpus,
         }
@@ -282,6 +286,7 @@ impl<'a> SearchState<'a> {
         let Some(run @ RunOutput { directory, .. }) = &trial.run else {
             return trial;
         };
+        self.has_known_issue |= !run.verdict.known.is_empty();
         self.planners[plan_index].record_verdict(plan, &run.verdict);
         self.planners[plan_index].record_files(plan, &RunDir::at(directory));
         match self.record_behaviours(directory, plan, plan_index) {
