@@ -309,7 +309,7 @@ mod tests {
                 );
                 let mut value =
                     json!({"id": id, "phase": phase, "what": description, "nodes": nodes});
-                if let Some((_, outages)) = description.split_once(" in vain ") {
+                if let Some((_, outages)) = description.split_once(" missed ") {
                     value["bit"] = json!(false);
                     value["proof"] = json!({"outages": outages.parse::<u64>().unwrap()});
                 }
@@ -478,8 +478,8 @@ mod tests {
     #[test]
     fn an_overtaking_without_success_is_a_candidate_if_it_held_the_links() {
         let lines = |fault| describe("stale-read", &[(fault, 3000, 4000)]).concat();
-        assert!(lines("overtake in vain 2").contains("held, but none is overtaken"));
-        for fault in ["overtake in vain 0", "partition in vain 2"] {
+        assert!(lines("overtake missed 2").contains("held, but none is overtaken"));
+        for fault in ["overtake missed 0", "partition missed 2"] {
             assert!(lines(fault).contains("none took effect"), "{fault}");
         }
     }
