@@ -2,7 +2,7 @@
 
 use std::process::Output;
 
-use crate::common::{Run, assert_output, tribunal};
+use crate::common::{Run, assert_output, is_starved, tribunal, unwrapped_text_of};
 
 pub(crate) const SERVER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/resources.py");
 const POSTED: &str = "path: /notes, body: { title: 'a{{value}}' }";
@@ -89,7 +89,14 @@ fn races_and_lost_writes_are_violations() {
         ),
         ("no-commit", NAMED.into(), KILL, "not-linearizable"),
     ] {
-        assert_output(&run_resource(bug, &resource, nemesis), 1, &[text]);
+        // Only the first conflict on each resource is reported, and all of a short run's may be others.
+        let (run, http) = (Run::new(), format!("resource: {{ {resource} }}"));
+        let suite = run.write_suite(&suite_of(bug, &http, "resource", nemesis));
+        let output = run.lengthen_until(&suite, &[], |output| match output.status.code() {
+            Some(1) => unwrapped_text_of(output).contains(text),
+            _ => !is_starved(output),
+        });
+        assert_output(&output, 1, &[text]);
     }
 }
 
