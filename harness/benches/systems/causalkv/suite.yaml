@@ -11,6 +11,7 @@ runs:
             operations:
               read:  { method: GET,  path: "/read/{{key}}", value: "", fail: [503] }
               write: { method: POST, path: "/write/{{key}}", body: "{{json:value}}", fail: [503] }
-    workload: causal
+              delete: { method: POST, path: "/delete/{{key}}", fail: [503] }
+    workload: { type: causal, value_bytes: 64000 }
     nodes: 3
     nemesis: auto
