@@ -183,6 +183,38 @@ impl ScenarioGenerator<'_> {
         scenario
     }
 
+    /// Draws long outages of single nodes, while the full load takes the others far ahead.
+    pub(super) fn draw_catch_ups(&mut self) -> Scenario {
+        let horizon = self.draw_horizon();
+        let time = self.draw_time(4.0 * horizon);
+        let steps = self.schedule(time, horizon).draw_catch_ups();
+        self.with_suite_workload(steps, self.space.original.rate, time)
+    }
+
+    /// Draws broken connections, after which nodes retry their requests.
+    pub(super) fn draw_retries(&mut self) -> Scenario {
+        let horizon = self.draw_horizon();
+        let time = self.draw_time(2.0 * horizon);
+        let steps = self.schedule(time, horizon).draw_resets();
+        self.with_suite_workload(steps, self.moderate_rate(), time)
+    }
+
+    /// Completes steps to a scenario with the suite's own clients and workload options.
+    fn with_suite_workload(&self, steps: Vec<ScheduleStep>, rate: f64, time: f64) -> Scenario {
+        let mut nemesis = self.without_random_faults();
+        nemesis.schedule.extend(steps);
+        let load = Load {
+            rate,
+            time: duration(time),
+            ..Load::of(self.space.original)
+        };
+        Scenario {
+            load: Some(load),
+            shape: Map::new(),
+            nemesis,
+        }
+    }
+
     /// Completes steps to a scenario, in which the nodes may afterwards have to show what they have stored.
     fn complete_schedule(
         &mut self,
@@ -214,21 +246,9 @@ impl ScenarioGenerator<'_> {
         let kind = &mut self.space.kinds[index];
         kind.run_count += 1;
         let entries = Vec::from_iter(kind.choices.iter().map(|choice| choice.entry.clone()));
-        let mut nemesis = self.without_random_faults();
-        let steps = self
-            .schedule(time, horizon)
-            .repeat_without_pause(&entries, length);
-        nemesis.schedule.extend(steps);
-        let load = Load {
-            rate: self.moderate_rate() / 4.0,
-            time: duration(time),
-            ..Load::of(self.space.original)
-        };
-        Scenario {
-            load: Some(load),
-            shape: Map::new(),
-            nemesis,
-        }
+        let schedule = self.schedule(time, horizon);
+        let steps = schedule.repeat_without_pause(&entries, length);
+        self.with_suite_workload(steps, self.moderate_rate() / 4.0, time)
     }
 
     fn schedule(&mut self, time: f64, horizon: f64) -> ScheduleGenerator<'_> {

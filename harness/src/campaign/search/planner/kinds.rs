@@ -174,6 +174,10 @@ impl FaultKind {
         }
     }
 
+    pub(super) fn is_of_disks(&self) -> bool {
+        self.requirement == Some(FaultRequirement::Disk)
+    }
+
     pub(super) const fn is_aimed(&self) -> bool {
         self.coverage_label.is_some()
     }

@@ -31,6 +31,7 @@ use tribunal_results::run::RunDir;
 use tribunal_results::{History, Nanos, RunVerdict};
 
 use self::generator::{ScenarioGenerator, TIME};
+use self::kinds::FaultKind;
 use self::sampler::Sampler;
 use self::space::ScenarioSpace;
 use super::behaviour::BehaviourCoverage;
@@ -61,6 +62,8 @@ enum Strategy {
     Slowed,
     Combined,
     Failovers,
+    CatchUps,
+    Retries,
     /// With the index of its kind.
     Overtaking(usize),
     Forked,
@@ -173,6 +176,8 @@ impl<'a> Planner<'a> {
                 let lease = self.generator.space.lease.unwrap_or_default();
                 Some(self.generator.draw_failovers(lease.as_secs_f64()))
             }
+            Strategy::CatchUps => Some(self.generator.draw_catch_ups()),
+            Strategy::Retries => Some(self.generator.draw_retries()),
             Strategy::Overtaking(index) => Some(self.generator.draw_overtaking(index)),
             Strategy::Forked => {
                 self.fork_at_rare_moment(coverage);
@@ -232,17 +237,22 @@ impl<'a> Planner<'a> {
         let has_spare_nodes = space.origin.is_auto || space.nodes.len() > 2;
         // Replicas survive single faults; their bugs lie in unfinished recoveries.
         let (combined, slowed) = match (space.has_leader, space.is_replicated()) {
-            (true, _) => (4.0, 0.2),
+            (true, _) => (3.5, 0.2),
             (false, true) => (1.6, 0.2),
             (false, false) => (0.15, 0.02),
         };
         let combined = combined * can_combine(false) * f64::from(has_spare_nodes);
-        let failovers = f64::from(space.may_strike_anywhere() && space.lease.is_some())
-            * if space.has_leader { 1.0 } else { 0.05 };
-        let (fresh, has_parents) = (
-            1.0 + combined + slowed,
-            f64::from(!self.novel_runs.is_empty()),
-        );
+        let anywhere = f64::from(space.may_strike_anywhere());
+        let [failovers, catch_ups, retries] = match space.has_leader {
+            true => [1.0, 1.3, 0.7],
+            false => [0.05, 0.2, 0.2],
+        }
+        .map(|weight| anywhere * weight);
+        let failovers = failovers * f64::from(space.lease.is_some());
+        let catch_ups = catch_ups * can_combine(false);
+        let retries = retries * space.find_reset().map_or(0.0, FaultKind::success);
+        let fresh = 1.0 + combined + slowed + catch_ups + retries;
+        let has_parents = f64::from(!self.novel_runs.is_empty());
         // A fork repeats the beginning of an earlier run, so only about half of all runs are forks.
         let forks = f64::from(space.original.deterministic.is_some()) / fork::RUNS_PER_FORK as f64;
         sampler.pick(
@@ -251,6 +261,8 @@ impl<'a> Planner<'a> {
                 (Strategy::Sequential, 1.0),
                 (Strategy::Combined, combined),
                 (Strategy::Failovers, failovers),
+                (Strategy::CatchUps, catch_ups),
+                (Strategy::Retries, retries),
                 (Strategy::Overtaking(overtake), fresh * overtaking),
                 (Strategy::Slowed, slowed * can_combine(true)),
                 (Strategy::Forked, fresh * has_parents * forks),

@@ -29,6 +29,8 @@ use super::trigger::{Aim, Trigger};
 const WARM_UP: f64 = 0.5;
 /// A node that is back within this many seconds still gets the messages that were meant for its former self.
 const BRIEF_DOWNTIME: (f64, f64) = (0.001, 0.08);
+/// A fault that is healed sooner may never be noticed by a busy proxy.
+const BRIEF_HOLD: f64 = 0.02;
 /// The mean time between two occurrences of an action, in seconds. Several must fit into one term.
 const ACTION_PERIOD: (f64, f64) = (0.1, 0.5);
 
@@ -55,8 +57,8 @@ struct Round<'a> {
     precise: Option<(Trigger, &'a FaultKind)>,
     /// How long the coarse fault lasts at least.
     length: f64,
-    /// Whether the system can recover before the next round.
-    has_pause: bool,
+    /// How many failovers fit between its end and the next round.
+    pause: f64,
 }
 
 /// Where the faults of a round meet.
@@ -81,11 +83,39 @@ impl<'a> ScheduleGenerator<'a> {
             true => self.draw_slowdowns(end, &mut steps),
             false => Vec::new(),
         };
-        let kinds = [Outage, Outage, Crash].map(|class| self.draw_kind(class));
-        let kinds = Vec::from_iter(kinds.into_iter().flatten());
+        let kinds = self.draw_kinds(&[Outage, Outage, Crash]);
         let lengths = (self.horizon / 16.0, self.horizon / 2.0);
         let length = self.sampler.log_uniform("length", lengths);
-        steps.extend(self.repeat(&slowdowns, end, |it| it.draw_round(&kinds, length)));
+        // A short search has only a few such runs, so each tries several triggers.
+        steps.extend(self.repeat(&slowdowns, end, |it| {
+            let trigger = Trigger::draw(it.space, it.sampler);
+            it.draw_round(trigger, &kinds, length)
+        }));
+        steps
+    }
+
+    /// One node after another falls so far behind that it needs a snapshot, and is struck as it catches up.
+    pub(super) fn draw_catch_ups(&mut self) -> Vec<ScheduleStep> {
+        let kinds = self.draw_kinds(&[Outage, Crash]);
+        let lengths = (self.horizon / 2.0, self.horizon);
+        let length = self.sampler.log_uniform("absence", lengths);
+        self.repeat(&[], self.time, |it| {
+            let trigger = Trigger::draw_catch_up(it.space, it.sampler);
+            it.draw_round(trigger, &kinds, length)
+        })
+    }
+
+    /// Breaks all connections again and again, while slow links keep requests in flight. Their senders
+    /// cannot know whether they took effect.
+    pub(super) fn draw_resets(&mut self) -> Vec<ScheduleStep> {
+        let mut steps = Vec::from_iter(self.draw_lag());
+        let reset = self.space.find_reset();
+        if let Some(choice) = reset.and_then(|kind| self.draw_choice(kind)) {
+            let fault = self.draw_fault(choice, (&Victim::All, "both"));
+            // More frequent resets would let too few requests succeed.
+            let longest = self.timeout.max(2.0 * ACTION_PERIOD.0);
+            steps.extend(self.repeat_briefly(&fault, (longest / 2.0, longest)));
+        }
         steps
     }
 
@@ -104,13 +134,13 @@ impl<'a> ScheduleGenerator<'a> {
 
     /// The next leader lets a lease run out, while the deposed one may still renew it.
     pub(super) fn draw_long_outages(&mut self, lease: f64) -> Vec<ScheduleStep> {
-        let coarse = self.draw_kind(Outage).or_else(|| self.draw_kind(Crash));
+        // A short search has only a few such rounds, so each draws its own fault.
         self.repeat(&[], self.time, |it| Round {
-            coarse,
+            coarse: it.draw_kind(Outage).or_else(|| it.draw_kind(Crash)),
             aim: Aim::Leader,
             precise: None,
             length: it.failover + 1.5 * lease,
-            has_pause: true,
+            pause: 1.0,
         })
     }
 
@@ -155,20 +185,20 @@ impl<'a> ScheduleGenerator<'a> {
         (steps, start - self.time)
     }
 
-    /// Draws the next round from the `kinds` of its run. A short search has only a few such runs, so each
-    /// tries several triggers.
-    fn draw_round(&mut self, kinds: &[&'a FaultKind], length: f64) -> Round<'a> {
-        let trigger = Trigger::draw(self.space, self.sampler);
+    /// Draws the next round from the `kinds` of its run.
+    fn draw_round(&mut self, trigger: Trigger, kinds: &[&'a FaultKind], length: f64) -> Round<'a> {
         let (aim, classes) = (trigger.aim(), trigger.draw_classes(self.sampler));
         let mut kinds = kinds.to_vec();
         kinds.shuffle(&mut self.sampler.rng);
+        if trigger == Trigger::CutOff {
+            kinds.sort_by_key(|kind| kind.scope == FaultScope::Nodes);
+        }
         let prefer = |kinds: &[&'a FaultKind], class: FaultClass| {
             kinds.iter().copied().min_by_key(|kind| kind.class != class)
         };
         let coarse = prefer(&kinds, classes.0);
         kinds.retain(|kind| {
-            let is_repeat =
-                |other: &FaultKind| trigger == Trigger::Clock && kind.name == other.name;
+            let is_repeat = |other: &FaultKind| trigger.is_timed() && kind.name == other.name;
             !coarse.is_some_and(|other| kind.conflicts_with(other) || is_repeat(other))
         });
         Round {
@@ -176,7 +206,11 @@ impl<'a> ScheduleGenerator<'a> {
             aim,
             precise: prefer(&kinds, classes.1).map(|kind| (trigger, kind)),
             length: length.max(f64::from(aim != Aim::Anywhere) * self.failover),
-            has_pause: aim == Aim::OneNode || self.sampler.one_in("pause", 3),
+            pause: match aim {
+                // The node catches up, is struck, and catches up again under the same leader.
+                Aim::OneNode => 2.0,
+                _ => f64::from(self.sampler.one_in("pause", 3)),
+            },
         }
     }
 
@@ -193,8 +227,11 @@ impl<'a> ScheduleGenerator<'a> {
             let precise = round.precise.map(|(_, kind)| kind);
             let restart = self.restart_time(round.coarse.into_iter().chain(precise));
             let [stretch, rest] = [(); 2].map(|()| self.sampler.rng.random_range(1.0..1.5));
-            let (length, pause) = match round.has_pause {
-                true => (round.length * stretch, self.failover * rest + restart),
+            let (length, pause) = match round.pause > 0.0 {
+                true => (
+                    round.length * stretch,
+                    round.pause * self.failover * rest + restart,
+                ),
                 false => (round.length * stretch + restart, 0.0),
             };
             let available = end - 2.0 * WARM_UP;
@@ -230,14 +267,21 @@ impl<'a> ScheduleGenerator<'a> {
         }
         if let Some((trigger, kind)) = round.precise {
             let fault = match trigger {
-                Trigger::Clock => self.draw_strike(kind, focus, Aim::Anywhere),
+                _ if trigger.is_timed() => self.draw_strike(kind, focus, round.aim),
                 _ => self.draw_choice(kind).and_then(|choice| {
                     let fault = self.draw_fault(choice, (&Victim::Any, focus.directions[1]));
                     trigger.attach_to(fault, (choice, &focus.node), self.sampler)
                 }),
             };
             let start = trigger.start_time((start, end));
-            let end = start + self.draw_hold(kind, length);
+            let longest = match (trigger, round.aim) {
+                // The leader is back before its links are.
+                (Trigger::CutOff, _) => 0.8 * length,
+                // The next round needs this node for a majority.
+                (_, Aim::OneNode) => self.failover,
+                _ => length,
+            };
+            let end = start + self.draw_hold(kind, longest);
             steps.extend(fault.map(|fault| self.step(fault, (start, end))));
         }
         steps
@@ -255,6 +299,10 @@ impl<'a> ScheduleGenerator<'a> {
         } else {
             (length - self.restart_time([kind])).max(length / 4.0)
         }
+    }
+
+    fn draw_kinds(&mut self, classes: &[FaultClass]) -> Vec<&'a FaultKind> {
+        Vec::from_iter(classes.iter().filter_map(|class| self.draw_kind(*class)))
     }
 
     fn draw_kind(&mut self, class: FaultClass) -> Option<&'a FaultKind> {
@@ -289,7 +337,7 @@ impl<'a> ScheduleGenerator<'a> {
 
     /// Draws the slowdowns of each round. Adds a milder one of all nodes to `steps` in half of the runs.
     fn draw_slowdowns(&mut self, end: f64, steps: &mut Vec<ScheduleStep>) -> Vec<&'a FaultKind> {
-        let mut kinds = Vec::from_iter((0..2).filter_map(|_| self.draw_kind(Slowdown)));
+        let mut kinds = self.draw_kinds(&[Slowdown; 2]);
         // A fault ends an earlier one of its type.
         kinds.dedup_by(|a, b| a.name == b.name);
         if let Some(kind) = kinds.pop_if(|_| self.sampler.one_in("background", 2)) {
@@ -411,14 +459,20 @@ impl<'a> ScheduleGenerator<'a> {
             .filter(|kind| kind.is_action && kind.is_combinable())
             .flat_map(|kind| &kind.choices)
         {
-            if self.sampler.rng.random_ratio(1, 3) {
-                continue;
+            if self.sampler.rng.random_ratio(2, 3) {
+                steps.extend(self.repeat_briefly(&action.entry, ACTION_PERIOD));
             }
-            let (mut start, period) = (WARM_UP, self.sampler.log_uniform("period", ACTION_PERIOD));
-            while start < self.time {
-                steps.push(self.step(action.entry.clone(), (start, start)));
-                start += period * self.sampler.rng.random_range(0.5..1.5);
-            }
+        }
+        steps
+    }
+
+    /// Repeats a fault that acts at once. The mean time between two lies within `periods`.
+    fn repeat_briefly(&mut self, fault: &FaultPlan, periods: (f64, f64)) -> Vec<ScheduleStep> {
+        let period = self.sampler.log_uniform("period", periods);
+        let (mut steps, mut start) = (Vec::new(), WARM_UP);
+        while start < self.time {
+            steps.push(self.step(fault.clone(), (start, start + BRIEF_HOLD)));
+            start += period * self.sampler.rng.random_range(0.5..1.5);
         }
         steps
     }

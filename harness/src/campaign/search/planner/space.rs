@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde_json::Value as Json;
+use tribunal_nemesis::Requirement;
 use tribunal_nemesis::profile::{FaultClass, FaultPriority, FaultScope};
 use tribunal_nemesis::schedule::{DisruptionBudget, STEPS_MAX};
-use tribunal_nemesis::{FaultRequirement, Requirement};
 use tribunal_results::options::HumanDuration;
 use tribunal_targets::custom::command::groups::group_of;
 use tribunal_workloads::workload::{Variation, VariationContext, Workload};
@@ -96,10 +96,21 @@ impl<'a> ScenarioSpace<'a> {
             return;
         };
         profile.writing_groups.extend(groups);
-        let is_of_disks = |kind: &FaultKind| kind.requirement == Some(FaultRequirement::Disk);
-        self.kinds.retain(|kind| !is_of_disks(kind));
+        self.kinds.retain(|kind| !kind.is_of_disks());
         let kinds = FaultKind::list(self.original, &self.origin);
-        self.kinds.extend(kinds.into_iter().filter(is_of_disks));
+        self.kinds
+            .extend(kinds.into_iter().filter(FaultKind::is_of_disks));
+    }
+
+    /// Whether faults can see the nodes' file calls.
+    pub(super) fn has_files(&self) -> bool {
+        self.kinds.iter().any(FaultKind::is_of_disks)
+    }
+
+    /// Whether a schedule can crash nodes.
+    pub(super) fn has_crashes(&self) -> bool {
+        let is_crash = |kind: &FaultKind| kind.class == FaultClass::Crash && kind.is_combinable();
+        self.kinds.iter().any(is_crash)
     }
 
     /// Whether several nodes of a group may hold state. Stateless servers in front of a store do not.
@@ -165,6 +176,12 @@ impl<'a> ScenarioSpace<'a> {
             kind.scope == FaultScope::Messages && kind.priority > FaultPriority::Low
         };
         self.kinds.iter().position(is_likely)
+    }
+
+    /// The fault that breaks the connections between nodes.
+    pub(super) fn find_reset(&self) -> Option<&FaultKind> {
+        let is_reset = |kind: &&FaultKind| kind.scope == FaultScope::Links && kind.name == "reset";
+        self.kinds.iter().find(is_reset)
     }
 
     /// The identities of the kinds that the next run with random faults must choose from. No other fault

@@ -415,3 +415,71 @@ fn a_round_has_at_most_one_change_of_members_and_awaits_no_restart_without_a_cra
     .to_string();
     assert!(schedules.contains("await") && !schedules.contains("restart"));
 }
+
+/// The fault, its options, and its first and last millisecond.
+fn steps_of(scenario: &Scenario) -> Vec<(&str, &Json, u128, u128)> {
+    let steps = scenario.nemesis.schedule.iter().map(|step| {
+        let (StepAction::Drawn(fault), start) = (&step.act, start_time(step)) else {
+            panic!("{step:?}");
+        };
+        let [start, end] = [start, start + step.hold.0].map(|time| time.as_millis());
+        (fault.fault.as_str(), &fault.options, start, end)
+    });
+    steps.collect()
+}
+
+#[test]
+fn a_node_that_fell_behind_under_the_full_load_restarts_while_its_peers_are_well() {
+    let (mut plan, origin) = raft(3);
+    plan.nemesis.faults = ["partition", "kill"].map(FaultPlan::from_auto).into();
+    let mut generator = Planner::new(&plan, &origin, 1).generator;
+    let has_restart = |scenario: &Scenario| {
+        assert_eq!(scenario.load.unwrap().rate, plan.rate);
+        let steps = steps_of(scenario);
+        steps.windows(2).any(|pair| {
+            let ((_, cut, _, healed), (_, kill, start, end)) = (pair[0], pair[1]);
+            let is_alone = steps.iter().filter(|it| it.2 < end && start < it.3).count() == 1;
+            cut["shape"] == json!([kill["nodes"]]) && start > healed && is_alone
+        })
+    };
+    let runs = [(); 20].map(|()| generator.draw_catch_ups());
+    let count = runs.iter().filter(|run| has_restart(run)).count();
+    assert!(count >= 12, "{count}");
+}
+
+#[test]
+fn a_leader_is_paused_after_it_is_cut_off_and_wakes_up_before_the_heal() {
+    let (mut plan, origin) = raft(3);
+    plan.nemesis.faults = ["partition", "pause"].map(FaultPlan::from_auto).into();
+    let mut generator = Planner::new(&plan, &origin, 1).generator;
+    let runs = [(); 20].map(|()| generator.draw_combined(true));
+    assert!(runs.iter().map(steps_of).any(|steps| {
+        steps.windows(2).any(|pair| {
+            let ((_, cut, begun, healed), (_, pause, start, end)) = (pair[0], pair[1]);
+            let is_within = (begun + 1..begun + 20).contains(&start) && end < healed;
+            cut["shape"] == "primaries" && pause["nodes"] == "leader" && is_within
+        })
+    }));
+}
+
+#[test]
+fn connections_break_repeatedly_behind_slow_links_unless_the_suite_forbids_it() {
+    let count_runs = |fault: FaultPlan, budget| {
+        let mut suite = raft(3);
+        suite.0.nemesis.faults = vec![FaultPlan::from_auto("delay"), fault];
+        suite.0.nemesis.budget = budget;
+        let is_retries = |run: &&Plan| {
+            let scenario = Scenario::of(run);
+            let steps = steps_of(&scenario);
+            steps.len() > 3
+                && steps[0].0 == "delay"
+                && steps[1..].iter().all(|(fault, options, start, end)| {
+                    *fault == "reset" && !options["nodes"][2].is_null() && end - start < 50
+                })
+        };
+        draw_runs(&suite)[..20].iter().filter(is_retries).count()
+    };
+    let reset = || FaultPlan::from_auto("reset");
+    assert!(count_runs(reset(), DisruptionBudget::Any) > 0);
+    assert_eq!(count_runs(reset(), DisruptionBudget::Minority), 0);
+}

@@ -1,13 +1,12 @@
 //! When the precise fault of a round strikes, and which coarse fault provokes that event.
 
 use serde_json::{Value as Json, json};
-use tribunal_nemesis::FaultRequirement;
 use tribunal_nemesis::profile::FaultClass::{self, Crash, Outage};
 use tribunal_nemesis::schedule::{AWAIT, FaultPlan};
 use tribunal_targets::custom::command::groups::group_of;
 
 use super::aim::Victim;
-use super::kinds::{FaultChoice, FaultKind};
+use super::kinds::FaultChoice;
 use super::sampler::Sampler;
 use super::space::ScenarioSpace;
 
@@ -22,12 +21,16 @@ pub(super) enum Trigger {
     /// No event: just before the coarse fault. A node that crashes then has unsent work, and comes back
     /// to other peers.
     Clock,
+    /// No event: the leader has just been cut off. If it is paused, it wakes up unaware of its successor.
+    CutOff,
     /// Early in the round, a node has acknowledged an operation, or is about to change a file.
     Work(&'static str),
     /// The victim of the coarse fault starts again.
     Restart,
     /// It is back, and receives a message or changes a file.
     CatchUp(&'static str),
+    /// No event: it has had time to catch up. A restart shows whether it has stored what it received.
+    CaughtUp,
     /// A node sends or receives a rare message.
     RareMessage(&'static str),
     /// It writes files after a rare message.
@@ -53,14 +56,13 @@ impl Trigger {
         if !space.may_strike_anywhere() {
             return Self::Clock;
         }
-        let has = |test: fn(&FaultKind) -> bool| f64::from(space.kinds.iter().any(test));
-        let files = has(|kind| kind.requirement == Some(FaultRequirement::Disk));
-        let crashes = has(|kind| kind.class == Crash && kind.is_combinable());
-        let leader = f64::from(space.has_leader);
+        let [files, crashes, leader] =
+            [space.has_files(), space.has_crashes(), space.has_leader].map(f64::from);
         sampler.pick(
             "trigger",
             [
                 (Self::Clock, 3.0),
+                (Self::CutOff, leader),
                 (Self::Work("operation"), 1.0),
                 (Self::Work("file_call"), files),
                 (Self::Restart, crashes),
@@ -75,11 +77,25 @@ impl Trigger {
         )
     }
 
+    pub(super) fn draw_catch_up(space: &ScenarioSpace<'_>, sampler: &mut Sampler) -> Self {
+        let [files, crashes] = [space.has_files(), space.has_crashes()].map(f64::from);
+        sampler.pick(
+            "catch-up",
+            [
+                (Self::CatchUp("receives"), 1.0),
+                (Self::CatchUp("file_call"), files),
+                (Self::CaughtUp, 2.0 * crashes),
+            ],
+        )
+    }
+
     pub(super) const fn aim(self) -> Aim {
         match self {
             Self::Clock | Self::Work(_) | Self::Restart => Aim::Anywhere,
-            Self::CatchUp(_) => Aim::OneNode,
-            Self::RareMessage(_) | Self::RareUpdate | Self::NewLeader(_) => Aim::Leader,
+            Self::CatchUp(_) | Self::CaughtUp => Aim::OneNode,
+            Self::CutOff | Self::RareMessage(_) | Self::RareUpdate | Self::NewLeader(_) => {
+                Aim::Leader
+            }
         }
     }
 
@@ -87,7 +103,8 @@ impl Trigger {
     pub(super) fn draw_classes(self, sampler: &mut Sampler) -> (FaultClass, FaultClass) {
         match self {
             Self::Restart => (Crash, Outage),
-            Self::Work(_) => (Outage, Crash),
+            Self::CutOff => (Outage, Outage),
+            Self::Work(_) | Self::CaughtUp => (Outage, Crash),
             _ => (
                 sampler.pick("coarse", [(Outage, 4.0), (Crash, 1.0)]),
                 sampler.pick("precise", [(Crash, 2.0), (Outage, 1.0)]),
@@ -99,9 +116,18 @@ impl Trigger {
     pub(super) fn start_time(self, (start, end): (f64, f64)) -> f64 {
         match self {
             Self::Clock | Self::Work(_) | Self::Restart => start - LEAD,
+            // A whole lead would give a quick leader the time to step down.
+            Self::CutOff => start + LEAD / 8.0,
             Self::CatchUp(_) => end,
+            // A longer absence takes longer to make up for.
+            Self::CaughtUp => end + (end - start) / 8.0,
             Self::RareMessage(_) | Self::RareUpdate | Self::NewLeader(_) => start,
         }
+    }
+
+    /// Whether the precise fault strikes by the clock, at a victim that the schedule names.
+    pub(super) const fn is_timed(self) -> bool {
+        matches!(self, Self::Clock | Self::CutOff | Self::CaughtUp)
     }
 
     /// Makes `fault` wait for the events, and strike their node. `coarse` is the victim of the coarse fault.
@@ -143,7 +169,7 @@ impl Trigger {
         };
         let leads = json!({ "role": "leader" });
         match self {
-            Self::Clock => Vec::new(),
+            Self::Clock | Self::CutOff | Self::CaughtUp => Vec::new(),
             Self::Work(source) | Self::CatchUp(source) => vec![nth(source, "*")],
             Self::Restart => vec![json!({ "restart": "*" })],
             Self::RareMessage(source) => vec![nth(source, "rare")],
