@@ -455,8 +455,8 @@ fn a_leader_is_paused_after_it_is_cut_off_and_wakes_up_before_the_heal() {
     let runs = [(); 20].map(|()| generator.draw_combined(true));
     assert!(runs.iter().map(steps_of).any(|steps| {
         steps.windows(2).any(|pair| {
-            let ((_, cut, begun, healed), (_, pause, start, end)) = (pair[0], pair[1]);
-            let is_within = (begun + 1..begun + 20).contains(&start) && end < healed;
+            let ((_, cut, cut_at, healed), (_, pause, start, end)) = (pair[0], pair[1]);
+            let is_within = (cut_at + 1..cut_at + 20).contains(&start) && end < healed;
             cut["shape"] == "primaries" && pause["nodes"] == "leader" && is_within
         })
     }));
