@@ -28,8 +28,8 @@ use crate::shell_nodes::{SOON, Scripts, TRIBUNAL, cluster_setup, until};
 
 /// Ready at once, then idle, with a child in the same process group.
 const IDLE: &str = r#"sleep 1000 & echo ready > "$READY"; wait"#;
-/// Ready when a process is there that has left group, session and parent.
-const ESCAPING: &str = r#"(setsid sh -c 'echo $$ > escaped.part; mv escaped.part escaped
+/// Ready when a process is there that has left group, session and parent, and cleared its environment.
+const ESCAPING: &str = r#"(env -i setsid sh -c 'echo $$ > escaped.part; mv escaped.part escaped
     exec sleep 1000' &) & while ! test -e escaped; do sleep 0.01; done
     echo ready > "$READY"; exec sleep 1000"#;
 /// Ready when a child is there that has a session of its own and nothing of the run's in its
@@ -412,15 +412,61 @@ async fn faults_on_one_node_wait_for_each_other() {
 }
 
 #[tokio::test]
-async fn what_a_node_leaves_behind_is_killed_and_reported() {
+async fn the_daemon_of_a_node_ends_with_it() {
     let dir = tempfile::tempdir().unwrap();
     let ground = Ground::new(dir.path());
     let (cluster, _events) = ground.start_ready(&[ESCAPING]).await;
     let escaped = escaped(&ground, "n1");
     until("it is a sleep", || comm(escaped) == "sleep").await;
-    let left = format!("a node left process {escaped} (sleep) behind: it was killed");
-    assert_eq!(cluster.stop().await, [left]);
+    assert_eq!(cluster.stop().await, [""; 0]);
     assert!(!is_alive(escaped));
+}
+
+#[tokio::test]
+async fn a_node_keeps_its_signals_and_its_exit_status() {
+    let dir = tempfile::tempdir().unwrap();
+    let script = "kill -TERM $PPID; kill -USR1 $PPID; kill -40 $$";
+    let (cluster, mut events) = Ground::new(dir.path()).start(&[script]).await;
+    assert_eq!(next(&mut events).await.state, Starting);
+    let exit = next(&mut events).await;
+    assert_eq!((exit.state, &*exit.detail), (Died, "signal 40 (unknown)"));
+    assert_eq!(cluster.stop().await, [""; 0]);
+}
+
+#[tokio::test]
+async fn a_killed_reaper_is_an_error_and_no_crash_of_its_node() {
+    let dir = tempfile::tempdir().unwrap();
+    let script = "kill -KILL $PPID; exec sleep 1000";
+    let (cluster, _events) = Ground::new(dir.path()).start(&[script]).await;
+    until("it is gone", || cluster.state("n1") == Killed).await;
+    assert!(cluster.stop().await[0].starts_with("processes of n1 may have survived"));
+}
+
+#[tokio::test]
+async fn shared_memory_survives_a_kill_and_is_removed_only_if_a_node_created_it() {
+    const CREATE: &str =
+        "import ctypes; c = ctypes.CDLL(None); print(c.shmget(0, 1, 0o600), flush=True)";
+    let exists = |id: &str| {
+        let table = std::fs::read_to_string("/proc/sysvipc/shm").unwrap();
+        table
+            .lines()
+            .any(|line| line.split_whitespace().nth(1) == Some(id.trim()))
+    };
+    let foreign = Command::new("python3").args(["-c", CREATE]).output();
+    let foreign = String::from_utf8(foreign.unwrap().stdout).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let ground = Ground::new(dir.path());
+    let script = format!(
+        r#"(setsid python3 -c '{CREATE}; c.shmat({foreign}, 0, 0); c.pause()' > id &)
+        until test -s id; do sleep 0.01; done; {IDLE}"#
+    );
+    let (cluster, _events) = ground.start_ready(&[&script]).await;
+    let own = std::fs::read_to_string(ground.data("n1").join("id")).unwrap();
+    cluster.kill("n1").await.unwrap();
+    assert!(exists(&own));
+    assert_eq!(cluster.stop().await, [""; 0]);
+    let removal = Command::new("ipcrm").args(["-m", foreign.trim()]).status();
+    assert!(removal.unwrap().success() && !exists(&own));
 }
 
 #[tokio::test]
@@ -499,30 +545,19 @@ async fn when_the_controller_is_killed_every_process_dies_and_then_the_block_is_
 }
 
 #[tokio::test]
-async fn even_without_the_guard_the_kernel_kills_nodes_with_their_controller() {
+async fn even_without_the_guard_all_processes_die_with_their_controller() {
     let dir = tempfile::tempdir().unwrap();
     let mut controller = Controller::start(dir.path()).await;
-    let [running, paused, apart, escaped] = controller.pids;
     signal(controller.guard, Signal::SIGKILL);
     until("the guard is gone", || !is_alive(controller.guard)).await;
     assert_eq!(controller.pids.map(is_alive), [true; 4]);
 
     controller.process.kill().unwrap();
     controller.process.wait().unwrap();
-    until("both nodes are gone", || {
-        !is_alive(running) && !is_alive(paused)
+    until("all are gone", || {
+        controller.pids.map(is_alive) == [false; 4] && members(controller.pids[0]).is_empty()
     })
     .await;
-    let left = members(running);
-    assert_eq!(
-        left.len(),
-        1,
-        "the node's child: this is what the guard is for"
-    );
-    assert!(is_alive(apart) && is_alive(escaped), "and these");
-    for left in [left[0], apart, escaped] {
-        signal(left, Signal::SIGKILL);
-    }
 }
 
 #[test]
@@ -682,7 +717,7 @@ async fn a_process_that_has_detached_itself_belongs_to_its_node() {
     let there = ground.block.node(1);
     let to_itself = format!("/dev/tcp/{}/{}", there.ip(), there.port());
     let script = format!(
-        r#"(setsid bash -c 'until (exec 3<>{to_itself}) 2>/dev/null; do sleep 0.05; done
+        r#"(env -i setsid bash -c 'until (exec 3<>{to_itself}) 2>/dev/null; do sleep 0.05; done
             exec 3<>{to_itself}; echo $$ > escaped.part; mv escaped.part escaped
             exec sleep 1000' &); while ! test -e escaped; do sleep 0.01; done
         echo ready > "$READY"; exec sleep 1000"#
@@ -706,8 +741,8 @@ async fn a_process_that_has_detached_itself_belongs_to_its_node() {
 
 /// Says its name every 20 ms to the address in `$TO`, from a child that has left its group: a
 /// system with a supervisor may do that.
-const TALKING: &str = r#"echo ready > "$READY"; setsid bash -c 'exec 3<> /dev/tcp/$TO
-    while echo "$0" >&3; do sleep 0.02; done' "$NAME" & wait"#;
+const TALKING: &str = r#"echo ready > "$READY"; (env -i TO=$TO setsid bash -c 'exec 3<> /dev/tcp/$TO
+    while echo "$0" >&3; do sleep 0.02; done' "$NAME" &); sleep 1000"#;
 
 /// What a node says to the one address of n3, and the fabric in between.
 struct OneAddress {
@@ -808,12 +843,6 @@ async fn a_rule_on_a_link_to_an_address_that_all_dial_hits_the_processes_of_one_
         .unwrap();
     until("a client's line", || net.lines("x") == 1).await;
     assert_eq!(net.fabric.counters("clients", "n3").opened, 1);
-    assert!(
-        net.cluster
-            .stop()
-            .await
-            .iter()
-            .all(|problem| problem.contains("was killed"))
-    );
+    assert_eq!(net.cluster.stop().await, [""; 0]);
     net.fabric.close().await;
 }

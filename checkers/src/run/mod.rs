@@ -7,6 +7,8 @@ pub mod echo;
 pub mod errors;
 pub mod evidence;
 mod exceptions;
+#[doc(hidden)]
+pub mod fault_audit;
 pub mod obligations;
 pub mod protocol;
 #[doc(hidden)]

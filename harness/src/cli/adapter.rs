@@ -116,8 +116,6 @@ async fn run_checks(
         result = options.run_with_operations(&mark, declared, print_check) => Some(result),
         _ = signals.next() => None,
     };
-    // The cleanup guard finds and kills the adapter's processes by a marker variable in their
-    // environment.
     if let Some(problem) = guard.end().await {
         note!("{problem}");
     }

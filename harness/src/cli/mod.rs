@@ -204,6 +204,10 @@ pub fn definition() -> clap::Command {
 
 /// Runs the command line, and returns the documented [exit code](exit).
 pub fn main() -> ExitCode {
+    #[cfg(target_os = "linux")]
+    if let Some(code) = crate::cluster::run_if_reaper() {
+        return code;
+    }
     name_service::use_built_in_sources();
     let command = match parse_command() {
         Ok(command) => command,

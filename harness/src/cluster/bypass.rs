@@ -236,9 +236,7 @@ impl Cluster {
         if foreign.is_empty() {
             return None;
         }
-        let mut others: BTreeSet<u32> = procfs::processes_with_env(&self.marker)
-            .into_iter()
-            .collect();
+        let mut others = procfs::processes_with_env(&self.marker);
         for node in &self.nodes {
             let group = node.status.borrow().pid;
             let family = group.map_or_else(BTreeSet::new, |group| node.process_tree(group));

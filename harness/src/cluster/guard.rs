@@ -13,9 +13,7 @@
 //! group, `~PATH` names a directory to remove when all processes are gone. `*PATH` names one in
 //! which to mask secrets then, unless `alive` follows. The secrets arrive as JSON arrays.
 //!
-//! A process escapes if it leaves its group *and* clears its environment, as PostgreSQL's do when
-//! they overwrite it with their titles. While paused, such processes cannot notice that their node
-//! has died, so the guard then watches their groups, too.
+//! The guard waits for reapers instead of killing them, since only they can find all their descendants.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -74,6 +72,9 @@ impl GuardProcess {
             let _ = process.start_kill();
             return Err(failed(greeting));
         }
+        // The guard's answer shows that the program is Tribunal.
+        #[cfg(target_os = "linux")]
+        super::reaper::enable(program).map_err(|error| failed(error.to_string()))?;
         writeln!(pipe, "run {marker}").map_err(|error| failed(error.to_string()))?;
         Ok(Self {
             pipe: Arc::new(Mutex::new(Some(pipe))),
@@ -326,7 +327,7 @@ impl CleanupTargets {
             .as_deref()
             .map(procfs::processes_with_env)
             .unwrap_or_default();
-        for &pid in &marked {
+        for &pid in marked.iter().filter(|pid| !procfs::is_reaper(**pid)) {
             kill_process(pid);
         }
         let mut groups = self.groups.iter();

@@ -49,7 +49,7 @@ impl IdleDetector {
             return false;
         }
         let (mut ticks, mut is_active) = (0, false);
-        for pid in procfs::group_with_descendants(self.pid) {
+        for pid in procfs::node_members(self.pid) {
             if let Ok(stat) = Stat::from_file(format!("/proc/{pid}/stat")) {
                 ticks += stat.utime + stat.stime + (stat.cutime + stat.cstime).unsigned_abs();
                 // A process that waits for a CPU or the disk uses no CPU time, but is not idle.

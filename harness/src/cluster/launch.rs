@@ -56,7 +56,7 @@ impl ClusterNode {
             return Err(prepare(io::Error::other("only Linux has containers")));
         }
         let program = spawn::resolve_program(&launch, &self.context.program).map_err(prepare)?;
-        let (mut command, log_start) =
+        let (mut command, reaper, log_start) =
             spawn::build_command(&launch, &program, &self.spec, &self.logs, marks)
                 .map_err(prepare)?;
         #[cfg(target_os = "linux")]
@@ -72,7 +72,7 @@ impl ClusterNode {
             .clone()
             .filter(|_| launch.container.is_some());
         let spawner = spawner.unwrap_or_else(|| self.location.spawner.clone());
-        let result = spawner.spawn(command, clocks).await;
+        let result = spawner.spawn(command, reaper, clocks).await;
         #[cfg(target_os = "linux")]
         self.finish_isolation(entry.as_deref(), &result)
             .map_err(prepare)?;
@@ -161,11 +161,11 @@ impl ClusterNode {
         result: &io::Result<SpawnedProcess>,
     ) -> io::Result<()> {
         if self.context.shares_directory
-            && let (Ok(disk), Ok((child, _))) = (&self.disk, result)
-            && let Some(pid) = child.id()
+            && let (Ok(disk), Ok((process, _))) = (&self.disk, result)
+            && let Some(ancestor) = process.child.id()
         {
-            disk.share_with(self.id(), pid);
-            self.context.shared_mount.keep(pid)?;
+            disk.share_with(self.id(), ancestor);
+            self.context.shared_mount.keep(process.pid)?;
         }
         entry.map_or(Ok(()), |entry| self.finish_container(entry, result))
     }
@@ -180,7 +180,7 @@ impl ClusterNode {
         if let Some(reason) = entry.failure() {
             return Err(io::Error::other(reason));
         }
-        if let Some(pid) = result.as_ref().ok().and_then(|(child, _)| child.id()) {
+        if let Ok(pid) = result.as_ref().map(|(process, _)| process.pid) {
             entry.register(pid);
             std::fs::write(self.spec.data.with_file_name(PID_FILE), pid.to_string())?;
         }

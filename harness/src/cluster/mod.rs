@@ -11,7 +11,8 @@
 //! | `signals` | terminates, pauses and resumes a node |
 //! | `ready`, `idle` | decides when a node is ready |
 //! | `spawn` | starts processes, from threads that live as long as the cluster |
-//! | [`guard`] | kills every node if the controller ends |
+//! | `reaper` | the parent of a node or an adapter, which cleans up after it |
+//! | [`guard`] | cleans up after a run whose controller has ended |
 //! | [`addresses`] | reserves loopback addresses |
 //! | `ownership` | which run and node a process belongs to; processes of killed runs |
 //! | `bypass`, `traffic`, `unix_sockets` | find the connections and ports that bypass the proxies |
@@ -24,8 +25,8 @@
 //! | `logs`, `procfs`, `error` | the output of nodes, processes and sockets in `/proc`, and errors |
 //!
 //! No node outlives its run. [`Cluster::stop`] stops all nodes and kills stragglers, and dropping
-//! the cluster kills the nodes. If the controller is killed, the kernel kills each node, and the
-//! guard kills their descendants.
+//! the cluster kills the nodes. If the controller is killed, each reaper kills its descendants, and
+//! the guard kills containers and commands.
 
 // Internal to the command line. Tests in Rust use `tribunal::Test`.
 #![doc(hidden)]
@@ -48,6 +49,8 @@ mod process_status;
 mod processes;
 mod procfs;
 mod ready;
+#[cfg(target_os = "linux")]
+mod reaper;
 mod restart;
 mod restart_loop;
 mod signals;
@@ -72,7 +75,9 @@ pub use self::ownership::{
     OrphanProcess, ProcfsSocketOwners, hold, is_held, is_running, orphans, started,
 };
 pub use self::processes::{Cluster, ClusterSetup, can_break_disks, can_move_clocks};
-pub(crate) use self::procfs::{ProcessStat, numeric_entries};
+pub(crate) use self::procfs::{ProcessStat, is_reaper, numeric_entries};
+#[cfg(target_os = "linux")]
+pub(crate) use self::reaper::run_if_reaper;
 pub use self::starvation::StarvationTracker;
 pub(crate) use self::traffic::{PortUse, UnproxiedPort};
 pub(crate) use self::vdso::request_delay;

@@ -5,13 +5,11 @@
 //! channel is locked, so events are in the order of the changes. One task per process waits for its
 //! exit. Code that starts, stops or pauses the process holds the `lifecycle` lock.
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use tokio::process::Child;
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio::time::{sleep, timeout};
 use tribunal_nemesis::FaultRequirement;
@@ -28,7 +26,7 @@ use super::error::ClusterError;
 use super::guard::GuardProcess;
 use super::logs::NodeLogFiles;
 use super::process_status::ProcessStatus;
-use super::spawn::{NodeLocation, Spawner};
+use super::spawn::{NodeLocation, NodeProcess, Spawner};
 use super::vdso::ClockControl;
 use crate::program::lock;
 
@@ -48,6 +46,14 @@ pub(super) enum ClusterPhase {
     Closed,
 }
 
+#[derive(Default)]
+pub(super) struct ExitedProcesses {
+    /// Their reapers keep any shared memory until the cluster stops.
+    pub(super) processes: Vec<NodeProcess>,
+    /// Describes the first node whose processes could no longer be tracked.
+    pub(super) problem: Option<String>,
+}
+
 pub(super) struct ClusterContext {
     pub(super) phase: watch::Sender<ClusterPhase>,
     pub(super) target: System,
@@ -60,6 +66,7 @@ pub(super) struct ClusterContext {
     /// The address that reserves the run's address block.
     pub(super) block: std::net::SocketAddr,
     pub(super) guard: GuardProcess,
+    pub(super) exited: std::sync::Mutex<ExitedProcesses>,
     /// Whether all nodes use the data directory and the disk of the first.
     pub(super) shares_directory: bool,
     #[cfg(target_os = "linux")]
@@ -87,9 +94,6 @@ pub(super) struct ClusterNode {
     /// Whether the node's next process uses the new version, if there are two.
     pub(super) uses_new_version: AtomicBool,
     clocks: std::sync::Mutex<NodeClocks>,
-    /// The process groups of the node's descendants that are paused together with the node's own
-    /// group. The guard process watches these groups.
-    pub(super) paused_groups: std::sync::Mutex<BTreeSet<u32>>,
     /// The layer that injects disk faults into the node's files, or the reason why the node has no
     /// such layer.
     pub(super) disk: Result<Arc<Disk>, String>,
@@ -133,7 +137,6 @@ impl ClusterNode {
                 skew: None,
                 control: Err("the node was never started".into()),
             }),
-            paused_groups: std::sync::Mutex::default(),
             container: std::sync::Mutex::default(),
         }
     }
@@ -178,6 +181,13 @@ impl ClusterNode {
         });
     }
 
+    /// Tells the fabric whether the node must be silent, which the audit of faults then checks.
+    pub(super) fn set_down(&self, is_down: bool) {
+        if let Some(fabric) = &self.context.fabric {
+            fabric.set_node_down(self.id(), is_down);
+        }
+    }
+
     /// Sends the node's state as an event. The event is dropped if recording has already finished.
     pub(super) fn report_state(&self, status: &ProcessStatus, pid: Option<u32>) {
         let mut detail = status.describe_state();
@@ -217,14 +227,10 @@ impl ClusterNode {
     pub(super) async fn start_locked(self: &Arc<Self>) -> Result<u32, ClusterError> {
         self.await_free_address().await?;
         let disk_before = self.disk_counters();
-        let ((child, clocks), log_start, stop) = self.spawn_process().await?;
+        self.set_down(false);
+        let ((process, clocks), log_start, stop) = self.spawn_process().await?;
         lock(&self.clocks).control = clocks.map(Arc::new);
-        let Some(pid) = child.id() else {
-            return Err(ClusterError::NotRunning {
-                node: self.id().clone(),
-                state: NodeState::Died,
-            });
-        };
+        let pid = process.pid;
         self.context.guard.watch_group(pid);
         self.status.send_modify(|status| {
             let past = std::mem::take(&mut status.past);
@@ -242,7 +248,7 @@ impl ClusterNode {
             status.version = self.version().map(|(_, reported)| reported.clone());
             self.report_state(status, Some(pid));
         });
-        tokio::spawn(Arc::clone(self).reap_process(child, pid, disk_before));
+        tokio::spawn(Arc::clone(self).reap_process(process, disk_before));
         tokio::spawn(Arc::clone(self).watch_readiness(pid));
         Ok(pid)
     }
@@ -301,16 +307,14 @@ impl ClusterNode {
         })
     }
 
-    /// Waits for the process to exit, kills the rest of its group, and records its exit status.
-    async fn reap_process(self: Arc<Self>, mut child: Child, pid: u32, disk_before: DiskCounters) {
-        let exit_status = child.wait().await;
-        self.kill_remaining_group(pid).await;
+    /// Waits until all processes of the node are gone, and records the exit status of the first.
+    async fn reap_process(self: Arc<Self>, mut process: NodeProcess, disk_before: DiskCounters) {
+        let (pid, exit_status) = (process.pid, process.wait().await);
         self.context.guard.unwatch_group(pid);
-        // Paused descendants cannot notice that their parent has exited.
-        let paused = std::mem::take(&mut *lock(&self.paused_groups));
-        for group in paused {
-            self.kill_remaining_group(group).await;
-            self.context.guard.unwatch_group(group);
+        {
+            let exited = &mut lock(&self.context.exited).processes;
+            exited.retain_mut(|earlier| matches!(earlier.child.try_wait(), Ok(None)));
+            exited.push(process);
         }
         let mut restart_after = None;
         self.update_status(pid, |status| {
@@ -320,8 +324,11 @@ impl ClusterNode {
             match exit_status {
                 Ok(exit) => self.classify_exit(status, exit, self.disk_failed_since(disk_before)),
                 Err(error) => {
-                    status.state = NodeState::Died;
+                    // This is a harness error, and no crash of the system.
+                    status.state = NodeState::Killed;
                     status.exit = format!("its exit status is unknown: {error}");
+                    let problem = format!("processes of {} may have survived: {error}", self.id());
+                    lock(&self.context.exited).problem.get_or_insert(problem);
                 }
             }
             if status.state == NodeState::Died {

@@ -1,11 +1,13 @@
 //! Which run, and which node, a process belongs to.
 //!
-//! Every process of a run has the run's id in its environment ([`RUN_VARIABLE`]), and every process of a
-//! node has the node's name ([`NODE_VARIABLE`]). Their descendants inherit both, unless they clear their
-//! environment. The run's id names the run's directory, which the controller locks. Unlike a
-//! process id, the lock means the same in every container, and the kernel releases it however the
-//! controller exits.
+//! The controller starts each process with the run's id in its environment ([`RUN_VARIABLE`]), and a node
+//! also with its name ([`NODE_VARIABLE`]). Their descendants belong to the same run and node. Programs
+//! may overwrite these variables, but their reaper keeps them.
+//!
+//! The run's id names the run's directory, which the controller locks. Unlike a process id, the lock means
+//! the same in every container, and the kernel releases it however the controller exits.
 
+use std::collections::BTreeSet;
 use std::fs::{File, TryLockError};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -65,12 +67,6 @@ pub(super) fn node_mark(block: SocketAddr, node: &str) -> (&'static str, String)
     (NODE_VARIABLE, format!("{block}/{node}"))
 }
 
-/// The ids of the live processes whose environment marks them as belonging to this node.
-pub(super) fn node_processes(block: SocketAddr, node: &str) -> Vec<u32> {
-    let (name, value) = node_mark(block, node);
-    procfs::processes_with_env(&format!("{name}={value}"))
-}
-
 /// Finds the node that owns a connection, by looking for the process that has its socket open.
 #[derive(Debug)]
 pub struct ProcfsSocketOwners {
@@ -93,10 +89,16 @@ impl SocketOwners for ProcfsSocketOwners {
     fn owner(&self, near: SocketAddr, far: SocketAddr) -> Option<NodeId> {
         let inode = procfs::connection_inode(near, far)?;
         let (_, prefix) = node_mark(self.block, "");
-        let marked = procfs::env_values(NODE_VARIABLE).into_iter();
-        let mut owners = marked.filter_map(|(pid, value)| {
+        let (marked, processes) = (
+            procfs::env_values(NODE_VARIABLE),
+            procfs::ProcessSnapshot::capture(),
+        );
+        let mut checked = BTreeSet::new();
+        let mut owners = marked.into_iter().filter_map(|(pid, value)| {
             let node = value.strip_prefix(&prefix)?;
-            procfs::has_socket(pid, inode).then(|| NodeId::from(node))
+            let mut members = processes.with_descendants([pid]).into_iter();
+            let is_owner = members.any(|pid| checked.insert(pid) && procfs::has_socket(pid, inode));
+            is_owner.then(|| NodeId::from(node))
         });
         Some(owners.next().unwrap_or_else(|| self.others.clone()))
     }
@@ -127,7 +129,7 @@ pub fn is_running(pid: u32, started: u64) -> bool {
 pub fn orphans() -> Vec<OrphanProcess> {
     let marked = procfs::env_values(RUN_VARIABLE).into_iter();
     marked
-        .filter(|(pid, run)| !may_run_be_active(*pid, run))
+        .filter(|(pid, run)| !may_run_be_active(*pid, run) && !procfs::is_reaper(*pid))
         .filter_map(|(pid, _)| OrphanProcess::known(pid, procfs::start_time(pid)?))
         .collect()
 }

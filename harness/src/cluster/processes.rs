@@ -33,6 +33,7 @@ use super::process_status::TerminationCause;
 use super::procfs;
 use super::spawn::{ClockSetup, NodeLocation, Spawner};
 use crate::program::clock::nanos;
+use crate::program::lock;
 use crate::record;
 
 /// The timeout of a suite's command that injects or heals a fault.
@@ -119,6 +120,7 @@ impl Cluster {
             needs: setup.needs,
             versions: setup.versions,
             guard,
+            exited: Default::default(),
             program: setup.program,
             run,
             block: setup.block.lock(),
@@ -202,6 +204,12 @@ impl Cluster {
         self.context.phase.send_replace(ClusterPhase::Closed);
         let mut problems = self.stop_nodes().await;
         self.context.target.close().await;
+        let exited = std::mem::take(&mut *lock(&self.context.exited));
+        problems.extend(exited.problem);
+        for process in exited.processes {
+            // A reaper that hangs is reported as a straggler.
+            let _ = timeout(STRAGGLER_TIMEOUT, process.dismiss_reaper()).await;
+        }
         problems.extend(self.kill_stragglers().await);
         for node in &self.nodes {
             if node.location.listener_inode().is_some() {
@@ -242,8 +250,9 @@ impl Cluster {
         } else {
             "it survived SIGKILL"
         };
-        let describe =
-            |(pid, name)| format!("a node left process {pid} ({name}) behind: {outcome}");
+        let describe = |(pid, name)| {
+            format!("a command of the run left process {pid} ({name}) behind: {outcome}")
+        };
         stragglers.into_iter().map(describe).collect()
     }
 
@@ -498,7 +507,7 @@ pub async fn can_move_clocks(program: &Path) -> Result<(), String> {
     command.arg("--version").stdout(std::process::Stdio::null());
     let clocks = ClockSetup::Movable(Some(Skew::default()));
     let (mut child, control) = spawner
-        .spawn(command, clocks)
+        .spawn(command, None, clocks)
         .await
         .map_err(|e| e.to_string())?;
     let exit_status = child.wait().await.map_err(|e| e.to_string())?;

@@ -3,7 +3,7 @@
 //! Without `/proc`, lists are empty and lookups return `None`, which callers tolerate. Processes
 //! may exit while they are listed, so unreadable ones are skipped.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
@@ -103,40 +103,65 @@ pub(super) fn group_members(group: u32) -> Vec<u32> {
         .collect()
 }
 
-pub(super) fn process_group(pid: u32) -> Option<u32> {
-    read_stat(pid).map(|stat| stat.group)
+pub(super) fn parent(pid: u32) -> Option<u32> {
+    read_stat(pid).map(|stat| stat.parent)
 }
 
-/// The live processes of a group and all their descendants, whatever groups those have.
-pub(super) fn group_with_descendants(group: u32) -> BTreeSet<u32> {
-    ProcessSnapshot::capture().group_with_descendants(group)
+pub(super) fn descends_from(pid: u32, ancestor: u32) -> bool {
+    std::iter::successors(parent(pid), |pid| parent(*pid)).any(|pid| pid == ancestor)
 }
 
-pub(super) struct ProcessSnapshot(Vec<(u32, ProcessStat)>);
+/// A reaper's command line begins with these, and ends with the id of the first process. Its name differs
+/// from the controller's, so that killing Tribunal by name leaves the reapers to clean up.
+pub(super) const REAPER_ARGUMENTS: [&std::ffi::CStr; 2] = [c"subreaper", c"reap"];
+
+pub(crate) fn is_reaper(pid: u32) -> bool {
+    let start = REAPER_ARGUMENTS.map(|it| it.to_bytes_with_nul()).concat();
+    fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|line| line.starts_with(&start))
+}
+
+/// See [`ProcessSnapshot::node_members`].
+pub(super) fn node_members(first: u32) -> BTreeSet<u32> {
+    ProcessSnapshot::capture().node_members(first)
+}
+
+/// The children of each process.
+pub(super) struct ProcessSnapshot(BTreeMap<u32, Vec<u32>>);
 
 impl ProcessSnapshot {
     pub(super) fn capture() -> Self {
-        let known = |pid| Some((pid, read_stat(pid)?));
-        Self(all_processes().filter_map(known).collect())
+        let mut children = BTreeMap::<u32, Vec<u32>>::new();
+        for (pid, parent) in all_processes().filter_map(|pid| Some((pid, parent(pid)?))) {
+            children.entry(parent).or_default().push(pid);
+        }
+        Self(children)
     }
 
-    pub(super) fn group_with_descendants(&self, group: u32) -> BTreeSet<u32> {
-        let mut members = BTreeSet::new();
-        // Add children until no more are found, since a child may be listed before its parent.
-        loop {
-            let before = members.len();
-            let belongs =
-                |stat: &ProcessStat| stat.group == group || members.contains(&stat.parent);
-            let processes = self.0.iter();
-            let matching: Vec<u32> = processes
-                .filter_map(|(pid, stat)| belongs(stat).then_some(*pid))
-                .collect();
-            members.extend(matching);
-            if members.len() == before {
-                members.retain(|&pid| is_alive(pid));
-                return members;
+    /// The live processes of the node whose first process is `first`; none once that has been reaped.
+    /// Orphans stay below the node's reaper, or in a container below its first process.
+    pub(super) fn node_members(&self, first: u32) -> BTreeSet<u32> {
+        let controller = Some(std::process::id());
+        match parent(first) {
+            direct if direct == controller => self.with_descendants([first]),
+            Some(reaper) if parent(reaper) == controller => self.descendants(reaper),
+            _ => BTreeSet::new(),
+        }
+    }
+
+    pub(super) fn descendants(&self, root: u32) -> BTreeSet<u32> {
+        self.with_descendants(self.0.get(&root).into_iter().flatten().copied())
+    }
+
+    /// The live processes among `roots` and their descendants.
+    pub(super) fn with_descendants(&self, roots: impl IntoIterator<Item = u32>) -> BTreeSet<u32> {
+        let (mut members, mut pending) = (BTreeSet::new(), Vec::from_iter(roots));
+        while let Some(pid) = pending.pop() {
+            if members.insert(pid) {
+                pending.extend(self.0.get(&pid).into_iter().flatten());
             }
         }
+        members.retain(|&pid| is_alive(pid));
+        members
     }
 }
 
@@ -152,16 +177,15 @@ pub(super) fn has_stopped_thread(pid: u32) -> bool {
         .any(|state| matches!(state, 'T' | 't'))
 }
 
-/// The live processes that were started with this `NAME=value` in their environment.
-pub(super) fn processes_with_env(variable: &str) -> Vec<u32> {
-    all_processes()
-        .filter(|pid| {
-            let environ = fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
-            environ
-                .split(|&byte| byte == 0)
-                .any(|entry| entry == variable.as_bytes())
-        })
-        .collect()
+/// The live processes that have this `NAME=value` in their environment, and their descendants.
+pub(super) fn processes_with_env(variable: &str) -> BTreeSet<u32> {
+    let marked = all_processes().filter(|pid| {
+        let environ = fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
+        environ
+            .split(|&byte| byte == 0)
+            .any(|entry| entry == variable.as_bytes())
+    });
+    ProcessSnapshot::capture().with_descendants(marked)
 }
 
 /// The live processes that were started with this environment variable, each with its value.
@@ -347,6 +371,20 @@ pub(super) fn kill_group(group: u32) {
     let _ = signal_group(group, Signal::SIGKILL);
 }
 
+/// Kills processes as if at one instant: they are stopped first, so that none reacts to another's death.
+/// Returns whether this user may kill them all.
+pub(super) fn kill_together(pids: &BTreeSet<u32>) -> bool {
+    pids.iter()
+        .for_each(|pid| signal_process(*pid, Signal::SIGSTOP));
+    // Children go first, because the kernel continues a stopped process group that loses its parent.
+    let results =
+        (pids.iter().rev()).map(|pid| kill(Pid::from_raw(pid.cast_signed()), Signal::SIGKILL));
+    results
+        .filter(|result| *result == Err(Errno::EPERM))
+        .count()
+        == 0
+}
+
 pub(super) fn kill_process(pid: u32) {
     signal_process(pid, Signal::SIGKILL);
 }
@@ -434,9 +472,9 @@ mod tests {
     #[test]
     fn this_process_is_in_its_own_group_and_runs() {
         let pid = std::process::id();
-        let own_group = process_group(pid).unwrap();
+        let own_group = read_stat(pid).unwrap().group;
         assert!(group_members(own_group).contains(&pid));
-        assert!(group_with_descendants(own_group).contains(&pid));
+        assert!(descends_from(pid, std::os::unix::process::parent_id()));
         assert!(!is_stopped(pid));
         assert!(!has_stopped_thread(pid));
     }
@@ -460,7 +498,7 @@ mod tests {
         while group_members(parent.id()).contains(&child) {
             std::thread::yield_now();
         }
-        let found = group_with_descendants(parent.id());
+        let found = node_members(parent.id());
         [child, parent.id()].into_iter().for_each(kill_process);
         parent.wait().unwrap();
         assert_eq!(found, BTreeSet::from([child, parent.id()]));

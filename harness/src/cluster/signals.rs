@@ -14,9 +14,9 @@ use tribunal_targets::StopMethod;
 use tribunal_targets::custom::command::short_command;
 
 use super::node::{ClusterNode, POLL_INTERVAL};
-use super::ownership::{RUN_VARIABLE, node_processes};
+use super::ownership::RUN_VARIABLE;
 use super::process_status::TerminationCause;
-use super::procfs::{self, kill_group, kill_process, signal_group, signal_process};
+use super::procfs::{self, kill_group, kill_together, signal_group, signal_process};
 use crate::program::lock;
 
 /// The grace period between the stop signal and SIGKILL, unless the node's service has its own.
@@ -29,24 +29,11 @@ const STOP_GRACE_MAX: Duration = Duration::from_secs(30);
 const SIGNAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl ClusterNode {
-    /// Kills the remaining members of a group whose leader has exited.
-    pub(super) async fn kill_remaining_group(&self, group: u32) {
-        let empty = async {
-            kill_group(group);
-            while !procfs::group_members(group).is_empty() {
-                sleep(POLL_INTERVAL).await;
-                kill_group(group);
-            }
-        };
-        if timeout(SIGNAL_TIMEOUT, empty).await.is_err() {
-            tracing::warn!("{}: processes of group {group} survived SIGKILL", self.id());
-        }
-    }
-
     /// Terminates the process for a fault, and returns a description of its exit status.
     pub(super) async fn terminate(&self, cause: TerminationCause) -> Result<String, String> {
         let _guard = self.lifecycle.lock().await;
         let exit = self.terminate_locked(cause).await?;
+        self.set_down(true);
         match self.status.borrow().state {
             NodeState::Stopped => Err(format!("{} exited before the signal arrived", self.id())),
             _ => Ok(exit),
@@ -76,13 +63,11 @@ impl ClusterNode {
         let pid = self.pid()?;
         let mut status = self.status.subscribe();
         self.update_status(pid, |status| status.termination = Some(cause));
-        let mut killed = BTreeSet::new();
         if cause == TerminationCause::Kill {
-            killed = self.kill_process_tree(pid);
+            self.kill_process_tree(pid);
         } else {
             // A paused process handles signals only once it is resumed, hence the SIGCONT.
             let sent = self.request_exit(pid, cause).await?;
-            self.signal_node_group(pid, Signal::SIGCONT)?;
             self.resume_process_tree(pid);
             let exited = status.wait_for(|status| status.pid != Some(pid));
             // The kernel discards signals for PID 1 of a container unless that process has a
@@ -96,16 +81,14 @@ impl ClusterNode {
                 (Some(grace), _) => grace.min(FAULT_GRACE_MAX),
             };
             if timeout(grace, exited).await.is_err() {
-                killed = self.kill_process_tree(pid);
+                self.kill_process_tree(pid);
             }
         }
         let exited = status.wait_for(|status| status.pid != Some(pid));
-        let exit = match timeout(2 * SIGNAL_TIMEOUT, exited).await {
-            Ok(Ok(status)) => status.exit.clone(),
-            _ => return Err(format!("{} (pid {pid}) survived SIGKILL", self.id())),
-        };
-        self.wait_until_gone(&killed).await;
-        Ok(exit)
+        match timeout(2 * SIGNAL_TIMEOUT, exited).await {
+            Ok(Ok(status)) => Ok(status.exit.clone()),
+            _ => Err(format!("{} (pid {pid}) survived SIGKILL", self.id())),
+        }
     }
 
     /// Asks the process to exit: by its stop signal, or by the target's stop method at the end of
@@ -139,15 +122,13 @@ impl ClusterNode {
         Ok(Some(number))
     }
 
-    /// Pauses the node's process group and all descendants. Returns when all their threads have
-    /// stopped.
+    /// Pauses all processes of the node. Returns when all their threads have stopped.
     pub(super) async fn pause(&self) -> Result<(), String> {
         let _guard = self.lifecycle.lock().await;
         let pid = self.pid()?;
         self.signal_node_group(pid, Signal::SIGSTOP)?;
         let are_all_stopped = || {
             let family = self.process_tree(pid);
-            self.watch_other_groups(pid, &family);
             let is_running = |member: &&u32| !procfs::is_stopped(**member);
             let running: Vec<&u32> = family.iter().filter(is_running).collect();
             running
@@ -159,34 +140,12 @@ impl ClusterNode {
         };
         let stopped = self.wait_for_signal_effect(pid, "stop", are_all_stopped);
         if let Err(reason) = stopped.await {
-            let _ = signal_group(pid, Signal::SIGCONT);
             self.resume_process_tree(pid);
-            self.resume_other_groups();
             return Err(reason);
         }
+        self.set_down(true);
         self.update_status(pid, |status| status.state = NodeState::Paused);
         Ok(())
-    }
-
-    /// Makes the guard watch the process groups of a paused node's descendants, so that they are
-    /// killed if the controller is killed.
-    fn watch_other_groups(&self, node_group: u32, pids: &BTreeSet<u32>) {
-        let groups = pids.iter().filter_map(|&pid| procfs::process_group(pid));
-        for group in groups.filter(|&group| group != node_group) {
-            if lock(&self.paused_groups).insert(group) {
-                self.context.guard.watch_group(group);
-            }
-        }
-    }
-
-    /// Resumes the other process groups that were paused with the node, and stops guarding them.
-    /// They must run again to notice if the node has exited.
-    fn resume_other_groups(&self) {
-        let paused = std::mem::take(&mut *lock(&self.paused_groups));
-        for group in paused {
-            let _ = signal_group(group, Signal::SIGCONT);
-            self.context.guard.unwatch_group(group);
-        }
     }
 
     /// Resumes the paused processes, and returns when none of their threads is stopped. Signals
@@ -194,11 +153,9 @@ impl ClusterNode {
     pub(super) async fn resume(&self) -> Result<(), String> {
         let _guard = self.lifecycle.lock().await;
         let Ok(pid) = self.pid() else { return Ok(()) };
-        self.signal_node_group(pid, Signal::SIGCONT)?;
         let are_all_running = || !self.resume_process_tree(pid);
         self.wait_for_signal_effect(pid, "resume", are_all_running)
             .await?;
-        self.resume_other_groups();
         self.update_status(pid, |status| {
             if status.state == NodeState::Paused {
                 status.state = if status.ready {
@@ -246,55 +203,32 @@ impl ClusterNode {
             )),
         }
     }
-    /// The node's live processes: its group, their descendants, and daemons that have the node's
-    /// environment marker.
-    pub(super) fn process_tree(&self, group: u32) -> BTreeSet<u32> {
-        let mut family = procfs::group_with_descendants(group);
-        family.extend(node_processes(self.context.block, self.id()));
-        family
+
+    pub(super) fn process_tree(&self, first: u32) -> BTreeSet<u32> {
+        procfs::node_members(first)
     }
 
-    /// Kills all processes of the node, and returns their ids.
-    fn kill_process_tree(&self, group: u32) -> BTreeSet<u32> {
-        let mut family = self.process_tree(group);
-        kill_group(group);
-        for &pid in &family {
-            // If the process leads a group, this also kills what it has forked since the scan.
-            kill_group(pid);
-            kill_process(pid);
-        }
-        let forked = self.process_tree(group);
-        forked.difference(&family).copied().for_each(kill_process);
-        family.extend(forked);
+    /// Kills all processes of the node. The reaper finds those that were forked meanwhile.
+    fn kill_process_tree(&self, first: u32) {
+        kill_together(&procfs::node_members(first));
+        kill_group(first);
         if let Ok(disk) = &self.disk {
             disk.note_kill_of(self.id());
         }
-        family
     }
 
-    /// Continues the stopped processes of the node, and returns whether there were any.
-    fn resume_process_tree(&self, group: u32) -> bool {
-        let family = self.process_tree(group).into_iter();
-        let stopped: Vec<u32> = family
-            .filter(|&pid| procfs::has_stopped_thread(pid))
-            .collect();
-        let has_stopped = !stopped.is_empty();
-        stopped
-            .into_iter()
-            .for_each(|pid| signal_process(pid, Signal::SIGCONT));
-        has_stopped
-    }
-
-    /// Waits until all killed processes are gone, so that they hold nothing that a restart needs.
-    async fn wait_until_gone(&self, killed: &BTreeSet<u32>) {
-        let exited = async {
-            while killed.iter().any(|&pid| procfs::is_alive(pid)) {
-                sleep(POLL_INTERVAL).await;
-            }
-        };
-        if timeout(SIGNAL_TIMEOUT, exited).await.is_err() {
-            tracing::warn!("{}: some of its descendants survived SIGKILL", self.id());
+    /// Continues the processes of the node, and returns whether any of them was stopped.
+    fn resume_process_tree(&self, first: u32) -> bool {
+        self.set_down(false);
+        let mut stopped = procfs::node_members(first);
+        stopped.retain(|&pid| procfs::has_stopped_thread(pid));
+        // Children go first, because `su` and `sudo` stop themselves when they find their child stopped.
+        for &pid in stopped.iter().rev() {
+            signal_process(pid, Signal::SIGCONT);
         }
+        // This also discards a SIGSTOP that is still pending.
+        let _may_have_exited = signal_group(first, Signal::SIGCONT);
+        !stopped.is_empty()
     }
 }
 

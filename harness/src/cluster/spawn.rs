@@ -1,6 +1,6 @@
 //! Starts node processes, in the controller's network namespace or in their own.
 //!
-//! A node dies with the thread that forked it (`PR_SET_PDEATHSIG` follows the thread, not the
+//! A container dies with the thread that forked it (`PR_SET_PDEATHSIG` follows the thread, not the
 //! process), so nodes are never started from a pool that retires idle threads. A dedicated thread
 //! starts them instead. That thread lives as long as any clone of its [`Spawner`], hence as long as
 //! the cluster.
@@ -9,7 +9,7 @@ use std::fs::File;
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
 
 use nix::unistd::Pid;
@@ -18,6 +18,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use tribunal_nemesis::context::clocks::Skew;
 use tribunal_nemesis::fabric::switch::NodeNetwork;
+use tribunal_targets::target::reaper::{PendingReaper, Reaper};
 use tribunal_targets::{Launch, NodeSpec};
 
 use super::logs::{LogStart, NodeLogFiles};
@@ -37,10 +38,42 @@ pub(super) enum ClockSetup {
     Movable(Option<Skew>),
 }
 
-pub(super) type SpawnedProcess = (Child, Result<ClockControl, String>);
+pub(super) type SpawnedProcess = (NodeProcess, Result<ClockControl, String>);
+
+/// The first process of a node. Dropping this kills it with its descendants.
+pub(super) struct NodeProcess {
+    pub(super) pid: u32,
+    /// The reaper, if there is one, or else the process itself.
+    pub(super) child: Child,
+    reaper: Option<Reaper>,
+}
+
+impl NodeProcess {
+    fn new(child: Child, reaper: Option<PendingReaper>) -> io::Result<Self> {
+        let reaper = reaper.map(PendingReaper::connect).transpose()?;
+        let pid = reaper.as_ref().map(Reaper::first_process).or(child.id());
+        let pid = pid.ok_or_else(|| io::Error::other("the process has no id"))?;
+        Ok(Self { pid, child, reaper })
+    }
+
+    /// Waits until the process has exited, and its descendants have been killed.
+    pub(super) async fn wait(&mut self) -> io::Result<ExitStatus> {
+        match &mut self.reaper {
+            Some(reaper) => reaper.wait().await.inspect_err(|_| kill_group(self.pid)),
+            None => self.child.wait().await.inspect(|_| kill_group(self.pid)),
+        }
+    }
+
+    /// Makes the reaper remove the node's shared memory, and waits until it has exited.
+    pub(super) async fn dismiss_reaper(mut self) {
+        drop(self.reaper);
+        let _already_reported = self.child.wait().await;
+    }
+}
 
 struct SpawnRequest {
     command: Command,
+    reaper: Option<PendingReaper>,
     clocks: Result<PendingClocks, String>,
     reply: oneshot::Sender<io::Result<SpawnedProcess>>,
 }
@@ -92,6 +125,7 @@ impl Spawner {
     pub(super) async fn spawn(
         &self,
         mut command: Command,
+        reaper: Option<PendingReaper>,
         clocks: ClockSetup,
     ) -> io::Result<SpawnedProcess> {
         // The tracer's thread is started here, since a thread that has unshared its PID namespace
@@ -106,6 +140,7 @@ impl Spawner {
         let thread_exited = |_| io::Error::other("the thread that starts nodes has exited");
         let request = SpawnRequest {
             command,
+            reaper,
             clocks,
             reply,
         };
@@ -118,14 +153,10 @@ fn serve_spawn_requests(mut queue: mpsc::Receiver<SpawnRequest>, runtime: &Handl
     while let Some(mut request) = queue.blocking_recv() {
         let child = {
             let _entered = runtime.enter();
-            request.command.spawn()
+            (request.command.spawn()).and_then(|child| NodeProcess::new(child, request.reaper))
         };
         let started = child.map(|child| (child, request.clocks.and_then(PendingClocks::wait)));
-        if let Err(Ok((abandoned, _))) = request.reply.send(started)
-            && let Some(group) = abandoned.id()
-        {
-            kill_group(group);
-        }
+        let _killed_if_abandoned = request.reply.send(started);
     }
 }
 
@@ -171,7 +202,7 @@ pub(super) fn build_command(
     spec: &NodeSpec,
     logs: &NodeLogFiles,
     marks: [(&str, &str); 2],
-) -> io::Result<(Command, LogStart)> {
+) -> io::Result<(Command, Option<PendingReaper>, LogStart)> {
     std::fs::create_dir_all(&spec.data)?;
     for (path, content) in &launch.files {
         if let Some(folder) = path.parent() {
@@ -215,8 +246,14 @@ pub(super) fn build_command(
         .stderr(stderr)
         .process_group(0)
         .kill_on_drop(true);
-    die_with_parent(&mut command);
-    Ok((command, log_start))
+    let reaper = if launch.container.is_some() {
+        // The first process of a PID namespace adopts its orphans, and its exit kills them.
+        die_with_parent(&mut command);
+        None
+    } else {
+        PendingReaper::insert(&mut command)?
+    };
+    Ok((command, reaper, log_start))
 }
 
 /// Where a node runs: on a loopback address, or in its own network namespace.

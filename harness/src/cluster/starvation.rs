@@ -3,8 +3,7 @@
 //! Linux counts for each thread how long it ran, and how long it was ready to run but had to wait
 //! (`/proc/PID/task/TID/schedstat`). A node is starved while some of its threads wait and none
 //! runs. A node that keeps one CPU busy is not starved, even if it could use more. Threads that
-//! exit between two measurements are missed, and so are processes that are neither in the node's
-//! process group nor descended from it.
+//! exit between two measurements are missed.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Weak};
@@ -79,7 +78,7 @@ impl StarvationTracker {
         let processes = procfs::ProcessSnapshot::capture();
         let starved = cluster.nodes.iter().filter_map(|node| {
             let group = node.status.borrow().pid?;
-            let family = processes.group_with_descendants(group).into_iter();
+            let family = processes.node_members(group).into_iter();
             let threads = family.flat_map(procfs::thread_cpu_times).collect();
             let cpu_time = self.nodes.entry(node.id().clone()).or_default();
             Some(cpu_time.measure_starvation(threads, elapsed))
@@ -135,7 +134,7 @@ mod tests {
         let mut spinning = start("while :; do :; done");
         let mut sleeping = start("exec sleep 1000");
         let times = |group: u32| -> HashMap<u32, (Nanos, Nanos)> {
-            let family = procfs::group_with_descendants(group).into_iter();
+            let family = procfs::node_members(group).into_iter();
             family.flat_map(procfs::thread_cpu_times).collect()
         };
         let mut cpu_times = [NodeCpuTime::default(), NodeCpuTime::default()];

@@ -113,7 +113,7 @@ impl Way for FabricLineLink {
         if self.latest.fetch_max(delivery.turn, Relaxed) > delivery.turn {
             add_count(&tally.overtook, 1);
         }
-        add_count(&tally.bytes_forwarded, bytes);
+        self.link.record_delivery(bytes);
         self.notify_tap(delivery.number, |tap, number| tap.delivered(number));
         true
     }

@@ -15,8 +15,10 @@
 //! | `requests` | follows the requests on connections, for aimed faults and reports |
 //! | `messages` | learns the kinds of messages between nodes, and holds them for faults |
 //! | `lines` | applies rules to individual messages that the caller transports |
+//! | `audit` | counts the traffic that faults should prevent |
 //! | `usage` | which links the system has used |
 
+mod audit;
 mod control;
 mod lines;
 mod links;

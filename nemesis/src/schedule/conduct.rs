@@ -17,6 +17,7 @@ use super::admission::{AdmissionOutcome, FaultAdmission, FaultClaim, RecoveringN
 use super::awaited::aim_at_node;
 use super::draw::{FaultMix, FaultTurn};
 use super::events::{event_after_inject, event_before_inject};
+use super::observed::TrafficObserver;
 use super::reach::find_effective_stream;
 use super::step::{ScheduleStep, StepAction, StepStart};
 use super::time_limits::{
@@ -384,6 +385,7 @@ impl NemesisRunner {
             self.admission.release_claim(id);
             return None;
         };
+        let mut observer = TrafficObserver::new(&self.context.fabric);
         let (injection, injected) = self.inject(fault, id, strike, pending).await;
         let injection = injection.as_ref();
         let event = event_before_inject(fault, id, injection);
@@ -391,11 +393,13 @@ impl NemesisRunner {
         self.report_event(event_after_inject(&event, injection, injected))
             .await;
         if let Some(injection) = injection.filter(|_| !is_skipped) {
+            observer.add_cut_links(injection);
             let held = self.keep_active(fault, injection, id, hold);
             run_unless_stopped(stop, held).await;
         }
         self.report_event(FaultEvent {
             phase: FaultPhase::Heal,
+            proof: injection.map(|it| observer.finish(it)).unwrap_or_default(),
             ..event.clone()
         })
         .await;

@@ -18,6 +18,7 @@
 //! | `draw` | chooses the next fault of the mix |
 //! | `reach` | keeps faults away from idle links and empty disks |
 //! | `events` | the events that report an injection |
+//! | `observed` | the traffic that a fault should have prevented |
 //! | `step` | steps and their triggers, as data |
 //! | `awaited` | the messages, file calls and other events at which a step strikes |
 //! | `time_limits` | keeps a fault that hangs or panics from ending the run |
@@ -33,6 +34,7 @@ mod coverage;
 mod draw;
 mod events;
 mod first_start;
+mod observed;
 mod plan;
 mod reach;
 mod rehearse;

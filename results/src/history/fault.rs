@@ -1,5 +1,6 @@
 //! The events of the nemesis: faults, and changes of nodes and of the machine.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -72,6 +73,27 @@ impl FaultEvent {
     /// The description, or the fault's name if there is none.
     pub fn description(&self) -> &str {
         description_or_name(&self.what, &self.fault)
+    }
+}
+
+/// The traffic that the fabric saw although a fault should have prevented it. If there was any, this is
+/// the `proof` of the phase [`FaultPhase::Heal`].
+#[doc(hidden)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ObservedTraffic {
+    /// How many new requests each killed or paused node answered.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub answers_while_down: BTreeMap<NodeId, u64>,
+    /// How many chunks, packets or messages each cut link delivered. Keys have the form `n1→n2`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub deliveries_while_cut: BTreeMap<String, u64>,
+}
+
+impl ObservedTraffic {
+    /// The traffic that an event records, if any.
+    pub fn from_event(event: &FaultEvent) -> Option<Self> {
+        (event.phase == FaultPhase::Heal).then(|| Self::deserialize(&event.proof).ok())?
     }
 }
 

@@ -42,13 +42,14 @@ pub const LOST_EVIDENCE: &str = "lost-evidence";
 /// All reason codes, except those for insufficient evidence ([`TOO_LITTLE`]) and the names of
 /// anomalies.
 #[rustfmt::skip]
-pub static REASONS: [ReasonCode; 29] = [
+pub static REASONS: [ReasonCode; 30] = [
     reason_code("valid", ReasonScope::Run, "No checker found a violation, and there is enough evidence."),
     reason_code("expected-anomaly", ReasonScope::Run, "An expected anomaly was found."),
     reason_code("expected-anomaly-missing", ReasonScope::Run, "An expected anomaly was not found."),
     reason_code("gate-missed", ReasonScope::Run, "A metric violates a threshold that the suite sets."),
     reason_code("gate-not-measured", ReasonScope::Run, "A metric with a threshold in the suite could not be measured."),
     reason_code("harness-error", ReasonScope::Run, "The run failed: Tribunal had an error, or the system was never ready. See the verdict's `claim` for details."),
+    reason_code("fault-audit", ReasonScope::Run, "The traffic contradicts a fault: a killed or paused node answered, or a cut link delivered data. No checker ran."),
     reason_code("interrupted", ReasonScope::Run, "The run was stopped early. No violation had been found by then."),
     reason_code("unknown", ReasonScope::Run, "A checker could not decide, and gave no reason."),
     reason_code("self-check", ReasonScope::Inconclusive, "A checker found a violation that the verifier did not confirm. Please report this as a bug."),

@@ -13,6 +13,7 @@
 //! | [`assertion_files`] | the files to which assertions inside nodes and clients write |
 //! | [`network`] | the delay or loss of single messages, for targets whose messages the controller routes |
 //! | [`program`] | finds installed programs and their versions |
+//! | `reaper` | keeps all processes of a node or an adapter together |
 //! | `tls` | TLS settings of clients |
 
 pub mod assertion_files;
@@ -24,6 +25,8 @@ mod limits;
 mod login;
 pub mod network;
 pub mod program;
+#[doc(hidden)]
+pub mod reaper;
 mod register_encoding;
 mod session;
 #[cfg(feature = "tls")]

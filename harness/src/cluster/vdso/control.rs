@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use tribunal_nemesis::context::clocks::{ClockCoverage, ClockReading, Skew};
 
 use super::page::{ClockPage, PAGE_NAME, PageContents, SkewWords, encode_skew};
-use crate::cluster::procfs::{group_with_descendants, process_name};
+use crate::cluster::procfs::{node_members, process_name};
 use crate::cluster::trace_stops::{is_traced_by, status_field};
 use crate::program::lock;
 
@@ -115,7 +115,7 @@ impl ClockControl {
                 state.has_untraced.then_some(state.pid),
             )
         };
-        for process in untraced_group.into_iter().flat_map(group_with_descendants) {
+        for process in untraced_group.into_iter().flat_map(node_members) {
             if !is_traced_by(process, std::process::id()) && lacks_page(process) {
                 let reason = "a program that is not traced, such as a debugger, started it";
                 evidence.add_unpatched(&process_name(process), reason);

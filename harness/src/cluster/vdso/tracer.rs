@@ -26,6 +26,7 @@ use super::control::ClockControl;
 use super::elf::read_symbol_names;
 use super::patch::VdsoPatch;
 use super::tracee::{TraceEvent, Tracee, peek_event};
+use crate::cluster::procfs::parent;
 use crate::cluster::trace_stops::set_paused;
 
 const OPTIONS: Options = Options::PTRACE_O_TRACEEXEC
@@ -120,8 +121,9 @@ fn attach(socket: &UnixStream, skew: Option<&Skew>) -> Result<(Tracee, ClockCont
 }
 
 struct NodeTracer {
-    /// The node's first process. It is a child of the controller, and tokio must reap it.
     first: Tracee,
+    /// The first process, if it has no reaper. It is then a child of the controller, and tokio must reap it.
+    own_child: Option<Tracee>,
     clocks: ClockControl,
     patches: BTreeMap<Tracee, VdsoPatch>,
     /// Takes the outcome of the first patch.
@@ -131,12 +133,14 @@ struct NodeTracer {
 
 impl NodeTracer {
     fn new(first: Tracee, clocks: ClockControl, report: SyncSender<StartResult>) -> Self {
+        let own_child = (parent(first.0) == Some(std::process::id())).then_some(first);
         Self {
             first,
+            own_child,
             clocks,
             patches: BTreeMap::new(),
             report: Some(report),
-            can_follow: has_pidfd(),
+            can_follow: own_child.is_none() || has_pidfd(),
         }
     }
 
@@ -152,15 +156,18 @@ impl NodeTracer {
             };
             set_paused(tracee.0, false);
             if (tracee, event) == (self.first, TraceEvent::Exit) {
+                self.report = None;
+            }
+            let is_own_child = Some(tracee) == self.own_child;
+            if is_own_child && event == TraceEvent::Exit {
                 // This exit hides the events of the remaining processes until it is reaped. If it
                 // never is, the node has been abandoned, and the end of this thread kills them.
-                self.report = None;
                 reap_checks += 1;
                 if reap_checks > REAP_CHECKS_MAX {
                     break;
                 }
                 std::thread::sleep(REAP_INTERVAL);
-            } else if let Some(event) = tracee.take_event(tracee != self.first) {
+            } else if let Some(event) = tracee.take_event(!is_own_child) {
                 self.handle_event(tracee, event);
             }
         }

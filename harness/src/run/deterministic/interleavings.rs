@@ -23,7 +23,7 @@ use rand::seq::SliceRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_pcg::Pcg64Mcg;
 
-use crate::cluster::{ProcessStat, numeric_entries, request_delay};
+use crate::cluster::{ProcessStat, is_reaper, numeric_entries, request_delay};
 use crate::suite::seed;
 use crate::vm::BusyProcess;
 
@@ -164,15 +164,17 @@ impl DelayableThreads {
         let (own, run) = (std::process::id(), parent_id());
         let processes = numeric_entries("/proc");
         let processes = processes.filter(|pid| *pid > run && ![own, self.spared].contains(pid));
-        let threads = processes.flat_map(|process| {
-            let folder = format!("/proc/{process}/task");
-            let threads = numeric_entries(&folder);
-            threads.filter_map(move |thread| {
-                let stat = File::open(format!("{folder}/{thread}/stat")).ok()?;
-                let is_old = ticks >= ProcessStat::from_file(&stat)?.start_time + AGE_MIN;
-                is_old.then_some((Pid::from_raw(i32::try_from(thread).ok()?), stat))
-            })
-        });
+        let threads = processes
+            .filter(|pid| !is_reaper(*pid))
+            .flat_map(|process| {
+                let folder = format!("/proc/{process}/task");
+                let threads = numeric_entries(&folder);
+                threads.filter_map(move |thread| {
+                    let stat = File::open(format!("{folder}/{thread}/stat")).ok()?;
+                    let is_old = ticks >= ProcessStat::from_file(&stat)?.start_time + AGE_MIN;
+                    is_old.then_some((Pid::from_raw(i32::try_from(thread).ok()?), stat))
+                })
+            });
         self.known = threads.collect();
         self.listed_at = now;
     }

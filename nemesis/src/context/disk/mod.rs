@@ -335,7 +335,7 @@ impl Disk {
         }
     }
 
-    /// Notes that `node` is one of several on this disk, and now runs as this process group.
+    /// Notes that `node` is one of several on this disk, and now runs below this process group.
     #[doc(hidden)]
     pub fn share_with(&self, node: &NodeId, group: u32) {
         self.observer.share_with(node, group);

@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tribunal_results::NodeId;
 
+use super::answers::SenderOutages;
 use super::fate::{CorruptionContext, MessageFaults, draw_message_faults};
 use super::rule::{Bandwidth, LinkRule};
 use super::spread::{CorrelatedNormal, DelayRule};
@@ -68,6 +69,9 @@ pub(crate) struct Link {
     /// The time until which earlier bytes use up the link's limited bandwidth.
     busy_until: Mutex<Option<Instant>>,
     pub(crate) tally: AtomicCounters,
+    /// The number of chunks, packets or messages that were delivered.
+    pub(crate) deliveries: AtomicU64,
+    pub(crate) sender: SenderOutages,
     /// The ports at which the receiver has accepted connections or got datagrams.
     pub(crate) ports: Mutex<BTreeSet<Port>>,
 }
@@ -99,9 +103,16 @@ impl Link {
             randomness: Mutex::new(randomness),
             busy_until: Mutex::default(),
             tally: AtomicCounters::default(),
+            deliveries: AtomicU64::default(),
+            sender: SenderOutages::default(),
             ports: Mutex::default(),
             setup,
         }
+    }
+
+    pub(crate) fn record_delivery(&self, byte_count: usize) {
+        add_count(&self.tally.bytes_forwarded, byte_count);
+        add_count(&self.deliveries, usize::from(byte_count > 0));
     }
 
     pub(crate) fn record_port(&self, transport: Transport, number: u16) {

@@ -7,8 +7,10 @@
 //! | `spread` | delay distributions |
 //! | `fate` | drops, duplicates, delays or corrupts one message |
 //! | `tap` | observes whole messages as they cross a link |
+//! | `answers` | notices the answers of a node that should be down |
 //! | `timer` | a timer with sub-millisecond resolution |
 
+pub(crate) mod answers;
 pub(crate) mod fate;
 pub(crate) mod link;
 pub(crate) mod rule;

@@ -17,6 +17,7 @@ use super::ConnectionReset;
 use super::gate::{Gate, NodeGates};
 use super::one_sided::{ProxiedSockets, wait_for_one_sided_close};
 use super::pump::{CHUNK_BYTES, Pump, SharedConnection};
+use crate::fabric::links::answers::AnswerDetector;
 use crate::fabric::links::link::{Link, Transport, add_count};
 use crate::fabric::requests::{Conversation, RequestObserver, Speaker};
 use crate::lock_mutex;
@@ -190,6 +191,7 @@ impl ProxyRoute {
             () = &mut reset => return Err(ConnectionReset),
             buffered = self.wait_while_cut(client) => buffered?,
         };
+        let answers = AnswerDetector::new(&self.reverse.sender);
         // Do not cancel the connect call: dropping its socket would send the node a FIN instead of
         // an RST.
         let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(self.to)).await;
@@ -205,7 +207,7 @@ impl ProxyRoute {
             biased;
             () = &mut reset => return Err(ConnectionReset),
             close = one_sided => close,
-            result = self.forward_bytes(client, node, buffered) => return result,
+            result = self.forward_bytes(client, node, buffered, answers) => return result,
         };
         // A half-open or slow-close rule closes one end of the connection. Forwarding has stopped,
         // but a reset rule still applies.
@@ -221,6 +223,7 @@ impl ProxyRoute {
         client: &mut TcpStream,
         node: &mut TcpStream,
         buffered: Vec<u8>,
+        answers: AnswerDetector,
     ) -> Result<(), ConnectionReset> {
         // Nagle's algorithm would add delays that no rule has set.
         for socket in [&*client, &*node] {
@@ -233,6 +236,8 @@ impl ProxyRoute {
         let shared = SharedConnection {
             conversation: conversation.into(),
             closed_with: Default::default(),
+            answers: answers.into(),
+            replies: Arc::clone(&self.reverse),
         };
         let (requests, replies) = ((&shared, Speaker::Client), (&shared, Speaker::Server));
         let forward = Pump::new(

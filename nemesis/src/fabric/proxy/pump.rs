@@ -24,6 +24,7 @@ use super::queue::{ChunkContent, ChunkQueue, DelayedChunk, LineFramer, StreamPie
 
 #[cfg(target_os = "linux")]
 use super::splice::{SpliceOutcome, SplicePipe};
+use crate::fabric::links::answers::AnswerDetector;
 use crate::fabric::links::link::{Link, add_count};
 use crate::fabric::links::rule::{Bandwidth, LinkRule};
 use crate::fabric::links::tap::LinkTap;
@@ -43,6 +44,19 @@ pub(crate) struct SharedConnection {
     pub(super) conversation: Mutex<Conversation>,
     /// If a fault has closed the connection: the bytes that the client still gets.
     pub(super) closed_with: OnceLock<&'static [u8]>,
+    pub(super) answers: Mutex<AnswerDetector>,
+    /// The link from the node that has accepted the connection.
+    pub(super) replies: Arc<Link>,
+}
+
+impl SharedConnection {
+    fn record_read(&self, speaker: Speaker, length: usize, limit: usize) {
+        let (mut answers, node) = (lock_mutex(&self.answers), &self.replies.sender);
+        match speaker {
+            Speaker::Client => _ = answers.record_request(node),
+            Speaker::Server => answers.record_reply(node, length, limit),
+        }
+    }
 }
 
 /// Carries bytes from one socket to another under the rule of their link.
@@ -156,6 +170,9 @@ impl<'a> Pump<'a> {
                 result = self.reader.read(buffer.get_mut(..read_bytes_max).unwrap_or_default()),
                     if self.is_open && self.queue.memory_cost() < queue_bytes_max =>
                 {
+                    if let Ok(length @ 1..) = result {
+                        self.shared.record_read(self.speaker, length, read_bytes_max);
+                    }
                     // A full buffer suggests bulk data, for which splicing pays off.
                     self.is_bulk = self.may_splice
                         && matches!(result, Ok(CHUNK_BYTES))
@@ -224,7 +241,7 @@ impl<'a> Pump<'a> {
             Err(e) if e.kind() == ErrorKind::WouldBlock => 0,
             Err(_) => return self.reset_after_partition().await,
         };
-        add_count(&self.link.tally.bytes_forwarded, written);
+        self.link.record_delivery(written);
         self.enqueue_undelayed(bytes.get(written..).unwrap_or_default().to_vec());
         Ok(())
     }
@@ -261,7 +278,7 @@ impl<'a> Pump<'a> {
                 }
                 outcome = pipe.fill_or_drain(self.reader.as_ref(), self.writer.as_ref()) => match outcome {
                     SpliceOutcome::Filled => {}
-                    SpliceOutcome::Drained(n) => add_count(&self.link.tally.bytes_forwarded, n),
+                    SpliceOutcome::Drained(n) => self.link.record_delivery(n),
                     SpliceOutcome::Eof => break Some(ChunkContent::Fin),
                     SpliceOutcome::Reset => break Some(ChunkContent::Reset),
                     SpliceOutcome::ReceiverGone => return self.reset_after_partition().await,
@@ -417,7 +434,7 @@ impl<'a> Pump<'a> {
 
     /// Records that `n` bytes of the first chunk were delivered.
     fn record_sent(&mut self, n: usize) {
-        add_count(&self.link.tally.bytes_forwarded, n);
+        self.link.record_delivery(n);
         let (delivered, has_stalled) = self.queue.record_sent(n);
         add_count(&self.link.tally.stalls, usize::from(has_stalled));
         let Some(chunk) = delivered else { return };

@@ -304,6 +304,10 @@ impl SwitchEngine {
         if let Some((port, _)) = packet.udp_datagram() {
             traffic.link.record_port(Transport::Udp, port);
         }
+        if let Some((segment, reverse)) = segment.zip(self.traffic[to][from].as_ref()) {
+            let links = (&*traffic.link, &*reverse.link);
+            self.streams.detect_answer(&packet, &segment, links);
+        }
         // Just drop the packet: the sender's kernel retransmits it after the partition is healed.
         if traffic.rule.cut {
             add_count(&tally.bytes_held, packet.len());
@@ -466,7 +470,7 @@ impl SwitchEngine {
     fn deliver_packet(&mut self, ports: PortPair, bytes: &[u8]) {
         if let Some(traffic) = self.traffic[ports.0][ports.1].as_mut() {
             traffic.passed += 1;
-            add_count(&traffic.link.tally.bytes_forwarded, bytes.len() - PREFIX);
+            traffic.link.record_delivery(bytes.len() - PREFIX);
         }
         self.write_to_port(ports.1, bytes);
     }

@@ -11,6 +11,8 @@ use tribunal_results::NodeId;
 
 use super::flows::{FLOWS_MAX, FlowKey};
 use super::packet::{Packet, TcpSegment, flag};
+use crate::fabric::links::answers::AnswerDetector;
+use crate::fabric::links::link::Link;
 use crate::fabric::requests::{Conversation, PendingDecision, RequestObserver, Speaker};
 use crate::points::Site;
 
@@ -72,6 +74,11 @@ struct TrackedStream {
     client_end: usize,
     directions: [Reassembler; 2],
     is_accepted: bool,
+    answers: AnswerDetector,
+    /// The sequence number that follows all that the server has sent, whether it arrived or not.
+    server_next: u32,
+    /// The sequence number of the request that the server must acknowledge in an answer.
+    request: Option<u32>,
 }
 
 /// The packets of one direction that wait for a fault.
@@ -101,6 +108,41 @@ impl StreamTable {
             names,
             streams: HashMap::new(),
             held: Vec::new(),
+        }
+    }
+
+    /// Shows a segment on the link `forward` to its connection's [`AnswerDetector`]. This must precede the
+    /// link's rules, so that the retransmission of a dropped segment is not taken for new.
+    pub(super) fn detect_answer(
+        &mut self,
+        packet: &Packet<'_>,
+        segment: &TcpSegment,
+        (forward, reverse): (&Link, &Link),
+    ) {
+        let is_after = |a: u32, b: u32| a.wrapping_sub(b).cast_signed() > 0;
+        let (key, end) = FlowKey::from_segment(packet, segment);
+        let (Some(stream), length) = (self.streams.get_mut(&key), packet.tcp_payload().len())
+        else {
+            return;
+        };
+        if end == stream.client_end {
+            if length > 0 && stream.answers.record_request(&reverse.sender) {
+                stream.request = Some(segment.sequence);
+            }
+        } else if !stream.is_accepted {
+            (stream.answers, stream.server_next) =
+                (AnswerDetector::new(&forward.sender), segment.next);
+        } else if length > 0 && is_after(segment.next, stream.server_next) {
+            stream.server_next = segment.next;
+            // A segment that waited in the device's queue was sent before the request arrived.
+            stream
+                .request
+                .take_if(|request| is_after(segment.acknowledged, *request));
+            if stream.request.is_none() {
+                stream
+                    .answers
+                    .record_reply(&forward.sender, length, usize::MAX);
+            }
         }
     }
 
@@ -198,6 +240,9 @@ impl StreamTable {
             client_end,
             directions: Default::default(),
             is_accepted: false,
+            answers: AnswerDetector::default(),
+            server_next: 0,
+            request: None,
         };
         self.streams.insert(key, stream);
     }

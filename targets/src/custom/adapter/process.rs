@@ -18,6 +18,7 @@ use tribunal_results::{Operation, Outcome, Reason};
 use super::message::{AdapterOutcome, AdapterRequest, AdapterResponse};
 use crate::node::wire::{LineReader, NextLine};
 use crate::target::assertion_files;
+use crate::target::reaper::{PendingReaper, Reaper};
 use crate::target::{Client, ClientSpec, Pending, lock_mutex, unknown};
 
 /// How many bytes at the end of an adapter's standard error are kept for error messages.
@@ -26,15 +27,17 @@ const STDERR_TAIL_MAX: usize = 1024;
 const STDERR_DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The operating-system process of an adapter. Dropping this value kills the process and its
-/// process group.
+/// descendants.
 #[derive(Debug)]
 pub struct AdapterProcess {
+    /// The reaper, if there is one, or else the adapter.
     child: Mutex<Child>,
+    reaper: Option<Reaper>,
     group: Option<Pid>,
 }
 
 impl AdapterProcess {
-    /// Kills the process and its group.
+    /// Kills the process and its group. The reaper then kills its other descendants.
     pub fn kill(&self) {
         let has_ended = self.has_ended();
         // The group id may be reused once its leader has been reaped.
@@ -44,8 +47,13 @@ impl AdapterProcess {
         }
     }
 
-    /// Whether the process has exited. If so, this reaps it.
+    /// Whether the process has exited.
     pub fn has_ended(&self) -> bool {
+        (self.reaper.as_ref()).map_or_else(|| self.has_child_exited(), Reaper::has_program_ended)
+    }
+
+    /// A reaper stays until it is dismissed, if the adapter has left shared memory.
+    fn has_child_exited(&self) -> bool {
         let mut child = lock_mutex(&self.child);
         !matches!(child.try_wait(), Ok(None))
     }
@@ -81,7 +89,8 @@ impl Adapter {
         let (program, args) = argv
             .split_first()
             .ok_or_else(|| io::Error::other("the adapter's command is empty"))?;
-        let mut child = Command::new(program)
+        let mut command = Command::new(program);
+        command
             .args(args)
             .envs(env.iter().map(|(name, value)| (name, value)))
             .stdin(Stdio::piped())
@@ -90,7 +99,9 @@ impl Adapter {
             // Start the adapter in its own process group, so that killing the group also kills the
             // adapter's child processes.
             .process_group(0)
-            .kill_on_drop(true)
+            .kill_on_drop(true);
+        let reaper = PendingReaper::insert(&mut command)?;
+        let mut child = command
             .spawn()
             .map_err(|e| io::Error::new(e.kind(), format!("cannot start {program}: {e}")))?;
         let missing = || io::Error::other("cannot open the adapter's standard streams");
@@ -99,9 +110,11 @@ impl Adapter {
         let stderr = child.stderr.take().ok_or_else(missing)?;
         let stderr_tail = Arc::new(Mutex::new(Vec::new()));
         let stderr_reader = tokio::spawn(collect_stderr_tail(stderr, Arc::clone(&stderr_tail)));
-        let group = child.id().and_then(|id| i32::try_from(id).ok());
+        let reaper = reaper.map(PendingReaper::connect).transpose()?;
+        let group = reaper.as_ref().map(Reaper::first_process).or(child.id());
         let life = AdapterProcess {
-            group: group.map(Pid::from_raw),
+            group: group.map(|id| Pid::from_raw(id.cast_signed())),
+            reaper,
             child: Mutex::new(child),
         };
         Ok(Self {
@@ -380,7 +393,7 @@ impl AdapterPool {
                 "cannot start an adapter after the run has ended".into(),
             ));
         }
-        state.alive.retain(|process| !process.has_ended());
+        state.alive.retain(|process| !process.has_child_exited());
         let mut env = [self.env.as_slice(), state.mark.as_slice()].concat();
         // If the user's environment already names an assertion file, keep it instead of creating one.
         let has_file = env.iter().any(|(name, _)| name == OUTPUT_VARIABLE);
@@ -415,9 +428,12 @@ impl AdapterPool {
             state.idle.clear();
             std::mem::take(&mut state.alive)
         };
-        alive.iter().for_each(|process| process.kill());
+        for process in &alive {
+            process.kill();
+            process.reaper.iter().for_each(Reaper::dismiss);
+        }
         for _ in 0..EXIT_POLLS {
-            if alive.iter().all(|process| process.has_ended()) {
+            if alive.iter().all(|process| process.has_child_exited()) {
                 return;
             }
             sleep(POLL_INTERVAL).await;
