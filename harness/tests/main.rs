@@ -60,6 +60,7 @@ mod event_faults;
 mod explore;
 mod exports;
 #[cfg(target_os = "linux")]
+mod fault_audit;
 mod faults;
 #[cfg(target_os = "linux")]
 mod first_try;

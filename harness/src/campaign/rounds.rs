@@ -133,7 +133,9 @@ where
     fn record(&mut self, attempt: Self::Tag, result: TrialResult) -> Flow {
         let options = self.options;
         // Only harness errors are retried: retrying a violation could hide it.
-        if class_of(&result) == ResultClass::HarnessError && attempt.2 < options.retries {
+        let may_retry = class_of(&result) == ResultClass::HarnessError
+            && !result.iter().any(|run| run.has_failed_audit());
+        if may_retry && attempt.2 < options.retries {
             self.harness_errors.push((attempt, result));
             return Flow::Continue;
         }

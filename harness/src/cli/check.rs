@@ -281,17 +281,16 @@ pub(super) fn judge_history(
     has_skipped: bool,
     progress: &CheckProgress,
 ) -> CliResult {
+    child::audit_faults(&record.history)?;
     let _deadline = args.limits.start_deadline()?;
     let budget = args.limits.search_budget();
     // Print each verdict immediately, since the next checker may run out of memory.
     let reported = RefCell::new(Vec::new());
     let report = |verdict: Verdict| {
-        let verdict = child::add_budget_hint(verdict, "--time and --memory");
-        let verdict = if has_skipped {
-            downgrade_to_unknown(verdict)
-        } else {
-            verdict
-        };
+        let mut verdict = child::add_budget_hint(verdict, "--time and --memory");
+        if has_skipped {
+            verdict = downgrade_to_unknown(verdict);
+        }
         let class = result_class_for(&verdict);
         let mut reported = reported.borrow_mut();
         reported.push(verdict);

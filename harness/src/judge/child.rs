@@ -13,13 +13,13 @@ use std::process::{ExitStatus, Stdio};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, Command};
-use tribunal_checkers::run::{evidence, obligations};
+use tribunal_checkers::run::{evidence, fault_audit, obligations};
 use tribunal_checkers::{Budget, Checker, FaultsAndLeaders, custom};
 use tribunal_results::assertion::AssertionLine;
 use tribunal_results::history::journal::Journal;
 use tribunal_results::run::RunDir;
 use tribunal_results::verdict::reasons::LOST_EVIDENCE;
-use tribunal_results::{Evidence, NodeLog, RunRecord, Validity, Verdict};
+use tribunal_results::{Evidence, History, NodeLog, RunRecord, Validity, Verdict};
 use tribunal_workloads::ReadBackGoal;
 
 use super::logs::read_node_log;
@@ -43,6 +43,8 @@ pub struct Judgement {
     pub verdicts: Vec<Verdict>,
     pub evidence: Evidence,
     pub error: Option<String>,
+    /// Whether the error is that a fault did not do what the record says.
+    pub has_failed_audit: bool,
 }
 
 impl Judgement {
@@ -51,6 +53,9 @@ impl Judgement {
             JudgeMessage::Evidence(evidence) => self.evidence = *evidence,
             JudgeMessage::Verdict(verdict) => self.verdicts.push(*verdict),
             JudgeMessage::Error(error) => self.record_error(error),
+            JudgeMessage::ContradictedFault(error) => {
+                (self.error, self.has_failed_audit) = (Some(error), true)
+            }
             // Only the live check reports progress, and it builds no `Judgement`.
             JudgeMessage::Followed(_) => {}
         }
@@ -70,6 +75,8 @@ pub(super) enum JudgeMessage {
     Verdict(Box<Verdict>),
     /// A checker panicked, or the record cannot be read.
     Error(String),
+    /// The audit has failed, so no checker runs.
+    ContradictedFault(String),
     /// How many operations the live check has seen.
     Followed(u64),
 }
@@ -374,6 +381,9 @@ pub(super) fn judge_and_report(
         Err(e) => return report(JudgeMessage::Error(format!("{e:#}"))),
     };
     report(JudgeMessage::Evidence(Box::new(evidence::gather(&record))))?;
+    if let Some(contradiction) = fault_audit::find_contradicted_fault(&record.history) {
+        return report(JudgeMessage::ContradictedFault(contradiction));
+    }
     let fault_timeline = FaultsAndLeaders::of(&record.history);
     let has_assertions = |log: &NodeLog| {
         log.lines
@@ -419,6 +429,11 @@ pub(super) fn judge_and_report(
         report(message)?;
     }
     judge_replicas(dir, plan, record, report)
+}
+
+/// Fails if the history contradicts one of its faults.
+pub(crate) fn audit_faults(history: &History) -> anyhow::Result<()> {
+    fault_audit::find_contradicted_fault(history).map_or(Ok(()), |text| anyhow::bail!(text))
 }
 
 /// Runs the checkers of replicas. They get the samples instead of the logs, so that a node's output

@@ -17,6 +17,8 @@ use crate::suite::plan::Plan;
 
 /// The checker whose verdict also holds the gaps of the run as a whole.
 const EVIDENCE: &str = "evidence";
+/// The reason of a run in which a fault did not do what the record says.
+pub(crate) const FAULT_AUDIT: &str = "fault-audit";
 
 /// How the execution of a run ended, before judging.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -254,6 +256,13 @@ fn describe_ending(
             )
         };
         return conclusion(ResultClass::Violation, reason, claim);
+    }
+    if let Some(error) = judgement
+        .error
+        .as_ref()
+        .filter(|_| judgement.has_failed_audit)
+    {
+        return conclusion(ResultClass::HarnessError, FAULT_AUDIT, error.clone());
     }
     if let Some(error) = execution.error.as_ref().or(judgement.error.as_ref()) {
         return conclusion(ResultClass::HarnessError, "harness-error", error.clone());

@@ -30,6 +30,7 @@ pub mod streaming;
 pub(crate) mod unsettled;
 
 pub use self::child::{Judgement, MEMORY_VARIABLE, checkers_of, in_child};
+pub(crate) use self::conclude::FAULT_AUDIT;
 pub use self::conclude::{ExecutionOutcome, FrozenRun, conclude};
 pub use self::streaming::{LiveCheckProcess, follow};
 pub use crate::suite::catalogue::ALWAYS;

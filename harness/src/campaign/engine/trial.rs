@@ -84,6 +84,10 @@ pub struct RunOutput {
 }
 
 impl RunOutput {
+    pub(crate) fn has_failed_audit(&self) -> bool {
+        self.verdict.reason == crate::judge::FAULT_AUDIT
+    }
+
     pub(crate) fn remove(&self) {
         // A directory that remains does no harm.
         let _ignored = std::fs::remove_dir_all(&self.directory);

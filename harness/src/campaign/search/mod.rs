@@ -191,6 +191,10 @@ impl<F: FnMut(&SearchTrial, &BehaviourCoverage) -> TrialResponse> TrialPolicy
                 .for_each(|run| search.remove_passed_run(&run.directory));
         }
         match &trial.outcome {
+            // The audit cannot see every escape, so the other runs are in doubt, too.
+            TrialOutcome::Broken(reason) if trial.run.iter().any(RunOutput::has_failed_audit) => {
+                search.error = Some(anyhow!("{reason}"));
+            }
             TrialOutcome::Broken(reason)
                 if search.consecutive_errors + 1 >= CONSECUTIVE_ERRORS_MAX =>
             {

@@ -62,6 +62,7 @@ pub(super) fn check_with_programs(
     plan: Option<&Plan>,
     has_skipped: bool,
 ) -> CliResult {
+    child::audit_faults(history)?;
     let _deadline = args.limits.start_deadline()?;
     let ProgramArgs {
         custom_model,
