@@ -434,15 +434,6 @@ async fn a_node_keeps_its_signals_and_its_exit_status() {
 }
 
 #[tokio::test]
-async fn a_killed_reaper_is_an_error_and_no_crash_of_its_node() {
-    let dir = tempfile::tempdir().unwrap();
-    let script = "kill -KILL $PPID; exec sleep 1000";
-    let (cluster, _events) = Ground::new(dir.path()).start(&[script]).await;
-    until("it is gone", || cluster.state("n1") == Killed).await;
-    assert!(cluster.stop().await[0].starts_with("processes of n1 may have survived"));
-}
-
-#[tokio::test]
 async fn shared_memory_survives_a_kill_and_is_removed_only_if_a_node_created_it() {
     const CREATE: &str =
         "import ctypes; c = ctypes.CDLL(None); print(c.shmget(0, 1, 0o600), flush=True)";

@@ -17,8 +17,8 @@ from pathlib import Path
 
 def serve(connection: socket.socket) -> None:
     while connection.recv(4096):
-        body = f'"{uuid.uuid4().hex}"'
-        connection.sendall(f"HTTP/1.1 200 OK\r\nContent-Length: 34\r\n\r\n{body}".encode())
+        body = f'"{uuid.uuid4().hex * 50}"'
+        connection.sendall(f"HTTP/1.1 200 OK\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode())
 
 
 def run_daemon(listener: socket.socket) -> None:

@@ -60,6 +60,17 @@ runs:
     wait_until("all processes are gone", || processes_of(&run).is_empty());
 }
 
+#[test]
+fn a_killed_reaper_is_a_harness_error_and_no_crash_of_its_node() {
+    let run = Run::new();
+    let suite = run.write_suite(
+        "{ suite: audit, runs: [{ name: ids, workload: unique-ids, nodes: 1, target: { type: command,
+           options: { command: [sh, -c, 'kill -KILL $PPID; sleep 1000'], client: { adapter: [sh] } } } }] }",
+    );
+    let output = tribunal(&["run", &suite, "--out", &run.out()]);
+    assert_output(&output, 70, &["some of its processes may have survived"]);
+}
+
 fn assert_escape_is_an_error(command: &str, fault: &str, fabric: &str) {
     let run = Run::new();
     let socket = run.folder().join("service");

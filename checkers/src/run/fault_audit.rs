@@ -3,7 +3,7 @@
 //!
 //! It goes by the traffic that the fabric saw, since a client may talk to other nodes than its own.
 
-use tribunal_results::history::fault::ObservedTraffic;
+use tribunal_results::history::fault::{ObservedTraffic, UNTRACKED};
 use tribunal_results::{FaultEvent, FaultPhase, History, Nanos, NodeId, NodeState};
 
 use crate::findings::explain::{format_seconds, pluralize};
@@ -11,8 +11,23 @@ use crate::findings::explain::{format_seconds, pluralize};
 /// Each of the fabric's two threads may be in the middle of a delivery when a link is cut.
 const DELIVERIES_IN_PROGRESS_MAX: u64 = 2;
 
-/// Describes a fault that the traffic contradicts. No verdict on such a history can be trusted.
-pub fn find_contradicted_fault(history: &History) -> Option<String> {
+/// Describes where the record of faults and nodes is wrong. No verdict on such a history can be trusted.
+pub fn find_contradiction(history: &History) -> Option<String> {
+    let mut events = history.node_events().iter();
+    let untracked =
+        events.find(|(_, it)| it.state == NodeState::Killed && it.detail.starts_with(UNTRACKED));
+    match untracked {
+        Some((time, event)) => Some(format!(
+            "{} ended at {}, but {}",
+            event.node,
+            format_seconds(*time),
+            event.detail
+        )),
+        None => find_contradicted_fault(history),
+    }
+}
+
+fn find_contradicted_fault(history: &History) -> Option<String> {
     let contradictions = history.fault_events().filter_map(|(_, heal)| {
         let traffic = ObservedTraffic::from_event(heal)?;
         let answers = traffic.answers_while_down.first_key_value();

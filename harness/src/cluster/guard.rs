@@ -35,8 +35,8 @@ use super::ownership::RUN_VARIABLE;
 use super::procfs::{self, kill_group, kill_process};
 use crate::program::{lock, secrets, terminal};
 
-/// The guard prints this line on stderr when it is ready.
-const READY_LINE: &str = "watching";
+/// The guard prints this on stderr when it is ready, followed by the path of its executable.
+const READY_PREFIX: &str = "watching as ";
 /// The timeout for the guard to start, and to exit.
 const GUARD_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of rounds in which the guard kills remaining processes. With the pause
@@ -68,13 +68,18 @@ impl GuardProcess {
             Ok(greeting) => greeting,
             Err(_) => format!("it did not answer within {GUARD_TIMEOUT:?}"),
         };
-        if greeting != READY_LINE {
+        let Some(executable) = greeting.strip_prefix(READY_PREFIX).map(Path::new) else {
             let _ = process.start_kill();
             return Err(failed(greeting));
-        }
-        // The guard's answer shows that the program is Tribunal.
+        };
+        // `program` may be a bare name or a wrapper script. Printing garbles a path that is not UTF-8.
+        let executable = if executable.is_file() {
+            executable
+        } else {
+            program
+        };
         #[cfg(target_os = "linux")]
-        super::reaper::enable(program).map_err(|error| failed(error.to_string()))?;
+        super::reaper::enable(executable).map_err(|error| failed(error.to_string()))?;
         writeln!(pipe, "run {marker}").map_err(|error| failed(error.to_string()))?;
         Ok(Self {
             pipe: Arc::new(Mutex::new(Some(pipe))),
@@ -248,7 +253,8 @@ async fn read_first_line(process: &mut Child) -> String {
 
 /// Runs the guard: `tribunal guard`. To be called before any thread is started.
 pub fn guard_main() -> ExitCode {
-    terminal::print_diagnostic(format_args!("{READY_LINE}"));
+    let executable = std::env::current_exe().unwrap_or_default();
+    terminal::print_diagnostic(format_args!("{READY_PREFIX}{}", executable.display()));
     let mut watched = CleanupTargets::default();
     for line in io::stdin().lock().lines().map_while(Result::ok) {
         if line == "done" {

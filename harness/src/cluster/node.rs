@@ -16,7 +16,7 @@ use tribunal_nemesis::FaultRequirement;
 use tribunal_nemesis::context::clocks::{ClockCoverage, ClockReading, Skew};
 use tribunal_nemesis::context::disk::{Disk, DiskCounters};
 use tribunal_nemesis::fabric::Fabric;
-use tribunal_results::history::fault::HOLDS_CLIENT_LOCKS;
+use tribunal_results::history::fault::{HOLDS_CLIENT_LOCKS, UNTRACKED};
 use tribunal_results::{NodeEvent, NodeId, NodeState};
 use tribunal_targets::custom::embedded::holds_client_locks;
 use tribunal_targets::node::service::lifecycle::{Lifecycle, RestartPolicy};
@@ -46,14 +46,6 @@ pub(super) enum ClusterPhase {
     Closed,
 }
 
-#[derive(Default)]
-pub(super) struct ExitedProcesses {
-    /// Their reapers keep any shared memory until the cluster stops.
-    pub(super) processes: Vec<NodeProcess>,
-    /// Describes the first node whose processes could no longer be tracked.
-    pub(super) problem: Option<String>,
-}
-
 pub(super) struct ClusterContext {
     pub(super) phase: watch::Sender<ClusterPhase>,
     pub(super) target: System,
@@ -66,7 +58,8 @@ pub(super) struct ClusterContext {
     /// The address that reserves the run's address block.
     pub(super) block: std::net::SocketAddr,
     pub(super) guard: GuardProcess,
-    pub(super) exited: std::sync::Mutex<ExitedProcesses>,
+    /// Processes that have exited. Their reapers keep any shared memory until the cluster stops.
+    pub(super) exited: std::sync::Mutex<Vec<NodeProcess>>,
     /// Whether all nodes use the data directory and the disk of the first.
     pub(super) shares_directory: bool,
     #[cfg(target_os = "linux")]
@@ -184,7 +177,7 @@ impl ClusterNode {
     /// Tells the fabric whether the node must be silent, which the audit of faults then checks.
     pub(super) fn set_down(&self, is_down: bool) {
         if let Some(fabric) = &self.context.fabric {
-            fabric.set_node_down(self.id(), is_down);
+            fabric.set_node_down(self.id(), is_down, &self.location.network);
         }
     }
 
@@ -312,7 +305,7 @@ impl ClusterNode {
         let (pid, exit_status) = (process.pid, process.wait().await);
         self.context.guard.unwatch_group(pid);
         {
-            let exited = &mut lock(&self.context.exited).processes;
+            let mut exited = lock(&self.context.exited);
             exited.retain_mut(|earlier| matches!(earlier.child.try_wait(), Ok(None)));
             exited.push(process);
         }
@@ -324,11 +317,9 @@ impl ClusterNode {
             match exit_status {
                 Ok(exit) => self.classify_exit(status, exit, self.disk_failed_since(disk_before)),
                 Err(error) => {
-                    // This is a harness error, and no crash of the system.
+                    // This is no crash of the system. The audit makes it a harness error.
                     status.state = NodeState::Killed;
-                    status.exit = format!("its exit status is unknown: {error}");
-                    let problem = format!("processes of {} may have survived: {error}", self.id());
-                    lock(&self.context.exited).problem.get_or_insert(problem);
+                    status.exit = format!("{UNTRACKED}: {error}");
                 }
             }
             if status.state == NodeState::Died {

@@ -205,8 +205,8 @@ impl Cluster {
         let mut problems = self.stop_nodes().await;
         self.context.target.close().await;
         let exited = std::mem::take(&mut *lock(&self.context.exited));
-        problems.extend(exited.problem);
-        for process in exited.processes {
+
+        for process in exited {
             // A reaper that hangs is reported as a straggler.
             let _ = timeout(STRAGGLER_TIMEOUT, process.dismiss_reaper()).await;
         }

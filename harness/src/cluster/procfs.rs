@@ -107,8 +107,18 @@ pub(super) fn parent(pid: u32) -> Option<u32> {
     read_stat(pid).map(|stat| stat.parent)
 }
 
+fn ancestors(pid: u32) -> impl Iterator<Item = u32> {
+    std::iter::successors(parent(pid), |pid| parent(*pid))
+}
+
 pub(super) fn descends_from(pid: u32, ancestor: u32) -> bool {
-    std::iter::successors(parent(pid), |pid| parent(*pid)).any(|pid| pid == ancestor)
+    ancestors(pid).any(|pid| pid == ancestor)
+}
+
+pub(super) fn sort_children_first(pids: &BTreeSet<u32>) -> Vec<u32> {
+    let mut sorted = Vec::from_iter(pids.iter().copied());
+    sorted.sort_by_cached_key(|pid| std::cmp::Reverse(ancestors(*pid).count()));
+    sorted
 }
 
 /// A reaper's command line begins with these, and ends with the id of the first process. Its name differs
@@ -377,8 +387,9 @@ pub(super) fn kill_together(pids: &BTreeSet<u32>) -> bool {
     pids.iter()
         .for_each(|pid| signal_process(*pid, Signal::SIGSTOP));
     // Children go first, because the kernel continues a stopped process group that loses its parent.
-    let results =
-        (pids.iter().rev()).map(|pid| kill(Pid::from_raw(pid.cast_signed()), Signal::SIGKILL));
+    let results = sort_children_first(pids)
+        .into_iter()
+        .map(|pid| kill(Pid::from_raw(pid.cast_signed()), Signal::SIGKILL));
     results
         .filter(|result| *result == Err(Errno::EPERM))
         .count()

@@ -223,7 +223,7 @@ impl ClusterNode {
         let mut stopped = procfs::node_members(first);
         stopped.retain(|&pid| procfs::has_stopped_thread(pid));
         // Children go first, because `su` and `sudo` stop themselves when they find their child stopped.
-        for &pid in stopped.iter().rev() {
+        for pid in procfs::sort_children_first(&stopped) {
             signal_process(pid, Signal::SIGCONT);
         }
         // This also discards a SIGSTOP that is still pending.

@@ -265,7 +265,7 @@ pub(super) struct NodeLocation {
     /// this address.
     pub(super) probe: SocketAddr,
     /// The directory in `/proc` with the socket tables of the node's network namespace.
-    network: PathBuf,
+    pub(super) network: PathBuf,
     namespace: Option<NodeNetwork>,
 }
 

@@ -381,7 +381,7 @@ pub(super) fn judge_and_report(
         Err(e) => return report(JudgeMessage::Error(format!("{e:#}"))),
     };
     report(JudgeMessage::Evidence(Box::new(evidence::gather(&record))))?;
-    if let Some(contradiction) = fault_audit::find_contradicted_fault(&record.history) {
+    if let Some(contradiction) = fault_audit::find_contradiction(&record.history) {
         return report(JudgeMessage::ContradictedFault(contradiction));
     }
     let fault_timeline = FaultsAndLeaders::of(&record.history);
@@ -433,7 +433,7 @@ pub(super) fn judge_and_report(
 
 /// Fails if the history contradicts one of its faults.
 pub(crate) fn audit_faults(history: &History) -> anyhow::Result<()> {
-    fault_audit::find_contradicted_fault(history).map_or(Ok(()), |text| anyhow::bail!(text))
+    fault_audit::find_contradiction(history).map_or(Ok(()), |text| anyhow::bail!(text))
 }
 
 /// Runs the checkers of replicas. They get the samples instead of the logs, so that a node's output

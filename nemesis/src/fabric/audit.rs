@@ -1,6 +1,7 @@
 //! Counts the traffic that faults should prevent.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -9,13 +10,14 @@ use tribunal_results::NodeId;
 use super::control::{DirectedLink, Fabric};
 
 impl Fabric {
-    /// Notes that all processes of a node have stopped, or that they are about to run again.
+    /// Notes that all processes of a node have stopped, or that they are about to run again. `tables` is the
+    /// directory in `/proc` with the socket tables of its network namespace.
     #[doc(hidden)]
-    pub fn set_node_down(&self, node: &str, is_down: bool) {
+    pub fn set_node_down(&self, node: &str, is_down: bool, tables: &Path) {
         // In a shared network namespace, another node may be the one that answers.
         let is_down = is_down && !self.has_shared_namespace(node);
         let links = self.links.iter().filter(|((from, _), _)| **from == *node);
-        links.for_each(|(_, link)| link.sender.set_down(is_down));
+        links.for_each(|(_, link)| link.sender.set_down(is_down, tables));
     }
 
     fn has_shared_namespace(&self, node: &str) -> bool {

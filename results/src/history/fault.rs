@@ -158,6 +158,11 @@ pub struct NodeEvent {
 #[doc(hidden)]
 pub const HOLDS_CLIENT_LOCKS: &str = "its clients' locks end with this process";
 
+/// The detail of a [`NodeState::Killed`] event begins with this if the controller has lost track of the
+/// node's processes.
+#[doc(hidden)]
+pub const UNTRACKED: &str = "some of its processes may have survived";
+
 /// An exit of a Compose service that its settings allow. It is recorded as [`NodeState::Stopped`]
 /// with a prefix in the detail, so that earlier releases can read the history.
 #[doc(hidden)]

@@ -113,7 +113,7 @@ impl CallWatches {
             .get_or_init(|| Instant::now() + CACHE_TIME)
     }
 
-    /// Reports the calls of the process `pid` and its descendants, until the result is dropped.
+    /// Reports the calls of the node whose first process is `pid`, until the result is dropped.
     pub(crate) async fn watch(
         &self,
         node: &NodeId,
@@ -128,10 +128,20 @@ impl CallWatches {
             return Err(reason.into());
         }
         tokio::time::sleep_until(self.disable_cache()).await;
+        // The node's daemons are children of its reaper, which is a child of this process.
+        let parent = |id: u32| {
+            Some(
+                Status::from_file(format!("/proc/{id}/status"))
+                    .ok()?
+                    .ppid
+                    .cast_unsigned(),
+            )
+        };
+        let reaper = parent(pid).filter(|id| parent(*id) == Some(std::process::id()));
         let watch = Arc::new(CallWatch {
             table: Arc::clone(table),
             site: Site::disk(node),
-            pid,
+            pid: reaper.unwrap_or(pid),
             last_steps: Mutex::default(),
         });
         lock_mutex(&self.watches).push(Arc::downgrade(&watch));

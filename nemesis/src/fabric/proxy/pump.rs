@@ -50,11 +50,19 @@ pub(crate) struct SharedConnection {
 }
 
 impl SharedConnection {
-    fn record_read(&self, speaker: Speaker, length: usize, limit: usize) {
+    fn record_read(&self, speaker: Speaker, length: usize, reader: &ReadHalf<'_>) {
         let (mut answers, node) = (lock_mutex(&self.answers), &self.replies.sender);
         match speaker {
-            Speaker::Client => _ = answers.record_request(node),
-            Speaker::Server => answers.record_reply(node, length, limit),
+            Speaker::Client => answers.record_request(node),
+            Speaker::Server => answers.record_reply(node, length, || {
+                let (theirs, ours) = (
+                    reader.peer_addr().ok()?.port(),
+                    reader.local_addr().ok()?.port(),
+                );
+                // Bytes move from the first queue to the second, so this order misses none.
+                let unacknowledged = node.read_queues(theirs, ours)?.unacknowledged;
+                Some(unacknowledged + node.read_queues(ours, theirs)?.unread)
+            }),
         }
     }
 }
@@ -171,7 +179,7 @@ impl<'a> Pump<'a> {
                     if self.is_open && self.queue.memory_cost() < queue_bytes_max =>
                 {
                     if let Ok(length @ 1..) = result {
-                        self.shared.record_read(self.speaker, length, read_bytes_max);
+                        self.shared.record_read(self.speaker, length, &self.reader);
                     }
                     // A full buffer suggests bulk data, for which splicing pays off.
                     self.is_bulk = self.may_splice

@@ -77,8 +77,6 @@ struct TrackedStream {
     answers: AnswerDetector,
     /// The sequence number that follows all that the server has sent, whether it arrived or not.
     server_next: u32,
-    /// The sequence number of the request that the server must acknowledge in an answer.
-    request: Option<u32>,
 }
 
 /// The packets of one direction that wait for a fault.
@@ -119,30 +117,30 @@ impl StreamTable {
         segment: &TcpSegment,
         (forward, reverse): (&Link, &Link),
     ) {
-        let is_after = |a: u32, b: u32| a.wrapping_sub(b).cast_signed() > 0;
         let (key, end) = FlowKey::from_segment(packet, segment);
         let (Some(stream), length) = (self.streams.get_mut(&key), packet.tcp_payload().len())
         else {
             return;
         };
+        let new_bytes = segment.next.wrapping_sub(stream.server_next).cast_signed();
         if end == stream.client_end {
-            if length > 0 && stream.answers.record_request(&reverse.sender) {
-                stream.request = Some(segment.sequence);
+            if length > 0 {
+                stream.answers.record_request(&reverse.sender);
             }
         } else if !stream.is_accepted {
             (stream.answers, stream.server_next) =
                 (AnswerDetector::new(&forward.sender), segment.next);
-        } else if length > 0 && is_after(segment.next, stream.server_next) {
+        } else if length > 0 && new_bytes > 0 {
             stream.server_next = segment.next;
-            // A segment that waited in the device's queue was sent before the request arrived.
-            stream
-                .request
-                .take_if(|request| is_after(segment.acknowledged, *request));
-            if stream.request.is_none() {
-                stream
-                    .answers
-                    .record_reply(&forward.sender, length, usize::MAX);
-            }
+            // Only bytes that have passed the switch can have been acknowledged.
+            let (node, length) = (&forward.sender, length.min(new_bytes as usize));
+            let measure = || {
+                Some(
+                    node.read_queues(segment.source_port, segment.destination_port)?
+                        .unacknowledged,
+                )
+            };
+            stream.answers.record_reply(node, length, measure);
         }
     }
 
@@ -242,7 +240,6 @@ impl StreamTable {
             is_accepted: false,
             answers: AnswerDetector::default(),
             server_next: 0,
-            request: None,
         };
         self.streams.insert(key, stream);
     }

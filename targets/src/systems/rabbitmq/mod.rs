@@ -276,8 +276,7 @@ impl QueueStatus {
 const MANAGEMENT_PORT: u16 = 15_672;
 
 /// The shell script that starts the port mapper `epmd` and then the server. Starting `epmd` here
-/// keeps it in the node's process group. If the server started it, it would be a daemon that
-/// outlives the run.
+/// keeps it in the node's process group, which gets the stop signal.
 const SCRIPT: &str = r#"epmd -address "$2" &
 until epmd -names > /dev/null 2>&1; do :; done
 exec "$1""#;
