@@ -423,6 +423,23 @@ async fn the_daemon_of_a_node_ends_with_it() {
 }
 
 #[tokio::test]
+async fn a_server_shuts_down_gracefully_although_its_wrapper_dies_at_once() {
+    let server = r#"sh -c 'trap "sleep 0.1; touch saved; exit" TERM; echo ready > "$READY"
+        while :; do sleep 0.01; done'"#;
+    for wrapper in [
+        format!("{server} & wait"),
+        format!("(setsid {server} &); sleep 1000"),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let ground = Ground::new(dir.path());
+        let (cluster, _events) = ground.start_ready(&[&wrapper]).await;
+        cluster.terminate("n1").await.unwrap();
+        assert!(ground.data("n1").join("saved").exists(), "{wrapper}");
+        assert_eq!(cluster.stop().await, [""; 0]);
+    }
+}
+
+#[tokio::test]
 async fn a_node_keeps_its_signals_and_its_exit_status() {
     let dir = tempfile::tempdir().unwrap();
     let script = "kill -TERM $PPID; kill -USR1 $PPID; kill -40 $$";

@@ -236,6 +236,7 @@ impl ClusterNode {
             if is_supervised && status.past.starts > 1 && status.past.attempts == 0 {
                 status.past.probation = status.past.probation.max(PROBATION_AFTER_FAULT);
             }
+            status.reaper = process.child.id().filter(|child| *child != pid);
             status.stop = stop;
             status.log_start = log_start;
             status.version = self.version().map(|(_, reported)| reported.clone());
@@ -311,7 +312,7 @@ impl ClusterNode {
         }
         let mut restart_after = None;
         self.update_status(pid, |status| {
-            status.pid = None;
+            (status.pid, status.reaper) = (None, None);
             status.ready = false;
             status.detail.clear();
             match exit_status {

@@ -52,6 +52,8 @@ pub(super) struct ProcessStatus {
     /// The id of the node's process, which is also its process group id. `None` once the process
     /// has been reaped.
     pub(super) pid: Option<u32>,
+    /// The id of the process's reaper, if it has one.
+    pub(super) reaper: Option<u32>,
     /// Whether a probe has reported this process as ready.
     pub(super) ready: bool,
     pub(super) termination: Option<TerminationCause>,
@@ -79,6 +81,7 @@ impl ProcessStatus {
         Self {
             state,
             pid,
+            reaper: None,
             ready: false,
             termination: None,
             stop: StopMethod::default(),

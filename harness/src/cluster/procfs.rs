@@ -158,8 +158,12 @@ impl ProcessSnapshot {
         }
     }
 
+    pub(super) fn children(&self, parent: u32) -> impl Iterator<Item = u32> {
+        self.0.get(&parent).into_iter().flatten().copied()
+    }
+
     pub(super) fn descendants(&self, root: u32) -> BTreeSet<u32> {
-        self.with_descendants(self.0.get(&root).into_iter().flatten().copied())
+        self.with_descendants(self.children(root))
     }
 
     /// The live processes among `roots` and their descendants.
@@ -167,7 +171,7 @@ impl ProcessSnapshot {
         let (mut members, mut pending) = (BTreeSet::new(), Vec::from_iter(roots));
         while let Some(pid) = pending.pop() {
             if members.insert(pid) {
-                pending.extend(self.0.get(&pid).into_iter().flatten());
+                pending.extend(self.children(pid));
             }
         }
         members.retain(|&pid| is_alive(pid));

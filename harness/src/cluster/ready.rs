@@ -27,6 +27,7 @@ const HEALTH_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 const UNAWAITED_INTERVAL_MAX: Duration = Duration::from_secs(3);
 /// The pause between probes of a service that is ready although it does not listen.
 const LATE_LISTENER_INTERVAL: Duration = Duration::from_millis(500);
+const LISTENER_SCANS_MAX: usize = 8;
 
 impl ClusterNode {
     /// Probes a new process until it is ready or has exited, and reports when it is ready.
@@ -164,10 +165,22 @@ impl ClusterNode {
 
     /// Describes the process that listens at the node's address, unless it belongs to the node.
     fn find_foreign_listener(&self, pid: u32) -> Option<String> {
-        let inode = self.location.listener_inode()?;
-        let mut family = self.process_tree(pid).into_iter();
-        let is_ours = family.any(|member| procfs::has_socket(member, inode));
-        (!is_ours).then(|| self.location.describe_listener())
+        // A daemon that forks and exits takes its socket past a scan, so only a stable set counts.
+        let mut previous = None;
+        for _ in 0..LISTENER_SCANS_MAX {
+            let (inode, members) = (self.location.listener_inode()?, procfs::node_members(pid));
+            if members
+                .iter()
+                .any(|member| procfs::has_socket(*member, inode))
+            {
+                return None;
+            }
+            if previous.replace((inode, members.clone())) == Some((inode, members)) {
+                break;
+            }
+        }
+        // If the node has exited, its listener is about to close.
+        procfs::is_alive(pid).then(|| self.location.describe_listener())
     }
 
     /// Waits until the node answers a fresh probe as ready. An earlier answer is not enough, since

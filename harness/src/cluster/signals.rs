@@ -114,6 +114,9 @@ impl ClusterNode {
             _ => default,
         };
         self.update_status(pid, |status| status.stop = StopMethod::Signal(number));
+        if cause == TerminationCause::Terminate {
+            self.signal_reaper(Signal::SIGTERM);
+        }
         match Signal::try_from(number) {
             Ok(signal) if !self.settings.is_compose => self.signal_node_group(pid, signal)?,
             // Docker signals only the first process, which stops its children in its own order.
@@ -208,8 +211,16 @@ impl ClusterNode {
         procfs::node_members(first)
     }
 
+    /// Begins or ends a graceful stop; see [`tribunal_targets::target::reaper`].
+    fn signal_reaper(&self, signal: Signal) {
+        if let Some(reaper) = self.status.borrow().reaper {
+            signal_process(reaper, signal);
+        }
+    }
+
     /// Kills all processes of the node. The reaper finds those that were forked meanwhile.
     fn kill_process_tree(&self, first: u32) {
+        self.signal_reaper(Signal::SIGALRM);
         kill_together(&procfs::node_members(first));
         kill_group(first);
         if let Ok(disk) = &self.disk {

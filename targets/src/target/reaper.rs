@@ -6,6 +6,9 @@
 //! The reaper's standard input is a socket to the controller. When the program's first process exits, the
 //! reaper kills the others, and then sends the wait status. When the socket closes, as it does if the
 //! controller is killed, the reaper kills them all. `tribunal reap` is the other side.
+//!
+//! SIGTERM from the controller begins a graceful stop, in which the others may outlive the first process.
+//! SIGALRM ends it.
 
 use std::io::{self, Read as _};
 use std::os::fd::{AsFd as _, AsRawFd as _};

@@ -1,5 +1,6 @@
 //! The reaper process: waits for the program's first process or the controller to exit, and kills the rest.
 
+use std::collections::BTreeSet;
 use std::io::{self, Write as _};
 use std::os::fd::AsFd as _;
 use std::os::unix::net::UnixStream;
@@ -8,11 +9,12 @@ use std::process::ExitCode;
 use nix::errno::Errno;
 use nix::libc::{self, c_int};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use nix::sys::signal::Signal;
+use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
+use nix::unistd::{Pid, getpgid};
 
 use super::shared_memory::OwnedSegments;
-use crate::cluster::procfs::{ProcessSnapshot, REAPER_ARGUMENTS, kill_together};
+use crate::cluster::procfs::{self, ProcessSnapshot, REAPER_ARGUMENTS, kill_together};
 
 /// How often new shared memory is looked for, in milliseconds.
 const SAMPLE_INTERVAL_MS: u16 = 200;
@@ -36,7 +38,11 @@ struct ReaperProcess {
     /// The wait status of the first process, once it has exited.
     status: Option<c_int>,
     channel: UnixStream,
-    child_signals: SignalFd,
+    signals: SignalFd,
+    /// The signals that the controller has sent.
+    requests: SigSet,
+    /// The daemons that have got SIGTERM.
+    terminated: BTreeSet<u32>,
     segments: OwnedSegments,
 }
 
@@ -46,15 +52,20 @@ impl ReaperProcess {
         Ok(Self {
             first,
             status: None,
+            requests: SigSet::empty(),
+            terminated: BTreeSet::new(),
             channel: io::stdin().as_fd().try_clone_to_owned()?.into(),
-            child_signals: SignalFd::with_flags(&Signal::SIGCHLD.into(), SfdFlags::SFD_NONBLOCK)?,
+            signals: SignalFd::with_flags(
+                &(Signal::SIGCHLD | Signal::SIGTERM | Signal::SIGALRM),
+                SfdFlags::SFD_NONBLOCK,
+            )?,
             segments: OwnedSegments::default(),
         })
     }
 
     fn run(mut self) -> io::Result<()> {
-        while self.reap_children()? && self.status.is_none() {
-            let mut events = [self.channel.as_fd(), self.child_signals.as_fd()]
+        while self.reap_children()? && (self.status.is_none() || self.terminate_daemons()?) {
+            let mut events = [self.channel.as_fd(), self.signals.as_fd()]
                 .map(|descriptor| PollFd::new(descriptor, PollFlags::POLLIN));
             let _may_be_interrupted = poll(&mut events, SAMPLE_INTERVAL_MS);
             if events[0].any() == Some(true) {
@@ -72,6 +83,32 @@ impl ReaperProcess {
         Ok(())
     }
 
+    fn read_signals(&mut self) -> io::Result<()> {
+        while let Some(info) = self.signals.read_signal()? {
+            if info.ssi_pid == std::os::unix::process::parent_id() {
+                self.requests
+                    .add(Signal::try_from(info.ssi_signo.cast_signed())?);
+            }
+        }
+        Ok(())
+    }
+
+    /// Passes a graceful stop on to the orphans that were outside of the first process's group. Each stops
+    /// its own workers. Returns whether such a stop is in progress.
+    fn terminate_daemons(&mut self) -> io::Result<bool> {
+        self.read_signals()?;
+        if !self.requests.contains(Signal::SIGTERM) || self.requests.contains(Signal::SIGALRM) {
+            return Ok(false);
+        }
+        for child in ProcessSnapshot::capture().children(std::process::id()) {
+            let group = getpgid(Some(Pid::from_raw(child.cast_signed())));
+            if group != Ok(Pid::from_raw(self.first)) && self.terminated.insert(child) {
+                procfs::signal_process(child, Signal::SIGTERM);
+            }
+        }
+        Ok(true)
+    }
+
     /// A scan of `/proc` can miss a process that is forking. But a subreaper without children has no
     /// descendants, so the kernel decides when this is done.
     fn kill_descendants(&mut self) -> io::Result<()> {
@@ -82,7 +119,7 @@ impl ReaperProcess {
             if refusals > REFUSALS_MAX {
                 return Err(Errno::EPERM.into());
             }
-            let mut exits = [PollFd::new(self.child_signals.as_fd(), PollFlags::POLLIN)];
+            let mut exits = [PollFd::new(self.signals.as_fd(), PollFlags::POLLIN)];
             let _may_be_interrupted = poll(&mut exits, KILL_INTERVAL_MS);
         }
         Ok(())
@@ -94,7 +131,7 @@ impl ReaperProcess {
         reason = "the `waitpid` of `nix` loses the status of a real-time signal"
     )]
     fn reap_children(&mut self) -> io::Result<bool> {
-        self.child_signals.read_signal()?;
+        self.read_signals()?;
         let mut reaped = Vec::new();
         loop {
             let mut status = 0;
