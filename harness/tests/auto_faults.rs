@@ -63,7 +63,7 @@ fn selectors<'a>(plan: &'a Plan, fault: &str) -> Vec<&'a str> {
 fn every_form_gives_a_single_server_only_faults_that_it_should_survive() {
     for form in ["auto", "[auto]", "{ type: auto }", "{ faults: auto }"] {
         let plan = load_plan(suite(&single_server(), &format!("nemesis: {form}"))).unwrap();
-        let expected = "crash-point hold-file-call kill kill-starting lose-unsynced pause power-failure restart slow-cpu slow-fsync terminate";
+        let expected = "crash-point hold-file-call kill kill-starting lose-unsynced pause power-failure restart slow-cpu slow-fsync stall terminate";
         assert_eq!(kinds(&plan), expected);
         assert_eq!(selectors(&plan, "crash-point"), ["any"]);
         assert_eq!(plan.name, "command-register-auto");
@@ -71,6 +71,34 @@ fn every_form_gives_a_single_server_only_faults_that_it_should_survive() {
             (plan.time.0.as_secs(), plan.evidence.faults_of_each),
             (30, 0)
         );
+    }
+}
+
+#[test]
+fn the_link_from_an_adapter_to_a_single_server_gets_faults() {
+    let server = single_server().replace(HTTP, "adapter: [sh]");
+    let slowdowns = "delay stall throttle";
+    for (workload, nemesis, expected) in [
+        (
+            "register",
+            "auto",
+            "delay half-open partition refuse reset stall throttle",
+        ),
+        ("mutex", "auto", slowdowns),
+        (
+            "register",
+            "{ type: auto, except: [lose-reply] }",
+            slowdowns,
+        ),
+        ("register", "auto, evidence: { faults_of_each: 1 }", ""),
+    ] {
+        let yaml = suite(&server, &format!("nemesis: {nemesis}")).replace("register", workload);
+        let mut plan = load_plan(yaml).unwrap();
+        assert_eq!(load_plan(plan_to_yaml(&plan).unwrap()).unwrap(), plan);
+        plan.nemesis
+            .faults
+            .retain(|it| it.options["between"][1] == "clients");
+        assert_eq!(kinds(&plan), expected);
     }
 }
 
@@ -151,7 +179,7 @@ fn a_dry_run_explains_the_choice() {
     let parts = [
         "chosen: kill,",
         "corrupts data: wipe,",
-        "the run has 1: partition,",
+        "own HTTP client: partition,",
     ];
     assert_output(&tribunal(&["run", &file, "--dry-run"]), 0, &parts);
 }

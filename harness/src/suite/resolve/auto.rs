@@ -4,9 +4,11 @@
 //! | module | what it does |
 //! |---|---|
 //! | `candidates` | the faults to decide on |
+//! | `client_link` | the faults between clients and a single server |
 //! | `support` | whether a fault applies to this plan and machine |
 
 mod candidates;
+mod client_link;
 mod support;
 
 use schemars::JsonSchema;
@@ -121,11 +123,11 @@ impl AutoSelection {
         support: &FaultSupport<'_>,
     ) {
         const EXCLUDED: &str = "`except` names it";
-        let (name, label, entry) = (candidate.name, candidate.label(), candidate.to_entry());
+        let (name, label, mut entry) = (candidate.name, candidate.label(), candidate.to_entry());
         let checked = if options.is_excluded(name) {
             Err(EXCLUDED.to_owned())
         } else {
-            support.check_fault(candidate)
+            support.check_fault(candidate, &mut entry, |fault| options.is_excluded(fault))
         };
         let checked = checked.and_then(|()| {
             support
@@ -196,8 +198,10 @@ impl Resolver<'_> {
         let mut groups: Vec<&str> = nodes.iter().filter_map(|node| group_of(node)).collect();
         groups.sort_unstable();
         groups.dedup();
+        let evidence = self.draft.fields.get("evidence");
+        let has_minimum = evidence.is_some_and(|given| given.value.get("faults_of_each").is_some());
         // A target with invalid options has no groups, and was reported before.
-        let Some(support) = FaultSupport::new(plan, workload, self.settings) else {
+        let Some(support) = FaultSupport::new(plan, workload, self.settings, has_minimum) else {
             return;
         };
         let options = self.parse_auto_options(&entry.options, *index, &groups);
@@ -206,15 +210,13 @@ impl Resolver<'_> {
             fabric: FabricKind::Switch,
             ..plan.clone()
         };
-        if let Some(support) = FaultSupport::new(&on_switch, workload, self.settings) {
+        if let Some(support) = FaultSupport::new(&on_switch, workload, self.settings, has_minimum) {
             self.switch_faults = AutoSelection::new((&options, &groups), &support).faults;
             self.switch_faults
                 .retain(|it| !selection.faults.contains(it));
         }
         let explanation = selection.explain();
         plan.nemesis.faults = selection.faults;
-        let evidence = self.draft.fields.get("evidence");
-        let has_minimum = evidence.is_some_and(|given| given.value.get("faults_of_each").is_some());
         if !has_minimum && plan.nemesis.has_auto_faults() {
             plan.evidence.faults_of_each = 0;
         }

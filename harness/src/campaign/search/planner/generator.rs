@@ -293,10 +293,15 @@ impl ScenarioGenerator<'_> {
         let holds_calls = kinds
             .iter()
             .any(|kind| kind.is_aimed() && kind.class == FaultClass::Slowdown);
-        let time = self.draw_time(
-            ((2.0 + 2.0 * f64::from(holds_calls)) * longest)
-                .max(f64::from(has_many_places) * 0.75 * TIME.1),
-        );
+        // A library that mishandles a split reply does so at once.
+        let time = if matches!(kinds[..], [kind] if kind.splits_replies()) {
+            self.limit_time(TIME.0.max(2.0 * longest) + self.space.warm_up)
+        } else {
+            self.draw_time(
+                ((2.0 + 2.0 * f64::from(holds_calls)) * longest)
+                    .max(f64::from(has_many_places) * 0.75 * TIME.1),
+            )
+        };
         if may_lag && self.sampler.one_in("lag", 2) {
             nemesis
                 .schedule

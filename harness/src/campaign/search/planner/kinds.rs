@@ -2,6 +2,7 @@
 
 use serde_json::{Value as Json, json};
 use tribunal_nemesis::FaultRequirement;
+use tribunal_nemesis::faults::network::CLIENTS;
 use tribunal_nemesis::profile::{FaultClass, FaultPriority, FaultProfile, FaultScope};
 use tribunal_nemesis::schedule::FaultPlan;
 use tribunal_results::{ResultClass, RunVerdict};
@@ -117,14 +118,15 @@ impl FaultKind {
             })
         };
         let choices = Vec::from_iter(entries.iter().filter_map(to_choice));
-        let (is_listed, heal) = (!first.is_from_auto(), &first.options["heal"]);
         (!choices.is_empty()).then(|| Self {
             choices,
             name: fault_name(first).to_owned(),
             class: profile.class,
             scope: profile.scope,
-            priority: if is_listed || shares_files {
+            priority: if !first.is_from_auto() || shares_files {
                 FaultPriority::High
+            } else if is_on_client_link(first) {
+                rank_on_client_link(first, plan)
             } else if is_unlikely {
                 FaultPriority::Low
             } else {
@@ -133,9 +135,8 @@ impl FaultKind {
             requirement,
             coverage_label: plan.nemesis.coverage_goal(first).map(|goal| goal.label),
             uncovered_points: 0,
-            is_listed,
-            is_action: !first.options["inject"].is_null()
-                && (heal.is_null() || *heal == json!(["true"])),
+            is_listed: !first.is_from_auto(),
+            is_action: is_action(first),
             run_count: 0,
             misses: 0,
             is_decided: None,
@@ -174,6 +175,12 @@ impl FaultKind {
         }
     }
 
+    /// Whether it splits the replies that a client library reads.
+    pub(super) fn splits_replies(&self) -> bool {
+        self.priority == FaultPriority::High
+            && self.choices.iter().all(|it| is_on_client_link(&it.entry))
+    }
+
     pub(super) fn is_of_disks(&self) -> bool {
         self.requirement == Some(FaultRequirement::Disk)
     }
@@ -186,6 +193,9 @@ impl FaultKind {
     pub(super) fn is_overdue(&self, kinds: &[Self]) -> bool {
         let class = |kind: &Self| (kind.class, kind.scope, kind.is_aimed(), kind.requirement);
         let is_tried = |other: &Self| class(other) == class(self) && other.run_count > 0;
+        if self.splits_replies() {
+            return self.run_count == 0;
+        }
         self.priority > FaultPriority::Low && !kinds.iter().any(is_tried)
     }
 
@@ -249,6 +259,24 @@ impl FaultKind {
         {
             self.misses += 1;
         }
+    }
+}
+
+fn is_action(entry: &FaultPlan) -> bool {
+    let heal = &entry.options["heal"];
+    !entry.options["inject"].is_null() && (heal.is_null() || *heal == json!(["true"]))
+}
+
+fn is_on_client_link(entry: &FaultPlan) -> bool {
+    entry.is_from_auto() && entry.options["between"][1] == CLIENTS
+}
+
+/// Aimed faults already delay the requests of clients, and lose their replies. But none splits them.
+fn rank_on_client_link(entry: &FaultPlan, plan: &Plan) -> FaultPriority {
+    match entry.fault.as_str() {
+        "stall" if plan.target.options["client"]["adapter"].is_null() => FaultPriority::Medium,
+        "stall" => FaultPriority::High,
+        _ => FaultPriority::Low,
     }
 }
 

@@ -185,17 +185,18 @@ impl<'a> ScenarioSpace<'a> {
     }
 
     /// The identities of the kinds that the next run with random faults must choose from. No other fault
-    /// stands in for a pause of lock holders, so that comes first.
+    /// stands in for a pause of lock holders, or for split replies, so these come first.
     pub(super) fn list_overdue_kinds(&self) -> Vec<(String, Option<String>)> {
         let mut overdue = Vec::from_iter(self.kinds.iter().filter(|kind| {
             // With `auto`, `overtake` has runs of its own.
             kind.is_overdue(&self.kinds) && (kind.is_listed || kind.scope != FaultScope::Messages)
         }));
-        if let Some(pause) = overdue
+        if let Some(first) = overdue
             .iter()
             .find(|kind| kind.class == FaultClass::ClientPause)
+            .or_else(|| overdue.iter().find(|kind| kind.splits_replies()))
         {
-            overdue = vec![pause];
+            overdue = vec![first];
         }
         overdue.into_iter().map(FaultKind::identity).collect()
     }

@@ -483,3 +483,19 @@ fn connections_break_repeatedly_behind_slow_links_unless_the_suite_forbids_it() 
     assert!(count_runs(reset(), DisruptionBudget::Any) > 0);
     assert_eq!(count_runs(reset(), DisruptionBudget::Minority), 0);
 }
+
+#[test]
+fn the_replies_of_a_single_server_are_split_first() {
+    let target = "{ type: command, options: { command: [sh], client: { adapter: [sh] } } }";
+    let mut suite = auto_plan(target, 1);
+    let (mut stall, link) = (FaultPlan::from_auto("stall"), json!(["n1", "clients"]));
+    stall.options["between"] = link.clone();
+    suite.0.nemesis.faults.push(stall);
+    let runs = draw_runs(&suite);
+    assert_eq!(Vec::from_iter(runs[1].nemesis.kinds()), ["stall"]);
+    assert!(
+        options_of(&runs, "stall")
+            .iter()
+            .all(|it| it["between"] == link)
+    );
+}

@@ -13,6 +13,7 @@ use tribunal_targets::System;
 use tribunal_targets::node::service::lifecycle::StartCondition;
 
 use super::candidates::{FaultCandidate, HOLD_FILE_CALL};
+use super::client_link::ClientLink;
 use crate::suite::catalogue::WorkloadEntry;
 use crate::suite::overrides::LoadSettings;
 use crate::suite::plan::{Plan, node_names, nodes_of_group};
@@ -35,31 +36,42 @@ pub(super) struct FaultSupport<'a> {
     plan: &'a Plan,
     system: System,
     conditions: Conditions,
+    client_link: Option<ClientLink>,
     settings: LoadSettings<'a>,
 }
 
 impl<'a> FaultSupport<'a> {
-    /// Returns `None` if the target or its options are invalid.
+    /// Returns `None` if the target or its options are invalid. `has_minimum` says whether the suite
+    /// states `evidence.faults_of_each`.
     pub(super) fn new(
         plan: &'a Plan,
         workload: &WorkloadEntry,
         settings: LoadSettings<'a>,
+        has_minimum: bool,
     ) -> Option<Self> {
         let system = plan.with_target(System::new)?.ok()?;
-        let nodes = node_names(plan).into_iter().map(NodeId::from).collect();
+        let nodes = Vec::from_iter(node_names(plan).into_iter().map(NodeId::from));
+        let mut servers = nodes.clone();
+        servers.retain(|node| !is_job(&system, node));
         let mut lacks = plan.unmet_requirements();
         lacks.extend((!workload.takes_locks()).then_some(Requirement::Locks));
         Some(Self {
             plan,
             system,
+            client_link: ClientLink::find(plan, &servers, has_minimum),
             conditions: Conditions { nodes, lacks },
             settings,
         })
     }
 
-    /// Fails with the first reason to leave the fault out.
-    pub(super) fn check_fault(&self, candidate: &FaultCandidate) -> Result<(), String> {
-        let (plan, name, entry) = (self.plan, candidate.name, candidate.to_entry());
+    /// Adapts the entry to a single server. Fails with the first reason to leave the fault out.
+    pub(super) fn check_fault(
+        &self,
+        candidate: &FaultCandidate,
+        entry: &mut FaultPlan,
+        is_excluded: impl Fn(&str) -> bool,
+    ) -> Result<(), String> {
+        let (plan, name) = (self.plan, candidate.name);
         let fault = plan.nemesis.fault(name).ok_or("it is unknown")?;
         if plan
             .nemesis
@@ -90,7 +102,10 @@ impl<'a> FaultSupport<'a> {
         if liveness.calls_return && name == "half-open" {
             return Err("it swallows replies, and the workload has `calls_return`".into());
         }
-        if let Err(reason) = plan.nemesis.rehearse(&entry, &self.conditions) {
+        if let Some(link) = &self.client_link {
+            link.aim(entry, is_excluded)?;
+        }
+        if let Err(reason) = plan.nemesis.rehearse(entry, &self.conditions) {
             return Err(reason.replacen(&format!("`{name}` cannot happen: "), "", 1));
         }
         Ok(())
@@ -98,13 +113,9 @@ impl<'a> FaultSupport<'a> {
 
     /// Whether other services wait until this one has completed, as for a migration.
     pub(super) fn is_setup_job(&self, group: &str) -> bool {
-        let is_job = |node: &NodeId| {
-            self.system
-                .service(node)
-                .lifecycle
-                .is_awaited(StartCondition::Completed)
-        };
-        nodes_of_group(self.plan, group).iter().all(is_job)
+        nodes_of_group(self.plan, group)
+            .iter()
+            .all(|node| is_job(&self.system, node))
     }
 
     /// Whether the fault may damage a ready-made server, for which the application would be blamed.
@@ -181,6 +192,13 @@ impl<'a> FaultSupport<'a> {
             .or_insert_with_key(|program| probe_disk_layer(program))
             .clone()
     }
+}
+
+fn is_job(system: &System, node: &NodeId) -> bool {
+    system
+        .service(node)
+        .lifecycle
+        .is_awaited(StartCondition::Completed)
 }
 
 /// Runs doctor's probe, which has its own time limit. It needs threads and a runtime, so it gets its

@@ -1,0 +1,75 @@
+//! The faults of the link between clients and a server that has no peers.
+
+use serde_json::json;
+use tribunal_nemesis::faults::network::CLIENTS;
+use tribunal_nemesis::profile::{FaultClass, FaultScope};
+use tribunal_nemesis::schedule::FaultPlan;
+use tribunal_results::NodeId;
+use tribunal_results::verdict::gap::GapKind;
+
+use crate::suite::plan::Plan;
+
+pub(super) struct ClientLink {
+    server: NodeId,
+    has_adapter: bool,
+    takes_locks: bool,
+    /// Whether a run fails if a fault has no effect, or leaves a gap such as a logged traceback.
+    is_strict: bool,
+}
+
+impl ClientLink {
+    /// `None` unless an adapter or HTTP requests access a single server.
+    pub(super) fn find(plan: &Plan, servers: &[NodeId], has_minimum: bool) -> Option<Self> {
+        let ([server], client) = (servers, &plan.target.options["client"]) else {
+            return None;
+        };
+        let has_adapter = !client["adapter"].is_null();
+        let forbidden = plan.workload.common_options().forbid_gaps;
+        (has_adapter || !client["http"].is_null()).then(|| Self {
+            server: server.clone(),
+            has_adapter,
+            takes_locks: plan.takes_locks(),
+            is_strict: (has_minimum && plan.evidence.faults_of_each > 0)
+                || forbidden
+                    .iter()
+                    .any(|kind| *kind != GapKind::UnavailableFault),
+        })
+    }
+
+    /// Aims a fault of links at this one, or fails with the reason to leave it out. Other faults stay
+    /// as they are.
+    pub(super) fn aim(
+        &self,
+        entry: &mut FaultPlan,
+        is_excluded: impl Fn(&str) -> bool,
+    ) -> Result<(), &'static str> {
+        let profile = tribunal_nemesis::find(&entry.fault).map(|fault| fault.profile());
+        let Some(profile) =
+            profile.filter(|it| matches!(it.scope, FaultScope::Links | FaultScope::Cut))
+        else {
+            return Ok(());
+        };
+        let (name, is_outage) = (entry.fault.as_str(), profile.class == FaultClass::Outage);
+        // A stall also splits the requests that the server reads, and loses no byte.
+        if !self.has_adapter && name != "stall" {
+            return Err("it would mainly test Tribunal's own HTTP client");
+        }
+        if name == "slow-close" {
+            return Err("a client may be unable to tell a reply that it cuts from a whole one");
+        }
+        if is_outage && self.takes_locks {
+            return Err("a lock may rightly end with its client's connection");
+        }
+        if is_excluded("hold-request") || (is_outage && is_excluded("lose-reply")) {
+            return Err("`except` names a fault with the same effect on clients");
+        }
+        if self.is_strict {
+            return Err("the suite forbids gaps that it may leave on the link to clients");
+        }
+        entry.options["between"] = json!([self.server, CLIENTS]);
+        if name == "stall" {
+            entry.options["direction"] = "both".into();
+        }
+        Ok(())
+    }
+}
