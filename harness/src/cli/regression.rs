@@ -28,9 +28,12 @@ pub(super) fn to_usage_error(error: anyhow::Error) -> CliError {
 
 /// Applies a failure's scenario to the suite's plan, and validates the result like a suite.
 pub(super) fn prepare_regression(
-    (file, failure): (PathBuf, SavedFailure),
+    (file, mut failure): (PathBuf, SavedFailure),
     current: Option<(&Plan, &PlanOrigin)>,
 ) -> Result<Regression, CliError> {
+    if let Some((plan, origin)) = current {
+        failure.compare_with_suite(plan, origin);
+    }
     let plan = current.map(|(plan, origin)| failure.to_plan(plan, origin));
     if let Some(plan) = &plan {
         let name = format!("{}, applied to its suite", file.display());

@@ -11,8 +11,10 @@ use tribunal_results::history::points::PointCoverage;
 use tribunal_results::options::{DurationRange, HumanDuration};
 use tribunal_results::run::RunInfo;
 use tribunal_results::statistics::MeasuredRate;
+use tribunal_results::verdict::is_liveness_checker;
 use tribunal_results::{Anomaly, RunVerdict};
 
+use super::conditions::TestConditions;
 use crate::campaign::problem::{Problem, Trigger};
 use crate::campaign::scenario::{Load, Scenario, remove_coverage_options};
 use crate::campaign::symptom::Symptom;
@@ -89,6 +91,12 @@ pub(crate) struct SavedFailure {
     pub(crate) run: String,
     pub(crate) symptoms: BTreeSet<Symptom>,
     pub(crate) measured: Measurement,
+    /// Empty in the files of earlier releases.
+    #[serde(default)]
+    pub(super) conditions: TestConditions,
+    /// How the suite departs from the conditions, as [`compare_with_suite`](Self::compare_with_suite) found.
+    #[serde(skip)]
+    pub(super) changes: Vec<String>,
     seed: u64,
     #[serde(deserialize_with = "parse_node_count")]
     nodes: usize,
@@ -139,6 +147,8 @@ impl SavedFailure {
             run: plan.name.clone(),
             symptoms: problem.symptoms.clone(),
             measured: Measurement::default(),
+            conditions: TestConditions::default(),
+            changes: Vec::new(),
             seed: plan.seed,
             nodes: plan.nodes,
             ready: plan.ready,
@@ -233,6 +243,61 @@ impl SavedFailure {
             plan.allow_unjudged_majority();
         }
         plan
+    }
+
+    /// The time limits that the suite has raised, if the failure is a missed deadline.
+    fn list_raised_limits(&self, current: &Plan, origin: &PlanOrigin) -> TestConditions {
+        let is_late = self
+            .symptoms
+            .iter()
+            .any(|it| is_liveness_checker(&it.checker));
+        let mut raised = TestConditions::default();
+        for (name, limit, recorded) in [
+            ("recovery", current.recovery, self.recovery),
+            ("timeout", current.timeout, self.load.timeout),
+        ] {
+            if is_late && origin.stated.contains(name) && limit > recorded {
+                raised.set(name, json!(limit));
+            }
+        }
+        raised
+    }
+
+    /// The conditions of its trials with the suite as it is now.
+    pub(super) fn find_conditions(&self, current: &Plan, origin: &PlanOrigin) -> TestConditions {
+        let mut conditions = TestConditions::from_plan(&self.to_plan(current, origin));
+        conditions
+            .settings
+            .extend(self.list_raised_limits(current, origin).settings);
+        conditions
+    }
+
+    /// Notes the changes of the suite that rule out the verdict *fixed*.
+    pub(crate) fn compare_with_suite(&mut self, current: &Plan, origin: &PlanOrigin) {
+        if !self.conditions.settings.is_empty() {
+            self.changes = self
+                .conditions
+                .list_changes(&self.find_conditions(current, origin));
+            return;
+        }
+        // The scenario of an older file implies a few settings.
+        let plan = self.to_plan(current, origin);
+        let (mut recorded, mut now) = (
+            TestConditions::default(),
+            self.list_raised_limits(current, origin),
+        );
+        recorded.set("nodes", json!(self.nodes));
+        now.set("nodes", json!(plan.nodes));
+        if self.switch {
+            recorded.set("fabric", json!(FabricKind::Switch));
+            now.set("fabric", json!(plan.fabric));
+        }
+        for (name, limit) in [("recovery", self.recovery), ("timeout", self.load.timeout)] {
+            if now.settings.contains_key(name) {
+                recorded.set(name, json!(limit));
+            }
+        }
+        self.changes = recorded.list_changes(&now);
     }
 
     /// Whether a step begins at this point.

@@ -6,6 +6,7 @@ use std::num::NonZeroUsize;
 use tribunal_results::History;
 use tribunal_results::run::RunDir;
 
+use super::conditions::list_fault_gaps;
 use super::failure::{Measurement, SavedFailure};
 use super::points::{hash_point, serving_points};
 use super::promise::{list_exercised, list_required_assertions};
@@ -118,6 +119,8 @@ impl MeasuredScenario {
             .filter_map(|event| history.call_at(*event));
         self.operations
             .extend(calls.map(|call| call.operation.name().to_owned()));
+        let gaps = list_fault_gaps(&self.plan, &run.verdict);
+        self.failure.conditions.gaps.extend(gaps.into_keys());
         let (evidence, exercised) = (&run.verdict.evidence, list_exercised(run, history));
         let measured = &mut self.failure.measured;
         if measured.failures == 1 {

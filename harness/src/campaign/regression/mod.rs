@@ -3,6 +3,7 @@
 //! | module | what it does |
 //! |---|---|
 //! | `failure` | the content of the file, and the plans of its trials |
+//! | `conditions` | the settings and gaps under which a fix must be shown |
 //! | `points` | the points to which a change may have moved the bug |
 //! | `promise` | whether a trial has checked the promise that was broken |
 //! | `store` | where files are kept, and how they refer to their suite |
@@ -13,6 +14,7 @@
 //! | `verify` | counts effective trials until there is a verdict |
 
 mod amplify;
+mod conditions;
 mod failure;
 mod measure;
 mod points;

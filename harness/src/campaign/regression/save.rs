@@ -59,6 +59,7 @@ impl FailureSaver<'_> {
     fn unmeasured(&self, scenario: &Plan, engine: TrialEngine<'_>) -> MeasuredScenario {
         let mut failure = SavedFailure::new(self.problem, scenario, &self.case.plan);
         failure.measured.jobs = engine.jobs.count();
+        failure.conditions = failure.find_conditions(self.current.0, self.current.1);
         let plan = failure.to_plan(self.current.0, self.current.1);
         MeasuredScenario::new(failure, plan)
     }

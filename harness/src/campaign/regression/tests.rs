@@ -6,7 +6,9 @@ use std::time::Duration;
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::json;
 use tribunal_results::ResultClass::{self, HarnessError, Pass, Violation};
+use tribunal_results::Verdict;
 use tribunal_results::run::RunDir;
+use tribunal_results::verdict::gap::{Gap, GapKind};
 
 use super::*;
 use crate::campaign::engine::fake::{FakeExecutor, trial_with};
@@ -227,4 +229,67 @@ fn the_load_is_concentrated_only_by_options_that_the_suite_leaves_open() {
     assert_eq!(options(&plan), [1, 0]);
     plan.workload.options["keys"] = 2.into();
     assert_eq!(options(&plan), [2, 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn under_other_settings_a_failure_can_still_fail_but_is_never_fixed() {
+    let (saved, _, plan) = save(1.0, 600, 0).await;
+    let origin = PlanOrigin {
+        stated: ["fabric".into(), "recovery".into()].into(),
+        ..PlanOrigin::default()
+    };
+    let symptoms = json!([{ "checker": "recovery", "anomaly": "a" }, saved.symptoms.first()]);
+    for (edits, change) in [
+        (json!({}), None),
+        (json!({ "conditions": {}, "recovery": "1s" }), None),
+        (
+            json!({ "conditions": {}, "switch": true }),
+            Some("`fabric` was \"switch\""),
+        ),
+        (
+            json!({ "symptoms": symptoms, "recovery": "1s" }),
+            Some("`recovery`"),
+        ),
+        (json!({ "nodes": 2 }), Some("`nodes` was \"3\"")),
+    ] {
+        let mut fields = json!(saved);
+        for (name, value) in edits.as_object().unwrap() {
+            fields[name] = value.clone();
+        }
+        let mut failure: SavedFailure = serde_json::from_value(fields).unwrap();
+        failure.compare_with_suite(&plan, &origin);
+        let (verdict, _) = verify(&failure, |_| (1, Pass, 1)).await;
+        assert_eq!(
+            verdict.status == FixStatus::Fixed,
+            change.is_none(),
+            "{verdict:?}"
+        );
+        assert!(verdict.explanation.contains(change.unwrap_or_default()));
+        let (verdict, _) = verify(&failure, |_| (1, Violation, 1)).await;
+        assert_eq!(verdict.status, FixStatus::StillFails);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_trial_whose_faults_reach_less_than_with_the_bug_does_not_count() {
+    let (mut failure, _, plan) = save(1.0, 600, 0).await;
+    let folder = tempfile::tempdir().unwrap();
+    let executor = FakeExecutor::new(|_, _| {
+        let mut run = trial_in(folder.path(), Pass, 1);
+        let gap = Gap::new(GapKind::Unchecked, "").with_subject("unproxied port");
+        run.verdict
+            .verdicts
+            .push(Verdict::valid("evidence", "").with_gap(gap));
+        run.verdict.evidence.skip_reasons = [("clock-jump".into(), "no ptrace".into())].into();
+        (1, run)
+    });
+    for (known, expected) in [
+        (&["unproxied port"][..], FixStatus::Undecided),
+        (&["skipped clock-jump"], FixStatus::Undecided),
+        (&["skipped clock-jump", "unproxied port"], FixStatus::Fixed),
+    ] {
+        failure.conditions.gaps = known.iter().map(|it| (*it).to_owned()).collect();
+        let verified = verify_fix((Path::new("a"), &failure), plan.clone(), executor.engine(4));
+        assert_eq!(verified.await.0.status, expected);
+    }
 }

@@ -4,7 +4,7 @@
 //! work as the trials that failed. A change can move a bug to another point. So if there are new
 //! points, or a recorded one is gone, further trials strike those that exist now.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::path::Path;
 use std::time::Duration;
@@ -13,8 +13,9 @@ use tribunal_nemesis::schedule::{ScheduleStep, StepStart};
 use tribunal_results::options::HumanDuration;
 use tribunal_results::report::text::{counted, small_percent};
 use tribunal_results::run::RunDir;
-use tribunal_results::{FaultPhase, History, ResultClass};
+use tribunal_results::{FaultPhase, History, ResultClass, RunVerdict};
 
+use super::conditions::list_fault_gaps;
 use super::failure::{Measurement, SavedFailure};
 use super::points::{PointSweep, hash_point, serving_points};
 use super::promise::describe_unchecked;
@@ -59,6 +60,8 @@ struct Verification<'a> {
     new_points: BTreeSet<String>,
     /// `None` while trials strike the recorded points.
     sweep: Option<PointSweep<'a>>,
+    /// The first gap that each checker of the symptoms had in a trial that passed.
+    checker_gaps: BTreeMap<String, String>,
     /// Why the last ineffective trial did not count.
     doubt: String,
     /// The most telling trial so far.
@@ -88,6 +91,7 @@ pub(crate) async fn verify_fix(
         lead_time: Duration::ZERO,
         new_points: BTreeSet::new(),
         sweep: None,
+        checker_gaps: BTreeMap::new(),
         doubt: "the trials were cut short".into(),
         witness: None,
     };
@@ -197,6 +201,7 @@ impl Verification<'_> {
     fn find_reason_to_sweep(&self) -> Option<(Option<BTreeSet<String>>, &'static str)> {
         let has_failed = self.status().is_some_and(|it| it != FixStatus::Undecided);
         if self.sweep.is_some()
+            || !self.failure.changes.is_empty()
             || self.failure.fallback.is_empty()
             || (has_failed && !self.is_open())
         {
@@ -235,7 +240,9 @@ impl Verification<'_> {
             .effective
             .min(self.failure.measured.trials_wanted() as f64);
         let trials_since = |start: u64| (self.trials - start) as f64;
-        self.status() != Some(FixStatus::StillFails)
+        // After a change of the test, trials can only show that the bug is still there.
+        (self.failure.changes.is_empty() || self.trials < self.failure.measured.trials_wanted())
+            && self.status() != Some(FixStatus::StillFails)
             && !self.is_sufficient()
             && (trials_since(self.trials_before_sweep) < WASTE_FACTOR * useful + WASTE_SLACK
                 || self
@@ -332,6 +339,7 @@ impl Verification<'_> {
         {
             return Err(format!("{idle} had no effect"));
         }
+        self.check_gaps(plan, verdict)?;
         let (done, usual) = (verdict.evidence.total.ok, measured.operations.max(1));
         let work = done.max(1) as f64 / usual as f64;
         if work < WORK_MIN {
@@ -347,6 +355,33 @@ impl Verification<'_> {
         self.add_effective_trial(&history);
         if let Some(point) = self.find_untried_point() {
             self.doubt = format!("this point was not struck often enough: {point}");
+        }
+        Ok(())
+    }
+
+    /// Fails if the faults of a trial reached less than with the bug. The gaps of the failure's own
+    /// checkers are only shown, since a checker that finds an anomaly need not report any.
+    fn check_gaps(&mut self, plan: &Plan, verdict: &RunVerdict) -> Result<(), String> {
+        let mut gaps = list_fault_gaps(plan, verdict).into_iter();
+        if let Some((subject, text)) =
+            gaps.find(|(it, _)| !self.failure.conditions.gaps.contains(it))
+        {
+            return Err(format!(
+                "{text}; if that cannot hide the bug, add {subject:?} to `conditions.gaps` in this file"
+            ));
+        }
+        for verdict in &verdict.verdicts {
+            if self
+                .failure
+                .symptoms
+                .iter()
+                .any(|it| it.checker == verdict.checker)
+                && let Some(gap) = verdict.gaps().into_iter().next()
+            {
+                self.checker_gaps
+                    .entry(verdict.checker.clone())
+                    .or_insert(gap.text);
+            }
         }
         Ok(())
     }
@@ -381,6 +416,9 @@ impl Verification<'_> {
         if self.failure.measured.involved.is_none() {
             deviations.push("the file does not record the operations that led to its anomaly, so the trials may have lacked some".into());
         }
+        if self.failure.conditions.settings.is_empty() {
+            deviations.push("the file does not record the settings of its suite, so a weaker test may have gone unnoticed".into());
+        }
         if !self.lead_time.is_zero() {
             deviations.push(format!(
                 "trials were slower than with the bug, so they began with up to {} of extra load",
@@ -399,6 +437,7 @@ impl Verification<'_> {
         let measured = &self.failure.measured;
         let points = self.sweep.as_ref().map(|it| format!(", {}", it.describe()));
         let mut limits = self.list_deviations();
+        limits.extend(self.checker_gaps.values().cloned());
         limits.push("only the scenario of this failure was tried".into());
         FixProof {
             trials: format!(
@@ -417,6 +456,13 @@ impl Verification<'_> {
         }
     }
 
+    fn explain_changes(&self) -> String {
+        format!(
+            "the test has changed since the failure: {}; restore the suite, or update this file if the change cannot hide the bug",
+            self.failure.changes.join("; ")
+        )
+    }
+
     fn conclude(mut self) -> (FixVerdict, Option<RunOutput>) {
         let (measured, trials) = (&self.failure.measured, counted(self.trials, "trial"));
         let (status, explanation) = match &self.witness {
@@ -430,6 +476,7 @@ impl Verification<'_> {
                         .clone(),
                 )
             }
+            _ if !self.failure.changes.is_empty() => (FixStatus::Undecided, self.explain_changes()),
             _ if self.is_sufficient() && !measured.can_prove_fix() => {
                 let text = format!(
                     "no failure in {trials}, but the bug struck in only {} of {}, which cannot prove a fix; if you have fixed it, delete this file",
