@@ -388,14 +388,17 @@ async fn what_has_left_the_group_is_paused_resumed_and_killed_with_its_node() {
 }
 
 #[tokio::test]
-async fn a_node_that_ignores_sigterm_is_killed_in_the_end() {
+async fn a_node_that_ignores_sigterm_is_killed_and_a_slow_one_is_awaited() {
     let dir = tempfile::tempdir().unwrap();
     let deaf = r#"trap '' TERM; echo ready > "$READY"; while :; do sleep 1000; done"#;
-    let (cluster, _events) = Ground::new(dir.path()).start_ready(&[deaf]).await;
+    let slow = r#"trap 'trap "" TERM; sleep 4; exit 0' TERM; echo ready > "$READY"; while :; do sleep 0.1; done"#;
+    let (cluster, _events) = Ground::new(dir.path()).start_ready(&[deaf, slow]).await;
     assert_eq!(
-        cluster.terminate("n1").await,
-        Ok("signal 9 (SIGKILL)".into())
+        tokio::join!(cluster.terminate("n1"), cluster.terminate("n2")),
+        (Ok("signal 9 (SIGKILL)".into()), Ok("exit code 0".into()))
     );
+    let expired = ["n1", "n2"].map(|node| cluster.expired_grace(node).map(|it| it.as_secs()));
+    assert_eq!(expired, [Some(3), None]);
     assert_eq!(cluster.state("n1"), Killed);
     assert_eq!(cluster.stop().await, [""; 0]);
 }

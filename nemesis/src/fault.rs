@@ -8,8 +8,9 @@ use rand_pcg::Pcg64Mcg;
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::Value as Json;
+use serde_json::{Value as Json, json};
 use tribunal_results::NodeId;
+use tribunal_results::history::fault::{ABANDONED, INCOMPLETE};
 use tribunal_results::options::{OptionError, OptionsSchema, decode};
 use tribunal_targets::Pending;
 
@@ -20,7 +21,9 @@ use crate::profile::FaultProfile;
 
 earlier_names!(fault);
 
-/// Time limit for injecting a fault, and for healing it.
+/// The most waits of a fault for one node. An upgrade has a stop, a start and two queries.
+const WAITS_PER_NODE: u32 = 4;
+/// Time limit for the work of a fault besides its waits for the system.
 pub(crate) const FAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A mechanism that must be set up when nodes start, so that a fault can be injected later.
@@ -106,6 +109,18 @@ pub enum InjectionOutcome {
     Installed(Json),
     /// Nothing was injected. Holds the reason.
     Skipped(String),
+}
+
+impl InjectionOutcome {
+    /// An injection that was given up after it may have acted.
+    pub(crate) fn abandoned(reason: &str) -> Self {
+        Self::Installed(json!({ INCOMPLETE: reason, ABANDONED: true }))
+    }
+
+    /// Whether the fault was neither skipped nor abandoned.
+    pub(crate) fn is_active(&self) -> bool {
+        matches!(self, Self::Installed(proof) if proof[ABANDONED] != true)
+    }
 }
 
 /// The outcome of healing a fault, including whether the fault had any effect.
@@ -266,6 +281,13 @@ pub trait Fault: Send + Sync {
         _context: &FaultContext,
     ) -> Option<(Duration, Duration)> {
         None
+    }
+
+    /// After this time, injecting or healing counts as hung. It must exceed the fault's own waits.
+    #[doc(hidden)]
+    fn time_limit(&self, injection: &Injection, context: &FaultContext) -> Duration {
+        let waits = WAITS_PER_NODE * injection.nodes.len().max(1) as u32;
+        FAULT_TIMEOUT.saturating_add(context.wait_limit().saturating_mul(waits))
     }
 
     /// Starts to observe the run, before the first injection.

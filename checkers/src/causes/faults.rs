@@ -44,7 +44,8 @@ impl FaultInterval {
         }
         let spans = history.fault_spans().into_iter();
         let effective = spans.filter(|span| {
-            span.skipped.is_none() && (span.bit != Some(false) || has_only_held_messages(span))
+            span.skipped.is_none()
+                && (span.bit != Some(false) || span.is_abandoned() || has_only_held_messages(span))
         });
         let fault = |span: FaultSpan| {
             let heal = moments

@@ -2,6 +2,7 @@
 
 pub(crate) mod availability;
 mod coverage;
+mod incomplete;
 mod latency;
 mod moot;
 mod recovery;
@@ -53,6 +54,7 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
         )
     };
     coverage::add_figures(verdict, &record.history)
+        .with_gaps(incomplete::find_gaps(&record.history.fault_spans()))
         .figure("ok-operations", evidence.total.ok)
         .figure("cross-observations", evidence.cross_observations)
         .figure("concurrency-peak", evidence.concurrency_peak)
@@ -130,8 +132,10 @@ fn unmet_minimums(evidence: &Evidence, record: &RunRecord) -> Vec<String> {
                 min_evidence.faults_of_each
             );
             if let Some(reason) = evidence.skip_reasons.get(fault) {
-                let skipped = evidence.faults_skipped.get(fault).copied();
-                let _ = write!(text, ", {} skipped: {reason}", skipped.unwrap_or_default());
+                let _ = match evidence.faults_skipped.get(fault) {
+                    Some(skipped) => write!(text, ", {skipped} skipped: {reason}"),
+                    None => write!(text, ", abandoned: {reason}"),
+                };
             }
             missed.push(text);
         }
@@ -200,11 +204,13 @@ pub fn gather(record: &RunRecord) -> Evidence {
     evidence
 }
 
-/// Maps each fault name to the most frequent reason why such a fault was skipped.
+/// Maps each fault name to the most frequent reason why such a fault was skipped or abandoned.
 fn skip_reasons(spans: &[FaultSpan]) -> BTreeMap<String, String> {
     let mut counts: BTreeMap<(&str, &str), u64> = BTreeMap::new();
     for span in spans {
-        if let Some(reason) = span.skipped.as_deref().filter(|reason| !reason.is_empty()) {
+        let abandoned = span.shortfall().filter(|_| span.is_abandoned());
+        let reason = span.skipped.as_deref().or(abandoned);
+        if let Some(reason) = reason.filter(|reason| !reason.is_empty()) {
             *counts.entry((&span.fault, reason)).or_default() += 1;
         }
     }

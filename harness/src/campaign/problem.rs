@@ -91,7 +91,7 @@ impl Trigger {
         };
         let mut triggers = BTreeSet::new();
         for span in journal.history.fault_spans() {
-            if span.skipped.is_none() && span.bit != Some(false) {
+            if span.skipped.is_none() && (span.bit != Some(false) || span.is_abandoned()) {
                 let nodes = span.nodes.iter().map(|node| Some(&**node));
                 let nodes = nodes.chain(span.nodes.is_empty().then_some(None));
                 triggers.extend(nodes.map(|node| Self::new(&span.fault, node)));

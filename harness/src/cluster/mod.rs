@@ -9,6 +9,7 @@
 //! | `restart` | decides what an exit means, and applies restart policies |
 //! | `restart_loop` | detects a service that never starts |
 //! | `signals` | terminates, pauses and resumes a node |
+//! | `grace` | how long a node may take to exit |
 //! | `ready`, `idle` | decides when a node is ready |
 //! | `spawn` | starts processes, from threads that live as long as the cluster |
 //! | [`guard`] | kills every node if the controller ends |
@@ -35,6 +36,7 @@ mod bypass;
 #[cfg(target_os = "linux")]
 mod container;
 mod error;
+mod grace;
 pub mod guard;
 mod idle;
 mod launch;

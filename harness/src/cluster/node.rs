@@ -51,6 +51,8 @@ pub(super) enum ClusterPhase {
 pub(super) struct ClusterContext {
     pub(super) phase: watch::Sender<ClusterPhase>,
     pub(super) target: System,
+    /// How long a fault waits for a node to exit.
+    pub(super) patience: Duration,
     pub(super) stamps: bool,
     pub(super) asserts: bool,
     pub(super) needs: Vec<FaultRequirement>,

@@ -37,6 +37,8 @@ pub(super) struct NodePast {
     pub(super) probation: Duration,
     /// The exit status that caused the latest restart.
     pub(super) last_exit: String,
+    /// The grace period of the latest graceful stop, if it ran out.
+    pub(super) expired_grace: Option<Duration>,
     pub(super) was_ready: bool,
     /// Whether the node has ever passed a probe of its port or health.
     pub(super) is_server: bool,

@@ -114,6 +114,7 @@ impl Cluster {
             shared_mount: super::mount::SharedMount::default(),
             phase: watch::Sender::new(ClusterPhase::Running),
             target: setup.target,
+            patience: setup.ready.min(limits.1),
             stamps: setup.stamps,
             asserts: setup.asserts,
             needs: setup.needs,
@@ -349,6 +350,15 @@ impl Processes for Cluster {
                 .terminate(TerminationCause::Terminate)
                 .await
         })
+    }
+
+    fn expired_grace(&self, node: &str) -> Option<Duration> {
+        self.find_node(node)
+            .ok()?
+            .status
+            .borrow()
+            .past
+            .expired_grace
     }
 
     fn pause<'a>(&'a self, node: &'a str) -> Pending<'a, Result<(), String>> {

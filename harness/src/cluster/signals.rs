@@ -13,18 +13,13 @@ use tribunal_results::NodeState;
 use tribunal_targets::StopMethod;
 use tribunal_targets::custom::command::short_command;
 
+use super::grace::SHORT_GRACE;
 use super::node::{ClusterNode, POLL_INTERVAL};
 use super::ownership::{RUN_VARIABLE, node_processes};
 use super::process_status::TerminationCause;
 use super::procfs::{self, kill_group, kill_process, signal_group, signal_process};
 use crate::program::lock;
 
-/// The grace period between the stop signal and SIGKILL, unless the node's service has its own.
-const TERMINATE_TIMEOUT: Duration = Duration::from_secs(3);
-/// The longest grace period in a fault, whose injection has a time limit.
-const FAULT_GRACE_MAX: Duration = Duration::from_secs(5);
-/// The longest grace period at the end of the run.
-const STOP_GRACE_MAX: Duration = Duration::from_secs(30);
 /// How long a signal may take to take effect.
 const SIGNAL_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -80,6 +75,7 @@ impl ClusterNode {
         if cause == TerminationCause::Kill {
             killed = self.kill_process_tree(pid);
         } else {
+            let grace = self.grace_period(cause, self.process_tree(pid));
             // A paused process handles signals only once it is resumed, hence the SIGCONT.
             let sent = self.request_exit(pid, cause).await?;
             self.signal_node_group(pid, Signal::SIGCONT)?;
@@ -89,13 +85,10 @@ impl ClusterNode {
             // handler for them.
             let is_shielded = lock(&self.container).is_some()
                 && sent.is_some_and(|number| !can_receive_signal(pid, number));
-            let grace = match (self.settings.stop_grace, cause) {
-                _ if is_shielded => Duration::ZERO,
-                (None, _) => TERMINATE_TIMEOUT,
-                (Some(grace), TerminationCause::Stop) => grace.min(STOP_GRACE_MAX),
-                (Some(grace), _) => grace.min(FAULT_GRACE_MAX),
-            };
-            if timeout(grace, exited).await.is_err() {
+            let grace = if is_shielded { Duration::ZERO } else { grace };
+            let has_expired = timeout(grace, exited).await.is_err();
+            self.record_grace(grace, has_expired);
+            if has_expired {
                 killed = self.kill_process_tree(pid);
             }
         }
@@ -119,7 +112,7 @@ impl ClusterNode {
                 let mark = [(RUN_VARIABLE.to_owned(), self.context.run.clone())];
                 let command = short_command::run(&arguments, &mark);
                 let timed_out = |_| Err(io::Error::other("it timed out"));
-                let Err(reason) = timeout(TERMINATE_TIMEOUT, command)
+                let Err(reason) = timeout(SHORT_GRACE, command)
                     .await
                     .unwrap_or_else(timed_out)
                 else {

@@ -160,6 +160,7 @@ pub(super) async fn prepare_load(
     let (plan, mut stop) = (run.plan, run.context.stop.clone());
     let sections = Arc::new(CriticalSections::new(*system.recorder.clock()));
     let fault_context = system.fault_context(plan, &sections).await;
+    fault_context.limit_waits(plan.restart_patience(), stop.clone());
     if plan.nemesis.needs().contains(&FaultRequirement::Disk) {
         phases
             .measure(

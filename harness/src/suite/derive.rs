@@ -124,7 +124,8 @@ impl Plan {
         needs.contains(&OperationKind::Acquire) || needs.contains(&OperationKind::AcquirePermits)
     }
 
-    /// How long a node may keep exiting at the start. A suite that raises `ready` expects a long wait.
+    /// How long a node may keep exiting at the start, and a fault waits for it to stop or start.
+    /// A suite that raises `ready` expects a long wait.
     pub(crate) fn restart_patience(&self) -> Duration {
         let is_default = self.ready == DEFAULT_READY && self.nemesis.has_auto_faults();
         if is_default {

@@ -14,10 +14,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
+use tokio::sync::{oneshot, watch};
 use tokio::task::{JoinHandle, JoinSet};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tribunal_results::{NodeId, NodeState};
 use tribunal_targets::{MemberChange, Pending, Status};
 
@@ -77,6 +77,46 @@ impl FaultContext {
         let mut context = self.clone();
         (context.nodes).retain(|node| !self.processes.has_completed(node));
         context
+    }
+}
+
+/// A suite with tight limits still leaves its faults this long for each wait.
+pub(crate) const WAIT_MIN: Duration = Duration::from_secs(5);
+/// How long a wait goes on after Ctrl-C. Most faults finish within it.
+pub(crate) const INTERRUPT_GRACE: Duration = Duration::from_secs(1);
+
+impl FaultContext {
+    /// Tells faults how long a node may take to start, and when the user interrupts the run.
+    #[doc(hidden)]
+    pub fn limit_waits(&self, ready: Duration, interrupt: watch::Receiver<bool>) {
+        let mut state = lock_mutex(&self.tasks.0);
+        (state.ready, state.interrupt) = (ready, Some(interrupt));
+    }
+
+    /// How long a fault waits for one step of the system, such as a start or a change of members.
+    pub(crate) fn wait_limit(&self) -> Duration {
+        let ready = lock_mutex(&self.tasks.0).ready;
+        ready.max(self.recovery).max(WAIT_MIN)
+    }
+
+    /// Awaits `work` for up to `limit`, and for up to `grace` once the run is interrupted. The error
+    /// completes a sentence whose subject is the work.
+    pub(crate) async fn wait_for<T>(
+        &self,
+        (limit, grace): (Duration, Duration),
+        work: impl Future<Output = T>,
+    ) -> Result<T, String> {
+        let interrupt = lock_mutex(&self.tasks.0).interrupt.clone();
+        let interrupted = async {
+            interrupt?.wait_for(|is_set| *is_set).await.ok()?;
+            sleep(grace).await;
+            Some(())
+        };
+        tokio::select! {
+            biased;
+            result = timeout(limit, work) => result.map_err(|_| format!("took longer than {limit:?}")),
+            Some(()) = interrupted => Err("was interrupted".into()),
+        }
     }
 }
 
@@ -153,6 +193,12 @@ pub trait Processes: Send + Sync {
 
     /// Sends SIGTERM, and SIGKILL after a timeout. Returns the exit status as text.
     fn terminate<'a>(&'a self, node: &'a str) -> Pending<'a, Result<String, String>>;
+
+    /// The grace period of the last [`terminate`](Self::terminate), if it ended with SIGKILL.
+    #[doc(hidden)]
+    fn expired_grace(&self, _node: &str) -> Option<Duration> {
+        None
+    }
 
     /// Sends SIGSTOP to the node's process group and descendants. Returns once the kernel reports
     /// the node's process as stopped.
@@ -445,12 +491,15 @@ async fn query_roles_within(context: &FaultContext, limit: Duration) -> (Cluster
 }
 
 /// The state that faults share: their background tasks (at most one per node), the pending heals,
-/// and the file calls that they have aimed at.
+/// the file calls that they have aimed at, and the limits of their waits.
 #[derive(Clone, Debug, Default)]
 pub struct FaultTasks(Arc<Mutex<FaultTaskState>>);
 
 #[derive(Debug, Default)]
 struct FaultTaskState {
+    ready: Duration,
+    interrupt: Option<watch::Receiver<bool>>,
+    has_changed_members: bool,
     tasks: BTreeMap<NodeId, FaultTask>,
     pending_heals: Vec<HealDebt>,
     file_points: Arc<disk::points::FilePoints>,
@@ -482,6 +531,14 @@ impl FaultTasks {
         });
         let task = FaultTask { stop, count };
         lock_mutex(&self.0).tasks.insert(node.clone(), task);
+    }
+
+    pub(crate) fn note_member_change(&self) {
+        lock_mutex(&self.0).has_changed_members = true;
+    }
+
+    pub(crate) fn has_changed_members(&self) -> bool {
+        lock_mutex(&self.0).has_changed_members
     }
 
     pub(crate) fn hold_points(&self) -> Arc<disk::holds::HoldPoints> {

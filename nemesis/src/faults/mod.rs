@@ -106,7 +106,7 @@ pub fn find(name: &str) -> Option<&'static dyn Fault> {
 pub async fn heal_all(context: &FaultContext) -> Vec<String> {
     context.fabric.clear_all();
     context.clients.release_all();
-    let tasks = &context.tasks;
+    let (tasks, limit) = (&context.tasks, context.wait_limit().max(FAULT_TIMEOUT));
     let healed = on_each(&context.nodes, context, |processes, node: NodeId| {
         let tasks = tasks.clone();
         async move {
@@ -131,8 +131,8 @@ pub async fn heal_all(context: &FaultContext) -> Vec<String> {
                 }
                 revive(&*processes, &node).await
             };
-            let took_too_long = |_| format!("healing timed out after {FAULT_TIMEOUT:?}");
-            tokio::time::timeout(FAULT_TIMEOUT, heal)
+            let took_too_long = |_| format!("healing timed out after {limit:?}");
+            tokio::time::timeout(limit, heal)
                 .await
                 .map_err(took_too_long)?
         }

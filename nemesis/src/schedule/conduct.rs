@@ -20,7 +20,7 @@ use super::events::{event_after_inject, event_before_inject};
 use super::reach::find_effective_stream;
 use super::step::{ScheduleStep, StepAction, StepStart};
 use super::time_limits::{
-    choose_with_timeout, heal_with_timeout, run_unless_stopped, run_with_fault_timeout,
+    choose_with_timeout, heal_with_timeout, inject_with_timeout, run_unless_stopped,
 };
 use super::timeline::PendingStrike;
 use super::triggers::{FaultPermit, NemesisChange, StepTriggers};
@@ -41,10 +41,10 @@ const BRIEF_HOLD: Duration = Duration::from_millis(50);
 /// A random fault that had no effect is retried with other choices, at most twice.
 ///
 /// Each fault reports four events with the same id, in the order of [`FaultPhase`]. Scheduled steps
-/// have ids from 0 in the order of the plan, and random faults get the following ids. A skipped
-/// fault is healed immediately, and never counts as having taken effect.
+/// have ids from 0 in the order of the plan, and random faults get the following ids. A skipped or
+/// abandoned fault is healed immediately, and never counts as having taken effect.
 ///
-/// A fault that panics or takes longer than 10 s is skipped. If that happens during healing,
+/// A fault that panics or exceeds its time limit is abandoned. If that happens during healing,
 /// [`heal_all`](super::heal_all) runs instead. The receiver of `report` must be drained (or dropped) until this
 /// returns.
 pub async fn conduct(
@@ -362,7 +362,7 @@ impl NemesisRunner {
     }
 
     /// Runs one fault from injection to healing. Returns whether it took effect, or `None` if it
-    /// was skipped. A `step` has its own id; another fault gets the next free one. `recovery` is how
+    /// was skipped or abandoned. A `step` has its own id; another fault gets the next free one. `recovery` is how
     /// long it has waited for nodes to recover.
     pub(super) async fn run_fault(
         &self,
@@ -387,10 +387,11 @@ impl NemesisRunner {
         let (injection, injected) = self.inject(fault, id, strike, pending).await;
         let injection = injection.as_ref();
         let event = event_before_inject(fault, id, injection);
+        let is_active = injected.is_active();
         let is_skipped = matches!(injected, InjectionOutcome::Skipped(_));
         self.report_event(event_after_inject(&event, injection, injected))
             .await;
-        if let Some(injection) = injection.filter(|_| !is_skipped) {
+        if let Some(injection) = injection.filter(|_| is_active) {
             let held = self.keep_active(fault, injection, id, hold);
             run_unless_stopped(stop, held).await;
         }
@@ -414,12 +415,12 @@ impl NemesisRunner {
         drop(permit);
         self.report_event(FaultEvent {
             phase: FaultPhase::Healed,
-            bit: Some(healed.bit && !is_skipped),
+            bit: Some(healed.bit && is_active),
             proof: healed.proof,
             ..event
         })
         .await;
-        if is_skipped {
+        if !is_active {
             // Wait anyway, so that the following faults do not start earlier.
             run_unless_stopped(stop, sleep(hold)).await;
             return None;
@@ -481,14 +482,19 @@ impl NemesisRunner {
         let injection = strike.as_ref().ok().map(|strike| &strike.injection);
         self.report_event(event_before_inject(fault, id, injection))
             .await;
-        let Strike { injection, action } = match strike {
+        let strike = match strike {
             Ok(strike) => strike,
             Err(reason) => return (None, InjectionOutcome::Skipped(reason)),
         };
-        match run_with_fault_timeout("injecting the fault", action).await {
-            Ok((injection, outcome)) => (Some(injection), outcome),
-            Err(reason) => (Some(injection), InjectionOutcome::Skipped(reason)),
+        let timeline = &self.triggers.timeline;
+        // Aimed faults limit their own waits to fit into the workload.
+        let is_tracked = fault.profile().strikes_nodes() && fault.as_aimed().is_none();
+        if is_tracked {
+            timeline.begin_injection(id);
         }
+        let (injection, outcome) = inject_with_timeout(fault, strike, &self.context).await;
+        timeline.end_injection(id);
+        (Some(injection), outcome)
     }
 
     /// Chooses the fault's targets, and waits until the budget allows the fault and faults are not

@@ -417,15 +417,61 @@ async fn run_clumsy_fault(how: &str) -> Vec<FaultEvent> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_fault_that_panics_or_hangs_is_skipped_and_still_healed() {
-    for (how, words) in [
-        ("resolve", "cannot choose"),
-        ("inject", "cannot inject"),
-        ("hang", "longer than 10s"),
+async fn a_fault_that_panics_or_hangs_does_not_count_and_is_still_healed() {
+    let events = run_clumsy_fault("resolve").await;
+    assert!(
+        events[1]
+            .skipped
+            .as_ref()
+            .unwrap()
+            .contains("cannot choose")
+    );
+    assert_eq!(events[3].bit, Some(false));
+    assert_abandoned(&run_clumsy_fault("inject").await, "cannot inject");
+    assert_abandoned(&run_clumsy_fault("hang").await, "longer than 50s");
+}
+
+fn assert_abandoned(events: &[FaultEvent], words: &str) {
+    let reason = events[1].proof["incomplete"].as_str().unwrap();
+    assert!(reason.contains(words), "{reason}");
+    assert_eq!((&events[1].skipped, events[3].bit), (&None, Some(false)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fault_that_fails_after_it_has_killed_a_node_is_not_skipped() {
+    let (context, _) = fake_context_with(1, NOWHERE, |fake| fake.is_quick = true).await;
+    let mut run = Run::start(
+        &plan_from_json(json!([{"type": "kill-starting"}])),
+        &context,
+        1,
+    );
+    assert_abandoned(&run.next_events(4).await, "no kill interrupted");
+    run.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rolling_restart_goes_on_only_after_a_node_is_ready() {
+    let plan = plan_from_json(json!([{"type": "restart", "nodes": "all", "order": "rolling"}]));
+    for (ready, is_interrupted, overtime, shortfall) in [
+        (30, false, 57, None),
+        (15, false, 12, Some("within 15s; the fault left out n2,n3")),
+        (30, true, 0, Some("was interrupted")),
     ] {
-        let events = run_clumsy_fault(how).await;
-        assert!(events[1].skipped.as_ref().unwrap().contains(words));
-        assert_eq!(events[3].bit, Some(false));
+        let slow = |fake: &mut FakeProcesses| fake.ready_after = Duration::from_secs(20);
+        let (context, fake) = fake_context_with(3, NOWHERE, slow).await;
+        let interrupt = watch::Sender::new(is_interrupted);
+        context.limit_waits(Duration::from_secs(ready), interrupt.subscribe());
+        let mut run = Run::start(&plan, &context, 1);
+        let events = run.next_events(4).await;
+        assert_eq!(run.triggers.overtime().as_secs(), overtime);
+        if let Some(words) = shortfall {
+            assert_abandoned(&events, words);
+            assert_eq!(fake.calls(), ["terminate n1", "start n1"]);
+        } else {
+            assert_eq!(fake.calls()[5..7], ["ready n2", "terminate n3"]);
+            assert_eq!(events[3].bit, Some(true));
+        }
+        run.stop().await;
     }
 }
 

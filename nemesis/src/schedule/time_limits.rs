@@ -7,9 +7,13 @@ use rand_pcg::Pcg64Mcg;
 use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::timeout;
+use tribunal_results::history::fault::INCOMPLETE;
+use tribunal_results::{NodeId, NodeState};
 
-use crate::context::FaultContext;
-use crate::fault::{FAULT_TIMEOUT, Fault, HealOutcome, Injection, InjectionChooser};
+use crate::context::{FaultContext, INTERRUPT_GRACE};
+use crate::fault::{
+    FAULT_TIMEOUT, Fault, HealOutcome, Injection, InjectionChooser, InjectionOutcome, Strike,
+};
 use crate::faults::heal_all;
 
 /// Runs `work` until it completes (returns `true`) or the run is stopped (returns `false`).
@@ -32,9 +36,34 @@ pub(super) async fn choose_with_timeout(
     context: &FaultContext,
     mut rng: Pcg64Mcg,
 ) -> Result<Injection, String> {
-    let (choose, context) = (Arc::clone(choose), context.with_current_roles().await);
-    let resolved = async move { choose(&context, &mut rng) };
-    run_with_fault_timeout("choosing the fault's targets", resolved).await?
+    let (choose, current) = (Arc::clone(choose), context.with_current_roles().await);
+    let resolved = async move { choose(&current, &mut rng) };
+    let limits = (FAULT_TIMEOUT, INTERRUPT_GRACE);
+    run_with_fault_timeout("choosing the fault's targets", context, limits, resolved).await?
+}
+
+/// Injects a fault. Checkers ignore a skipped fault, so one that hangs, panics, or fails after it has
+/// stopped a node is recorded as abandoned instead.
+pub(super) async fn inject_with_timeout(
+    fault: &dyn Fault,
+    Strike { injection, action }: Strike,
+    context: &FaultContext,
+) -> (Injection, InjectionOutcome) {
+    let processes = &context.processes;
+    let victims = fault.disables(&injection, context).into_iter();
+    let pids = Vec::from_iter(victims.map(|node| (processes.pid(&node), node)));
+    let was_stopped = |(pid, node): &(Option<u32>, NodeId)| {
+        processes.pid(node) != *pid
+            && !matches!(processes.state(node), NodeState::Died | NodeState::Stopped)
+    };
+    let limits = (fault.time_limit(&injection, context), INTERRUPT_GRACE);
+    match run_with_fault_timeout("injecting the fault", context, limits, action).await {
+        Ok((injection, InjectionOutcome::Skipped(reason))) if pids.iter().any(was_stopped) => {
+            (injection, InjectionOutcome::abandoned(&reason))
+        }
+        Ok(result) => result,
+        Err(reason) => (injection, InjectionOutcome::abandoned(&reason)),
+    }
 }
 
 /// Heals the fault; if that fails, heals everything with [`heal_all`].
@@ -43,15 +72,16 @@ pub(super) async fn heal_with_timeout(
     injection: &Injection,
     context: &FaultContext,
 ) -> HealOutcome {
+    let limits = (fault.time_limit(injection, context), FAULT_TIMEOUT);
     let (injection, task_context) = (injection.clone(), context.clone());
-    let healed = run_with_fault_timeout("healing the fault", async move {
+    let healed = run_with_fault_timeout("healing the fault", context, limits, async move {
         fault.heal(&injection, &task_context).await
     });
     match healed.await {
         Ok(healed) => healed,
         Err(problem) => HealOutcome {
             bit: false,
-            proof: json!({ "problem": problem, "left": heal_all(context).await }),
+            proof: json!({ "problem": problem, INCOMPLETE: problem, "left": heal_all(context).await }),
         },
     }
 }
@@ -59,14 +89,16 @@ pub(super) async fn heal_with_timeout(
 /// How long to wait for a task to end after it was aborted.
 const ABORT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Runs `work` in its own task for at most [`FAULT_TIMEOUT`], so that a fault that hangs or panics
+/// Runs `work` in its own task within `limits`, so that a fault that hangs or panics
 /// cannot abort the run. `activity` describes the work in the error message.
-pub(super) async fn run_with_fault_timeout<T: Send + 'static>(
+async fn run_with_fault_timeout<T: Send + 'static>(
     activity: &str,
+    context: &FaultContext,
+    limits: (Duration, Duration),
     work: impl Future<Output = T> + Send + 'static,
 ) -> Result<T, String> {
     let mut task = tokio::spawn(work);
-    match timeout(FAULT_TIMEOUT, &mut task).await {
+    match context.wait_for(limits, &mut task).await {
         Ok(Ok(value)) => Ok(value),
         Ok(Err(e)) if e.is_panic() => {
             let payload = e.into_panic();
@@ -79,12 +111,12 @@ pub(super) async fn run_with_fault_timeout<T: Send + 'static>(
             Err(format!("{activity} panicked: {message}"))
         }
         Ok(Err(_)) => Err(format!("{activity} was cancelled")),
-        Err(_) => {
+        Err(ending) => {
             task.abort();
             // The caller heals next, whether or not the task has ended.
             let _ = timeout(ABORT_TIMEOUT, task).await;
-            tracing::error!("{activity} took longer than {FAULT_TIMEOUT:?}");
-            Err(format!("{activity} took longer than {FAULT_TIMEOUT:?}"))
+            tracing::error!("{activity} {ending}");
+            Err(format!("{activity} {ending}"))
         }
     }
 }

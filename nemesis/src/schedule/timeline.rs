@@ -3,8 +3,11 @@
 //! If a replay is slower than the recorded run, its points occur later. The following steps and the
 //! end of the workload are then postponed by as much. Otherwise the steps would pile up, and the run
 //! would end before the last ones have struck.
+//!
+//! The workload also continues while a fault waits for slow nodes, which would otherwise use up the
+//! time of the other faults.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -16,6 +19,8 @@ use crate::lock_mutex;
 
 /// How often faults may extend the workload. One that never reaches its goal must not do so forever.
 const EXTENSIONS_MAX: usize = 3;
+/// An injection extends the workload by the time that it takes beyond this.
+const USUAL_INJECTION: Duration = Duration::from_secs(3);
 
 /// The start time and the number of a step.
 type TimedStep = (Duration, usize);
@@ -56,6 +61,10 @@ struct Progress {
     delay: Duration,
     /// The times that faults have added to the workload. They postpone no step.
     extensions: Vec<Duration>,
+    /// For each injection in progress, by its id, when it begins to extend the workload.
+    injecting: BTreeMap<u64, Instant>,
+    /// The times that finished injections have added.
+    slow_injections: Vec<Duration>,
 }
 
 /// Postpones later steps until its step strikes, and the end of the workload until it is dropped.
@@ -81,6 +90,16 @@ impl Drop for PendingStrike<'_> {
 }
 
 impl Progress {
+    fn extension(&self) -> Duration {
+        let current = self.injecting.values().map(Instant::elapsed).max();
+        let injections = self
+            .slow_injections
+            .iter()
+            .chain(&current)
+            .take(EXTENSIONS_MAX);
+        injections.chain(&self.extensions).sum()
+    }
+
     fn update_delay(&mut self, now: Instant) -> Duration {
         if let (Some(started_at), Some((at, _))) = (self.started_at, self.pending.first()) {
             self.delay = self.delay.max((now - started_at).saturating_sub(*at));
@@ -109,6 +128,20 @@ impl Timeline {
         delay.min(self.delay_max)
     }
 
+    pub(super) fn begin_injection(&self, id: u64) {
+        lock_mutex(&self.progress)
+            .injecting
+            .insert(id, Instant::now() + USUAL_INJECTION);
+    }
+
+    pub(super) fn end_injection(&self, id: u64) {
+        let mut progress = lock_mutex(&self.progress);
+        let excess = progress.injecting.remove(&id).map(|since| since.elapsed());
+        progress
+            .slow_injections
+            .extend(excess.filter(|time| !time.is_zero()));
+    }
+
     pub(super) fn extend_workload(&self, time: Duration) {
         let extensions = &mut lock_mutex(&self.progress).extensions;
         if !time.is_zero() && extensions.len() < EXTENSIONS_MAX {
@@ -119,7 +152,7 @@ impl Timeline {
     /// How much longer than planned the workload should last, as far as is known now.
     pub(super) fn overtime(&self) -> Duration {
         let is_striking = !lock_mutex(&self.progress).striking.is_empty();
-        let extension: Duration = lock_mutex(&self.progress).extensions.iter().sum();
+        let extension = lock_mutex(&self.progress).extension();
         match is_striking {
             true => self.delay_max.saturating_add(extension),
             false => self.delay(Instant::now()) + extension,

@@ -263,7 +263,27 @@ pub struct FaultSpan {
     pub proof: Vec<Json>,
 }
 
+/// The key in a proof that says how the fault fell short of its description, as when a wait ran out.
+#[doc(hidden)]
+pub const INCOMPLETE: &str = "incomplete";
+/// The key in a proof that is true if the injection was given up after it may have acted. Such a fault
+/// disturbs the system, but does not count as tested.
+#[doc(hidden)]
+pub const ABANDONED: &str = "abandoned";
+
 impl FaultSpan {
+    /// See [`INCOMPLETE`].
+    #[doc(hidden)]
+    pub fn shortfall(&self) -> Option<&str> {
+        self.proof.iter().find_map(|it| it[INCOMPLETE].as_str())
+    }
+
+    /// See [`ABANDONED`].
+    #[doc(hidden)]
+    pub fn is_abandoned(&self) -> bool {
+        self.proof.iter().any(|it| it[ABANDONED] == true)
+    }
+
     /// The description, or the fault's name if there is none.
     pub fn description(&self) -> &str {
         description_or_name(&self.what, &self.fault)

@@ -7,7 +7,7 @@ use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep};
 use tribunal_results::history::points::PowerOutcome;
 use tribunal_results::options::{OptionError, OptionsSchema};
 use tribunal_results::{NodeId, NodeState};
@@ -31,7 +31,7 @@ use crate::rng::stream;
 
 /// The time for the crashes during recovery that follow one crash.
 struct RecoveryLimits {
-    /// For all of them. It must stay below the time limit of an injection.
+    /// No further recovery is struck after this time. One that has begun may take as long as any start.
     total: Duration,
     /// How long a recovery may go on after the node is ready. Some stores open their files on first use.
     after_ready: Duration,
@@ -524,7 +524,7 @@ impl CrashSequence {
                 biased;
                 hit = trap.wait_for_hit() => Some(hit),
                 () = recovered => None,
-                () = sleep_until(deadline) => None,
+                () = sleep(self.context.wait_limit() + limits.after_ready) => None,
             };
             is_down = hit.is_some();
             let Some(hit) = hit else {

@@ -25,8 +25,8 @@ use crate::fault::{
 };
 use crate::profile::{FaultClass, FaultPriority, FaultProfile, FaultScope, FaultTolerance};
 
-/// How long to wait for clients to enter a critical section.
-const ENTER_TIMEOUT: Duration = Duration::from_secs(3);
+/// The shortest wait for clients to enter a critical section.
+const ENTER_TIMEOUT_MIN: Duration = Duration::from_secs(3);
 const CLIENTS_MAX: u64 = 1000;
 /// A pause does not wait for a longer lease, which would keep all other faults from happening.
 const LEASE_MAX: Duration = Duration::from_secs(120);
@@ -135,15 +135,16 @@ impl Fault for Hold {
                 Ok(chosen) => chosen,
                 Err(reason) => return InjectionOutcome::Skipped(reason),
             };
-            let held = match timeout(ENTER_TIMEOUT, context.clients.hold(token, clients)).await {
+            // A derived `recovery` is at least four timeouts of an operation.
+            let limit = ENTER_TIMEOUT_MIN.max(context.recovery / 4);
+            let held = match timeout(limit, context.clients.hold(token, clients)).await {
                 Ok(held) => held,
                 // Fewer clients than requested entered a critical section before the timeout.
                 // Continue with those that are already paused.
                 Err(_) => context.clients.enough(token),
             };
             if held.is_empty() {
-                let reason =
-                    format!("no client entered a critical section within {ENTER_TIMEOUT:?}");
+                let reason = format!("no client entered a critical section within {limit:?}");
                 return InjectionOutcome::Skipped(reason);
             }
             InjectionOutcome::Installed(json!({ "clients": held }))

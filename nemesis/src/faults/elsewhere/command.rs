@@ -27,8 +27,6 @@ use crate::fault::{
 use crate::faults::aim::NodeSelector;
 use crate::profile::{FaultClass, FaultProfile, FaultScope, FaultTolerance};
 
-/// How long to wait until the command in the option `shows` confirms that the fault took effect.
-const EFFECT_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The fault `command`.
@@ -129,9 +127,10 @@ async fn wait_for_effect(
             sleep(POLL_INTERVAL).await;
         }
     };
-    let result = timeout(EFFECT_TIMEOUT, poll).await;
+    let limit = context.wait_limit();
+    let result = timeout(limit, poll).await;
     result.map_err(|_| {
-        format!("the `shows` command did not confirm that {node} is broken: {last_error}")
+        format!("the `shows` command did not confirm that {node} is broken within {limit:?}: {last_error}")
     })
 }
 
@@ -158,6 +157,11 @@ impl Fault for Command {
 
     fn works_elsewhere(&self) -> bool {
         true
+    }
+
+    /// Each command has a timeout of its own.
+    fn time_limit(&self, _: &Injection, _: &FaultContext) -> Duration {
+        Duration::MAX
     }
 
     fn is_action(&self, injection: &Injection) -> bool {
@@ -200,7 +204,7 @@ impl Fault for Command {
                     pending_heal.node
                 ));
             }
-            let mut proof = serde_json::Map::new();
+            let (mut proof, mut has_acted) = (serde_json::Map::new(), false);
             for node in &injection.nodes {
                 let injected = async {
                     // Record the heal first, in case the controller dies during the injection.
@@ -212,6 +216,7 @@ impl Fault for Command {
                         .processes
                         .run_command(node, &commands.inject)
                         .await?;
+                    has_acted = true;
                     let shown = match &commands.shows {
                         Some(command) => Some(wait_for_effect(node, command, context).await?),
                         None => None,
@@ -224,7 +229,11 @@ impl Fault for Command {
                         // The inject command may have taken effect before it failed, so heal the
                         // node anyway.
                         context.run_pending_heals(token).await;
-                        return InjectionOutcome::Skipped(reason);
+                        return if has_acted {
+                            InjectionOutcome::abandoned(&reason)
+                        } else {
+                            InjectionOutcome::Skipped(reason)
+                        };
                     }
                 }
             }
@@ -317,6 +326,16 @@ mod tests {
             .unwrap()
             .push("transfer".into());
         expect_skipped(&action, &context).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_command_whose_effect_never_shows_is_abandoned() {
+        let (context, fake) = fake_context(1).await;
+        fake.failing_commands.lock().unwrap().push("down".into());
+        let options = json!({ "inject": ["stop"], "heal": ["start"], "shows": ["down"] });
+        let proof = expect_installed(&resolve_fault("command", &options, &context), &context).await;
+        assert_eq!(proof["abandoned"], true);
+        assert!(context.tasks.pending_heals().is_empty());
     }
 
     #[test]

@@ -9,21 +9,21 @@ use rand_pcg::Pcg64Mcg;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 use tribunal_results::NodeId;
+use tribunal_results::history::fault::INCOMPLETE;
 use tribunal_results::options::{OptionError, OptionsSchema, decode};
 use tribunal_targets::{MemberChange, Pending};
 
 use super::aim::NodeSelector;
-use crate::context::{FaultContext, query_roles};
+use crate::context::{FaultContext, INTERRUPT_GRACE, WAIT_MIN, query_roles};
 use crate::fault::{
     Fault, HealOutcome, Injection, InjectionChooser, InjectionOutcome, Requirement, build_chooser,
 };
 use crate::profile::{FaultClass, FaultPriority, FaultProfile, FaultScope, FaultTolerance};
 
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time limit for one request to change members.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+/// How often a pending request checks that its node still leads.
+const LEADER_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum and maximum pause between polls of the leader. Within these limits, the pause is as long
 /// as the last poll took, so that a slow system still has time for its clients.
 const POLL_PAUSE: [Duration; 2] = [Duration::from_millis(10), Duration::from_millis(100)];
@@ -215,12 +215,15 @@ impl Fault for MemberFault {
                         .into(),
                 );
             };
-            match change(context, &after).await {
-                Ok(steps) => InjectionOutcome::Installed(json!({
+            context.tasks.note_member_change();
+            let mut progress = ChangeProgress::default();
+            match converge_in_time(context, &after, &mut progress).await {
+                Ok(()) => InjectionOutcome::Installed(json!({
                     "before": before,
-                    "steps": steps,
+                    "steps": progress.steps,
                     "confirmed": after,
                 })),
+                Err(reason) if progress.may_have_acted => InjectionOutcome::abandoned(&reason),
                 Err(reason) => InjectionOutcome::Skipped(reason),
             }
         })
@@ -243,7 +246,7 @@ impl Fault for MemberFault {
                 // `heal_all` tries again at the end, when everything else is healed.
                 Err(problem) => HealOutcome {
                     bit: true,
-                    proof: json!({ "problem": problem, "pending": before }),
+                    proof: json!({ "problem": problem, INCOMPLETE: problem, "pending": before }),
                 },
             }
         })
@@ -256,19 +259,49 @@ impl Fault for MemberFault {
 /// # Errors
 /// Fails if the change was refused or not confirmed in time. It may still take effect later.
 pub async fn change(context: &FaultContext, goal: &[NodeId]) -> Result<Vec<String>, String> {
-    let mut steps = Vec::new();
-    let mut last_error = String::from("no leader reported the cluster's members");
-    let result = timeout(
-        CHANGE_TIMEOUT,
-        converge_members(context, goal, &mut steps, &mut last_error),
-    )
-    .await;
-    match result {
-        Ok(true) => Ok(steps),
-        Ok(false) => Err(format!("the membership change was refused: {last_error}")),
-        Err(_) => Err(format!(
-            "the membership change was not confirmed in {CHANGE_TIMEOUT:?}: {last_error}"
-        )),
+    let mut progress = ChangeProgress::default();
+    converge_in_time(context, goal, &mut progress).await?;
+    Ok(progress.steps)
+}
+
+#[derive(Default)]
+struct ChangeProgress {
+    steps: Vec<String>,
+    /// Whether any request was not refused.
+    may_have_acted: bool,
+    /// What became of the last request.
+    last_result: Option<String>,
+}
+
+async fn converge_in_time(
+    context: &FaultContext,
+    goal: &[NodeId],
+    progress: &mut ChangeProgress,
+) -> Result<(), String> {
+    // If no fault has touched the members, a cluster without a leader must not delay the verdict.
+    let limit = if context.tasks.has_changed_members() {
+        context.wait_limit()
+    } else {
+        WAIT_MIN
+    };
+    let converged = converge_members(context, goal, progress);
+    let ending = match context.wait_for((limit, INTERRUPT_GRACE), converged).await {
+        Ok(true) => return Ok(()),
+        Ok(false) => "was refused".into(),
+        Err(ending) => ending,
+    };
+    let last = progress.last_result.as_deref();
+    let last = last.unwrap_or("no leader reported the cluster's members");
+    Err(format!("the membership change {ending}: {last}"))
+}
+
+async fn wait_for_other_leader(context: &FaultContext, leader: &NodeId) {
+    loop {
+        sleep(LEADER_POLL_INTERVAL).await;
+        let leaders = query_roles(context).await.leaders;
+        if leaders.first().is_some_and(|current| current != leader) {
+            return;
+        }
     }
 }
 
@@ -277,8 +310,7 @@ pub async fn change(context: &FaultContext, goal: &[NodeId]) -> Result<Vec<Strin
 async fn converge_members(
     context: &FaultContext,
     goal: &[NodeId],
-    steps: &mut Vec<String>,
-    last_error: &mut String,
+    progress: &mut ChangeProgress,
 ) -> bool {
     let mut refusals = 0;
     while refusals < REFUSALS_MAX {
@@ -298,17 +330,23 @@ async fn converge_members(
             MemberChange::Add(node) => format!("add {node}"),
             MemberChange::Remove(node) => format!("remove {node}"),
         };
-        let request = context.processes.change_members(leader, &change);
-        match timeout(REQUEST_TIMEOUT, request).await {
-            Ok(Ok(())) => refusals = 0,
-            Ok(Err(reason)) => {
-                refusals += 1;
-                *last_error = format!("{step}: {reason}");
-            }
-            Err(_) => *last_error = format!("{step}: the request to {leader} timed out"),
+        // The time may run out while the request is pending.
+        let had_acted = std::mem::replace(&mut progress.may_have_acted, true);
+        progress.last_result = Some(format!("{step}: {leader} did not confirm it"));
+        let answer = tokio::select! {
+            biased;
+            answer = context.processes.change_members(leader, &change) => Some(answer),
+            () = wait_for_other_leader(context, leader) => None,
+        };
+        if let Some(Err(reason)) = answer {
+            refusals += 1;
+            progress.may_have_acted = had_acted;
+            progress.last_result = Some(format!("{step}: {reason}"));
+        } else {
+            refusals = 0;
         }
-        if steps.last() != Some(&step) {
-            steps.push(step);
+        if progress.steps.last() != Some(&step) {
+            progress.steps.push(step);
         }
         sleep(pause).await;
     }

@@ -91,12 +91,15 @@ async fn nothing_is_added_without_a_spare_node() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn unconfirmed_and_refused_changes_are_skipped() {
+async fn an_unconfirmed_change_is_abandoned_and_a_refused_one_is_skipped() {
     let (context, fake) = three_member_cluster().await;
     let injection = resolve_fault("remove-node", &json!({ "nodes": ["n2"] }), &context);
     *fake.members_answer.lock().unwrap() = Some(Ok(()));
-    let reason = expect_skipped(&injection, &context).await;
-    assert!(reason.contains("not confirmed in 5s"), "{reason}");
+    let reason = "the membership change took longer than 10s: remove n2: n1 did not confirm it";
+    assert_eq!(
+        expect_installed(&injection, &context).await,
+        json!({ "incomplete": reason, "abandoned": true })
+    );
     *fake.members_answer.lock().unwrap() = Some(Err("it can't be removed".into()));
     let reason = expect_skipped(&injection, &context).await;
     assert_eq!(

@@ -16,12 +16,15 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use rand_pcg::Pcg64Mcg;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value as Json, json};
+use tokio::time::timeout;
+use tribunal_results::history::fault::{ABANDONED, INCOMPLETE};
 use tribunal_results::options::{OptionError, OptionsSchema};
 use tribunal_results::{NodeId, NodeState};
 use tribunal_targets::Pending;
@@ -44,6 +47,8 @@ struct ProcessSelector {
 }
 
 const SELECTOR_FIELDS: [&str; 1] = ["nodes"];
+/// The key in the proof of a node that says whether it became ready, if the fault waited for that.
+const READY: &str = "ready";
 
 /// One node that a fault acts on.
 #[derive(Clone)]
@@ -55,6 +60,7 @@ pub struct AffectedNode {
     detail: Arc<Json>,
     processes: Arc<dyn Processes>,
     tasks: FaultTasks,
+    wait_limit: Duration,
     pub(super) fabric: Arc<crate::fabric::Fabric>,
 }
 
@@ -135,6 +141,29 @@ impl AffectedNode {
     /// Waits until the node is ready.
     pub async fn ready(&self) -> Result<(), String> {
         self.processes.ready(&self.name).await
+    }
+
+    /// Stops the node gracefully, and adds to `proof` how it ended.
+    async fn terminate_with_proof(&self, proof: &mut Json) -> Result<(), String> {
+        proof["status"] = self.terminate().await?.into();
+        if let Some(grace) = self.processes.expired_grace(&self.name) {
+            add_shortfall(
+                proof,
+                &format!("it did not exit within {grace:?}, and got SIGKILL"),
+            );
+        }
+        Ok(())
+    }
+
+    /// Waits for the restarted node, and adds to `proof` whether it became ready.
+    async fn await_ready_with_proof(&self, proof: &mut Json) {
+        let limit = self.wait_limit;
+        let ready = timeout(limit, self.ready()).await;
+        let ready = ready.unwrap_or_else(|_| Err(format!("it was not ready within {limit:?}")));
+        proof[READY] = ready.is_ok().into();
+        if let Err(reason) = ready {
+            add_shortfall(proof, &reason);
+        }
     }
 
     /// Kills the node so that its files can be damaged; returns the exit status. Marks the files as
@@ -319,6 +348,16 @@ impl<F: ProcessFault> Fault for F {
             let mut results = BTreeMap::new();
             // Nodes within a batch are handled concurrently, and batches one after another.
             for nodes in injection.nodes.chunks(batch_size) {
+                if results.values().any(may_be_down) {
+                    // To go on would take down more nodes at once than the suite has asked for.
+                    let spared = injection.nodes[results.len()..].join(",");
+                    let mut outcome = injected(results);
+                    if let InjectionOutcome::Installed(proof) = &mut outcome {
+                        add_shortfall(proof, &format!("the fault left out {spared}"));
+                        proof[ABANDONED] = true.into();
+                    }
+                    return outcome;
+                }
                 let inject = wrap_node_action(injection, context, <F as ProcessFault>::inject);
                 results.extend(on_each(nodes, context, inject).await);
             }
@@ -346,6 +385,18 @@ impl<F: ProcessFault> Fault for F {
     }
 }
 
+fn may_be_down(result: &Result<Json, String>) -> bool {
+    !result.as_ref().is_ok_and(|proof| proof[READY] != false)
+}
+
+/// Notes in a proof, which must be an object, how the fault fell short of its description.
+fn add_shortfall(proof: &mut Json, text: &str) {
+    proof[INCOMPLETE] = match proof[INCOMPLETE].as_str() {
+        Some(earlier) => format!("{earlier}; {text}").into(),
+        None => text.into(),
+    };
+}
+
 /// Adapts `act`, which takes an [`AffectedNode`], to the callback that [`on_each`] expects.
 fn wrap_node_action<W>(
     injection: &Injection,
@@ -353,7 +404,7 @@ fn wrap_node_action<W>(
     act: impl Fn(AffectedNode) -> W,
 ) -> impl Fn(Arc<dyn Processes>, NodeId) -> W {
     let detail = Arc::new(injection.detail.clone());
-    let tasks = context.tasks.clone();
+    let (tasks, wait_limit) = (context.tasks.clone(), context.wait_limit());
     let fabric = Arc::clone(&context.fabric);
     move |processes, node| {
         act(AffectedNode {
@@ -362,6 +413,7 @@ fn wrap_node_action<W>(
             name: node,
             detail: Arc::clone(&detail),
             tasks: tasks.clone(),
+            wait_limit,
             fabric: Arc::clone(&fabric),
         })
     }
@@ -425,16 +477,23 @@ pub fn proof_of(results: NodeResults<Json>) -> Json {
 }
 
 /// Combines the per-node results of an injection. The fault counts as installed if it succeeded on
-/// at least one node, and as skipped otherwise.
+/// at least one node, and as skipped otherwise. Its proof names the nodes at which it fell short.
 pub fn injected(results: NodeResults<Json>) -> InjectionOutcome {
-    if results.values().any(Result::is_ok) {
-        return InjectionOutcome::Installed(proof_of(results));
+    let problems = Vec::from_iter(results.iter().filter_map(|(node, result)| {
+        let problem = match result {
+            Ok(proof) => proof[INCOMPLETE].as_str()?,
+            Err(reason) => reason,
+        };
+        Some(format!("{node}: {problem}"))
+    }));
+    if results.values().all(Result::is_err) {
+        return InjectionOutcome::Skipped(problems.join("; "));
     }
-    let problems: Vec<String> = results
-        .iter()
-        .filter_map(|(node, result)| Some(format!("{node}: {}", result.as_ref().err()?)))
-        .collect();
-    InjectionOutcome::Skipped(problems.join("; "))
+    let mut proof = proof_of(results);
+    for problem in &problems {
+        add_shortfall(&mut proof, problem);
+    }
+    InjectionOutcome::Installed(proof)
 }
 
 /// Whether any of the injection's nodes now runs under a different process id.

@@ -7,7 +7,7 @@ use rand_pcg::Pcg64Mcg;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json, json};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tribunal_results::options::{DurationRange, HumanDuration, OptionError, OptionsSchema};
 
 use super::{AffectedNode, ProcessFault};
@@ -17,8 +17,6 @@ use crate::profile::FaultProfile;
 /// The maximum value of the option `down` (the downtime). It ensures that the injection finishes
 /// within its time limit.
 const DOWN_MAX: Duration = Duration::from_secs(2);
-/// How long a rolling restart waits for each node to become ready.
-const READY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The fault `restart`.
 #[derive(Debug)]
@@ -96,17 +94,15 @@ impl ProcessFault for Restart {
     }
 
     async fn inject(node: AffectedNode) -> Result<Json, String> {
-        let old = node.pid();
-        let status = match node.drawn("signal")? {
-            RestartSignal::Term => node.terminate().await?,
-            RestartSignal::Kill => node.kill().await?,
-        };
+        let mut proof = json!({ "old_pid": node.pid() });
+        match node.drawn("signal")? {
+            RestartSignal::Term => node.terminate_with_proof(&mut proof).await?,
+            RestartSignal::Kill => proof["status"] = node.kill().await?.into(),
+        }
         sleep(node.drawn::<HumanDuration>("down")?.0).await;
-        let new = node.start().await?;
-        let mut proof = json!({ "old_pid": old, "status": status, "new_pid": new });
+        proof["new_pid"] = node.start().await?.into();
         if node.drawn::<RestartOrder>("order")? == RestartOrder::Rolling {
-            let ready = timeout(READY_TIMEOUT, node.ready()).await;
-            proof["ready"] = json!(matches!(ready, Ok(Ok(()))));
+            node.await_ready_with_proof(&mut proof).await;
         }
         Ok(proof)
     }

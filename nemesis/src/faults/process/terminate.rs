@@ -23,8 +23,8 @@ impl ProcessFault for Terminate {
     }
 
     async fn inject(node: AffectedNode) -> Result<Json, String> {
-        let pid = node.pid();
-        let status = node.terminate().await?;
-        Ok(json!({ "pid": pid, "status": status }))
+        let mut proof = json!({ "pid": node.pid() });
+        node.terminate_with_proof(&mut proof).await?;
+        Ok(proof)
     }
 }

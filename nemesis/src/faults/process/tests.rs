@@ -99,7 +99,7 @@ async fn a_node_is_killed_each_time_that_it_starts_and_then_lives() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn kill_starting_is_skipped_if_the_node_is_always_ready_first() {
+async fn kill_starting_fails_if_the_node_is_always_ready_first() {
     let (context, _) = fake_context_with(1, NOWHERE, |fake| fake.is_quick = true).await;
     let injection = resolve_fault("kill-starting", &Json::Null, &context);
     let reason = expect_skipped(&injection, &context).await;

@@ -3,8 +3,6 @@
 //! Nodes are upgraded one at a time, or all at once with `nodes: all`. Once all but `left_behind`
 //! of them are upgraded, they are downgraded again. Occasionally a node is downgraded earlier.
 
-use std::time::Duration;
-
 use rand::RngExt;
 use rand::seq::SliceRandom as _;
 use rand_pcg::Pcg64Mcg;
@@ -15,14 +13,12 @@ use tokio::time::timeout;
 use tribunal_results::NodeId;
 use tribunal_results::options::OptionsSchema;
 
-use super::{AffectedNode, ProcessFault, choose_running_nodes};
+use super::{AffectedNode, ProcessFault, add_shortfall, choose_running_nodes};
 use crate::context::FaultContext;
 use crate::fault::{Injection, Requirement};
 use crate::faults::aim::{NodeSelector, running};
 use crate::profile::{FaultClass, FaultProfile, FaultScope, FaultTolerance};
 
-/// How long a node may take to become ready while the fault is injected.
-const READY_TIMEOUT: Duration = Duration::from_secs(3);
 /// While the cluster runs both versions, a version change is a downgrade with probability 1 /
 /// `DOWNGRADE_ONE_IN`.
 const DOWNGRADE_ONE_IN: u32 = 4;
@@ -116,15 +112,16 @@ impl ProcessFault for Upgrade {
 
     async fn inject(node: AffectedNode) -> Result<Json, String> {
         let upgrades: bool = node.drawn("upgrades")?;
-        let reported_before = query_version(&node).await;
+        let mut proof = json!({ "old_pid": node.pid() });
+        let reported_before = query_version(&node, &mut proof).await;
         // `choose_version` returns the description of the selected version. Select the node's
         // current version first, to get its description for the comparison below.
         let before = node.choose_version(!upgrades)?;
         let version = node.choose_version(upgrades)?;
-        let (old, status) = (node.pid(), node.terminate().await?);
-        let new = node.start().await?;
-        let ready = timeout(READY_TIMEOUT, node.ready()).await;
-        let reported = query_version(&node).await;
+        node.terminate_with_proof(&mut proof).await?;
+        proof["new_pid"] = node.start().await?.into();
+        node.await_ready_with_proof(&mut proof).await;
+        let reported = query_version(&node, &mut proof).await;
         // A node that still reports its old version was not really changed.
         if let Some(reported) = reported
             .as_ref()
@@ -135,14 +132,20 @@ impl ProcessFault for Upgrade {
                 "{name} was started with {version}, but still reports version {reported}"
             ));
         }
-        Ok(json!({
-            "old_pid": old, "status": status, "new_pid": new, "version": version,
-            "ready": matches!(ready, Ok(Ok(()))), "told": reported,
-        }))
+        proof["version"] = version.into();
+        proof["told"] = reported.into();
+        Ok(proof)
     }
 }
 
-async fn query_version(node: &AffectedNode) -> Option<String> {
-    let version = timeout(READY_TIMEOUT, node.reported_version()).await;
-    version.ok().flatten()
+async fn query_version(node: &AffectedNode, proof: &mut Json) -> Option<String> {
+    let limit = node.wait_limit;
+    let version = timeout(limit, node.reported_version()).await;
+    version.unwrap_or_else(|_| {
+        add_shortfall(
+            proof,
+            &format!("it did not report its version within {limit:?}"),
+        );
+        None
+    })
 }

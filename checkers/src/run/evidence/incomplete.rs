@@ -1,0 +1,58 @@
+//! Reports the faults that did not do all that their description says.
+
+use std::collections::BTreeMap;
+
+use tribunal_results::FaultSpan;
+use tribunal_results::verdict::gap::{Gap, GapKind};
+
+/// One gap for each type of fault and each outcome, with the first reason.
+pub(super) fn find_gaps(spans: &[FaultSpan]) -> Vec<Gap> {
+    let mut found = BTreeMap::new();
+    for span in spans {
+        if let Some(reason) = span.shortfall() {
+            let outcome = if span.is_abandoned() {
+                "abandoned"
+            } else {
+                "incomplete"
+            };
+            found.entry((&span.fault, outcome)).or_insert((0, reason)).0 += 1;
+        }
+    }
+    let gaps = found
+        .into_iter()
+        .map(|((fault, outcome), (count, reason))| {
+            let total = spans.iter().filter(|span| span.fault == *fault).count();
+            let text = format!("{fault} was {outcome} ({count} of {total}): {reason}");
+            Gap::new(GapKind::UnusedFault, text).with_subject(format!("{outcome} {fault}"))
+        });
+    gaps.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn each_shortfall_is_counted() {
+        let proofs = [
+            json!(null),
+            json!({ "incomplete": "a" }),
+            json!({ "incomplete": "b" }),
+            json!({ "incomplete": "c", "abandoned": true }),
+        ];
+        let spans = proofs.map(|proof| FaultSpan {
+            fault: "restart".into(),
+            proof: vec![proof],
+            ..FaultSpan::default()
+        });
+        assert_eq!(
+            Vec::from_iter(find_gaps(&spans).into_iter().map(|gap| gap.text)),
+            [
+                "restart was abandoned (1 of 4): c",
+                "restart was incomplete (2 of 4): a"
+            ]
+        );
+    }
+}
