@@ -115,6 +115,7 @@ impl Cluster {
             shared_mount: super::mount::SharedMount::default(),
             phase: watch::Sender::new(ClusterPhase::Running),
             target: setup.target,
+            patience: setup.ready.min(limits.1),
             stamps: setup.stamps,
             asserts: setup.asserts,
             needs: setup.needs,
@@ -358,6 +359,15 @@ impl Processes for Cluster {
                 .terminate(TerminationCause::Terminate)
                 .await
         })
+    }
+
+    fn expired_grace(&self, node: &str) -> Option<Duration> {
+        self.find_node(node)
+            .ok()?
+            .status
+            .borrow()
+            .past
+            .expired_grace
     }
 
     fn pause<'a>(&'a self, node: &'a str) -> Pending<'a, Result<(), String>> {

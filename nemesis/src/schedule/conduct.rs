@@ -21,7 +21,7 @@ use super::observed::TrafficObserver;
 use super::reach::find_effective_stream;
 use super::step::{ScheduleStep, StepAction, StepStart};
 use super::time_limits::{
-    choose_with_timeout, heal_with_timeout, run_unless_stopped, run_with_fault_timeout,
+    choose_with_timeout, heal_with_timeout, inject_with_timeout, run_unless_stopped,
 };
 use super::timeline::PendingStrike;
 use super::triggers::{FaultPermit, NemesisChange, StepTriggers};
@@ -42,10 +42,10 @@ const BRIEF_HOLD: Duration = Duration::from_millis(50);
 /// A random fault that had no effect is retried with other choices, at most twice.
 ///
 /// Each fault reports four events with the same id, in the order of [`FaultPhase`]. Scheduled steps
-/// have ids from 0 in the order of the plan, and random faults get the following ids. A skipped
-/// fault is healed immediately, and never counts as having taken effect.
+/// have ids from 0 in the order of the plan, and random faults get the following ids. A skipped or
+/// abandoned fault is healed immediately, and never counts as having taken effect.
 ///
-/// A fault that panics or takes longer than 10 s is skipped. If that happens during healing,
+/// A fault that panics or exceeds its time limit is abandoned. If that happens during healing,
 /// [`heal_all`](super::heal_all) runs instead. The receiver of `report` must be drained (or dropped) until this
 /// returns.
 pub async fn conduct(
@@ -363,7 +363,7 @@ impl NemesisRunner {
     }
 
     /// Runs one fault from injection to healing. Returns whether it took effect, or `None` if it
-    /// was skipped. A `step` has its own id; another fault gets the next free one. `recovery` is how
+    /// was skipped or abandoned. A `step` has its own id; another fault gets the next free one. `recovery` is how
     /// long it has waited for nodes to recover.
     pub(super) async fn run_fault(
         &self,
@@ -385,24 +385,20 @@ impl NemesisRunner {
             self.admission.release_claim(id);
             return None;
         };
-        let mut observer = TrafficObserver::new(&self.context.fabric);
+        let mut observer = TrafficObserver::new(&self.context.fabric, &self.report);
         let (injection, injected) = self.inject(fault, id, strike, pending).await;
         let injection = injection.as_ref();
         let event = event_before_inject(fault, id, injection);
+        let is_active = injected.is_active();
         let is_skipped = matches!(injected, InjectionOutcome::Skipped(_));
         self.report_event(event_after_inject(&event, injection, injected))
             .await;
-        if let Some(injection) = injection.filter(|_| !is_skipped) {
-            observer.add_cut_links(injection);
+        if let Some(injection) = injection.filter(|_| is_active) {
+            observer.begin_hold(&event);
             let held = self.keep_active(fault, injection, id, hold);
             run_unless_stopped(stop, held).await;
         }
-        self.report_event(FaultEvent {
-            phase: FaultPhase::Heal,
-            proof: injection.map(|it| observer.finish(it)).unwrap_or_default(),
-            ..event.clone()
-        })
-        .await;
+        self.report_event(observer.into_heal_event(&event)).await;
         // Heal skipped faults too: their injection may have been interrupted halfway.
         let healed = match injection {
             Some(injection) => heal_with_timeout(fault, injection, &self.context).await,
@@ -418,12 +414,12 @@ impl NemesisRunner {
         drop(permit);
         self.report_event(FaultEvent {
             phase: FaultPhase::Healed,
-            bit: Some(healed.bit && !is_skipped),
+            bit: Some(healed.bit && is_active),
             proof: healed.proof,
             ..event
         })
         .await;
-        if is_skipped {
+        if !is_active {
             // Wait anyway, so that the following faults do not start earlier.
             run_unless_stopped(stop, sleep(hold)).await;
             return None;
@@ -485,14 +481,19 @@ impl NemesisRunner {
         let injection = strike.as_ref().ok().map(|strike| &strike.injection);
         self.report_event(event_before_inject(fault, id, injection))
             .await;
-        let Strike { injection, action } = match strike {
+        let strike = match strike {
             Ok(strike) => strike,
             Err(reason) => return (None, InjectionOutcome::Skipped(reason)),
         };
-        match run_with_fault_timeout("injecting the fault", action).await {
-            Ok((injection, outcome)) => (Some(injection), outcome),
-            Err(reason) => (Some(injection), InjectionOutcome::Skipped(reason)),
+        let timeline = &self.triggers.timeline;
+        // Aimed faults limit their own waits to fit into the workload.
+        let is_tracked = fault.profile().strikes_nodes() && fault.as_aimed().is_none();
+        if is_tracked {
+            timeline.begin_injection(id);
         }
+        let (injection, outcome) = inject_with_timeout(fault, strike, &self.context).await;
+        timeline.end_injection(id);
+        (Some(injection), outcome)
     }
 
     /// Chooses the fault's targets, and waits until the budget allows the fault and faults are not
