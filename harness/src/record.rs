@@ -17,6 +17,7 @@ use tribunal_results::history::request::RequestLog;
 use tribunal_results::report::futures::FutureShare;
 use tribunal_results::report::{self, RunReport};
 use tribunal_results::run::{RunDir, RunInfo};
+use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::{Anomaly, History, MessageJournal, NodeLog, RunVerdict};
 use tribunal_targets::files::read_tail;
 
@@ -353,16 +354,30 @@ fn fault_colour_entry(fault: &&'static dyn Fault) -> (String, String) {
 }
 
 const LOCAL_ENDPOINT_FILE: &str = "local-endpoint.txt";
+const LINK_GAPS_FILE: &str = "link-gaps.json";
 
-/// Stores how replicas may have talked beside the network, so that a later check has that gap, too.
-pub(crate) fn write_local_endpoint(dir: &RunDir, endpoint: Option<&str>) -> std::io::Result<()> {
-    let file = dir.path().join(LOCAL_ENDPOINT_FILE);
-    match endpoint {
-        Some(text) => std::fs::write(file, crate::program::secrets::mask_secrets(text)),
-        // The baseline may have left one.
-        None if file.exists() => std::fs::remove_file(file),
-        None => Ok(()),
+/// Stores how nodes may have talked beside the fabric, so that a later check has these gaps, too.
+pub(crate) fn write_side_channels(
+    dir: &RunDir,
+    endpoint: Option<&str>,
+    gaps: &[Gap],
+) -> std::io::Result<()> {
+    if let Some(text) = endpoint {
+        std::fs::write(dir.path().join(LOCAL_ENDPOINT_FILE), text)?;
     }
+    if !gaps.is_empty() {
+        std::fs::write(dir.path().join(LINK_GAPS_FILE), serde_json::to_vec(gaps)?)?;
+    }
+    Ok(())
+}
+
+pub(crate) fn read_link_gaps(dir: &RunDir) -> Vec<Gap> {
+    let file = dir.path().join(LINK_GAPS_FILE);
+    if !file.exists() {
+        return Vec::new();
+    }
+    read_json(&file)
+        .unwrap_or_else(|error| vec![Gap::new(GapKind::Unchecked, format!("{error:#}")).required()])
 }
 
 pub(crate) fn read_local_endpoint(dir: &RunDir) -> Option<String> {

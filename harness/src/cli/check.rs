@@ -459,6 +459,7 @@ fn judge_as_planned(
     let ending = ExecutionOutcome {
         error: info.error.clone(),
         interrupted,
+        link_gaps: record::read_link_gaps(dir),
         local_endpoint: record::read_local_endpoint(dir),
         ..ExecutionOutcome::default()
     };

@@ -3,27 +3,22 @@
 //!
 //! Only this process (the fabric and probes) and the short commands that it runs may connect to a
 //! node's own address. If the run has faults of links, nodes must also reach each other by their own
-//! links alone. Detection needs `/proc`, and may miss short connections; `traffic` finds those.
+//! links alone, which `inspector` checks.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use procfs_core::net::TcpState;
-use tokio::task::JoinHandle;
-use tokio::time::sleep;
-use tribunal_nemesis::Processes as _;
-use tribunal_nemesis::fabric::{Fabric, FabricKind};
-use tribunal_results::NodeId;
-use tribunal_targets::Router as _;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
 use tribunal_targets::custom::command::short_command;
 
-use super::traffic::{LocalEndpoint, NodeProcesses, SocketTable};
+use super::channels::ChannelFindings;
+use super::inspector::ChannelInspector;
 use super::{Cluster, procfs};
-use crate::program::clock::RunClock;
 use crate::program::lock;
+use crate::suite::plan::Plan;
 
 /// The shortest pause between two searches for connections that bypass the fabric.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(250);
@@ -31,65 +26,103 @@ const SEARCH_INTERVAL: Duration = Duration::from_millis(250);
 /// a small share of a processor, the pause grows with its duration.
 const PAUSE_FACTOR: u32 = 100;
 const PAUSE_MAX: Duration = Duration::from_secs(10);
+/// The pauses between checks for new sockets are shorter, since a socket may exist only during one fault.
+const CHECK_PAUSES: [Duration; 2] = [Duration::from_millis(100), Duration::from_millis(500)];
+const CHECK_PAUSE_FACTOR: u32 = 30;
 /// The shortest pause during a close look at a baseline.
 const CLOSE_SEARCH_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The state of the searches of one run.
 struct BypassSearch {
     cluster: Arc<Cluster>,
-    /// The fabric, if the run has faults of links.
-    faulty_links: Option<Arc<Fabric>>,
-    /// The connections on each link from a node that has completed, when it had just done so.
-    final_counts: Mutex<BTreeMap<(NodeId, NodeId), u64>>,
+    inspector: Option<Mutex<ChannelInspector>>,
+    has_link_faults: bool,
+    /// The first result of [`Cluster::bypass`].
     finding: Mutex<Option<String>>,
-    /// Whether nodes were seen to talk in a way that the switch cannot carry either.
-    is_beyond_switch: AtomicBool,
-    /// The most suspicious one so far. A restart of its node would erase the traces of its use.
-    endpoint: Mutex<Option<LocalEndpoint>>,
 }
 
 /// Searches periodically for connections that bypass the fabric, until the monitor is dropped.
 pub struct BypassMonitor {
     search: Arc<BypassSearch>,
-    task: JoinHandle<()>,
+    tasks: Mutex<JoinSet<()>>,
 }
 
 impl BypassMonitor {
     pub fn start(cluster: &Arc<Cluster>) -> Self {
-        Self::start_with(cluster, false)
+        let monitor = Self::new(cluster, None);
+        monitor.start_searches();
+        monitor
     }
 
-    pub(crate) fn start_with(cluster: &Arc<Cluster>, has_link_faults: bool) -> Self {
-        let fabric = cluster.context.fabric.clone();
-        let search = Arc::new(BypassSearch {
+    /// With a plan, also inspects the side channels of its nodes, which must not have started yet.
+    pub(crate) fn new(cluster: &Arc<Cluster>, plan: Option<&Plan>) -> Self {
+        let search = BypassSearch {
             cluster: Arc::clone(cluster),
-            faulty_links: fabric.filter(|_| has_link_faults),
-            final_counts: Mutex::default(),
+            inspector: plan
+                .and_then(|it| ChannelInspector::new(cluster, it))
+                .map(Mutex::new),
+            has_link_faults: plan.is_some_and(Plan::breaks_peer_links),
             finding: Mutex::default(),
-            is_beyond_switch: AtomicBool::default(),
-            endpoint: Mutex::default(),
-        });
-        let periodic = Arc::clone(&search);
-        let task = tokio::spawn(async move {
-            let (clock, mut pause) = (RunClock::start(), SEARCH_INTERVAL);
-            while lock(&periodic.finding).is_none() {
+        };
+        Self {
+            search: Arc::new(search),
+            tasks: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn start_searches(&self) {
+        let search = Arc::clone(&self.search);
+        lock(&self.tasks).spawn(async move {
+            let mut pause = SEARCH_INTERVAL;
+            while lock(&search.finding).is_none() {
                 sleep(pause).await;
-                let started_at = clock.now();
-                periodic.run(BypassSearch::find_any).await;
-                let cost = Duration::from_nanos(clock.now() - started_at);
-                pause = (PAUSE_FACTOR * cost).clamp(SEARCH_INTERVAL, PAUSE_MAX);
+                let started_at = Instant::now();
+                search.search_everything().await;
+                pause = (PAUSE_FACTOR * started_at.elapsed()).clamp(SEARCH_INTERVAL, PAUSE_MAX);
             }
         });
-        Self { search, task }
+        let search = Arc::clone(&self.search);
+        lock(&self.tasks).spawn(async move {
+            let check = |inspector: &mut ChannelInspector| {
+                let started_at = Instant::now();
+                if inspector.has_new_receiver() {
+                    inspector.inspect();
+                }
+                started_at.elapsed()
+            };
+            while let Some(cost) = search.inspect_links(check).await {
+                sleep((CHECK_PAUSE_FACTOR * cost).clamp(CHECK_PAUSES[0], CHECK_PAUSES[1])).await;
+            }
+        });
+    }
+
+    /// Inspects the nodes now, and says why they should use the switch, if they should and can.
+    pub(crate) async fn find_reason_for_switch(&self) -> Option<String> {
+        let find = |inspector: &mut ChannelInspector| {
+            inspector.inspect();
+            let findings = &inspector.findings;
+            findings
+                .reason_for_switch()
+                .filter(|_| !findings.reaches_host)
+                .cloned()
+        };
+        self.search.with_inspector(find).await?
+    }
+
+    /// Counts all later connections that reach a node without a proxy. So the controller must not probe the
+    /// nodes any more.
+    pub(crate) async fn watch_closed_connections(&self) {
+        (self
+            .search
+            .inspect_links(ChannelInspector::watch_closed_connections))
+        .await;
     }
 
     /// Searches the links between nodes far more often, so as to see short connections. Never returns.
     pub(crate) async fn search_closely(&self) {
-        let processes = Arc::new(self.search.cluster.node_processes());
-        while self.search.faulty_links.is_some() && lock(&self.search.finding).is_none() {
-            let processes = Arc::clone(&processes);
-            let find = move |search: &BypassSearch| search.find_between_nodes(&processes);
-            self.search.run(find).await;
+        let inspect = ChannelInspector::inspect_quickly;
+        self.search.inspect_links(ChannelInspector::inspect).await;
+        while self.search.inspect_links(inspect).await.is_some() {
             sleep(CLOSE_SEARCH_INTERVAL).await;
         }
         std::future::pending().await
@@ -98,41 +131,28 @@ impl BypassMonitor {
     /// Counts the connections of the set-up steps that have completed, so that later ones are noticed. On a
     /// busy machine, the next periodic search may come only after the load.
     pub(crate) async fn count_setup_connections(&self) {
-        self.search.run(BypassSearch::find_inherited_link).await;
+        (self
+            .search
+            .inspect_links(ChannelInspector::inspect_inherited_links))
+        .await;
     }
 
-    /// Searches now, and describes the first bypassing connection so far.
-    async fn search(&self) -> Option<String> {
-        self.search.run(BypassSearch::find_any).await;
-        lock(&self.search.finding).clone()
-    }
-
-    /// Like [`search`](Self::search), for a connection that the switch would carry.
-    pub(crate) async fn search_for_switch(&self) -> Option<String> {
-        let finding = self.search().await;
-        finding.filter(|_| !self.search.is_beyond_switch.load(Ordering::Relaxed))
-    }
-
-    /// Describes a way other than the network in which replicas may have talked until the last search.
-    pub(crate) fn describe_local_endpoint(&self, are_links_idle: bool) -> Option<String> {
-        let endpoint = lock(&self.search.endpoint).clone();
-        let endpoint = endpoint.filter(|it| it.is_for_peers || are_links_idle);
-        #[cfg(target_os = "linux")]
-        if endpoint.is_none() && are_links_idle {
-            return super::unix_sockets::find_hidden_replica(&self.search.cluster.node_processes());
-        }
-        endpoint.map(|it| it.description)
+    /// Searches now, and returns all findings so far.
+    pub(crate) async fn collect_findings(&self) -> ChannelFindings {
+        self.search.search_everything().await;
+        let finish = |inspector: &mut ChannelInspector| {
+            inspector.finish();
+            inspector.findings.clone()
+        };
+        let mut findings = self.search.inspect_links(finish).await.unwrap_or_default();
+        findings.bypass = lock(&self.search.finding).clone().or(findings.bypass);
+        findings
     }
 
     /// Searches one last time, and describes the problem and its fix, if there is one.
     pub async fn end(self) -> Option<String> {
-        self.search().await.map(|finding| explain_bypass(&finding))
-    }
-}
-
-impl Drop for BypassMonitor {
-    fn drop(&mut self) {
-        self.task.abort();
+        let findings = self.collect_findings().await;
+        (findings.local_bypass.or(findings.bypass)).map(|finding| explain_bypass(&finding))
     }
 }
 
@@ -144,77 +164,41 @@ pub(crate) fn explain_bypass(finding: &str) -> String {
 }
 
 impl BypassSearch {
-    /// Runs `find` on a blocking thread, since it reads `/proc`, and keeps the first finding.
-    async fn run(self: &Arc<Self>, find: impl FnOnce(&Self) -> Option<String> + Send + 'static) {
+    /// Runs `work` on a blocking thread, since it reads `/proc`.
+    async fn with_inspector<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: fn(&mut ChannelInspector) -> T,
+    ) -> Option<T> {
         let search = Arc::clone(self);
-        if lock(&self.finding).is_none()
-            && let Ok(Some(finding)) = tokio::task::spawn_blocking(move || find(&search)).await
-        {
-            tracing::error!("{finding}");
+        let work = move || Some(work(&mut lock(search.inspector.as_ref()?)));
+        tokio::task::spawn_blocking(work)
+            .await
+            .unwrap_or_else(|error| {
+                lock(&self.finding).get_or_insert(format!("cannot inspect the nodes ({error})"));
+                None
+            })
+    }
+
+    /// Side channels affect the verdict only if the run has faults of links.
+    async fn inspect_links<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: fn(&mut ChannelInspector) -> T,
+    ) -> Option<T> {
+        self.has_link_faults
+            .then(|| self.with_inspector(work))?
+            .await
+    }
+
+    async fn search_everything(self: &Arc<Self>) {
+        let cluster = Arc::clone(&self.cluster);
+        if let Ok(Some(finding)) = tokio::task::spawn_blocking(move || cluster.bypass()).await {
             lock(&self.finding).get_or_insert(finding);
         }
-    }
-
-    fn find_any(&self) -> Option<String> {
-        self.cluster.bypass().or_else(|| {
-            self.faulty_links.as_ref()?;
-            let processes = self.cluster.node_processes();
-            #[cfg(target_os = "linux")]
-            {
-                let found = super::unix_sockets::find_local_endpoint(&processes);
-                let mut endpoint = lock(&self.endpoint);
-                *endpoint = found.max(endpoint.take());
-            }
-            self.find_between_nodes(&processes)
-        })
-    }
-
-    fn faulty_proxies(&self) -> Option<&Fabric> {
-        (self.faulty_links.as_deref()).filter(|it| it.kind() == FabricKind::Proxy)
-    }
-
-    /// Finds a connection from one node to another that does not use the link between the two.
-    fn find_between_nodes(&self, processes: &NodeProcesses) -> Option<String> {
-        #[cfg(target_os = "linux")]
-        if let Some(connection) = super::unix_sockets::find_unix_connection(processes) {
-            self.is_beyond_switch.store(true, Ordering::Relaxed);
-            return Some(connection);
-        }
-        let fabric = self.faulty_proxies()?;
-        let table = SocketTable::capture(processes);
-        let listeners = table.listeners();
-        let mut open = table
-            .sockets
-            .iter()
-            .filter(|it| it.state == TcpState::Established);
-        let found = open.find_map(|socket| {
-            let (from, address) = (table.owner(socket.inode)?, socket.remote);
-            let to = (listeners.node_at(address)).or_else(|| fabric.proxied_node(address))?;
-            (from != to && fabric.address(from, to) != Some(address))
-                .then(|| format!("{from} connects to {to} at {address}, not through its own proxy"))
-        });
-        found.or_else(|| self.find_inherited_link())
-    }
-
-    /// Finds a link that is still in use although its node has completed, as when a set-up step has
-    /// passed on the addresses that it was given.
-    fn find_inherited_link(&self) -> Option<String> {
-        let fabric = self.faulty_proxies()?;
-        let (nodes, mut counts) = (self.cluster.ids(), lock(&self.final_counts));
-        counts.retain(|(from, _), _| self.cluster.has_completed(from));
-        let completed = nodes.iter().filter(|node| self.cluster.has_completed(node));
-        let mut links = completed.flat_map(|from| nodes.iter().map(move |to| (from, to)));
-        let (from, to) = links.find(|(from, to)| {
-            let opened = fabric.counters(from, to).opened;
-            // The last connection of the node itself may be counted after its exit.
-            opened
-                > 1 + *counts
-                    .entry(((*from).clone(), (*to).clone()))
-                    .or_insert(opened)
-        })?;
-        Some(format!(
-            "{to} is reached at the address of a proxy that {from} has passed on"
-        ))
+        let inspect = |inspector: &mut ChannelInspector| {
+            inspector.inspect();
+            inspector.inspect_inherited_links();
+        };
+        self.inspect_links(inspect).await;
     }
 }
 

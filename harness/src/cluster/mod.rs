@@ -14,7 +14,9 @@
 //! | [`guard`] | kills every node if the controller ends |
 //! | [`addresses`] | reserves loopback addresses |
 //! | `ownership` | which run and node a process belongs to; processes of killed runs |
-//! | `bypass`, `traffic`, `unix_sockets` | find the connections and ports that bypass the proxies |
+//! | `bypass`, `inspector`, `channels` | watch for connections and sockets that could bypass the fabric |
+//! | `traffic`, `unix_sockets` | judge the TCP and UDP sockets of nodes, and their Unix sockets and pipes |
+//! | `socket_tables`, `unix_peers` | ask the kernel for sockets, and for their other ends |
 //! | `pending_heals` | records the heal commands that a killed run would leave undone |
 //! | `starvation` | measures how long nodes waited for a CPU |
 //! | `mount` | mounts a FUSE layer for disk faults over a node's files |
@@ -32,11 +34,13 @@
 
 pub mod addresses;
 mod bypass;
+mod channels;
 #[cfg(target_os = "linux")]
 mod container;
 mod error;
 pub mod guard;
 mod idle;
+mod inspector;
 mod launch;
 mod logs;
 #[cfg(target_os = "linux")]
@@ -51,11 +55,14 @@ mod ready;
 mod restart;
 mod restart_loop;
 mod signals;
+mod socket_tables;
 mod spawn;
 mod startup;
 mod starvation;
 mod trace_stops;
 mod traffic;
+#[cfg(target_os = "linux")]
+mod unix_peers;
 #[cfg(target_os = "linux")]
 mod unix_sockets;
 mod vdso;
@@ -63,6 +70,7 @@ mod vdso;
 pub use self::addresses::{AddressBlock, AddressLayout, NODES_MAX};
 pub use self::bypass::BypassMonitor;
 pub(crate) use self::bypass::explain_bypass;
+pub(crate) use self::channels::{ChannelFindings, Suspicion};
 #[cfg(target_os = "linux")]
 pub use self::container::unpack_images;
 pub use self::error::{ClusterError, UnreadyNode};
@@ -74,5 +82,4 @@ pub use self::ownership::{
 pub use self::processes::{Cluster, ClusterSetup, can_break_disks, can_move_clocks};
 pub(crate) use self::procfs::{ProcessStat, numeric_entries};
 pub use self::starvation::StarvationTracker;
-pub(crate) use self::traffic::{PortUse, UnproxiedPort};
 pub(crate) use self::vdso::request_delay;

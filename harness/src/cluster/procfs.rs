@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeSet, HashSet};
 use std::fs::{self, File};
-use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
@@ -13,14 +12,13 @@ use std::path::Path;
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::Pid;
-use procfs_core::net::{TcpNetEntries, TcpNetEntry, TcpState, UdpNetEntries};
+use procfs_core::FromRead;
+use procfs_core::net::TcpState;
 use procfs_core::process::{FDTarget, Schedstat};
-use procfs_core::{ExplicitSystemInfo, FromBufReadSI, FromRead};
 
+use super::socket_tables::{InetSocket, OWN_NETWORK, read_listeners, read_tcp};
 use super::trace_stops::untraced_state;
 
-/// The state code of a listening socket in `/proc/net/tcp`.
-const LISTEN_STATE: &str = "0A";
 const LINE_MAX: usize = 1024;
 
 /// The few fields of `/proc/PID/stat` that are needed. Only these are parsed, since they are read
@@ -205,90 +203,15 @@ pub(super) fn process_name(pid: u32) -> String {
     name.trim().to_owned()
 }
 
-fn read_sockets(table: &Path) -> Vec<TcpNetEntry> {
-    let table = File::open(table).map(BufReader::new);
-    table.map_or_else(|_| Vec::new(), parse_socket_table)
-}
-
-/// Reads only the listening sockets. The kernel lists them first, and is slow to list the others.
-fn read_listeners(table: &Path) -> Vec<TcpNetEntry> {
-    const BUFFER_BYTES: usize = 600;
-    let Ok(table) = File::open(table) else {
-        return Vec::new();
-    };
-    let lines = BufReader::with_capacity(BUFFER_BYTES, table).lines();
-    let mut text = String::new();
-    for (index, line) in lines.map_while(Result::ok).enumerate() {
-        let state = line.split_whitespace().nth(3);
-        if index > 0 && state != Some(LISTEN_STATE) {
-            break;
-        }
-        text.push_str(&line);
-        text.push('\n');
-    }
-    parse_socket_table(text.as_bytes())
-}
-
-/// Parsing addresses needs only the byte order, so the other fields can be 0.
-const SYSTEM_INFO: ExplicitSystemInfo = ExplicitSystemInfo {
-    boot_time_secs: 0,
-    ticks_per_second: 0,
-    page_size: 0,
-    is_little_endian: cfg!(target_endian = "little"),
-};
-
-fn parse_socket_table(table: impl BufRead) -> Vec<TcpNetEntry> {
-    let entries = TcpNetEntries::from_buf_read(table, &SYSTEM_INFO);
-    entries.map_or_else(|_| Vec::new(), |entries| entries.0)
-}
-
-pub(super) struct TcpSocket {
-    pub(super) local: SocketAddr,
-    pub(super) remote: SocketAddr,
-    pub(super) state: TcpState,
-    /// 0 if no process has the socket open.
-    pub(super) inode: u64,
-}
-
-pub(super) fn tcp_socket_table() -> Vec<TcpSocket> {
-    let tables = ["/proc/net/tcp", "/proc/net/tcp6"].into_iter();
-    let entries = tables.flat_map(|table| read_sockets(Path::new(table)));
-    let sockets = entries.map(|entry| TcpSocket {
-        local: unmap_ipv4(entry.local_address),
-        remote: unmap_ipv4(entry.remote_address),
-        state: entry.state,
-        inode: entry.inode,
-    });
-    sockets.collect()
-}
-
-/// The address and the inode of each UDP socket that accepts datagrams from anywhere.
-pub(super) fn udp_listeners() -> Vec<(SocketAddr, u64)> {
-    let tables = ["/proc/net/udp", "/proc/net/udp6"]
-        .into_iter()
-        .flat_map(File::open);
-    let tables =
-        tables.flat_map(|it| UdpNetEntries::from_buf_read(BufReader::new(it), &SYSTEM_INFO));
-    let listening = tables
-        .flat_map(|it| it.0)
-        .filter(|it| it.remote_address.port() == 0);
-    listening
-        .map(|it| (unmap_ipv4(it.local_address), it.inode))
-        .collect()
-}
-
-/// Converts an IPv4-mapped IPv6 address to IPv4.
-fn unmap_ipv4(address: SocketAddr) -> SocketAddr {
-    SocketAddr::new(address.ip().to_canonical(), address.port())
+fn tcp_socket_table() -> Vec<InetSocket> {
+    read_tcp(Path::new(OWN_NETWORK)).unwrap_or_default()
 }
 
 /// The inode of the socket that listens at `address`, or at the wildcard address with that port.
 /// `network` is a directory such as `/proc/net`.
 pub(super) fn find_listener_inode(network: &Path, address: SocketAddr) -> Option<u64> {
-    let tables = ["tcp", "tcp6"].map(|table| network.join(table));
-    let mut listeners = tables.iter().flat_map(|table| read_listeners(table));
-    let listens = |socket: &TcpNetEntry| {
-        let local = unmap_ipv4(socket.local_address);
+    let mut listeners = read_listeners(network).ok()?.into_iter();
+    let listens = |&InetSocket { local, .. }: &InetSocket| {
         local == address || local.ip().is_unspecified() && local.port() == address.port()
     };
     listeners.find(listens).map(|socket| socket.inode)
@@ -296,9 +219,7 @@ pub(super) fn find_listener_inode(network: &Path, address: SocketAddr) -> Option
 
 /// Whether any socket listens in `network`, a directory such as `/proc/net`.
 pub(super) fn has_listener(network: &Path) -> bool {
-    let tables = ["tcp", "tcp6"].map(|table| network.join(table));
-    let mut listeners = tables.iter().flat_map(|table| read_listeners(table));
-    listeners.next().is_some()
+    read_listeners(network).is_ok_and(|listeners| !listeners.is_empty())
 }
 
 /// The inode of the socket at `near` that is connected to `far`, while a process has it open.
@@ -318,19 +239,15 @@ pub(super) fn connections_to(addresses: &[SocketAddr]) -> Vec<(SocketAddr, u64)>
     found.into_iter().collect()
 }
 
-/// The descriptor and the inode of each socket of a process.
-pub(super) fn open_sockets(pid: u32) -> impl Iterator<Item = (i32, u64)> {
+pub(super) fn socket_inodes(pid: u32) -> HashSet<u64> {
     let open = fs::read_dir(format!("/proc/{pid}/fd"));
-    open.into_iter().flatten().flatten().filter_map(|entry| {
+    let inodes = open.into_iter().flatten().flatten().filter_map(|entry| {
         match fs::read_link(entry.path()).ok()?.to_str()?.parse() {
-            Ok(FDTarget::Socket(inode)) => Some((entry.file_name().to_str()?.parse().ok()?, inode)),
+            Ok(FDTarget::Socket(inode)) => Some(inode),
             _ => None,
         }
-    })
-}
-
-pub(super) fn socket_inodes(pid: u32) -> HashSet<u64> {
-    open_sockets(pid).map(|(_, inode)| inode).collect()
+    });
+    inodes.collect()
 }
 
 pub(super) fn has_socket(pid: u32, inode: u64) -> bool {

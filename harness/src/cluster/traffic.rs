@@ -1,106 +1,189 @@
-//! Finds the traffic of nodes that no proxy carries, from the kernel's socket tables.
-//!
-//! A closed connection stays in those tables for a minute, so even short ones are found. Its owner is
-//! no longer known then, so the controller must not probe the nodes while a survey runs.
+//! Finds the TCP and UDP sockets of nodes that no proxy serves.
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashSet};
+use std::io;
 use std::net::SocketAddr;
+use std::path::Path;
 
 use procfs_core::net::TcpState;
 use tribunal_nemesis::fabric::Fabric;
 use tribunal_results::NodeId;
+use tribunal_targets::Router as _;
 
 use super::Cluster;
-use super::procfs::{self, TcpSocket};
+use super::channels::{ChannelFindings, NodeProcesses, OpenChannels, Suspicion};
+use super::socket_tables::{self, InetSocket, OWN_NETWORK};
 
 /// Linux assigns the ports from here on to sockets that ask for none, such as those of name lookups.
 const EPHEMERAL_PORTS_FROM: u16 = 32_768;
 
-/// What is known about the use of a port.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum PortUse {
-    Unused,
-    /// It may be for peers, clients or monitoring. The use of a UDP port cannot be seen.
-    ByAnyone,
-    /// Peers can hardly have another way to the node.
-    ByPeers,
+/// The local and the remote address of both ends of connections.
+pub(super) type ConnectionEnds = HashSet<(SocketAddr, SocketAddr)>;
+
+pub(super) fn list_ends<'a>(sockets: impl IntoIterator<Item = &'a InetSocket>) -> ConnectionEnds {
+    let ends = |it: &InetSocket| [(it.local, it.remote), (it.remote, it.local)];
+    sockets.into_iter().flat_map(ends).collect()
 }
 
-/// A port of a node that no proxy serves.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct UnproxiedPort {
-    pub(crate) description: String,
-    pub(crate) port_use: PortUse,
+/// The sockets of this machine at one moment.
+pub(super) struct InetTables {
+    pub(super) tcp: Vec<InetSocket>,
+    udp: Vec<InetSocket>,
 }
 
-/// The processes of each running node.
-pub(super) type NodeProcesses = Vec<(NodeId, BTreeSet<u32>)>;
-
-/// A Unix socket or a named pipe of a replica.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct LocalEndpoint {
-    /// Whether other replicas probably use it, even if they also use the network.
-    pub(super) is_for_peers: bool,
-    pub(super) description: String,
+impl InetTables {
+    pub(super) fn read() -> io::Result<Self> {
+        Ok(Self {
+            udp: socket_tables::read_udp(Path::new(OWN_NETWORK))?,
+            tcp: socket_tables::read_tcp(Path::new(OWN_NETWORK))?,
+        })
+    }
 }
 
-/// The TCP sockets of this machine at one moment, and which nodes have them open.
-pub(super) struct SocketTable {
-    pub(super) sockets: Vec<TcpSocket>,
-    owners: HashMap<u64, NodeId>,
+type OwnedSocket<'a> = (&'a NodeId, &'a InetSocket);
+
+/// The node whose socket receives what is sent to this address.
+fn find_receiver<'a>(sockets: &[OwnedSocket<'a>], address: SocketAddr) -> Option<&'a NodeId> {
+    let is_wildcard = |local: SocketAddr| {
+        local.ip().is_unspecified() && address.ip().is_loopback() && local.port() == address.port()
+    };
+    let exact = sockets.iter().find(|(_, it)| it.local == address);
+    let found = exact.or_else(|| sockets.iter().find(|(_, it)| is_wildcard(it.local)));
+    found.map(|(node, _)| *node)
 }
 
-impl SocketTable {
-    pub(super) fn capture(processes: &NodeProcesses) -> Self {
-        let mut owners = HashMap::new();
-        let mut add_owners = || {
-            for (node, pids) in processes {
-                let inodes = pids.iter().flat_map(|pid| procfs::socket_inodes(*pid));
-                owners.extend(inodes.map(|inode| (inode, node.clone())));
+pub(super) struct PortInspection<'a> {
+    pub(super) cluster: &'a Cluster,
+    pub(super) fabric: &'a Fabric,
+    pub(super) tables: &'a InetTables,
+    pub(super) open: &'a OpenChannels,
+    /// The nodes whose further ports are known not to be for peers.
+    pub(super) built_in: &'a BTreeSet<NodeId>,
+}
+
+impl<'a> PortInspection<'a> {
+    fn list_owned(&self, sockets: &'a [InetSocket]) -> impl Iterator<Item = OwnedSocket<'a>> {
+        (sockets.iter()).filter_map(|it| Some((self.open.owner(it.inode)?, it)))
+    }
+
+    /// With `earlier`, also reports the connections that were opened and closed since then.
+    pub(super) fn run(&self, earlier: Option<&ConnectionEnds>, findings: &mut ChannelFindings) {
+        let (listeners, connections): (Vec<_>, Vec<_>) =
+            (self.list_owned(&self.tables.tcp)).partition(|(_, it)| it.state == TcpState::Listen);
+        for &(node, socket) in &listeners {
+            let proxied = self.cluster.address(node);
+            let is_proxied =
+                proxied.is_some_and(|it| find_receiver(&[(node, socket)], it).is_some());
+            if !is_proxied && !self.built_in.contains(node) {
+                let port = socket.local.port();
+                let text = format!("{node} also listens on port {port}, which has no proxy");
+                findings.add_port(Suspicion::Low, text);
             }
-        };
-        // A short connection may have an owner only before, or only after its row is read.
-        add_owners();
-        let sockets = procfs::tcp_socket_table();
-        add_owners();
-        Self { sockets, owners }
+        }
+        self.inspect_connections(&listeners, &connections, findings);
+        self.inspect_udp(findings);
+        if let Some(earlier) = earlier {
+            self.inspect_closed(&listeners, earlier, findings);
+        }
     }
 
-    pub(super) fn owner(&self, inode: u64) -> Option<&NodeId> {
-        self.owners.get(&inode)
+    fn inspect_connections(
+        &self,
+        listeners: &[OwnedSocket<'_>],
+        connections: &[OwnedSocket<'_>],
+        findings: &mut ChannelFindings,
+    ) {
+        for &(from, socket) in connections {
+            let address = socket.remote;
+            // A wildcard listener also accepts at the other addresses of this machine.
+            let is_accepted = listeners
+                .iter()
+                .any(|(node, it)| *node == from && it.local.port() == socket.local.port())
+                || self.cluster.address(from) == Some(socket.local);
+            if is_accepted || socket.state != TcpState::Established {
+                continue;
+            }
+            let other_end = || {
+                let mut ends = connections.iter();
+                ends.find(|(_, it)| (it.local, it.remote) == (address, socket.local))
+            };
+            let to = (self.fabric.proxied_node(address))
+                .or_else(|| find_receiver(listeners, address))
+                .or_else(|| Some(other_end()?.0));
+            match to {
+                Some(to) if to == from || self.fabric.address(from, to) == Some(address) => {}
+                Some(to) => {
+                    let text =
+                        format!("{from} connects to {to} at {address}, not through its own proxy");
+                    findings.bypass.get_or_insert(text);
+                }
+                None => findings.reaches_host = true,
+            }
+        }
     }
 
-    /// The addresses at which nodes listen.
-    pub(super) fn listeners(&self) -> Listeners<'_> {
-        let listening = self
-            .sockets
-            .iter()
-            .filter(|it| it.state == TcpState::Listen);
-        Listeners(Vec::from_iter(
-            listening.filter_map(|it| Some((it.local, self.owner(it.inode)?))),
-        ))
+    /// The kernel keeps no trace of datagrams, so any socket that could exchange them with a peer counts.
+    fn inspect_udp(&self, findings: &mut ChannelFindings) {
+        let sockets = Vec::from_iter(self.list_owned(&self.tables.udp));
+        for &(node, socket) in &sockets {
+            let InetSocket { local, remote, .. } = *socket;
+            let is_peer_host = || {
+                let mut peers = self.cluster.nodes.iter().filter(|it| it.id() != node);
+                peers.any(|it| it.spec.listen.ip() == remote.ip())
+            };
+            let is_anonymous = local.ip().is_unspecified() && local.port() >= EPHEMERAL_PORTS_FROM;
+            let suspicion = match find_receiver(&sockets, remote) {
+                _ if self.built_in.contains(node) => continue,
+                Some(to) if to == node => continue,
+                Some(to) => {
+                    let text = format!("{node} connects to {to} at {remote} over UDP");
+                    findings.bypass.get_or_insert(text);
+                    continue;
+                }
+                // A connected socket talks only to its server, such as one for names or metrics.
+                None if remote.port() != 0 && !is_peer_host() => continue,
+                None if is_anonymous => Suspicion::Low,
+                None => Suspicion::Medium,
+            };
+            let text = format!(
+                "{node} has UDP port {}, which proxies cannot carry",
+                local.port()
+            );
+            findings.add_port(suspicion, text);
+        }
+    }
+
+    /// The end of a connection that closed first stays in the table for a minute, but without an owner.
+    fn inspect_closed(
+        &self,
+        listeners: &[OwnedSocket<'_>],
+        earlier: &ConnectionEnds,
+        findings: &mut ChannelFindings,
+    ) {
+        let closed = list_ends(self.tables.tcp.iter().filter(|it| it.inode == 0));
+        for &(client, server) in closed.difference(earlier) {
+            if let Some(node) = find_receiver(listeners, server)
+                && !(self.cluster.address(node) == Some(server)
+                    && self.fabric.has_dialled_from(client.port(), node))
+            {
+                let text = format!(
+                    "connections reach {node} at port {} without a proxy",
+                    server.port()
+                );
+                findings.add_port(Suspicion::High, text);
+            }
+        }
     }
 }
 
-pub(super) struct Listeners<'a>(Vec<(SocketAddr, &'a NodeId)>);
-
-impl<'a> Listeners<'a> {
-    /// The node that accepts connections to this address.
-    pub(super) fn node_at(&self, address: SocketAddr) -> Option<&'a NodeId> {
-        let accepts = |listener: &SocketAddr| {
-            let is_any = listener.ip().is_unspecified() && address.ip().is_loopback();
-            *listener == address || (is_any && listener.port() == address.port())
-        };
-        let mut listeners = self.0.iter();
-        listeners.find_map(|(listener, node)| accepts(listener).then_some(*node))
-    }
-}
-
-/// The state at the start of a survey.
-pub(crate) struct TrafficSurvey {
-    connections: BTreeSet<(SocketAddr, SocketAddr)>,
-    peer_bytes: BTreeMap<NodeId, u64>,
+/// Whether a connection from this network was refused or had no route.
+pub(super) fn has_failed_connection(network: &Path) -> io::Result<bool> {
+    let text = std::fs::read_to_string(network.join("snmp"))?;
+    // Lines of names and lines of values alternate.
+    let rows = text.lines().zip(text.lines().skip(1));
+    let mut counters = rows.flat_map(|(names, values)| names.split(' ').zip(values.split(' ')));
+    Ok(counters
+        .any(|(name, value)| ["AttemptFails", "OutNoRoutes"].contains(&name) && value != "0"))
 }
 
 impl Cluster {
@@ -110,107 +193,5 @@ impl Cluster {
             Some((node.id().clone(), node.process_tree(group)))
         });
         running.collect()
-    }
-
-    /// The bytes that each node has exchanged with other nodes through the fabric.
-    fn count_peer_bytes(&self, fabric: &Fabric) -> BTreeMap<NodeId, u64> {
-        let bytes = |a: &NodeId, b: &NodeId| fabric.counters(a, b).bytes_forwarded;
-        let of_node = |node: &NodeId| {
-            let peers = self.ids().iter().filter(|peer| *peer != node);
-            let total = peers.map(|peer| bytes(node, peer) + bytes(peer, node));
-            (node.clone(), total.sum())
-        };
-        self.ids().iter().map(of_node).collect()
-    }
-
-    pub(crate) fn begin_survey(&self, fabric: &Fabric) -> TrafficSurvey {
-        let sockets = procfs::tcp_socket_table().into_iter();
-        TrafficSurvey {
-            connections: sockets
-                .flat_map(|it| [(it.local, it.remote), (it.remote, it.local)])
-                .collect(),
-            peer_bytes: self.count_peer_bytes(fabric),
-        }
-    }
-
-    /// The most telling port without a proxy, and whether a node is connected to a server outside of
-    /// the run.
-    pub(crate) fn end_survey(
-        &self,
-        survey: &TrafficSurvey,
-        fabric: &Fabric,
-    ) -> (Option<UnproxiedPort>, bool) {
-        let table = SocketTable::capture(&self.node_processes());
-        let (listeners, peer_bytes) = (table.listeners(), self.count_peer_bytes(fabric));
-        let reaches_host = table.sockets.iter().any(|it| {
-            (it.state == TcpState::Established && table.owner(it.inode).is_some())
-                && listeners
-                    .node_at(it.local)
-                    .or(listeners.node_at(it.remote))
-                    .is_none()
-                && fabric.proxied_node(it.remote).is_none()
-        });
-        let port_use = |node: &NodeId| match peer_bytes.get(node) == survey.peer_bytes.get(node) {
-            true if !reaches_host => PortUse::ByPeers,
-            _ => PortUse::ByAnyone,
-        };
-        let is_new = |it: &&TcpSocket| !survey.connections.contains(&(it.local, it.remote));
-        // Only the end that closed first stays in the table. The owner of an open one is known.
-        let closed = table.sockets.iter().filter(|it| it.inode == 0);
-        let ends =
-            (closed.filter(is_new)).flat_map(|it| [(it.local, it.remote), (it.remote, it.local)]);
-        let connections = ends.filter_map(|(client, server)| {
-            let (node, port) = (listeners.node_at(server)?, server.port());
-            let is_proxied =
-                self.address(node) == Some(server) && fabric.has_dialled_from(client.port(), node);
-            (!is_proxied).then(|| UnproxiedPort {
-                description: format!("connections reach {node} at port {port} without a proxy"),
-                port_use: port_use(node),
-            })
-        });
-        // Nodes that gossip every few seconds have not talked yet.
-        let unused = listeners.0.iter().filter(|(address, node)| {
-            peer_bytes.get(*node) == Some(&0) && self.address(node) != Some(*address)
-        });
-        let unused = unused.map(|(address, node)| UnproxiedPort {
-            description: format!(
-                "{node} also listens on port {}, which has no proxy",
-                address.port()
-            ),
-            port_use: PortUse::Unused,
-        });
-        let found = connections
-            .chain(self.find_udp_port_in(&table))
-            .chain(unused);
-        (found.min_by_key(|it| Reverse(it.port_use)), reaches_host)
-    }
-
-    pub(crate) fn find_udp_port(&self) -> Option<UnproxiedPort> {
-        self.find_udp_port_in(&SocketTable::capture(&self.node_processes()))
-    }
-
-    fn find_udp_port_in(&self, table: &SocketTable) -> Option<UnproxiedPort> {
-        let sockets = procfs::udp_listeners().into_iter();
-        let sockets =
-            Vec::from_iter(sockets.filter_map(|(at, inode)| Some((at, table.owner(inode)?))));
-        let is_chosen = |(address, node): &&(SocketAddr, &NodeId)| {
-            let is_alike =
-                |(at, other): &(SocketAddr, &NodeId)| at.port() == address.port() && other != node;
-            address.port() < EPHEMERAL_PORTS_FROM || sockets.iter().any(is_alike)
-        };
-        let ports = sockets
-            .iter()
-            .filter(is_chosen)
-            .map(|(address, node)| UnproxiedPort {
-                description: format!(
-                    "{node} listens on UDP port {}, which proxies cannot carry",
-                    address.port()
-                ),
-                port_use: match self.address(node) == Some(*address) {
-                    true => PortUse::ByPeers,
-                    false => PortUse::ByAnyone,
-                },
-            });
-        ports.min_by_key(|it| Reverse(it.port_use))
     }
 }

@@ -1,167 +1,216 @@
-//! Finds the traffic between replicas over Unix sockets and named pipes, which no fabric carries.
+//! Finds the traffic between nodes over Unix sockets and named pipes, which no fabric carries.
 //!
-//! `/proc` does not show the other end of a connection. So its socket is duplicated for a moment, and asked
-//! for the credentials of its peer. That misses datagrams and short connections, and the kernel may refuse
-//! it. But any use of a socket updates the access time of its file, which shows that *someone* has used it.
+//! The kernel names the other end of an open connection. That misses datagrams and short connections. But
+//! any use of a socket updates the access time of its file, which shows that *someone* has used it.
 
-use std::collections::{BTreeSet, HashMap};
-use std::fs;
-use std::io::ErrorKind;
-use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd};
-use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
-use std::path::{Path, PathBuf};
+use std::collections::{HashMap, HashSet};
+use std::path::Path;
+use std::{fs, io};
 
-use nix::libc::{SOCK_DGRAM, SYS_pidfd_getfd, SYS_pidfd_open, c_long, syscall};
-use nix::sys::socket::{getsockopt, sockopt::PeerCredentials};
 use nix::sys::statvfs::{FsFlags, statvfs};
-use procfs_core::FromRead as _;
-use procfs_core::net::{UnixNetEntries, UnixState};
+use tribunal_nemesis::fabric::Fabric;
+use tribunal_nemesis::fabric::switch::NodeNetwork;
 use tribunal_results::NodeId;
 
-use super::procfs;
-use super::traffic::{LocalEndpoint, NodeProcesses};
+use super::channels::{ChannelFindings, OpenChannels, Suspicion};
+use super::socket_tables::{self, OWN_NETWORK, UnixRole, UnixSocket, in_network};
+use super::unix_peers::PeerQuery;
 use crate::suite::system_profile::group_name;
 
-/// How often a node that listens on a Unix socket is looked at in a row. A connection may last for only
-/// one message, and leaves no trace.
-const LOOKS: usize = 100;
+/// How often the connections are listed in a row, if the listener of a replica is in use. A connection may
+/// last for only one message, and leaves no trace.
+const LOOKS: usize = 200;
 
-/// A listener, a datagram socket with a name, or a connection that a listener has accepted.
-struct NamedSocket {
-    pid: u32,
-    descriptor: i32,
-    name: PathBuf,
-    is_datagram: bool,
+pub(super) struct UnixInspector {
+    nodes: Vec<NodeId>,
+    /// Empty with proxies. An accepted socket is listed in the network of its *client*.
+    homes: Vec<NodeNetwork>,
+    queries: io::Result<Vec<PeerQuery>>,
+    /// The named sockets that are older than the nodes.
+    earlier: HashSet<u64>,
 }
 
-impl NamedSocket {
-    /// Only a file whose access time has never changed proves the opposite.
-    fn may_have_been_used(&self) -> bool {
-        let file = match self.name.strip_prefix("/") {
-            Ok(path) => Path::new(&format!("/proc/{}/root", self.pid)).join(path),
-            Err(_) => Path::new(&format!("/proc/{}/cwd", self.pid)).join(&self.name),
-        };
-        let has_access_times =
-            statvfs(&file).is_ok_and(|it| !it.flags().contains(FsFlags::ST_NOATIME));
-        let is_unused = |it: fs::Metadata| it.accessed().ok() == it.modified().ok();
-        !(has_access_times && fs::metadata(&file).is_ok_and(is_unused))
-    }
+/// Only a file whose access time has never changed proves the opposite.
+fn may_have_been_used(name: &Path, pid: u32) -> bool {
+    let file = match name.strip_prefix("/") {
+        Ok(path) => Path::new(&format!("/proc/{pid}/root")).join(path),
+        Err(_) => Path::new(&format!("/proc/{pid}/cwd")).join(name),
+    };
+    let has_access_times = statvfs(&file).is_ok_and(|it| !it.flags().contains(FsFlags::ST_NOATIME));
+    let is_unused = |it: fs::Metadata| it.accessed().ok() == it.modified().ok();
+    // A fault may just have killed the process.
+    let is_alive = || Path::new(&format!("/proc/{pid}/root")).exists();
+    !(has_access_times && fs::metadata(&file).is_ok_and(is_unused)) && is_alive()
 }
 
-fn are_peers(a: &NodeId, b: &NodeId) -> bool {
+fn are_replicas(a: &NodeId, b: &NodeId) -> bool {
     a != b && group_name(a) == group_name(b)
 }
 
-/// The nodes whose group has other nodes.
-fn list_replicas(processes: &NodeProcesses) -> impl Iterator<Item = &(NodeId, BTreeSet<u32>)> {
-    let has_peer = |node: &NodeId| processes.iter().any(|(other, _)| are_peers(node, other));
-    processes.iter().filter(move |(node, _)| has_peer(node))
+fn describe_use(node: &NodeId, kind: &str, name: &Path) -> String {
+    format!(
+        "{node} uses the {kind} {}",
+        name.to_string_lossy().escape_debug()
+    )
 }
 
-/// Describes a connection between two nodes of one group.
-pub(super) fn find_unix_connection(processes: &NodeProcesses) -> Option<String> {
-    list_replicas(processes).find_map(|(server, pids)| {
-        find_named_sockets(pids, UnixState::UNCONNECTED).first()?;
-        let accepted = (0..LOOKS).flat_map(|_| find_named_sockets(pids, UnixState::CONNECTED));
-        accepted.filter_map(find_peer_process).find_map(|peer| {
-            let (client, _) = processes.iter().find(|(_, pids)| pids.contains(&peer))?;
-            are_peers(client, server)
-                .then(|| format!("{client} connects to {server} over a Unix socket instead of TCP"))
-        })
-    })
+fn in_each_network<T: Send>(
+    homes: &[NodeNetwork],
+    work: fn(&Path) -> io::Result<T>,
+) -> io::Result<Vec<T>> {
+    if homes.is_empty() {
+        return Ok(vec![work(Path::new(OWN_NETWORK))?]);
+    }
+    homes.iter().map(|home| in_network(home, work)).collect()
 }
 
-/// Finds a Unix socket or a named pipe through which a replica may have heard from the others.
-pub(super) fn find_local_endpoint(processes: &NodeProcesses) -> Option<LocalEndpoint> {
-    let replicas = list_replicas(processes).map(|(node, pids)| (node, pids, list_pipes(pids)));
-    let (replicas, mut endpoints) = (Vec::from_iter(replicas), Vec::new());
-    for (node, pids, pipes) in &replicas {
-        let mut add = |is_for_peers, kind: &str, name: &Path| {
-            endpoints.push(LocalEndpoint {
-                is_for_peers,
-                description: format!("{node} uses the {kind} {}", name.display()),
-            });
-        };
-        let sockets = find_named_sockets(pids, UnixState::UNCONNECTED);
-        for socket in sockets.iter().filter(|it| it.may_have_been_used()) {
-            // Clients and administrators use streams, whose peers `find_unix_connection` identifies.
-            add(socket.is_datagram, "Unix socket", &socket.name);
-        }
-        for (id, name) in pipes {
-            let mut others = replicas.iter();
-            let is_shared = others.any(|it| are_peers(node, it.0) && it.2.contains_key(id));
-            add(is_shared, "named pipe", name);
+impl UnixInspector {
+    pub(super) fn new(nodes: Vec<NodeId>, fabric: &Fabric) -> Self {
+        let homes = Vec::from_iter(nodes.iter().filter_map(|node| fabric.home(node).cloned()));
+        let earlier = socket_tables::read_named_unix(Path::new(OWN_NETWORK));
+        Self {
+            nodes,
+            queries: in_each_network(&homes, |_| PeerQuery::open()),
+            homes,
+            earlier: earlier.iter().flatten().map(|it| it.inode).collect(),
         }
     }
-    endpoints.into_iter().max()
-}
 
-/// Describes a replica whose sockets and pipes this user may not list.
-pub(super) fn find_hidden_replica(processes: &NodeProcesses) -> Option<String> {
-    let is_hidden = |pid: &u32| {
-        fs::read_dir(format!("/proc/{pid}/fd"))
-            .is_err_and(|error| error.kind() == ErrorKind::PermissionDenied)
-    };
-    let (node, _) = list_replicas(processes)
-        .find(|(_, pids)| !pids.is_empty() && pids.iter().all(is_hidden))?;
-    Some(format!("the Unix sockets of {node} cannot be inspected"))
-}
+    pub(super) fn read_sockets(&self) -> io::Result<Vec<UnixSocket>> {
+        let tables = in_each_network(&self.homes, socket_tables::read_named_unix)?;
+        let mut sockets = Vec::from_iter(tables.into_iter().flatten());
+        sockets.retain(|it| it.role != UnixRole::Unconnected && !self.earlier.contains(&it.inode));
+        Ok(sockets)
+    }
 
-/// The named pipes that the processes have open, by device and inode.
-fn list_pipes(pids: &BTreeSet<u32>) -> HashMap<(u64, u64), PathBuf> {
-    let open = pids
-        .iter()
-        .flat_map(|pid| fs::read_dir(format!("/proc/{pid}/fd")));
-    let pipes = open.flatten().flatten().filter_map(|entry| {
-        let name = fs::read_link(entry.path()).ok()?;
-        let file = name
-            .is_absolute()
-            .then(|| fs::metadata(entry.path()))?
-            .ok()?;
-        (file.file_type().is_fifo()).then(|| ((file.dev(), file.ino()), name))
-    });
-    pipes.collect()
-}
-
-fn find_named_sockets(pids: &BTreeSet<u32>, state: UnixState) -> Vec<NamedSocket> {
-    let table = pids
-        .first()
-        .and_then(|pid| UnixNetEntries::from_file(format!("/proc/{pid}/net/unix")).ok());
-    let sockets = table.into_iter().flat_map(|table| table.0);
-    let named = sockets.filter(|it| it.state == state && it.path.is_some());
-    let names = HashMap::<u64, _>::from_iter(named.map(|it| (it.inode, it)));
-    let of_process = |pid: &u32| {
-        let (pid, names) = (*pid, &names);
-        procfs::open_sockets(pid).filter_map(move |(descriptor, inode)| {
-            let socket = names.get(&inode)?;
-            Some(NamedSocket {
-                pid,
-                descriptor,
-                name: socket.path.clone()?,
-                is_datagram: i32::from(socket.socket_type) == SOCK_DGRAM,
-            })
-        })
-    };
-    pids.iter()
-        .filter(|_| !names.is_empty())
-        .flat_map(of_process)
-        .collect()
-}
-
-#[expect(unsafe_code, reason = "`pidfd_getfd(2)` has no safe wrapper in `nix`")]
-fn find_peer_process(socket: NamedSocket) -> Option<u32> {
-    let open = |call: c_long, first: c_long, second: c_long| {
-        // SAFETY: both calls take only integers, and return -1 or a new descriptor that nothing else owns.
-        unsafe {
-            let result = syscall(call, first, second, 0 as c_long);
-            (result >= 0).then(|| OwnedFd::from_raw_fd(result as i32))
+    fn list_peers(&self) -> Result<HashMap<u64, u64>, String> {
+        let mut peers = HashMap::new();
+        for query in self.queries.as_ref().map_err(ToString::to_string)? {
+            peers.extend(query.list_peers().map_err(|error| error.to_string())?);
         }
-    };
-    let process = open(SYS_pidfd_open, socket.pid.into(), 0)?;
-    let socket = open(
-        SYS_pidfd_getfd,
-        process.as_raw_fd().into(),
-        socket.descriptor.into(),
-    )?;
-    u32::try_from(getsockopt(&socket, PeerCredentials).ok()?.pid()).ok()
+        Ok(peers)
+    }
+
+    fn is_replica(&self, node: &NodeId) -> bool {
+        self.nodes.iter().any(|other| are_replicas(node, other))
+    }
+
+    /// The channel of a node without replicas is one to a dependency, which a suite may intend.
+    fn limit(&self, node: &NodeId, suspicion: Suspicion) -> Suspicion {
+        if self.is_replica(node) {
+            suspicion
+        } else {
+            Suspicion::Low
+        }
+    }
+
+    /// `update` adds the channels that nodes have opened since.
+    pub(super) fn inspect(
+        &self,
+        open: &mut OpenChannels,
+        update: impl Fn(&mut OpenChannels),
+        findings: &mut ChannelFindings,
+    ) {
+        self.inspect_pipes(open, findings);
+        let sockets = match self.read_sockets() {
+            Ok(sockets) => sockets,
+            Err(error) => {
+                let text = format!("the Unix sockets of the nodes cannot be listed ({error})");
+                return findings.add_local(Suspicion::High, text);
+            }
+        };
+        let owned = sockets
+            .iter()
+            .filter_map(|it| Some((it, open.sockets.get(&it.inode)?)));
+        let owned = Vec::from_iter(owned);
+        for (node, text) in &open.hidden {
+            // Any new listener or datagram socket without a known owner may belong to the hidden process.
+            let is_unclaimed =
+                |it: &UnixSocket| it.role != UnixRole::Connection && open.owner(it.inode).is_none();
+            let suspicion = if sockets.iter().any(is_unclaimed) {
+                Suspicion::High
+            } else {
+                Suspicion::Medium
+            };
+            findings.add_local(self.limit(node, suspicion), text.clone());
+        }
+        if owned.is_empty() {
+            return;
+        }
+        let (peers, mut looks) = (self.list_peers(), 1);
+        for (socket, (node, pid)) in owned {
+            let mut text = describe_use(node, "Unix socket", &socket.name);
+            let suspicion = match (socket.role, &peers) {
+                (UnixRole::Connection, Ok(_)) => continue,
+                (UnixRole::Connection, Err(error)) => {
+                    text += &format!(", whose clients cannot be identified ({error})");
+                    Suspicion::High
+                }
+                // It receives only from its peer.
+                (UnixRole::Datagrams, Ok(peers)) if peers.contains_key(&socket.inode) => continue,
+                _ if !may_have_been_used(&socket.name, *pid) => continue,
+                // Clients and administrators use streams.
+                (UnixRole::Datagrams, _) => Suspicion::High,
+                _ if !self.is_replica(node) => continue,
+                _ => {
+                    looks = LOOKS;
+                    Suspicion::Medium
+                }
+            };
+            findings.add_local(self.limit(node, suspicion), text);
+        }
+        let mut known = HashMap::new();
+        for peers in peers
+            .into_iter()
+            .chain((1..looks).flat_map(|_| self.list_peers()))
+        {
+            if peers != known && findings.local_bypass.is_none() {
+                update(open);
+                inspect_connections(&peers, open, findings);
+                known = peers;
+            }
+        }
+    }
+
+    fn inspect_pipes(&self, open: &OpenChannels, findings: &mut ChannelFindings) {
+        for (name, nodes) in open.pipes.values() {
+            for node in nodes
+                .iter()
+                .filter(|it| nodes.len() > 1 || self.is_replica(it))
+            {
+                let is_shared = nodes.iter().any(|other| are_replicas(node, other));
+                let suspicion = if is_shared {
+                    Suspicion::High
+                } else {
+                    Suspicion::Medium
+                };
+                findings.add_local(
+                    self.limit(node, suspicion),
+                    describe_use(node, "named pipe", name),
+                );
+            }
+        }
+    }
+}
+
+fn inspect_connections(
+    peers: &HashMap<u64, u64>,
+    open: &OpenChannels,
+    findings: &mut ChannelFindings,
+) {
+    let ends = peers
+        .iter()
+        .filter_map(|(a, b)| open.owner(*a).zip(open.owner(*b)));
+    for (a, b) in ends.filter(|(a, b)| a != b) {
+        let text = format!(
+            "{} and {} are connected over a Unix socket",
+            a.min(b),
+            a.max(b)
+        );
+        if are_replicas(a, b) {
+            findings.local_bypass.get_or_insert(text);
+        } else {
+            findings.add_local(Suspicion::Low, text);
+        }
+    }
 }

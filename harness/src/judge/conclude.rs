@@ -28,9 +28,9 @@ pub struct ExecutionOutcome {
     /// Why the run ended before its first fault, if the system did not work.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub broken_setup: Option<String>,
-    /// A port of a node that faults of links could not reach.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub unproxied: Option<String>,
+    /// The sockets of nodes that faults of links could not reach.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub link_gaps: Vec<Gap>,
     /// Whether faults of links were planned, but no node has talked to another through the fabric.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub are_links_idle: bool,
@@ -165,16 +165,9 @@ fn add_run_gaps(
     } = judgement;
     let of_evidence = verdicts.iter().find(|verdict| verdict.checker == EVIDENCE);
     let blank = Verdict::valid(EVIDENCE, "");
-    let mut added = Vec::from_iter(execution.unproxied.iter().map(|port| {
-        let gap = Gap::new(
-            GapKind::Unchecked,
-            format!("{port}, so no fault affects its traffic"),
-        );
-        gap.with_subject("unproxied port")
-            .with_remedy("if nodes use it, set `fabric: switch`")
-    }));
+    let mut added = execution.link_gaps.clone();
     if let Some(endpoint) = &execution.local_endpoint {
-        added.push(local_traffic_gap(endpoint));
+        added.push(local_traffic_gap(endpoint, true));
     } else if execution.are_links_idle {
         let text =
             "the nodes never talked to each other over the network, so no fault of links could act";

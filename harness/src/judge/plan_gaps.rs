@@ -187,12 +187,35 @@ fn find_unused_faults(plan: &Plan, evidence: &Evidence) -> Vec<Gap> {
     gaps
 }
 
-/// Replicas may talk through `endpoint`, a Unix socket or a named pipe. The kind of this gap keeps other
-/// runs of a search from outvoting it.
-pub(crate) fn local_traffic_gap(endpoint: &str) -> Gap {
-    let text = format!("{endpoint}; faults of links cannot reach such traffic between replicas");
-    Gap::new(GapKind::UnusedFault, text)
+/// The subject of [`unproxied_gap`].
+pub(crate) const UNPROXIED_PORT: &str = "unproxied port";
+
+/// The kind of a required gap keeps other runs of a search from outvoting it.
+fn side_channel_gap(text: String, is_required: bool) -> Gap {
+    let kind = if is_required {
+        GapKind::UnusedFault
+    } else {
+        GapKind::Unchecked
+    };
+    Gap::new(kind, text).required_if(is_required)
+}
+
+/// Nodes may talk through `port`, which only the switch would carry.
+pub(crate) fn unproxied_gap(port: &str, is_required: bool) -> Gap {
+    let remedy = if is_required {
+        "faults of links reach it only with `fabric: switch`, whose requirements `tribunal doctor` checks; if nodes use only their proxies, state `fabric: proxy`"
+    } else {
+        "if nodes talk that way, set `fabric: switch`, so that faults of links reach it"
+    };
+    side_channel_gap(port.to_owned(), is_required)
+        .with_subject(UNPROXIED_PORT)
+        .with_remedy(remedy)
+}
+
+/// Nodes may talk through `endpoint`, a Unix socket or a named pipe.
+pub(crate) fn local_traffic_gap(endpoint: &str, is_required: bool) -> Gap {
+    let text = format!("{endpoint}; faults of links cannot reach Unix sockets or pipes");
+    side_channel_gap(text, is_required)
         .with_subject("local traffic")
-        .with_remedy("let them talk over TCP or UDP, or list only other faults")
-        .required()
+        .with_remedy("if nodes talk that way, let them use TCP or UDP, or list only other faults")
 }

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use tribunal_nemesis::fabric::{FabricKind, UsedLink};
+use tribunal_nemesis::fabric::UsedLink;
 use tribunal_results::history::request::ObservedRequest;
 use tribunal_results::options::HumanDuration;
 use tribunal_results::run::RunDir;
@@ -18,7 +18,6 @@ use super::drive::ClientDriver;
 use super::obligations::{ObligationMonitor, measure_agreement, ok_and_total_counts};
 use super::recorded::{RecordedRun, ShelvedRecord};
 use super::resources::RunningSystem;
-use crate::cluster::{PortUse, UnproxiedPort};
 use crate::judge::{self, ExecutionOutcome};
 use crate::program::clock::nanos;
 use crate::record;
@@ -52,13 +51,9 @@ pub(super) fn replace_record(dir: &RunDir, profile: &SystemProfile) -> anyhow::R
 #[derive(Default)]
 pub(super) struct BaselineObservations {
     links: Vec<UsedLink>,
-    unproxied: Option<UnproxiedPort>,
-    reaches_host: bool,
     /// From when the system began to work until the end of the load.
     load: Range<Nanos>,
     agreement: Option<Duration>,
-    /// Known only after the teardown.
-    local_endpoint: Option<String>,
 }
 
 pub(super) async fn drive(
@@ -68,7 +63,7 @@ pub(super) async fn drive(
     generator: &mut dyn Generator,
 ) -> BaselineObservations {
     let (fabric, mut stop) = (system.fabric, run.context.stop.clone());
-    let survey = (fabric.kind() == FabricKind::Proxy).then(|| system.cluster.begin_survey(fabric));
+    system.bypass.watch_closed_connections().await;
     let start = system.recorder.clock().now();
     let works_since = || {
         system
@@ -91,15 +86,10 @@ pub(super) async fn drive(
         true => measure_agreement(monitor, clients, &mut stop).await,
         false => None,
     };
-    let surveyed = survey.map(|survey| system.cluster.end_survey(&survey, fabric));
-    let (unproxied, reaches_host) = surveyed.unwrap_or_default();
     BaselineObservations {
         links: fabric.used_links(),
-        unproxied: unproxied.filter(|_| run.plan.breaks_peer_links()),
-        reaches_host,
         load: works_since()..load_end,
         agreement,
-        local_endpoint: None,
     }
 }
 
@@ -116,18 +106,20 @@ async fn has_violation(run: ActiveRun<'_>) -> bool {
 pub(super) async fn conclude(
     run: ActiveRun<'_>,
     mut recorded: RecordedRun,
-    mut observed: BaselineObservations,
+    observed: BaselineObservations,
 ) -> RecordedRun {
     if let Err(error) = std::fs::write(judge::unsettled::marker_file(run.dir), "") {
         let text = format!("cannot mark the record as a baseline: {error}");
         recorded.ending.error.get_or_insert(text);
     }
-    (recorded.unproxied, recorded.reaches_host) =
-        (observed.unproxied.take(), observed.reaches_host);
     // A short baseline may end before the first gossip.
     recorded.ending.are_links_idle = false;
-    observed.local_endpoint = recorded.ending.local_endpoint.take();
-    if recorded.ending == ExecutionOutcome::default() && !has_violation(run).await {
+    recorded.ending.link_gaps.clear();
+    let local_endpoint = recorded.ending.local_endpoint.take();
+    if !recorded.is_abandoned
+        && recorded.ending == ExecutionOutcome::default()
+        && !has_violation(run).await
+    {
         match measure(run.plan, run.dir, &recorded.requests.0, observed) {
             Ok(profile) => recorded.profile = profile,
             Err(error) => {
@@ -135,10 +127,9 @@ pub(super) async fn conclude(
             }
         }
     }
-    if let (Some(port), Some(profile)) = (&mut recorded.unproxied, &recorded.profile)
-        && profile.has_isolated_node()
-    {
-        port.port_use = PortUse::ByPeers;
+    if let Some(profile) = &mut recorded.profile {
+        profile.local_endpoint = local_endpoint;
+        profile.reaches_host = recorded.channels.reaches_host;
     }
     recorded
 }
@@ -248,7 +239,6 @@ fn measure(
         _ => None,
     });
     Ok(Some(SystemProfile {
-        local_endpoint: observed.local_endpoint,
         startup: measure_startup(&history),
         warm_up: in_micros(start - first_call),
         clients: plan.clients,
@@ -261,13 +251,12 @@ fn measure(
             .map(HumanDuration::millis),
         load_seconds: (end - start) as f64 / 1e9,
         agreement: observed.agreement.map(|time| in_micros(nanos(time))),
-        fabric_choice: None,
-        unproxied: None,
         links: observed.links,
         writing_groups: find_writing_groups(plan, dir),
         parsed_groups: requests
             .iter()
             .map(|request| group_name(&request.to).to_owned())
             .collect(),
+        ..SystemProfile::default()
     }))
 }

@@ -14,8 +14,9 @@ use super::node_names;
 use super::recorded::{RecordedRun, SetupStage};
 use super::requests::ObservedRequests;
 use super::resources::SetupFindings;
-use crate::cluster::{find_address_conflict, last_log_lines};
+use crate::cluster::{Suspicion, find_address_conflict, last_log_lines};
 use crate::judge::ExecutionOutcome;
+use crate::judge::plan_gaps::local_traffic_gap;
 use crate::program::secrets::mask_secrets;
 
 const QUOTED_LINES: usize = 5;
@@ -85,13 +86,13 @@ pub(super) fn diagnose(
         None => SetupStage::Working,
     };
     ending.broken_setup = failure.map(|failure| describe_failure(run, failure));
-    (ending.are_links_idle, ending.local_endpoint) =
-        (findings.are_links_idle, findings.local_endpoint);
-    if let Err(error) =
-        crate::record::write_local_endpoint(run.dir, ending.local_endpoint.as_deref())
-    {
-        let text = format!("cannot record the traffic between nodes: {error}");
-        ending.error.get_or_insert(text);
+    ending.are_links_idle = findings.are_links_idle;
+    if let Some(channel) = &findings.channels.local {
+        let text = mask_secrets(&channel.description);
+        match (channel.suspicion, findings.are_links_idle) {
+            (Suspicion::High, _) | (Suspicion::Medium, true) => ending.local_endpoint = Some(text),
+            _ => ending.link_gaps.push(local_traffic_gap(&text, false)),
+        }
     }
     let conflict = nodes.iter().find_map(|node| {
         find_address_conflict(&run.dir.node(node))?;
@@ -112,8 +113,11 @@ pub(super) fn diagnose(
     RecordedRun {
         ending,
         stage,
-        network_doubt: findings.bypass.or(conflict).or(symptom),
-        unproxied: findings.udp_port,
+        is_abandoned: findings.abandoned.is_some(),
+        network_doubt: (findings.abandoned.or(findings.channels.bypass.clone()))
+            .or(conflict)
+            .or(symptom),
+        channels: findings.channels,
         requests,
         ..RecordedRun::default()
     }

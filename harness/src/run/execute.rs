@@ -7,9 +7,9 @@ use tribunal_results::run::{RunDir, RunInfo};
 
 use super::context::{ActiveRun, PhaseTimer, RunContext, RunOutcome};
 use super::directory::{self, DiskReserve};
-use super::fabric_choice::{find_doubt, keep_proxies, prefers_switch};
+use super::fabric_choice::{find_doubt, has_certain_violation, keep_proxies, prefers_switch};
 use super::leftovers::LeftoverRegister;
-use super::recorded::{RecordedRun, RecordingKind, ShelvedRecord};
+use super::recorded::{RecordedRun, RecordingKind, SetupStage, ShelvedRecord};
 use super::report::judge_and_report;
 use super::status::StatusDisplay;
 use super::steps::record_here;
@@ -18,6 +18,7 @@ use super::{baseline, deterministic, logging};
 use crate::record;
 use crate::suite::PlanOrigin;
 use crate::suite::plan::Plan;
+use crate::suite::system_profile::SystemProfile;
 
 /// Runs a plan:
 ///
@@ -80,8 +81,15 @@ pub(crate) async fn execute_with(
         phases: &mut phases,
     };
     let recorded = execution.measure_and_record(measuring).await?;
-    let recorded = recorded.map(|it| (it.ending, it.requests));
+    let mut recorded = recorded.map(|it| (it.ending, it.requests));
     drop(reserve);
+    if let Some((ending, _)) = &mut recorded
+        && let Err(error) =
+            record::write_side_channels(&dir, ending.local_endpoint.as_deref(), &ending.link_gaps)
+    {
+        let text = format!("cannot record the traffic between nodes: {error}");
+        ending.error.get_or_insert(text);
+    }
     let frozen = matches!(&recorded, Some((ending, _)) if ending.frozen.is_some());
     let verdict = match recorded {
         Some(recorded) => {
@@ -129,8 +137,12 @@ impl Execution<'_> {
     ) -> anyhow::Result<Option<RecordedRun>> {
         let (plan, fabric) = (self.plan.clone(), self.plan.fabric);
         let (baseline, mut origin, has_run) = match measuring {
-            Measuring::Nothing => return Ok(Some(self.record_run(false).await)),
-            Measuring::StoredPlan => return Ok(Some(self.record_run(true).await)),
+            Measuring::Nothing | Measuring::StoredPlan => {
+                let may_spawn = matches!(measuring, Measuring::StoredPlan);
+                let mut recorded = self.record_run(may_spawn, false).await;
+                keep_proxies(&mut recorded, None, None);
+                return Ok(Some(recorded));
+            }
             Measuring::OnlyBaseline(origin) => (Some(plan), origin, false),
             Measuring::OpenSettings(origin) => {
                 let baseline = plan.baseline_plan(&origin);
@@ -139,7 +151,8 @@ impl Execution<'_> {
         };
         if let Some(baseline) = baseline {
             let run = ActiveRun::new(&baseline, (self.dir, self.info), self.context, self.status);
-            let first = record_here(run, RecordingKind::Baseline, self.phases).await;
+            let may_abandon = baseline.may_use_switch(&origin);
+            let first = record_here(run, RecordingKind::Baseline, may_abandon, self.phases).await;
             let recording = (baseline, RecordingKind::Baseline);
             let mut recorded = self.choose_fabric(recording, first, &origin).await?;
             let Some(profile) = recorded.profile.take() else {
@@ -155,9 +168,11 @@ impl Execution<'_> {
             self.status.remark(&format!("{}: {text}", self.plan.name));
         }
         self.write_plan()?;
-        let mut first = self.record_run(self.plan.fabric != fabric).await;
-        let unproxied = origin.profile.as_ref().and_then(|it| it.unproxied.clone());
-        first.ending.unproxied = first.ending.unproxied.or(unproxied);
+        let may_abandon = self.plan.may_use_switch(&origin)
+            && !(origin.profile.as_ref()).is_some_and(SystemProfile::rules_out_switch);
+        let first = self
+            .record_run(self.plan.fabric != fabric, may_abandon)
+            .await;
         let recording = (self.plan.clone(), RecordingKind::Run);
         self.choose_fabric(recording, first, &origin)
             .await
@@ -165,7 +180,7 @@ impl Execution<'_> {
     }
 
     /// With `may_spawn`, a child process records the run if this one lacks the switch that it needs.
-    async fn record_run(&mut self, may_spawn: bool) -> RecordedRun {
+    async fn record_run(&mut self, may_spawn: bool, may_abandon: bool) -> RecordedRun {
         let info = self.info.clone();
         let run = ActiveRun::new(self.plan, (self.dir, &info), self.context, self.status);
         if run.plan.deterministic.is_some() {
@@ -177,54 +192,88 @@ impl Execution<'_> {
         if may_spawn && run.plan.fabric == FabricKind::Switch && run.context.private.is_err() {
             return record_on_switch(run, RecordingKind::Run, self.phases).await;
         }
-        let mut recorded = record_here(run, RecordingKind::Run, self.phases).await;
-        recorded.ending.unproxied = recorded.unproxied.take().map(|port| port.description);
-        recorded
+        record_here(run, RecordingKind::Run, may_abandon, self.phases).await
     }
 
     /// Repeats `first`, a recording of `plan`, on the switch if the suite allows that and the system may
     /// need it. Returns the recording that counts.
     async fn choose_fabric(
         &mut self,
-        (mut plan, kind): (Plan, RecordingKind),
+        (plan, kind): (Plan, RecordingKind),
         mut first: RecordedRun,
         origin: &PlanOrigin,
     ) -> anyhow::Result<RecordedRun> {
         let run = ActiveRun::new(&plan, (self.dir, self.info), self.context, self.status);
+        let baseline = origin.profile.as_ref();
         let doubt = match plan.may_use_switch(origin) {
-            true => find_doubt(run, kind, &first).await,
+            true => find_doubt(run, kind, &first, baseline).await,
             false => None,
         };
         let Some(doubt) = doubt else {
-            keep_proxies(&mut first, None);
+            // Only a stop keeps an abandoned start-up from being repeated.
+            first.ending.interrupted |= first.is_abandoned;
+            keep_proxies(&mut first, None, baseline);
             return Ok(first);
         };
         self.status.phase(&format!("{doubt}; trying the switch"));
-        let (shelved, previous) = (
-            ShelvedRecord::take(self.dir)?,
-            (self.plan.clone(), self.info.clone()),
-        );
-        plan.move_to_switch(origin);
+        let (mut with_proxies, mut moved) = (self.shelve()?, plan.clone());
+        moved.move_to_switch(origin);
         self.plan.move_to_switch(origin);
         // Nodes may keep the keys of the first recording outside of their data directories.
         self.write_plan()?;
-        let run = ActiveRun::new(&plan, (self.dir, self.info), self.context, self.status);
+        let run = ActiveRun::new(&moved, (self.dir, self.info), self.context, self.status);
         let mut second = record_on_switch(run, kind, self.phases).await;
-        if prefers_switch(&first, &second) {
+        // A further recording might see what this one has written.
+        let is_final =
+            first.is_abandoned && second.stage == SetupStage::Working && plan.may_inherit_state();
+        if first.is_abandoned && !is_final && !prefers_switch(kind, &first, &second) {
+            self.status
+                .phase("the attempt on the switch failed; trying proxies again");
+            let on_switch = self.shelve()?;
+            self.plan.clone_from(&with_proxies.plan);
+            self.write_plan()?;
+            let run = ActiveRun::new(&plan, (self.dir, self.info), self.context, self.status);
+            first = record_here(run, kind, false, self.phases).await;
+            if has_certain_violation(run, &first).await {
+                keep_proxies(&mut first, Some(second), baseline);
+                return Ok(first);
+            }
+            with_proxies = self.shelve()?;
+            self.restore(on_switch)?;
+        }
+        if is_final || prefers_switch(kind, &first, &second) {
             let line = format!("using `fabric: switch`, since {doubt}");
             self.status.remark(&format!("{}: {line}", plan.name));
-            second
-                .profile
-                .iter_mut()
-                .for_each(|it| it.fabric_choice = Some(line.clone()));
+            if let Some(profile) = &mut second.profile {
+                profile.fabric_choice = Some(line);
+            }
             return Ok(second);
         }
-        *self.plan = previous.0;
-        self.write_plan()?;
-        *self.info = previous.1;
-        record::write_info(self.dir, self.info)?;
-        shelved.restore(self.dir)?;
-        keep_proxies(&mut first, Some(second));
+        self.restore(with_proxies)?;
+        keep_proxies(&mut first, Some(second), baseline);
         Ok(first)
     }
+
+    fn shelve(&self) -> anyhow::Result<ShelvedAttempt> {
+        Ok(ShelvedAttempt {
+            record: ShelvedRecord::take(self.dir)?,
+            plan: self.plan.clone(),
+            info: self.info.clone(),
+        })
+    }
+
+    fn restore(&mut self, attempt: ShelvedAttempt) -> anyhow::Result<()> {
+        *self.plan = attempt.plan;
+        self.write_plan()?;
+        *self.info = attempt.info;
+        record::write_info(self.dir, self.info)?;
+        attempt.record.restore(self.dir)
+    }
+}
+
+/// A recording with one fabric, while the other is tried.
+struct ShelvedAttempt {
+    record: ShelvedRecord,
+    plan: Plan,
+    info: RunInfo,
 }

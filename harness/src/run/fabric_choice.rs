@@ -1,23 +1,29 @@
 //! Decides whether a run whose suite names no fabric moves to the switch.
 //!
-//! Proxies come first, because only with them can nodes reach servers on this machine. If that recording
-//! casts doubt on them, it is repeated on the switch, and the better one counts.
+//! A node with any TCP or UDP socket besides its proxied port could bypass the proxies, so its run uses
+//! the switch, or has a gap. Proxies still come first, because only with them can nodes reach servers on
+//! this machine. So the recording is repeated on the switch, and counts if the system works there.
 
 use tribunal_results::verdict::is_liveness_checker;
 
 use super::context::ActiveRun;
 use super::recorded::{RecordedRun, RecordingKind, SetupStage};
-use crate::cluster::{PortUse, explain_bypass};
-use crate::judge;
+use crate::cluster::{Suspicion, explain_bypass};
+use crate::judge::{self, plan_gaps::unproxied_gap};
+use crate::suite::system_profile::SystemProfile;
 
-/// Blocked traffic can make a node exit, but it is no excuse for a wrong result of a system that must
-/// tolerate faults of links.
-async fn has_certain_violation(run: ActiveRun<'_>) -> bool {
+/// Blocked traffic can make a node of a failed set-up exit, but it is no excuse for a wrong result of a
+/// system that must tolerate faults of links.
+pub(super) async fn has_certain_violation(run: ActiveRun<'_>, first: &RecordedRun) -> bool {
+    let has_failed = first.has_failed() || first.network_doubt.is_some();
     let verdicts = || async { judge::in_child(run.dir, run.plan).await.verdicts };
-    run.plan.breaks_peer_links()
+    first.profile.is_none()
+        && first.stage > SetupStage::NotStarted
+        && run.plan.breaks_peer_links()
         && verdicts().await.iter().any(|verdict| {
             let checker = verdict.checker.as_str();
-            !verdict.anomalies.is_empty() && checker != "crash-log" && !is_liveness_checker(checker)
+            let is_excused = has_failed && (checker == "crash-log" || is_liveness_checker(checker));
+            !verdict.anomalies.is_empty() && !is_excused
         })
 }
 
@@ -26,47 +32,108 @@ pub(super) async fn find_doubt(
     run: ActiveRun<'_>,
     kind: RecordingKind,
     first: &RecordedRun,
+    baseline: Option<&SystemProfile>,
 ) -> Option<String> {
-    let port = first.unproxied.as_ref().map(|port| &port.description);
-    let doubt = first.network_doubt.as_ref().or(port)?;
-    let has_failed = first.ending.error.is_some() || first.stage < SetupStage::Working;
+    let doubt = (first.network_doubt.as_ref()).or(first.channels.reason_for_switch())?;
     let is_worth_repeating = match kind {
         _ if *run.context.stop.borrow() => false,
-        _ if first.profile.is_some() => !first.reaches_host,
-        RecordingKind::Baseline => has_failed || first.network_doubt.is_some(),
+        _ if first.profile.is_some() => !first.channels.reaches_host,
+        RecordingKind::Baseline => first.has_failed() || first.network_doubt.is_some(),
+        RecordingKind::Run
+            if first.stage == SetupStage::Working && run.plan.may_inherit_state() =>
+        {
+            false
+        }
+        RecordingKind::Run if first.has_failed() => true,
         RecordingKind::Run => {
-            has_failed && !(first.stage == SetupStage::Working && run.plan.may_inherit_state())
+            first.channels.port.is_some()
+                && !first.channels.reaches_host
+                && !baseline.is_some_and(SystemProfile::rules_out_switch)
         }
     };
-    let may_hide_finding = first.profile.is_none() && first.stage > SetupStage::NotStarted;
-    (is_worth_repeating && !(may_hide_finding && has_certain_violation(run).await))
-        .then(|| doubt.clone())
+    (is_worth_repeating && !has_certain_violation(run, first).await).then(|| doubt.clone())
+}
+
+/// Whether the nodes seem to talk through a port without a proxy, since they use no other way.
+fn lacks_other_route(first: &RecordedRun) -> bool {
+    let channels = &first.channels;
+    let is_used = match (
+        channels.port.as_ref().map(|it| it.suspicion),
+        &first.profile,
+    ) {
+        (None, _) => false,
+        (Some(Suspicion::High), _) => true,
+        // A short baseline may end before the first gossip.
+        (_, Some(profile)) => profile.has_failing_node(),
+        (Some(suspicion), None) => suspicion > Suspicion::Low,
+    };
+    is_used && !channels.has_peer_traffic && !channels.reaches_host
 }
 
 /// Whether the recording on the switch, `second`, replaces the one with proxies.
-pub(super) fn prefers_switch(first: &RecordedRun, second: &RecordedRun) -> bool {
+pub(super) fn prefers_switch(
+    kind: RecordingKind,
+    first: &RecordedRun,
+    second: &RecordedRun,
+) -> bool {
+    let is_sound = |it: &RecordedRun| match kind {
+        RecordingKind::Baseline => it.profile.is_some(),
+        RecordingKind::Run => !it.has_failed(),
+    };
     let works = second.stage == SetupStage::Working;
-    match &second.profile {
-        _ if first.profile.is_none() => works || second.stage > first.stage,
-        Some(profile) => first.network_doubt.is_some() || profile.has_peer_links(),
-        // What goes wrong only on the switch may come from the lack of a server on this machine.
-        None => works && first.port_use() == Some(PortUse::ByPeers),
+    if !first.is_abandoned && !is_sound(first) {
+        return works || second.stage > first.stage;
+    }
+    let is_only_carrier =
+        !first.is_abandoned && !first.channels.has_peer_traffic && second.channels.has_peer_traffic;
+    // What goes wrong only on the switch may come from the lack of a server on this machine.
+    !second.channels.reaches_host && (is_sound(second) || (works && is_only_carrier))
+}
+
+/// Reports the port of a recording that keeps its proxies, as a gap or an error.
+fn report_port(
+    first: &mut RecordedRun,
+    second: Option<&RecordedRun>,
+    baseline: Option<&SystemProfile>,
+) {
+    let suspicion = first.channels.port.as_ref().map(|it| it.suspicion);
+    let needs_host = second.is_some_and(|it| it.channels.reaches_host && !it.has_failed());
+    let is_only_route =
+        lacks_other_route(first) && !needs_host && !baseline.is_some_and(|it| it.reaches_host);
+    let lacks_switch = second.is_some_and(|it| it.stage == SetupStage::NoSwitch);
+    let is_required = is_only_route
+        || (lacks_switch && suspicion > Some(Suspicion::Low))
+        || baseline.is_some_and(|it| it.needs_switch);
+    let measured = baseline.and_then(|it| {
+        it.unproxied
+            .as_ref()
+            .filter(|_| it.needs_switch || suspicion.is_none())
+    });
+    let Some(port) = measured.or(first.channels.reason_for_switch()) else {
+        return;
+    };
+    match &mut first.profile {
+        Some(_) if is_only_route && suspicion == Some(Suspicion::High) => {
+            (first.profile, first.ending.error) = (None, Some(explain_bypass(port)));
+        }
+        Some(profile) => {
+            (profile.unproxied, profile.needs_switch) = (Some(port.clone()), is_required);
+            profile.reaches_host |= needs_host;
+        }
+        None => first
+            .ending
+            .link_gaps
+            .push(unproxied_gap(port, is_required)),
     }
 }
 
-/// Completes a recording that keeps its proxies. `second` is the attempt on the switch, if there was one.
-pub(super) fn keep_proxies(first: &mut RecordedRun, second: Option<RecordedRun>) {
-    let is_error = match (first.port_use(), &second) {
-        (_, Some(second)) if second.profile.is_some() => false,
-        (Some(PortUse::ByAnyone), Some(second)) => second.stage == SetupStage::NoSwitch,
-        (port_use, _) => port_use == Some(PortUse::ByPeers),
-    };
-    if let (Some(port), Some(profile)) = (&first.unproxied, &mut first.profile) {
-        profile.unproxied = Some(port.description.clone());
-        if is_error {
-            (first.profile, first.ending.error) = (None, Some(explain_bypass(&port.description)));
-        }
-    }
+/// Completes a recording that does not move. `second` is the attempt on the switch, if there was one.
+pub(super) fn keep_proxies(
+    first: &mut RecordedRun,
+    second: Option<RecordedRun>,
+    baseline: Option<&SystemProfile>,
+) {
+    report_port(first, second.as_ref(), baseline);
     let Some(RecordedRun { ending: second, .. }) = second else {
         return;
     };
@@ -90,67 +157,62 @@ fn is_same_error(a: &str, b: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use tribunal_nemesis::fabric::UsedLink;
+    use serde_json::json;
 
     use super::*;
-    use crate::cluster::UnproxiedPort;
-    use crate::suite::system_profile::SystemProfile;
 
-    /// A baseline that shows nothing wrong, with a link from `caller`.
-    fn clean(caller: &str) -> RecordedRun {
-        let link = UsedLink {
-            from: caller.into(),
-            to: "n1".into(),
-            ports: [].into(),
-        };
+    /// A baseline that shows nothing wrong.
+    fn clean() -> RecordedRun {
         RecordedRun {
-            stage: SetupStage::Working,
-            profile: Some(SystemProfile {
-                links: vec![link],
-                ..SystemProfile::default()
-            }),
-            ..RecordedRun::default()
+            profile: Some(SystemProfile::default()),
+            ..failed(SetupStage::Working)
         }
     }
 
     fn failed(stage: SetupStage) -> RecordedRun {
-        RecordedRun {
+        let mut recorded = RecordedRun {
             stage,
             ..RecordedRun::default()
-        }
+        };
+        recorded.channels.has_peer_traffic = true;
+        recorded
+    }
+
+    fn without_host() -> RecordedRun {
+        let mut recorded = clean();
+        recorded.channels.reaches_host = true;
+        recorded
     }
 
     #[test]
     fn a_port_without_a_proxy_ends_as_a_move_a_gap_or_an_error() {
-        use PortUse::{ByAnyone, ByPeers, Unused};
         use SetupStage::{NoSwitch, NotStarted, Working};
-        for (port_use, second, expected) in [
-            (Unused, clean("n2"), "switch"),
-            (ByPeers, clean("clients"), "gap"),
-            (ByPeers, failed(Working), "switch"),
-            (ByAnyone, failed(Working), "gap"),
-            (ByPeers, failed(NotStarted), "error"),
-            (ByAnyone, failed(NotStarted), "gap"),
-            (ByAnyone, failed(NoSwitch), "error"),
-            (Unused, failed(NoSwitch), "gap"),
+        use Suspicion::{High, Low, Medium};
+        for (suspicion, uses_proxies, second, expected) in [
+            (Low, true, clean(), "switch"),
+            (Low, false, clean(), "switch"),
+            (High, false, without_host(), "gap"),
+            (High, false, failed(Working), "switch"),
+            (High, true, failed(Working), "gap"),
+            (High, false, failed(NotStarted), "error"),
+            (Medium, true, failed(NotStarted), "gap"),
+            (Medium, true, failed(NoSwitch), "required gap"),
+            (Low, true, failed(NoSwitch), "gap"),
         ] {
-            let description = String::new();
-            let mut first = RecordedRun {
-                unproxied: Some(UnproxiedPort {
-                    description,
-                    port_use,
-                }),
-                ..clean("clients")
-            };
-            let (is_moved, case) = (prefers_switch(&first, &second), format!("{second:?}"));
-            keep_proxies(&mut first, Some(second));
+            let (mut first, case) = (clean(), format!("{suspicion:?}, {second:?}"));
+            let port = json!({ "suspicion": suspicion, "description": "" });
+            first.channels.port = serde_json::from_value(port).unwrap();
+            first.channels.has_peer_traffic = uses_proxies;
+            let is_moved = prefers_switch(RecordingKind::Baseline, &first, &second);
+            keep_proxies(&mut first, Some(second), None);
             let result = match (first.profile, first.ending.error) {
                 _ if is_moved => "switch",
+                (Some(profile), None) if profile.needs_switch => "required gap",
                 (Some(profile), None) if profile.unproxied.is_some() => "gap",
                 (None, Some(_)) => "error",
                 _ => "nothing",
             };
-            assert_eq!(result, expected, "{port_use:?}, {case}");
+            assert_eq!(result, expected, "{case}");
         }
     }
 }

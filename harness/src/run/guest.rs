@@ -19,12 +19,13 @@ use super::deterministic::interleavings::InterleavingProcess;
 use super::deterministic::{
     ENDING, GuestReport, LOOKUPS, extract_variables, uses_external_programs,
 };
+use super::fabric_choice::keep_proxies;
 use super::leftovers::LeftoverRegister;
 use super::load::build_triggers;
 use super::logging;
 use super::resources::RunResources;
 use super::status::StatusDisplay;
-use super::steps::{prepare_load, run_load, tear_down};
+use super::steps::{finish_recording, prepare_load, run_load};
 use crate::judge::FrozenRun;
 use crate::program::new_runtime;
 use crate::suite::plan::Plan;
@@ -119,7 +120,9 @@ async fn record_plan(
     let result = guest
         .start_and_run_load(&mut resources, run, &mut phases, &mut frozen)
         .await;
-    let ending = tear_down(resources, run, &mut phases, result, frozen).await;
+    let mut recorded = finish_recording(resources, run, &mut phases, result, frozen).await;
+    keep_proxies(&mut recorded, None, None);
+    let ending = recorded.ending;
     let phases = phases.into_phases();
     let report = serde_json::to_vec(&GuestReport { ending, phases })?;
     std::fs::write(dir.path().join(ENDING), report)?;

@@ -13,7 +13,7 @@
 //! | `execute`, `steps` | the order of baseline, run and report; the steps of one recording |
 //! | `baseline` | measures the system before the run |
 //! | `recorded`, `diagnosis` | the outcome of a recording; explains a set-up that does not work |
-//! | `fabric_choice`, `switch_process`, `switch_child` | moves a run to the switch if the proxies do not suffice |
+//! | `fabric_choice`, `switch_trigger`, `switch_process`, `switch_child` | moves a run to the switch if the proxies do not suffice |
 //! | `context` | the inputs and outcome of a run; runtimes; phase timing |
 //! | `directory` | the run directory, with plan and `run.json` |
 //! | `resources` | opens the record and the network, starts the nodes, and releases them all |
@@ -70,6 +70,7 @@ pub mod status;
 mod steps;
 mod switch_child;
 mod switch_process;
+mod switch_trigger;
 
 pub(crate) use self::baseline::{find_writing_groups, profile_file};
 pub use self::context::{ControllerRuntimes, RunContext, RunOutcome};

@@ -8,7 +8,7 @@ use tempfile::TempDir;
 use tribunal_results::run::RunDir;
 
 use super::requests::ObservedRequests;
-use crate::cluster::{PortUse, UnproxiedPort};
+use crate::cluster::ChannelFindings;
 use crate::judge::{self, ExecutionOutcome};
 use crate::record;
 use crate::suite::system_profile::SystemProfile;
@@ -37,10 +37,9 @@ pub(super) struct RecordedRun {
     pub(super) stage: SetupStage,
     /// What went wrong with proxies that the switch may cure.
     pub(super) network_doubt: Option<String>,
-    #[serde(skip)]
-    pub(super) unproxied: Option<UnproxiedPort>,
-    /// Whether a node was seen to use a server outside of the run.
-    pub(super) reaches_host: bool,
+    pub(super) channels: ChannelFindings,
+    /// Whether the start-up was given up in favour of the switch.
+    pub(super) is_abandoned: bool,
     /// Set if this is a baseline that showed nothing wrong.
     pub(super) profile: Option<SystemProfile>,
     #[serde(skip)]
@@ -48,8 +47,8 @@ pub(super) struct RecordedRun {
 }
 
 impl RecordedRun {
-    pub(super) fn port_use(&self) -> Option<PortUse> {
-        self.unproxied.as_ref().map(|port| port.port_use)
+    pub(super) fn has_failed(&self) -> bool {
+        self.ending.error.is_some() || self.stage < SetupStage::Working
     }
 
     pub(super) fn from_error(error: &anyhow::Error) -> Self {

@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tribunal_nemesis::FaultContext;
 use tribunal_nemesis::context::{ClusterRoles, FaultTasks};
-use tribunal_nemesis::fabric::{Fabric, FabricKind};
+use tribunal_nemesis::fabric::Fabric;
 use tribunal_results::history::journal::JournalHeader;
 use tribunal_results::run::RunDir;
 use tribunal_results::{EventBody, FaultEvent, NodeEvent, NodeId, Process};
@@ -25,7 +25,8 @@ use super::network::RunNetwork;
 use super::node_names;
 use super::recorder::Recorder;
 use super::stalls::StallMonitor;
-use crate::cluster::{BypassMonitor, Cluster, ClusterError, UnproxiedPort};
+use super::switch_trigger::{SwitchTrigger, await_stuck_startup};
+use crate::cluster::{BypassMonitor, ChannelFindings, Cluster, ClusterError};
 use crate::program::clock::RunClock;
 use crate::program::secrets::mask_secrets;
 use crate::suite::plan::Plan;
@@ -48,6 +49,9 @@ pub(super) struct RunResources {
     nodes: Option<(Arc<Cluster>, BypassMonitor)>,
     setup_check: Option<Arc<SetupCheck>>,
     has_started: bool,
+    /// Set if the start-up may be given up in favour of the switch.
+    trigger: Option<SwitchTrigger>,
+    abandoned: Option<String>,
 }
 
 /// What a recording has shown of the set-up, before its teardown.
@@ -55,11 +59,10 @@ pub(super) struct RunResources {
 pub(super) struct SetupFindings {
     pub(super) has_started: bool,
     pub(super) failure: Option<SetupFailure>,
-    /// A connection that has bypassed the proxies.
-    pub(super) bypass: Option<String>,
-    pub(super) udp_port: Option<UnproxiedPort>,
+    /// Why the start-up was given up in favour of the switch.
+    pub(super) abandoned: Option<String>,
+    pub(super) channels: ChannelFindings,
     pub(super) are_links_idle: bool,
-    pub(super) local_endpoint: Option<String>,
 }
 
 /// A system whose nodes are ready.
@@ -76,9 +79,10 @@ pub(super) struct RunningSystem<'a> {
 }
 
 impl RunResources {
-    pub(super) fn new(logs_requests: bool) -> Self {
+    pub(super) fn new(logs_requests: bool, trigger: Option<SwitchTrigger>) -> Self {
         Self {
             logs_requests,
+            trigger,
             ..Self::default()
         }
     }
@@ -90,7 +94,7 @@ impl RunResources {
     }
 
     /// Opens the record and the network, and starts the nodes. Returns `None` if the user stops the
-    /// run.
+    /// run, or the start-up is abandoned.
     pub(super) async fn start(
         &mut self,
         run: ActiveRun<'_>,
@@ -123,29 +127,25 @@ impl RunResources {
             self.assertions = Some(collector);
         }
         let setup = network.cluster_setup(target.clone(), plan, dir, &ids, reports.nodes)?;
-        let nodes = &mut self.nodes;
+        let (nodes, abandoned, trigger) = (&mut self.nodes, &mut self.abandoned, self.trigger);
         let started = async {
+            // No node starts before the monitor exists.
+            let (fabric, at_once) = (Arc::clone(&network.fabric), std::future::ready(()));
+            let cluster =
+                Cluster::start_until(setup, Some(fabric), (at_once, Duration::MAX)).await?;
+            let is_inspected = plan.breaks_peer_links() || trigger.is_some();
+            let bypass = BypassMonitor::new(&cluster, is_inspected.then_some(plan));
+            let (cluster, bypass) = &*nodes.insert((cluster, bypass));
             let mut stop = run.context.stop.clone();
             let interrupted = async {
-                unless_stopped(&mut stop, std::future::pending::<()>()).await;
+                let stuck = await_stuck_startup(trigger.map(|_| plan), cluster, bypass);
+                *abandoned = unless_stopped(&mut stop, stuck).await;
             };
-            let (fabric, patience) = (Some(Arc::clone(&network.fabric)), plan.restart_patience());
-            let cluster = Cluster::start_until(setup, fabric, (interrupted, patience)).await?;
-            let bypass = BypassMonitor::start_with(&cluster, plan.breaks_peer_links());
-            let (cluster, bypass) = &*nodes.insert((cluster, bypass));
-            let watched = stalls.watch_nodes(cluster);
-            watched.context("cannot monitor the CPU")?;
-            let ready = wait_ready(cluster, stalls, cluster.startup_limit(plan.ready.0));
-            let ready = async {
-                tokio::select! {
-                    result = ready => result,
-                    error = cluster.detect_restart_loop(patience) => Err(error),
-                }
-            };
-            let ready = unless_stopped(&mut stop, ready).await;
-            bypass.count_setup_connections().await;
-            cluster.sync_setup();
-            anyhow::Ok(ready.transpose()?.map(|()| (cluster, bypass)))
+            let is_ready = start_nodes(plan, (cluster, bypass), stalls, interrupted).await?;
+            if is_ready && trigger == Some(SwitchTrigger::BeforeLoad) && plan.breaks_peer_links() {
+                *abandoned = bypass.find_reason_for_switch().await;
+            }
+            anyhow::Ok((is_ready && abandoned.is_none()).then_some((cluster, bypass)))
         };
         let started = phases.measure("startup", started).await?;
         self.has_started = started.is_some();
@@ -169,15 +169,11 @@ impl RunResources {
             has_started: self.has_started,
             failure: self.setup_check.as_ref().and_then(|check| check.failure()),
             are_links_idle,
-            udp_port: (self.nodes.as_ref())
-                .filter(|_| plan.fabric == FabricKind::Proxy && plan.breaks_peer_links())
-                .and_then(|(cluster, _)| cluster.find_udp_port()),
-            bypass: match &self.nodes {
-                Some((_, bypass)) => bypass.search_for_switch().await,
-                None => None,
+            abandoned: self.abandoned.clone(),
+            channels: match &self.nodes {
+                Some((_, bypass)) => bypass.collect_findings().await,
+                None => ChannelFindings::default(),
             },
-            local_endpoint: (self.nodes.as_ref())
-                .and_then(|(_, bypass)| bypass.describe_local_endpoint(are_links_idle)),
         }
     }
 
@@ -236,6 +232,36 @@ impl RunningSystem<'_> {
         let address = |node: &NodeId| Some((node.clone(), self.cluster.address(node)?));
         self.cluster.ids().iter().filter_map(address).collect()
     }
+}
+
+/// Returns whether all nodes became ready before `interrupted` completed.
+async fn start_nodes(
+    plan: &Plan,
+    (cluster, bypass): (&Arc<Cluster>, &BypassMonitor),
+    stalls: &mut StallMonitor,
+    interrupted: impl Future<Output = ()>,
+) -> anyhow::Result<bool> {
+    let (mut interrupted, mut is_interrupted) = (std::pin::pin!(interrupted), false);
+    let noted = async {
+        interrupted.as_mut().await;
+        is_interrupted = true;
+    };
+    let patience = plan.restart_patience();
+    cluster.start_nodes(plan.ready.0, (noted, patience)).await?;
+    if is_interrupted {
+        return Ok(false);
+    }
+    bypass.start_searches();
+    (stalls.watch_nodes(cluster)).context("cannot monitor the CPU")?;
+    let is_ready = tokio::select! {
+        biased;
+        () = interrupted => Ok(false),
+        result = wait_ready(cluster, stalls, cluster.startup_limit(plan.ready.0)) => result.map(|()| true),
+        error = cluster.detect_restart_loop(patience) => Err(error),
+    };
+    bypass.count_setup_connections().await;
+    cluster.sync_setup();
+    Ok(is_ready?)
 }
 
 /// Names the phase in which nodes start, with the waits that a Compose file asks for.

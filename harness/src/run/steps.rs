@@ -31,6 +31,7 @@ use super::probe::probe_resource_support;
 use super::recorded::{RecordedRun, RecordingKind};
 use super::resources::{RunResources, RunningSystem, unless_stopped, wait_recovered};
 use super::status::StatusDisplay;
+use super::switch_trigger::SwitchTrigger;
 use super::{baseline, redact, requests};
 use crate::cluster::{ClusterError, pending_heals};
 use crate::judge::{ExecutionOutcome, FrozenRun, LiveCheckProcess};
@@ -38,16 +39,29 @@ use crate::program::secrets;
 use crate::suite::plan::Plan;
 use crate::suite::seed;
 
-/// Records the run or its baseline, in this process.
+/// Records the run or its baseline, in this process. With `may_abandon`, the start-up ends early if the
+/// nodes need the switch.
 pub(super) async fn record_here(
     run: ActiveRun<'_>,
     kind: RecordingKind,
+    may_abandon: bool,
     phases: &mut PhaseTimer,
 ) -> RecordedRun {
+    let trigger = match kind {
+        RecordingKind::Baseline => SwitchTrigger::IfStuck,
+        RecordingKind::Run => SwitchTrigger::BeforeLoad,
+    };
+    let mut resources = RunResources::new(
+        requests::should_log(run.plan),
+        may_abandon.then_some(trigger),
+    );
     match kind {
-        RecordingKind::Baseline => phases.measure("baseline", record_baseline(run)).await,
+        RecordingKind::Baseline => {
+            phases
+                .measure("baseline", record_baseline(resources, run))
+                .await
+        }
         RecordingKind::Run => {
-            let mut resources = RunResources::new(requests::should_log(run.plan));
             let mut frozen = None;
             let result = start_and_run_load(&mut resources, run, phases, &mut frozen).await;
             finish_recording(resources, run, phases, result, frozen).await
@@ -55,7 +69,7 @@ pub(super) async fn record_here(
     }
 }
 
-async fn finish_recording(
+pub(super) async fn finish_recording(
     resources: RunResources,
     run: ActiveRun<'_>,
     phases: &mut PhaseTimer,
@@ -72,8 +86,7 @@ async fn finish_recording(
 }
 
 /// Runs the workload briefly, on nodes of its own and without faults.
-async fn record_baseline(run: ActiveRun<'_>) -> RecordedRun {
-    let mut resources = RunResources::new(requests::should_log(run.plan));
+async fn record_baseline(mut resources: RunResources, run: ActiveRun<'_>) -> RecordedRun {
     let (phases, mut observed) = (&mut PhaseTimer::start(), BaselineObservations::default());
     // The nodes are set up for the faults, which may slow them down. But none strikes their first start.
     let mut calm = run.plan.clone();
@@ -113,7 +126,7 @@ async fn start_and_run_load(
 
 /// Stops everything that was started, whatever the `result`. The outcome's error lists the error of
 /// `result` first, then any from the teardown.
-pub(super) async fn tear_down(
+async fn tear_down(
     resources: RunResources,
     run: ActiveRun<'_>,
     phases: &mut PhaseTimer,

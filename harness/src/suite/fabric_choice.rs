@@ -1,15 +1,40 @@
 //! Moves a plan from proxies to the switch. `run::fabric_choice` decides when.
 
+use serde_json::Value as Json;
 use tribunal_nemesis::fabric::FabricKind;
 use tribunal_nemesis::schedule::EventSource;
+use tribunal_results::NodeId;
 
 use super::origin::PlanOrigin;
 use super::plan::{Plan, node_names};
+use super::system_profile::group_name;
 
 impl Plan {
     fn works_on_switch(&self, fault: &str) -> bool {
         let fault = self.nemesis.fault(fault);
         fault.is_none_or(|fault| fault.works_on(FabricKind::Switch))
+    }
+
+    fn group_option(&self, node: &str, option: &str) -> &Json {
+        &self.target.options["groups"][group_name(node)][option]
+    }
+
+    pub(crate) fn is_setup_step(&self, node: &str) -> bool {
+        self.group_option(node, "once") == true
+    }
+
+    /// Whether Tribunal configures the node, and so hands out none of its further ports.
+    pub(crate) fn is_built_in(&self, node: &str) -> bool {
+        !self.group_option(node, "system").is_null()
+    }
+
+    /// The nodes that still run when faults begin.
+    pub(crate) fn list_peers(&self) -> Vec<NodeId> {
+        let nodes = node_names(self).into_iter();
+        nodes
+            .filter(|it| !self.is_setup_step(it))
+            .map(Into::into)
+            .collect()
     }
 
     /// Whether the plan has faults that must reach the traffic between its nodes.

@@ -43,6 +43,12 @@ pub(crate) struct SystemProfile {
     pub(crate) fabric_choice: Option<String>,
     /// A port that faults of links cannot reach, if it keeps its proxies.
     pub(crate) unproxied: Option<String>,
+    /// Whether that port prevents a pass.
+    #[serde(default)]
+    pub(crate) needs_switch: bool,
+    /// Whether a node seems to use a server outside of the run.
+    #[serde(default)]
+    pub(crate) reaches_host: bool,
     /// A Unix socket or a named pipe through which replicas may talk.
     pub(crate) local_endpoint: Option<String>,
     pub(crate) links: Vec<UsedLink>,
@@ -106,15 +112,16 @@ impl SystemProfile {
         nodes.iter().filter(talks).cloned().collect()
     }
 
-    pub(crate) fn has_peer_links(&self) -> bool {
-        self.links.iter().any(is_peer_link)
+    /// Whether the baseline has shown that the system must keep its proxies.
+    pub(crate) const fn rules_out_switch(&self) -> bool {
+        self.reaches_host || self.unproxied.is_some()
     }
 
-    /// Whether no node talks to another, and one of them has served none of its clients.
-    pub(crate) fn has_isolated_node(&self) -> bool {
+    /// Whether a node has served none of its clients.
+    pub(crate) fn has_failing_node(&self) -> bool {
         let serves = |node: &NodeId| self.operations.values().any(|it| it.servers.contains(node));
         let mut client_links = self.links.iter().filter(|link| &*link.from == CLIENTS);
-        !self.has_peer_links() && client_links.any(|link| !serves(&link.to))
+        client_links.any(|link| !serves(&link.to))
     }
 
     /// Whether a single one of several nodes serves some operation.

@@ -7,12 +7,16 @@ use tribunal_results::run::RunDir;
 
 use super::{SearchOptions, SearchTrial, write_suite};
 use crate::campaign::engine::{Flow, TrialEngine, TrialRequest};
+use crate::judge::plan_gaps::UNPROXIED_PORT;
 use crate::program::clock::RunClock;
 use crate::record;
 use crate::run::profile_file;
 use crate::suite::plan::Plan;
 use crate::suite::system_profile::SystemProfile;
 use crate::suite::{PlanOrigin, load_recorded};
+
+/// The index of a plan, and a port without a proxy that its baseline has not shown.
+pub(super) type LatePort = (usize, String);
 
 impl SearchOptions {
     /// Derives the open settings of the plans. Returns the runs in which a system failed instead.
@@ -36,7 +40,7 @@ impl SearchOptions {
                     }
                     if let Some(port) = &profile.unproxied {
                         engine.report_step(format!(
-                            "{}: {port}, so no fault affects its traffic",
+                            "{}: {port}, so faults of links may miss traffic",
                             plan.name
                         ));
                     }
@@ -66,6 +70,49 @@ impl SearchOptions {
         }
         self.lasts -= Duration::from_nanos(clock.now()).min(self.lasts / 4);
         Ok(failures)
+    }
+
+    pub(super) fn find_late_port(&self, trial: &SearchTrial) -> Option<LatePort> {
+        let index = self.plans.iter().position(|it| it.name == trial.name)?;
+        let origin = &self.origins[index];
+        let is_open = self.plans[index].may_use_switch(origin)
+            && !origin.profile.as_ref()?.rules_out_switch();
+        let mut gaps = trial
+            .run
+            .as_ref()
+            .filter(|_| is_open)?
+            .verdict
+            .gaps()
+            .into_iter();
+        let gap = gaps.find(|gap| gap.subject.as_deref() == Some(UNPROXIED_PORT))?;
+        Some((index, gap.text))
+    }
+
+    /// Moves the plan to the switch if its baseline works there, and returns whether it does.
+    pub(super) async fn try_switch(
+        &mut self,
+        (index, port): LatePort,
+        engine: TrialEngine<'_>,
+    ) -> anyhow::Result<bool> {
+        let mut measured = None;
+        if let Some(mut plan) = self.plans[index].baseline_plan(&self.origins[index]) {
+            plan.move_to_switch(&self.origins[index]);
+            measured = self.measure(&plan, &self.origins[index], engine).await?;
+        }
+        let (plan, origin) = (&mut self.plans[index], &mut self.origins[index]);
+        match (measured, &mut origin.profile) {
+            (Some(Ok(profile)), _) if !profile.reaches_host => {
+                engine.report_step(format!(
+                    "{}: using `fabric: switch`, since {port}",
+                    plan.name
+                ));
+                plan.move_to_switch(origin);
+                origin.profile = Some(profile);
+            }
+            (_, Some(profile)) => profile.unproxied = Some(port),
+            (_, None) => {}
+        }
+        Ok(plan.fabric == FabricKind::Switch)
     }
 
     /// Leaves out the later plans of a system that has served no call.

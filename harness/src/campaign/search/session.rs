@@ -8,9 +8,10 @@ use anyhow::Context as _;
 use tribunal_results::ResultClass;
 use tribunal_results::run::RunDir;
 
+use super::baseline::LatePort;
 use super::{
     BehaviourCoverage, FOLDER, SearchCorpus, SearchOptions, SearchPolicy, SearchReport,
-    SearchShard, SearchState, SearchSummary, SearchTrial, TrialResponse,
+    SearchShard, SearchState, SearchSummary, SearchTally, SearchTrial, TrialResponse,
 };
 use crate::campaign::engine::{Jobs, RunOutput, TrialEngine, TrialOutcome, processor_count};
 use crate::campaign::known::is_known_anomaly;
@@ -110,7 +111,7 @@ impl<'a> SearchSession<'a> {
 
     pub(crate) async fn run(
         &mut self,
-        (stated, corpus): (&SearchOptions, Option<&mut SearchCorpus>),
+        (stated, mut corpus): (&SearchOptions, Option<&mut SearchCorpus>),
         engine: TrialEngine<'_>,
     ) -> anyhow::Result<()> {
         let mut options = stated.clone();
@@ -128,8 +129,33 @@ impl<'a> SearchSession<'a> {
                 options.drop_plan(&trial.name);
             }
         }
-        let mut search = SearchState::new(&options, corpus);
-        search.read_corpus()?;
+        let (mut tally, clock) = (SearchTally::default(), RunClock::start());
+        loop {
+            let mut search = SearchState::new(&options, corpus.as_deref_mut());
+            (search.coverage, search.clock) = (std::mem::take(&mut self.coverage), clock);
+            search.read_corpus()?;
+            let late_port = self.run_trials(&mut search, context).await;
+            tally.merge(&search.tally);
+            self.coverage = search.coverage;
+            let Some(port) = late_port else {
+                self.summary.finish((&self.coverage, &tally), &options);
+                self.clean_up_examples();
+                return search.error.map_or(Ok(()), Err);
+            };
+            let name = options.plans[port.0].name.clone();
+            if options.try_switch(port, engine).await? {
+                self.summary.forget_passes(&name);
+            }
+        }
+    }
+
+    /// Runs trials until the search is over, or one shows a reason to move its plan to the switch.
+    async fn run_trials(
+        &mut self,
+        search: &mut SearchState<'_>,
+        context @ (_, engine): Context<'_>,
+    ) -> Option<LatePort> {
+        let (options, mut late_port) = (search.options, None);
         loop {
             if self.should_pause(context) {
                 self.improve_pending(context).await;
@@ -137,17 +163,19 @@ impl<'a> SearchSession<'a> {
             let is_decided = self.summary.has_violation() && !options.keeps_going;
             if is_decided || search.error.is_some() || engine.is_over() || options.plans.is_empty()
             {
-                break;
+                return None;
             }
-            let record =
-                |trial: &_, coverage: &_| self.record_trial(trial, (&options, coverage), context);
-            engine.run(&mut SearchPolicy(&mut search, record)).await;
+            if late_port.is_some() {
+                return late_port;
+            }
+            let record = |trial: &_, coverage: &_| {
+                let mut response = self.record_trial(trial, (options, coverage), context);
+                late_port = late_port.take().or_else(|| options.find_late_port(trial));
+                response.should_pause |= late_port.is_some();
+                response
+            };
+            engine.run(&mut SearchPolicy(search, record)).await;
         }
-        self.summary
-            .finish((&search.coverage, &search.tally), &options);
-        self.coverage = search.coverage;
-        self.clean_up_examples();
-        search.error.map_or(Ok(()), Err)
     }
 
     /// Removes the examples of gaps that were closed. The others must not keep `latest` from a failure.

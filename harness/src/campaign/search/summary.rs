@@ -20,7 +20,9 @@ use crate::campaign::fix_verdict::{FixStatus, FixVerdict};
 use crate::campaign::problem::{Problem, Problems};
 use crate::campaign::recorded::{DEPTH_MAX, RecordedRuns};
 use crate::campaign::shard::ShardManifest;
-use crate::judge::plan_gaps::{find_unavailable_faults, local_traffic_gap};
+use crate::judge::plan_gaps::{
+    UNPROXIED_PORT, find_unavailable_faults, local_traffic_gap, unproxied_gap,
+};
 use crate::program::paths::{relative_to_cwd, write_atomically};
 use crate::record;
 use crate::suite::plan::Plan;
@@ -258,6 +260,13 @@ impl SearchSummary {
         })
     }
 
+    /// Discards what the runs of a plan have tested, since their faults may have missed traffic.
+    pub(super) fn forget_passes(&mut self, plan: &str) {
+        self.gaps.remove(plan);
+        self.survived.remove(plan);
+        self.decided.insert(plan.to_owned(), false);
+    }
+
     /// Adds what is known only after the last run.
     pub(crate) fn finish(
         &mut self,
@@ -284,7 +293,15 @@ impl SearchSummary {
             if !faults.any(|it| it.profile().strikes_links() && gaps.of_runs.has_tested(it.name()))
             {
                 gaps.of_plan
-                    .extend(endpoint.map(|it| local_traffic_gap(it)));
+                    .extend(endpoint.map(|it| local_traffic_gap(it, true)));
+            }
+            if let Some(profile) = &origin.profile
+                && let Some(port) = &profile.unproxied
+            {
+                let is_listed = |gap: &Gap| gap.subject.as_deref() == Some(UNPROXIED_PORT);
+                if profile.needs_switch || !gaps.of_runs.open_gaps("", &[]).iter().any(is_listed) {
+                    gaps.of_plan.push(unproxied_gap(port, profile.needs_switch));
+                }
             }
             if !plan.gates.is_empty() && plan.nemesis.has_auto_faults() {
                 let gap = Gap::new(
