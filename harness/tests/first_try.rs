@@ -10,13 +10,13 @@ use tribunal_results::{History, RunVerdict};
 use crate::common::{Run, assert_output, processes_of, text_of, tribunal, wait_until};
 
 const NODE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/small_cluster.py");
-const SWITCH: &str = "using `fabric: switch`";
+pub(crate) const SWITCH: &str = "using `fabric: switch`";
 const FORM_CLUSTER: &str = "import sys, http.client as h
 for node in sys.argv[1].split(','):
     c = h.HTTPConnection(node); c.request('PUT', '/members', sys.argv[1]); c.getresponse()";
 
 /// Three nodes under partitions.
-fn plan(run: &Run, mode: &str) -> Json {
+pub(crate) fn plan(run: &Run, mode: &str) -> Json {
     let mut options = json!({
         "command": ["python3", NODE, mode, "{{node.id}}", "{{node.addr}}", "{{peer.n1.addr}}"],
         "env": { "ANNOUNCEMENT": run.folder().join("announcement") },
@@ -40,11 +40,11 @@ fn plan(run: &Run, mode: &str) -> Json {
     plan
 }
 
-fn write_suite(run: &Run, plan: &Json) -> String {
+pub(crate) fn write_suite(run: &Run, plan: &Json) -> String {
     run.write_suite(&json!({ "suite": "cluster", "runs": [plan] }).to_string())
 }
 
-fn execute(run: &Run, plan: &Json) -> Output {
+pub(crate) fn execute(run: &Run, plan: &Json) -> Output {
     run.until_evidence(&write_suite(run, plan), &[])
 }
 

@@ -112,6 +112,7 @@ mod secrets;
 mod serve;
 mod shell_nodes;
 #[cfg(all(target_os = "linux", feature = "etcd", feature = "redis"))]
+mod side_channels;
 mod stores;
 mod suite;
 #[cfg(target_os = "linux")]

@@ -1,6 +1,7 @@
 """Registers that n1 keeps in memory: `small_cluster.py MODE NAME ADDRESS [ADDRESS_OF_N1]`.
 
-The mode says how the other nodes reach n1, or what is wrong with the set-up.
+The mode says how the other nodes reach n1, or what is wrong with the set-up. The variables ON_START and
+ON_TIMEOUT hold code that a node runs once: at its start, and when n1 does not answer.
 """
 import contextlib
 import os
@@ -70,6 +71,7 @@ def answer(key, value):
     try:
         return 200, forward(key, value)
     except OSError:
+        exec(os.environ.pop("ON_TIMEOUT", ""), globals())
         return 504, b""
 
 
@@ -136,6 +138,7 @@ if mode.startswith(("unix", "refusing-")) and name == "n1":
         threading.Thread(target=serve_datagrams, args=[datagrams], daemon=True).start()
     else:
         threading.Thread(target=serve_unix, args=[socket.create_server(path, family=socket.AF_UNIX)], daemon=True).start()
+exec(os.environ.get("ON_START", ""))
 if OFFSET or mode == "admin-port":
     threading.Thread(target=Server((host, int(port) + (OFFSET or 9000)), Handler).serve_forever, daemon=True).start()
 Server((host, int(port)), Handler).serve_forever()

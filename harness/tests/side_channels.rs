@@ -1,0 +1,132 @@
+//! A socket that could bypass the proxies moves a run to the switch, or is a gap.
+
+use std::net::TcpListener;
+
+use serde_json::{Value as Json, json};
+
+use crate::common::{Run, assert_output, text_of, tribunal};
+use crate::first_try::{SWITCH, execute, plan, write_suite};
+
+const UDP: &str = "s = socket.socket(type=socket.SOCK_DGRAM); s.bind((host, 0))";
+
+/// A short run whose nodes execute `code` at an event.
+fn plan_with(run: &Run, mode: &str, event: &str, code: &str) -> Json {
+    let mut plan = plan(run, mode);
+    plan["target"]["options"]["env"][event] = code.into();
+    if event == "ON_START" {
+        (plan["time"], plan["evidence"]) = ("1500ms".into(), json!({ "faults_of_each": 0 }));
+    }
+    plan["timeout"] = "1s".into();
+    plan
+}
+
+#[test]
+fn an_unused_socket_is_a_gap_if_the_suite_needs_proxies() {
+    let wildcard = "s = socket.create_server(('::', 0), family=socket.AF_INET6)";
+    let connected =
+        "s = socket.socket(type=socket.SOCK_DGRAM); s.connect((primary[0].split(':')[0], 7946))";
+    for (code, text) in [
+        (wildcard, "which has no proxy"),
+        (connected, "has UDP port"),
+    ] {
+        let run = Run::new();
+        let mut plan = plan_with(&run, "plain", "ON_START", code);
+        plan["fabric"] = "proxy".into();
+        assert_output(&execute(&run, &plan), 0, &[text]);
+        let check = ["check", &run.latest("cluster").display().to_string()];
+        assert_output(&tribunal(&check), 0, &[text]);
+    }
+}
+
+#[test]
+#[ignore = "needs network namespaces"]
+fn a_socket_that_appears_during_a_fault_moves_a_run() {
+    let run = Run::new();
+    let plan = plan_with(&run, "plain", "ON_TIMEOUT", UDP);
+    assert_output(&execute(&run, &plan), 0, &[SWITCH, "has UDP port"]);
+}
+
+#[test]
+#[ignore = "needs network namespaces"]
+fn a_socket_that_appears_during_a_fault_moves_a_search() {
+    let run = Run::new();
+    // Only a run on the switch can fail, which ends the search.
+    let code = format!("{UDP}; host.startswith('127.') or os._exit(1)");
+    let suite = write_suite(&run, &plan_with(&run, "plain", "ON_TIMEOUT", &code));
+    let search = [
+        "search",
+        &suite,
+        "-v",
+        "--for",
+        "2m",
+        "--no-shrink",
+        "--out",
+        &run.out(),
+    ];
+    assert_output(&tribunal(&search), 1, &[SWITCH]);
+}
+
+#[test]
+#[ignore = "needs network namespaces"]
+fn a_setup_step_that_hangs_with_proxies_is_not_awaited() {
+    let run = Run::new();
+    let mut plan = plan_with(
+        &run,
+        "bootstrap",
+        "ON_START",
+        "s = socket.create_server((host, 31000))",
+    );
+    let step = &mut plan["target"]["options"]["groups"]["form"]["command"][2];
+    let await_bus = "import socket, time
+while socket.socket().connect_ex((c.host, c.port + 10000)): time.sleep(0.1)";
+    *step = format!("{}\n{await_bus}", step.as_str().unwrap()).into();
+    assert_output(
+        &execute(&run, &plan),
+        0,
+        &[SWITCH, "also listens on port 31000"],
+    );
+}
+
+#[test]
+fn a_slow_start_that_needs_this_machine_returns_to_proxies() {
+    let (run, server) = (Run::new(), TcpListener::bind("127.0.0.1:0").unwrap());
+    // Only the first start hangs.
+    let code = format!(
+        "{UDP}
+marker = os.environ['ANNOUNCEMENT']
+if name == 'n1' and not os.path.exists(marker): os.mkdir(marker); time.sleep(600)"
+    );
+    let code = code.replace("(host, 0)", "('', 0)");
+    let mut plan = plan_with(&run, "plain", "ON_START", &code);
+    let port = server.local_addr().unwrap().port();
+    plan["target"]["options"]["env"]["HOST_PORT"] = port.to_string().into();
+    let output = execute(&run, &plan);
+    assert_output(
+        &output,
+        0,
+        &["trying proxies again", "if nodes talk that way"],
+    );
+    assert!(!text_of(&output).contains(SWITCH));
+}
+
+#[test]
+#[ignore = "needs network namespaces"]
+fn a_unix_connection_between_the_networks_of_replicas_is_an_error() {
+    for kind in ["SOCK_STREAM", "SOCK_DGRAM"] {
+        let code = format!(
+            r"odd = socket.socket(socket.AF_UNIX); odd.bind(b'\0\xff\n')
+s, path = socket.socket(socket.AF_UNIX, socket.{kind}), os.environ['ANNOUNCEMENT']
+if name == 'n1': s.bind(path)
+if name == 'n1' and s.type == socket.SOCK_STREAM: s.listen(); accepted = s.accept()
+while name == 'n2' and s.connect_ex(path): time.sleep(0.01)"
+        );
+        let run = Run::new();
+        let mut plan = plan_with(&run, "plain", "ON_START", &code);
+        plan["fabric"] = "switch".into();
+        assert_output(
+            &execute(&run, &plan),
+            70,
+            &["n1 and n2 are connected over a Unix socket"],
+        );
+    }
+}
