@@ -16,7 +16,9 @@
 //! | [`guard`] | cleans up after a run whose controller has ended |
 //! | [`addresses`] | reserves loopback addresses |
 //! | `ownership` | which run and node a process belongs to; processes of killed runs |
-//! | `bypass`, `traffic`, `unix_sockets` | find the connections and ports that bypass the proxies |
+//! | `bypass`, `inspector`, `channels` | watch for connections and sockets that could bypass the fabric |
+//! | `traffic`, `unix_sockets` | judge the TCP and UDP sockets of nodes, and their Unix sockets and pipes |
+//! | `socket_tables`, `unix_peers` | ask the kernel for sockets, and for their other ends |
 //! | `pending_heals` | records the heal commands that a killed run would leave undone |
 //! | `starvation` | measures how long nodes waited for a CPU |
 //! | `mount` | mounts a FUSE layer for disk faults over a node's files |
@@ -34,12 +36,14 @@
 
 pub mod addresses;
 mod bypass;
+mod channels;
 #[cfg(target_os = "linux")]
 mod container;
 mod error;
 mod grace;
 pub mod guard;
 mod idle;
+mod inspector;
 mod launch;
 mod logs;
 #[cfg(target_os = "linux")]
@@ -56,11 +60,14 @@ mod reaper;
 mod restart;
 mod restart_loop;
 mod signals;
+mod socket_tables;
 mod spawn;
 mod startup;
 mod starvation;
 mod trace_stops;
 mod traffic;
+#[cfg(target_os = "linux")]
+mod unix_peers;
 #[cfg(target_os = "linux")]
 mod unix_sockets;
 mod vdso;
@@ -68,6 +75,7 @@ mod vdso;
 pub use self::addresses::{AddressBlock, AddressLayout, NODES_MAX};
 pub use self::bypass::BypassMonitor;
 pub(crate) use self::bypass::explain_bypass;
+pub(crate) use self::channels::{ChannelFindings, Suspicion};
 #[cfg(target_os = "linux")]
 pub use self::container::unpack_images;
 pub use self::error::{ClusterError, UnreadyNode};
@@ -81,5 +89,4 @@ pub(crate) use self::procfs::{ProcessStat, is_reaper, numeric_entries};
 #[cfg(target_os = "linux")]
 pub(crate) use self::reaper::run_if_reaper;
 pub use self::starvation::StarvationTracker;
-pub(crate) use self::traffic::{PortUse, UnproxiedPort};
 pub(crate) use self::vdso::request_delay;
