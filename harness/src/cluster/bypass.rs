@@ -223,7 +223,7 @@ impl Cluster {
         let mut others = procfs::processes_with_env(&self.marker);
         for node in &self.nodes {
             let group = node.status.borrow().pid;
-            let family = group.map_or_else(BTreeSet::new, |group| node.process_tree(group));
+            let family = group.map_or_else(BTreeSet::new, procfs::node_members);
             others.retain(|pid| !family.contains(pid));
             // A node may connect to itself.
             let to_others = foreign.iter().filter(|(to, _)| *to != node.spec.listen);

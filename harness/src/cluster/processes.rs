@@ -82,15 +82,25 @@ impl Cluster {
     /// # Errors
     /// If the guard or any node cannot be started. Nodes that were started are stopped again.
     pub async fn start(setup: ClusterSetup<'_>) -> Result<Arc<Self>, ClusterError> {
-        Self::start_until(setup, None, (std::future::pending(), Duration::MAX)).await
+        let (ready, cluster) = (
+            setup.ready,
+            Self::prepare(setup, None, Duration::MAX).await?,
+        );
+        if let Err(error) = cluster
+            .start_nodes(ready, (std::future::pending(), Duration::MAX))
+            .await
+        {
+            cluster.stop().await;
+            return Err(error);
+        }
+        Ok(cluster)
     }
 
-    /// Like [`Self::start`], but starts no more nodes once the future of `limits` completes, or a node has
-    /// been in a restart loop for its duration.
-    pub(crate) async fn start_until(
+    /// Starts the guard, but no node. `patience` limits how long a fault waits for a node to exit.
+    pub(crate) async fn prepare(
         setup: ClusterSetup<'_>,
         fabric: Option<Arc<Fabric>>,
-        limits: (impl Future<Output = ()>, Duration),
+        patience: Duration,
     ) -> Result<Arc<Self>, ClusterError> {
         let run = new_run_id(&setup.block, setup.dir.path());
         let marker = format!("{RUN_VARIABLE}={run}");
@@ -115,7 +125,7 @@ impl Cluster {
             shared_mount: super::mount::SharedMount::default(),
             phase: watch::Sender::new(ClusterPhase::Running),
             target: setup.target,
-            patience: setup.ready.min(limits.1),
+            patience: setup.ready.min(patience),
             stamps: setup.stamps,
             asserts: setup.asserts,
             needs: setup.needs,
@@ -145,18 +155,13 @@ impl Cluster {
             let logs = NodeLogFiles::in_directory(&dir);
             nodes.push(ClusterNode::new(spec, location, disk, logs, Arc::clone(&context)).into());
         }
-        let cluster = Self {
+        Ok(Arc::new(Self {
             ids: nodes.iter().map(|node| node.id().clone()).collect(),
             nodes,
             context,
             marker,
             _block: setup.block,
-        };
-        if let Err(error) = cluster.start_nodes(setup.ready, limits).await {
-            cluster.stop().await;
-            return Err(error);
-        }
-        Ok(Arc::new(cluster))
+        }))
     }
 
     /// Whether the status of a node can name a role. For a user's program without `status` or

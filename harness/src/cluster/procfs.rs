@@ -288,6 +288,12 @@ pub(super) fn socket_inodes(pid: u32) -> HashSet<u64> {
     inodes.collect()
 }
 
+pub(super) fn has_hidden_files(pid: u32) -> bool {
+    // This link is guarded like those of the descriptors.
+    fs::read_link(format!("/proc/{pid}/cwd"))
+        .is_err_and(|error| error.kind() == std::io::ErrorKind::PermissionDenied)
+}
+
 pub(super) fn has_socket(pid: u32, inode: u64) -> bool {
     socket_inodes(pid).contains(&inode)
 }

@@ -175,6 +175,14 @@ impl ClusterNode {
             {
                 return None;
             }
+            // Only root can see the sockets of a process that has changed its credentials.
+            if members
+                .iter()
+                .any(|member| procfs::has_hidden_files(*member))
+                && procfs::find_socket_owner(inode).is_none()
+            {
+                return None;
+            }
             if previous.replace((inode, members.clone())) == Some((inode, members)) {
                 break;
             }

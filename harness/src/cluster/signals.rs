@@ -1,6 +1,5 @@
 //! Terminates, pauses and resumes the process of a node, together with its descendants.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 
@@ -61,7 +60,7 @@ impl ClusterNode {
         if cause == TerminationCause::Kill {
             self.kill_process_tree(pid);
         } else {
-            let grace = self.grace_period(cause, self.process_tree(pid));
+            let grace = self.grace_period(cause, procfs::node_members(pid));
             // A paused process handles signals only once it is resumed, hence the SIGCONT.
             let sent = self.request_exit(pid, cause).await?;
             self.resume_process_tree(pid);
@@ -124,7 +123,7 @@ impl ClusterNode {
         let pid = self.pid()?;
         self.signal_node_group(pid, Signal::SIGSTOP)?;
         let are_all_stopped = || {
-            let family = self.process_tree(pid);
+            let family = procfs::node_members(pid);
             let is_running = |member: &&u32| !procfs::is_stopped(**member);
             let running: Vec<&u32> = family.iter().filter(is_running).collect();
             running
@@ -132,7 +131,7 @@ impl ClusterNode {
                 .for_each(|member| signal_process(**member, Signal::SIGSTOP));
             // A process may fork during the scan. All processes are paused once a second scan finds
             // the same set of processes.
-            running.is_empty() && self.process_tree(pid) == family
+            running.is_empty() && procfs::node_members(pid) == family
         };
         let stopped = self.wait_for_signal_effect(pid, "stop", are_all_stopped);
         if let Err(reason) = stopped.await {
@@ -198,10 +197,6 @@ impl ClusterNode {
                 self.id()
             )),
         }
-    }
-
-    pub(super) fn process_tree(&self, first: u32) -> BTreeSet<u32> {
-        procfs::node_members(first)
     }
 
     /// Begins or ends a graceful stop; see [`tribunal_targets::target::reaper`].

@@ -25,19 +25,13 @@ const ALLOWANCE_MAX: Duration = Duration::from_secs(15 * 60);
 
 impl Cluster {
     /// Removes the data of earlier runs, and starts each node once its dependencies allow it. Each
-    /// node waits in a task of its own, so that it delays only its dependents. Does nothing if
-    /// `interrupted` is already complete.
+    /// node waits in a task of its own, so that it delays only its dependents. No more nodes start once
+    /// `interrupted` completes, or a node has been in a restart loop for `restart_patience`.
     pub(crate) async fn start_nodes(
         &self,
         ready: Duration,
         (interrupted, restart_patience): (impl Future<Output = ()>, Duration),
     ) -> Result<(), ClusterError> {
-        let mut interrupted = std::pin::pin!(interrupted);
-        tokio::select! {
-            biased;
-            () = &mut interrupted => return Ok(()),
-            () = std::future::ready(()) => {}
-        }
         let target = &self.context.target;
         for node in &self.nodes {
             let reset = timeout(RESET_TIMEOUT, target.reset(&node.spec)).await;

@@ -10,9 +10,9 @@ use tribunal_nemesis::fabric::Fabric;
 use tribunal_results::NodeId;
 use tribunal_targets::Router as _;
 
-use super::Cluster;
 use super::channels::{ChannelFindings, NodeProcesses, OpenChannels, Suspicion};
 use super::socket_tables::{self, InetSocket, OWN_NETWORK};
+use super::{Cluster, procfs};
 
 /// Linux assigns the ports from here on to sockets that ask for none, such as those of name lookups.
 const EPHEMERAL_PORTS_FROM: u16 = 32_768;
@@ -190,7 +190,7 @@ impl Cluster {
     pub(super) fn node_processes(&self) -> NodeProcesses {
         let running = self.nodes.iter().filter_map(|node| {
             let group = node.status.borrow().pid?;
-            Some((node.id().clone(), node.process_tree(group)))
+            Some((node.id().clone(), procfs::node_members(group)))
         });
         running.collect()
     }

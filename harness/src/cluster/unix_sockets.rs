@@ -43,6 +43,12 @@ fn may_have_been_used(name: &Path, pid: u32) -> bool {
     !(has_access_times && fs::metadata(&file).is_ok_and(is_unused)) && is_alive()
 }
 
+/// Whether the kernel has chosen the name (`unix(7)`), as it does for clients such as Go's for journald.
+fn is_autobound(name: &Path) -> bool {
+    let digits = name.to_str().and_then(|name| name.strip_prefix('@'));
+    digits.is_some_and(|it| it.len() == 5 && it.bytes().all(|digit| digit.is_ascii_hexdigit()))
+}
+
 fn are_replicas(a: &NodeId, b: &NodeId) -> bool {
     a != b && group_name(a) == group_name(b)
 }
@@ -149,6 +155,7 @@ impl UnixInspector {
                 // It receives only from its peer.
                 (UnixRole::Datagrams, Ok(peers)) if peers.contains_key(&socket.inode) => continue,
                 _ if !may_have_been_used(&socket.name, *pid) => continue,
+                (UnixRole::Datagrams, _) if is_autobound(&socket.name) => Suspicion::Medium,
                 // Clients and administrators use streams.
                 (UnixRole::Datagrams, _) => Suspicion::High,
                 _ if !self.is_replica(node) => continue,

@@ -130,9 +130,8 @@ impl RunResources {
         let (nodes, abandoned, trigger) = (&mut self.nodes, &mut self.abandoned, self.trigger);
         let started = async {
             // No node starts before the monitor exists.
-            let (fabric, at_once) = (Arc::clone(&network.fabric), std::future::ready(()));
-            let cluster =
-                Cluster::start_until(setup, Some(fabric), (at_once, Duration::MAX)).await?;
+            let fabric = Some(Arc::clone(&network.fabric));
+            let cluster = Cluster::prepare(setup, fabric, plan.restart_patience()).await?;
             let is_inspected = plan.breaks_peer_links() || trigger.is_some();
             let bypass = BypassMonitor::new(&cluster, is_inspected.then_some(plan));
             let (cluster, bypass) = &*nodes.insert((cluster, bypass));
