@@ -93,7 +93,7 @@ fn sqlite_prevents_everything_and_nothing_is_left_of_a_new_file() {
     assert!(lines.next().unwrap().starts_with("SQLite 3."), "{text}");
     let row: Vec<&str> = lines.next().unwrap().split_whitespace().collect();
     assert_eq!(row, [&["serializable"][..], &["✓"; 10][..]].concat());
-    assert!(!Path::new(file).exists());
+    assert!(!Path::new(file).exists(), "{}", stderr(&told));
     let report = text
         .lines()
         .find_map(|line| line.strip_prefix("report  "))

@@ -353,7 +353,8 @@ fn a_node_that_dies_is_told_with_its_status_and_last_words_and_the_run_goes_on()
 #[test]
 fn nothing_that_a_node_forks_is_left_behind() {
     let forked = test("echo", "forks", &[]);
-    assert!(forked.text.contains("left process"), "{}", forked.text);
+    assert_eq!(forked.code, Some(0), "{}", forked.text);
+    assert_eq!(processes_of(&forked.run), [""; 0]);
 }
 
 #[test]

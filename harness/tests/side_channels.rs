@@ -130,3 +130,45 @@ while name == 'n2' and s.connect_ex(path): time.sleep(0.01)"
         );
     }
 }
+
+/// Code that opens a short connection to `address` 50 times a second.
+fn connect_repeatedly(address: &str) -> String {
+    format!(
+        "def ping():
+    while not time.sleep(0.02):
+        with socket.socket() as s: s.connect_ex({address})
+threading.Thread(target=ping, daemon=True).start()"
+    )
+}
+
+#[test]
+fn short_connections_that_begin_after_the_baseline_are_noticed() {
+    let run = Run::new();
+    let mut plan = plan_with(
+        &run,
+        "plain",
+        "ON_TIMEOUT",
+        &connect_repeatedly("(host, int(port))"),
+    );
+    plan["fabric"] = "proxy".into();
+    assert_output(&execute(&run, &plan), 0, &["without a proxy"]);
+}
+
+#[test]
+#[ignore = "needs network namespaces"]
+fn short_connections_to_this_machine_keep_the_proxies() {
+    let (run, server) = (Run::new(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let address = format!("('127.0.0.1', {})", server.local_addr().unwrap().port());
+    std::thread::spawn(move || server.incoming().for_each(drop));
+    let output = execute(
+        &run,
+        &plan_with(
+            &run,
+            "admin-port",
+            "ON_START",
+            &connect_repeatedly(&address),
+        ),
+    );
+    assert_output(&output, 0, &["which has no proxy"]);
+    assert!(!text_of(&output).contains(SWITCH));
+}

@@ -31,6 +31,8 @@ const CHECK_PAUSES: [Duration; 2] = [Duration::from_millis(100), Duration::from_
 const CHECK_PAUSE_FACTOR: u32 = 30;
 /// The shortest pause during a close look at a baseline.
 const CLOSE_SEARCH_INTERVAL: Duration = Duration::from_millis(20);
+/// Every run with faults of links pays for this, so it covers only frequent connections such as heartbeats.
+const IDLE_WATCH: Duration = Duration::from_millis(300);
 
 /// The state of the searches of one run.
 struct BypassSearch {
@@ -111,11 +113,18 @@ impl BypassMonitor {
 
     /// Counts all later connections that reach a node without a proxy. So the controller must not probe the
     /// nodes any more.
-    pub(crate) async fn watch_closed_connections(&self) {
-        (self
-            .search
-            .inspect_links(ChannelInspector::watch_closed_connections))
-        .await;
+    pub(crate) async fn begin_baseline(&self) {
+        (self.search.inspect_links(ChannelInspector::begin_baseline)).await;
+    }
+
+    /// Looks for short connections without a proxy that the nodes began to open only after the baseline.
+    /// The controller must not probe the nodes any more.
+    pub(crate) async fn watch_idle_nodes(&self) {
+        let watch =
+            |it: &mut ChannelInspector| it.has_proxies().then(|| it.watch_closed_connections());
+        if self.search.inspect_links(watch).await.flatten().is_some() {
+            sleep(IDLE_WATCH).await;
+        }
     }
 
     /// Searches the links between nodes far more often, so as to see short connections. Never returns.

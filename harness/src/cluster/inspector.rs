@@ -12,7 +12,7 @@ use super::Cluster;
 use super::channels::{ChannelFindings, NodeProcesses, OpenChannels, Suspicion};
 use super::socket_tables::{self, OWN_NETWORK, in_network};
 use super::traffic::{
-    ConnectionEnds, InetTables, PortInspection, has_failed_connection, list_ends,
+    ConnectionEnds, InetTables, PortInspection, count_failed_connections, list_ends,
 };
 #[cfg(target_os = "linux")]
 use super::{socket_tables::UnixRole, unix_sockets::UnixInspector};
@@ -31,8 +31,10 @@ pub(super) struct ChannelInspector {
     receivers: HashSet<u64>,
     /// The connections on each link from a node that has completed, when it had just done so.
     final_counts: BTreeMap<(NodeId, NodeId), u64>,
-    /// The connections that are older than the load of a baseline.
+    /// The connections that are older than the current period without probes.
     earlier: Option<ConnectionEnds>,
+    /// The failed connections on the switch before the load of a baseline.
+    startup_failures: Option<u64>,
     pub(super) findings: ChannelFindings,
 }
 
@@ -57,11 +59,12 @@ impl ChannelInspector {
             receivers: HashSet::new(),
             final_counts: BTreeMap::new(),
             earlier: None,
+            startup_failures: None,
             findings: ChannelFindings::default(),
         })
     }
 
-    fn has_proxies(&self) -> bool {
+    pub(super) fn has_proxies(&self) -> bool {
         self.fabric.kind() == FabricKind::Proxy
     }
 
@@ -163,6 +166,18 @@ impl ChannelInspector {
     /// From now on, even the shortest connection without a proxy is found, but not who has opened it.
     pub(super) fn watch_closed_connections(&mut self) {
         self.earlier = InetTables::read().ok().map(|it| list_ends(&it.tcp));
+    }
+
+    fn count_failed_connections(&self) -> u64 {
+        let homes = self.peers.iter().filter_map(|node| self.fabric.home(node));
+        homes
+            .flat_map(|home| in_network(home, count_failed_connections))
+            .sum()
+    }
+
+    pub(super) fn begin_baseline(&mut self) {
+        self.watch_closed_connections();
+        self.startup_failures = Some(self.count_failed_connections());
         // An attempt on the switch shows whether the nodes need what they reach only at their start.
         self.findings.reaches_host = false;
     }
@@ -176,11 +191,14 @@ impl ChannelInspector {
         let links = self.fabric.used_links();
         let has_traffic =
             (links.iter()).any(|it| it.from != it.to && is_peer(&it.from) && is_peer(&it.to));
-        // No failed connection was meant for a peer then.
-        if !has_traffic && !self.has_proxies() {
-            let mut homes = self.peers.iter().filter_map(|node| self.fabric.home(node));
-            self.findings.reaches_host =
-                homes.any(|home| in_network(home, has_failed_connection).unwrap_or_default());
+        // Peers that talk also fail to connect while one of them starts, or has a fault.
+        let excused = if has_traffic {
+            self.startup_failures
+        } else {
+            Some(0)
+        };
+        if let Some(excused) = excused.filter(|_| !self.has_proxies()) {
+            self.findings.reaches_host = self.count_failed_connections() > excused;
         }
         self.findings.has_peer_traffic = has_traffic;
     }

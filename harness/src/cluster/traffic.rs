@@ -176,14 +176,14 @@ impl<'a> PortInspection<'a> {
     }
 }
 
-/// Whether a connection from this network was refused or had no route.
-pub(super) fn has_failed_connection(network: &Path) -> io::Result<bool> {
+/// How many connections from this network were refused or had no route.
+pub(super) fn count_failed_connections(network: &Path) -> io::Result<u64> {
     let text = std::fs::read_to_string(network.join("snmp"))?;
     // Lines of names and lines of values alternate.
     let rows = text.lines().zip(text.lines().skip(1));
-    let mut counters = rows.flat_map(|(names, values)| names.split(' ').zip(values.split(' ')));
-    Ok(counters
-        .any(|(name, value)| ["AttemptFails", "OutNoRoutes"].contains(&name) && value != "0"))
+    let counters = rows.flat_map(|(names, values)| names.split(' ').zip(values.split(' ')));
+    let failures = counters.filter(|(name, _)| ["AttemptFails", "OutNoRoutes"].contains(name));
+    Ok(failures.flat_map(|(_, value)| value.parse::<u64>()).sum())
 }
 
 impl Cluster {

@@ -158,7 +158,7 @@ impl UnixInspector {
                 (UnixRole::Datagrams, _) if is_autobound(&socket.name) => Suspicion::Medium,
                 // Clients and administrators use streams.
                 (UnixRole::Datagrams, _) => Suspicion::High,
-                _ if !self.is_replica(node) => continue,
+                _ if !self.is_replica(node) => Suspicion::Low,
                 _ => {
                     looks = LOOKS;
                     Suspicion::Medium

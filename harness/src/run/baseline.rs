@@ -63,7 +63,7 @@ pub(super) async fn drive(
     generator: &mut dyn Generator,
 ) -> BaselineObservations {
     let (fabric, mut stop) = (system.fabric, run.context.stop.clone());
-    system.bypass.watch_closed_connections().await;
+    system.bypass.begin_baseline().await;
     let start = system.recorder.clock().now();
     let works_since = || {
         system

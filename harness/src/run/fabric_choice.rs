@@ -87,7 +87,7 @@ pub(super) fn prefers_switch(
     let is_only_carrier =
         !first.is_abandoned && !first.channels.has_peer_traffic && second.channels.has_peer_traffic;
     // What goes wrong only on the switch may come from the lack of a server on this machine.
-    !second.channels.reaches_host && (is_sound(second) || (works && is_only_carrier))
+    (is_sound(second) && !second.channels.reaches_host) || (works && is_only_carrier)
 }
 
 /// Reports the port of a recording that keeps its proxies, as a gap or an error.
@@ -181,6 +181,7 @@ mod tests {
     fn without_host() -> RecordedRun {
         let mut recorded = clean();
         recorded.channels.reaches_host = true;
+        recorded.channels.has_peer_traffic = false;
         recorded
     }
 

@@ -49,6 +49,8 @@ pub(super) async fn record_here(
 ) -> RecordedRun {
     let trigger = match kind {
         RecordingKind::Baseline => SwitchTrigger::IfStuck,
+        // Such a run cannot be repeated, so it would have no way back to a server on this machine.
+        RecordingKind::Run if run.plan.may_inherit_state() => SwitchTrigger::IfStuck,
         RecordingKind::Run => SwitchTrigger::BeforeLoad,
     };
     let mut resources = RunResources::new(
@@ -272,7 +274,7 @@ pub(super) async fn run_load(
     status.phase("running");
     status.begin(system.recorder);
     let live_check = run.context.fail_fast.then(|| start_live_check(dir, status));
-    let _monitors = NodeMonitors::start(&triggers, system, context, dir)?;
+    let monitors = NodeMonitors::start(&triggers, system, context, dir)?;
     let replicas = ReplicaMonitor::start(run, system, &load.progress);
     let live_check = live_check.transpose()?;
     let progress = &load.progress;
@@ -310,7 +312,7 @@ pub(super) async fn run_load(
         return Ok(());
     }
 
-    settle(run, system, load, replicas, phases).await
+    settle(run, system, load, (monitors, replicas), phases).await
 }
 
 /// Step 5: heals all faults, and shows the final state.
@@ -318,14 +320,15 @@ async fn settle(
     run: ActiveRun<'_>,
     system: &RunningSystem<'_>,
     mut load: PreparedLoad,
-    replicas: ReplicaMonitor,
+    (monitors, replicas): (NodeMonitors, ReplicaMonitor),
     phases: &mut PhaseTimer,
 ) -> anyhow::Result<()> {
     let (plan, status, mut stop) = (run.plan, run.status, run.context.stop.clone());
     let (context, clients, progress) = (&load.fault_context, &mut load.clients, &load.progress);
     status.phase("settling");
     let settled = heal_and_wait_ready(plan, system, context, &mut stop);
-    if phases.measure("settle", settled).await? {
+    let is_ready = phases.measure("settle", settled).await?;
+    if is_ready {
         status.phase("waiting for operations to succeed");
         let continued =
             continue_until_recovered(progress, clients, &mut *load.generators.main, &mut stop);
@@ -340,7 +343,13 @@ async fn settle(
         repeat_finals_until_rules_hold(run, system, clients, &mut stop).await?;
         replicas.finish(&mut stop).await
     };
-    phases.measure("finale", finale).await
+    phases.measure("finale", finale).await?;
+    drop(monitors);
+    // A node that is not ready is still being probed.
+    if is_ready {
+        unless_stopped(&mut stop, system.bypass.watch_idle_nodes()).await;
+    }
+    Ok(())
 }
 
 /// Makes random faults wait for the system to recover. Dropping the result stops the tasks that

@@ -353,7 +353,8 @@ def init(request):
     print(f"started as {me} in {os.getcwd()}", file=sys.stderr, flush=True)
     reply(request, type="init_ok")
     if mistake == "forks":
-        subprocess.Popen(["sleep", "600"], stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL,
+        # The test finds this process by the folder in its command line.
+        subprocess.Popen([os.getcwd(), "600"], executable="sleep", stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL,
                          start_new_session=True)
     if mistake == "bad-lines":
         for line in ["this belongs into the log", "", '{"src":"n1","dest":"c1","body":{},"more":1}',

@@ -40,6 +40,8 @@ const MEASURED_GAPS: [&str; 4] = [
     "busy machine",
     "indeterminate operations",
 ];
+/// Begins the subject of a fault that the machine could not inject.
+pub(super) const SKIPPED: &str = "skipped ";
 const PLAIN_LENGTH_MAX: usize = 24;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -219,7 +221,7 @@ pub(super) fn list_fault_gaps(plan: &Plan, verdict: &RunVerdict) -> BTreeMap<Str
     });
     let skipped = skipped.map(|(name, reason)| {
         (
-            format!("skipped {name}"),
+            format!("{SKIPPED}{name}"),
             format!("{name} was skipped: {reason}"),
         )
     });

@@ -296,16 +296,16 @@ async fn a_trial_whose_faults_reach_less_than_with_the_bug_does_not_count() {
 
 #[tokio::test(start_paused = true)]
 async fn one_failed_audit_rules_out_a_fix() {
-    let (folder, (failure, ..)) = (tempfile::tempdir().unwrap(), save(1.0, 120, 1).await);
+    let (failure, ..) = save(1.0, 120, 1).await;
     for (reason, expected) in [
         ("harness-error", FixStatus::Fixed),
         (crate::judge::FAULT_AUDIT, FixStatus::Undecided),
     ] {
+        let folder = tempfile::tempdir().unwrap();
         let executor = FakeExecutor::new(|number, _| {
             let mut run = trial_in(folder.path(), Pass, 1);
             if number == 1 {
-                (run.verdict.class, run.verdict.reason) =
-                    (ResultClass::HarnessError, reason.into());
+                (run.verdict.class, run.verdict.reason) = (HarnessError, reason.into());
             }
             (1, run)
         });

@@ -15,7 +15,7 @@ use tribunal_results::report::text::{counted, small_percent};
 use tribunal_results::run::RunDir;
 use tribunal_results::{FaultPhase, History, ResultClass, RunVerdict};
 
-use super::conditions::list_fault_gaps;
+use super::conditions::{SKIPPED, list_fault_gaps};
 use super::failure::{Measurement, SavedFailure};
 use super::points::{PointSweep, hash_point, serving_points};
 use super::promise::describe_unchecked;
@@ -60,8 +60,8 @@ struct Verification<'a> {
     new_points: BTreeSet<String>,
     /// `None` while trials strike the recorded points.
     sweep: Option<PointSweep<'a>>,
-    /// The first gap that each checker of the symptoms had in a trial that passed.
-    checker_gaps: BTreeMap<String, String>,
+    /// The gaps of passing trials that limit a fix, by checker or subject.
+    shown_gaps: BTreeMap<String, String>,
     /// Why the last ineffective trial did not count.
     doubt: String,
     /// The most telling trial so far.
@@ -91,7 +91,7 @@ pub(crate) async fn verify_fix(
         lead_time: Duration::ZERO,
         new_points: BTreeSet::new(),
         sweep: None,
-        checker_gaps: BTreeMap::new(),
+        shown_gaps: BTreeMap::new(),
         doubt: "the trials were cut short".into(),
         witness: None,
     };
@@ -362,10 +362,14 @@ impl Verification<'_> {
     /// Fails if the faults of a trial reached less than with the bug. The gaps of the failure's own
     /// checkers are only shown, since a checker that finds an anomaly need not report any.
     fn check_gaps(&mut self, plan: &Plan, verdict: &RunVerdict) -> Result<(), String> {
-        let mut gaps = list_fault_gaps(plan, verdict).into_iter();
-        if let Some((subject, text)) =
-            gaps.find(|(it, _)| !self.failure.conditions.gaps.contains(it))
-        {
+        let conditions = &self.failure.conditions;
+        let gaps = list_fault_gaps(plan, verdict).into_iter();
+        for (subject, text) in gaps.filter(|(it, _)| !conditions.gaps.contains(it)) {
+            // An older file does not say whether the failure occurred despite this gap.
+            if conditions.settings.is_empty() && !subject.starts_with(SKIPPED) {
+                self.shown_gaps.entry(subject).or_insert(text);
+                continue;
+            }
             return Err(format!(
                 "{text}; if that cannot hide the bug, add {subject:?} to `conditions.gaps` in this file"
             ));
@@ -378,7 +382,7 @@ impl Verification<'_> {
                 .any(|it| it.checker == verdict.checker)
                 && let Some(gap) = verdict.gaps().into_iter().next()
             {
-                self.checker_gaps
+                self.shown_gaps
                     .entry(verdict.checker.clone())
                     .or_insert(gap.text);
             }
@@ -437,7 +441,7 @@ impl Verification<'_> {
         let measured = &self.failure.measured;
         let points = self.sweep.as_ref().map(|it| format!(", {}", it.describe()));
         let mut limits = self.list_deviations();
-        limits.extend(self.checker_gaps.values().cloned());
+        limits.extend(self.shown_gaps.values().cloned());
         limits.push("only the scenario of this failure was tried".into());
         FixProof {
             trials: format!(

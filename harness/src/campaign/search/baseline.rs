@@ -109,7 +109,13 @@ impl SearchOptions {
                 plan.move_to_switch(origin);
                 origin.profile = Some(profile);
             }
-            (_, Some(profile)) => profile.unproxied = Some(port),
+            (_, Some(profile)) => {
+                engine.report_step(format!(
+                    "{}: keeping the proxies, since the attempt on the switch failed",
+                    plan.name
+                ));
+                profile.unproxied = Some(port);
+            }
             (_, None) => {}
         }
         Ok(plan.fabric == FabricKind::Switch)

@@ -159,7 +159,8 @@ impl AffectedNode {
     async fn await_ready_with_proof(&self, proof: &mut Json) {
         let limit = self.wait_limit;
         let ready = timeout(limit, self.ready()).await;
-        let ready = ready.unwrap_or_else(|_| Err(format!("it was not ready within {limit:?}")));
+        let ready =
+            ready.unwrap_or_else(|_| Err(format!("it was not ready within {limit:?} (`ready`)")));
         proof[READY] = ready.is_ok().into();
         if let Err(reason) = ready {
             add_shortfall(proof, &reason);
