@@ -155,7 +155,12 @@ impl UnixInspector {
                 // It receives only from its peer.
                 (UnixRole::Datagrams, Ok(peers)) if peers.contains_key(&socket.inode) => continue,
                 _ if !may_have_been_used(&socket.name, *pid) => continue,
-                (UnixRole::Datagrams, _) if is_autobound(&socket.name) => Suspicion::Medium,
+                (UnixRole::Datagrams, _) if is_autobound(&socket.name) => {
+                    if !self.is_replica(node) {
+                        continue;
+                    }
+                    Suspicion::Medium
+                }
                 // Clients and administrators use streams.
                 (UnixRole::Datagrams, _) => Suspicion::High,
                 _ if !self.is_replica(node) => Suspicion::Low,
