@@ -70,7 +70,7 @@ impl PendingReaper {
     }
 }
 
-/// The connection to a reaper. Dropping it [dismisses](Self::dismiss) the reaper.
+/// The connection to a reaper. Dropping it dismisses the reaper.
 #[derive(Debug)]
 pub struct Reaper {
     first: u32,
