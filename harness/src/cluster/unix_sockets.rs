@@ -129,17 +129,7 @@ impl UnixInspector {
             .iter()
             .filter_map(|it| Some((it, open.sockets.get(&it.inode)?)));
         let owned = Vec::from_iter(owned);
-        for (node, text) in &open.hidden {
-            // Any new listener or datagram socket without a known owner may belong to the hidden process.
-            let is_unclaimed =
-                |it: &UnixSocket| it.role != UnixRole::Connection && open.owner(it.inode).is_none();
-            let suspicion = if sockets.iter().any(is_unclaimed) {
-                Suspicion::High
-            } else {
-                Suspicion::Medium
-            };
-            findings.add_local(self.limit(node, suspicion), text.clone());
-        }
+        self.report_hidden_processes(&sockets, open, findings);
         if owned.is_empty() {
             return;
         }
@@ -181,6 +171,25 @@ impl UnixInspector {
                 inspect_connections(&peers, open, findings);
                 known = peers;
             }
+        }
+    }
+
+    fn report_hidden_processes(
+        &self,
+        sockets: &[UnixSocket],
+        open: &OpenChannels,
+        findings: &mut ChannelFindings,
+    ) {
+        for (node, text) in &open.hidden {
+            // Any new listener or datagram socket without a known owner may belong to the hidden process.
+            let is_unclaimed =
+                |it: &UnixSocket| it.role != UnixRole::Connection && open.owner(it.inode).is_none();
+            let suspicion = if sockets.iter().any(is_unclaimed) {
+                Suspicion::High
+            } else {
+                Suspicion::Medium
+            };
+            findings.add_local(self.limit(node, suspicion), text.clone());
         }
     }
 
