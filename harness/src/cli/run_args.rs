@@ -247,7 +247,7 @@ pub(super) struct CampaignArgs {
     /// Number of parallel runs
     #[arg(long, value_name = "J")]
     pub(super) jobs: Option<NonZeroUsize>,
-    /// Retry a run up to N times after a harness error; violations are never retried
+    /// Retry a run up to N times after a harness error; violations and failed fault audits are never retried
     #[arg(long, value_name = "N")]
     retries: Option<u32>,
     /// Run only part I of N, such as 2/4; `tribunal report merge` combines the results
