@@ -454,7 +454,12 @@ async fn a_rolling_restart_goes_on_only_after_a_node_is_ready() {
     let plan = plan_from_json(json!([{"type": "restart", "nodes": "all", "order": "rolling"}]));
     for (ready, is_interrupted, overtime, shortfall) in [
         (30, false, 57, None),
-        (15, false, 12, Some("within 15s; the fault left out n2,n3")),
+        (
+            15,
+            false,
+            12,
+            Some("15s (`ready`); the fault left out n2,n3"),
+        ),
         (30, true, 0, Some("was interrupted")),
     ] {
         let slow = |fake: &mut FakeProcesses| fake.ready_after = Duration::from_secs(20);
