@@ -22,7 +22,7 @@ use crate::suite::plan::Plan;
 
 /// The shortest pause between two searches for connections that bypass the fabric.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(250);
-/// A search reads all sockets of the machine, including the closed ones of other runs. So that it takes only
+/// A search reads all sockets of the machine, including those of other runs. So that it takes only
 /// a small share of a processor, the pause grows with its duration.
 const PAUSE_FACTOR: u32 = 100;
 const PAUSE_MAX: Duration = Duration::from_secs(10);

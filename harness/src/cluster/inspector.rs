@@ -110,7 +110,7 @@ impl ChannelInspector {
         update(&mut open);
         open.lists_pipes = false;
         if self.has_proxies() {
-            let tables = InetTables::read();
+            let tables = InetTables::read(earlier.is_some());
             // A short connection may have an owner only before, or only after its row is read.
             update(&mut open);
             match &tables {
@@ -165,7 +165,7 @@ impl ChannelInspector {
 
     /// From now on, even the shortest connection without a proxy is found, but not who has opened it.
     pub(super) fn watch_closed_connections(&mut self) {
-        self.earlier = InetTables::read().ok().map(|it| list_ends(&it.tcp));
+        self.earlier = InetTables::read(true).ok().map(|it| list_ends(&it.tcp));
     }
 
     fn count_failed_connections(&self) -> u64 {

@@ -18,7 +18,7 @@
 //! | `ownership` | which run and node a process belongs to; processes of killed runs |
 //! | `bypass`, `inspector`, `channels` | watch for connections and sockets that could bypass the fabric |
 //! | `traffic`, `unix_sockets` | judge the TCP and UDP sockets of nodes, and their Unix sockets and pipes |
-//! | `socket_tables`, `unix_peers` | ask the kernel for sockets, and for their other ends |
+//! | `socket_tables`, `socket_query` | ask the kernel for sockets, and for their other ends |
 //! | `pending_heals` | records the heal commands that a killed run would leave undone |
 //! | `starvation` | measures how long nodes waited for a CPU |
 //! | `mount` | mounts a FUSE layer for disk faults over a node's files |
@@ -60,14 +60,14 @@ mod reaper;
 mod restart;
 mod restart_loop;
 mod signals;
+#[cfg(target_os = "linux")]
+mod socket_query;
 mod socket_tables;
 mod spawn;
 mod startup;
 mod starvation;
 mod trace_stops;
 mod traffic;
-#[cfg(target_os = "linux")]
-mod unix_peers;
 #[cfg(target_os = "linux")]
 mod unix_sockets;
 mod vdso;

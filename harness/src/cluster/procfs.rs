@@ -16,7 +16,7 @@ use procfs_core::FromRead;
 use procfs_core::net::TcpState;
 use procfs_core::process::{FDTarget, Schedstat};
 
-use super::socket_tables::{InetSocket, OWN_NETWORK, read_listeners, read_tcp};
+use super::socket_tables::{InetSocket, read_listeners, read_open_tcp};
 use super::trace_stops::untraced_state;
 
 const LINE_MAX: usize = 1024;
@@ -242,7 +242,7 @@ pub(super) fn process_name(pid: u32) -> String {
 }
 
 fn tcp_socket_table() -> Vec<InetSocket> {
-    read_tcp(Path::new(OWN_NETWORK)).unwrap_or_default()
+    read_open_tcp().unwrap_or_default()
 }
 
 /// The inode of the socket that listens at `address`, or at the wildcard address with that port.

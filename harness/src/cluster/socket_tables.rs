@@ -53,13 +53,16 @@ pub(super) struct InetSocket {
     pub(super) inode: u64,
 }
 
+fn unmap(address: SocketAddr) -> SocketAddr {
+    SocketAddr::new(address.ip().to_canonical(), address.port())
+}
+
 /// Reads the tables of a protocol for IPv4 and IPv6.
 fn read_inet(
     network: &Path,
     protocol: &str,
     read: fn(File) -> io::Result<String>,
 ) -> io::Result<Vec<InetSocket>> {
-    let unmap = |it: SocketAddr| SocketAddr::new(it.ip().to_canonical(), it.port());
     let mut sockets = Vec::new();
     for version in ["", "6"] {
         let text = match File::open(network.join(format!("{protocol}{version}"))) {
@@ -85,6 +88,32 @@ pub(super) fn read_tcp(network: &Path) -> io::Result<Vec<InetSocket>> {
     read_inet(network, "tcp", io::read_to_string)
 }
 
+/// The TCP sockets of this process's network, without those in `TIME_WAIT`. Short connections leave
+/// thousands of these, which make the table slow to read. It is the fallback for kernels without `tcp_diag`.
+pub(super) fn read_open_tcp() -> io::Result<Vec<InetSocket>> {
+    query_tcp(!(1 << TcpState::TimeWait.to_u8())).or_else(|_| read_tcp(Path::new(OWN_NETWORK)))
+}
+
+#[cfg(target_os = "linux")]
+fn query_tcp(states: u32) -> io::Result<Vec<InetSocket>> {
+    let headers = super::socket_query::SocketQuery::open()?.list_tcp(states)?;
+    let sockets = headers.into_iter().map(|header| {
+        let id = header.socket_id;
+        Ok(InetSocket {
+            local: unmap((id.source_address, id.source_port).into()),
+            remote: unmap((id.destination_address, id.destination_port).into()),
+            state: TcpState::from_u8(header.state).ok_or(ErrorKind::InvalidData)?,
+            inode: header.inode.into(),
+        })
+    });
+    sockets.collect()
+}
+
+#[cfg(not(target_os = "linux"))]
+fn query_tcp(_: u32) -> io::Result<Vec<InetSocket>> {
+    Err(ErrorKind::Unsupported.into())
+}
+
 pub(super) fn read_udp(network: &Path) -> io::Result<Vec<InetSocket>> {
     read_inet(network, "udp", io::read_to_string)
 }
@@ -92,6 +121,11 @@ pub(super) fn read_udp(network: &Path) -> io::Result<Vec<InetSocket>> {
 /// Reads only the listening TCP sockets. The kernel lists them first, and is slow to list the others.
 pub(super) fn read_listeners(network: &Path) -> io::Result<Vec<InetSocket>> {
     const BUFFER_BYTES: usize = 600;
+    if network == Path::new(OWN_NETWORK)
+        && let Ok(listeners) = query_tcp(1 << TcpState::Listen.to_u8())
+    {
+        return Ok(listeners);
+    }
     read_inet(network, "tcp", |table| {
         let mut text = String::new();
         for line in BufReader::with_capacity(BUFFER_BYTES, table).lines() {
@@ -166,6 +200,28 @@ mod tests {
     use std::os::unix::net::UnixListener;
 
     use super::*;
+
+    #[test]
+    fn a_query_finds_a_connection_also_at_a_dual_stack_listener() {
+        for host in ["127.0.0.1:0", "[::]:0"] {
+            let listener = std::net::TcpListener::bind(host).unwrap();
+            let port = listener.local_addr().unwrap().port();
+            let _client = std::net::TcpStream::connect(("127.0.0.1", port)).unwrap();
+            let (server, remote) = listener.accept().unwrap();
+            let inode = nix::sys::stat::fstat(&server).unwrap().st_ino;
+            let socket = read_open_tcp()
+                .unwrap()
+                .into_iter()
+                .find(|it| it.inode == inode)
+                .unwrap();
+            let expected = (
+                ([127, 0, 0, 1], port).into(),
+                unmap(remote),
+                TcpState::Established,
+            );
+            assert_eq!((socket.local, socket.remote, socket.state), expected);
+        }
+    }
 
     #[test]
     fn the_name_of_a_unix_socket_may_be_any_bytes() {

@@ -32,10 +32,13 @@ pub(super) struct InetTables {
 }
 
 impl InetTables {
-    pub(super) fn read() -> io::Result<Self> {
+    pub(super) fn read(includes_closed: bool) -> io::Result<Self> {
         Ok(Self {
             udp: socket_tables::read_udp(Path::new(OWN_NETWORK))?,
-            tcp: socket_tables::read_tcp(Path::new(OWN_NETWORK))?,
+            tcp: match includes_closed {
+                true => socket_tables::read_tcp(Path::new(OWN_NETWORK))?,
+                false => socket_tables::read_open_tcp()?,
+            },
         })
     }
 }
@@ -188,9 +191,10 @@ pub(super) fn count_failed_connections(network: &Path) -> io::Result<u64> {
 
 impl Cluster {
     pub(super) fn node_processes(&self) -> NodeProcesses {
+        let processes = procfs::ProcessSnapshot::capture();
         let running = self.nodes.iter().filter_map(|node| {
             let group = node.status.borrow().pid?;
-            Some((node.id().clone(), procfs::node_members(group)))
+            Some((node.id().clone(), processes.node_members(group)))
         });
         running.collect()
     }

@@ -13,8 +13,8 @@ use tribunal_nemesis::fabric::switch::NodeNetwork;
 use tribunal_results::NodeId;
 
 use super::channels::{ChannelFindings, OpenChannels, Suspicion};
+use super::socket_query::SocketQuery;
 use super::socket_tables::{self, OWN_NETWORK, UnixRole, UnixSocket, in_network};
-use super::unix_peers::PeerQuery;
 use crate::suite::system_profile::group_name;
 
 /// How often the connections are listed in a row, if the listener of a replica is in use. A connection may
@@ -25,7 +25,7 @@ pub(super) struct UnixInspector {
     nodes: Vec<NodeId>,
     /// Empty with proxies. An accepted socket is listed in the network of its *client*.
     homes: Vec<NodeNetwork>,
-    queries: io::Result<Vec<PeerQuery>>,
+    queries: io::Result<Vec<SocketQuery>>,
     /// The named sockets that are older than the nodes.
     earlier: HashSet<u64>,
 }
@@ -76,7 +76,7 @@ impl UnixInspector {
         let earlier = socket_tables::read_named_unix(Path::new(OWN_NETWORK));
         Self {
             nodes,
-            queries: in_each_network(&homes, |_| PeerQuery::open()),
+            queries: in_each_network(&homes, |_| SocketQuery::open()),
             homes,
             earlier: earlier.iter().flatten().map(|it| it.inode).collect(),
         }
