@@ -1,4 +1,5 @@
-# Runs .ci/nightly every night, and keeps the track record that it writes.
+# Runs .ci/nightly every night, and keeps the track record that it writes. The search benchmark
+# takes up to two and a half hours, so it has a job of its own.
 name: nightly
 on:
   schedule:
@@ -10,6 +11,10 @@ jobs:
   nightly:
     runs-on: ubuntu-24.04
     timeout-minutes: 360
+    strategy:
+      fail-fast: false
+      matrix:
+        part: ["", search]
     steps:
       - uses: actions/checkout@v5
         with:
@@ -26,9 +31,9 @@ jobs:
           docker run --rm --init --privileged --volume "$PWD:/tribunal" --workdir /tribunal
           --volume "$RUNNER_TEMP/bin/micromamba:/usr/local/bin/micromamba:ro"
           --volume /usr/libexec/docker/cli-plugins:/usr/libexec/docker/cli-plugins:ro rust:1-bookworm
-          sh -c 'git config --global safe.directory /tribunal && rustup component add clippy rustfmt && .ci/nightly'
+          sh -c 'git config --global safe.directory /tribunal && rustup component add clippy rustfmt && .ci/nightly ${{ matrix.part }}'
       - uses: actions/upload-artifact@v4
-        if: always()
+        if: always() && matrix.part == ''
         with:
           name: track-record
           include-hidden-files: true
@@ -36,3 +41,8 @@ jobs:
             .ci/score.json
             docs/findings.md
             docs/track-record.md
+      - uses: actions/upload-artifact@v4
+        if: failure() && matrix.part == 'search'
+        with:
+          name: search-benchmark
+          path: results/runs/benchmark/*/output.txt

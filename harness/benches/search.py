@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """How long `tribunal search` takes to find known bugs, with suites that know none of them.
 
-SYSTEM selects all its bugs and its correct version, `none`. systems/README.md lists them.
+SYSTEM selects all its bugs and its correct version, `none`. systems/README.md lists them. The default is all systems.
 Exits with 1 if a correct version did not pass or a search had an error, and with 130 after Ctrl-C. A miss is no error.
 """
 
@@ -23,6 +23,7 @@ from typing import NamedTuple
 ROOT = Path(__file__).resolve().parents[2]
 SYSTEMS = ROOT / "harness/benches/systems"
 HASHICORP = ROOT / "harness/findings/hashicorp-raft"
+SYSTEM_NAMES = sorted([HASHICORP.name, *(path.parent.name for path in SYSTEMS.glob("*/bugs"))])
 INTERRUPTED = 130
 
 
@@ -40,9 +41,8 @@ def versions(system: str) -> dict[str, str]:
 
 def selection(text: str) -> list[tuple[str, str]]:
     system, _, chosen = text.partition(":")
-    systems = sorted([HASHICORP.name, *(path.parent.name for path in SYSTEMS.glob("*/bugs"))])
-    if system not in systems:
-        raise argparse.ArgumentTypeError(f"unknown system `{system}`; available: {', '.join(systems)}")
+    if system not in SYSTEM_NAMES:
+        raise argparse.ArgumentTypeError(f"unknown system `{system}`; available: {', '.join(SYSTEM_NAMES)}")
     known = list(versions(system))
     bugs = chosen.split(",") if chosen else known
     if unknown := [bug for bug in bugs if bug not in known]:
@@ -147,7 +147,7 @@ def print_summary(table: dict[tuple[str, str], list[Result]]) -> None:
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("cases", nargs="+", type=selection, metavar="SYSTEM[:BUG,...]")
+    parser.add_argument("cases", nargs="*", type=selection, metavar="SYSTEM[:BUG,...]")
     parser.add_argument("--tribunal", default=str(ROOT / "target/release/tribunal"), metavar="PATH",
                         help="Measure this program (default: target/release/tribunal)")
     parser.add_argument("--for", dest="limit", default="2m", metavar="TIME", help="Limit each search (default: 2m)")
@@ -157,7 +157,7 @@ def main() -> int:
     args = parser.parse_args()
     if not shutil.which(args.tribunal):
         parser.error(f"cannot run {args.tribunal}; run `cargo build --release`, or pass --tribunal")
-    cases = dict.fromkeys(itertools.chain(*args.cases))
+    cases = dict.fromkeys(itertools.chain.from_iterable(args.cases or map(selection, SYSTEM_NAMES)))
     searches = {f"{system}-{bug}-{seed}": (system, bug, seed) for system, bug in cases for seed in args.seeds}
     if args.keep:
         args.keep.mkdir(parents=True, exist_ok=True)
