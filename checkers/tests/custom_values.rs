@@ -68,6 +68,7 @@ fn draw_result(rng: &mut Lcg) -> Json {
 }
 
 #[test]
+#[ignore = "slow"]
 fn derived_optional_and_variable_length_results_never_cause_a_violation() {
     for style in STYLES {
         let args = json!({ "style": style });

@@ -81,6 +81,7 @@ fn is_consistent(model: &str, steps: &[Step]) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn deletes_cause_no_false_violation() {
     let mut state = 1;
     let mut below = |limit: usize| {

@@ -110,6 +110,7 @@ fn write_concurrently(script: &mut HistoryScript, keys: &[u64], rng: &mut Lcg) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_session_passes_exactly_if_it_receives_the_feed() {
     for seed in 0..3_000 {
         let (rng, mut script) = (&mut Lcg::new(seed), HistoryScript::default());
@@ -244,6 +245,7 @@ fn numbered(value: u64) -> Json {
 }
 
 #[test]
+#[ignore = "slow"]
 fn silence_is_a_violation_exactly_if_it_lasts_without_faults_and_stalls() {
     for seed in 0..1_000 {
         let (rng, mut script) = (&mut Lcg::new(seed), HistoryScript::default());

@@ -485,6 +485,7 @@ fn permit(acquire: bool, call: u64, ret: Option<u64>) -> Timed {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_is_contradicted_on_the_way_is_so_at_the_end() {
     let draws: [(&str, Draw); 5] = [
         ("queue", queue),

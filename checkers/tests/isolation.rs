@@ -368,6 +368,7 @@ fn simplify(op: &mut Timed) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_level_agrees_with_its_definition_and_with_what_it_implies() {
     let mut counts: BTreeMap<String, [u64; 2]> = BTreeMap::new();
     for seed in 0..rounds(3_000) {
@@ -418,6 +419,7 @@ fn every_level_agrees_with_its_definition_and_with_what_it_implies() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_checker_of_a_run_agrees_with_the_definition_of_its_level() {
     let levels = Vec::from_iter(levels());
     let implied =

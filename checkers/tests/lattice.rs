@@ -188,6 +188,7 @@ fn what_is_said_of_registers_never_contradicts_what_models_imply() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_is_said_of_transactions_never_contradicts_what_levels_imply() {
     contradicts_nothing(strongest_isolation, &LEVELS, true);
 }

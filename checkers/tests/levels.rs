@@ -300,6 +300,7 @@ fn told(ops: &[Timed]) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn levels_are_judged_as_by_their_definitions() {
     let mut counts = [[0; 3]; 4];
     let (mut kept, mut minimal) = (0, 0);

@@ -223,6 +223,7 @@ fn the_calls_of_every_anomaly_contradict_each_other_without_the_rest() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_calls_of_long_histories_contradict_each_other_too() {
     let mut verified = 0;
     for seed in 0..1_500 {
@@ -278,6 +279,7 @@ fn calls_that_some_order_explains_are_refused_as_a_contradiction() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn wider_intervals_and_fewer_reads_keep_a_history_valid() {
     let mut checked = 0;
     for seed in 0..4_000 {

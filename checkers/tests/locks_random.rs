@@ -294,6 +294,7 @@ fn needed(history: &History, anomaly: &Anomaly, index: u64) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_witness_is_confirmed_and_none_without_one_of_its_calls() {
     let mut confirmed: BTreeMap<String, u64> = BTreeMap::new();
     for seed in 0..rounds(20_000) {

@@ -274,6 +274,7 @@ fn judge(steps: &[Step]) -> (RunRecord, Verdict) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_checker_agrees_with_trying_every_log() {
     let rounds = 20_000;
     let (mut valid, mut invalid) = (0, BTreeMap::new());

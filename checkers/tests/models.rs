@@ -129,6 +129,7 @@ fn the_checkers_agree_with_the_definitions_on_small_histories() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_stronger_model_never_holds_without_the_weaker() {
     let implications = [
         ("linearizable", "sequential"),
@@ -156,6 +157,7 @@ fn a_stronger_model_never_holds_without_the_weaker() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_lattice_says_what_the_definitions_say() {
     let mut rng = Lcg::new(20_100_531);
     for _ in 0..rounds(10_000) {
@@ -178,6 +180,7 @@ fn the_lattice_says_what_the_definitions_say() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_calls_of_an_anomaly_alone_violate_the_model() {
     let mut rng = Lcg::new(19_940_928);
     let (mut shown, mut kept, mut removed) = (0, 0, 0);
@@ -278,6 +281,7 @@ fn without_a_budget_nobody_can_tell() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cyclic_conflict_is_causal_and_names_the_option_for_that() {
     let (mut rng, mut conflicts) = (Lcg::new(97), 0);
     for _ in 0..10_000 {

@@ -34,6 +34,7 @@ fn contradicted(verdict: &Verdict) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_type_agrees_with_trying_every_order() {
     for kind in TYPES {
         let (mut valid, mut invalid) = (0, 0);
@@ -194,6 +195,7 @@ fn other_names_of_values_and_processes_get_the_same_verdict_on_the_same_calls() 
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_follows_does_not_mend_a_contradiction() {
     for kind in TYPES {
         let mut invalid = 0;

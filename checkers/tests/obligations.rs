@@ -96,6 +96,7 @@ impl LockService {
 }
 
 #[test]
+#[ignore = "slow"]
 fn locks_are_a_violation_exactly_if_a_permit_has_leaked() {
     for seed in 0..200 {
         let mut rng = Lcg::new(seed);

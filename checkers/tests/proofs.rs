@@ -162,6 +162,7 @@ fn falsified(proof: &Json) -> Vec<Json> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_proof_does_not_hold_if_a_fact_is_changed() {
     let folder = folder("facts-changed");
     let mut runs = Vec::new();

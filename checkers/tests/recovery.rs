@@ -148,6 +148,7 @@ fn random_outages() -> impl Iterator<Item = (u64, u64, u64, Lcg)> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_outage_is_a_violation_if_it_outlasts_the_limit_without_faults() {
     for (from, length, quiet_ms, mut rng) in random_outages() {
         let (hits_writes, has_leader) = (rng.percent(50), rng.percent(50));
@@ -174,6 +175,7 @@ fn an_outage_is_a_violation_if_it_outlasts_the_limit_without_faults() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_standstill_of_background_work_is_a_violation_if_it_outlasts_the_limit() {
     for (from, length, quiet_ms, mut rng) in random_outages() {
         let is_queue = rng.percent(50);

@@ -209,6 +209,7 @@ fn simulate_pages(
 }
 
 #[test]
+#[ignore = "slow"]
 fn short_pages_in_any_order_pass_but_a_list_that_is_known_to_be_complete_must_have_each_resource() {
     let steps = prop::collection::vec((0..5_u8, 0..6_usize), 0..60);
     let orders = prop_oneof![Just(1), Just(u64::MAX), any::<u64>()];

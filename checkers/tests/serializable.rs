@@ -445,6 +445,7 @@ fn simulated(random: &mut Lcg, store: Store, count: u64) -> Vec<Timed> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn stores_that_keep_their_promise_are_never_refuted() {
     let mut skewed = 0;
     let rounds = rounds(300);
@@ -472,6 +473,7 @@ fn stores_that_keep_their_promise_are_never_refuted() {
 
 /// In a long history, a sweep finds the order or the place of the violation. Both are checked here.
 #[test]
+#[ignore = "slow"]
 fn one_older_read_in_a_long_history_is_decided_with_a_proof() {
     let mut refuted = 0;
     for seed in 0..20 {

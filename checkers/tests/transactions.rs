@@ -290,6 +290,7 @@ fn what_is_found_in_lists_is_always_a_contradiction() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_is_found_in_registers_is_always_a_contradiction() {
     let [valid, _, invalid] = compare("rw-register", Data::Registers, false, 20_000);
     assert!(

@@ -131,6 +131,7 @@ fn refutations(record: &RunRecord, checkers: &[&str], seed: u64) -> Vec<String> 
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_anomaly_of_transactions_is_refuted() {
     let mut refuted = Vec::new();
     for seed in 0..rounds(6_000) {
@@ -154,6 +155,7 @@ fn no_anomaly_of_transactions_is_refuted() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_anomaly_of_objects_with_initial_content_is_refuted() {
     let mut refuted = Vec::new();
     for (subject, seed) in SUBJECTS

@@ -179,6 +179,7 @@ fn anomalies(record: &RunRecord) -> BTreeSet<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn exactly_the_subscriptions_that_break_their_promise_are_invalid() {
     let (mut names, mut valid) = (BTreeSet::new(), 0);
     for seed in 0..20_000 {

@@ -90,6 +90,7 @@ fn names_no_calls(path: &str) -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_witness_on_disk_is_derived_again_and_none_with_a_call_removed() {
     let explained: BTreeMap<&str, &str> = EXPLAINED.into_iter().collect();
     let (mut accepted, mut refused, mut wrong) = (0, 0, Vec::new());

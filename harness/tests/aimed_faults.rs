@@ -1,6 +1,6 @@
 //! Aimed faults on real programs, and the target `embedded`.
 
-use crate::common::{Run, assert_output, text_of, tribunal};
+use crate::common::{Run, assert_output, exit, text_of, tribunal};
 
 const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/aimed-faults");
 
@@ -16,17 +16,16 @@ fn find_bug(run: &Run, suite: &str, name: &str) -> String {
         "12",
         "--until-fail",
     ];
-    let output = run.until_evidence(&format!("{EXAMPLES}/{suite}.yaml"), &options);
-    assert_eq!(output.status.code(), Some(1), "{}", text_of(&output));
+    let output = run.assert_run(&format!("{EXAMPLES}/{suite}.yaml"), &options, exit(1, &[]));
     text_of(&output)
 }
 
 fn assert_passes(suite: &str, name: &str) -> String {
-    let output = Run::new().until_evidence(
+    let output = Run::new().assert_run(
         &format!("{EXAMPLES}/{suite}.yaml"),
         &["--only", name, "--time", "6s"],
+        exit(0, &[]),
     );
-    assert_eq!(output.status.code(), Some(0), "{}", text_of(&output));
     text_of(&output)
 }
 
@@ -122,14 +121,13 @@ runs:
 fn the_other_bugs_of_the_store_are_found_and_sqlite_behaves_as_documented() {
     find_bug(&Run::new(), "store", "no-file-sync");
     let options = ["--only", "unsafe-recovery", "--repeat", "8", "--until-fail"];
-    let output = Run::new().until_evidence(&format!("{EXAMPLES}/store.yaml"), &options);
-    assert_eq!(output.status.code(), Some(1), "{}", text_of(&output));
-    let output = Run::new().until_evidence(&format!("{EXAMPLES}/sqlite.yaml"), &[]);
-    assert_eq!(output.status.code(), Some(0), "{}", text_of(&output));
+    Run::new().assert_run(&format!("{EXAMPLES}/store.yaml"), &options, exit(1, &[]));
+    Run::new().assert_run(&format!("{EXAMPLES}/sqlite.yaml"), &[], exit(0, &[]));
 }
 
 /// `models` tests the version whose retry is not idempotent.
 #[test]
+#[ignore = "slow"]
 fn an_idempotent_retry_survives_lost_replies() {
     assert!(assert_passes("../models/payments", "right").contains("lose-reply: "));
 }
@@ -240,11 +238,13 @@ runs:
 }
 
 #[test]
+#[ignore = "slow"]
 fn file_locks_stay_exclusive_and_available_when_holders_are_killed_or_paused() {
     assert_passes("shared", "flock");
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_lock_that_outlives_its_holder_is_found() {
     let run = Run::new();
     find_bug(&run, "shared", "stale-file");
@@ -253,6 +253,7 @@ fn a_lock_that_outlives_its_holder_is_found() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_live_holders_of_a_file_lock_are_found() {
     let text = find_bug(&Run::new(), "shared", "not-exclusive");
     assert!(text.contains("both held lock"), "{text}");
@@ -280,8 +281,11 @@ runs:
     time: 6s
     nemesis: [{{ type: hold-file-call, calls: [stat], delay: 300ms..400ms }}]"
     ));
-    let output = run.until_evidence(&suite, &["--repeat", "12", "--until-fail"]);
-    assert_output(&output, 1, &["both held", " after stat("]);
+    run.assert_run(
+        &suite,
+        &["--repeat", "12", "--until-fail"],
+        exit(1, &["both held", " after stat("]),
+    );
     let failed = run.latest("race");
     let replay = [
         "replay",

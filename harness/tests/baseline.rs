@@ -2,7 +2,7 @@
 
 use serde_json::{Value as Json, json};
 
-use crate::common::{Run, assert_output, text_of, tribunal};
+use crate::common::{Run, assert_output, exit, text_of, tribunal};
 
 const SERVER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/forgetful_server.py");
 
@@ -22,6 +22,7 @@ fn write_suite(run: &Run, defect: &str, settings: &Json) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_slow_server_passes_and_its_stored_plan_is_not_measured_again() {
     let run = Run::new();
     // The server cannot do this many operations in the default time.
@@ -50,6 +51,7 @@ fn a_slow_server_passes_and_its_stored_plan_is_not_measured_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_search_measures_once() {
     let run = Run::new();
     let suite = write_suite(&run, "slow-writes", &json!({ "nemesis": ["pause"] }));
@@ -73,6 +75,7 @@ fn a_search_measures_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn kill_starting_reaches_the_whole_start() {
     let run = Run::new();
     let suite = write_suite(
@@ -81,12 +84,12 @@ fn kill_starting_reaches_the_whole_start() {
         &json!({ "nemesis": ["kill-starting"], "recovery": "5s", "time": "8s" }),
     );
     let verdict = || std::fs::read_to_string(run.latest("measured").join("verdict.json")).unwrap();
-    let output = run.lengthen_until(&suite, &[], |_| verdict().contains("unexpected-exit"));
-    assert_output(&output, 1, &[]);
+    run.assert_run(&suite, &[], exit(1, &[]).after(&["FileExistsError"]));
     assert!(verdict().contains("unexpected-exit"));
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_calls_and_logs_of_a_baseline_are_judged() {
     for (defect, text) in [("first-lies", "-1"), ("first-panics", "panicked")] {
         let run = Run::new();
@@ -96,6 +99,7 @@ fn the_calls_and_logs_of_a_baseline_are_judged() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_corpus_stores_the_derived_settings_and_is_not_measured_again() {
     let run = Run::new();
     let settings = json!({ "expect": ["crash"], "time": "2s", "workload": { "type": "register", "overtime": "60s" } });

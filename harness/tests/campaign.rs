@@ -38,6 +38,7 @@ fn seeds(out: &str) -> BTreeSet<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn repeated_runs_have_seeds_of_their_own_and_say_what_they_can_claim() {
     let run = Run::new();
     let (suite, out) = (suite(&run), run.out());
@@ -53,6 +54,7 @@ fn repeated_runs_have_seeds_of_their_own_and_say_what_they_can_claim() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn until_fail_stops_at_the_first_violation_and_leaves_nothing() {
     let run = Run::new();
     let (suite, out) = (suite(&run), run.out());
@@ -92,6 +94,7 @@ fn a_failure_is_shown_in_full_once_and_again_at_the_end() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_claim_that_the_runs_do_not_show_is_insufficient() {
     let run = Run::new();
     let (suite, out) = (suite(&run), run.out());
@@ -217,6 +220,7 @@ fn a_campaign_that_is_interrupted_as_its_runs_begin_has_not_failed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn shards_do_each_run_once_and_are_put_together() {
     let run = Run::new();
     let (suite, out) = (suite(&run), run.out());

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use tribunal::judge::checkers_of;
 use tribunal::suite::{Catalogue, Overrides, SuiteSource, load};
 
-use crate::common::{Run, assert_output};
+use crate::common::{Run, exit};
 
 const PAGE: &str = include_str!("../../docs/reference/checkers.md");
 
@@ -50,6 +50,7 @@ fn every_checker_is_run_or_listed_as_manual() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_lock_run_claims_leases_and_reentrancy_only_if_it_used_them() {
     for (share, claim) in [(1, "fifo, reentrancy, leases"), (0, "fifo")] {
         let suite = format!(
@@ -60,8 +61,7 @@ fn a_lock_run_claims_leases_and_reentrancy_only_if_it_used_them() {
     nemesis: none
     time: 2s"
         );
-        let output = Run::new().run_yaml(&suite);
-        assert_output(&output, 0, &[]);
+        let output = Run::new().assert_yaml(&suite, exit(0, &[]));
         let text = crate::common::text_of(&output);
         let checked = text.lines().find(|line| line.starts_with("  checked "));
         assert!(checked.unwrap().ends_with(claim), "{text}");

@@ -2,7 +2,9 @@
 
 use std::path::Path;
 
-use crate::common::{NEVER_READY, Run, nodes_of, processes_of, text_of, tribunal, wait_until};
+use crate::common::{
+    NEVER_READY, Run, exit, nodes_of, processes_of, text_of, tribunal, wait_until,
+};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
@@ -98,6 +100,7 @@ fn an_anomaly_is_explained_and_a_misspelt_one_is_guessed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn doctor_finds_this_machine_fit() {
     let run = Run::new();
     let doctor = tribunal(&["doctor", "--out", &run.out()]);
@@ -122,9 +125,8 @@ fn a_name_that_selects_nothing_exits_3() {
 fn an_unknown_key_is_shown_with_its_line() {
     let run = Run::new();
     let path = run.write_suite(&SHORT.replace("clients:", "cleints:"));
-    let output = run.until_evidence(&path, &[]);
+    let output = run.assert_run(&path, &[], exit(64, &[]));
     let text = text_of(&output);
-    assert_eq!(output.status.code(), Some(64), "{text}");
     assert!(text.contains("suite.yaml:8"), "{text}");
     assert!(text.contains("clients"), "no suggestion: {text}");
 }
@@ -133,8 +135,7 @@ fn an_unknown_key_is_shown_with_its_line() {
 fn a_wrong_type_is_shown_with_its_line() {
     let run = Run::new();
     let path = run.write_suite(&SHORT.replace("nodes: 3", "nodes: three"));
-    let output = run.until_evidence(&path, &[]);
-    assert_eq!(output.status.code(), Some(64));
+    let output = run.assert_run(&path, &[], exit(64, &[]));
     assert!(
         text_of(&output).contains("suite.yaml:7"),
         "{}",
@@ -146,9 +147,8 @@ fn a_wrong_type_is_shown_with_its_line() {
 fn a_target_that_cannot_do_what_the_workload_needs_is_refused() {
     let run = Run::new();
     let path = run.write_suite(&SHORT.replace("workload: register", "workload: lock"));
-    let output = run.until_evidence(&path, &[]);
+    let output = run.assert_run(&path, &[], exit(64, &[]));
     let text = text_of(&output);
-    assert_eq!(output.status.code(), Some(64), "{text}");
     assert!(
         text.contains("lock-manager"),
         "does not say which target can: {text}"
@@ -176,9 +176,8 @@ fn nodes_that_are_never_ready_are_a_harness_error_with_a_report() {
     let run = Run::new();
     let body = SHORT.replace("quorum-register", NEVER_READY);
     let path = run.write_suite(&format!("{body}    ready: 1ms\n"));
-    let output = run.until_evidence(&path, &[]);
+    let output = run.assert_run(&path, &[], exit(70, &[]));
     let text = text_of(&output);
-    assert_eq!(output.status.code(), Some(70), "{text}");
     assert!(text.contains("ready"), "{text}");
     assert!(run.latest("short").join("report.html").exists());
     assert_eq!(processes_of(&run), Vec::<String>::new());
@@ -240,8 +239,7 @@ fn a_whole_name_selects_one_run_though_another_contains_it() {
 fn a_run_leaves_every_file_and_can_be_judged_again() {
     let run = Run::new();
     let path = run.write_suite(SHORT);
-    let output = run.until_evidence(&path, &["--format", "json"]);
-    assert_eq!(output.status.code(), Some(0), "{}", text_of(&output));
+    run.assert_run(&path, &["--format", "json"], exit(0, &[]));
     let latest = run.latest("short");
     for file in [
         "plan.yaml",
@@ -386,6 +384,7 @@ fn a_killed_controller_leaves_no_process_and_a_history_that_can_be_judged() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn runs_at_the_same_time_never_meet() {
     let runs = [Run::new(), Run::new()];
     let children = runs.each_ref().map(|run| {

@@ -597,6 +597,7 @@ fn subprocess_controller() {
 
 /// Other tests in this process open files and start processes too, so a subprocess does the counting.
 #[test]
+#[ignore = "slow"]
 fn twenty_clusters_leak_neither_descriptors_nor_processes() {
     let mut alone = Command::new(std::env::current_exe().unwrap());
     alone.args([

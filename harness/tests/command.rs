@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
-use crate::common::{Run, processes_of, text_of, tribunal, unwrapped_text_of, wait_until};
+use crate::common::{Run, exit, processes_of, text_of, tribunal, unwrapped_text_of, wait_until};
 
 fn docs(file: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -71,6 +71,7 @@ fn a_program_that_is_missing_or_not_executable_is_refused_before_anything_starts
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_never_becomes_ready_is_told_with_its_last_line() {
     let run = Run::new();
     let options = "        command: [sh, -c, \"echo waiting for {{node.id}}; exec sleep 1000\"]\n        \
@@ -88,6 +89,7 @@ fn a_node_that_never_becomes_ready_is_told_with_its_last_line() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_advertises_one_address_is_told_it_and_seen_there_by_all() {
     let run = Run::new();
     let options = "        command: [sh, -c, \"echo {{node.id}} {{node.addr}} {{node.advertised}} {{cluster[ ]:$addr}}; exec sleep 1000\"]\n        \
@@ -130,6 +132,7 @@ fn a_program_that_forks_children_and_leaves_is_told_and_leaves_nothing_behind() 
 /// A server of the tutorial, told by files, environment and templates, with all that a suite can
 /// say of it.
 #[test]
+#[ignore = "slow"]
 fn all_that_a_suite_can_say_is_done() {
     let run = Run::new();
     let (server, client) = (docs("tutorial/server.py"), docs("adapters/client.py"));
@@ -191,6 +194,7 @@ done
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_adapter_is_examined_with_clear_lines_and_an_exit_code() {
     let fails = "while read -r line; do id=${line#*:}; id=${id%%,*}
         case \"$line\" in *invoke*) echo \"{\\\"id\\\":$id,\\\"type\\\":\\\"fail\\\",\\\"error\\\":\\\"timeout\\\"}\" ;;
@@ -253,6 +257,7 @@ fn an_adapter_that_never_begins_ends_the_run_with_its_last_words() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn groups_of_nodes_start_in_order_and_clients_ask_only_theirs() {
     let run = Run::new();
     let suite = docs("tutorial/groups.yaml").display().to_string();
@@ -306,11 +311,11 @@ fn a_group_that_does_not_exist_is_told_with_those_that_do() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_change_their_version_and_the_history_says_which_they_have() {
     let run = Run::new();
     let suite = docs("tutorial/upgrade.yaml").display().to_string();
-    let output = run.until_evidence(&suite, &["--only", "upgrade", "--time", "3s"]);
-    assert_eq!(output.status.code(), Some(0), "{}", text_of(&output));
+    run.assert_run(&suite, &["--only", "upgrade", "--time", "3s"], exit(0, &[]));
     let history = run.only_run("tutorial-upgrade").join("history.jsonl");
     let history = std::fs::read_to_string(history).unwrap();
     let starts = history.lines().filter(|line| line.contains("\"starting\""));

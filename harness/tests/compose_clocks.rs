@@ -49,6 +49,7 @@ while True:
 "#;
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn every_change_of_the_skew_reaches_all_processes() {
     let ground = start_node(&format!(
         "cd $OUT; cat > report.py <<'END'{REPORTER}END

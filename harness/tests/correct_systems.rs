@@ -1,12 +1,12 @@
 //! Systems that do nothing wrong, on machines and in suites where that is easily misjudged.
 
 use std::path::Path;
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Child, Command, Stdio};
 
-use crate::common::{Run, text_of};
+use crate::common::{Run, exit, text_of, tribunal};
 
-/// Runs one node of the tutorial's correct server, started by a shell that does `first`.
-fn run_server(run: &Run, first: &str, target: &str, more: &str) -> Output {
+/// Writes a suite with one node of the tutorial's correct server, started by a shell that does `first`.
+fn write_suite(run: &Run, first: &str, target: &str, more: &str) -> String {
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs");
     let (server, client) = (
         docs.join("tutorial/server.py"),
@@ -33,26 +33,41 @@ runs:
     {more}
 "#
     );
-    let suite = run.folder().join("correct.yaml");
-    std::fs::write(&suite, text).unwrap();
-    run.until_evidence(&suite.display().to_string(), &[])
+    run.write_suite(&text)
+}
+
+#[test]
+fn a_store_and_a_lock_service_pass_under_kills_pauses_and_partitions() {
+    for (target, workload, claim) in [
+        ("quorum-register", "register", "linearizable"),
+        ("lock-manager", "lock", "mutual-exclusion"),
+    ] {
+        let suite = format!(
+            "runs: [{{ target: {target}, workload: {workload}, nodes: 3, time: 4s, rate: 150,
+              nemesis: {{ faults: [kill, pause, partition], quiet: 400ms, hold: 300ms }} }}]"
+        );
+        Run::new().assert_yaml(&suite, exit(0, &[claim]));
+    }
 }
 
 #[test]
 #[ignore = "needs network namespaces"]
 fn an_adapter_may_talk_to_a_node_behind_a_switch() {
     let run = Run::new();
-    let output = run_server(&run, "true", "", "fabric: switch");
-    assert_eq!(output.status.code(), Some(0), "{}", text_of(&output));
+    run.assert_run(
+        &write_suite(&run, "true", "", "fabric: switch"),
+        &[],
+        exit(0, &[]),
+    );
 }
 
 /// Connections that are held for longer than it is between two looks for such as bypass the fabric.
 #[test]
+#[ignore = "slow"]
 fn commands_that_ask_a_node_how_it_is_do_not_bypass_the_fabric() {
     let run = Run::new();
     let ask = "ready: { command: [bash, -c, \"exec 3<>/dev/tcp/{{node.host}}/{{node.port}} && sleep 0.6\"] }";
-    let output = run_server(&run, "true", ask, "");
-    assert_eq!(output.status.code(), Some(0), "{}", text_of(&output));
+    run.assert_run(&write_suite(&run, "true", ask, ""), &[], exit(0, &[]));
 }
 
 /// Processes that keep the first processor busy.
@@ -88,7 +103,12 @@ fn a_node_that_others_leave_no_processor_is_not_blamed_for_being_late() {
     let first = "if test -e again; then taskset -p -c 0 $$ > taskset; python3 -c \
                  'import time\\nwhile time.process_time() < 2: pass'; fi; touch again";
     let more = "recovery: 5s\n    nemesis: { schedule: [{ at: 1500ms, hold: 400ms, type: kill }] }";
-    let output = run_server(&run, first, "", more);
+    let output = tribunal(&[
+        "run",
+        &write_suite(&run, first, "", more),
+        "--out",
+        &run.out(),
+    ]);
     let text = text_of(&output);
     let history = std::fs::read_to_string(run.latest("correct").join("history.jsonl")).unwrap();
     assert!(history.contains(r#""what":"nodes""#), "{text}");

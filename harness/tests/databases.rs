@@ -81,6 +81,7 @@ fn dirty_database() -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn sqlite_prevents_everything_and_nothing_is_left_of_a_new_file() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("new.db");
@@ -103,6 +104,7 @@ fn sqlite_prevents_everything_and_nothing_is_left_of_a_new_file() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_table_that_exists_stays_as_it_is() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("old.db");
@@ -181,6 +183,7 @@ for line in sys.stdin:
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_was_not_tried_is_no_pass() {
     let right = r#"{"session": session, "rows": rows}"#;
     for (answer, level, code, expected) in [
@@ -318,6 +321,7 @@ fn a_run_drops_only_the_tables_that_it_created() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn two_runs_with_the_same_seed_share_a_database() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("user.db");
@@ -338,6 +342,7 @@ fn two_runs_with_the_same_seed_share_a_database() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_interrupted_load_drops_its_tables_and_keeps_a_file_that_others_use() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("new.db");

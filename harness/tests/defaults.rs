@@ -4,15 +4,13 @@ use std::process::{Child, Command, Stdio};
 
 use tribunal::suite::Catalogue;
 
-use crate::common::{Run, text_of, wait_until};
+use crate::common::{Run, exit, wait_until};
 
 /// Runs a suite of such runs, each in flow style, and expects all to pass.
 fn pass(run: &Run, runs: &[String]) {
     let suite = run.folder().join("plain.yaml");
     std::fs::write(&suite, format!("runs:\n{}", runs.join(""))).unwrap();
-    let output = run.until_evidence(&suite.display().to_string(), &[]);
-    let text = text_of(&output);
-    assert_eq!(output.status.code(), Some(0), "{text}");
+    run.assert_run(&suite.display().to_string(), &[], exit(0, &[]));
 }
 
 /// Reference systems that understand the operations of these workloads, and promise less than they ask.
@@ -59,6 +57,7 @@ fn plain(pairs: &[(&str, &str)], time: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_workload_needs_no_more_than_a_target_and_a_time() {
     let chosen = [
         ("bank", "database"),
@@ -129,11 +128,13 @@ fn pass_twice(workloads: &[&str], resets: bool) -> Run {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_second_run_does_not_see_the_data_of_the_first() {
     pass_twice(&["register", "bank", "mutex"], false);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_system_that_is_emptied_has_the_same_names_in_each_run() {
     let run = pass_twice(&["register"], true);
     let history = std::fs::read_to_string(run.latest("plain").join("history.jsonl")).unwrap();

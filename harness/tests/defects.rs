@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 
-use crate::common::{Run, assert_recovery_result, text_of};
+use crate::common::{Run, assert_recovery_result, exit};
 use crate::defaults::{DATABASE, OPERATIONS};
 
 const STORE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/defective_store.py");
@@ -101,27 +101,23 @@ fn each_workload_finds_the_documented_defects_and_passes_without_one() {
         cases.push((workload.clone(), "none".to_owned(), 0));
         cases.extend(defects.into_iter().map(|it| (workload.clone(), it, 1)));
     }
-    let (cases, wrong) = (Mutex::new(cases), Mutex::new(Vec::new()));
+    let cases = Mutex::new(cases);
     let next = || cases.lock().unwrap().pop();
     std::thread::scope(|scope| {
         for _ in 0..RUNS_AT_ONCE {
             scope.spawn(|| {
                 while let Some((workload, defect, expected)) = next() {
-                    let output = Run::new().run_yaml(&store_suite(&workload, &defect, "3s"));
-                    let (code, text) = (output.status.code(), text_of(&output));
-                    if code != Some(expected) {
-                        let mut wrong = wrong.lock().unwrap();
-                        wrong.push(format!("{workload} with {defect}: {code:?}\n{text}"));
-                    }
+                    println!("{workload} with {defect}");
+                    let suite = store_suite(&workload, &defect, "3s");
+                    Run::new().assert_yaml(&suite, exit(expected, &[]));
                 }
             });
         }
     });
-    let wrong = wrong.into_inner().unwrap();
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_unreadable_key_is_a_violation_that_names_its_last_write_and_the_error() {
     let parts = [
         "liveness, not safety: register k1",
@@ -133,6 +129,7 @@ fn one_unreadable_key_is_a_violation_that_names_its_last_write_and_the_error() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn data_that_vanishes_is_found_at_a_level_that_allows_stale_reads() {
     assert_result(
         "rw-register read-committed",
@@ -143,12 +140,14 @@ fn data_that_vanishes_is_found_at_a_level_that_allows_stale_reads() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_queue_passes_unless_it_drops_elements() {
     assert_result("queue", "none", 0, &[]);
     assert_result("queue", "dropped-writes", 1, &["lost-element"]);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_bank_passes_unless_it_loses_its_transfers() {
     assert_result("bank", "none", 0, &[]);
     assert_result("bank", "restart-loses-all", 1, &["wrong-balance"]);

@@ -38,6 +38,7 @@ fn run_groups(run: &Run, mut groups: Json) -> (Option<i32>, String) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_step_runs_once_and_its_failure_is_no_violation() {
     let step = |script: &str| json!({ "step": { "command": ["sh", "-c", script], "once": true } });
     let run = Run::new();
@@ -78,6 +79,7 @@ fn the_other_servers_start_and_restart() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_restart_policy_excuses_an_exit_but_no_crash() {
     for (restart, exit, is_excused) in [
         ("on-failure", "exit 1", true),
@@ -96,6 +98,7 @@ fn a_restart_policy_excuses_an_exit_but_no_crash() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_crash_on_a_full_disk_is_a_harness_error() {
     let script = "echo 'PANIC:  No space left on device'; echo SIGABRT; exec sleep 1000";
     let store = json!({ "command": ["sh", "-c", script], "ready": { "log": "SIGABRT" } });

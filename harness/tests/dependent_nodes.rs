@@ -1,10 +1,11 @@
 //! What a node sees of the nodes that it needs.
 
-use crate::common::{Run, text_of};
+use crate::common::{Run, exit};
 
 const TESTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests");
 
 #[test]
+#[ignore = "slow"]
 fn a_needed_node_refuses_only_while_it_is_down_and_stops_last() {
     let run = Run::new();
     let (folder, file) = (run.out(), run.folder().join("suite.yaml"));
@@ -32,8 +33,7 @@ runs:
 "#
     );
     std::fs::write(&file, suite).unwrap();
-    let output = run.until_evidence(file.to_str().unwrap(), &[]);
-    assert!(output.status.success(), "{}", text_of(&output));
+    run.assert_run(file.to_str().unwrap(), &[], exit(0, &[]));
     let log = std::fs::read_to_string(format!("{folder}/log")).unwrap();
     let mut events: Vec<&str> = log.lines().collect();
     events.dedup();

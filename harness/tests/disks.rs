@@ -1,6 +1,6 @@
 //! Disk faults on a real mount, against a store with one mistake at a time.
 
-use crate::common::{Run, text_of, tribunal, unwrapped_text_of};
+use crate::common::{Run, exit, text_of, tribunal, unwrapped_text_of};
 
 const STORE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/careless_store.py");
 const POWER_CUT: &str = "{ at: 2s, hold: 10ms, type: lose-unsynced }";
@@ -23,9 +23,8 @@ runs:
     nemesis: {nemesis}
 "#
     );
-    let output = run.run_yaml(&suite);
+    let output = run.assert_yaml(&suite, exit(code, &[]));
     let text = unwrapped_text_of(&output);
-    assert_eq!(output.status.code(), Some(code), "{bug}: {text}");
     (run, text)
 }
 

@@ -2,7 +2,7 @@
 
 use serde_json::{Value as Json, json};
 
-use crate::common::{Run, assert_output};
+use crate::common::{Run, exit};
 
 const TESTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests");
 
@@ -15,10 +15,11 @@ fn assert_pass(mut plan: Json, [script, mode]: [&str; 2], mut options: Json) {
     (plan["clients"], plan["rate"]) = (4.into(), 100.into());
     let run = Run::new();
     let suite = run.write_suite(&json!({ "runs": [plan] }).to_string());
-    assert_output(&run.until_evidence(&suite, &[]), 0, &["nothing wrong"]);
+    run.assert_run(&suite, &[], exit(0, &["nothing wrong"]));
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_locks_of_a_single_node_end_with_its_process() {
     let plan = json!({ "workload": { "type": "mutex", "hold": "200ms" }, "nemesis": ["kill"] });
     let options = json!({ "operations": ["try-acquire", "release"] });

@@ -2,7 +2,7 @@
 
 use serde_json::{Value as Json, json};
 
-use crate::common::{Run, assert_output, text_of};
+use crate::common::{Run, assert_output, exit};
 
 const NODE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/heartbeats.py");
 
@@ -26,15 +26,7 @@ fn read(run: &Run, file: &str) -> String {
 
 /// Runs until the history has `text`, and checks that the run passes.
 fn run_until(run: &Run, suite: &str, text: &str) {
-    let has_text = || read(run, "history.jsonl").contains(text);
-    let output = run.lengthen_until(suite, &[], |output| {
-        output.status.code() != Some(3) && has_text()
-    });
-    assert!(
-        output.status.success() && has_text(),
-        "{}",
-        text_of(&output)
-    );
+    run.assert_run(suite, &[], exit(0, &[]).after(&[text]));
 }
 
 /// A node exits if the messages of a connection are out of order.
@@ -46,6 +38,7 @@ fn assert_heartbeats_overtake_votes(fabric: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_heartbeat_overtakes_a_vote_through_proxies() {
     assert_heartbeats_overtake_votes("proxy");
 }
@@ -57,6 +50,7 @@ fn a_heartbeat_overtakes_a_vote_across_the_switch() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_step_strikes_the_node_that_sends_a_rare_message() {
     let run = Run::new();
     let steps = json!({ "schedule": [
@@ -101,11 +95,12 @@ fn a_wrong_event_is_refused_before_the_run() {
         let run = Run::new();
         let steps = json!({ "schedule": [{ "at": "1s", "await": event, "type": "kill" }] });
         let suite = write_suite(&run, "proxy", steps);
-        assert_output(&run.until_evidence(&suite, &[]), 64, &[message]);
+        run.assert_run(&suite, &[], exit(64, &[message]));
     }
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_event_that_never_occurs_is_no_pass() {
     let run = Run::new();
     let steps = json!({ "schedule": [

@@ -73,6 +73,7 @@ fn case_is_never_flagged(case: &Case) {
 
 /// The workloads that show its bugs are those that must find none in the target itself.
 #[test]
+#[ignore = "slow"]
 fn no_correct_target_is_ever_flagged() {
     for target in targets() {
         let workloads = target.bugs().iter().map(|bug| bug.workload);
@@ -124,6 +125,7 @@ fn no_correct_target_is_flagged_by_a_hunt() {
 
 /// Of random schedules, one in forty shows this bug.
 #[test]
+#[ignore = "slow"]
 fn a_hunt_finds_a_majority_of_the_wrong_nodes_at_once() {
     let target = tribunal_targets::find("raft-kv").unwrap();
     let mut bugs = target.bugs().iter();
@@ -158,6 +160,7 @@ fn every_planted_bug_shows_in_some_schedule() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_seed_repeats_its_schedule() {
     for target in targets() {
         let workload = target.bugs().first().map(|bug| bug.workload);

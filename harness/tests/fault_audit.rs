@@ -4,7 +4,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::{Value as Json, json};
 
-use crate::common::{Run, assert_output, processes_of, tribunal, wait_until};
+use crate::common::{Run, assert_output, exit, processes_of, tribunal, wait_until};
 
 /// Copies the server into the test's folder, by which its processes are found.
 fn write_server(run: &Run) -> String {
@@ -32,7 +32,7 @@ fn faults_reach_the_backends_of_a_daemon_and_none_outlives_the_run() {
     let run = Run::new();
     let settings =
         "time: 2s, nemesis: { schedule: [{ at: 200ms, type: pause }, { at: 1s, type: kill }] }";
-    assert_output(&run.until_evidence(&suite(&run, "", settings), &[]), 0, &[]);
+    run.assert_run(&suite(&run, "", settings), &[], exit(0, &[]));
     assert_eq!(processes_of(&run), [""; 0]);
 }
 
@@ -122,7 +122,7 @@ fn a_leaking_partition_is_neither_a_pass_nor_a_violation() {
         "",
         &format!("time: 1s, nemesis: {{ schedule: [{step}] }}"),
     );
-    assert_output(&run.until_evidence(&suite, &[]), 0, &[]);
+    run.assert_run(&suite, &[], exit(0, &[]));
     let dir = run.latest("audit").display().to_string();
     let file = format!("{dir}/history.jsonl");
     let history = std::fs::read_to_string(&file).unwrap();

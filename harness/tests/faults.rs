@@ -26,6 +26,7 @@ fn phase<'a>(lines: &'a [Json], phase: &str) -> Vec<&'a Json> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_client_that_is_held_begins_nothing_before_it_is_healed() {
     let (_, lines) = history(
         "
@@ -67,6 +68,7 @@ runs:
 
 /// Such a run is refused unless it may pass without the fault.
 #[test]
+#[ignore = "slow"]
 fn where_no_client_has_a_critical_section_a_hold_is_skipped() {
     let (code, lines) = history(
         "

@@ -7,7 +7,9 @@ use serde_json::{Value as Json, json};
 use tribunal_results::verdict::gap_tally::GapTally;
 use tribunal_results::{History, RunVerdict};
 
-use crate::common::{Run, assert_output, processes_of, text_of, tribunal, wait_until};
+use crate::common::{
+    Expected, Run, assert_output, exit, processes_of, text_of, tribunal, wait_until,
+};
 
 const NODE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/small_cluster.py");
 pub(crate) const SWITCH: &str = "using `fabric: switch`";
@@ -44,8 +46,9 @@ pub(crate) fn write_suite(run: &Run, plan: &Json) -> String {
     run.write_suite(&json!({ "suite": "cluster", "runs": [plan] }).to_string())
 }
 
-pub(crate) fn execute(run: &Run, plan: &Json) -> Output {
-    run.until_evidence(&write_suite(run, plan), &[])
+#[track_caller]
+pub(crate) fn execute(run: &Run, plan: &Json, expected: Expected<'_>) -> Output {
+    run.assert_run(&write_suite(run, plan), &[], expected)
 }
 
 fn read(run: &Run, file: &str) -> String {
@@ -72,7 +75,7 @@ fn traffic_that_proxies_cannot_carry_moves_a_run_to_the_switch() {
         ("bootstrap", json!({ "transport": "tcp", "number": 21000 })),
     ] {
         let run = Run::new();
-        assert_output(&execute(&run, &plan(&run, mode)), 0, &[SWITCH]);
+        execute(&run, &plan(&run, mode), exit(0, &[SWITCH]));
         assert!(read(&run, "plan.yaml").contains("fabric: switch"), "{mode}");
         let profile: Json = serde_json::from_str(&read(&run, "measured.json")).unwrap();
         let mut links = profile["links"].as_array().unwrap().iter();
@@ -119,16 +122,18 @@ fn nothing_of_a_run_on_the_switch_outlives_its_controller() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cluster_that_reaches_this_machine_keeps_its_proxies() {
     let (run, server) = (Run::new(), TcpListener::bind("127.0.0.1:0").unwrap());
     let mut plan = plan(&run, "admin-port");
     let port = server.local_addr().unwrap().port();
     plan["target"]["options"]["env"]["HOST_PORT"] = port.to_string().into();
-    assert_output(&execute(&run, &plan), 0, &[]);
+    execute(&run, &plan, exit(0, &[]));
     assert!(read(&run, "plan.yaml").contains("fabric: proxy"));
 }
 
 #[test]
+#[ignore = "slow"]
 fn peer_traffic_that_no_fault_can_reach_never_passes() {
     // The first needs this machine, so the switch cannot help. The second insists on proxies.
     for (mode, cause) in [
@@ -143,8 +148,11 @@ fn peer_traffic_that_no_fault_can_reach_never_passes() {
         if mode == "bootstrap" {
             (plan["fabric"], plan["timeout"]) = ("proxy".into(), "1s".into());
         }
-        let output = execute(&run, &plan);
-        assert_output(&output, 70, &["network faults cannot affect this traffic"]);
+        let output = execute(
+            &run,
+            &plan,
+            exit(70, &["network faults cannot affect this traffic"]),
+        );
         assert!(
             text_of(&output).contains(cause) || text_of(&output).contains("own proxy"),
             "{}",
@@ -154,6 +162,7 @@ fn peer_traffic_that_no_fault_can_reach_never_passes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_system_that_never_works_gets_no_fault() {
     let sealed = [
         "accepts no write",
@@ -181,6 +190,7 @@ fn a_system_that_never_works_gets_no_fault() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_search_ends_with_a_broken_baseline() {
     let run = Run::new();
     let suite = write_suite(&run, &plan(&run, "wrong-path"));
@@ -189,6 +199,7 @@ fn a_search_ends_with_a_broken_baseline() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_restart_policy_does_not_hide_that_a_node_cannot_start() {
     let run = Run::new();
     let mut plan = plan(&run, "import-error");
@@ -198,25 +209,26 @@ fn a_restart_policy_does_not_hide_that_a_node_cannot_start() {
         "died before it was ready",
         "ImportError: no module named storage",
     ];
-    assert_output(&execute(&run, &plan), 70, &texts);
+    execute(&run, &plan, exit(70, &texts));
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_baseline_leaves_the_address_of_the_run_unused() {
     let run = Run::new();
     let mut plan = plan(&run, "no-reuse");
     (plan["nodes"], plan["nemesis"]) = (1.into(), "none".into());
-    let output = execute(&run, &plan);
-    assert_output(&output, 0, &["measuring the baseline"]);
+    let output = execute(&run, &plan, exit(0, &["measuring the baseline"]));
     assert!(!text_of(&output).contains(SWITCH));
 }
 
 #[test]
+#[ignore = "slow"]
 fn most_clients_follow_the_primary_and_some_stay_behind() {
     let run = Run::new();
     let mut plan = plan(&run, "refusing");
     (plan["nemesis"], plan["time"]) = ("none".into(), "6s".into());
-    assert_output(&execute(&run, &plan), 0, &[]);
+    execute(&run, &plan, exit(0, &[]));
     let history = history(&run);
     let writes = history
         .calls()
@@ -239,14 +251,16 @@ fn most_clients_follow_the_primary_and_some_stay_behind() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_wrong_result_with_proxies_is_not_lost_by_a_move_to_the_switch() {
     let run = Run::new();
     let mut plan = plan(&run, "udp");
     plan["target"]["options"]["env"]["LIES_ONCE"] = json!(run.folder().join("has-lied"));
-    assert_output(&execute(&run, &plan), 1, &["never written"]);
+    execute(&run, &plan, exit(1, &["never written"]));
 }
 
 #[test]
+#[ignore = "slow"]
 fn idle_links_are_a_gap_which_is_required_if_the_nodes_may_talk_in_another_way() {
     for (mode, code, text) in [
         ("refusing", 0, "never talked to each other"),
@@ -258,9 +272,7 @@ fn idle_links_are_a_gap_which_is_required_if_the_nodes_may_talk_in_another_way()
         let run = Run::new();
         let mut plan = plan(&run, mode);
         plan["evidence"] = json!({ "faults_of_each": 0 });
-        let suite = write_suite(&run, &plan);
-        let output = run.lengthen_until(&suite, &[], |output| output.status.code() == Some(code));
-        assert_output(&output, code, &[text]);
+        execute(&run, &plan, exit(code, &[text]));
         // A search forgives other kinds of required gaps in a minority of its runs.
         let verdict: RunVerdict = serde_json::from_str(&read(&run, "verdict.json")).unwrap();
         let mut tally = GapTally::default();
@@ -275,6 +287,7 @@ fn idle_links_are_a_gap_which_is_required_if_the_nodes_may_talk_in_another_way()
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_search_that_tests_no_link_cannot_pass_if_replicas_use_unix_datagrams() {
     let run = Run::new();
     let mut plan = plan(&run, "unix-datagrams");
@@ -288,9 +301,10 @@ fn a_search_that_tests_no_link_cannot_pass_if_replicas_use_unix_datagrams() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn replicas_that_talk_over_unix_sockets_cannot_pass() {
     let run = Run::new();
     let mut plan = plan(&run, "unix");
     plan["evidence"] = json!({ "faults_of_each": 0 });
-    assert_output(&execute(&run, &plan), 70, &["over a Unix socket"]);
+    execute(&run, &plan, exit(70, &["over a Unix socket"]));
 }

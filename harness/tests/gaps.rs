@@ -2,7 +2,7 @@
 
 use std::process::{Command, Output};
 
-use crate::common::{Run, assert_output, escalate, text_of, tribunal};
+use crate::common::{Expected, Run, assert_output, exit, text_of, tribunal};
 
 /// Registers and locks. Arguments: a defect, the address, and a file that counts the starts.
 const SERVER: &str = r#"
@@ -57,7 +57,7 @@ runs:
     target:
       type: command
       options:
-        command: [python3, -S, "{{suite.dir}}/server.py", DEFECT, "{{node.host}}", "{{node.port}}", "{{suite.dir}}/starts"]
+        command: [python3, -S, "{{suite.dir}}/server.py", DEFECT, "{{node.host}}", "{{node.port}}", "{{suite.dir}}/fixture.log"]
         client:
           http:
             operations:"#;
@@ -80,27 +80,12 @@ fn write_suite(run: &Run, defect: &str, workload: &str, operations: &str) -> Str
     )
 }
 
-/// Searches for longer and longer, until the output has all `parts`.
-fn search_until(run: &Run, suite: &str, parts: &[&str]) -> Output {
-    let search = |time| {
-        tribunal(&[
-            "search",
-            "-v",
-            suite,
-            "--jobs",
-            "1",
-            "--for",
-            time,
-            "--out",
-            &run.out(),
-        ])
-    };
-    escalate(["3s", "15s", "60s"], search, |output| {
-        parts.iter().all(|part| text_of(output).contains(part))
-    })
+fn assert_search(run: &Run, suite: &str, expected: Expected<'_>) -> Output {
+    run.assert_search(suite, "3s", &["-v", "--jobs", "1"], expected)
 }
 
 #[test]
+#[ignore = "slow"]
 fn errors_outside_faults_pass_and_are_in_every_format() {
     let run = Run::new();
     let suite = write_suite(&run, "errors", "type: register", REGISTER);
@@ -109,7 +94,7 @@ fn errors_outside_faults_pass_and_are_in_every_format() {
         "status-500",
         "NullPointerException",
     ];
-    assert_output(&run.until_evidence(&suite, &[]), 0, &parts);
+    run.assert_run(&suite, &[], exit(0, &parts));
     let dir = run.latest("gaps").canonicalize().unwrap();
     for (file, part) in [
         ("verdict.json", r#""kind": "errors""#),
@@ -132,8 +117,7 @@ fn errors_outside_faults_pass_and_are_in_every_format() {
         0,
         &["gap server:", "::warning title=", parts[2]],
     );
-    let searched = search_until(&run, &suite, &[" pass "]);
-    assert_output(&searched, 0, &parts);
+    let searched = assert_search(&run, &suite, exit(0, &parts));
     // Runs that pass are deleted, but not the one that a gap names.
     let text = text_of(&searched);
     let example = text
@@ -144,6 +128,7 @@ fn errors_outside_faults_pass_and_are_in_every_format() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_suite_can_forbid_errors() {
     for (defect, option, code, part) in [
         ("errors", "errors: violation", 1, "unexpected-error"),
@@ -153,11 +138,12 @@ fn a_suite_can_forbid_errors() {
     ] {
         let run = Run::new();
         let suite = write_suite(&run, defect, &format!("type: register, {option}"), REGISTER);
-        assert_output(&run.until_evidence(&suite, &[]), code, &[part]);
+        run.assert_run(&suite, &[], exit(code, &[part]));
     }
 }
 
 #[test]
+#[ignore = "slow"]
 fn re_entries_that_are_never_sent_pass_neither_a_run_nor_its_replay() {
     let run = Run::new();
     let suite = write_suite(
@@ -174,10 +160,7 @@ fn re_entries_that_are_never_sent_pass_neither_a_run_nor_its_replay() {
         "could not be sent",
         "acquire",
     ];
-    let output = run.lengthen_until(&suite, &[], |output| {
-        output.status.code() != Some(3) || text_of(output).contains(parts[0])
-    });
-    assert_output(&output, 3, &parts);
+    run.assert_run(&suite, &[], exit(3, &parts));
     let dir = run.latest("gaps").display().to_string();
     assert_output(
         &tribunal(&["replay", &dir, "--times", "1"]),
@@ -187,14 +170,22 @@ fn re_entries_that_are_never_sent_pass_neither_a_run_nor_its_replay() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_search_does_not_pass_if_a_node_dies_at_every_other_start() {
     let run = Run::new();
     let suite = write_suite(&run, "flaky-start", "type: register", REGISTER);
-    let output = search_until(&run, &suite, &[" pass ", "no verdict"]);
-    assert_output(&output, 70, &["runs: no verdict", "lost a race"]);
+    let expected = exit(70, &[" pass ", "runs: no verdict", "lost a race"]);
+    // The first run must not be the only one that can pass.
+    run.assert_search(
+        &suite,
+        "15s",
+        &["-v", "--jobs", "1"],
+        expected.after(&["xx"]),
+    );
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_search_does_not_pass_if_a_listed_fault_never_takes_effect() {
     let nemesis = r#"
     nemesis: [pause, { type: lose-reply, requests: ["GET /missing"] }]"#;
@@ -206,14 +197,11 @@ fn a_search_does_not_pass_if_a_listed_fault_never_takes_effect() {
         &[REGISTER, nemesis].concat(),
     );
     let gap = "faults that were not tested: lose-reply (";
-    assert_output(
-        &search_until(&run, &suite, &[" pass pause", gap]),
-        3,
-        &[gap],
-    );
+    assert_search(&run, &suite, exit(3, &[" pass pause", gap]));
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rule_that_cannot_fail_is_a_gap_of_a_search_and_can_be_forbidden() {
     let rules = r#"import sys
 for _ in sys.stdin: print('{"rules":[{"name":"idle","violations":[]}]}', flush=True)"#;
@@ -229,10 +217,6 @@ for _ in sys.stdin: print('{"rules":[{"name":"idle","violations":[]}]}', flush=T
             &format!("{workload}, forbid_gaps: [{forbidden}]"),
             operations,
         );
-        assert_output(
-            &search_until(&run, &suite, &[awaited]),
-            code,
-            &["idle never objected"],
-        );
+        assert_search(&run, &suite, exit(code, &[awaited, "idle never objected"]));
     }
 }

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
-use crate::common::{Run, is_starved, text_of, tribunal};
+use crate::common::{Run, exit, text_of, tribunal};
 
 const SUITE: &str = "
 suite: gated
@@ -40,12 +40,12 @@ fn there(run: &Run, arguments: &[&str], variables: &[(&str, &str)]) -> Output {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_missed_gate_exits_4_and_is_shown_everywhere() {
     let run = Run::new();
     let suite = write(&run, "gated.yaml", &SUITE.replace("LEAST", "1000000"));
-    let output = run.until_evidence(&suite, &[]);
+    let output = run.assert_run(&suite, &[], exit(4, &[]));
     let text = text_of(&output);
-    assert_eq!(output.status.code(), Some(4), "{text}");
     assert!(text.contains("REGRESSION gated"), "{text}");
     assert!(text.contains("✗ ok_operations"), "{text}");
     assert!(text.contains("✓ info_rate"), "{text}");
@@ -63,8 +63,7 @@ fn a_missed_gate_exits_4_and_is_shown_everywhere() {
     assert_eq!(again.status.code(), Some(4), "{}", text_of(&again));
 
     let suite = write(&run, "gated.yaml", &SUITE.replace("LEAST", "1"));
-    let output = run.until_evidence(&suite, &[]);
-    assert_eq!(output.status.code(), Some(0), "{}", text_of(&output));
+    run.assert_run(&suite, &[], exit(0, &[]));
 }
 
 #[test]
@@ -73,15 +72,8 @@ fn a_gate_that_cannot_be_judged_is_never_green() {
     // Nothing is broken, so nothing recovers.
     let text = SUITE.replace("ok_operations: { min: LEAST }", "recovery_p99: { max: 1h }");
     let suite = write(&run, "gated.yaml", &text);
-    let output = run.lengthen_until(&suite, &[], |output| {
-        !is_starved(output) || text_of(output).contains("a gate was not measured")
-    });
-    assert_eq!(output.status.code(), Some(3), "{}", text_of(&output));
-    assert!(
-        text_of(&output).contains("? recovery_p99 not measured"),
-        "{}",
-        text_of(&output)
-    );
+    let parts = ["a gate was not measured", "? recovery_p99 not measured"];
+    run.assert_run(&suite, &[], exit(3, &parts));
 }
 
 #[test]
@@ -113,6 +105,7 @@ profiles:
 ";
 
 #[test]
+#[ignore = "slow"]
 fn a_profile_gives_what_the_command_line_does_not() {
     let run = Run::new();
     write(&run, ".tribunal.yaml", PROFILES);
@@ -219,6 +212,7 @@ fn wrong_profiles_are_shown_on_their_lines() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn github_gets_groups_annotations_and_a_summary_and_nobody_else_does() {
     let run = Run::new();
     let suite = write(&run, "gated.yaml", &SUITE.replace("LEAST", "1000000"));

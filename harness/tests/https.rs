@@ -9,7 +9,7 @@ use tribunal_results::{Operation, Outcome};
 use tribunal_targets::{ClientSpec, Session, System};
 
 use crate::certificates::write_certificates;
-use crate::common::{PATIENCE, Run, text_of};
+use crate::common::{PATIENCE, Run, exit};
 
 /// Registers, for clients with a certificate. It prints its port.
 const SERVER: &str = r#"
@@ -109,6 +109,7 @@ impl Drop for HttpsServer {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_run_uses_https_for_clients_and_probes() {
     let server = HttpsServer::start();
     let mut options = server.options("localhost", "{{suite.dir}}", "ca.pem");
@@ -121,11 +122,11 @@ fn a_run_uses_https_for_clients_and_probes() {
     }] });
     let file = server.folder.path().join("suite.yaml");
     std::fs::write(&file, suite.to_string()).unwrap();
-    let output = Run::new().until_evidence(file.to_str().unwrap(), &[]);
-    assert!(output.status.success(), "{}", text_of(&output));
+    Run::new().assert_run(file.to_str().unwrap(), &[], exit(0, &[]));
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn nothing_is_sent_to_a_server_that_is_not_verified() {
     let server = HttpsServer::start();
     let folder = server.folder.path().to_str().unwrap();

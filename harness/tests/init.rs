@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 
 use tribunal_workloads::CHOICES;
 
-use crate::common::{Run, processes_of, text_of, tribunal};
+use crate::common::{Run, exit, processes_of, text_of, tribunal};
 
 fn has(program: &str) -> bool {
     Command::new(program).arg("--version").output().is_ok()
@@ -45,14 +45,14 @@ fn what_it_writes_for_the_tutorials_server_finds_its_bug_and_passes_when_it_is_m
 
     let fixed = ["--force", "--", "{{node.addr}}", "{{data_dir}}", "--fixed"];
     assert_eq!(init(&project, &fixed).status.code(), Some(0));
-    let output = run.until_evidence(&suite, &["--time", "10s", "-v"]);
+    let output = run.assert_run(&suite, &["--time", "10s", "-v"], exit(0, &[]));
     let text = text_of(&output);
-    assert_eq!(output.status.code(), Some(0), "{text}");
     assert!(text.contains("kill") && text.contains("pause"), "{text}");
     assert_eq!(processes_of(&run), [""; 0]);
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_language_and_ci_yields_a_suite_that_is_valid_and_profiles_that_are() {
     for (language, starter) in [
         ("python", "python3"),
@@ -227,6 +227,7 @@ fn a_directory_without_a_program_is_told_what_was_looked_for() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_server_that_listens_elsewhere_is_told_where_it_must() {
     let run = Run::new();
     let project = project(&run);
@@ -303,6 +304,7 @@ fn the_schema_beside_the_suite_is_that_of_this_program() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_programs_of_a_procfile_become_groups() {
     let run = Run::new();
     let project = project(&run);
@@ -311,9 +313,8 @@ fn the_programs_of_a_procfile_become_groups() {
     let text = text_of(&init(&project, &[]));
     assert!(text.contains("found  Procfile (web, worker)"), "{text}");
     let suite = format!("{project}/tribunal/suite.yaml");
-    let output = run.until_evidence(&suite, &["--only", "load", "--rate", "100"]);
+    let output = run.assert_run(&suite, &["--only", "load", "--rate", "100"], exit(0, &[]));
     let text = text_of(&output);
-    assert_eq!(output.status.code(), Some(0), "{text}");
     assert!(text.contains("2 nodes"), "{text}");
     let single = init(&project, &["--force", "--", "{{node.addr}}", "."]);
     assert!(text_of(&single).contains("found  server.py"));

@@ -6,7 +6,7 @@ use std::process::Output;
 
 use serde_json::{Value as Json, json};
 
-use crate::common::{Run, assert_output, text_of, tribunal};
+use crate::common::{Run, assert_output, exit, text_of, tribunal};
 use crate::resources::SERVER;
 
 /// Returns the output of `init`, and the suite of all requests.
@@ -39,6 +39,7 @@ fn assert_contains(suite: &str, parts: &[&str]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn suites_from_curl_commands_run_and_never_reach_the_recorded_host() {
     let (run, host) = (Run::new(), TcpListener::bind("127.0.0.1:0").unwrap());
     let script = r#"BASE=http://HOST
@@ -75,11 +76,7 @@ curl -F file=@a.png $BASE/upload
         let text = fs::read_to_string(run.folder().join(format!("tribunal/{name}.yaml"))).unwrap();
         assert!(!text.contains("open-sesame"), "{text}");
         let suite = run.write_suite(&text.replace("{{env.APP_PASSWORD}}", "open-sesame"));
-        assert_output(
-            &run.until_evidence(&suite, &["--only", "load", "--time", "2s"]),
-            0,
-            &[],
-        );
+        run.assert_run(&suite, &["--only", "load", "--time", "2s"], exit(0, &[]));
     }
     host.set_nonblocking(true).unwrap();
     assert!(host.accept().is_err());

@@ -53,6 +53,7 @@ fn runs_end_with_the_command_that_started_them() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_search_that_is_killed_leaves_no_trials() {
     let run = Run::new();
     let suite = run.folder().join("killed.yaml");

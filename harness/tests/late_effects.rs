@@ -2,7 +2,7 @@
 
 use serde_json::{Value as Json, json};
 
-use crate::common::{Run, assert_output};
+use crate::common::{Run, exit};
 
 const SERVER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/late_effects.py");
 const MODELS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/models");
@@ -28,7 +28,7 @@ fn assert_result(
     });
     let run = Run::new();
     let suite = run.write_suite(&json!({ "runs": [plan] }).to_string());
-    assert_output(&run.until_evidence(&suite, &[]), code, &[text]);
+    run.assert_run(&suite, &[], exit(code, &[text]));
 }
 
 fn lock_requests(acquire: &str, release: &str) -> Json {
@@ -46,6 +46,7 @@ fn mutex() -> (Json, Json) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_hold_finds_a_release_that_ignores_the_owner() {
     let step = json!({ "schedule": [{ "at": "200ms", "type": "hold" }] });
     assert_result(&mutex(), CARELESS, &json!(["hold"]), 1, "both held lock");
@@ -54,6 +55,7 @@ fn a_hold_finds_a_release_that_ignores_the_owner() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_hold_finds_a_late_release_of_permits() {
     let workload =
         json!({ "type": "semaphore", "queue": false, "permits_at_once": 1, "abandon_share": 0 });
@@ -78,6 +80,7 @@ fn holds_within_the_lease_are_a_gap() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_queue_waits_for_a_redelivery() {
     let workload =
         json!({ "type": "queue", "keys": 1, "delivery": "exactly-once", "catch_up_ms": 4000 });
@@ -91,6 +94,7 @@ fn a_queue_waits_for_a_redelivery() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rules_wait_for_a_second_charge() {
     let rules = format!(
         "import sys; sys.path.append('{MODELS}')

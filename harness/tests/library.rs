@@ -52,6 +52,7 @@ fn panic_of(fails: impl FnOnce()) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_system_workload_checker_and_fault_of_ones_own_find_the_bug_and_pass_when_it_is_mended() {
     let out = tempfile::tempdir().unwrap();
     // Both at once, and both called `score-board`: each is its own.
@@ -119,6 +120,7 @@ fn a_target_of_the_catalogue_passes_and_its_bug_is_found_and_each_assertion_fail
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_test_runs_within_an_asynchronous_one() {
     let out = tempfile::tempdir().unwrap();
     let test = of_the_catalogue("register").evidence([

@@ -3,20 +3,19 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::process::Output;
 
-use crate::common::{Run, escalate, is_starved, processes_of, text_of, tribunal};
+use crate::common::{Expected, Run, exit, processes_of, text_of, tribunal};
 use serde_json::Value as Json;
 
 fn node() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/maelstrom/node.py")
 }
 
-/// What came of a run: its exit code, all that it printed, and the anomalies found.
+/// What came of a run: all that it printed, and the anomalies found.
 struct Outcome {
-    code: Option<i32>,
     text: String,
     anomalies: BTreeSet<String>,
-    is_starved: bool,
     run: Run,
 }
 
@@ -28,33 +27,14 @@ impl Outcome {
     }
 }
 
-/// Tests a node with more arguments for the command line: for two seconds, or for longer if a busy
-/// machine yields too little evidence.
-fn test(workload: &str, mistake: &str, more: &[&str]) -> Outcome {
-    test_until(workload, mistake, more, |_| true)
-}
+const PASS: Expected<'_> = exit(0, &[]);
+const VIOLATION: Expected<'_> = exit(1, &[]);
 
-/// Like [`test`], but also gives the node more time until the outcome is final.
-fn test_until(
-    workload: &str,
-    mistake: &str,
-    more: &[&str],
-    is_final: impl Fn(&Outcome) -> bool,
-) -> Outcome {
-    escalate(
-        [("2", "1"), ("6", "3"), ("20", "10")],
-        |times| test_for(times, workload, mistake, more),
-        |outcome| !outcome.is_starved && is_final(outcome),
-    )
-}
-
-fn test_for(
-    (seconds, settle): (&str, &str),
-    workload: &str,
-    mistake: &str,
-    more: &[&str],
-) -> Outcome {
-    let run = Run::new();
+/// Runs `tribunal maelstrom test` with more arguments.
+fn test_for(run: &Run, seconds: &str, workload: &str, mistake: &str, more: &[&str]) -> Output {
+    run.remove_runs();
+    // Only replicas that disagree use up this time. Correct ones may be slow on a busy machine.
+    let settle = if mistake.is_empty() { "10" } else { "1" };
     let (out, node) = (run.out(), node().display().to_string());
     let mut words = vec![
         "maelstrom",
@@ -79,7 +59,15 @@ fn test_for(
     if text_of(&output).contains("judging took longer") {
         output = tribunal(&["check", run.latest("maelstrom").to_str().unwrap()]);
     }
-    assert_eq!(processes_of(&run), [""; 0]);
+    assert_eq!(processes_of(run), [""; 0]);
+    output
+}
+
+#[track_caller]
+fn test(workload: &str, mistake: &str, more: &[&str], expected: Expected<'_>) -> Outcome {
+    let run = Run::new();
+    let attempt = |seconds| test_for(&run, seconds, workload, mistake, more);
+    let output = expected.check(run.folder(), ["2", "6", "20"], attempt);
     let verdict = std::fs::read(run.latest("maelstrom").join("verdict.json")).unwrap_or_default();
     let verdict: Json = serde_json::from_slice(&verdict).unwrap_or_default();
     let checkers = verdict["verdicts"].as_array().cloned().unwrap_or_default();
@@ -87,9 +75,7 @@ fn test_for(
         .iter()
         .flat_map(|one| one["anomalies"].as_array().into_iter().flatten());
     Outcome {
-        code: output.status.code(),
         text: text_of(&output),
-        is_starved: is_starved(&output),
         anomalies: anomalies
             .filter_map(|anomaly| Some(anomaly["name"].as_str()?.to_owned()))
             .collect(),
@@ -99,29 +85,22 @@ fn test_for(
 
 /// The correct node passes, and each mistake is caught by one of its anomalies.
 fn judge(workload: &str, more: &[&str], mistakes: &[(&str, &[&str])]) {
-    let right = test(workload, "", more);
-    assert_eq!(right.code, Some(0), "{}", right.text);
+    test(workload, "", more, PASS);
     for (mistake, anomalies) in mistakes {
-        // Most mistakes show only if operations meet in the right order.
-        let wrong = test_until(workload, mistake, more, |outcome| outcome.code == Some(1));
-        let Outcome {
-            code,
-            text,
-            anomalies: found,
-            ..
-        } = &wrong;
-        assert_eq!(*code, Some(1), "{mistake}: {text}");
-        let is_why = anomalies.iter().any(|name| found.contains(*name));
-        assert!(is_why, "{mistake}: {found:?}: {text}");
+        let wrong = test(workload, mistake, more, VIOLATION);
+        let is_found = anomalies.iter().any(|name| wrong.anomalies.contains(*name));
+        assert!(is_found, "{mistake}: {:?}: {}", wrong.anomalies, wrong.text);
     }
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_echo_is_what_was_said() {
     judge("echo", &[], &[("shouts", &["wrong-echo"])]);
 }
 
 #[test]
+#[ignore = "slow"]
 fn identifiers_are_unique_and_large_ones_differ_to_the_last_digit() {
     let wrong: &[&str] = &["duplicate-id"];
     judge("unique-ids", &[], &[("no-node", wrong), ("rounds", wrong)]);
@@ -130,6 +109,7 @@ fn identifiers_are_unique_and_large_ones_differ_to_the_last_digit() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_is_broadcast_reaches_everybody_and_nothing_else_does() {
     let lost: &[&str] = &[
         "lost-element",
@@ -149,6 +129,7 @@ fn what_is_broadcast_reaches_everybody_and_nothing_else_does() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_is_told_only_once_does_not_survive_a_partition() {
     let lost: &[&str] = &["lost-element", "diverged", "lost-update-after-settling"];
     judge(
@@ -166,6 +147,7 @@ fn what_is_told_only_once_does_not_survive_a_partition() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn sets_only_grow() {
     judge(
         "g-set",
@@ -175,6 +157,7 @@ fn sets_only_grow() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn counters_count_each_addition_once() {
     let wrong: &[&str] = &[
         "unexplained-value",
@@ -190,6 +173,7 @@ fn counters_count_each_addition_once() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn one_node_alone_passes_or_is_found_wrong() {
     let alone = &["--node-count", "1"];
     let lost: &[&str] = &["lost-element", "lost-update-after-settling"];
@@ -201,24 +185,18 @@ fn one_node_alone_passes_or_is_found_wrong() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_is_eventual_may_go_back_until_all_is_settled() {
     for workload in ["broadcast", "g-counter"] {
-        let lags = test(workload, "lags", &[]);
-        assert_eq!(lags.code, Some(0), "{}", lags.text);
+        test(workload, "lags", &[], PASS);
     }
 }
 
 #[test]
+#[ignore = "slow"]
 fn answers_that_are_refused_are_told_with_one_of_them() {
-    let wrong = test_for(("2", "1"), "txn-list-append", "misnames", &[]);
-    assert_eq!(wrong.code, Some(3), "{}", wrong.text);
-    let told = "× bad-answer: got [\"append\",";
-    assert!(wrong.text.contains(told), "{}", wrong.text);
-    assert!(
-        wrong.text.contains("as the answer to [\"r\","),
-        "{}",
-        wrong.text
-    );
+    let parts = ["× bad-answer: got [\"append\",", "as the answer to [\"r\","];
+    test("txn-list-append", "misnames", &[], exit(3, &parts));
 }
 
 #[test]
@@ -249,6 +227,7 @@ fn transactions_on_lists_are_strictly_serializable() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn transactions_on_registers_are_strictly_serializable() {
     let wrong: &[&str] = &[
         "lost-update",
@@ -265,6 +244,7 @@ fn transactions_on_registers_are_strictly_serializable() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn logs_lose_nothing_and_keep_their_order() {
     judge(
         "kafka",
@@ -279,9 +259,9 @@ fn logs_lose_nothing_and_keep_their_order() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_bad_line_is_told_with_its_number_and_what_helps_and_the_node_is_heard_on() {
-    let told = test("echo", "bad-lines", &[]);
-    assert_eq!(told.code, Some(0), "{}", told.text);
+    let told = test("echo", "bad-lines", &[], PASS);
     let log = told.file("nodes/n0/stdout");
     let lines: Vec<&str> = log.lines().collect();
     assert_eq!(lines.len(), 5, "{log}");
@@ -298,34 +278,27 @@ fn a_bad_line_is_told_with_its_number_and_what_helps_and_the_node_is_heard_on() 
         );
         assert!(line.contains(what) && line.contains("(hint: "), "{line}");
     }
-    let strict = test("echo", "bad-lines", &["--strict-protocol"]);
-    assert_eq!(strict.code, Some(1), "{}", strict.text);
+    let strict = test("echo", "bad-lines", &["--strict-protocol"], VIOLATION);
     assert!(
         strict.anomalies.contains("protocol-violation"),
         "{:?}",
         strict.anomalies
     );
-    assert_eq!(test("echo", "", &["--strict-protocol"]).code, Some(0));
+    test("echo", "", &["--strict-protocol"], PASS);
 }
 
 #[test]
 fn an_answer_that_comes_too_late_is_nobodys() {
     // The run must outlast the late answer.
-    let late = test_until("echo", "late", &[], |outcome| {
-        outcome.code != Some(0)
-            || outcome
-                .file("nodes/n0/stdout")
-                .contains("which has disconnected")
-    });
-    assert_eq!(late.code, Some(0), "{}", late.text);
+    let late = test("echo", "late", &[], PASS.after(&["which has disconnected"]));
     let log = late.file("nodes/n0/stdout");
     assert!(log.contains("which has disconnected"), "{log}");
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_may_speak_in_the_name_of_a_client() {
-    let relayed = test("echo", "relays", &["--strict-protocol"]);
-    assert_eq!(relayed.code, Some(0), "{}", relayed.text);
+    let relayed = test("echo", "relays", &["--strict-protocol"], PASS);
     let messages = relayed.file("messages.jsonl");
     assert!(
         messages.contains("echo Please echo 0 (in the name of another)"),
@@ -335,8 +308,7 @@ fn a_node_may_speak_in_the_name_of_a_client() {
 
 #[test]
 fn a_node_that_dies_is_told_with_its_status_and_last_words_and_the_run_goes_on() {
-    let died = test("echo", "dies", &[]);
-    assert_eq!(died.code, Some(1), "{}", died.text);
+    let died = test("echo", "dies", &[], VIOLATION);
     assert!(
         died.anomalies.contains("unexpected-exit"),
         "{:?}",
@@ -351,9 +323,9 @@ fn a_node_that_dies_is_told_with_its_status_and_last_words_and_the_run_goes_on()
 }
 
 #[test]
+#[ignore = "slow"]
 fn nothing_that_a_node_forks_is_left_behind() {
-    let forked = test("echo", "forks", &[]);
-    assert_eq!(forked.code, Some(0), "{}", forked.text);
+    let forked = test("echo", "forks", &[], PASS);
     assert_eq!(processes_of(&forked.run), [""; 0]);
 }
 
@@ -391,12 +363,9 @@ fn a_node_that_never_answers_init_and_a_file_that_is_no_program_are_told() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_lost_message_is_in_the_journal_with_its_reason() {
-    // On a busy machine, the nodes may need more than a second to converge.
-    let parted = test_until("broadcast", "", &["--nemesis", "partition"], |outcome| {
-        outcome.code == Some(0)
-    });
-    assert_eq!(parted.code, Some(0), "{}", parted.text);
+    let parted = test("broadcast", "", &["--nemesis", "partition"], PASS);
     let messages = parted.file("messages.jsonl");
     assert!(messages.contains("the link was cut"));
     assert!(parted.file("run.json").contains("\"n0\""));

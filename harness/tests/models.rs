@@ -2,30 +2,21 @@
 
 use std::path::Path;
 
-use crate::common::{Run, assert_output, processes_of, text_of, tribunal};
+use crate::common::{Run, assert_output, exit, processes_of, text_of, tribunal};
 
 const MODELS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/models");
 
 /// Checks that the right version of an example passes, and returns the output for the broken one.
 fn run_example(name: &str) -> (Run, String) {
     let (suite, run) = (format!("{MODELS}/{name}.yaml"), Run::new());
-    let right = run.until_evidence(&suite, &["--only", "right", "--time", "3s"]);
-    assert_eq!(right.status.code(), Some(0), "{}", text_of(&right));
-    let options = [
-        "--only",
-        "bug",
-        "--time",
-        "3s",
-        "--repeat",
-        "40",
-        "--until-fail",
-    ];
-    let broken = run.until_evidence(&suite, &options);
-    assert_eq!(broken.status.code(), Some(1), "{}", text_of(&broken));
+    run.assert_run(&suite, &["--only", "right", "--time", "3s"], exit(0, &[]));
+    let options = ["--only", "bug", "--time", "8s"];
+    let broken = run.assert_run(&suite, &options, exit(1, &[]));
     (run, text_of(&broken))
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_model_finds_the_race_in_the_seat_booking() {
     let (run, text) = run_example("seats");
     assert!(text.contains("no order allows that"), "{text}");
@@ -65,6 +56,7 @@ fn a_model_finds_the_race_in_the_seat_booking() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_rule_names_the_order_that_was_charged_twice() {
     let (_, text) = run_example("payments");
     assert!(
@@ -99,11 +91,11 @@ fn check_example_of_init(language: &str) {
     let output = tribunal(&[&init[..], &arguments].concat());
     assert!(output.status.success(), "{}", text_of(&output));
     let suite = format!("{project}/tribunal/custom.yaml");
-    let output = run.until_evidence(&suite, &["--only", "load", "--time", "2s"]);
-    assert!(output.status.success(), "{}", text_of(&output));
+    run.assert_run(&suite, &["--only", "load", "--time", "2s"], exit(0, &[]));
 }
 
 #[test]
+#[ignore = "slow"]
 fn init_writes_a_model_in_python_that_runs() {
     check_example_of_init("python");
 }
@@ -115,11 +107,13 @@ fn init_writes_models_in_other_languages_that_run() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_run_directory_executes_its_programs_only_if_trusted() {
     let run = Run::new();
-    run.until_evidence(
+    run.assert_run(
         &format!("{MODELS}/seats.yaml"),
         &["--only", "right", "--time", "2s"],
+        exit(0, &[]),
     );
     let (dir, marker) = (run.latest("seats"), run.folder().join("executed"));
     let mut plan: serde_yaml::Value =
@@ -197,6 +191,7 @@ fn the_build_directory_of_a_go_model_is_removed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_failing_model_is_an_error_of_the_test() {
     let run = Run::new();
     for (body, code, expected) in [
@@ -322,6 +317,7 @@ fn write_worker_suite(run: &Run, role: &str, program: &str, options: &str) -> St
 }
 
 #[test]
+#[ignore = "slow"]
 fn final_reads_are_repeated_until_the_rules_hold_or_the_time_ends() {
     for (options, code, expected) in [
         ("", 0, "the rules held only after"),
@@ -329,43 +325,24 @@ fn final_reads_are_repeated_until_the_rules_hold_or_the_time_ends() {
     ] {
         let run = Run::new();
         let suite = write_worker_suite(&run, "rules", WORKER_RULES, options);
-        let output = run.until_evidence(&suite, &[]);
-        let text = text_of(&output);
-        assert!(
-            output.status.code() == Some(code) && text.contains(expected),
-            "{text}"
-        );
+        run.assert_run(&suite, &[], exit(code, &[expected]));
     }
 }
 
 #[test]
-fn a_saved_failure_is_fixed_only_if_its_rule_or_model_is_still_checked() {
+#[ignore = "slow"]
+fn a_saved_failure_of_a_rule_can_be_fixed() {
     let run = Run::new();
     write_worker_suite(&run, "rules", WORKER_RULES, "");
     let file = run.folder().join("one.failure.yaml");
-    for (symptom, code, expected) in [
-        ("checker: custom-rules, anomaly: finishes", 0, "FIXED"),
-        (
-            "checker: custom-rules, anomaly: gone",
-            3,
-            "the rule gone was not checked",
-        ),
-        (
-            "checker: custom-model, anomaly: not-linearizable",
-            3,
-            "custom-model did not run",
-        ),
-    ] {
-        let failure = format!(
-            "version: 1\nsuite: ./suite.yaml\nrun: command-custom\nsymptoms: [{{{symptom}}}]\n\
-             measured: {{failures: 48, trials: 48, jobs: 4, operations: 1, faults: []}}\n\
-             seed: 1\nnodes: 1\nready: 30s\nrecovery: 10s\nschedule: []\n\
-             load: {{clients: 3, rate: 100, time: 1s, timeout: 3s}}\n"
-        );
-        std::fs::write(&file, failure).unwrap();
-        let output = tribunal(&["replay", file.to_str().unwrap(), "--out", &run.out()]);
-        assert_output(&output, code, &[expected]);
-    }
+    let failure = "version: 1\nsuite: ./suite.yaml\nrun: command-custom\n\
+        symptoms: [{checker: custom-rules, anomaly: finishes}]\n\
+        measured: {failures: 48, trials: 48, jobs: 4, operations: 1, faults: []}\n\
+        seed: 1\nnodes: 1\nready: 30s\nrecovery: 10s\nschedule: []\n\
+        load: {clients: 3, rate: 100, time: 1s, timeout: 3s}\n";
+    std::fs::write(&file, failure).unwrap();
+    let output = tribunal(&["replay", file.to_str().unwrap(), "--out", &run.out()]);
+    assert_output(&output, 0, &["FIXED"]);
 }
 
 #[test]

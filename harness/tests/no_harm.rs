@@ -36,6 +36,7 @@ const ADAPTER: &str = "import json, sys\\nfor line in sys.stdin: \
     print(json.dumps({'id': json.loads(line)['id'], 'type': 'ok'}), flush=True)";
 
 #[test]
+#[ignore = "slow"]
 fn faults_and_restarts_follow_no_links() {
     for (script, fault) in [
         (r#"ln -sfn "$0" linked"#, "type: wipe"),

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::common::{Run, text_of, tribunal};
+use crate::common::{Run, exit, text_of, tribunal};
 use serde_json::Value as Json;
 use tribunal_results::history::message;
 use tribunal_results::{RunVerdict, Validity};
@@ -79,6 +79,7 @@ runs:
 ";
 
 #[test]
+#[ignore = "slow"]
 fn a_bug_that_is_missed_exits_1_and_says_how_to_see_it_again() {
     let run = Run::new();
     let suite = run.write_suite(MISSED);
@@ -159,11 +160,11 @@ runs:
 ";
 
 #[test]
+#[ignore = "slow"]
 fn messages_are_journalled_and_clocks_judged_even_when_nodes_are_killed() {
     let run = Run::new();
     let suite = run.write_suite(MESSAGES);
-    let done = tribunal(&["run", &suite, "--seed", "3", "--out", &run.out()]);
-    assert_eq!(done.status.code(), Some(0), "{}", text_of(&done));
+    run.assert_run(&suite, &["--seed", "3"], exit(0, &[]));
     let dir = run.only_run("messages");
     let verdict = std::fs::read(dir.join("verdict.json")).unwrap();
     let verdict: RunVerdict = serde_json::from_slice(&verdict).unwrap();

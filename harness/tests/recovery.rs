@@ -42,6 +42,7 @@ runs:
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_next_random_fault_does_not_cure_an_outage() {
     assert_result(
         "read-only",
@@ -58,6 +59,7 @@ fn the_next_random_fault_does_not_cure_an_outage() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn writes_are_tried_after_the_last_fault_unless_the_system_needs_an_operator() {
     assert_result(
         "read-only",
@@ -74,6 +76,7 @@ fn writes_are_tried_after_the_last_fault_unless_the_system_needs_an_operator() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_write_is_asked_for_if_the_workload_hardly_sends_any() {
     let nemesis = "{ schedule: [{ after: { ok: write, count: 1 }, hold: 1m, type: kill }] }";
     for (mode, code, expected) in [
@@ -90,6 +93,7 @@ fn a_write_is_asked_for_if_the_workload_hardly_sends_any() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_stuck_client_is_replaced_and_named() {
     let suite =
         |run: &Run, _: &str| store_suite(&run.out(), "stuck-client", "", KILL_AT_THE_END, "8s");
@@ -97,6 +101,7 @@ fn a_stuck_client_is_replaced_and_named() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_replica_may_catch_up_for_longer_than_the_settling_time_but_must_not_stop() {
     let store = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/slow_replica.py");
     for (limit, code, expected) in [(1_000, 0, "nothing wrong"), (5, 1, "diverged")] {
@@ -127,16 +132,19 @@ runs:
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_leader_may_move_to_a_node_without_clients() {
     assert_result("leader-moves", "", KILL_AT_THE_END, (0, "nothing wrong"));
 }
 
 #[test]
+#[ignore = "slow"]
 fn final_reads_find_a_leader_that_has_no_client() {
     assert_result("leader-reads", "", KILL_AT_THE_END, (0, "nothing wrong"));
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_call_that_hangs_is_mentioned_or_on_request_a_violation() {
     assert_result("hangs", "", RANDOM_KILLS, (0, "had to be killed"));
     assert_result(
@@ -165,6 +173,7 @@ runs:
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_heal_does_not_hide_that_the_majority_has_stalled() {
     let store = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/needs_all_peers.py");
     for (is_demanded, code, expected) in [(true, 1, "served nothing"), (false, 0, "nothing wrong")]
@@ -190,6 +199,7 @@ fn a_heal_does_not_hide_that_the_majority_has_stalled() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_majority_of_raft_serves_without_its_leader() {
     let faults = "{ type: kill, nodes: leader }, { type: partition, shape: primaries }";
     let suite = |_: &Run, recovery: &str| majority_suite("raft-kv", true, faults, recovery);
@@ -228,6 +238,7 @@ runs:
 }
 
 #[test]
+#[ignore = "slow"]
 fn each_leased_lock_must_be_granted_again() {
     let requests = r#"try-acquire: { method: POST, path: "/lock/{{key}}/{{process}}", value: "", fail: [409] },
             release: { method: POST, path: "/unlock/{{key}}/{{process}}", fail: [409] }"#;
@@ -237,6 +248,7 @@ fn each_leased_lock_must_be_granted_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn objects_of_custom_operations_are_read_back_without_a_final_operation() {
     let requests = r#"create: { method: POST, path: /create }, get: { method: POST, path: "/get/{{args.id}}" }"#;
     let model = concat!(

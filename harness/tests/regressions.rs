@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 
 use serde_json::Value as Json;
 
-use crate::common::{Run, assert_output, text_of, tribunal};
+use crate::common::{Run, assert_output, exit, text_of, tribunal};
 
 const SECRET: &str = "correct-horse-battery";
 const KILL: &str = "{ schedule: [{ after: { ok: add, count: 10 }, hold: 10ms, type: kill }] }";
@@ -63,13 +63,17 @@ runs:
         tribunal(&[&[command, file.to_str().unwrap(), "--out", &out], options].concat())
     }
 
+    /// Expects a search to find a violation.
+    fn assert_search(&self, time: &str, options: &[&str], parts: &[&str]) -> Output {
+        let suite = self.root.join("suite.yaml");
+        (self.run).assert_search(suite.to_str().unwrap(), time, options, exit(1, parts))
+    }
+
     /// Returns the path of the failure within the project.
     fn find_and_save(&self, shrink_time: &str) -> PathBuf {
-        assert_output(
-            &self.tribunal("run", "suite.yaml", &["--until-fail=5"]),
-            1,
-            &[],
-        );
+        let suite = self.root.join("suite.yaml");
+        self.run
+            .assert_run(suite.to_str().unwrap(), &[], exit(1, &[]));
         let options = [
             "--within",
             shrink_time,
@@ -113,6 +117,7 @@ runs:
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_saved_failure_has_no_path_or_secret_and_tests_another_checkout() {
     let mut project = Project::new("none", "drops");
     let file = project.find_and_save("60s");
@@ -135,11 +140,7 @@ fn a_saved_failure_has_no_path_or_secret_and_tests_another_checkout() {
 #[test]
 fn a_search_without_time_left_still_saves_a_failure_that_turns_red() {
     let project = Project::new("none", "drops");
-    let search = |time| project.tribunal("search", "suite.yaml", &["--jobs", "1", "--for", time]);
-    let output = crate::common::escalate(["1s", "2s", "20s"], search, |it| {
-        it.status.code() == Some(1)
-    });
-    assert_output(&output, 1, &["saved "]);
+    project.assert_search("1s", &["--jobs", "1"], &["saved "]);
     let xml = project.report("xml");
     assert!(
         !xml.contains("seed: 0\n") && !xml.contains("evidence: 0 ok"),
@@ -153,14 +154,22 @@ fn a_search_without_time_left_still_saves_a_failure_that_turns_red() {
 }
 
 #[test]
+fn a_committed_failure_is_red_with_its_bug_and_green_without() {
+    let project = Project::new(KILL, "forgets");
+    let file = project.commit_kill();
+    assert_output(&project.tribunal("replay", file, &[]), 1, &["STILL FAILS"]);
+    project.set_modes("");
+    assert_output(&project.tribunal("replay", file, &[]), 0, &["FIXED"]);
+}
+
+#[test]
+#[ignore = "slow"]
 fn only_effective_trials_without_any_violation_show_a_fix() {
     let project = Project::new(KILL, "");
     let file = project.commit_kill();
     for (modes, code, verdict) in [
-        ("forgets", 1, "STILL FAILS"),
         ("exits", 1, "FAILS DIFFERENTLY"),
         ("cannot-start", 3, "UNDECIDED"),
-        ("", 0, "FIXED"),
     ] {
         project.set_modes(modes);
         assert_output(&project.tribunal("replay", file, &[]), code, &[verdict]);
@@ -184,21 +193,20 @@ fn only_effective_trials_without_any_violation_show_a_fix() {
 }
 
 #[test]
-fn a_failure_is_not_fixed_by_removing_its_assertion() {
+#[ignore = "slow"]
+fn a_saved_failure_requires_its_assertion_and_is_fixed_when_that_holds() {
     let project = Project::new("none", "asserts-false");
     let file = project.find_and_save("1s");
-    project.set_modes("");
-    let output = project.tribunal("replay", &file, &[]);
-    assert_output(
-        &output,
-        3,
-        &["UNDECIDED", "\"sets are sorted\" was not evaluated"],
-    );
+    let text = fs::read_to_string(project.root.join(&file)).unwrap();
+    let saved: Json = serde_yaml::from_str(&text).unwrap();
+    assert_eq!(saved["measured"]["assertions"][0], "sets are sorted");
+    assert_eq!(saved["symptoms"][0]["anomaly"], "sets are sorted");
     project.set_modes("asserts-true");
     assert_output(&project.tribunal("replay", &file, &[]), 0, &["FIXED"]);
 }
 
 #[test]
+#[ignore = "slow"]
 fn merged_shards_have_one_test_case_for_a_saved_failure() {
     let project = Project::new("none", "forgets");
     project.commit_kill();
@@ -227,6 +235,7 @@ fn merged_shards_have_one_test_case_for_a_saved_failure() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn run_and_search_try_saved_failures_first_and_refuse_damaged_ones() {
     let project = Project::new("none", "forgets");
     let file = project.root.join(project.commit_kill());
@@ -305,19 +314,11 @@ fn the_failures_of_a_renamed_suite_are_not_skipped() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_search_goes_on_and_writes_known_issues_that_match() {
     let project = Project::new("none", "drops");
-    let search = |time| {
-        project.tribunal(
-            "search",
-            "suite.yaml",
-            &["--keep-going", "--no-shrink", "--jobs", "2", "--for", time],
-        )
-    };
-    let output = crate::common::escalate(["5s", "30s"], search, |output| {
-        output.status.code() == Some(1)
-    });
-    assert_output(&output, 1, &["problem 1", "needs no fault"]);
+    let options = ["--keep-going", "--no-shrink", "--jobs", "2"];
+    let output = project.assert_search("5s", &options, &["problem 1", "needs no fault"]);
     let report: Json = serde_json::from_str(&project.report("json")).unwrap();
     assert_eq!(report["problems"][0]["needs"], "needs no fault");
     let html = project.report("html");

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use crate::common::{Run, escalate, text_of, tribunal};
+use crate::common::{Run, assert_output, exit, text_of, tribunal};
 use serde_json::Value as Json;
 use tribunal_results::history::journal;
 use tribunal_results::{FaultPhase, RunVerdict, Validity};
@@ -52,8 +52,7 @@ runs:
 fn steps_come_at_their_times_and_cues_and_are_replayed_so() {
     let run = Run::new();
     let suite = run.write_suite(BY_HAND);
-    let done = tribunal(&["run", &suite, "--out", &run.out()]);
-    assert_eq!(done.status.code(), Some(0), "{}", text_of(&done));
+    run.assert_run(&suite, &[], exit(0, &[]));
     let dir = run.only_run("hand");
     let first = faults(&dir);
     let (what, at, until) = &first[&0];
@@ -137,6 +136,7 @@ runs:
 "#;
 
 #[test]
+#[ignore = "slow"]
 fn a_failing_run_is_replayed_and_shrunk_to_a_suite_that_still_fails() {
     assert_replays_and_shrinks(ALWAYS_FAILING, "phantom-read");
 }
@@ -202,6 +202,7 @@ fn assert_replays_and_shrinks(body: &str, anomaly: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_trial_that_misses_a_fault_says_so() {
     let run = Run::new();
     let body = "suite: cut
@@ -214,30 +215,22 @@ runs:
     let replay_for = |time: &str| {
         let shortened = plan.replace("time: 3s", &format!("time: {time}"));
         std::fs::write(dir.join("plan.yaml"), shortened).unwrap();
-        text_of(&tribunal(&[
-            "replay",
-            dir.to_str().unwrap(),
-            "--times",
-            "1",
-        ]))
+        tribunal(&["replay", dir.to_str().unwrap(), "--times", "1"])
     };
+    let parts = [
+        "passed, but 1 of the 1 faults could not be repeated",
+        "1 of the trials passed without repeating every fault",
+    ];
     // The trial must end before the fault, but needs some operations to pass.
-    let text = escalate(["200ms", "700ms", "1500ms"], replay_for, |text| {
-        text.contains("passed, but")
-    });
-    assert!(
-        text.contains("passed, but 1 of the 1 faults could not be repeated")
-            && text.contains("1 of the trials passed without repeating every fault"),
-        "{text}"
-    );
+    exit(3, &parts).check(run.folder(), ["200ms", "700ms", "1500ms"], replay_for);
 }
 
 #[test]
+#[ignore = "slow"]
 fn what_found_nothing_is_not_shrunk_and_replays_to_nothing() {
     let run = Run::new();
     let suite = run.write_suite(FAILING);
-    let done = tribunal(&["run", &suite, "--only", "sound", "--out", &run.out()]);
-    assert_eq!(done.status.code(), Some(0), "{}", text_of(&done));
+    run.assert_run(&suite, &["--only", "sound"], exit(0, &[]));
     let dir = run.only_run("failing").display().to_string();
     let shrunk = tribunal(&["shrink", &dir, "--out", &run.out()]);
     assert_eq!(shrunk.status.code(), Some(3), "{}", text_of(&shrunk));
@@ -294,6 +287,7 @@ runs:
 ";
 
 #[test]
+#[ignore = "slow"]
 fn a_system_that_does_not_serve_when_all_is_healed_fails_in_liveness_alone() {
     let run = Run::new();
     let suite = run.write_suite(NOT_SERVING);
@@ -356,15 +350,11 @@ fn a_failing_run_of_each_planted_bug_fails_again_in_four_of_five_replays() {
     let mut failed = Vec::new();
     for name in names("planted") {
         // A single run can miss its bug.
-        let run_with_seed = |seed| {
-            let run = Run::new();
-            let only = ["run", "planted", "--only", &name, "--seed", seed];
-            let done = tribunal(&[&only[..], &["--out", &run.out()]].concat());
-            (run, done)
-        };
-        let (run, done) = escalate(["1", "2", "3"], run_with_seed, |it| it.1.status.success());
-        assert_eq!(done.status.code(), Some(0), "{}", text_of(&done));
-        let dir = run.only_run("planted").display().to_string();
+        let run = Run::new();
+        let prove = ["prove", "planted", "--only", &name, "--out", &run.out()];
+        let options = ["--seeds=3", "--jobs=1", "--until-found", "--bugs-only"];
+        assert_output(&tribunal(&[&prove[..], &options].concat()), 0, &[]);
+        let dir = run.latest("planted").display().to_string();
         let again = run.folder().join("again").display().to_string();
         let replayed = tribunal(&["replay", &dir, "--times", "5", "--out", &again]);
         let text = text_of(&replayed);
@@ -397,8 +387,7 @@ runs:
 fn a_minute_of_twenty_faults_shrinks_to_three_that_show_it_in_four_of_five_trials() {
     let run = Run::new();
     let suite = run.write_suite(MINUTE);
-    let done = tribunal(&["run", &suite, "--out", &run.out()]);
-    assert_eq!(done.status.code(), Some(0), "{}", text_of(&done));
+    run.assert_run(&suite, &[], exit(0, &[]));
     let dir = run.only_run("minute");
     assert!(faults(&dir).len() >= 20);
     let again = run.folder().join("again").display().to_string();

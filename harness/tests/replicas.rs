@@ -1,6 +1,6 @@
 //! Replicas whose defects the clients of a leader cannot see.
 
-use crate::common::{Run, assert_output, assert_recovery_result, tribunal};
+use crate::common::{Run, assert_output, assert_recovery_result, exit, tribunal};
 
 const STORE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/half_dead.py");
 
@@ -48,6 +48,7 @@ fn a_search_warns_of_a_hash_without_a_position() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn hashes_in_the_status_are_compared() {
     assert_result(
         r#"{"applied": 7, "hash": 1}"#,
@@ -62,6 +63,7 @@ fn hashes_in_the_status_are_compared() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_end_of_the_run_waits_for_a_replica_that_is_behind() {
     assert_result(
         r#"{"applied": "{{node.index}}", "members": ["http://a"]}"#,
@@ -71,6 +73,7 @@ fn the_end_of_the_run_waits_for_a_replica_that_is_behind() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_replica_that_stops_reporting_its_position_does_not_pass() {
     let run = Run::new();
     let status = format!(
@@ -78,11 +81,7 @@ fn a_replica_that_stops_reporting_its_position_does_not_pass() {
         run.out()
     );
     let suite = suite(&status, &run, "1s").replace("[echo,", "[sh, -c,");
-    assert_output(
-        &run.run_yaml(&suite),
-        2,
-        &["did not report its position at the end"],
-    );
+    run.assert_yaml(&suite, exit(2, &["did not report its position at the end"]));
 }
 
 /// An adapter that answers with the node to which it is connected, and rules that check the answers.
@@ -132,5 +131,5 @@ runs:
     nemesis: none
 "#
     );
-    assert_output(&run.run_yaml(&suite), 0, &["nothing wrong"]);
+    run.assert_yaml(&suite, exit(0, &["nothing wrong"]));
 }

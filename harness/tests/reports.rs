@@ -4,7 +4,9 @@
 use std::path::Path;
 use std::process::{Command, Output};
 
-use crate::common::{NEVER_READY, Run, nodes_of, processes_of, text_of, tribunal, wait_until};
+use crate::common::{
+    NEVER_READY, Run, exit, nodes_of, processes_of, text_of, tribunal, wait_until,
+};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value as Json;
@@ -68,16 +70,11 @@ fn a_violation_exits_1_with_its_reports_and_those_of_all_runs() {
     workload: { type: lock, locks: 1, abandon_share: 0, long_share: 0 }
     time: 3s
     expect: valid
-  - { name: fine, target: lock-manager, workload: { type: lock, try_share: 0 }, time: 3s,
+  - { name: fine, target: quorum-register, workload: register, nodes: 1, time: 3s, timeout: 30s,
       evidence: { ok_operations: 1, cross_observations: 0, concurrency: 1, final_reads: 0 } }
 ";
-    // Both runs need clients that contend for a lock.
     let options = ["--junit", &junit, "--summary", &summary];
-    let output = run.lengthen_until(&suite(&run, body), &options, |output| {
-        let text = text_of(output);
-        text.contains("/double-hold/") && !text.contains("INSUFFICIENT")
-    });
-    assert_eq!(output.status.code(), Some(1), "{}", text_of(&output));
+    run.assert_run(&suite(&run, body), &options, exit(1, &["/double-hold/"]));
     let runs = std::fs::read_dir(run.folder().join("runs/ends")).unwrap();
     let runs: Vec<_> = runs
         .map(|entry| entry.unwrap().path())
@@ -134,10 +131,7 @@ fn too_little_evidence_exits_3_with_its_reports() {
     let floor = "    time: 1s\n    evidence: { ok_operations: 99999999 }\n";
     let path = suite(&run, &format!("{REGISTER}{floor}"));
     // With very few operations, the reason is that a checker had nothing to check.
-    let output = run.lengthen_until(&path, &[], |output| {
-        text_of(output).contains("not enough evidence")
-    });
-    assert_eq!(output.status.code(), Some(3), "{}", text_of(&output));
+    run.assert_run(&path, &[], exit(3, &["not enough evidence"]));
     assert_eq!(
         reports_of(&run.latest("ends"), "insufficient"),
         "insufficient"
@@ -160,6 +154,7 @@ fn nodes_that_never_start_exit_70_with_their_reports() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_dead_node_exits_1_and_an_interrupted_run_130_with_their_reports() {
     for (signal, code, class, reason) in [
         (Signal::SIGKILL, 1, "violation", "unexpected-exit"),
@@ -191,7 +186,7 @@ fn a_full_disk_exits_70_and_the_reports_say_so() {
     let (disk, kept) = (run.folder().join("disk"), run.folder().join("kept"));
     std::fs::create_dir(&disk).unwrap();
     let script = format!(
-        "mount -t tmpfs -o size=6m tmpfs {disk} || exit 99; {program} run {path} --out {disk}/runs; code=$?; \
+        "mount -t tmpfs -o size=4608k tmpfs {disk} || exit 99; {program} run {path} --out {disk}/runs; code=$?; \
          mkdir {kept} && cp -L {disk}/runs/ends/latest/*.* {kept}; exit $code",
         disk = disk.display(),
         kept = kept.display(),
@@ -242,6 +237,7 @@ const HOSTILE: &str =
     "</script><script>alert(1)</script> ]]> --> <![CDATA[ | `x` \u{1b}[31m\u{7} \u{202e}@all";
 
 #[test]
+#[ignore = "slow"]
 fn whatever_nodes_and_histories_say_stays_text_in_every_format() {
     let run = Run::new();
     let output = ran(&run, &format!("{REGISTER}    time: 1s\n"), &[]);

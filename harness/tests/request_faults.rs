@@ -1,6 +1,6 @@
 //! The faults at requests do exactly what the history says, through proxies and across the switch.
 
-use crate::common::{Run, text_of};
+use crate::common::{Run, exit};
 
 const SUITE: &str = r#"
 suite: requests
@@ -48,17 +48,11 @@ fn assert_faults_match_their_effects(fabric: &str) {
             .filter(|line| parts.iter().all(|part| line.contains(part)))
             .count()
     };
-    let count_faults = || FAULTS.map(|fault| count("history.jsonl", &[fault, "\"bit\":true"]));
-    let output = run.lengthen_until(&suite, &[], |output| {
-        output.status.code() != Some(3) && !count_faults().contains(&0)
-    });
-    assert!(
-        output.status.success() && !count_faults().contains(&0),
-        "{:?} {}",
-        count_faults(),
-        text_of(&output)
-    );
-    let [before, after, errors, resent, held_first, held_second] = count_faults();
+    let events = FAULTS.map(|fault| format!("\"bit\":true*{fault}"));
+    let events = events.each_ref().map(String::as_str);
+    run.assert_run(&suite, &[], exit(0, &[]).after(&events));
+    let [before, after, errors, resent, held_first, held_second] =
+        FAULTS.map(|fault| count("history.jsonl", &[fault, "\"bit\":true"]));
     // On a busy machine, the store may answer a resend too late.
     let resent = resent + count("history.jsonl", &["resend unanswered", "\"bit\":true"]);
     // A busy machine can only make more requests late.
@@ -77,6 +71,7 @@ fn assert_faults_match_their_effects(fabric: &str) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn requests_are_struck_in_proxies() {
     assert_faults_match_their_effects("proxy");
 }

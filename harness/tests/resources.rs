@@ -1,18 +1,12 @@
 //! The workload `resource`, and operations without a model, against `resources.py`.
 
-use std::process::Output;
-
-use crate::common::{Run, assert_output, is_starved, tribunal, unwrapped_text_of};
+use crate::common::{Expected, Run, assert_output, exit, tribunal};
 
 pub(crate) const SERVER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/resources.py");
 const POSTED: &str = "path: /notes, body: { title: 'a{{value}}' }";
 const UPDATE: &str = "update_body: { title: 'b1{{value}}' }";
 const NAMED: &str = "path: '/files/{{id}}', body: { title: '{{value}}' }";
 const KILL: &str = "{ faults: [kill], quiet: 1s, hold: 100ms }";
-
-fn run_server(run: &Run, variants: &str, http: &str, workload: &str, nemesis: &str) -> Output {
-    run.run_yaml(&suite_of(variants, http, workload, nemesis))
-}
 
 fn suite_of(variants: &str, http: &str, workload: &str, nemesis: &str) -> String {
     format!(
@@ -30,54 +24,55 @@ runs:
     )
 }
 
-fn run_resource(variants: &str, resource: &str, nemesis: &str) -> Output {
-    run_server(
-        &Run::new(),
-        variants,
-        &format!("resource: {{ {resource} }}"),
-        "resource",
-        nemesis,
-    )
+#[track_caller]
+fn run_resource(variants: &str, resource: &str, nemesis: &str, expected: Expected<'_>) {
+    let http = format!("resource: {{ {resource} }}");
+    Run::new().assert_yaml(&suite_of(variants, &http, "resource", nemesis), expected);
 }
 
-fn run_operations(run: &Run, variants: &str, nemesis: &str) -> Output {
+fn run_operations(run: &Run, variants: &str, nemesis: &str, expected: Expected<'_>) {
     let http = r#"operations: { ping: { method: GET, path: /notes, answer: ok },
           create: { method: POST, path: /notes, body: '{"title": "a"}' },
           get: { method: GET, path: '/notes/{{args.id}}' }, drop: { method: DELETE, path: '/notes/{{args.id}}' } }"#;
     let workload = "{ type: custom, operations: { ping: {}, create: {}, drop: { args: &id { id: { from: create, value: /id } }, weight: 0.3 },
       get: { args: *id, read_only: true } } }";
-    run_server(run, variants, http, workload, nemesis)
+    run.assert_yaml(&suite_of(variants, http, workload, nemesis), expected);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_correct_server_passes_and_the_claim_lists_the_operations() {
-    let posted = run_resource(
+    run_resource(
         "",
         &format!("{POSTED}, idempotency_key: true, {UPDATE}"),
         KILL,
+        exit(0, &["checked create, retry-create, read"]),
     );
-    assert_output(&posted, 0, &["checked create, retry-create, read"]);
-    assert_output(
-        &run_resource("", NAMED, KILL),
-        0,
-        &["checked put, put-if-absent, read"],
+    run_resource(
+        "",
+        NAMED,
+        KILL,
+        exit(0, &["checked put, put-if-absent, read"]),
     );
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_correct_server_may_throttle_be_busy_or_redirect_after_a_write() {
     for variant in ["'429'", "'503'", "redirects"] {
         let checked = "checked create, read, read-if-changed, update, update-if-match, delete";
-        assert_output(&run_resource(variant, POSTED, "none"), 0, &[checked]);
+        run_resource(variant, POSTED, "none", exit(0, &[checked]));
     }
 }
 
 #[test]
+#[ignore = "slow"]
 fn races_and_lost_writes_are_violations() {
     for (bug, resource, nemesis, text) in [
         (
             "lost-update",
-            format!("{NAMED}, except: [put-if-absent, delete, delete-if-match]"),
+            // Only the first conflict on a resource is reported, so no other kind must be possible.
+            format!("{POSTED}, except: [update, delete, delete-if-match, list]"),
             "none",
             "If-Match is not",
         ),
@@ -89,88 +84,88 @@ fn races_and_lost_writes_are_violations() {
         ),
         ("no-commit", NAMED.into(), KILL, "not-linearizable"),
     ] {
-        // Only the first conflict on each resource is reported, and all of a short run's may be others.
-        let (run, http) = (Run::new(), format!("resource: {{ {resource} }}"));
-        let suite = run.write_suite(&suite_of(bug, &http, "resource", nemesis));
-        let output = run.lengthen_until(&suite, &[], |output| match output.status.code() {
-            Some(1) => unwrapped_text_of(output).contains(text),
-            _ => !is_starved(output),
-        });
-        assert_output(&output, 1, &[text]);
+        run_resource(bug, &resource, nemesis, exit(1, &[text]));
     }
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_unsupported_operation_is_a_gap_unless_it_is_required() {
-    assert_output(
-        &run_resource("unconditional", POSTED, "none"),
-        0,
-        &["did not check update-if-match"],
+    run_resource(
+        "unconditional",
+        POSTED,
+        "none",
+        exit(0, &["did not check update-if-match"]),
     );
-    let required = run_resource(
+    run_resource(
         "unconditional",
         &format!("{POSTED}, require: [update-if-match]"),
         "none",
+        exit(70, &["ignores the precondition"]),
     );
-    assert_output(&required, 70, &["ignores the precondition"]);
 }
 
 #[test]
 fn a_disagreement_in_the_probe_shows_request_and_response() {
-    let rejected = run_resource("", &POSTED.replace("title", "name"), "none");
-    assert_output(
-        &rejected,
-        70,
-        &[
-            "set-up error",
-            "> POST /notes",
-            "< 422",
-            "title is required",
-        ],
+    run_resource(
+        "",
+        &POSTED.replace("title", "name"),
+        "none",
+        exit(
+            70,
+            &[
+                "set-up error",
+                "> POST /notes",
+                "< 422",
+                "title is required",
+            ],
+        ),
     );
-    assert_output(
-        &run_resource("soft-delete", POSTED, "none"),
-        70,
-        &["> DELETE /notes/", "except: [delete]"],
+    run_resource(
+        "soft-delete",
+        POSTED,
+        "none",
+        exit(70, &["> DELETE /notes/", "except: [delete]"]),
     );
-    assert_output(
-        &run_resource("", "path: /notes, body: a", "none"),
-        64,
-        &["mark one field"],
+    run_resource(
+        "",
+        "path: /notes, body: a",
+        "none",
+        exit(64, &["mark one field"]),
     );
 }
 
 #[test]
+#[ignore = "slow"]
 fn operations_without_a_model_must_keep_objects_and_cause_no_server_error() {
     let run = Run::new();
-    assert_output(
-        &run_operations(&run, "", KILL),
-        0,
-        &["without a model, this shows only"],
+    run_operations(
+        &run,
+        "",
+        KILL,
+        exit(0, &["without a model, this shows only"]),
     );
     assert_output(
         &tribunal(&["check", run.latest("s").to_str().unwrap()]),
         0,
         &["can still be read"],
     );
-    assert_output(
-        &run_operations(&Run::new(), "no-commit", KILL),
-        1,
-        &["its object is gone"],
+    run_operations(
+        &Run::new(),
+        "no-commit",
+        KILL,
+        exit(1, &["its object is gone"]),
     );
-    assert_output(
-        &run_operations(&Run::new(), "errors", "none"),
-        1,
-        &["status-500"],
-    );
+    run_operations(&Run::new(), "errors", "none", exit(1, &["status-500"]));
 }
 
 #[test]
 fn a_broken_operation_is_not_taken_for_an_unsupported_one() {
-    assert_output(
-        &run_resource("broken-delete", POSTED, "none"),
-        70,
-        &["> DELETE /notes/", "< 500"],
+    run_resource(
+        "broken-delete",
+        POSTED,
+        "none",
+        exit(70, &["> DELETE /notes/", "< 500"]),
     );
 }
 

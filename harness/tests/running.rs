@@ -5,7 +5,7 @@
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use crate::common::{Run, is_starved, text_of, tribunal, wait_until};
+use crate::common::{Run, exit, text_of, tribunal, wait_until};
 
 /// `ctl.sh start|stop|check`: a service manager for one server, whose process belongs to nobody.
 const CONTROL: &str = r#"cd "$(dirname "$0")"
@@ -76,20 +76,9 @@ impl Service {
             .success()
     }
 
-    fn test(&self) -> (Option<i32>, String) {
-        let suite = self
-            .folder
-            .folder()
-            .join("suite.yaml")
-            .display()
-            .to_string();
-        // The lazy server's bug shows only if it restarts while clients still run.
-        let control = std::fs::read_to_string(self.folder.folder().join("ctl.sh")).unwrap();
-        let output = self.folder.lengthen_until(&suite, &["-v"], |output| {
-            let has_missed_bug = control.contains("--lazy") && output.status.success();
-            !has_missed_bug && !is_starved(output)
-        });
-        (output.status.code(), text_of(&output))
+    fn test(&self, code: i32) -> String {
+        let suite = self.folder.folder().join("suite.yaml");
+        text_of(&(self.folder).assert_run(suite.to_str().unwrap(), &["-v"], exit(code, &[])))
     }
 }
 
@@ -100,22 +89,21 @@ impl Drop for Service {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_running_system_is_broken_and_healed_by_commands() {
     let service = Service::start("--fixed", "ctl.sh");
-    let (code, said) = service.test();
-    assert_eq!(code, Some(0), "{said}");
+    let said = service.test(0);
     assert!(said.contains("× command"), "{said}");
     assert!(!service.control("is-down"), "it is healed, and goes on");
     let service = Service::start("--lazy", "ctl.sh");
-    let (code, said) = service.test();
-    assert_eq!(code, Some(1), "{said}");
+    service.test(1);
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_node_that_cannot_be_healed_ends_the_run_with_the_command_to_type() {
     let service = Service::start("--fixed", "no-such-script");
-    let (code, said) = service.test();
-    assert_eq!(code, Some(70), "{said}");
+    let said = service.test(70);
     assert!(said.contains("the broken node n1, healed by `sh"), "{said}");
     let doctor = text_of(&tribunal(&["doctor"]));
     assert!(doctor.contains("no-such-script"), "{doctor}");
@@ -213,8 +201,7 @@ fn a_node_behind_ssh_is_broken_and_healed() {
             command.arg(&control).arg(what).status().unwrap()
         };
         start("start");
-        let (code, said) = service.test();
-        assert_eq!(code, Some(expected), "{said}");
+        let said = service.test(expected);
         if expected == 1 {
             assert!(said.contains("stale-read"), "{said}");
         }

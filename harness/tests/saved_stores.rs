@@ -261,6 +261,7 @@ const VALUES: [&str; 18] = [
 ];
 
 #[test]
+#[ignore = "slow"]
 fn a_register_holds_any_value_and_tells_it_from_every_other() {
     let folder = tempfile::tempdir().unwrap();
     let mut files = Vec::new();

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::common::{Run, assert_output, escalate, text_of, tribunal};
+use crate::common::{Run, exit, text_of, tribunal};
 
 /// A right target, and one that reads from a replica which always lags behind.
 const SUITE: &str = "
@@ -37,16 +37,10 @@ fn search(run: &Run, args: &[&str]) -> (Option<i32>, String) {
 
 #[test]
 fn a_search_says_what_it_covered_and_leaves_only_its_reports() {
-    let attempt = |time| {
-        let run = Run::new();
-        let result = search(&run, &["--only", "right", "--for", time]);
-        (run, result)
-    };
-    // On a busy machine, a short search may not reach both faults.
-    let (run, (code, text)) = escalate(["8s", "40s"], attempt, |(_, (code, _))| *code != Some(3));
-    assert_eq!(code, Some(0), "{text}");
-    assert!(text.contains("no violation in "), "{text}");
-    assert!(text.contains("chance of a new behaviour"), "{text}");
+    let run = Run::new();
+    let expected = exit(0, &["no violation in ", "chance of a new behaviour"]);
+    let options = ["--only", "right", "--jobs", "2"];
+    let text = text_of(&run.assert_search(&run.write_suite(SUITE), "8s", &options, expected));
     let mut left = entries(Path::new(&run.out()));
     left.sort();
     let reports = ["html", "json", "md", "xml"].map(|it| format!("search-searched.{it}"));
@@ -106,6 +100,7 @@ fn a_search_ends_with_a_run_that_can_be_done_again() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn shards_share_a_corpus_and_their_results_merge() {
     let run = Run::new();
     let corpus = run.folder().join("corpus");
@@ -135,6 +130,7 @@ fn shards_share_a_corpus_and_their_results_merge() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_merge_has_the_result_of_each_shard_even_without_its_runs() {
     let run = Run::new();
     let junit = run.folder().join("junit.xml").display().to_string();
@@ -212,36 +208,30 @@ fn write_known_issues(run: &Run) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_known_issue_is_named_and_the_search_goes_on() {
     let run = Run::new();
     let file = write_known_issues(&run);
-    let args = ["-v", "--only", "wrong", "--known-issues", &file];
-    let (code, text) = escalate(
-        ["1s", "15s", "60s"],
-        |time| search(&run, &[&args[..], &["--for", time]].concat()),
-        |(code, text)| {
-            !matches!(code, Some(0 | 3)) || (*code == Some(0) && text.contains("known issue KV-1"))
-        },
-    );
-    assert_eq!(code, Some(0), "{text}");
-    assert!(
-        text.contains("known issue KV-1") && text.contains("no new violation"),
-        "{text}"
-    );
+    let args = [
+        "-v",
+        "--only",
+        "wrong",
+        "--jobs",
+        "2",
+        "--known-issues",
+        &file,
+    ];
+    let expected = exit(0, &["known issue KV-1", "no new violation"]);
+    run.assert_search(&run.write_suite(SUITE), "1s", &args, expected);
 }
 
-/// Searches `suite` for longer and longer until the output has all `parts`, and expects too little evidence.
 fn assert_insufficient(run: &Run, suite: &str, args: &[&str], parts: &[&str]) {
-    let (suite, out) = (run.write_suite(suite), run.out());
-    let search = |time| {
-        let common = ["search", "-v", &suite, "--out", &out, "--for", time];
-        tribunal(&[&common[..], args].concat())
-    };
-    let has_parts = |output: &_| parts.iter().all(|part| text_of(output).contains(part));
-    assert_output(&escalate(["4s", "15s", "60s"], search, has_parts), 3, parts);
+    let options = [&["-v"], args].concat();
+    run.assert_search(&run.write_suite(suite), "4s", &options, exit(3, parts));
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_known_issue_does_not_excuse_a_listed_fault_that_never_takes_effect() {
     let run = Run::new();
     let faults = "[kill, { type: lose-reply, requests: [missing] }]";
@@ -257,6 +247,7 @@ fn a_known_issue_does_not_excuse_a_listed_fault_that_never_takes_effect() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_drawn_run_passes_without_judging_a_majority_but_the_search_does_not() {
     let suite = "
 runs:
@@ -271,6 +262,7 @@ runs:
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_merge_counts_the_runs_of_a_deep_shard_and_its_copies_once() {
     let run = Run::new();
     let (file, root) = (

@@ -130,6 +130,7 @@ fn assert_no_secret_below(path: &Path) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_output_of_any_command_has_a_planted_secret() {
     let project = Project::new(SUITE);
     let plan = project.run("run suite.yaml --dry-run", &[0]);
@@ -189,6 +190,7 @@ fn no_output_of_any_command_has_a_planted_secret() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_replay_without_a_secret_names_the_variable_to_set() {
     let project = Project::new(SUITE);
     project.run("run suite.yaml", &[1]);

@@ -4,7 +4,7 @@ use std::net::TcpListener;
 
 use serde_json::{Value as Json, json};
 
-use crate::common::{Run, assert_output, text_of, tribunal};
+use crate::common::{Run, assert_output, exit, text_of, tribunal};
 use crate::first_try::{SWITCH, execute, plan, write_suite};
 
 const UDP: &str = "s = socket.socket(type=socket.SOCK_DGRAM); s.bind((host, 0))";
@@ -21,6 +21,7 @@ fn plan_with(run: &Run, mode: &str, event: &str, code: &str) -> Json {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_unused_socket_is_a_gap_if_the_suite_needs_proxies() {
     let wildcard = "s = socket.create_server(('::', 0), family=socket.AF_INET6)";
     let connected =
@@ -32,7 +33,7 @@ fn an_unused_socket_is_a_gap_if_the_suite_needs_proxies() {
         let run = Run::new();
         let mut plan = plan_with(&run, "plain", "ON_START", code);
         plan["fabric"] = "proxy".into();
-        assert_output(&execute(&run, &plan), 0, &[text]);
+        execute(&run, &plan, exit(0, &[text]));
         let check = ["check", &run.latest("cluster").display().to_string()];
         assert_output(&tribunal(&check), 0, &[text]);
     }
@@ -43,7 +44,7 @@ fn an_unused_socket_is_a_gap_if_the_suite_needs_proxies() {
 fn a_socket_that_appears_during_a_fault_moves_a_run() {
     let run = Run::new();
     let plan = plan_with(&run, "plain", "ON_TIMEOUT", UDP);
-    assert_output(&execute(&run, &plan), 0, &[SWITCH, "has UDP port"]);
+    execute(&run, &plan, exit(0, &[SWITCH, "has UDP port"]));
 }
 
 #[test]
@@ -80,14 +81,15 @@ fn a_setup_step_that_hangs_with_proxies_is_not_awaited() {
     let await_bus = "import socket, time
 while socket.socket().connect_ex((c.host, c.port + 10000)): time.sleep(0.1)";
     *step = format!("{}\n{await_bus}", step.as_str().unwrap()).into();
-    assert_output(
-        &execute(&run, &plan),
-        0,
-        &[SWITCH, "also listens on port 31000"],
+    execute(
+        &run,
+        &plan,
+        exit(0, &[SWITCH, "also listens on port 31000"]),
     );
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_slow_start_that_needs_this_machine_returns_to_proxies() {
     let (run, server) = (Run::new(), TcpListener::bind("127.0.0.1:0").unwrap());
     // Only the first start hangs.
@@ -100,11 +102,10 @@ if name == 'n1' and not os.path.exists(marker): os.mkdir(marker); time.sleep(600
     let mut plan = plan_with(&run, "plain", "ON_START", &code);
     let port = server.local_addr().unwrap().port();
     plan["target"]["options"]["env"]["HOST_PORT"] = port.to_string().into();
-    let output = execute(&run, &plan);
-    assert_output(
-        &output,
-        0,
-        &["trying proxies again", "if nodes talk that way"],
+    let output = execute(
+        &run,
+        &plan,
+        exit(0, &["trying proxies again", "if nodes talk that way"]),
     );
     assert!(!text_of(&output).contains(SWITCH));
 }
@@ -123,10 +124,10 @@ while name == 'n2' and s.connect_ex(path): time.sleep(0.01)"
         let run = Run::new();
         let mut plan = plan_with(&run, "plain", "ON_START", &code);
         plan["fabric"] = "switch".into();
-        assert_output(
-            &execute(&run, &plan),
-            70,
-            &["n1 and n2 are connected over a Unix socket"],
+        execute(
+            &run,
+            &plan,
+            exit(70, &["n1 and n2 are connected over a Unix socket"]),
         );
     }
 }
@@ -142,6 +143,7 @@ threading.Thread(target=ping, daemon=True).start()"
 }
 
 #[test]
+#[ignore = "slow"]
 fn short_connections_that_begin_after_the_baseline_are_noticed() {
     let run = Run::new();
     let mut plan = plan_with(
@@ -151,7 +153,7 @@ fn short_connections_that_begin_after_the_baseline_are_noticed() {
         &connect_repeatedly("(host, int(port))"),
     );
     plan["fabric"] = "proxy".into();
-    assert_output(&execute(&run, &plan), 0, &["without a proxy"]);
+    execute(&run, &plan, exit(0, &["without a proxy"]));
 }
 
 #[test]
@@ -168,7 +170,7 @@ fn short_connections_to_this_machine_keep_the_proxies() {
             "ON_START",
             &connect_repeatedly(&address),
         ),
+        exit(0, &["which has no proxy"]),
     );
-    assert_output(&output, 0, &["which has no proxy"]);
     assert!(!text_of(&output).contains(SWITCH));
 }

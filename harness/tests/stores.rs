@@ -5,7 +5,7 @@ use std::process::{Command, Output, Stdio};
 
 use serde_json::Value as Json;
 
-use crate::common::{Run, text_of, tribunal};
+use crate::common::{Run, exit, text_of, tribunal};
 
 const SUITE: &str = "
 suite: stores
@@ -40,17 +40,9 @@ runs:
     nemesis: { schedule: [{ at: 1s, hold: 500ms, type: pause, nodes: [n2] }] }
 ";
 
-fn run_of(run: &Run, name: &str) -> Output {
-    let path = run.folder().join("stores.yaml");
-    std::fs::write(&path, SUITE).unwrap();
-    let (path, out) = (path.display().to_string(), run.out());
-    tribunal(&["run", &path, "--only", name, "--out", &out])
-}
-
 fn assert_passes(system: &str, name: &str) {
     let run = Run::new();
-    let output = run_of(&run, name);
-    assert_eq!(output.status.code(), Some(0), "{}", text_of(&output));
+    run.assert_run(&run.write_suite(SUITE), &["--only", name], exit(0, &[]));
     let info = std::fs::read_to_string(run.latest("stores").join("run.json")).unwrap();
     let info: Json = serde_json::from_str(&info).unwrap();
     let tested = info["machine"]["tested system"].as_str().unwrap();

@@ -1,10 +1,11 @@
 //! Runs the examples of the manual. A page's commands must give the exit codes that it states, and
 //! lines of output that begin like those that it shows.
 
+use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::{Command, ExitStatus};
 
-use crate::common::{Run, assert_output, escalate, is_starved, processes_of, text_of};
+use crate::common::{PATH, Run, exit, processes_of, text_of};
 
 const DOCS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs");
 
@@ -29,14 +30,6 @@ impl Step {
                 .lines()
                 .any(|line| first_words(line) == first_words(shown))
         })
-    }
-
-    /// Whether this is a run that had too little evidence, or missed the race that the page shows.
-    fn needs_longer_run(&self, output: &Output) -> bool {
-        let text = text_of(output);
-        let has_missed_bug = text.contains("but no checker found a violation")
-            || (self.code == 1 && self.find_missing_line(&text).is_some());
-        self.command.starts_with("tribunal run ") && (has_missed_bug || is_starved(output))
     }
 }
 
@@ -75,6 +68,7 @@ fn read_doc(file: &str) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_quick_steps_of_the_tutorial_do_what_they_say() {
     follow("tutorial/README.md", 4, &["search", "replay"]);
     follow("tutorial/faults.md", 3, &["harder", "locks.yaml"]);
@@ -83,7 +77,21 @@ fn the_quick_steps_of_the_tutorial_do_what_they_say() {
 #[test]
 #[ignore = "needs PostgreSQL, Redis and their Python clients"]
 fn a_search_finds_the_lost_order_of_the_shop() {
-    follow("tutorial/application.md", 1, &["FIXED"]);
+    // Among all faults, the search needs minutes of both processors to reach this one.
+    let suite = read_doc("tutorial/shop/shop.yaml")
+        .replace(
+            "nemesis: auto",
+            "nemesis: [{ type: crash-point, nodes: worker, requests: ['*'] }]",
+        )
+        .replace("[python3,", "[/usr/bin/python3,")
+        .replace("{{suite.dir}}", &format!("{DOCS}/tutorial/shop"));
+    let (run, options) = (Run::new(), ["--no-shrink", "--jobs", "1"]);
+    let output = run.assert_search(&run.write_suite(&suite), "5m", &options, exit(1, &[]));
+    let (page, text) = (
+        steps(&read_doc("tutorial/application.md")),
+        text_of(&output),
+    );
+    assert_eq!(page[0].find_missing_line(&text), None, "{text}");
 }
 
 #[test]
@@ -128,6 +136,7 @@ fn pages_quote_their_examples_exactly() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_lock_service_reuses_tokens_until_it_is_fixed() {
     let settings = [
         "workload: lock",
@@ -152,11 +161,9 @@ fn assert_fails_until_fixed(folder: &str, file: &str, settings: &[&str]) {
     let example = format!("{target}{settings}\n    time: 4s\n    recovery: 60s\n")
         .replace("{{suite.dir}}", &format!("{DOCS}/{folder}"));
     let run = Run::new();
-    let has_failed = |output: &Output| output.status.code() == Some(1);
-    let output = run.lengthen_until(&run.write_suite(&example), &[], has_failed);
-    assert_output(&output, 1, &["VIOLATION"]);
+    run.assert_yaml(&example, exit(1, &["VIOLATION"]));
     let fixed = run.write_suite(&example.replace("[python3,", "[env, FIXED=1, python3,"));
-    assert_output(&run.until_evidence(&fixed, &[]), 0, &["PASS"]);
+    run.assert_run(&fixed, &[], exit(0, &["PASS"]));
 }
 
 #[test]
@@ -175,7 +182,10 @@ fn assert_recipe_reports_verdict(file: &str, runner: &str) {
     let binary = Path::new(env!("CARGO_BIN_EXE_tribunal")).parent().unwrap();
     let path = format!("{}:{}", binary.display(), std::env::var("PATH").unwrap());
     // Registers begin empty, so the first read contradicts an initial value.
-    for (judge, code) in [("{}", 0), ("{ initial: -1 }", 1)] {
+    for (judge, expected) in [
+        ("{}", exit(0, &[])),
+        ("{ initial: -1 }", exit(1, &["VIOLATION"])),
+    ] {
         let run = Run::new();
         let project = run.folder();
         let suite = format!(
@@ -191,14 +201,14 @@ runs:
             shell.args(["-c", &format!("{runner} {file}")]);
             shell.env("PATH", &path).env("SEARCH_FOR", duration);
             shell.env_remove("TRIBUNAL_OUT");
-            shell.current_dir(project).output().unwrap()
+            let mut output = shell.current_dir(project).output().unwrap();
+            // A test runner has one exit code for all failures.
+            if !output.status.success() && text_of(&output).contains("INSUFFICIENT") {
+                output.status = ExitStatus::from_raw(3 << 8);
+            }
+            output
         };
-        let is_expected = |output: &Output| {
-            output.status.code() == Some(code)
-                && (code == 0 || text_of(output).contains("VIOLATION"))
-        };
-        let output = escalate(["5s", "20s", "60s"], attempt, is_expected);
-        assert!(is_expected(&output), "{}", text_of(&output));
+        expected.check(project, ["5s", "20s", "60s"], attempt);
     }
 }
 
@@ -218,27 +228,19 @@ fn follow(page: &str, least: usize, omitted: &[&str]) {
         } else {
             ""
         };
-        let path = format!(
-            "{}:{system}{}",
-            binary.display(),
-            std::env::var("PATH").unwrap()
-        );
+        let path = format!("{}:{system}{}", binary.display(), *PATH);
         let attempt = |options: &str| {
             let mut shell = Command::new("sh");
             shell.args(["-c", &format!("{} {options}", step.command)]);
             shell.env("PATH", &path).env_remove("TRIBUNAL_OUT");
             shell.current_dir(run.folder()).output().unwrap()
         };
-        let output = escalate(["", "--time 20s", "--time 60s"], attempt, |output| {
-            !step.needs_longer_run(output)
-        });
-        let text = text_of(&output);
-        assert_eq!(
-            output.status.code(),
-            Some(step.code),
-            "{}\n{text}",
-            step.command
-        );
+        let options = match step.command.starts_with("tribunal run ") {
+            true => vec!["", "--time 20s", "--time 60s"],
+            false => vec![""],
+        };
+        println!("$ {}", step.command);
+        let text = text_of(&exit(step.code, &[]).check(run.folder(), options, attempt));
         assert_eq!(
             step.find_missing_line(&text),
             None,

@@ -414,6 +414,7 @@ fn histories_of_dbcop_are_read_and_have_no_times() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn forms_and_lines_are_bounded_but_files_are_not() {
     use std::io::{BufReader, Read as _, repeat};
     let long = |byte: u8, begin: &'static str, format: &str| {

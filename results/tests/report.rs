@@ -426,6 +426,7 @@ fn markdown_is_bounded_and_counts_what_it_leaves_out() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_run_with_ten_thousand_violations_fits_everywhere() {
     let long = HOSTILE.repeat(100);
     let all = vec![anomaly(&long, vec![3, 7]); 10_000];

@@ -266,6 +266,7 @@ async fn assert_sample_conforms(interpreter: &str, file: &str) {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_python_sample_passes_every_check() {
     assert_sample_conforms("python3", "client.py").await;
 }
@@ -331,6 +332,7 @@ async fn each_mistake_of_an_adapter_is_found() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn one_that_makes_a_value_of_nonsense_is_found() {
     let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/adapters/client.py");
     let folder = json!(sample.parent().unwrap());

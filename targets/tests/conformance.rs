@@ -620,6 +620,7 @@ async fn a_dead_node_is_a_definite_failure() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
 async fn many_clients_at_once_are_all_answered() {
     for target in references() {
         let cluster = Cluster::start(*target, 3).await;

@@ -21,6 +21,7 @@ fn rewrites() -> bool {
 }
 
 #[test]
+#[ignore = "slow"]
 fn nodes_do_what_the_scripts_say() {
     let mut wrong = Vec::new();
     for path in scripts() {

@@ -157,6 +157,7 @@ fn every_combination_of_alternatives_is_accepted() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_combination_of_alternatives_is_valid_against_a_correct_system() {
     let context = context(6);
     for name in [

@@ -1,6 +1,7 @@
 """Seat booking. With --bug, `cancel` checks and updates in two statements, and overwrites a payment between them."""
 
 import sqlite3
+import time
 import uuid
 
 from service import BUG, Response, serve, sql
@@ -27,6 +28,7 @@ def cancel(hold: str) -> Response:
     if BUG:
         changed = sql("select id from holds where id=? and state='held'", hold)
         if changed:
+            time.sleep(0.005)  # a round trip to a remote database
             sql("update holds set state='cancelled' where id=?", hold)
     else:
         changed = sql("update holds set state='cancelled' where id=? and state='held' returning id", hold)

@@ -1,5 +1,7 @@
 """Streams with conditional appends. With --bug, an append checks its fencing token before it takes the lock."""
 
+import time
+
 from service import BUG, Response, lock, serve, sql
 
 sql("create table if not exists records(stream, number, body, is_fence, primary key(stream, number))")
@@ -12,6 +14,8 @@ def is_fenced(stream: str, token: "str | None") -> bool:
 
 def append(stream: str, body: str, token: "str | None", match: "int | None", is_fence: bool = False) -> Response:
     was_fenced = is_fenced(stream, token)
+    if BUG:
+        time.sleep(0.005)  # a round trip to a remote database
     with lock:
         [(tail,)] = sql("select count(*) from records where stream=?", stream)
         if (was_fenced if BUG else is_fenced(stream, token)) or match not in (None, tail):

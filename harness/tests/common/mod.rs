@@ -1,17 +1,42 @@
 //! What tests of the binary share: a folder of their own, and a look at the processes in it.
 
+mod expected;
+
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use nix::unistd::Pid;
 
+pub(crate) use self::expected::{Expected, exit};
+
 /// The longest that a test waits for something that must happen.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+
+/// The durations of the attempts at a run. The first is the suite's own.
+const TIMES: [Option<&str>; 3] = [None, Some("12s"), Some("45s")];
 
 /// A target whose nodes never listen. [`processes_of`] finds them by their data directory.
 pub(crate) const NEVER_READY: &str = "{ type: command, options: { command: [sh, -c, 'sleep 1000; true', '{{data_dir}}'], \
     client: { adapter: [sh] } } }";
+
+/// A `PATH` whose `python3` has only the standard library. Tests start thousands of interpreters, and the
+/// shim of a version manager or the start-up hooks of packages can make each ten times as slow.
+pub(crate) static PATH: LazyLock<String> = LazyLock::new(|| {
+    let script = "import os, subprocess, sys
+python = os.path.realpath(sys.executable)
+home = sys.argv[1] + '/venv' + python.replace('/', '-')
+if not os.path.exists(home + '/bin/python3'):
+    subprocess.check_call([python, '-m', 'venv', '--without-pip', home])
+print(home, end='')";
+    let mut python = Command::new("python3");
+    python.args(["-c", script, env!("CARGO_TARGET_TMPDIR")]);
+    let output = python.output().expect("the tests need python3");
+    assert_output(&output, 0, &[]);
+    let home = String::from_utf8(output.stdout).unwrap();
+    format!("{home}/bin:{}", std::env::var("PATH").unwrap())
+});
 
 /// Runs the binary to its end.
 pub(crate) fn tribunal(arguments: &[&str]) -> Output {
@@ -23,6 +48,7 @@ fn command(arguments: &[&str]) -> Command {
     command
         .args(arguments)
         .stdin(Stdio::null())
+        .env("PATH", &*PATH)
         .env_remove("TRIBUNAL_OUT");
     command
 }
@@ -48,64 +74,23 @@ pub(crate) fn assert_output(output: &Output, code: i32, parts: &[&str]) {
     }
 }
 
-/// Makes an attempt with each of some growing limits, and returns the first final result, or else
-/// the last one. An idle machine pays only for the first limit.
-pub(crate) fn escalate<L, T>(
-    limits: impl IntoIterator<Item = L>,
-    mut attempt: impl FnMut(L) -> T,
-    is_final: impl Fn(&T) -> bool,
-) -> T {
-    let mut last = None;
-    for limit in limits {
-        let result = attempt(limit);
-        if is_final(&result) {
-            return result;
-        }
-        last = Some(result);
-    }
-    last.unwrap()
-}
-
-/// Whether a run ended as it may on a busy machine: insufficient, or inconclusive because of a stall.
-pub(crate) fn is_starved(output: &Output) -> bool {
-    match output.status.code() {
-        Some(2) => {
-            let text = unwrapped_text_of(output);
-            text.contains("stalled or was busy") || text.contains("stalls of this machine")
-        }
-        code => code == Some(3),
-    }
-}
-
 /// Runs the suite that `suite` returns for a recovery limit, and checks the exit code and parts of
 /// the output.
 ///
 /// Only an outage lasts until the limit, so a passing run gets a generous one. A failing run starts
-/// with a short one, which grows if a slow restart hides the expected outage. A pass is never retried.
+/// with a short one, which grows if stalls of the machine leave the outage undecided.
 #[track_caller]
 pub(crate) fn assert_recovery_result(
     suite: impl Fn(&Run, &str) -> String,
     code: i32,
     parts: &[&str],
 ) {
-    let limits: &[&str] = if code == 0 {
-        &["30s"]
-    } else {
-        &["2s", "8s", "30s"]
-    };
-    let output = escalate(
-        limits.iter().copied(),
-        |limit| {
-            let run = Run::new();
-            run.run_yaml(&suite(&run, limit))
-        },
-        |output| {
-            let text = unwrapped_text_of(output);
-            let has_parts = parts.iter().all(|part| text.contains(part));
-            output.status.success() || (output.status.code() == Some(code) && has_parts)
-        },
-    );
-    assert_output(&output, code, parts);
+    let run = Run::new();
+    let limits = TIMES.into_iter().zip(["2s", "8s", "30s"]);
+    exit(code, parts).check(run.folder(), limits, |(time, recovery)| {
+        let yaml = suite(&run, if code == 0 { "30s" } else { recovery });
+        run.run_for(time, &run.write_suite(&yaml), &[])
+    });
 }
 
 /// A folder for one test's runs.
@@ -175,44 +160,63 @@ impl Run {
         path.display().to_string()
     }
 
-    /// Writes a suite, and runs it as [`Self::until_evidence`] does.
-    pub(crate) fn run_yaml(&self, yaml: &str) -> Output {
-        self.until_evidence(&self.write_suite(yaml), &[])
+    /// Writes a suite, and runs it as [`Self::assert_run`] does.
+    #[track_caller]
+    pub(crate) fn assert_yaml(&self, yaml: &str, expected: Expected<'_>) -> Output {
+        self.assert_run(&self.write_suite(yaml), &[], expected)
     }
 
-    /// Runs a suite into this folder. A busy machine may complete too few operations in a short run,
-    /// so a run that [`is_starved`] is replaced by a longer one. Any other result is returned.
-    pub(crate) fn until_evidence(&self, suite: &str, options: &[&str]) -> Output {
-        self.lengthen_until(suite, options, |output| !is_starved(output))
-    }
-
-    /// Runs a suite into this folder, and again for longer until its result is final. Only
-    /// [`Self::out`] is emptied in between, so files that a run must not inherit belong there.
-    pub(crate) fn lengthen_until(
+    /// Runs a suite into this folder, and checks the result with [`Expected::check`]. Only [`Self::out`] is
+    /// emptied before a longer run, so files that it must not inherit belong there.
+    #[track_caller]
+    pub(crate) fn assert_run(
         &self,
         suite: &str,
         options: &[&str],
-        is_final: impl Fn(&Output) -> bool,
+        expected: Expected<'_>,
     ) -> Output {
+        expected.check(self.folder(), TIMES, |time| {
+            self.run_for(time, suite, options)
+        })
+    }
+
+    fn run_for(&self, time: Option<&str>, suite: &str, options: &[&str]) -> Output {
         let out = self.out();
-        let attempt = |time: Option<&str>| {
-            let mut arguments = [&["run", suite, "--out", &out], options].concat();
-            if let Some(time) = time {
-                // A command that was refused has created nothing.
-                let _absent = std::fs::remove_dir_all(&out);
-                // `--time` may be given only once.
-                if let Some(index) = arguments.iter().position(|word| *word == "--time") {
-                    arguments.drain(index..index + 2);
-                }
-                arguments.extend(["--time", time]);
+        let mut arguments = [&["run", suite, "--out", &out], options].concat();
+        if let Some(time) = time {
+            self.remove_runs();
+            // `--time` may be given only once.
+            if let Some(index) = arguments.iter().position(|word| *word == "--time") {
+                arguments.drain(index..index + 2);
             }
-            tribunal(&arguments)
-        };
-        escalate(
-            [None, Some("5s"), Some("15s"), Some("45s")],
-            attempt,
-            is_final,
-        )
+            arguments.extend(["--time", time]);
+        }
+        tribunal(&arguments)
+    }
+
+    /// Like [`Self::assert_run`], for a search that first gets `time`.
+    #[track_caller]
+    pub(crate) fn assert_search(
+        &self,
+        suite: &str,
+        time: &str,
+        options: &[&str],
+        expected: Expected<'_>,
+    ) -> Output {
+        expected.check(self.folder(), [time, "20s", "60s"], |time| {
+            self.remove_runs();
+            tribunal(
+                &[
+                    &["search", suite, "--for", time, "--out", &self.out()],
+                    options,
+                ]
+                .concat(),
+            )
+        })
+    }
+
+    pub(crate) fn remove_runs(&self) {
+        let _may_be_absent = std::fs::remove_dir_all(self.out());
     }
 
     /// Starts the binary.

@@ -231,6 +231,7 @@ fn what_is_not_there_is_told_with_what_is() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_suite_may_come_to_ten_thousand_runs() {
     let hundred: Vec<u64> = (1..=100).collect();
     let yaml = format!(

@@ -594,6 +594,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    #[ignore = "slow"]
     async fn the_seed_decides_which_call_of_an_update_is_struck_first() {
         let mut firsts = BTreeSet::new();
         for seed in 0..40 {

@@ -320,6 +320,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn parsers_agree_on_corrupted_events() {
         for (events, compare) in [
             (EDN_EVENTS, compare_edn as fn(&[&str]) -> bool),

@@ -16,6 +16,7 @@ use crate::campaign::engine::{RunOutput, TrialRequest};
 use crate::campaign::fix_verdict::{FixStatus, FixVerdict};
 use crate::campaign::problem::Problem;
 use crate::campaign::replay::ReplayCase;
+use crate::judge::child::ASSERTIONS_CHECKER;
 use crate::suite::PlanOrigin;
 use crate::suite::plan::Plan;
 
@@ -192,6 +193,57 @@ async fn an_old_file_requires_the_operations_that_its_symptoms_imply() {
         failure.symptoms = serde_json::from_value(symptoms).unwrap();
         let (verdict, _) = verify(&failure, |_| (1, Pass, 1)).await;
         assert!(verdict.explanation.contains(expected), "{verdict:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failure_is_fixed_only_if_its_rule_model_or_assertion_is_still_checked() {
+    use FixStatus::{Fixed, Undecided};
+    let (mut failure, ..) = save(1.0, 600, 0).await;
+    failure.measured.assertions = ["is sorted".into()].into();
+    let folder = tempfile::tempdir().unwrap();
+    let executor = FakeExecutor::new(|_, _| {
+        let (mut run, mut rules) = (
+            trial_in(folder.path(), Pass, 1),
+            Verdict::valid("custom-rules", ""),
+        );
+        rules
+            .figures
+            .insert("rule-names".into(), json!(["finishes"]));
+        run.verdict.verdicts.push(rules);
+        (1, run)
+    });
+    for (checker, anomaly, status, reason) in [
+        ("custom-rules", "finishes", Fixed, ""),
+        (
+            "custom-rules",
+            "gone",
+            Undecided,
+            "the rule gone was not checked",
+        ),
+        (
+            "custom-model",
+            "not-linearizable",
+            Undecided,
+            "custom-model did not run",
+        ),
+        (
+            ASSERTIONS_CHECKER,
+            "is sorted",
+            Undecided,
+            "\"is sorted\" was not evaluated",
+        ),
+    ] {
+        let symptoms = json!([{ "checker": checker, "anomaly": anomaly }]);
+        failure.symptoms = serde_json::from_value(symptoms).unwrap();
+        let (verdict, _) = verify_fix(
+            (Path::new("a"), &failure),
+            Plan::default(),
+            executor.engine(4),
+        )
+        .await;
+        assert_eq!(verdict.status, status, "{verdict:?}");
+        assert!(verdict.explanation.contains(reason), "{verdict:?}");
     }
 }
 

@@ -342,6 +342,7 @@ fn random_directory_call(rng: &mut Pcg64Mcg, has_syncs: bool) -> String {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn without_syncs_the_directory_is_as_it_was_after_one_of_the_calls() {
     for seed in 0..300 {
         let (machine, rng) = (Machine::new(), &mut stream(seed, &[]));

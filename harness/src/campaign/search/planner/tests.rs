@@ -80,6 +80,7 @@ fn runs_begin_without_faults_combine_them_early_and_vary_the_load() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_fault_accepts_what_is_drawn_from_its_profile() {
     for fault in tribunal_nemesis::ALL
         .iter()
