@@ -89,6 +89,7 @@ fn a_node_crashes_between_two_writes_while_another_is_cut_off() {
 fn a_wrong_event_is_refused_before_the_run() {
     for (event, message) in [
         (json!({ "role": "rare" }), "only messages and file calls"),
+        (json!({ "system": "fails-over" }), "belongs in `until`"),
         (json!({ "count": 2 }), "exactly one of `sends`"),
         (json!([{ "sends": "*", "node": "n4" }]), "unknown node"),
     ] {
@@ -114,4 +115,26 @@ fn an_event_that_never_occurs_is_no_pass() {
         run.folder().to_str().unwrap(),
     ]);
     assert_output(&output, 3, &["the awaited event did not occur"]);
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_fault_outlasts_the_time_of_its_run_until_the_leader_is_replaced() {
+    for (within, expected) in [
+        (
+            "75s",
+            exit(0, &["failovers 1 (kill 1)", "longest without writes: kill"]),
+        ),
+        ("10ms", exit(3, &["without the awaited reaction"])),
+    ] {
+        let step = json!({
+            "at": "1s", "hold": "10ms", "type": "kill",
+            "await": { "system": "serves" }, "until": { "system": "fails-over", "within": within },
+        });
+        let plan = json!({
+            "target": { "type": "raft-kv", "options": { "election_ms": 2000 } }, "workload": "register",
+            "nodes": 3, "rate": 100, "time": "2s", "recovery": "60s", "nemesis": { "schedule": [step] },
+        });
+        Run::new().assert_yaml(&json!({ "runs": [plan] }).to_string(), expected);
+    }
 }

@@ -6,6 +6,8 @@ mod incomplete;
 mod latency;
 mod moot;
 mod recovery;
+#[doc(hidden)]
+pub mod service;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -52,6 +54,10 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
             "insufficient",
             format!("not enough evidence: {}", missed.join("; ")),
         )
+    };
+    let verdict = match record.is_run {
+        true => service::add_outages(verdict, &record.history),
+        false => verdict,
     };
     coverage::add_figures(verdict, &record.history)
         .with_gaps(incomplete::find_gaps(&record.history.fault_spans()))

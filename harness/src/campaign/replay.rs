@@ -139,11 +139,16 @@ impl ReplayCase {
             schedule: self.executed.clone(),
             ..NemesisPlan::default()
         };
-        if self.executed.iter().any(|step| !step.awaited().is_null()) {
+        if self
+            .executed
+            .iter()
+            .any(|step| !step.awaited().is_null() || step.has_until())
+        {
             // Such a step has no recorded time, which would keep it within the budget.
             plan.nemesis.budget = self.plan.nemesis.budget;
         }
-        if plan.nemesis.can_fall_behind() {
+        let has_stops = (self.plan.nemesis.schedule.iter()).any(ScheduleStep::stops_schedule);
+        if has_stops || plan.nemesis.can_fall_behind() {
             // The recorded run may itself have lasted longer than its time.
             for step in &self.executed {
                 if let StepStart::At(at) = step.start {
@@ -198,7 +203,17 @@ impl ReplayCase {
             record::history(&RunDir::at(trial).history()),
             self.executed.len(),
         );
-        match journal.map(|it| count_missed_steps(&self.executed, &it.history)) {
+        let count = |history: &History| {
+            let mut missed = count_missed_steps(&self.executed, history);
+            if self.executed.iter().any(ScheduleStep::has_until) {
+                let recorded = record::history(&self.dir.history())?.history;
+                let wanted = list_reactions(&self.plan.nemesis.schedule, &recorded).len();
+                missed = missed
+                    .max(wanted.saturating_sub(list_reactions(&self.executed, history).len()));
+            }
+            Ok(missed)
+        };
+        match journal.and_then(|it| count(&it.history)) {
             Ok(0) => None,
             Ok(missed) => Some(format!(
                 "{missed} of the {total} faults could not be repeated in full"
@@ -237,6 +252,18 @@ impl ReplayTotals {
 /// Counts the steps that a history does not repeat in full.
 pub(super) fn count_missed_steps(steps: &[ScheduleStep], history: &History) -> usize {
     count_missing(steps, &executed_steps(history, &NemesisPlan::default(), 0))
+}
+
+/// For each step whose `until` has occurred, its fault and the time until then. A step during which the
+/// run was frozen counts, with no time.
+pub(super) fn list_reactions(steps: &[ScheduleStep], history: &History) -> Vec<(String, Duration)> {
+    let spans = history.fault_spans().into_iter();
+    let complete = spans.filter(|it| it.skipped.is_none() && it.shortfall().is_none());
+    Vec::from_iter(complete.filter_map(|span| {
+        let step = steps.get(span.id as usize).filter(|it| it.has_until())?;
+        let length = Duration::from_nanos(span.to.unwrap_or(span.from).saturating_sub(span.from));
+        Some((span.fault, length.saturating_sub(step.hold.0)))
+    }))
 }
 
 fn count_missing(recorded: &[ScheduleStep], repeated: &[ScheduleStep]) -> usize {
@@ -294,6 +321,7 @@ fn executed_steps(history: &History, plan: &NemesisPlan, load_start: Nanos) -> V
         }
     }
     let end = history.end().map_or(0, |end| end.time) + UNHEALED_EXTRA_HOLD.as_nanos() as Nanos;
+    let has_stops = plan.schedule.iter().any(ScheduleStep::stops_schedule);
     let step = |(id, fault): (u64, RecordedFault)| {
         // Skipped faults have no injection, and yield no step.
         let (injected, injection) = fault.injected?;
@@ -303,11 +331,13 @@ fn executed_steps(history: &History, plan: &NemesisPlan, load_start: Nanos) -> V
             .ok()
             .and_then(|id| plan.schedule.get(id));
         // Its events and their node may differ in a replay, and the fault must follow them.
-        if let Some(step) = planned.filter(|step| !step.awaited().is_null()) {
+        if let Some(step) = planned.filter(|step| !step.awaited().is_null() || step.has_until()) {
             return Some(step.clone());
         }
         let start = match planned.map(|step| &step.start) {
             Some(StepStart::When(trigger)) => StepStart::When(trigger.clone()),
+            // Its recorded time includes the waits of other steps.
+            Some(start) if has_stops => start.clone(),
             _ => StepStart::At(truncate_to_micros(at)),
         };
         Some(ScheduleStep {

@@ -141,6 +141,12 @@ pub(super) fn describe_faults(nemesis: &NemesisPlan) -> String {
         (None, None) => "no faults".into(),
         (Some(random), None) if nemesis.hold == AIMED_HOLD => random,
         (Some(random), None) => format!("{random} for {}", nemesis.hold),
+        (None, Some(scheduled)) if nemesis.schedule.iter().any(|it| it.has_until()) => {
+            format!("{scheduled} until the system reacts")
+        }
+        (None, Some(scheduled)) if nemesis.schedule.len() == 1 => {
+            format!("{scheduled} for {}", nemesis.schedule[0].hold)
+        }
         (None, Some(scheduled)) => format!("{scheduled} combined"),
         (Some(random), Some(scheduled)) => format!("{random} during {scheduled}"),
     }

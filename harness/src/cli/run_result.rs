@@ -1,10 +1,11 @@
 //! Describes the result of one run for the terminal.
 
 use tribunal_checkers::catalogue::glossary;
-use tribunal_results::report::text::{count, run_evidence_line, some_of, visible};
+use tribunal_results::report::text::{count, duration, run_evidence_line, some_of, visible};
 use tribunal_results::run::{RunDir, RunInfo};
-use tribunal_results::text::join;
+use tribunal_results::text::{join, list_first};
 use tribunal_results::verdict::gap::{BROKEN_SETUP, Gap, GapKind};
+use tribunal_results::verdict::outages::Outages;
 use tribunal_results::{Anomaly, ResultClass, RunVerdict, Validity};
 
 use super::output::{BAD, Block, GOOD, NextStep, OutputDetail, UNSURE, relative_to_cwd};
@@ -20,6 +21,8 @@ const FACTS_MAX: usize = 6;
 const SIGNATURES_MAX: usize = 4;
 /// A brief result has this many candidate faults,
 const CANDIDATES_MAX: usize = 2;
+/// the outages of this many kinds of faults,
+const OUTAGES_MAX: usize = 3;
 /// and this many characters of an anomaly's typical causes.
 const CAUSES_CHARS_MAX: usize = 160;
 
@@ -91,6 +94,7 @@ impl<'a> RunResult<'a> {
             let summary = PassSummary::new(workload, &verdict.verdicts, &verdict.evidence);
             block.add_headline(label, &self.info.plan, &summary.to_headline(), self.detail);
             self.add_scope(&mut block, &summary);
+            add_outages(&mut block, &Outages::of(verdict), self.detail);
         } else {
             block.add_headline(label, &self.info.plan, &verdict.claim, self.detail);
         }
@@ -275,6 +279,27 @@ impl<'a> RunResult<'a> {
             ResultClass::Violation | ResultClass::Regression => "repeat the run",
         };
         Some(NextStep::new(purpose, self.info.reproduce.clone()))
+    }
+}
+
+pub(super) fn add_outages(block: &mut Block, outages: &Outages, detail: OutputDetail) {
+    let (total, rows, max) = (outages.total(), outages.ranked(), detail.limit(OUTAGES_MAX));
+    if total.failovers > 0 {
+        let causes = rows.iter().filter(|(_, it)| it.failovers > 0);
+        let causes = causes.map(|(fault, it)| format!("{} {}", visible(fault), it.failovers));
+        block.add_field(
+            "failovers",
+            format!("{} ({})", count(total.failovers), list_first(causes, max)),
+        );
+    }
+    if total.faults > 0 {
+        let times = rows
+            .iter()
+            .map(|(fault, it)| format!("{} {}", visible(fault), duration(it.unavailable_ns)));
+        block.add_field(
+            "outages",
+            format!("longest without writes: {}", list_first(times, max)),
+        );
     }
 }
 

@@ -12,7 +12,7 @@ use tribunal_results::{Anomaly, ResultClass, RunVerdict, Signature, Validity, Ve
 
 use super::child::Judgement;
 use super::pass::PassSummary;
-use super::plan_gaps::{find_plan_gaps, local_traffic_gap};
+use super::plan_gaps::{find_plan_gaps, is_missing_reaction, local_traffic_gap};
 use crate::suite::plan::Plan;
 
 /// The checker whose verdict also holds the gaps of the run as a whole.
@@ -196,6 +196,7 @@ fn add_run_gaps(
         verdict.edit_gaps(|gaps| {
             for gap in gaps {
                 gap.is_required |= forbidden.contains(&gap.kind)
+                    || is_missing_reaction(plan, gap)
                     || (compares_replicas && gap.subject.as_deref() == Some(UNREAD_FOLLOWERS));
             }
         });

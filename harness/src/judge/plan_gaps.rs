@@ -93,6 +93,14 @@ fn find_skipped_steps(plan: &Plan, evidence: &Evidence) -> Vec<Gap> {
     faults.into_iter().filter_map(to_gap).collect()
 }
 
+/// Whether the gap says that a fault has ended before the event which the suite has asked for.
+pub(super) fn is_missing_reaction(plan: &Plan, gap: &Gap) -> bool {
+    let fault = (gap.subject.as_ref()).and_then(|it| it.strip_prefix("incomplete "));
+    let mut steps = plan.nemesis.schedule.iter();
+    plan.evidence.faults_of_each > 0
+        && steps.any(|it| Some(it.act.fault()) == fault && it.has_until())
+}
+
 /// What the machine must provide for a fault that the suite itself lists.
 fn listed_requirement(plan: &Plan, entry: &FaultPlan) -> Option<FaultRequirement> {
     let fault = plan.nemesis.fault(&entry.fault)?;

@@ -184,6 +184,16 @@ fn measure_operations(calls: &[Call], seconds: f64) -> BTreeMap<String, Operatio
     kinds.into_iter().map(measure).collect()
 }
 
+/// When the first call was answered, if it took longer than all later calls together: it has then waited
+/// for the system to form.
+fn find_late_start(calls: &[Call]) -> Option<Nanos> {
+    let ends = || calls.iter().filter_map(|call| Some(call.completed?.time));
+    let (first, last) = (ends().min()?, ends().max()?);
+    let later_count = calls.iter().filter(|it| it.invoked.time > first).count();
+    let is_late = first - calls.first()?.invoked.time > nanos(TIME[0]).max(last - first);
+    (is_late && 2 * later_count > calls.len()).then_some(first)
+}
+
 fn has_files(folder: &Path) -> bool {
     WalkDir::new(folder)
         .into_iter()
@@ -221,8 +231,10 @@ fn measure(
         .iter()
         .rfind(|(time, _)| *time <= first_call)
         .map_or(first_call, |(time, _)| *time);
-    // The quick failures before the first election say nothing about the speed of the system.
-    let start = first_call.max(observed.load.start);
+    // The calls before the first election say nothing about the speed of the system.
+    let start = find_late_start(calls)
+        .unwrap_or(first_call)
+        .max(observed.load.start);
     let count_before = |time| calls.partition_point(|call| call.invoked.time < time);
     let calls = &calls[count_before(start)..count_before(observed.load.end.max(start))];
     // The last calls end one by one, so only the time until the last invocation has the full load.

@@ -1,9 +1,11 @@
 //! Explains a set-up that does not work, and decides whether the proxies may be the cause.
 
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
-use tribunal_nemesis::schedule::ProgressSource;
+use tribunal_nemesis::schedule::{ProgressSource, SystemState};
+use tribunal_results::NodeId;
 use tribunal_results::options::HumanDuration;
 use tribunal_results::report::text::counted;
 use tribunal_results::text::{clip, join};
@@ -37,6 +39,15 @@ impl ProgressSource for WorkingSystem {
 
     fn delays_heal(&self, fault: u64, waited: Duration) -> bool {
         self.obligations.delays_heal(fault, waited)
+    }
+
+    fn poll_state(
+        &self,
+        state: SystemState,
+        nodes: &[NodeId],
+        waited: Duration,
+    ) -> Poll<Option<NodeId>> {
+        self.obligations.poll_state(state, nodes, waited)
     }
 
     fn has_due_points(&self, label: &str) -> bool {

@@ -375,8 +375,9 @@ fn monitor_recovery(
             time_is_up.clone(),
             Arc::clone(progress),
         );
+        let triggers = Arc::clone(triggers);
         tasks.spawn(async move {
-            tokio::time::sleep(time).await;
+            triggers.sleep_on_schedule(time).await;
             monitor.wait_for_evidence().await;
             time_is_up.send_replace(true);
         });
@@ -405,14 +406,17 @@ async fn drive_clients(
         (fail_fast.as_ref()).map_or_else(|| stop.clone(), FailFastMonitor::halt_signal);
     let planned_end = tokio::time::Instant::now() + plan.time.0;
     let overtime = || {
-        let is_due = tokio::time::Instant::now() >= planned_end;
+        let stopped = triggers.stopped_time();
+        let is_due = tokio::time::Instant::now() >= planned_end + stopped;
         let for_evidence = if is_due {
             progress.evidence_overtime()
         } else {
             Duration::ZERO
         };
         let for_coverage = progress.coverage_time().saturating_sub(plan.time.0);
-        triggers.overtime().max(for_coverage).max(for_evidence)
+        triggers
+            .overtime()
+            .max(for_coverage.max(for_evidence).saturating_add(stopped))
     };
     clients.is_under_load = true;
     clients

@@ -19,7 +19,7 @@ const MEASURING_TIMEOUT: HumanDuration = HumanDuration::millis(10_000);
 const MEASURING_LOCK_TIMEOUT: HumanDuration = HumanDuration::millis(2_000);
 /// A time limit is this multiple of what was measured. Calls that time out in a fault stay in the
 /// system's queue, so with less than twice the latency, that queue would never drain.
-const HEADROOM: u32 = 4;
+pub(crate) const HEADROOM: u32 = 4;
 /// Clients are reduced until calls queue for about this long, but not below a number that can race.
 const QUEUE_TIME: Duration = Duration::from_millis(750);
 const CLIENTS_MIN: usize = 4;
@@ -79,11 +79,12 @@ impl SystemProfile {
             .lease
             .map(|lease| lease.0 / 3)
             .filter(|time| *time <= LEASE_RECOVERY_MAX);
-        // An outage takes several timeouts to prove.
+        // An outage takes several timeouts to prove, and an election may take as long as the first.
         raise(
             "recovery",
             &mut plan.recovery,
-            (startup.max(self.latency() * HEADROOM) * HEADROOM).max(for_lease.unwrap_or_default()),
+            (startup.max(self.warm_up.0).max(self.latency() * HEADROOM) * HEADROOM)
+                .max(for_lease.unwrap_or_default()),
         );
         for entry in entries_without_startup(plan) {
             entry.options["startup"] = json!(round_up(

@@ -73,6 +73,7 @@ mod versions;
 mod write;
 
 pub use self::catalogue::Catalogue;
+pub(crate) use self::derive::HEADROOM;
 pub(crate) use self::document::read_versioned_file;
 pub use self::error::SuiteError;
 pub(crate) use self::error::closest_name;

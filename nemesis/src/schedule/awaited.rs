@@ -1,4 +1,4 @@
-//! The key `await` of a step: the events of the system at which its fault strikes.
+//! The keys `await` and `until` of a step: the events at which its fault strikes, and until which it lasts.
 //!
 //! A step that has begun waits for each event in turn, all at the node of the first. A message or a file
 //! call is held until the fault has begun. A fault that selects no nodes strikes the node of the events.
@@ -12,7 +12,8 @@ use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use tokio::sync::oneshot;
 use tribunal_results::NodeId;
-use tribunal_results::options::{OptionError, decode};
+use tribunal_results::options::forms::{As, PositiveDurationFormat};
+use tribunal_results::options::{HumanDuration, OptionError, decode};
 use tribunal_targets::Pending;
 use tribunal_targets::custom::command::groups::group_of;
 use wildmatch::WildMatch;
@@ -26,13 +27,19 @@ use crate::profile::FaultScope;
 /// The key of a step that holds its events.
 #[doc(hidden)]
 pub const AWAIT: &str = "await";
+/// The key of a step that holds the events until which its fault lasts.
+#[doc(hidden)]
+pub const UNTIL: &str = "until";
+/// The default timers of common replicated systems expire within this time.
+#[doc(hidden)]
+pub const REACTION_MAX: Duration = Duration::from_secs(75);
 /// The pattern for the messages and file calls that did not occur before the first fault.
 const RARE: &str = "rare";
 /// How long the last event stays held. A signal or a rule for links takes effect much sooner, and a pause
 /// or a graceful stop cannot complete before the release.
 const HOLD: Duration = Duration::from_millis(50);
 
-/// An event of the system. Exactly one of the patterns must be given; `*` matches any characters.
+/// An event of the system. Exactly one of the patterns, or `system`, must be given; `*` matches any characters.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct AwaitedEvent {
@@ -48,11 +55,32 @@ pub(super) struct AwaitedEvent {
     role: Option<String>,
     /// A node whose name matches is started again.
     restart: Option<String>,
+    /// The system as a whole reaches this state. The schedule stands still meanwhile.
+    system: Option<SystemState>,
     /// The node or group to watch. By default, all nodes are watched.
     node: Option<String>,
     /// Which occurrence to wait for. The default is the first.
     count: Option<NonZeroU32>,
+    /// How long to wait for all events of the list. The default is 75 s with `system` or in `until`, and
+    /// otherwise `recovery`.
+    #[serde(deserialize_with = "As::<PositiveDurationFormat>::deserialize")]
+    within: Option<HumanDuration>,
 }
+
+/// A state of the system as a whole.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum SystemState {
+    /// It has recovered from earlier faults, and acknowledges a new write.
+    Serves,
+    /// Another node has replaced the step's victim.
+    FailsOver,
+}
+
+/// Waits for a state. Gets the watched nodes, and returns the node of the event.
+pub(super) type StateWaiter<'a> =
+    dyn Fn(SystemState, Vec<NodeId>) -> Pending<'a, Option<NodeId>> + Sync + 'a;
 
 /// The forms of `await`, for the schema.
 #[derive(JsonSchema)]
@@ -91,15 +119,23 @@ impl AwaitedEvent {
         (patterns.into_iter()).filter_map(|(source, pattern)| Some((source, pattern.as_deref()?)))
     }
 
-    fn check(&self) -> Result<(), &'static str> {
+    fn check(&self, key: &str) -> Result<(), &'static str> {
         use EventSource::{Operation, Restart, Role};
         match Vec::from_iter(self.patterns())[..] {
             [(Operation | Role | Restart, RARE)] => {
                 Err("only messages and file calls can be `rare`")
             }
-            [_] => Ok(()),
+            [] if self.system == Some(SystemState::FailsOver)
+                && (key != UNTIL || self.node.is_some()) =>
+            {
+                Err(
+                    "`fails-over` refers to the step's own victim, so it belongs in `until`, without `node`",
+                )
+            }
+            [] if self.system.is_some() => Ok(()),
+            [_] if self.system.is_none() => Ok(()),
             _ => Err(
-                "needs exactly one of `sends`, `receives`, `file_call`, `operation`, `role` and `restart`",
+                "needs exactly one of `sends`, `receives`, `file_call`, `operation`, `role`, `restart` and `system`",
             ),
         }
     }
@@ -138,12 +174,12 @@ impl EventWaiters {
     }
 }
 
-/// The parsed value of `await`; empty if a step has none.
+/// The parsed value of `await` or `until`; empty if a step has none.
 #[derive(Debug, Default)]
 pub(super) struct AwaitedEvents(Vec<AwaitedEvent>);
 
 impl AwaitedEvents {
-    pub(super) fn parse(value: &Json) -> Result<Self, OptionError> {
+    pub(super) fn parse(key: &str, value: &Json) -> Result<Self, OptionError> {
         let items = match value {
             Json::Null => &[],
             Json::Array(items) => &items[..],
@@ -151,12 +187,27 @@ impl AwaitedEvents {
         };
         let parse = |item| {
             let event: AwaitedEvent = decode(item).map_err(|error| error.to_string())?;
-            event.check().map(|()| event).map_err(String::from)
+            event.check(key).map(|()| event).map_err(String::from)
         };
         let events = items.iter().map(parse).collect::<Result<_, _>>();
         events
             .map(Self)
-            .map_err(|message| OptionError::new(AWAIT, message))
+            .map_err(|message| OptionError::new(key, message))
+    }
+
+    pub(super) const fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn has_state(&self) -> bool {
+        self.0.iter().any(|event| event.system.is_some())
+    }
+
+    pub(super) fn time_limit(&self) -> Option<Duration> {
+        self.0
+            .iter()
+            .filter_map(|event| Some(event.within?.0))
+            .max()
     }
 
     pub(super) fn sources(&self) -> impl Iterator<Item = EventSource> {
@@ -188,11 +239,10 @@ impl AwaitedEvents {
         &self,
         context: &FaultContext,
         waiters: &EventWaiters,
+        wait_for_state: &StateWaiter<'_>,
     ) -> Option<(NodeId, String)> {
-        context.end_warm_up();
         let (table, mut last) = (context.tasks.file_points(), None::<SystemEvent>);
         for event in &self.0 {
-            let (source, pattern) = event.patterns().next()?;
             let mut nodes = context.nodes.clone();
             nodes.retain(|node| match (&event.node, &last) {
                 (Some(name), _) => **node == **name || group_of(node) == Some(name),
@@ -200,12 +250,18 @@ impl AwaitedEvents {
                 (None, None) => true,
             });
             for _ in 0..event.count.map_or(1, NonZeroU32::get) {
-                let next = match source {
-                    EventSource::Sends | EventSource::Receives => {
-                        trap_message((source, pattern), nodes.clone(), context)
+                if event.system.is_none() {
+                    context.end_warm_up();
+                }
+                let next = match event.patterns().next() {
+                    Some(it @ (EventSource::Sends | EventSource::Receives, _)) => {
+                        trap_message(it, nodes.clone(), context)
                     }
-                    EventSource::FileCall => trap_file_call(pattern, &nodes, &table),
-                    _ => trap_report((source, pattern), nodes.clone(), waiters),
+                    Some((EventSource::FileCall, pattern)) => {
+                        trap_file_call(pattern, &nodes, &table)
+                    }
+                    Some(it) => trap_report(it, nodes.clone(), waiters),
+                    None => trap_state(wait_for_state(event.system?, nodes.clone())),
                 };
                 // The trap is set before the node continues, so that its very next event is seen.
                 drop(last.take());
@@ -220,6 +276,16 @@ impl AwaitedEvents {
         });
         Some(result)
     }
+}
+
+fn trap_state(node: Pending<'_, Option<NodeId>>) -> Pending<'_, Option<SystemEvent>> {
+    Box::pin(async {
+        Some(SystemEvent {
+            node: node.await?,
+            text: "serves".into(),
+            _held: None,
+        })
+    })
 }
 
 fn trap_message(

@@ -1,4 +1,6 @@
-//! Runs the faults of a plan, and reports each of their phases.
+//! Runs the faults of a plan, and reports each of their phases. `steps` waits for the events of a step.
+
+mod steps;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,18 +10,17 @@ use rand::{RngExt as _, SeedableRng as _};
 use rand_pcg::Pcg64Mcg;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout};
-use tribunal_results::options::OptionError;
+use tokio::time::{Instant, sleep};
 use tribunal_results::{FaultEvent, FaultPhase};
 
+use self::steps::RunningStep;
 use super::NemesisPlan;
 use super::admission::{AdmissionOutcome, FaultAdmission, FaultClaim, RecoveringNodes};
-use super::awaited::aim_at_node;
+use super::awaited::{AWAIT, UNTIL};
 use super::draw::{FaultMix, FaultTurn};
 use super::events::{event_after_inject, event_before_inject};
 use super::observed::TrafficObserver;
 use super::reach::find_effective_stream;
-use super::step::{ScheduleStep, StepAction, StepStart};
 use super::time_limits::{
     choose_with_timeout, heal_with_timeout, inject_with_timeout, run_unless_stopped,
 };
@@ -29,9 +30,8 @@ use crate::context::FaultContext;
 use crate::fault::{
     AimedFault, Fault, HealOutcome, Injection, InjectionChooser, InjectionOutcome, Strike,
 };
-use crate::faults::process::refreshed;
+use crate::faults::process::add_shortfall;
 use crate::points::{AimSettings, SERVING_TIME_MAX};
-use crate::rng::stream;
 
 /// A fault that is held for less than this counts as healed at once.
 const BRIEF_HOLD: Duration = Duration::from_millis(50);
@@ -91,7 +91,8 @@ fn observe_points(plan: &NemesisPlan, context: &FaultContext) {
     let faults = plan.kinds().filter_map(|name| plan.fault(name));
     faults.for_each(|fault| fault.observe(context));
     for step in &plan.schedule {
-        step.awaited_events().observe(context);
+        step.events(AWAIT).observe(context);
+        step.events(UNTIL).observe(context);
     }
 }
 
@@ -172,111 +173,6 @@ impl NemesisRunner {
         self.admission.set_budget(nemesis.budget);
         let own = self.plan.own.clone();
         FaultMix::new(NemesisPlan { own, ..nemesis }, seed)
-    }
-
-    /// Runs one scheduled step: waits for its start, injects its fault and heals it.
-    async fn run_step(
-        self: Arc<Self>,
-        number: usize,
-        mut changes: NemesisChanges,
-        mut stop: watch::Receiver<bool>,
-    ) {
-        let Some(step) = self.plan.schedule.get(number) else {
-            return;
-        };
-        let pending = self.triggers.timeline.track_step(number);
-        let begins = async {
-            match &step.start {
-                StepStart::At(time) => self.triggers.timeline.wait_until(time.0).await,
-                StepStart::When(_) => self.triggers.wait_for_trigger(number).await,
-            }
-        };
-        // A change that replaces the plan cancels the steps that have not started yet.
-        let has_other_faults = |change: &Option<NemesisChange>| {
-            change
-                .as_ref()
-                .is_some_and(|change| change.nemesis.is_some())
-        };
-        tokio::select! {
-            biased;
-            _ = stop.wait_for(|stopped| *stopped) => return,
-            Ok(_) = changes.wait_for(has_other_faults) => return,
-            () = begins => {}
-        }
-        if matches!(&step.act, StepAction::Given { injection } if injection.is_at_first_start()) {
-            return;
-        }
-        let seed = (changes.borrow().as_ref()).map_or(self.seed, |change| change.seed);
-        let rng = stream(seed, &["schedule", &number.to_string()]);
-        match self.prepare_step(step, rng, &mut stop).await {
-            Ok((fault, source)) => {
-                self.run_fault(
-                    fault,
-                    source,
-                    (Duration::ZERO, step.hold.0),
-                    Some((number as u64, pending)),
-                    &mut stop,
-                )
-                .await;
-            }
-            Err(e) => tracing::error!(
-                "step {number} of the schedule is skipped because it is invalid: {e}"
-            ),
-        }
-    }
-
-    /// Finds the fault of a step that has begun, and waits for the step's events.
-    async fn prepare_step(
-        &self,
-        step: &ScheduleStep,
-        mut rng: Pcg64Mcg,
-        stop: &mut watch::Receiver<bool>,
-    ) -> Result<(&'static dyn Fault, InjectionSource), OptionError> {
-        let context = &self.context;
-        let fault = self.plan.require_fault(step.act.fault(), "type")?;
-        let mut entry = match (&step.act, step.drawn_fault()) {
-            (StepAction::Given { injection }, _) => {
-                return Ok((fault, InjectionSource::Given(refreshed(injection, context))));
-            }
-            (StepAction::Drawn(entry), drawn) => drawn.unwrap_or_else(|| entry.clone()),
-        };
-        let events = step.awaited_events();
-        if events.sources().next().is_none() {
-            let (_, choose) = self.plan.configure_fault(&entry)?;
-            let find = || find_effective_stream((fault, &choose), context, &rng);
-            let effective = entry.is_from_auto().then(find).flatten();
-            return Ok((
-                fault,
-                InjectionSource::Drawn(choose, effective.unwrap_or(rng)),
-            ));
-        }
-        let (start, mut event) = (Instant::now(), None);
-        let wait = timeout(
-            context.recovery,
-            events.wait(context, &self.triggers.waiters),
-        );
-        run_unless_stopped(stop, async { event = wait.await.ok().flatten() }).await;
-        let Some((node, text)) = event else {
-            let reason = format!(
-                "the awaited event did not occur within {:.1?}",
-                start.elapsed()
-            );
-            let choose = Arc::new(move |_: &_, _: &mut _| Err(reason.clone()));
-            return Ok((fault, InjectionSource::Drawn(choose, rng)));
-        };
-        let is_aimed = aim_at_node(&mut entry.options, fault.profile().scope, &node);
-        let (_, choose) = self.plan.configure_fault(&entry)?;
-        let choose: InjectionChooser = Arc::new(move |context, rng| {
-            let mut injection = choose(context, rng)?;
-            injection.what += &format!(", as {node} {text}");
-            Ok(injection)
-        });
-        // To ask the nodes for their roles would take too long, since one of them is being held.
-        let injection = is_aimed.then(|| choose(&context.without_completed_nodes(), &mut rng));
-        Ok(match injection {
-            Some(Ok(injection)) => (fault, InjectionSource::Given(injection)),
-            _ => (fault, InjectionSource::Drawn(choose, rng)),
-        })
     }
 
     /// Runs random faults one after another, until the plan changes.
@@ -370,10 +266,11 @@ impl NemesisRunner {
         fault: &'static dyn Fault,
         source: InjectionSource,
         (recovery, hold): (Duration, Duration),
-        step: Option<(u64, PendingStrike<'_>)>,
+        mut step: Option<RunningStep<'_>>,
         stop: &mut watch::Receiver<bool>,
     ) -> Option<bool> {
-        let (id, pending) = step.unzip();
+        let id = step.as_ref().map(|step| step.id);
+        let pending = step.as_mut().and_then(|step| step.pending.take());
         let settings = AimSettings {
             seed: source.draw_seed().unwrap_or(self.seed),
             recovery,
@@ -395,15 +292,17 @@ impl NemesisRunner {
             .await;
         if let Some(injection) = injection.filter(|_| is_active) {
             observer.begin_hold(&event);
-            let held = self.keep_active(fault, injection, id, hold);
+            let held = self.keep_active((fault, injection), id, hold, step.as_mut());
             run_unless_stopped(stop, held).await;
         }
+        let shortfall = step.and_then(RunningStep::into_shortfall);
         self.report_event(observer.into_heal_event(&event)).await;
         // Heal skipped faults too: their injection may have been interrupted halfway.
-        let healed = match injection {
+        let mut healed = match injection {
             Some(injection) => heal_with_timeout(fault, injection, &self.context).await,
             None => HealOutcome::default(),
         };
+        shortfall.inspect(|text| add_shortfall(&mut healed.proof, text));
         if let Some(injection) = injection.filter(|_| !is_skipped) {
             let disabled = fault.disables(injection, &self.context);
             self.recovering.track_recovery(&disabled, &self.context);
@@ -427,15 +326,30 @@ impl NemesisRunner {
         Some(healed.bit)
     }
 
-    /// Waits for `hold`, or as long as the fault requires. Ends early if a conflicting fault must
-    /// start, or if faults are suspended.
-    async fn keep_active(&self, fault: &dyn Fault, injection: &Injection, id: u64, hold: Duration) {
+    /// Waits for the step's `until`, and then for `hold` or as long as the fault requires. Ends early if a
+    /// conflicting fault must start, or if faults are suspended.
+    async fn keep_active(
+        &self,
+        (fault, injection): (&dyn Fault, &Injection),
+        id: u64,
+        hold: Duration,
+        step: Option<&mut RunningStep<'_>>,
+    ) {
         let required = fault.required_time(injection, &self.context);
         let (hold_min, extension) = required.unwrap_or_default();
         self.triggers.timeline.extend_workload(extension);
         let random_fault = (id >= self.plan.schedule.len() as u64).then_some(id);
+        let held = async {
+            if let Some(step) = step {
+                self.wait_for_end(step, fault.disables(injection, &self.context))
+                    .await;
+            }
+            self.triggers
+                .wait_for_heal(hold.max(hold_min), random_fault)
+                .await;
+        };
         tokio::select! {
-            () = self.triggers.wait_for_heal(hold.max(hold_min), random_fault) => {}
+            () = held => {}
             () = self.admission.wait_for_preemption(id) => {}
             () = self.triggers.wait_for_suspension() => {}
         }

@@ -20,9 +20,9 @@
 //! | `events` | the events that report an injection |
 //! | `observed` | the traffic that a fault should have prevented |
 //! | `step` | steps and their triggers, as data |
-//! | `awaited` | the messages, file calls and other events at which a step strikes |
+//! | `awaited` | the messages, file calls and other events at which a step strikes or ends |
 //! | `time_limits` | keeps a fault that hangs or panics from ending the run |
-//! | `timeline` | postpones steps while a recorded aimed fault waits for its point |
+//! | `timeline` | postpones steps while an earlier one waits for its point or for the system |
 //! | `triggers` | fires triggers during a run; suspends faults and changes the plan |
 //! | `admission` | conflicts between faults, and the budget |
 //! | `rehearse` | checks before the run that each fault can happen |
@@ -46,7 +46,7 @@ mod triggers;
 pub use crate::faults::heal_all;
 pub use admission::DisruptionBudget;
 #[doc(hidden)]
-pub use awaited::{AWAIT, EventSource};
+pub use awaited::{AWAIT, EventSource, REACTION_MAX, SystemState, UNTIL};
 pub use conduct::conduct;
 #[doc(hidden)]
 pub use coverage::CoverageGoal;

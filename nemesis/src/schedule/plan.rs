@@ -11,7 +11,7 @@ use tribunal_results::options::forms::{As, DurationRangeFormat, IntegerFormat, S
 use tribunal_results::options::{DurationRange, OptionError};
 
 use super::admission::DisruptionBudget;
-use super::awaited::EventSource;
+use super::awaited::{AWAIT, EventSource, UNTIL};
 use super::step::{AUTO, FaultPlan, ScheduleStep, StepAction, StepStart};
 use crate::fault::{Fault, FaultRequirement, InjectionChooser};
 use crate::faults::aim::NodeSelector;
@@ -128,8 +128,7 @@ impl NemesisPlan {
     /// Whether any step awaits an event from this source.
     #[doc(hidden)]
     pub fn awaits(&self, source: EventSource) -> bool {
-        let mut events = self.schedule.iter().map(ScheduleStep::awaited_events);
-        events.any(|events| events.sources().any(|it| it == source))
+        (self.schedule.iter()).any(|step| step.event_sources().contains(&source))
     }
 
     /// Returns a canonical plan that requires the same node setup (clock control, disk layer) as
@@ -211,7 +210,8 @@ impl NemesisPlan {
             let checked = trigger.check();
             checked.map_err(|message| OptionError::new("when", message))?;
         }
-        step.check_awaited()?;
+        step.check_events(AWAIT)?;
+        step.check_events(UNTIL)?;
         match step.drawn_fault() {
             Some(entry) => self.configure_fault(&entry).map(drop),
             None => self

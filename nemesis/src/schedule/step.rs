@@ -10,7 +10,7 @@ use tribunal_results::options::forms::{As, DurationFormat, PositiveDurationForma
 use tribunal_results::options::{HumanDuration, OptionError, OptionsSchema};
 use wildmatch::WildMatchPattern;
 
-use super::awaited::{AWAIT, AwaitFormat, AwaitedEvents};
+use super::awaited::{AWAIT, AwaitFormat, AwaitedEvents, EventSource, REACTION_MAX, UNTIL};
 use crate::fault::Injection;
 
 /// A fault type and its options, as written in a plan.
@@ -141,6 +141,10 @@ struct StepFields {
     #[serde(rename = "await")]
     #[schemars(with = "Option<AwaitFormat>")]
     events: Option<Json>,
+    /// The event until which the fault lasts, or several in a row, as in `await`. The schedule stands still
+    /// meanwhile, and `hold` begins afterwards.
+    #[schemars(with = "Option<AwaitFormat>")]
+    until: Option<Json>,
     /// How long the fault lasts.
     #[serde(
         default = "default_hold",
@@ -160,21 +164,50 @@ const fn default_hold() -> HumanDuration {
 }
 
 impl ScheduleStep {
-    /// The value of the key `await`, which is kept among the options of the step's fault; null if it has none.
-    #[doc(hidden)]
-    pub fn awaited(&self) -> &Json {
+    /// The value of `await` or `until`, or null. These are kept among the options of the step's fault,
+    /// since a new field would break users' struct literals.
+    fn event_option(&self, key: &str) -> &Json {
         match &self.act {
-            StepAction::Drawn(entry) => &entry.options[AWAIT],
+            StepAction::Drawn(entry) => &entry.options[key],
             StepAction::Given { .. } => &Json::Null,
         }
     }
 
-    /// Invalid events, which are reported before a run, count as none.
-    pub(super) fn awaited_events(&self) -> AwaitedEvents {
-        AwaitedEvents::parse(self.awaited()).unwrap_or_default()
+    /// The value of the key `await`; null if the step has none.
+    #[doc(hidden)]
+    pub fn awaited(&self) -> &Json {
+        self.event_option(AWAIT)
     }
 
-    /// The fault without the key `await`, unless it is a recorded injection.
+    /// Whether its fault lasts until an event.
+    #[doc(hidden)]
+    pub fn has_until(&self) -> bool {
+        !self.events(UNTIL).is_empty()
+    }
+
+    /// Whether the schedule stands still while this step waits.
+    #[doc(hidden)]
+    pub fn stops_schedule(&self) -> bool {
+        self.has_until() || self.events(AWAIT).has_state()
+    }
+
+    /// How long its fault may last before `hold` begins.
+    #[doc(hidden)]
+    pub fn until_limit(&self) -> std::time::Duration {
+        self.events(UNTIL).time_limit().unwrap_or(REACTION_MAX) * u32::from(self.has_until())
+    }
+
+    /// Invalid events, which are reported before a run, count as none.
+    pub(super) fn events(&self, key: &str) -> AwaitedEvents {
+        AwaitedEvents::parse(key, self.event_option(key)).unwrap_or_default()
+    }
+
+    pub(super) fn event_sources(&self) -> Vec<EventSource> {
+        let lists = [AWAIT, UNTIL].map(|key| self.events(key));
+        lists.iter().flat_map(AwaitedEvents::sources).collect()
+    }
+
+    /// The fault without its events, unless it is a recorded injection.
     #[doc(hidden)]
     pub fn drawn_fault(&self) -> Option<FaultPlan> {
         let StepAction::Drawn(entry) = &self.act else {
@@ -182,18 +215,18 @@ impl ScheduleStep {
         };
         let mut entry = entry.clone();
         if let Some(options) = entry.options.as_object_mut() {
-            options.retain(|name, _| name != AWAIT);
+            options.retain(|name, _| name != AWAIT && name != UNTIL);
         }
         Some(entry)
     }
 
-    /// Checks the key `await`, and returns the nodes and groups that it names.
+    /// Checks the key `await` or `until`, and returns the nodes and groups that it names.
     ///
     /// # Errors
     /// Describes the first invalid event.
     #[doc(hidden)]
-    pub fn check_awaited(&self) -> Result<Vec<String>, OptionError> {
-        AwaitedEvents::parse(self.awaited()).map(AwaitedEvents::into_node_names)
+    pub fn check_events(&self, key: &str) -> Result<Vec<String>, OptionError> {
+        AwaitedEvents::parse(key, self.event_option(key)).map(AwaitedEvents::into_node_names)
     }
 
     /// Describes the keys of a step, besides the type and the options of its fault.
@@ -210,6 +243,7 @@ impl TryFrom<StepFields> for ScheduleStep {
         fields
             .fault
             .extend(fields.events.map(|events| (AWAIT.into(), events)));
+        (fields.fault).extend(fields.until.map(|events| (UNTIL.into(), events)));
         let start = match (fields.at, fields.when) {
             (Some(at), None) => StepStart::At(at),
             (None, Some(trigger)) => StepStart::When(trigger),

@@ -5,10 +5,11 @@ use super::*;
 use crate::context::Processes;
 use crate::context::fake::fake_context;
 use crate::schedule::plan::plan_from_json;
-use crate::schedule::{DisruptionBudget, EventSource, TriggerEvent};
+use crate::schedule::{DisruptionBudget, EventSource, ProgressSource, SystemState, TriggerEvent};
 use serde_json::{Value as Json, json};
-use tribunal_results::NodeState;
+use std::task::Poll;
 use tribunal_results::options::DurationRange;
+use tribunal_results::{NodeId, NodeState};
 
 fn plan_with_steps(steps: Json) -> NemesisPlan {
     NemesisPlan {
@@ -298,4 +299,55 @@ async fn as_many_faults_overlap_as_the_plan_says_and_begin_no_faster_than_its_in
     let (_, starts) = measure_overlap(&plan).await;
     assert!(starts.windows(2).all(|w| w[1] - w[0] >= 1500), "{starts:?}");
     assert!(starts.len() > 25, "{starts:?}");
+}
+
+/// `n2` serves after 5 s, and `n3` replaces it after this many.
+#[derive(Debug)]
+struct SlowSystem(u64);
+
+impl ProgressSource for SlowSystem {
+    fn delays_next_fault(&self, _: Duration) -> bool {
+        false
+    }
+
+    fn poll_state(
+        &self,
+        state: SystemState,
+        nodes: &[NodeId],
+        waited: Duration,
+    ) -> Poll<Option<NodeId>> {
+        match state {
+            SystemState::Serves if waited.as_secs() >= 5 => Poll::Ready(Some("n2".into())),
+            SystemState::FailsOver if waited.as_secs() >= self.0 && &*nodes[0] == "n2" => {
+                Poll::Ready(Some("n3".into()))
+            }
+            _ => Poll::Pending,
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_schedule_stands_still_until_the_system_reacts_or_the_limit_has_passed() {
+    let plan = plan_with_steps(json!([
+        {"at": "1s", "await": {"system": "serves"}, "until": {"system": "fails-over"}, "hold": "2s", "type": "kill"},
+        {"at": "4s", "type": "pause", "nodes": ["n1"]},
+    ]));
+    for (failover, waited) in [(0, 0), (30, 30), (999, 75)] {
+        let (context, fake) = fake_context(3).await;
+        let (start, mut run) = (Instant::now(), Run::start(&plan, &context, 1));
+        run.triggers
+            .await_progress_of(Arc::new(SlowSystem(failover)));
+        run.next_events(2).await;
+        assert_eq!(
+            (start.elapsed().as_secs(), fake.state("n2")),
+            (6, NodeState::Killed)
+        );
+        let healed = &run.next_events(2).await[1];
+        assert_eq!((healed.id, start.elapsed().as_secs()), (0, 8 + waited));
+        assert_eq!(healed.proof["incomplete"].is_null(), failover == waited);
+        run.next_events(2).await;
+        assert_eq!(start.elapsed().as_secs(), 9 + waited);
+        assert_eq!(run.triggers.overtime().as_secs(), 5 + waited);
+        run.stop().await;
+    }
 }

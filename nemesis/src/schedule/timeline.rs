@@ -1,4 +1,5 @@
-//! Postpones a schedule while a recorded aimed fault waits for its point.
+//! Postpones a schedule while a recorded aimed fault waits for its point, and stops it while a step
+//! waits for the system.
 //!
 //! If a replay is slower than the recorded run, its points occur later. The following steps and the
 //! end of the workload are then postponed by as much. Otherwise the steps would pile up, and the run
@@ -65,6 +66,22 @@ struct Progress {
     injecting: BTreeMap<u64, Instant>,
     /// The times that finished injections have added.
     slow_injections: Vec<Duration>,
+    /// Since when the clock stands still, and for how many steps.
+    stopped: Option<(Instant, usize)>,
+    earlier_stops: Duration,
+}
+
+/// The clock stands still until this is dropped.
+pub(super) struct StoppedClock<'a>(&'a Timeline);
+
+impl Drop for StoppedClock<'_> {
+    fn drop(&mut self) {
+        let mut progress = lock_mutex(&self.0.progress);
+        match progress.stopped.take() {
+            Some((since, 1)) => progress.earlier_stops += since.elapsed(),
+            stopped => progress.stopped = stopped.map(|(since, count)| (since, count - 1)),
+        }
+    }
 }
 
 /// Postpones later steps until its step strikes, and the end of the workload until it is dropped.
@@ -90,6 +107,13 @@ impl Drop for PendingStrike<'_> {
 }
 
 impl Progress {
+    fn stopped_time(&self, now: Instant) -> Duration {
+        self.earlier_stops
+            + self
+                .stopped
+                .map_or(Duration::ZERO, |(since, _)| now - since)
+    }
+
     fn extension(&self) -> Duration {
         let current = self.injecting.values().map(Instant::elapsed).max();
         let injections = self
@@ -102,7 +126,9 @@ impl Progress {
 
     fn update_delay(&mut self, now: Instant) -> Duration {
         if let (Some(started_at), Some((at, _))) = (self.started_at, self.pending.first()) {
-            self.delay = self.delay.max((now - started_at).saturating_sub(*at));
+            self.delay = self
+                .delay
+                .max((now - started_at).saturating_sub(*at + self.stopped_time(now)));
         }
         self.delay
     }
@@ -124,8 +150,18 @@ impl Timeline {
 
     /// How far the schedule is behind at the time `now`.
     fn delay(&self, now: Instant) -> Duration {
-        let delay = lock_mutex(&self.progress).update_delay(now);
-        delay.min(self.delay_max)
+        let mut progress = lock_mutex(&self.progress);
+        progress.update_delay(now).min(self.delay_max) + progress.stopped_time(now)
+    }
+
+    pub(super) fn stop_clock(&self) -> StoppedClock<'_> {
+        let stopped = &mut lock_mutex(&self.progress).stopped;
+        stopped.get_or_insert((Instant::now(), 0)).1 += 1;
+        StoppedClock(self)
+    }
+
+    pub(super) fn stopped_time(&self) -> Duration {
+        lock_mutex(&self.progress).stopped_time(Instant::now())
     }
 
     pub(super) fn begin_injection(&self, id: u64) {
@@ -154,7 +190,9 @@ impl Timeline {
         let is_striking = !lock_mutex(&self.progress).striking.is_empty();
         let extension = lock_mutex(&self.progress).extension();
         match is_striking {
-            true => self.delay_max.saturating_add(extension),
+            true => self
+                .delay_max
+                .saturating_add(extension + self.stopped_time()),
             false => self.delay(Instant::now()) + extension,
         }
     }

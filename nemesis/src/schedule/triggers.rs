@@ -3,15 +3,16 @@
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::task::Poll;
 use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 use tribunal_results::NodeId;
 
-use super::awaited::{EventSource, EventWaiters};
+use super::awaited::{EventSource, EventWaiters, SystemState};
 use super::plan::NemesisPlan;
-use super::step::{StepStart, StepTrigger, TriggerEvent};
+use super::step::{ScheduleStep, StepStart, StepTrigger, TriggerEvent};
 use super::timeline::Timeline;
 
 /// How often a random fault that is due asks whether the system has recovered.
@@ -27,6 +28,18 @@ pub trait ProgressSource: std::fmt::Debug + Send + Sync {
     #[doc(hidden)]
     fn delays_heal(&self, _fault: u64, _waited: Duration) -> bool {
         false
+    }
+
+    /// The node with which the system has reached a state in the time `waited`, or `None` if it never will.
+    /// `nodes` are those that may serve, or the victims of a failover.
+    #[doc(hidden)]
+    fn poll_state(
+        &self,
+        _state: SystemState,
+        _nodes: &[NodeId],
+        _waited: Duration,
+    ) -> Poll<Option<NodeId>> {
+        Poll::Ready(None)
     }
 
     /// Whether the aimed fault with this coverage label has recurring points that are not covered.
@@ -113,7 +126,7 @@ impl StepTriggers {
             timeline: Timeline::default(),
             waiters: EventWaiters::default(),
             sources: (plan.schedule.iter())
-                .flat_map(|step| Vec::from_iter(step.awaited_events().sources()))
+                .flat_map(ScheduleStep::event_sources)
                 .collect(),
         }
     }
@@ -156,6 +169,40 @@ impl StepTriggers {
         let since = Instant::now();
         while source.delays_heal(fault, since.elapsed()) {
             sleep(PROGRESS_POLL_INTERVAL).await;
+        }
+    }
+
+    /// See [`ProgressSource::poll_state`].
+    pub(super) async fn wait_for_state(
+        &self,
+        state: SystemState,
+        nodes: &[NodeId],
+    ) -> Option<NodeId> {
+        let (source, since) = (self.progress.get()?, Instant::now());
+        loop {
+            if let Poll::Ready(node) = source.poll_state(state, nodes, since.elapsed()) {
+                return node;
+            }
+            sleep(PROGRESS_POLL_INTERVAL).await;
+        }
+    }
+
+    /// How long the schedule has stood still so far.
+    #[doc(hidden)]
+    pub fn stopped_time(&self) -> Duration {
+        self.timeline.stopped_time()
+    }
+
+    /// Sleeps for `time` from the start of the schedule, and for as long as that stands still.
+    #[doc(hidden)]
+    pub async fn sleep_on_schedule(&self, time: Duration) {
+        let start = Instant::now();
+        loop {
+            let passed = start.elapsed().saturating_sub(self.timeline.stopped_time());
+            if passed >= time {
+                return;
+            }
+            sleep(time - passed).await;
         }
     }
 

@@ -19,6 +19,7 @@ use super::{ReportError, RunReport, claim, columns, common, contradiction, text}
 use crate::history::request::RequestLog;
 use crate::verdict::gap::{self, Gap};
 use crate::verdict::once::DeduplicatedVerdict;
+use crate::verdict::outages::{self, Outage, Outages};
 use crate::verdict::{cycle, held, refuted, symptom};
 use crate::{FaultSpan, Validity, Verdict};
 
@@ -112,6 +113,7 @@ pub fn render_with_requests(
             .take(ROWS_MAX)
             .map(|s| fault_row(report, s))
             .collect(),
+        outages: Outages::of(report.verdict).ranked(),
         faults_left_out: spans.len().saturating_sub(ROWS_MAX),
         legend: fault_legend(report, &spans),
         has_leaders: !report.history.leader_events().is_empty(),
@@ -171,6 +173,7 @@ struct ReportPage<'a> {
     effects: Vec<EffectRow<'a>>,
     faults: Vec<FaultRow<'a>>,
     faults_left_out: usize,
+    outages: Vec<(String, Outage)>,
     legend: Vec<(&'a str, &'a str)>,
     has_leaders: bool,
     nodes: Vec<NodeView<'a>>,
@@ -452,6 +455,7 @@ fn table_figures(verdict: &Verdict) -> impl Iterator<Item = (String, String)> {
         held::PERMITS,
         cycle::FIGURE,
         gap::FIGURE,
+        outages::FIGURE,
         gap::CAVEAT,
         symptom::FIGURE,
         symptom::CHECKS,

@@ -53,22 +53,25 @@ pub enum GapKind {
     Undecided,
     /// Runs ended without a verdict.
     NoVerdict,
+    /// The system has a leader, but no fault made another node replace it.
+    NoFailover = 15,
     /// A caveat of an earlier release, or a kind of a later one.
     #[serde(other)]
-    Other,
+    Other = 14,
 }
 
 impl GapKind {
-    /// Orders gaps by their importance: what the system did, what was not checked, what was not tried.
+    /// Orders gaps by their importance: a missing failover, what the system did, what was not checked, what was not tried.
     const fn rank(self) -> u8 {
         match self {
-            Self::NoVerdict | Self::NodeFailure => 0,
-            Self::Errors | Self::NotSent => 1,
-            Self::Undecided | Self::VacuousRule | Self::Unchecked | Self::Other => 2,
-            Self::UnavailableFault | Self::UnmeasuredGate => 3,
-            Self::InsufficientEvidence | Self::UnprovenObligation | Self::ShortHold => 4,
-            Self::UnusedFault => 5,
-            Self::UncoveredPoints => 6,
+            Self::NoFailover => 0,
+            Self::NoVerdict | Self::NodeFailure => 1,
+            Self::Errors | Self::NotSent => 2,
+            Self::Undecided | Self::VacuousRule | Self::Unchecked | Self::Other => 3,
+            Self::UnavailableFault | Self::UnmeasuredGate => 4,
+            Self::InsufficientEvidence | Self::UnprovenObligation | Self::ShortHold => 5,
+            Self::UnusedFault => 6,
+            Self::UncoveredPoints => 7,
         }
     }
 }

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::gap::{Gap, GapKind, sort_gaps};
+use super::outages::{Outage, Outages};
 use super::{ResultClass, RunVerdict};
 use crate::run::RunInfo;
 use crate::text::join;
@@ -30,6 +31,8 @@ pub struct GapTally {
     faults: BTreeMap<String, u64>,
     /// The runs that passed with a hold beyond the lease.
     long_holds: u64,
+    /// What the faults did in the runs that were decided.
+    outage: Outage,
     entries: Vec<TalliedGap>,
 }
 
@@ -90,6 +93,9 @@ impl GapTally {
         let is_pass = !has_anomaly && !gaps.iter().any(|gap| gap.is_required);
         self.runs += 1;
         self.passed += u64::from(is_pass);
+        if is_pass || has_anomaly {
+            self.outage.add(&Outages::of(run).total());
+        }
         let is_hold_long = is_pass && gaps.iter().all(|gap| gap.kind != GapKind::ShortHold);
         for fault in run
             .evidence
@@ -170,6 +176,7 @@ impl GapTally {
     /// Whether one of these runs has tested what the gap lacks.
     fn has_closed(&self, gap: &Gap) -> bool {
         match gap.kind {
+            GapKind::NoFailover => self.outage.failovers > 0,
             GapKind::ShortHold => self.long_holds > 0,
             GapKind::InsufficientEvidence
             | GapKind::UnmeasuredGate
@@ -209,6 +216,9 @@ impl GapTally {
             .filter(|entry| !all().any(|tally| tally.has_closed(&entry.gap)))
         {
             let text = match self.runs {
+                _ if entry.gap.kind == GapKind::NoFailover && self.outage.faults > 0 => {
+                    format!("{plan}: {}", self.outage.describe_missing_failover())
+                }
                 1 => format!("{plan}: {}", entry.gap.text),
                 runs => format!(
                     "{plan}, in {} of {runs} runs: {}",

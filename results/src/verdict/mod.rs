@@ -7,6 +7,8 @@ pub mod gap_tally;
 pub mod gates;
 pub mod held;
 pub mod once;
+#[doc(hidden)]
+pub mod outages;
 pub mod proof;
 pub mod reasons;
 pub mod refuted;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value as Json, json};
 use tribunal_nemesis::fabric::FabricKind;
-use tribunal_nemesis::schedule::{FaultPlan, NemesisPlan, ScheduleStep, StepAction};
+use tribunal_nemesis::schedule::{FaultPlan, NemesisPlan, REACTION_MAX, ScheduleStep, StepAction};
 use tribunal_results::history::points::PointCoverage;
 use tribunal_results::options::{DurationRange, HumanDuration};
 use tribunal_results::run::RunInfo;
@@ -43,6 +43,9 @@ pub(crate) struct Measurement {
     /// The most steps of the schedule that a trial which failed could not repeat.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) missed_steps: Option<std::num::NonZeroUsize>,
+    /// The fewest steps whose `until` has occurred in a trial that failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) reactions: Option<std::num::NonZeroUsize>,
     /// The operations of the anomalies, and the checks of their results. Earlier releases did not record them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) involved: Option<BTreeSet<String>>,
@@ -342,7 +345,11 @@ impl SavedFailure {
             },
         );
         // The limit for a recovery follows the system's speed, and leaves time for several strikes.
-        plan.time = plan.time.max(plan.recovery);
+        plan.time = plan.time.max(match plan.recovery.0 {
+            // The search did not know that speed yet.
+            REACTION_MAX => Plan::default().recovery,
+            _ => plan.recovery,
+        });
         for mut entry in self.fallback.iter().cloned() {
             let label = plan.nemesis.coverage_goal(&entry).map(|goal| goal.label);
             // The plan is read again as a suite, where braces would be a variable.

@@ -13,7 +13,7 @@ use super::promise::{list_exercised, list_required_assertions};
 use crate::campaign::engine::{
     Flow, RunOutput, TrialEngine, TrialOutcome, TrialRequest, TrialResult, TrialTally,
 };
-use crate::campaign::replay::count_missed_steps;
+use crate::campaign::replay::{count_missed_steps, list_reactions};
 use crate::record;
 use crate::suite::plan::Plan;
 
@@ -123,11 +123,15 @@ impl MeasuredScenario {
         self.failure.conditions.gaps.extend(gaps.into_keys());
         let (evidence, exercised) = (&run.verdict.evidence, list_exercised(run, history));
         let measured = &mut self.failure.measured;
+        let reactions =
+            NonZeroUsize::new(list_reactions(&self.plan.nemesis.schedule, history).len());
         if measured.failures == 1 {
+            measured.reactions = reactions;
             measured.operations = evidence.total.ok;
             measured.faults = evidence.faults_bitten.keys().cloned().collect();
             self.exercised = exercised.clone();
         }
+        measured.reactions = measured.reactions.min(reactions);
         measured.operations = measured.operations.min(evidence.total.ok);
         measured
             .faults

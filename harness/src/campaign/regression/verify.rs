@@ -23,7 +23,7 @@ use crate::campaign::engine::{
     Flow, Jobs, RunOutput, TrialEngine, TrialPolicy, TrialRequest, TrialResult,
 };
 use crate::campaign::fix_verdict::{FixProof, FixStatus, FixVerdict};
-use crate::campaign::replay::count_missed_steps;
+use crate::campaign::replay::{count_missed_steps, list_reactions};
 use crate::campaign::symptom::Symptom;
 use crate::program::paths::relative_to_cwd;
 use crate::record;
@@ -185,6 +185,7 @@ fn has_missed_steps(measured: &Measurement, steps: &[ScheduleStep], history: &Hi
                 && others.any(|other| other.awaited() == step.awaited() && other.act == step.act))
     };
     count_missed_steps(steps, history) > tolerated.min(awaiting / 2)
+        || list_reactions(steps, history).len() < measured.reactions.map_or(0, usize::from)
         || (awaiting > 0 && !steps.iter().enumerate().all(is_covered))
 }
 

@@ -8,7 +8,7 @@ use askama::Template;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value as Json, json};
 use tribunal_results::report::html::STYLE;
-use tribunal_results::report::text::{count, counted};
+use tribunal_results::report::text::{count, counted, duration};
 use tribunal_results::report::{junit, markdown};
 use tribunal_results::run::RunInfo;
 use tribunal_results::verdict::gap::Gap;
@@ -103,6 +103,12 @@ impl SearchReport<'_> {
             .collect()
     }
 
+    /// For each fault, its failovers and its longest time without writes.
+    fn outage_rows(&self) -> Vec<(String, u64, String)> {
+        let rows = self.summary.tally.outages.ranked().into_iter();
+        Vec::from_iter(rows.map(|(fault, it)| (fault, it.failovers, duration(it.unavailable_ns))))
+    }
+
     fn describe_operations(&self) -> String {
         let operations = self.summary.tally.operations.iter();
         Vec::from_iter(operations.map(|(name, total)| format!("{} × {name}", count(*total))))
@@ -155,6 +161,7 @@ impl SearchReport<'_> {
             },
             "problems": problems, "saved_failures": saved, "known_issues": summary.tickets,
             "promises": summary.tally.promises, "operations": summary.tally.operations,
+            "outages": summary.tally.outages,
             "faults": summary.tally.faults, "points": summary.tally.points, "gaps": self.gaps,
         });
         Ok(format!("{report:#}\n"))

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use tribunal_results::verdict::outages::Outages;
 use tribunal_results::{FaultPhase, History, RunVerdict, Validity};
 use tribunal_targets::custom::command::groups::group_of;
 
@@ -37,6 +38,7 @@ pub(crate) struct SearchTally {
     pub(crate) promises: BTreeMap<String, PromiseTally>,
     /// How often each fault took effect at each group.
     pub(crate) faults: BTreeMap<String, BTreeMap<String, u64>>,
+    pub(crate) outages: Outages,
     /// One series for each shard.
     pub(crate) points: Vec<Vec<PointCount>>,
 }
@@ -44,6 +46,7 @@ pub(crate) struct SearchTally {
 impl SearchTally {
     pub(super) fn add_verdict(&mut self, run: &RunVerdict) {
         self.runs += 1;
+        self.outages.merge(&Outages::of(run));
         // These checkers judge the test, not the system.
         for verdict in run
             .verdicts
@@ -108,6 +111,7 @@ impl SearchTally {
                 .for_each(|(name, count)| *sums.entry(name.clone()).or_default() += count);
         };
         self.runs += other.runs;
+        self.outages.merge(&other.outages);
         add(&mut self.operations, &other.operations);
         for (fault, groups) in &other.faults {
             add(self.faults.entry(fault.clone()).or_default(), groups);

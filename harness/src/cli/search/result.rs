@@ -12,7 +12,7 @@ use tribunal_results::verdict::gap_tally::FAULT_LIST;
 
 use crate::campaign::search::{BehaviourCoverage, SearchOptions, SearchReport, SearchSummary};
 use crate::cli::output::{BAD, Block, FAINT, NextStep, OutputDetail, style_for_class};
-use crate::cli::run_result::is_broken_setup;
+use crate::cli::run_result::{add_outages, is_broken_setup};
 use crate::judge::pass::describe_gap_count;
 
 /// A brief result names this many kinds of faults,
@@ -161,6 +161,7 @@ impl SearchResult<'_> {
                 &faults
             },
         );
+        add_outages(block, &tally.outages, self.detail);
         if !summary.undecided.is_empty() {
             let runs = counted(summary.undecided.len() as u64, "more run");
             block.add_field(

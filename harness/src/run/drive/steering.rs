@@ -29,10 +29,12 @@ pub(in crate::run) struct Steering {
 impl Steering {
     pub(in crate::run) fn new(plan: &Plan, clock: RunClock) -> Self {
         let policy = plan.recovery_policy();
+        let waits = plan.nemesis.schedule.iter().map(|step| step.until_limit());
+        let time = waits.fold(plan.time.0, Duration::saturating_add);
         Self {
             call_wait_max: policy
                 .demands_returns
-                .then(|| plan.recovery_wait_max().saturating_add(plan.time.0)),
+                .then(|| plan.recovery_wait_max().saturating_add(time)),
             prober: Mutex::new(Prober::new(policy, plan.probe_options())),
             clock,
             can_rewrite: plan.parts.workloads.is_empty() && !plan.has_linked_operations(),

@@ -6,13 +6,15 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
+use std::task::Poll;
 use std::time::Duration;
 
 use tokio::time::sleep;
+use tribunal_checkers::run::evidence::service::ServiceTracker;
 use tribunal_checkers::run::recovery::Waiter;
-use tribunal_nemesis::schedule::{CoverageGoal, ProgressSource};
+use tribunal_nemesis::schedule::{CoverageGoal, ProgressSource, SystemState};
 use tribunal_results::history::points::CoverageTracker;
-use tribunal_results::{HistoryEvent, Nanos};
+use tribunal_results::{HistoryEvent, Nanos, NodeId};
 
 use super::evidence::EvidenceTracker;
 use crate::cluster::Cluster;
@@ -35,6 +37,8 @@ pub(in crate::run) struct ObligationMonitor {
     coverage: Mutex<CoverageTracker>,
     coverage_goals: Vec<CoverageGoal>,
     evidence: Mutex<EvidenceTracker>,
+    /// Only if a step may wait for it.
+    service: Option<Mutex<ServiceTracker>>,
     pub(super) clock: RunClock,
     pub(super) wait_max: Duration,
     is_main_phase: AtomicBool,
@@ -48,6 +52,8 @@ impl ObligationMonitor {
             coverage: Mutex::default(),
             coverage_goals: plan.nemesis.coverage_goals(),
             evidence: Mutex::new(EvidenceTracker::new(plan)),
+            service: (plan.nemesis.schedule.iter().any(|it| it.stops_schedule()))
+                .then(Mutex::default),
             clock,
             wait_max: plan.recovery_wait_max(),
             is_main_phase: AtomicBool::new(true),
@@ -150,6 +156,7 @@ impl HistoryObserver for ObligationMonitor {
         self.steering.prober().observe(event);
         lock(&self.coverage).observe(event);
         lock(&self.evidence).observe(event);
+        self.service.iter().for_each(|it| lock(it).observe(event));
     }
 }
 
@@ -168,6 +175,24 @@ impl ProgressSource for ObligationMonitor {
         let since = now.saturating_sub(nanos(waited));
         (waited < RECORDING_WAIT && prober.awaits_fault_events(fault))
             || (waited < self.wait_max && prober.awaits_majority(since, now))
+    }
+
+    fn poll_state(
+        &self,
+        state: SystemState,
+        nodes: &[NodeId],
+        waited: Duration,
+    ) -> Poll<Option<NodeId>> {
+        let is_decided = self.steering.prober().is_decided();
+        let Some(service) = self.service.as_ref().filter(|_| !is_decided) else {
+            return Poll::Ready(None);
+        };
+        let since = self.clock.now().saturating_sub(nanos(waited));
+        let node = match state {
+            SystemState::Serves => lock(service).find_server(nodes, since),
+            SystemState::FailsOver => lock(service).find_successor(nodes, since),
+        };
+        node.map_or(Poll::Pending, |node| Poll::Ready(Some(node)))
     }
 
     fn has_due_points(&self, label: &str) -> bool {

@@ -3,7 +3,9 @@
 
 use tribunal_nemesis::Requirement;
 use tribunal_nemesis::profile::FaultScope;
-use tribunal_nemesis::schedule::{self, AWAIT, CUES, Conditions, FaultPlan, StepAction, StepStart};
+use tribunal_nemesis::schedule::{
+    self, AWAIT, CUES, Conditions, FaultPlan, StepAction, StepStart, UNTIL,
+};
 use tribunal_results::NodeId;
 use tribunal_results::options::DurationRange;
 use tribunal_targets::custom::command::groups::group_of;
@@ -182,13 +184,18 @@ impl Resolver<'_> {
                 }
                 named.extend(trigger.node().map(|node| (step_path(i), node)));
             }
-            let watched = step.check_awaited().unwrap_or_else(|error| {
-                self.report_problem(SuiteProblem::from(error).nested_under(&step_path(i)));
-                Vec::new()
+            let watched = [AWAIT, UNTIL].map(|key| {
+                let names = step.check_events(key).unwrap_or_else(|error| {
+                    self.report_problem(SuiteProblem::from(error).nested_under(&step_path(i)));
+                    Vec::new()
+                });
+                (key, names)
             });
             let is_group = |name: &str| known.iter().any(|node| group_of(node) == Some(name));
-            let watched = watched.iter().filter(|name| !is_group(name));
-            named.extend(watched.map(|name| (step_path(i).key(AWAIT), &**name)));
+            for (key, names) in &watched {
+                let names = names.iter().filter(|name| !is_group(name));
+                named.extend(names.map(|name| (step_path(i).key(*key), &**name)));
+            }
             if let StepAction::Given { injection } = &step.act {
                 let nodes = injection.nodes.iter().enumerate();
                 let at = step_path(i).key("injection").key("nodes");

@@ -391,7 +391,11 @@ fn may_be_down(result: &Result<Json, String>) -> bool {
 }
 
 /// Notes in a proof, which must be an object, how the fault fell short of its description.
-fn add_shortfall(proof: &mut Json, text: &str) {
+pub(crate) fn add_shortfall(proof: &mut Json, text: &str) {
+    // The proof of a user's fault may be any value.
+    if !proof.is_object() && !proof.is_null() {
+        *proof = json!({ "proof": proof });
+    }
     proof[INCOMPLETE] = match proof[INCOMPLETE].as_str() {
         Some(earlier) => format!("{earlier}; {text}").into(),
         None => text.into(),

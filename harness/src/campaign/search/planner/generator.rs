@@ -49,7 +49,7 @@ impl ScenarioGenerator<'_> {
         let horizon = self.sampler.pick(
             "horizon",
             [
-                (3.0 * timeout, 6.0),
+                (self.space.usual_horizon().as_secs_f64(), 6.0),
                 (6.0 * timeout, 12.0 * f64::from(may_hide_lease)),
                 (10.0 * timeout, 1.0),
                 (2.0 * lease, 6.0 * f64::from(lease > 0.0)),

@@ -5,7 +5,8 @@
 //! | `space`, `kinds`, `failover` | what the suite allows, and what was measured |
 //! | `sampler` | balanced random choices |
 //! | `generator` | draws scenarios |
-//! | `rounds`, `trigger`, `aim` | draws schedules; the events at which faults strike; their victims and parameters |
+//! | `reactions` | draws rounds that wait for the system |
+//! | `rounds`, `trigger`, `aim` | draws timetables; the events at which faults strike; their victims and parameters |
 //! | `fork` | continues a deterministic run in other ways |
 
 mod aim;
@@ -13,6 +14,7 @@ mod failover;
 mod fork;
 mod generator;
 mod kinds;
+mod reactions;
 mod rounds;
 mod sampler;
 mod space;
@@ -32,6 +34,7 @@ use tribunal_results::{History, Nanos, RunVerdict};
 
 use self::generator::{ScenarioGenerator, TIME};
 use self::kinds::FaultKind;
+use self::reactions::ReactionPlanner;
 use self::sampler::Sampler;
 use self::space::ScenarioSpace;
 use super::behaviour::BehaviourCoverage;
@@ -54,8 +57,9 @@ pub(super) struct NovelRun {
     pub(super) moments: Vec<(String, Nanos)>,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone)]
 enum Strategy {
+    Reaction(Box<Scenario>),
     AsWritten,
     Stress,
     Sequential,
@@ -72,6 +76,7 @@ enum Strategy {
 /// Plans the runs of one plan of the suite.
 pub(super) struct Planner<'a> {
     generator: ScenarioGenerator<'a>,
+    reactions: ReactionPlanner,
     novel_runs: VecDeque<NovelRun>,
     pending_forks: Vec<(Plan, String)>,
     run_count: u32,
@@ -92,6 +97,7 @@ impl<'a> Planner<'a> {
         };
         Self {
             generator,
+            reactions: ReactionPlanner::default(),
             novel_runs: VecDeque::new(),
             pending_forks: Vec::new(),
             run_count: 0,
@@ -112,10 +118,12 @@ impl<'a> Planner<'a> {
 
     /// Learns what the system can serve, and which faults have no effect.
     pub(super) fn record_verdict(&mut self, plan: &Plan, verdict: &RunVerdict) {
-        self.generator.throughput = self
-            .generator
-            .throughput
-            .max(verdict.evidence.total.ok as f64 / plan.time.0.as_secs_f64());
+        self.reactions.record_verdict(plan, verdict);
+        // A run that waits for the system lasts longer than its time.
+        if !plan.nemesis.schedule.iter().any(|it| it.stops_schedule()) {
+            let rate = verdict.evidence.total.ok as f64 / plan.time.0.as_secs_f64();
+            self.generator.throughput = self.generator.throughput.max(rate);
+        }
         for kind in &mut self.generator.space.kinds {
             kind.record_effect(verdict);
         }
@@ -129,6 +137,7 @@ impl<'a> Planner<'a> {
 
     /// Learns how long failovers take.
     pub(super) fn record_history(&mut self, plan: &Plan, history: &History) {
+        self.reactions.record_history(plan, history);
         if plan.nemesis.schedule.is_empty() {
             self.generator.space.failovers.add_run(history);
         }
@@ -166,7 +175,8 @@ impl<'a> Planner<'a> {
         if let Some(fork) = self.pending_forks.pop() {
             return fork;
         }
-        let scenario = match self.draw_strategy(self.duration - time_left) {
+        let scenario = match self.draw_strategy(time_left) {
+            Strategy::Reaction(scenario) => Some(*scenario),
             Strategy::AsWritten => None,
             Strategy::Stress => Some(self.generator.stress()),
             Strategy::Sequential => Some(self.generator.draw_sequential()),
@@ -195,6 +205,7 @@ impl<'a> Planner<'a> {
             // A fork has other faults, but must have the same plan as the run that it continues.
             plan.evidence.faults_of_each = 0;
         }
+        self.allow_for_recovery(&mut plan);
         coverage.points.prime(&mut plan);
         (plan, description)
     }
@@ -212,21 +223,52 @@ impl<'a> Planner<'a> {
         Some((index, weight * space.kinds[index].success().powi(2)))
     }
 
-    fn draw_strategy(&mut self, elapsed: Duration) -> Strategy {
-        let (overtake, overtaking) = self.weigh_overtaking(elapsed).unwrap_or_default();
-        let ScenarioGenerator { space, sampler, .. } = &mut self.generator;
+    /// Slow is not broken: a limit that the suite does not state must allow for the system's own timers.
+    /// Rules for background work are exempt, since each of their violations waits out the limit.
+    fn allow_for_recovery(&self, plan: &mut Plan) {
+        let space = &self.generator.space;
+        let has_background_work = plan
+            .custom_options()
+            .is_some_and(|it| it.catch_up_time().is_some());
+        let has_faults = plan.nemesis.kinds().next().is_some();
+        if space.may_await_reactions()
+            && !space.is_stated("recovery")
+            && has_faults
+            && !has_background_work
+        {
+            plan.recovery.0 = plan.recovery.0.max(self.reactions.recovery_limit());
+        }
+    }
+
+    /// The strategy of a run that is not left to chance.
+    fn find_due_strategy(&mut self, time_left: Duration) -> Option<Strategy> {
+        let space = &self.generator.space;
         self.run_count += 1;
-        if self.run_count == 1 {
-            return if space.origin.is_auto {
-                Strategy::Stress
-            } else {
-                Strategy::AsWritten
-            };
+        let is_reaction_due = match self.run_count {
+            1 if space.origin.is_auto => return Some(Strategy::Stress),
+            1 => return Some(Strategy::AsWritten),
+            2 => space.is_replicated(),
+            count => !count.is_multiple_of(if self.reactions.is_slow(space) { 4 } else { 2 }),
+        };
+        if is_reaction_due
+            && space.may_await_reactions()
+            && let Some(scenario) = self.reactions.draw(space, time_left)
+        {
+            return Some(Strategy::Reaction(scenario.into()));
         }
         // Until each class of faults has had a run, every second run has new ones.
-        if self.run_count.is_multiple_of(2) && !space.list_overdue_kinds().is_empty() {
-            return Strategy::Sequential;
+        (self.run_count.is_multiple_of(2) && !space.list_overdue_kinds().is_empty())
+            .then_some(Strategy::Sequential)
+    }
+
+    fn draw_strategy(&mut self, time_left: Duration) -> Strategy {
+        if let Some(strategy) = self.find_due_strategy(time_left) {
+            return strategy;
         }
+        let (overtake, overtaking) = self
+            .weigh_overtaking(self.duration - time_left)
+            .unwrap_or_default();
+        let ScenarioGenerator { space, sampler, .. } = &mut self.generator;
         let can_combine = |is_slowdown: bool| {
             let mut kinds = space.kinds.iter().filter(|kind| kind.is_combinable());
             f64::from(

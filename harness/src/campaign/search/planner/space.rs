@@ -63,7 +63,7 @@ impl<'a> ScenarioSpace<'a> {
         }
     }
 
-    fn is_stated(&self, field: &str) -> bool {
+    pub(super) fn is_stated(&self, field: &str) -> bool {
         self.origin.stated.contains(field)
     }
 
@@ -113,22 +113,48 @@ impl<'a> ScenarioSpace<'a> {
         self.kinds.iter().any(is_crash)
     }
 
-    /// Whether several nodes of a group may hold state. Stateless servers in front of a store do not.
     pub(super) fn is_replicated(&self) -> bool {
+        self.nodes.iter().any(|node| self.is_replica(node))
+    }
+
+    /// Whether the node and others of its group may hold state. Stateless servers in front of a store do not.
+    pub(super) fn is_replica(&self, node: &str) -> bool {
         let writers = self
             .origin
             .profile
             .as_ref()
             .map(|profile| &profile.writing_groups)
             .filter(|groups| !groups.is_empty());
-        let has_state = |node: &str| {
-            writers.is_none_or(|groups| groups.contains(group_of(node).unwrap_or_default()))
-        };
-        self.original.target.target != "embedded"
-            && self
-                .nodes
-                .iter()
-                .any(|node| has_state(node) && !self.peers_of(node).is_empty())
+        let has_state =
+            writers.is_none_or(|groups| groups.contains(group_of(node).unwrap_or_default()));
+        self.original.target.target != "embedded" && has_state && !self.peers_of(node).is_empty()
+    }
+
+    /// Whether another group needs this one.
+    pub(super) fn is_needed(&self, group: &str) -> bool {
+        let groups = self.original.target.options["groups"].as_object();
+        let needs = groups
+            .into_iter()
+            .flatten()
+            .filter_map(|(_, it)| it["needs"].as_array());
+        needs.flatten().any(|needed| needed == group)
+    }
+
+    pub(super) fn has_primary(&self) -> bool {
+        (self.origin.profile.as_ref()).is_some_and(|it| it.has_primary())
+    }
+
+    /// How long the faults of most timetables may last.
+    pub(super) fn usual_horizon(&self) -> Duration {
+        self.original.timeout.0.saturating_mul(3)
+    }
+
+    /// Whether the system's timers are its own, and the suite lets runs and faults last until they expire.
+    pub(super) fn may_await_reactions(&self) -> bool {
+        self.origin.profile.is_some()
+            && self.may_lose_majority()
+            && self.may_combine_faults()
+            && self.fixed_time().is_none()
     }
 
     /// The groups of several nodes that need other groups in order to start.
@@ -241,13 +267,12 @@ impl<'a> ScenarioSpace<'a> {
             None => limit,
         };
         // It takes two clients to race, and one to see it. With a primary, one more stays at each node.
-        let has_primary = self
-            .origin
-            .profile
-            .as_ref()
-            .is_some_and(|it| it.has_primary());
         let nodes = client_nodes(plan).len();
-        let min = if has_primary { nodes + 3 } else { nodes.max(3) };
+        let min = if self.has_primary() {
+            nodes + 3
+        } else {
+            nodes.max(3)
+        };
         (min.min(max), max)
     }
 

@@ -500,3 +500,60 @@ fn the_replies_of_a_single_server_are_split_first() {
             .all(|it| it["between"] == link)
     );
 }
+
+/// A run in which the first step waits this long, and then ends with this proof.
+fn history_of_wait(run: &Plan, seconds: u64, proof: &Json) -> History {
+    let (step, mut text) = (
+        &run.nemesis.schedule[0],
+        json!({"format": "tribunal-history", "version": 2}).to_string(),
+    );
+    for (index, (kind, phase)) in (0..).zip([("invoke", "inject"), ("info", "healed")]) {
+        let (time, value) = (
+            index * (seconds + step.hold.0.as_secs()) * SECOND,
+            json!({"id": 0, "phase": phase, "proof": proof}),
+        );
+        let event = json!({"index": index, "time": time, "process": "nemesis", "type": kind, "f": step.act.fault(), "value": value});
+        text += &format!("\n{event}");
+    }
+    tribunal_results::history::journal::read((text + "\n").as_bytes())
+        .unwrap()
+        .history
+}
+
+#[test]
+fn only_a_system_that_fails_over_slowly_keeps_getting_rounds_that_wait() {
+    let (plan, mut origin) = raft(3);
+    origin.profile = Some(SystemProfile::default());
+    for (seconds, proof, waiting_runs, recovery) in [
+        (1, Json::Null, 2..3, 10),
+        (30, Json::Null, 20..31, 120),
+        (75, json!({ "incomplete": "" }), 2..3, 10),
+    ] {
+        let (mut planner, mut limits, mut waiting) =
+            (Planner::new(&plan, &origin, 1), Vec::new(), Vec::new());
+        for number in 0..40 {
+            let (run, _) = planner.next_run(&BehaviourCoverage::default(), Duration::MAX);
+            assert_eq!(check(&run.nemesis), Ok(()));
+            planner.record_verdict(&run, &RunVerdict::default());
+            if run.nemesis.schedule.iter().any(|step| step.has_until()) {
+                planner.record_history(&run, &history_of_wait(&run, seconds, &proof));
+                waiting.push(number);
+            }
+            limits.push(run.recovery.0.as_secs());
+        }
+        assert!(
+            waiting[0] == 1 && waiting_runs.contains(&waiting.len()),
+            "{waiting:?}"
+        );
+        assert_eq!(
+            (limits[1], limits[10..].iter().min()),
+            (75, Some(&recovery))
+        );
+    }
+    origin.stated.insert("recovery".into());
+    assert!(
+        draw_runs(&(plan.clone(), origin))
+            .iter()
+            .all(|run| run.recovery == plan.recovery)
+    );
+}

@@ -1,0 +1,205 @@
+//! Runs the steps of a schedule, and waits for the events at which they strike and end.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rand_pcg::Pcg64Mcg;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+use tribunal_results::NodeId;
+use tribunal_results::options::OptionError;
+use tribunal_targets::Pending;
+
+use super::{InjectionSource, NemesisChanges, NemesisRunner};
+use crate::fault::{Fault, InjectionChooser};
+use crate::faults::process::refreshed;
+use crate::rng::stream;
+use crate::schedule::awaited::{
+    AWAIT, AwaitedEvents, REACTION_MAX, SystemState, UNTIL, aim_at_node,
+};
+use crate::schedule::reach::find_effective_stream;
+use crate::schedule::step::{ScheduleStep, StepAction, StepStart};
+use crate::schedule::time_limits::run_unless_stopped;
+use crate::schedule::timeline::{PendingStrike, StoppedClock};
+use crate::schedule::triggers::NemesisChange;
+
+/// A step that has begun.
+pub(in crate::schedule) struct RunningStep<'a> {
+    pub(super) id: u64,
+    pub(super) pending: Option<PendingStrike<'a>>,
+    clock: Option<StoppedClock<'a>>,
+    /// The node at which `await` has aimed its fault.
+    victim: Option<NodeId>,
+    until: AwaitedEvents,
+    /// Set while the fault has begun, but `until` has not occurred.
+    waiting_since: Option<Instant>,
+}
+
+impl RunningStep<'_> {
+    pub(super) fn into_shortfall(self) -> Option<String> {
+        let time = self.waiting_since?.elapsed();
+        Some(format!(
+            "it ended after {time:.1?}, without the awaited reaction"
+        ))
+    }
+}
+
+impl NemesisRunner {
+    /// Runs one scheduled step: waits for its start, injects its fault and heals it.
+    pub(super) async fn run_step(
+        self: Arc<Self>,
+        number: usize,
+        mut changes: NemesisChanges,
+        mut stop: watch::Receiver<bool>,
+    ) {
+        let Some(step) = self.plan.schedule.get(number) else {
+            return;
+        };
+        let pending = self.triggers.timeline.track_step(number);
+        let begins = async {
+            match &step.start {
+                StepStart::At(time) => self.triggers.timeline.wait_until(time.0).await,
+                StepStart::When(_) => self.triggers.wait_for_trigger(number).await,
+            }
+        };
+        // A change that replaces the plan cancels the steps that have not started yet.
+        let has_other_faults = |change: &Option<NemesisChange>| {
+            change
+                .as_ref()
+                .is_some_and(|change| change.nemesis.is_some())
+        };
+        tokio::select! {
+            biased;
+            _ = stop.wait_for(|stopped| *stopped) => return,
+            Ok(_) = changes.wait_for(has_other_faults) => return,
+            () = begins => {}
+        }
+        if matches!(&step.act, StepAction::Given { injection } if injection.is_at_first_start()) {
+            return;
+        }
+        let seed = (changes.borrow().as_ref()).map_or(self.seed, |change| change.seed);
+        let rng = stream(seed, &["schedule", &number.to_string()]);
+        let mut running = RunningStep {
+            id: number as u64,
+            pending: Some(pending),
+            clock: (step.stops_schedule()).then(|| self.triggers.timeline.stop_clock()),
+            victim: None,
+            until: step.events(UNTIL),
+            waiting_since: None,
+        };
+        match self
+            .prepare_step((step, &mut running), rng, &mut stop)
+            .await
+        {
+            Ok((fault, source)) => {
+                self.run_fault(
+                    fault,
+                    source,
+                    (Duration::ZERO, step.hold.0),
+                    Some(running),
+                    &mut stop,
+                )
+                .await;
+            }
+            Err(e) => tracing::error!(
+                "step {number} of the schedule is skipped because it is invalid: {e}"
+            ),
+        }
+    }
+
+    /// Finds the fault of a step that has begun, and waits for the step's events.
+    async fn prepare_step(
+        &self,
+        (step, running): (&ScheduleStep, &mut RunningStep<'_>),
+        mut rng: Pcg64Mcg,
+        stop: &mut watch::Receiver<bool>,
+    ) -> Result<(&'static dyn Fault, InjectionSource), OptionError> {
+        let context = &self.context;
+        let fault = self.plan.require_fault(step.act.fault(), "type")?;
+        let mut entry = match (&step.act, step.drawn_fault()) {
+            (StepAction::Given { injection }, _) => {
+                return Ok((fault, InjectionSource::Given(refreshed(injection, context))));
+            }
+            (StepAction::Drawn(entry), drawn) => drawn.unwrap_or_else(|| entry.clone()),
+        };
+        let events = step.events(AWAIT);
+        if events.is_empty() {
+            let (_, choose) = self.plan.configure_fault(&entry)?;
+            let find = || find_effective_stream((fault, &choose), context, &rng);
+            let effective = entry.is_from_auto().then(find).flatten();
+            return Ok((
+                fault,
+                InjectionSource::Drawn(choose, effective.unwrap_or(rng)),
+            ));
+        }
+        let (start, mut event) = (Instant::now(), None);
+        let limit = if events.has_state() {
+            REACTION_MAX
+        } else {
+            context.recovery
+        };
+        let wait = self.wait_for_events(&events, limit, &[]);
+        run_unless_stopped(stop, async { event = wait.await }).await;
+        let Some((node, text)) = event else {
+            let reason = format!(
+                "the awaited event did not occur within {:.1?}",
+                start.elapsed()
+            );
+            let choose = Arc::new(move |_: &_, _: &mut _| Err(reason.clone()));
+            return Ok((fault, InjectionSource::Drawn(choose, rng)));
+        };
+        let is_aimed = aim_at_node(&mut entry.options, fault.profile().scope, &node);
+        running.victim = is_aimed.then(|| node.clone());
+        let (_, choose) = self.plan.configure_fault(&entry)?;
+        let choose: InjectionChooser = Arc::new(move |context, rng| {
+            let mut injection = choose(context, rng)?;
+            injection.what += &format!(", as {node} {text}");
+            Ok(injection)
+        });
+        // To ask the nodes for their roles would take too long, since one of them is being held.
+        let injection = is_aimed.then(|| choose(&context.without_completed_nodes(), &mut rng));
+        Ok(match injection {
+            Some(Ok(injection)) => (fault, InjectionSource::Given(injection)),
+            _ => (fault, InjectionSource::Drawn(choose, rng)),
+        })
+    }
+
+    /// Waits for the events of `until`, and lets the schedule go on.
+    pub(super) async fn wait_for_end(&self, step: &mut RunningStep<'_>, disabled: Vec<NodeId>) {
+        let _clock = step.clock.take();
+        if step.until.is_empty() {
+            return;
+        }
+        step.waiting_since = Some(Instant::now());
+        let victims = step.victim.clone().map_or(disabled, |node| vec![node]);
+        if (self
+            .wait_for_events(&step.until, REACTION_MAX, &victims)
+            .await)
+            .is_some()
+        {
+            step.waiting_since = None;
+        }
+    }
+
+    async fn wait_for_events(
+        &self,
+        events: &AwaitedEvents,
+        default_limit: Duration,
+        victims: &[NodeId],
+    ) -> Option<(NodeId, String)> {
+        let wait_for_state = |state, watched: Vec<NodeId>| -> Pending<'_, _> {
+            Box::pin(async move {
+                if state == SystemState::FailsOver {
+                    return self.triggers.wait_for_state(state, victims).await;
+                }
+                self.recovering.wait_for_recovery(&self.context).await;
+                self.triggers.wait_for_progress().await;
+                self.triggers.wait_for_state(state, &watched).await
+            })
+        };
+        let wait = events.wait(&self.context, &self.triggers.waiters, &wait_for_state);
+        timeout(events.time_limit().unwrap_or(default_limit), wait)
+            .await
+            .ok()?
+    }
+}

@@ -1,0 +1,71 @@
+//! What each kind of fault did to the service: failovers, and the time without writes.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::RunVerdict;
+use crate::Nanos;
+
+/// The key in the `figures` of the checker `evidence`.
+pub const FIGURE: &str = "outages";
+
+/// The effects of one or more faults. Each time is the longest that any of them had.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Outage {
+    pub faults: u64,
+    pub failovers: u64,
+    /// How long clients tried to write, but no node served a write.
+    pub unavailable_ns: Nanos,
+    /// How long that went on after all faults were healed.
+    pub recovery_ns: Nanos,
+}
+
+impl Outage {
+    pub fn describe_missing_failover(&self) -> String {
+        let seconds = self.unavailable_ns as f64 / 1e9;
+        format!("no fault led to a failover; the longest outage of writes took {seconds:.1} s")
+    }
+
+    pub(super) fn add(&mut self, other: &Self) {
+        self.faults = self.faults.saturating_add(other.faults);
+        self.failovers = self.failovers.saturating_add(other.failovers);
+        self.unavailable_ns = self.unavailable_ns.max(other.unavailable_ns);
+        self.recovery_ns = self.recovery_ns.max(other.recovery_ns);
+    }
+}
+
+/// The outages by the name of their fault.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Outages(BTreeMap<String, Outage>);
+
+impl Outages {
+    pub fn of(run: &RunVerdict) -> Self {
+        let mut verdicts = run.verdicts.iter();
+        let figure = verdicts.find_map(|it| Self::deserialize(it.figures.get(FIGURE)?).ok());
+        figure.unwrap_or_default()
+    }
+
+    pub fn add(&mut self, fault: &str, outage: &Outage) {
+        self.0.entry(fault.to_owned()).or_default().add(outage);
+    }
+
+    pub fn merge(&mut self, other: &Self) {
+        other.0.iter().for_each(|(fault, it)| self.add(fault, it));
+    }
+
+    pub fn total(&self) -> Outage {
+        let mut total = Outage::default();
+        self.0.values().for_each(|it| total.add(it));
+        total
+    }
+
+    /// The longest outage comes first.
+    pub fn ranked(&self) -> Vec<(String, Outage)> {
+        let mut rows = Vec::from_iter(self.0.clone());
+        rows.sort_by_key(|(_, it)| Reverse(it.unavailable_ns));
+        rows
+    }
+}
