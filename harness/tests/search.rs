@@ -25,10 +25,14 @@ fn entries(folder: &Path) -> Vec<String> {
     entries.map(|it| name(it).display().to_string()).collect()
 }
 
-fn search(run: &Run, args: &[&str]) -> (Option<i32>, String) {
+fn write_suite(run: &Run) -> String {
     let file = run.folder().join("searched.yaml");
     std::fs::write(&file, SUITE).unwrap();
-    let (file, out) = (file.display().to_string(), run.out());
+    file.display().to_string()
+}
+
+fn search(run: &Run, args: &[&str]) -> (Option<i32>, String) {
+    let (file, out) = (write_suite(run), run.out());
     let mut all = vec!["search", &file, "--out", &out, "--jobs", "2"];
     all.extend(args);
     let output = tribunal(&all);
@@ -40,7 +44,7 @@ fn a_search_says_what_it_covered_and_leaves_only_its_reports() {
     let run = Run::new();
     let expected = exit(0, &["no violation in ", "chance of a new behaviour"]);
     let options = ["--only", "right", "--jobs", "2"];
-    let text = text_of(&run.assert_search(&run.write_suite(SUITE), "8s", &options, expected));
+    let text = text_of(&run.assert_search(&write_suite(&run), "8s", &options, expected));
     let mut left = entries(Path::new(&run.out()));
     left.sort();
     let reports = ["html", "json", "md", "xml"].map(|it| format!("search-searched.{it}"));
@@ -222,7 +226,7 @@ fn a_known_issue_is_named_and_the_search_goes_on() {
         &file,
     ];
     let expected = exit(0, &["known issue KV-1", "no new violation"]);
-    run.assert_search(&run.write_suite(SUITE), "1s", &args, expected);
+    run.assert_search(&write_suite(&run), "1s", &args, expected);
 }
 
 fn assert_insufficient(run: &Run, suite: &str, args: &[&str], parts: &[&str]) {

@@ -203,6 +203,8 @@ async fn a_failure_is_fixed_only_if_its_rule_model_or_assertion_is_still_checked
     failure.measured.assertions = ["is sorted".into()].into();
     let folder = tempfile::tempdir().unwrap();
     let executor = FakeExecutor::new(|_, _| {
+        // The folder is removed with its last trial.
+        std::fs::create_dir_all(&folder).unwrap();
         let (mut run, mut rules) = (
             trial_in(folder.path(), Pass, 1),
             Verdict::valid("custom-rules", ""),
