@@ -55,7 +55,7 @@ pub(super) struct AwaitedEvent {
     role: Option<String>,
     /// A node whose name matches is started again.
     restart: Option<String>,
-    /// The system as a whole reaches this state. The schedule stands still meanwhile.
+    /// The system as a whole reaches this state. The schedule is paused meanwhile.
     system: Option<SystemState>,
     /// The node or group to watch. By default, all nodes are watched.
     node: Option<String>,

@@ -141,7 +141,7 @@ struct StepFields {
     #[serde(rename = "await")]
     #[schemars(with = "Option<AwaitFormat>")]
     events: Option<Json>,
-    /// The event until which the fault lasts, or several in a row, as in `await`. The schedule stands still
+    /// The event until which the fault lasts, or several in a row, as in `await`. The schedule is paused
     /// meanwhile, and `hold` begins afterwards.
     #[schemars(with = "Option<AwaitFormat>")]
     until: Option<Json>,
@@ -185,7 +185,7 @@ impl ScheduleStep {
         !self.events(UNTIL).is_empty()
     }
 
-    /// Whether the schedule stands still while this step waits.
+    /// Whether the schedule is paused while this step waits.
     #[doc(hidden)]
     pub fn stops_schedule(&self) -> bool {
         self.has_until() || self.events(AWAIT).has_state()

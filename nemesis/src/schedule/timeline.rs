@@ -66,12 +66,12 @@ struct Progress {
     injecting: BTreeMap<u64, Instant>,
     /// The times that finished injections have added.
     slow_injections: Vec<Duration>,
-    /// Since when the clock stands still, and for how many steps.
+    /// Since when the clock is paused, and for how many steps.
     stopped: Option<(Instant, usize)>,
     earlier_stops: Duration,
 }
 
-/// The clock stands still until this is dropped.
+/// The clock is paused until this is dropped.
 pub(super) struct StoppedClock<'a>(&'a Timeline);
 
 impl Drop for StoppedClock<'_> {

@@ -187,13 +187,13 @@ impl StepTriggers {
         }
     }
 
-    /// How long the schedule has stood still so far.
+    /// How long the schedule has been paused so far.
     #[doc(hidden)]
     pub fn stopped_time(&self) -> Duration {
         self.timeline.stopped_time()
     }
 
-    /// Sleeps for `time` from the start of the schedule, and for as long as that stands still.
+    /// Sleeps for `time` from the start of the schedule, and for as long as that is paused.
     #[doc(hidden)]
     pub async fn sleep_on_schedule(&self, time: Duration) {
         let start = Instant::now();

@@ -48,7 +48,7 @@ pub struct ServiceTracker {
     last_served: Nanos,
     /// The invocations of the outstanding writes, by process.
     pending: BTreeMap<u64, Nanos>,
-    /// Since when clients have tried to write in vain, and when the last attempt ended.
+    /// Since when clients have tried to write without success, and when the last attempt ended.
     failing: Option<(Nanos, Nanos)>,
     faults: Vec<OpenFault>,
     outages: Outages,
