@@ -64,24 +64,35 @@ fn create_unique_directory(out: &Path, plan: &Plan) -> anyhow::Result<(RunDir, S
         let shown = suite.display();
         format!("cannot write to {shown}; choose another directory with --out")
     };
-    fs::create_dir_all(&suite).with_context(advice)?;
     let name = directory_name(plan, &now.strftime("%Y%m%dT%H%M%SZ").to_string());
     for attempt in 1..1000 {
         let path = match attempt {
             1 => suite.join(&name),
             _ => suite.join(format!("{name}.{attempt}")),
         };
-        match fs::create_dir(&path) {
+        match create_with_parent(&suite, &path) {
             Ok(()) => {
                 let path = path.canonicalize().with_context(advice)?;
                 let started = now.strftime("%Y-%m-%dT%H:%M:%S%.3fZ").to_string();
                 return Ok((RunDir::at(path), started));
             }
-            Err(e) if e.kind() == std::io::ErrorKind::AlreadyExists => {}
+            Err(e) if e.kind() == std::io::ErrorKind::AlreadyExists && suite.is_dir() => {}
             Err(e) => return Err(e).with_context(advice),
         }
     }
     anyhow::bail!("too many runs named {name} started within one second; wait and run again")
+}
+
+/// A search beside this run removes `parent` whenever it is empty, possibly between the two steps.
+fn create_with_parent(parent: &Path, path: &Path) -> std::io::Result<()> {
+    let mut result = Ok(());
+    for _ in 0..1000 {
+        result = fs::create_dir_all(parent).and_then(|()| fs::create_dir(path));
+        if result.is_ok() || path.exists() {
+            break;
+        }
+    }
+    result
 }
 
 fn directory_name(plan: &Plan, time: &str) -> String {
@@ -294,6 +305,23 @@ pub(crate) fn repair_latest_link(suite: &Path) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_run_is_created_while_a_search_removes_the_empty_folder_of_its_suite() {
+        let (out, mut plan) = (tempfile::tempdir().unwrap(), Plan::default());
+        plan.suite = "suite".into();
+        std::thread::scope(|scope| {
+            let runs = scope.spawn(|| {
+                for _ in 0..500 {
+                    let (dir, _) = create_unique_directory(out.path(), &plan).unwrap();
+                    fs::remove_dir(dir.path()).unwrap();
+                }
+            });
+            while !runs.is_finished() {
+                repair_latest_link(&out.path().join("suite"));
+            }
+        });
+    }
 
     #[test]
     fn only_a_link_to_a_run_is_replaced_or_removed() {
