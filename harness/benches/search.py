@@ -154,7 +154,9 @@ def main() -> int:
     parser.add_argument("--seeds", type=seeds, default=[1], metavar="N,...", help="Search once with each seed (default: 1)")
     parser.add_argument("--keep", type=Path, metavar="DIR", help="Keep output and failing runs in DIR/SYSTEM-BUG-SEED")
     parser.add_argument("--gates", action="store_true", help="Also save each failure, and replay it with and without its bug")
+    parser.add_argument("--scale", type=int, default=1, metavar="N", help="Make the timers of minikv N times as long")
     args = parser.parse_args()
+    os.environ["SCALE"] = str(args.scale)
     if not shutil.which(args.tribunal):
         parser.error(f"cannot run {args.tribunal}; run `cargo build --release`, or pass --tribunal")
     cases = dict.fromkeys(itertools.chain.from_iterable(args.cases or map(selection, SYSTEM_NAMES)))

@@ -90,6 +90,10 @@ fn a_wrong_event_is_refused_before_the_run() {
     for (event, message) in [
         (json!({ "role": "rare" }), "only messages and file calls"),
         (json!({ "system": "fails-over" }), "belongs in `until`"),
+        (
+            json!({ "healed": "pause" }),
+            "no earlier step has the type `pause`",
+        ),
         (json!({ "count": 2 }), "exactly one of `sends`"),
         (json!([{ "sends": "*", "node": "n4" }]), "unknown node"),
     ] {

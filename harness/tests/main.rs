@@ -114,6 +114,7 @@ mod serve;
 mod shell_nodes;
 #[cfg(all(target_os = "linux", feature = "etcd", feature = "redis"))]
 mod side_channels;
+mod slow_systems;
 mod stores;
 mod suite;
 #[cfg(target_os = "linux")]

@@ -126,8 +126,12 @@ fn add_client_problems(mut verdict: Verdict, history: &History, unparsable: usiz
         .count()
     {
         let adapters = explain::pluralize(killed, "adapter");
+        let remedy = match history.fault_events().next() {
+            None => "; raise `timeout` if calls may take that long",
+            Some(_) => "",
+        };
         problems.push(format!(
-            "{adapters} had to be killed because a call did not return in time"
+            "{adapters} had to be killed because a call did not return in time{remedy}"
         ));
         verdict = verdict.figure("adapters-killed", killed as u64);
     }

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use tribunal_nemesis::profile::{FaultClass, FaultProfile, FaultScope};
 use tribunal_nemesis::schedule::{ScheduleStep, StepAction};
 use tribunal_results::run::RunDir;
+use tribunal_results::verdict::is_liveness_checker;
 use tribunal_targets::custom::command::groups::group_of;
 
 use super::engine::RunOutput;
@@ -138,19 +139,26 @@ pub(crate) struct Problem {
 }
 
 impl Problem {
-    /// One problem for each of the user's promises that a run has broken, and one for all its other
-    /// anomalies, which usually follow from each other.
+    /// One problem for each of the user's promises that a run has broken, one for its crashes and the outages
+    /// beside them, and one for all its other anomalies, which usually follow from each other.
     pub(crate) fn of_run(
         run: &RunOutput,
         is_included: impl Fn(&Symptom, &tribunal_results::Anomaly) -> bool,
     ) -> Vec<Self> {
         let mut problems: Vec<Self> = Vec::new();
         let triggers = Trigger::of_run(run);
+        let is_crash = |it: &Symptom| it.checker == "crash-log";
+        let has_crash = Symptom::list(&run.verdict).any(|(it, _)| is_crash(&it));
+        let is_of_crash =
+            |it: &Symptom| is_crash(it) || (has_crash && is_liveness_checker(&it.checker));
         for (symptom, anomaly) in
             Symptom::list(&run.verdict).filter(|(it, anomaly)| is_included(it, anomaly))
         {
             let is_same = |other: &Symptom| {
-                *other == symptom || !(other.is_user_defined() || symptom.is_user_defined())
+                *other == symptom
+                    || !(other.is_user_defined()
+                        || symptom.is_user_defined()
+                        || is_of_crash(other) != is_of_crash(&symptom))
             };
             let index = problems
                 .iter()

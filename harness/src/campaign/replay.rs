@@ -18,6 +18,7 @@ use super::engine::{
     Flow, TrialEngine, TrialOutcome, TrialRequest, TrialResult, TrialTally, trial_seed,
 };
 use super::symptom::Symptom;
+use crate::program::clock::nanos;
 use crate::record;
 use crate::suite::{self, plan::Plan};
 
@@ -89,6 +90,8 @@ pub struct ReplayCase {
     pub(crate) verdict: RunVerdict,
     /// When the nemesis started.
     pub(super) load_start: Nanos,
+    /// How long a step with `until` has waited on average.
+    pub(super) reaction: Duration,
 }
 
 impl ReplayCase {
@@ -97,7 +100,10 @@ impl ReplayCase {
         let (info, verdict) = record::read(&dir).context("this run has no verdict")?;
         let journal = record::history(&dir.history())?;
         let load_start = workload_start(&journal.history, &info);
+        let reactions = list_reactions(&plan.nemesis.schedule, &journal.history);
         Ok(Self {
+            reaction: reactions.iter().map(|it| it.1).sum::<Duration>()
+                / reactions.len().max(1) as u32,
             executed: executed_steps(&journal.history, &plan.nemesis, load_start),
             sought: SoughtAnomalies::of(&plan, &verdict),
             dir,
@@ -130,6 +136,23 @@ impl ReplayCase {
         (end > 0).then(|| Duration::from_nanos(end.saturating_sub(self.load_start)))
     }
 
+    /// How long the load of a similar plan lasts, including its waits for the system.
+    pub(super) fn load_time(&self, plan: &Plan) -> Duration {
+        let waits = plan
+            .nemesis
+            .schedule
+            .iter()
+            .filter(|it| it.has_until())
+            .count();
+        plan.time.0 + self.reaction * waits as u32
+    }
+
+    /// How long a trial takes to show the anomaly, including the start of its nodes.
+    pub(super) fn trial_time(&self) -> Duration {
+        Duration::from_nanos(self.load_start)
+            + self.found_at().unwrap_or(self.load_time(&self.plan))
+    }
+
     /// The plan with the recorded faults as its schedule, instead of random faults.
     pub fn again(&self) -> Plan {
         let mut plan = self.plan.clone();
@@ -139,11 +162,7 @@ impl ReplayCase {
             schedule: self.executed.clone(),
             ..NemesisPlan::default()
         };
-        if self
-            .executed
-            .iter()
-            .any(|step| !step.awaited().is_null() || step.has_until())
-        {
+        if self.executed.iter().any(|step| step.has_events()) {
             // Such a step has no recorded time, which would keep it within the budget.
             plan.nemesis.budget = self.plan.nemesis.budget;
         }
@@ -152,7 +171,8 @@ impl ReplayCase {
             // The recorded run may itself have lasted longer than its time.
             for step in &self.executed {
                 if let StepStart::At(at) = step.start {
-                    plan.time.0 = plan.time.0.max(at.0 + LAST_FAULT_MARGIN);
+                    let hold = step.hold.0 * u32::from(step.has_until());
+                    plan.time.0 = plan.time.0.max(at.0 + hold + LAST_FAULT_MARGIN);
                 }
             }
         }
@@ -267,14 +287,17 @@ pub(super) fn list_reactions(steps: &[ScheduleStep], history: &History) -> Vec<(
 }
 
 fn count_missing(recorded: &[ScheduleStep], repeated: &[ScheduleStep]) -> usize {
-    fn fault_and_points(step: &ScheduleStep) -> (&str, Option<&Json>) {
+    fn fault_and_points(step: &ScheduleStep) -> (&str, Option<(&Json, &Json)>) {
         let StepAction::Given { injection } = &step.act else {
             return (step.act.fault(), None);
         };
         let detail = &injection.detail;
         (
             &injection.fault,
-            detail.get("points").or(detail.get("point")),
+            detail
+                .get("points")
+                .or(detail.get("point"))
+                .map(|it| (it, &detail["retries"])),
         )
     }
     let mut missing: Vec<_> = recorded.iter().map(fault_and_points).collect();
@@ -322,22 +345,33 @@ fn executed_steps(history: &History, plan: &NemesisPlan, load_start: Nanos) -> V
     }
     let end = history.end().map_or(0, |end| end.time) + UNHEALED_EXTRA_HOLD.as_nanos() as Nanos;
     let has_stops = plan.schedule.iter().any(ScheduleStep::stops_schedule);
+    // The clock of the replay is paused during the waits for reactions.
+    let mut waited = 0;
     let step = |(id, fault): (u64, RecordedFault)| {
         // Skipped faults have no injection, and yield no step.
         let (injected, injection) = fault.injected?;
-        let at = fault.inject?.saturating_sub(load_start);
+        let at = fault.inject?.saturating_sub(load_start + waited);
         let hold = fault.heal.unwrap_or(end).saturating_sub(injected);
         let planned = usize::try_from(id)
             .ok()
             .and_then(|id| plan.schedule.get(id));
         // Its events and their node may differ in a replay, and the fault must follow them.
-        if let Some(step) = planned.filter(|step| !step.awaited().is_null() || step.has_until()) {
-            return Some(step.clone());
+        if let Some(step) = planned.filter(|step| step.has_events()) {
+            let mut step = step.clone();
+            // It has waited for the random faults before it, which are steps now.
+            if step.stops_schedule()
+                && !plan.faults.is_empty()
+                && matches!(step.start, StepStart::At(_))
+            {
+                step.start = StepStart::At(truncate_to_micros(at));
+                waited += hold.saturating_sub(nanos(step.hold.0));
+            }
+            return Some(step);
         }
         let start = match planned.map(|step| &step.start) {
             Some(StepStart::When(trigger)) => StepStart::When(trigger.clone()),
             // Its recorded time includes the waits of other steps.
-            Some(start) if has_stops => start.clone(),
+            Some(start) if has_stops && plan.faults.is_empty() => start.clone(),
             _ => StepStart::At(truncate_to_micros(at)),
         };
         Some(ScheduleStep {

@@ -188,6 +188,7 @@ fn prepend_stored_plans(
         let mut derived = plan.clone();
         if let Some(origin) = origins.get(&(plan.suite.clone(), plan.name.clone())) {
             derived.derive_settings(origin);
+            derived.allow_for_unknown_timers(origin);
         }
         !stored.contains(plan) && !stored.contains(&derived)
     });

@@ -76,6 +76,16 @@ pub(super) fn find_plan_gaps(
     gaps
 }
 
+/// The suite has not asked for a step that `auto` has added.
+fn demands_steps(plan: &Plan) -> bool {
+    let mut faults = plan
+        .nemesis
+        .schedule
+        .iter()
+        .filter_map(|it| it.drawn_fault());
+    plan.evidence.faults_of_each > 0 && faults.any(|it| !it.is_from_auto())
+}
+
 /// Another fault of the same type must not stand in for a step whose event never occurred.
 fn find_skipped_steps(plan: &Plan, evidence: &Evidence) -> Vec<Gap> {
     let steps = plan.nemesis.schedule.iter();
@@ -87,7 +97,7 @@ fn find_skipped_steps(plan: &Plan, evidence: &Evidence) -> Vec<Gap> {
             evidence.skip_reasons.get(fault)?
         );
         let mut gap = Gap::new(GapKind::UnusedFault, text).with_subject("awaited event");
-        gap.is_required = plan.evidence.faults_of_each > 0;
+        gap.is_required = demands_steps(plan);
         Some(gap)
     };
     faults.into_iter().filter_map(to_gap).collect()
@@ -97,8 +107,7 @@ fn find_skipped_steps(plan: &Plan, evidence: &Evidence) -> Vec<Gap> {
 pub(super) fn is_missing_reaction(plan: &Plan, gap: &Gap) -> bool {
     let fault = (gap.subject.as_ref()).and_then(|it| it.strip_prefix("incomplete "));
     let mut steps = plan.nemesis.schedule.iter();
-    plan.evidence.faults_of_each > 0
-        && steps.any(|it| Some(it.act.fault()) == fault && it.has_until())
+    demands_steps(plan) && steps.any(|it| Some(it.act.fault()) == fault && it.has_until())
 }
 
 /// What the machine must provide for a fault that the suite itself lists.

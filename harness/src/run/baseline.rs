@@ -184,6 +184,15 @@ fn measure_operations(calls: &[Call], seconds: f64) -> BTreeMap<String, Operatio
     kinds.into_iter().map(measure).collect()
 }
 
+fn find_slowest_call(calls: &[Call]) -> Nanos {
+    let mut seen = BTreeSet::new();
+    let later = calls
+        .iter()
+        .filter(|call| !seen.insert(call.process) && call.is_ok());
+    let prompt = later.filter(|call| !WAITING_OPERATIONS.contains(&call.operation.name()));
+    prompt.map(latency).max().unwrap_or_default()
+}
+
 /// When the first call was answered, if it took longer than all later calls together: it has then waited
 /// for the system to form.
 fn find_late_start(calls: &[Call]) -> Option<Nanos> {
@@ -257,6 +266,7 @@ fn measure(
         connect_seconds: (first_call - ready) as f64 / 1e9,
         concurrency: busy as f64 / (end - start) as f64,
         operations: measure_operations(calls, (end - start) as f64 / 1e9),
+        slowest_call: in_micros(find_slowest_call(calls)),
         lease: leases
             .max()
             .filter(|lease| *lease != LockGrant::UNLIMITED)

@@ -167,6 +167,7 @@ impl Execution<'_> {
         if let Some(text) = self.plan.derive_settings(&origin) {
             self.status.remark(&format!("{}: {text}", self.plan.name));
         }
+        self.plan.allow_for_unknown_timers(&origin);
         self.write_plan()?;
         let may_abandon = self.plan.may_use_switch(&origin)
             && !(origin.profile.as_ref()).is_some_and(SystemProfile::rules_out_switch);

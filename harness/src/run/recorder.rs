@@ -16,7 +16,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use serde::Serialize;
-use tribunal_nemesis::schedule::{EventSource, StepTriggers, TriggerEvent};
+use tribunal_nemesis::schedule::{EventSource, StepTriggers};
 use tribunal_results::history::journal::{JournalHeader, JournalWriter};
 use tribunal_results::{
     EventBody, FaultPhase, HistoryEvent, Nanos, NodeId, NodeState, Outcome, Process,
@@ -233,10 +233,9 @@ impl Recorder {
         };
         match body {
             EventBody::Complete(operation, Outcome::Ok(_)) => {
-                triggers.observe(&TriggerEvent::Ok(operation.kind()));
-                node.inspect(|node| {
-                    triggers.report(EventSource::Operation, node, operation.name())
-                });
+                let node = node.cloned().unwrap_or_default();
+                triggers.report(EventSource::Ok, &node, operation.kind().name());
+                triggers.report(EventSource::Operation, &node, operation.name());
             }
             EventBody::Node(event) if event.state == NodeState::Starting => {
                 triggers.report(EventSource::Restart, &event.node, &event.node);

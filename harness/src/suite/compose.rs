@@ -22,7 +22,7 @@ fn compose_options(plan: &Plan) -> Option<&Json> {
     (plan.target.target == compose::TARGET.name).then_some(&plan.target.options)
 }
 
-fn resolved_project(plan: &Plan) -> Option<Json> {
+pub(super) fn resolved_project(plan: &Plan) -> Option<Json> {
     compose::resolved_project(compose_options(plan)?).ok()
 }
 

@@ -73,7 +73,8 @@ impl SystemProfile {
             }
         };
         let startup = self.startup_of("all");
-        raise("timeout", &mut plan.timeout, self.latency() * HEADROOM);
+        let timeout = (self.latency() * HEADROOM).max(self.slowest_call.0 * 3 / 2);
+        raise("timeout", &mut plan.timeout, timeout);
         raise("ready", &mut plan.ready, startup * HEADROOM);
         let for_lease = self
             .lease
@@ -83,7 +84,7 @@ impl SystemProfile {
         raise(
             "recovery",
             &mut plan.recovery,
-            (startup.max(self.warm_up.0).max(self.latency() * HEADROOM) * HEADROOM)
+            (startup.max(self.warm_up.0).max(timeout) * HEADROOM)
                 .max(for_lease.unwrap_or_default()),
         );
         for entry in entries_without_startup(plan) {

@@ -72,7 +72,7 @@ impl Plan {
         node_names(self).into_iter().map(NodeId::from).collect()
     }
 
-    fn is_judged_by(&self, checker: &str) -> bool {
+    pub(super) fn is_judged_by(&self, checker: &str) -> bool {
         let workload = self.parts.workload(&self.workload.workload);
         workload.is_some_and(|it| it.judges(&self.workload.own_options()).contains(&checker))
     }

@@ -28,6 +28,7 @@
 //! | `name`, `naming`, [`seed`] | names, selection and seeds |
 //! | `origin` | which fields of a plan the user stated |
 //! | `system_profile`, `derive` | what was measured of a system, and the open fields that follow from it |
+//! | `reactions` | when a run may wait for the timers of a system |
 //! | `fabric_choice` | whether a plan may move to the switch, and what that changes |
 //! | `overrides` | options of the command line that replace those of the suite |
 //! | [`plan`], [`topology`], `liveness`, `common_options` | the fields of a run |
@@ -62,6 +63,7 @@ mod origin;
 mod overrides;
 pub mod plan;
 pub mod profiles;
+pub(crate) mod reactions;
 mod resolve;
 mod schema;
 pub mod seed;

@@ -35,6 +35,9 @@ pub(crate) struct SystemProfile {
     /// The mean number of outstanding calls.
     pub(crate) concurrency: f64,
     pub(crate) operations: BTreeMap<String, OperationProfile>,
+    /// The slowest call, without the first of each client, which may have had to connect.
+    #[serde(default)]
+    pub(crate) slowest_call: HumanDuration,
     /// How long the load lasted, and how long after it the replicas agreed, if they must.
     pub(crate) load_seconds: f64,
     pub(crate) agreement: Option<HumanDuration>,

@@ -40,7 +40,7 @@ pub use links::spread::{DelayDistribution, DelayRule};
 pub use links::tap::{Tap, TapSetup};
 pub(crate) use messages::MessagePair;
 pub use proxy::listener::SocketOwners;
-pub(crate) use requests::{HeldMessage, ReplyLoss, RequestObserver};
+pub(crate) use requests::{HeldMessage, RETRY_DELAY_MAX, ReplyLoss, RequestObserver};
 #[doc(hidden)]
 pub use usage::UsedLink;
 

@@ -10,7 +10,7 @@ use serde::Deserialize;
 use tribunal_results::history::points::{PointCoverage, PowerOutcome};
 use tribunal_results::options::HumanDuration;
 
-use super::table::PointTable;
+use super::table::{Hit, PointTable};
 use crate::rng::stream;
 
 /// The share of power failures that draw each loss at random although an outcome is due. Only they reach
@@ -64,6 +64,31 @@ impl<H> PointTable<H> {
                 fault.earlier.extend(options.earlier.iter().cloned());
             }
         });
+    }
+
+    /// Whether a point recurs soon, and has not been torn. Every other strike leaves room for other outcomes.
+    pub(crate) fn is_tear_due(&self, fault: &'static str, point: &str) -> bool {
+        self.with_points(fault, |fault| {
+            fault.points.get(point).is_some_and(|it| {
+                it.is_frequent()
+                    && it.tries % 2 == 1
+                    && !it.coverage.tried.contains(&PowerOutcome::Torn)
+            })
+        })
+    }
+
+    /// Releases a hit, which then counts as no strike. Returns its point.
+    pub(crate) fn take_back(&self, fault: &'static str, hit: Hit<H>) -> String {
+        self.with_points(fault, |fault| {
+            fault.strikes = fault.strikes.saturating_sub(1);
+            if let Some(record) = fault.points.get_mut(&hit.point) {
+                record.tries = record.tries.saturating_sub(1);
+                for coverage in record.unreported.iter_mut().chain([&mut record.coverage]) {
+                    coverage.strikes = coverage.strikes.saturating_sub(1);
+                }
+            }
+        });
+        hit.point
     }
 
     /// Chooses the outcome of a power failure at a point. `None` leaves each loss to chance.

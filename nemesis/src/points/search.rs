@@ -70,6 +70,8 @@ pub struct AimSettings {
     /// Whether strikes are so quick that a run tries all points, and leave room for rare work. The
     /// trap then takes the first of the least tried points.
     pub(crate) is_cheap: bool,
+    /// Whether it may do more than a step of a schedule asks for.
+    pub(crate) is_random: bool,
 }
 
 impl PointRecord {
@@ -89,7 +91,7 @@ impl PointRecord {
     }
 
     /// Whether the point can be expected again soon.
-    const fn is_frequent(&self) -> bool {
+    pub(super) const fn is_frequent(&self) -> bool {
         self.sightings >= FREQUENT_SIGHTINGS && self.misses == 0
     }
 
@@ -393,6 +395,7 @@ mod tests {
     use tribunal_results::history::request::RequestKind;
 
     const DEFAULT: AimSettings = AimSettings {
+        is_random: true,
         seed: 0,
         recovery: Duration::ZERO,
         is_healed_at_once: false,

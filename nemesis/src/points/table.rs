@@ -189,7 +189,7 @@ pub(super) struct PointRecord {
     /// Whether the history has the point.
     is_reported: bool,
     /// What the evidence of the next heal must report.
-    unreported: Option<PointCoverage>,
+    pub(super) unreported: Option<PointCoverage>,
 }
 
 impl PointRecord {

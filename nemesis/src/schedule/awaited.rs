@@ -1,29 +1,30 @@
-//! The keys `await` and `until` of a step: the events at which its fault strikes, and until which it lasts.
+//! The events at which a step begins (`when`), its fault strikes (`await`), and that fault ends (`until`).
 //!
 //! A step that has begun waits for each event in turn, all at the node of the first. A message or a file
 //! call is held until the fault has begun. A fault that selects no nodes strikes the node of the events.
 
-use std::num::NonZeroU32;
-use std::sync::Mutex;
+use std::num::NonZeroU64;
 use std::time::Duration;
 
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
-use tokio::sync::oneshot;
-use tribunal_results::NodeId;
 use tribunal_results::options::forms::{As, PositiveDurationFormat};
 use tribunal_results::options::{HumanDuration, OptionError, decode};
+use tribunal_results::{NodeId, OperationKind};
 use tribunal_targets::Pending;
 use tribunal_targets::custom::command::groups::group_of;
 use wildmatch::WildMatch;
 
+use super::waiters::{EventSource, EventWaiter, EventWaiters};
 use crate::context::FaultContext;
 use crate::context::disk::points::FilePoints;
-use crate::lock_mutex;
 use crate::points::{Moment, PointFilter, Site, TrapScope};
 use crate::profile::FaultScope;
 
+/// The key of a step that holds the event at which it begins.
+#[doc(hidden)]
+pub const WHEN: &str = "when";
 /// The key of a step that holds its events.
 #[doc(hidden)]
 pub const AWAIT: &str = "await";
@@ -55,12 +56,24 @@ pub(super) struct AwaitedEvent {
     role: Option<String>,
     /// A node whose name matches is started again.
     restart: Option<String>,
+    /// An operation of this kind, such as `write`, has been acknowledged.
+    ok: Option<String>,
+    /// This node becomes the leader.
+    leader: Option<String>,
+    /// A node's status changes, and contains this text.
+    status: Option<String>,
+    /// A node prints a line that contains this text.
+    log: Option<String>,
+    /// The nearest earlier step with this type of fault has struck. The event's node is its victim.
+    struck: Option<String>,
+    /// Like `struck`, once that fault is healed.
+    healed: Option<String>,
     /// The system as a whole reaches this state. The schedule is paused meanwhile.
     system: Option<SystemState>,
     /// The node or group to watch. By default, all nodes are watched.
     node: Option<String>,
     /// Which occurrence to wait for. The default is the first.
-    count: Option<NonZeroU32>,
+    count: Option<NonZeroU64>,
     /// How long to wait for all events of the list. The default is 75 s with `system` or in `until`, and
     /// otherwise `recovery`.
     #[serde(deserialize_with = "As::<PositiveDurationFormat>::deserialize")]
@@ -78,9 +91,16 @@ pub enum SystemState {
     FailsOver,
 }
 
-/// Waits for a state. Gets the watched nodes, and returns the node of the event.
-pub(super) type StateWaiter<'a> =
-    dyn Fn(SystemState, Vec<NodeId>) -> Pending<'a, Option<NodeId>> + Sync + 'a;
+/// What only the conductor of the schedule can wait for.
+pub(super) enum AwaitedState {
+    /// With the watched nodes.
+    System(SystemState, Vec<NodeId>),
+    /// An earlier step, by the type of its fault, has struck or is healed.
+    Step(EventSource, String),
+}
+
+/// Returns the node of the event.
+pub(super) type StateWaiter<'a> = dyn Fn(AwaitedState) -> Pending<'a, Option<NodeId>> + Sync + 'a;
 
 /// The forms of `await`, for the schema.
 #[derive(JsonSchema)]
@@ -94,18 +114,6 @@ pub(super) enum AwaitFormat {
     Sequence(Vec<AwaitedEvent>),
 }
 
-/// Where an event comes from.
-#[doc(hidden)]
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum EventSource {
-    Sends,
-    Receives,
-    FileCall,
-    Operation,
-    Role,
-    Restart,
-}
-
 impl AwaitedEvent {
     fn patterns(&self) -> impl Iterator<Item = (EventSource, &str)> {
         let patterns = [
@@ -115,29 +123,65 @@ impl AwaitedEvent {
             (EventSource::Operation, &self.operation),
             (EventSource::Role, &self.role),
             (EventSource::Restart, &self.restart),
+            (EventSource::Ok, &self.ok),
+            (EventSource::Leader, &self.leader),
+            (EventSource::Status, &self.status),
+            (EventSource::Log, &self.log),
+            (EventSource::Struck, &self.struck),
+            (EventSource::Healed, &self.healed),
         ];
         (patterns.into_iter()).filter_map(|(source, pattern)| Some((source, pattern.as_deref()?)))
     }
 
-    fn check(&self, key: &str) -> Result<(), &'static str> {
-        use EventSource::{Operation, Restart, Role};
-        match Vec::from_iter(self.patterns())[..] {
-            [(Operation | Role | Restart, RARE)] => {
-                Err("only messages and file calls can be `rare`")
+    fn count(&self) -> u64 {
+        self.count.map_or(1, NonZeroU64::get)
+    }
+
+    pub(super) fn check(&self, key: &str) -> Result<(), String> {
+        use EventSource::{
+            FileCall, Healed, Log, Operation, Receives, Restart, Role, Sends, Status, Struck,
+        };
+        let problem = match (&Vec::from_iter(self.patterns())[..], self.system) {
+            ([(Operation | Role | Restart, RARE)], _) => {
+                "only messages and file calls can be `rare`"
             }
-            [] if self.system == Some(SystemState::FailsOver)
-                && (key != UNTIL || self.node.is_some()) =>
-            {
-                Err(
-                    "`fails-over` refers to the step's own victim, so it belongs in `until`, without `node`",
-                )
+            ([(Sends | Receives | FileCall, RARE)], _) if key == WHEN => {
+                "a run must first show what is usual, so `rare` belongs in `await`, with `at`"
             }
-            [] if self.system.is_some() => Ok(()),
-            [_] if self.system.is_none() => Ok(()),
-            _ => Err(
-                "needs exactly one of `sends`, `receives`, `file_call`, `operation`, `role`, `restart` and `system`",
-            ),
-        }
+            ([(EventSource::Ok, kind)], _) if OperationKind::from_name(kind).is_none() => {
+                return Err(format!("unknown operation `{kind}`"));
+            }
+            ([(Status | Log, text)], _) if text.trim_matches('*').is_empty() => {
+                "the pattern matches everything; add some text to match"
+            }
+            ([(Struck | Healed, _)], _) if self.node.is_some() || self.count.is_some() => {
+                "`struck` and `healed` refer to one step, so they take no `node` or `count`"
+            }
+            ([], Some(SystemState::FailsOver)) if key != UNTIL || self.node.is_some() => {
+                "`fails-over` refers to the step's own victim, so it belongs in `until`, without `node`"
+            }
+            _ if key == WHEN && (self.system.is_some() || self.within.is_some()) => {
+                "`system` and `within` belong in `await`, with `at`"
+            }
+            ([], Some(_)) | ([_], None) => return Ok(()),
+            _ => {
+                "needs exactly one of `sends`, `receives`, `file_call`, `operation`, `ok`, `role`, `leader`, \
+                 `status`, `log`, `restart`, `struck`, `healed` and `system`"
+            }
+        };
+        Err(problem.into())
+    }
+
+    /// Counts its occurrences from now on, beside all other waiters. The harness must report them.
+    pub(super) fn to_waiter(&self) -> Option<EventWaiter> {
+        let (source, pattern) = self.patterns().next()?;
+        Some(EventWaiter {
+            source,
+            pattern: pattern.to_owned(),
+            nodes: self.node.as_deref().map(|node| vec![node.into()]),
+            remaining: self.count(),
+            is_exclusive: false,
+        })
     }
 }
 
@@ -147,31 +191,6 @@ struct SystemEvent {
     /// What the node does, as a verb phrase.
     text: String,
     _held: Option<Box<dyn Send>>,
-}
-
-#[derive(Debug)]
-struct EventWaiter {
-    source: EventSource,
-    pattern: WildMatch,
-    nodes: Vec<NodeId>,
-    sender: oneshot::Sender<(NodeId, String)>,
-}
-
-/// The steps that wait for an event which the harness reports.
-#[derive(Debug, Default)]
-pub(super) struct EventWaiters(Mutex<Vec<EventWaiter>>);
-
-impl EventWaiters {
-    pub(super) fn report(&self, source: EventSource, node: &NodeId, name: &str) {
-        let mut waiters = lock_mutex(&self.0);
-        waiters.retain(|waiter| !waiter.sender.is_closed());
-        let position = waiters.iter().position(|waiter| {
-            waiter.source == source && waiter.nodes.contains(node) && waiter.pattern.matches(name)
-        });
-        if let Some(waiter) = position.map(|index| waiters.remove(index)) {
-            let _ = waiter.sender.send((node.clone(), name.to_owned()));
-        }
-    }
 }
 
 /// The parsed value of `await` or `until`; empty if a step has none.
@@ -187,7 +206,7 @@ impl AwaitedEvents {
         };
         let parse = |item| {
             let event: AwaitedEvent = decode(item).map_err(|error| error.to_string())?;
-            event.check(key).map(|()| event).map_err(String::from)
+            event.check(key).map(|()| event)
         };
         let events = items.iter().map(parse).collect::<Result<_, _>>();
         events
@@ -218,7 +237,17 @@ impl AwaitedEvents {
     }
 
     pub(super) fn into_node_names(self) -> Vec<String> {
-        self.0.into_iter().filter_map(|event| event.node).collect()
+        let names = self
+            .0
+            .into_iter()
+            .flat_map(|event| [event.node, event.leader]);
+        names.flatten().collect()
+    }
+
+    /// The events that refer to earlier steps.
+    pub(super) fn references(&self) -> impl Iterator<Item = (EventSource, &str)> {
+        let patterns = self.0.iter().flat_map(AwaitedEvent::patterns);
+        patterns.filter(|it| matches!(it.0, EventSource::Struck | EventSource::Healed))
     }
 
     /// Starts to learn which messages and file calls are usual.
@@ -237,6 +266,7 @@ impl AwaitedEvents {
     /// Waits for all events, and returns the node and the description of the last.
     pub(super) async fn wait(
         &self,
+        key: &str,
         context: &FaultContext,
         waiters: &EventWaiters,
         wait_for_state: &StateWaiter<'_>,
@@ -244,13 +274,17 @@ impl AwaitedEvents {
         let (table, mut last) = (context.tasks.file_points(), None::<SystemEvent>);
         for event in &self.0 {
             let mut nodes = context.nodes.clone();
-            nodes.retain(|node| match (&event.node, &last) {
-                (Some(name), _) => **node == **name || group_of(node) == Some(name),
-                (None, Some(last)) => last.node == *node,
-                (None, None) => true,
-            });
-            for _ in 0..event.count.map_or(1, NonZeroU32::get) {
-                if event.system.is_none() {
+            nodes.retain(
+                |node| match (event.node.as_ref().or(event.leader.as_ref()), &last) {
+                    (Some(name), _) => **node == **name || group_of(node) == Some(name),
+                    (None, Some(last)) => last.node == *node,
+                    (None, None) => true,
+                },
+            );
+            let mut remaining = event.count();
+            while remaining > 0 {
+                remaining -= 1;
+                if key != WHEN && event.system.is_none() {
                     context.end_warm_up();
                 }
                 let next = match event.patterns().next() {
@@ -260,8 +294,23 @@ impl AwaitedEvents {
                     Some((EventSource::FileCall, pattern)) => {
                         trap_file_call(pattern, &nodes, &table)
                     }
-                    Some(it) => trap_report(it, nodes.clone(), waiters),
-                    None => trap_state(wait_for_state(event.system?, nodes.clone())),
+                    Some((source @ (EventSource::Struck | EventSource::Healed), fault)) => {
+                        let state = AwaitedState::Step(source, fault.to_owned());
+                        trap_state(wait_for_state(state), describe(source, fault))
+                    }
+                    Some(_) => {
+                        remaining = 0;
+                        let waiter = EventWaiter {
+                            nodes: Some(nodes.clone()),
+                            is_exclusive: key == AWAIT,
+                            ..event.to_waiter()?
+                        };
+                        trap_report(waiter, waiters)
+                    }
+                    None => {
+                        let state = AwaitedState::System(event.system?, nodes.clone());
+                        trap_state(wait_for_state(state), "serves".into())
+                    }
                 };
                 // The trap is set before the node continues, so that its very next event is seen.
                 drop(last.take());
@@ -278,11 +327,25 @@ impl AwaitedEvents {
     }
 }
 
-fn trap_state(node: Pending<'_, Option<NodeId>>) -> Pending<'_, Option<SystemEvent>> {
+/// A status or a line of a log may hold a secret, so it is not quoted.
+fn describe(source: EventSource, name: &str) -> String {
+    match source {
+        EventSource::Operation | EventSource::Ok => format!("has acknowledged {name}"),
+        EventSource::Role => format!("becomes {name}"),
+        EventSource::Leader => "becomes leader".into(),
+        EventSource::Status => "has the awaited status".into(),
+        EventSource::Log => "prints the awaited line".into(),
+        EventSource::Struck => format!("is struck by {name}"),
+        EventSource::Healed => format!("is back from {name}"),
+        _ => "restarts".into(),
+    }
+}
+
+fn trap_state(node: Pending<'_, Option<NodeId>>, text: String) -> Pending<'_, Option<SystemEvent>> {
     Box::pin(async {
         Some(SystemEvent {
             node: node.await?,
-            text: "serves".into(),
+            text,
             _held: None,
         })
     })
@@ -353,27 +416,16 @@ fn trap_file_call<'a>(
 }
 
 fn trap_report(
-    (source, pattern): (EventSource, &str),
-    nodes: Vec<NodeId>,
+    waiter: EventWaiter,
     waiters: &EventWaiters,
 ) -> Pending<'static, Option<SystemEvent>> {
-    let (sender, receiver) = oneshot::channel();
-    lock_mutex(&waiters.0).push(EventWaiter {
-        source,
-        pattern: WildMatch::new(pattern),
-        nodes,
-        sender,
-    });
+    let source = waiter.source;
+    let mut receiver = waiters.add(waiter);
     Box::pin(async move {
-        let (node, name) = receiver.await.ok()?;
-        let text = match source {
-            EventSource::Operation => format!("has acknowledged {name}"),
-            EventSource::Role => format!("becomes {name}"),
-            _ => "restarts".into(),
-        };
+        let (node, name) = receiver.wait_for(Option::is_some).await.ok()?.clone()?;
         Some(SystemEvent {
             node,
-            text,
+            text: describe(source, &name),
             _held: None,
         })
     })

@@ -2,21 +2,21 @@
 
 mod steps;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use rand::{RngExt as _, SeedableRng as _};
 use rand_pcg::Pcg64Mcg;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Mutex, OwnedRwLockWriteGuard, RwLock, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tribunal_results::{FaultEvent, FaultPhase};
 
-use self::steps::RunningStep;
+use self::steps::{RunningStep, StepProgress};
 use super::NemesisPlan;
 use super::admission::{AdmissionOutcome, FaultAdmission, FaultClaim, RecoveringNodes};
-use super::awaited::{AWAIT, UNTIL};
+use super::awaited::{AWAIT, UNTIL, WHEN};
 use super::draw::{FaultMix, FaultTurn};
 use super::events::{event_after_inject, event_before_inject};
 use super::observed::TrafficObserver;
@@ -91,8 +91,9 @@ fn observe_points(plan: &NemesisPlan, context: &FaultContext) {
     let faults = plan.kinds().filter_map(|name| plan.fault(name));
     faults.for_each(|fault| fault.observe(context));
     for step in &plan.schedule {
-        step.events(AWAIT).observe(context);
-        step.events(UNTIL).observe(context);
+        for key in [WHEN, AWAIT, UNTIL] {
+            step.events(key).observe(context);
+        }
     }
 }
 
@@ -141,6 +142,11 @@ pub(super) struct NemesisRunner {
     triggers: Arc<StepTriggers>,
     admission: FaultAdmission,
     recovering: RecoveringNodes,
+    progress: Vec<watch::Sender<StepProgress>>,
+    /// Random faults would end a fault that waits for the system, or hide the reaction. So each of them
+    /// holds a read lock, and the waiting steps share the write lock.
+    turns: Arc<RwLock<()>>,
+    turn_of_steps: Mutex<Weak<OwnedRwLockWriteGuard<()>>>,
     pub(super) next_id: AtomicU64,
 }
 
@@ -159,6 +165,13 @@ impl NemesisRunner {
             triggers,
             admission: FaultAdmission::new(plan.budget),
             recovering: RecoveringNodes::default(),
+            progress: plan
+                .schedule
+                .iter()
+                .map(|_| watch::Sender::default())
+                .collect(),
+            turns: Arc::default(),
+            turn_of_steps: Mutex::default(),
             next_id: AtomicU64::new(plan.schedule.len() as u64),
             plan: plan.clone(),
         }
@@ -185,6 +198,7 @@ impl NemesisRunner {
         while let Some(mut turn) = mix.next_turn(|label| self.triggers.has_due_points(label)) {
             let quiet = async {
                 sleep(turn.quiet).await;
+                let permit = self.turns.read().await;
                 let waiting_since = Instant::now();
                 self.recovering.wait_for_recovery(&self.context).await;
                 let mut recovery = waiting_since.elapsed();
@@ -194,13 +208,13 @@ impl NemesisRunner {
                     sleep(std::mem::take(&mut recovery).min(SERVING_TIME_MAX)).await;
                 }
                 mix.wait_for_interval(turn.interval).await;
-                recovery
+                (recovery, permit)
             };
-            let recovery = tokio::select! {
+            let (recovery, _permit) = tokio::select! {
                 biased;
                 _ = stop.wait_for(|stopped| *stopped) => return,
                 Ok(()) = changes.changed() => return,
-                recovery = quiet => recovery,
+                waited = quiet => waited,
             };
             if !turn.happens {
                 // The fault is not injected this time. Still wait for its duration, so that a lower
@@ -274,6 +288,7 @@ impl NemesisRunner {
         let settings = AimSettings {
             seed: source.draw_seed().unwrap_or(self.seed),
             recovery,
+            is_random: step.is_none(),
             is_healed_at_once: hold < BRIEF_HOLD,
             is_cheap: fault.as_aimed().and_then(AimedFault::burst).is_some(),
         };
@@ -295,7 +310,7 @@ impl NemesisRunner {
             let held = self.keep_active((fault, injection), id, hold, step.as_mut());
             run_unless_stopped(stop, held).await;
         }
-        let shortfall = step.and_then(RunningStep::into_shortfall);
+        let shortfall = step.as_mut().and_then(RunningStep::end_wait);
         self.report_event(observer.into_heal_event(&event)).await;
         // Heal skipped faults too: their injection may have been interrupted halfway.
         let mut healed = match injection {
@@ -341,7 +356,7 @@ impl NemesisRunner {
         let random_fault = (id >= self.plan.schedule.len() as u64).then_some(id);
         let held = async {
             if let Some(step) = step {
-                self.wait_for_end(step, fault.disables(injection, &self.context))
+                self.wait_for_end(step, injection, fault.disables(injection, &self.context))
                     .await;
             }
             self.triggers

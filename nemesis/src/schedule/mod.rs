@@ -21,6 +21,7 @@
 //! | `observed` | the traffic that a fault should have prevented |
 //! | `step` | steps and their triggers, as data |
 //! | `awaited` | the messages, file calls and other events at which a step strikes or ends |
+//! | `waiters` | matches reported events with the steps that wait for them |
 //! | `time_limits` | keeps a fault that hangs or panics from ending the run |
 //! | `timeline` | postpones steps while an earlier one waits for its point or for the system |
 //! | `triggers` | fires triggers during a run; suspends faults and changes the plan |
@@ -42,11 +43,12 @@ mod step;
 mod time_limits;
 mod timeline;
 mod triggers;
+mod waiters;
 
 pub use crate::faults::heal_all;
 pub use admission::DisruptionBudget;
 #[doc(hidden)]
-pub use awaited::{AWAIT, EventSource, REACTION_MAX, SystemState, UNTIL};
+pub use awaited::{AWAIT, REACTION_MAX, SystemState, UNTIL, WHEN};
 pub use conduct::conduct;
 #[doc(hidden)]
 pub use coverage::CoverageGoal;
@@ -58,3 +60,5 @@ pub use step::{
     TriggerEvent,
 };
 pub use triggers::{NemesisChange, ProgressSource, StepTriggers};
+#[doc(hidden)]
+pub use waiters::EventSource;

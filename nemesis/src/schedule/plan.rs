@@ -11,8 +11,9 @@ use tribunal_results::options::forms::{As, DurationRangeFormat, IntegerFormat, S
 use tribunal_results::options::{DurationRange, OptionError};
 
 use super::admission::DisruptionBudget;
-use super::awaited::{AWAIT, EventSource, UNTIL};
+use super::awaited::{AWAIT, UNTIL, WHEN};
 use super::step::{AUTO, FaultPlan, ScheduleStep, StepAction, StepStart};
+use super::waiters::EventSource;
 use crate::fault::{Fault, FaultRequirement, InjectionChooser};
 use crate::faults::aim::NodeSelector;
 use crate::faults::{ALL, find};
@@ -210,6 +211,7 @@ impl NemesisPlan {
             let checked = trigger.check();
             checked.map_err(|message| OptionError::new("when", message))?;
         }
+        step.check_events(WHEN)?;
         step.check_events(AWAIT)?;
         step.check_events(UNTIL)?;
         match step.drawn_fault() {
@@ -278,7 +280,13 @@ pub fn check(plan: &NemesisPlan) -> Result<(), OptionError> {
         configured.map_err(|e| prefix_path(&format!("faults[{i}]"), e))?;
     }
     for (i, step) in plan.schedule.iter().enumerate() {
-        let checked = plan.check_step(step);
+        let checked = match step.find_dangling_reference(&plan.schedule[..i]) {
+            Some(fault) => Err(OptionError::new(
+                "",
+                format!("no earlier step has the type `{fault}`"),
+            )),
+            None => plan.check_step(step),
+        };
         checked.map_err(|e| prefix_path(&format!("schedule[{i}]"), e))?;
     }
     if !plan.faults.is_empty() && plan.hold.to.0.is_zero() {

@@ -4,13 +4,13 @@
 use schemars::JsonSchema;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
-use serde_json::{Map, Value as Json};
+use serde_json::{Map, Value as Json, json};
 use tribunal_results::OperationKind;
 use tribunal_results::options::forms::{As, DurationFormat, PositiveDurationFormat};
 use tribunal_results::options::{HumanDuration, OptionError, OptionsSchema};
-use wildmatch::WildMatchPattern;
 
-use super::awaited::{AWAIT, AwaitFormat, AwaitedEvents, EventSource, REACTION_MAX, UNTIL};
+use super::awaited::{AWAIT, AwaitFormat, AwaitedEvent, AwaitedEvents, REACTION_MAX, UNTIL, WHEN};
+use super::waiters::EventSource;
 use crate::fault::Injection;
 
 /// A fault type and its options, as written in a plan.
@@ -37,11 +37,11 @@ impl FaultPlan {
     /// Describes the marks of `auto`, which every fault may have.
     #[doc(hidden)]
     pub fn marks_schema() -> OptionsSchema {
-        let chosen_by = serde_json::json!({
+        let chosen_by = json!({
             "enum": [AUTO],
             "description": "Marks a fault that `auto` chose. Tribunal writes this in stored plans.",
         });
-        let lacks = serde_json::json!({
+        let lacks = json!({
             "description": "The faults that `auto` could not use on the machine. Tribunal writes this in stored plans.",
         });
         let mut schema = OptionsSchema::default();
@@ -56,7 +56,7 @@ impl FaultPlan {
     pub fn from_auto(fault: &str) -> Self {
         Self {
             fault: fault.to_owned(),
-            options: serde_json::json!({ CHOSEN_BY: AUTO }),
+            options: json!({ CHOSEN_BY: AUTO }),
         }
     }
 
@@ -135,7 +135,8 @@ struct StepFields {
     at: Option<HumanDuration>,
     /// The event that starts the fault, instead of `at`.
     #[serde(default, alias = "after", deserialize_with = "deserialize_trigger")]
-    when: Option<StepTrigger>,
+    #[schemars(with = "Option<AwaitedEvent>")]
+    when: Option<Json>,
     /// The event at which the fault strikes once the step has begun, or several in a row at one node.
     /// Unless the fault selects nodes, it strikes that node.
     #[serde(rename = "await")]
@@ -179,6 +180,27 @@ impl ScheduleStep {
         self.event_option(AWAIT)
     }
 
+    /// Whether it waits for events besides its `start`.
+    #[doc(hidden)]
+    pub fn has_events(&self) -> bool {
+        [WHEN, AWAIT, UNTIL]
+            .iter()
+            .any(|key| !self.event_option(key).is_null())
+    }
+
+    /// A type of fault whose victim it names, although none of the `earlier` steps has that type.
+    #[doc(hidden)]
+    pub fn find_dangling_reference(&self, earlier: &[Self]) -> Option<String> {
+        let lists = [WHEN, AWAIT, UNTIL].map(|key| self.events(key));
+        let mut faults = lists
+            .iter()
+            .flat_map(AwaitedEvents::references)
+            .map(|it| it.1);
+        faults
+            .find(|name| earlier.iter().all(|it| it.act.fault() != *name))
+            .map(str::to_owned)
+    }
+
     /// Whether its fault lasts until an event.
     #[doc(hidden)]
     pub fn has_until(&self) -> bool {
@@ -203,7 +225,7 @@ impl ScheduleStep {
     }
 
     pub(super) fn event_sources(&self) -> Vec<EventSource> {
-        let lists = [AWAIT, UNTIL].map(|key| self.events(key));
+        let lists = [WHEN, AWAIT, UNTIL].map(|key| self.events(key));
         lists.iter().flat_map(AwaitedEvents::sources).collect()
     }
 
@@ -215,7 +237,7 @@ impl ScheduleStep {
         };
         let mut entry = entry.clone();
         if let Some(options) = entry.options.as_object_mut() {
-            options.retain(|name, _| name != AWAIT && name != UNTIL);
+            options.retain(|name, _| ![WHEN, AWAIT, UNTIL].contains(&name.as_str()));
         }
         Some(entry)
     }
@@ -240,13 +262,18 @@ impl TryFrom<StepFields> for ScheduleStep {
     type Error = String;
 
     fn try_from(mut fields: StepFields) -> Result<Self, String> {
-        fields
-            .fault
-            .extend(fields.events.map(|events| (AWAIT.into(), events)));
-        (fields.fault).extend(fields.until.map(|events| (UNTIL.into(), events)));
-        let start = match (fields.at, fields.when) {
-            (Some(at), None) => StepStart::At(at),
-            (None, Some(trigger)) => StepStart::When(trigger),
+        let trigger = fields
+            .when
+            .as_ref()
+            .and_then(|it| StepTrigger::deserialize(it).ok());
+        let start = match (fields.at, fields.when, trigger) {
+            (Some(at), None, _) => StepStart::At(at),
+            (None, _, Some(trigger)) => StepStart::When(trigger),
+            // That public type cannot get further variants.
+            (at, Some(event), None) => {
+                fields.fault.insert(WHEN.into(), event);
+                StepStart::At(at.unwrap_or_default())
+            }
             _ => {
                 return Err(
                     "a step needs exactly one of `at`, `after` and `when`, such as `at: 1.5s`"
@@ -254,6 +281,10 @@ impl TryFrom<StepFields> for ScheduleStep {
                 );
             }
         };
+        fields
+            .fault
+            .extend(fields.events.map(|events| (AWAIT.into(), events)));
+        (fields.fault).extend(fields.until.map(|events| (UNTIL.into(), events)));
         let act = match fields.injection {
             Some(injection) if fields.fault.is_empty() => StepAction::Given { injection },
             Some(_) => {
@@ -319,11 +350,19 @@ const fn default_count() -> u64 {
 pub const CUES: &str = "{ok: write, count: 412}, {leader: n2}, {log: \"some * text\", node: n1} \
                         or {status: \"some * text\", node: n1}";
 
-fn deserialize_trigger<'de, D: Deserializer<'de>>(d: D) -> Result<Option<StepTrigger>, D::Error> {
-    let trigger = StepTrigger::deserialize(Json::deserialize(d)?);
-    trigger
-        .map(Some)
-        .map_err(|_| D::Error::custom(format!("must be one of {CUES}")))
+fn deserialize_trigger<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Json>, D::Error> {
+    let value = Json::deserialize(d)?;
+    if StepTrigger::deserialize(&value).is_err() {
+        let event = AwaitedEvent::deserialize(&value)
+            .ok()
+            .filter(|_| value.is_object());
+        let checked = event.map_or_else(
+            || Err(format!("must be one event, such as {CUES}")),
+            |it| it.check(WHEN),
+        );
+        checked.map_err(D::Error::custom)?;
+    }
+    Ok(Some(value))
 }
 
 /// An event that may trigger steps.
@@ -354,72 +393,21 @@ impl StepTrigger {
     /// # Errors
     /// Describes the problem with the trigger.
     pub fn check(&self) -> Result<(), String> {
-        match self {
-            Self::Ok { ok, .. } if OperationKind::from_name(ok).is_none() => {
-                Err(format!("unknown operation `{ok}`"))
-            }
-            Self::Ok { count: 0, .. } | Self::Log { count: 0, .. } => {
-                Err("`count` must be at least 1".into())
-            }
-            Self::Status { status: text, .. } | Self::Log { log: text, .. }
-                if text.trim_matches('*').is_empty() =>
-            {
-                Err("the pattern matches everything; add some text to match".into())
-            }
-            _ => Ok(()),
-        }
+        self.to_event()
+            .ok_or("`count` must be at least 1")?
+            .check(WHEN)
     }
 
-    pub(super) fn required_count(&self) -> u64 {
-        match self {
-            Self::Ok { count, .. } | Self::Log { count, .. } => *count,
-            Self::Leader { .. } | Self::Status { .. } => 1,
-        }
+    /// Every trigger is written like the event that it stands for.
+    pub(super) fn to_event(&self) -> Option<AwaitedEvent> {
+        AwaitedEvent::deserialize(json!(self)).ok()
     }
-
-    pub(super) fn is_met_by(&self, event: &TriggerEvent<'_>) -> bool {
-        let is_from =
-            |node: &Option<String>, source: &str| node.as_ref().is_none_or(|node| node == source);
-        match (self, event) {
-            (Self::Ok { ok, .. }, TriggerEvent::Ok(kind)) => kind.name() == ok,
-            (Self::Leader { leader }, TriggerEvent::Leader(source)) => leader == source,
-            (Self::Status { status, node }, TriggerEvent::Status(source, text)) => {
-                is_from(node, source) && matches_pattern(status, text)
-            }
-            (Self::Log { log, node, .. }, TriggerEvent::Line(source, text)) => {
-                is_from(node, source) && matches_pattern(log, text)
-            }
-            _ => false,
-        }
-    }
-}
-
-/// Whether `pattern` matches anywhere in `text`. `*` matches any characters.
-fn matches_pattern(pattern: &str, text: &str) -> bool {
-    // `?` must match only itself. So `char::MAX`, which does not occur in real text, is used as the
-    // single-character wildcard instead.
-    WildMatchPattern::<'*', { char::MAX }>::new(&format!("*{pattern}*")).matches(text)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::schedule::check_step;
-    use serde_json::json;
-
-    #[test]
-    fn a_trigger_pattern_is_unanchored_and_has_only_the_star_as_wildcard() {
-        assert!(matches_pattern(
-            "became*term [2]",
-            "n1 became leader in term [2]."
-        ));
-        assert!(!matches_pattern(
-            "term*became",
-            "n1 became leader in term 2"
-        ));
-        assert!(matches_pattern("ready?", "is it ready? yes"));
-        assert!(!matches_pattern("ready?", "ready!"));
-    }
 
     #[test]
     fn a_step_is_written_as_it_is_read() {

@@ -351,3 +351,65 @@ async fn the_schedule_stands_still_until_the_system_reacts_or_the_limit_has_pass
         run.stop().await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn steps_strike_the_victim_of_an_earlier_one_however_long_that_lasts() {
+    let plan = plan_with_steps(json!([
+        {"at": "0s", "hold": "1s", "type": "partition", "shape": [["n1"]]},
+        {"at": "2s", "await": {"system": "serves"}, "until": {"system": "fails-over"}, "hold": "1s", "type": "partition"},
+        {"at": "0s", "await": {"struck": "partition"}, "type": "pause"},
+        {"at": "0s", "await": {"healed": "partition"}, "type": "kill"},
+    ]));
+    let (context, fake) = fake_context(3).await;
+    let (start, mut run) = (Instant::now(), Run::start(&plan, &context, 1));
+    run.triggers.await_progress_of(Arc::new(SlowSystem(60)));
+    run.next_events(8).await;
+    assert_eq!(fake.state("n2"), NodeState::Paused);
+    assert_eq!(run.next_events(6).await[5].id, 3);
+    assert_eq!(fake.state("n2"), NodeState::Killed);
+    assert!(start.elapsed().as_secs() >= 68);
+    run.stop().await;
+
+    let dangling = plan_with_steps(json!([{"after": {"healed": "kill"}, "type": "kill"}]));
+    assert!(crate::schedule::check(&dangling).is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_key_takes_every_event_and_misses_none_of_a_burst() {
+    let plan = plan_with_steps(json!([
+        {"when": {"role": "candidate"}, "await": {"log": "vote", "count": 3}, "until": {"leader": "n1"}, "type": "pause"},
+    ]));
+    let (context, fake) = fake_context(3).await;
+    let mut run = Run::start(&plan, &context, 1);
+    sleep(Duration::from_secs(500)).await;
+    run.triggers
+        .report(EventSource::Role, &"n3".into(), "candidate");
+    sleep(Duration::from_secs(1)).await;
+    for node in ["n2", "n2", "n3", "n1"] {
+        run.triggers.observe(&TriggerEvent::Line(node, "a vote"));
+    }
+    run.next_events(2).await;
+    sleep(Duration::from_secs(20)).await;
+    assert_eq!(fake.state("n3"), NodeState::Paused);
+    run.triggers.observe(&TriggerEvent::Leader("n1"));
+    assert!(run.next_events(2).await[1].proof["incomplete"].is_null());
+    run.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn random_faults_keep_clear_of_a_step_that_waits_for_the_system() {
+    let mut plan = plan_from_json(json!([{"type": "pause", "nodes": ["n2"]}]));
+    let step = json!([{"at": "3s", "await": {"system": "serves"}, "until": {"system": "fails-over"}, "type": "kill"}]);
+    plan.schedule = plan_with_steps(step).schedule;
+    let (context, _fake) = fake_context(3).await;
+    let mut run = Run::start(&plan, &context, 1);
+    run.triggers.await_progress_of(Arc::new(SlowSystem(30)));
+    let events = run.next_events(40).await;
+    let own = events.chunks(4).find(|it| it[0].id == 0).unwrap();
+    assert!(
+        own.iter()
+            .all(|it| it.id == 0 && it.proof["incomplete"].is_null())
+    );
+    assert_ne!(events[39].id, 0);
+    run.stop().await;
+}

@@ -1,7 +1,6 @@
 //! Run-time control of a schedule: fires triggers, suspends faults, and changes the plan.
 
 use std::panic::AssertUnwindSafe;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 use std::time::Duration;
@@ -10,10 +9,11 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 use tribunal_results::NodeId;
 
-use super::awaited::{EventSource, EventWaiters, SystemState};
+use super::awaited::SystemState;
 use super::plan::NemesisPlan;
-use super::step::{ScheduleStep, StepStart, StepTrigger, TriggerEvent};
+use super::step::{StepStart, TriggerEvent};
 use super::timeline::Timeline;
+use super::waiters::{EventReceiver, EventSource, EventWaiters};
 
 /// How often a random fault that is due asks whether the system has recovered.
 const PROGRESS_POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -51,12 +51,9 @@ pub trait ProgressSource: std::fmt::Debug + Send + Sync {
 
 /// The run-time state of the triggers of a plan's steps. The harness reports events to it with
 /// [`observe`](Self::observe).
-///
-/// Each trigger only counts down the number of matching events that it still needs. Events are
-/// therefore never queued or lost.
 #[derive(Debug, Default)]
 pub struct StepTriggers {
-    armed: Vec<Option<ArmedTrigger>>,
+    armed: Vec<Option<EventReceiver>>,
     change: watch::Sender<Option<NemesisChange>>,
     quiet: watch::Sender<QuietPeriod>,
     /// The wrapper keeps this public type unwind safe. The source is only queried.
@@ -100,35 +97,26 @@ pub struct NemesisChange {
     pub nemesis: Option<NemesisPlan>,
 }
 
-#[derive(Debug)]
-struct ArmedTrigger {
-    trigger: StepTrigger,
-    remaining: AtomicU64,
-    fired: watch::Sender<bool>,
-}
-
 impl StepTriggers {
     /// Arms the triggers of a plan's steps.
     pub fn of(plan: &NemesisPlan) -> Self {
-        let arm = |start: &StepStart| match start {
-            StepStart::At(_) => None,
-            StepStart::When(trigger) => Some(ArmedTrigger {
-                remaining: AtomicU64::new(trigger.required_count()),
-                trigger: trigger.clone(),
-                fired: watch::Sender::new(false),
-            }),
-        };
-        Self {
-            armed: plan.schedule.iter().map(|step| arm(&step.start)).collect(),
-            change: watch::Sender::default(),
-            quiet: watch::Sender::default(),
-            progress: OnceLock::new(),
-            timeline: Timeline::default(),
-            waiters: EventWaiters::default(),
-            sources: (plan.schedule.iter())
-                .flat_map(ScheduleStep::event_sources)
-                .collect(),
+        let mut triggers = Self::default();
+        for step in &plan.schedule {
+            let waiter = match &step.start {
+                StepStart::At(_) => None,
+                StepStart::When(trigger) => trigger.to_event().and_then(|it| it.to_waiter()),
+            };
+            triggers.sources.extend(
+                waiter
+                    .iter()
+                    .map(|it| it.source)
+                    .chain(step.event_sources()),
+            );
+            triggers
+                .armed
+                .push(waiter.map(|it| triggers.waiters.add(it)));
         }
+        triggers
     }
 
     /// Lets steps be postponed by up to `delay_max` while recorded aimed faults wait for their points.
@@ -274,50 +262,39 @@ impl StepTriggers {
 
     /// Whether a step waits for acknowledged operations, or for other events of the history.
     pub fn want_operations(&self) -> bool {
-        self.has_matching_trigger(|trigger| matches!(trigger, StepTrigger::Ok { .. }))
-            || self.sources.contains(&EventSource::Operation)
-            || self.sources.contains(&EventSource::Restart)
+        self.wants(&[
+            EventSource::Ok,
+            EventSource::Operation,
+            EventSource::Restart,
+        ])
     }
 
     /// Whether a step waits for the status of nodes.
     pub fn want_status(&self) -> bool {
-        self.has_matching_trigger(|trigger| {
-            matches!(
-                trigger,
-                StepTrigger::Leader { .. } | StepTrigger::Status { .. }
-            )
-        }) || self.sources.contains(&EventSource::Role)
+        self.wants(&[EventSource::Leader, EventSource::Status, EventSource::Role])
     }
 
     /// Whether a step waits for log lines.
     pub fn want_lines(&self) -> bool {
-        self.has_matching_trigger(|trigger| matches!(trigger, StepTrigger::Log { .. }))
+        self.wants(&[EventSource::Log])
     }
 
-    fn has_matching_trigger(&self, predicate: impl Fn(&StepTrigger) -> bool) -> bool {
-        self.armed
-            .iter()
-            .flatten()
-            .any(|armed| predicate(&armed.trigger))
+    fn wants(&self, sources: &[EventSource]) -> bool {
+        self.sources.iter().any(|it| sources.contains(it))
     }
 
     /// Reports an event. Never blocks.
     pub fn observe(&self, event: &TriggerEvent<'_>) {
-        for armed in self.armed.iter().flatten() {
-            if !armed.trigger.is_met_by(event) {
-                continue;
-            }
-            let decrement = |remaining: u64| remaining.checked_sub(1);
-            let before =
-                (armed.remaining).fetch_update(Ordering::AcqRel, Ordering::Acquire, decrement);
-            // Exactly one caller sees the count drop from 1 to 0.
-            if before == Ok(1) {
-                armed.fired.send_replace(true);
-            }
-        }
+        let (source, node, text) = match *event {
+            TriggerEvent::Ok(kind) => (EventSource::Ok, "", kind.name()),
+            TriggerEvent::Leader(node) => (EventSource::Leader, node, node),
+            TriggerEvent::Status(node, text) => (EventSource::Status, node, text),
+            TriggerEvent::Line(node, text) => (EventSource::Log, node, text),
+        };
+        self.waiters.report(source, node, text);
     }
 
-    /// Reports an operation, a role or a restart of a node to the steps that await it. Never blocks.
+    /// Like [`observe`](Self::observe), for any source.
     #[doc(hidden)]
     pub fn report(&self, source: EventSource, node: &NodeId, name: &str) {
         self.waiters.report(source, node, name);
@@ -326,8 +303,8 @@ impl StepTriggers {
     /// Waits until the step's trigger has fired. Returns at once if the step has none.
     pub(super) async fn wait_for_trigger(&self, step: usize) {
         if let Some(Some(armed)) = self.armed.get(step) {
-            // Cannot fail: `self` owns the sender.
-            let _ = armed.fired.subscribe().wait_for(|fired| *fired).await;
+            // The sender is dropped only after it has fired.
+            let _ = armed.clone().wait_for(Option::is_some).await;
         }
     }
 }

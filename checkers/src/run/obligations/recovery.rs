@@ -44,6 +44,10 @@ pub(super) fn judge(record: &RunRecord, tracker: &ProgressTracker) -> Verdict {
         return verdict;
     }
     if let Some(late) = excused.first() {
+        if record.history.stood_still(0, late.span.1) == 0 {
+            let text = format!("the wait ended before the limit: {}", late.sentence);
+            return Verdict::unknown(NAME, "not-answering", text);
+        }
         let text = format!(
             "this machine stalled or was busy while the system recovered; run the test on a machine \
              whose disk and CPU are not busy. Symptom: {}",

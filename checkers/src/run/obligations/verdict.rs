@@ -7,6 +7,7 @@ use super::attempt::is_timeout;
 use super::outage::{Outage, Subject};
 use super::tracker::ProgressTracker;
 use crate::consistency::replicas::progress::CATCH_UP_REMEDY;
+use crate::findings::explain::format_seconds;
 
 /// The most anomalies that a verdict lists.
 const LISTED_MAX: usize = 8;
@@ -102,11 +103,21 @@ pub(super) fn judge_undecided(checker: &str, tracker: &ProgressTracker) -> Optio
     let catching_up =
         format!("the replicas were still catching up when the wait ended; {CATCH_UP_REMEDY}");
     let is_lag = matches!(outage.subject, Subject::Content | Subject::Convergence);
+    let (from, to) = outage.proven.unwrap_or_default();
+    let stalled = to.saturating_sub(from + tracker.stalls.running_time((from, to)));
+    let busy = format!(
+        "this machine stalled or was busy for {} of that time; run the test on one whose disk and CPU are not busy",
+        format_seconds(stalled)
+    );
     let (code, doubt) = match outage.proven {
-        Some((from, to)) if to.saturating_sub(from) >= outage.limit => (
-            "machine-stood-still",
-            "this machine stalled or was busy meanwhile; run the test on one whose disk and CPU are not busy",
-        ),
+        // Any machine stalls briefly, which explains no outage.
+        Some(_) if to.saturating_sub(from) >= outage.limit => match stalled >= outage.limit / 10 {
+            true => ("machine-stood-still", &*busy),
+            false => (
+                "not-answering",
+                "the attempts ended just before the limit, which excludes stalls of this machine",
+            ),
+        },
         Some((from, _)) if is_lag && from > outage.span.0 => ("unsettled", &*catching_up),
         None if !outage.period.follows_fault() => ("not-answering", "recovery cannot be judged"),
         _ if outage.duration() < outage.limit => {

@@ -2,34 +2,13 @@
 
 use std::num::NonZeroUsize;
 
-use procfs_core::{ExplicitSystemInfo, FromReadSI as _, KernelStats};
+use super::machine::MachineSample;
 
 /// Above the first share of idle time, a run is added. Below the second, nodes would soon wait for a
 /// processor, and the next run that ends is not replaced.
 const IDLE_TO_ADD: f64 = 0.25;
 const IDLE_TO_REMOVE: f64 = 0.1;
-const JOBS_PER_PROCESSOR_MAX: usize = 4;
-
-/// The idle and the total time of all processors, in ticks. `None` if this process may use only some of them.
-fn read_cpu_ticks(processors: usize) -> Option<(u64, u64)> {
-    // Only ratios of ticks are used, so these values do not matter.
-    let system = ExplicitSystemInfo {
-        boot_time_secs: 0,
-        ticks_per_second: 100,
-        page_size: 4096,
-        is_little_endian: true,
-    };
-    let stats = KernelStats::from_file("/proc/stat", &system).ok()?;
-    let time = &stats.total;
-    let others: u64 = [time.iowait, time.irq, time.softirq, time.steal]
-        .into_iter()
-        .flatten()
-        .sum();
-    (stats.cpu_time.len() == processors).then_some((
-        time.idle,
-        time.idle + time.user + time.nice + time.system + others,
-    ))
-}
+const JOBS_PER_PROCESSOR_MAX: usize = 5;
 
 pub(crate) fn processor_count() -> usize {
     std::thread::available_parallelism().map_or(1, NonZeroUsize::get)
@@ -39,8 +18,9 @@ pub(crate) fn processor_count() -> usize {
 pub(crate) struct Jobs {
     count: usize,
     pub(crate) is_adaptive: bool,
-    /// See [`read_cpu_ticks`].
-    last_ticks: Option<(u64, u64)>,
+    last_sample: Option<MachineSample>,
+    /// The most free memory so far, and the most that a trial has recently taken of it.
+    memory: (u64, u64),
 }
 
 impl Jobs {
@@ -49,7 +29,8 @@ impl Jobs {
         Self {
             count: given.map_or(default.max(1), NonZeroUsize::get),
             is_adaptive: false,
-            last_ticks: None,
+            last_sample: None,
+            memory: (0, 0),
         }
     }
 
@@ -70,18 +51,43 @@ impl Jobs {
         self.count
     }
 
-    pub(super) fn adapt(&mut self) {
-        let processors = processor_count();
-        let now = self
-            .is_adaptive
-            .then(|| read_cpu_ticks(processors))
-            .flatten();
-        if let Some((before, after)) = std::mem::replace(&mut self.last_ticks, now).zip(now) {
-            let idle = after.0.saturating_sub(before.0) as f64
-                / after.1.saturating_sub(before.1).max(1) as f64;
-            let wanted =
-                self.count + usize::from(idle > IDLE_TO_ADD) - usize::from(idle < IDLE_TO_REMOVE);
-            self.count = wanted.clamp(processors, JOBS_PER_PROCESSOR_MAX * processors);
+    pub(super) fn adapt(&mut self, running: usize) {
+        let Some(now) = self.is_adaptive.then(MachineSample::take).flatten() else {
+            return;
+        };
+        let memory_limit = self.fit_into_memory(running, now.free_memory);
+        if let Some(before) = self.last_sample.replace(now) {
+            let processors = processor_count();
+            let idle = now.idle_processors(&before) / processors as f64;
+            let wanted = match idle > IDLE_TO_ADD {
+                true => self.count + 1,
+                false => self.count - usize::from(idle < IDLE_TO_REMOVE),
+            };
+            self.count = wanted
+                .clamp(processors, JOBS_PER_PROCESSOR_MAX * processors)
+                .min(memory_limit);
         }
+    }
+
+    /// How many trials fit. Those that have only begun will still grow, so they get half of the memory.
+    fn fit_into_memory(&mut self, running: usize, free: u64) -> usize {
+        let (total, each) = &mut self.memory;
+        *total = free.max(*total);
+        *each = ((*total - free) / running.max(1) as u64).max(*each - *each / 50);
+        (*total / 2 / (*each).max(1)).max(1) as usize
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn trials_that_have_only_begun_count_with_the_memory_of_earlier_ones() {
+        let mut jobs = Jobs::adaptive(None, 1);
+        assert!(jobs.fit_into_memory(2, 8000) > 100);
+        assert_eq!(jobs.fit_into_memory(2, 6000), 4);
+        assert_eq!(jobs.fit_into_memory(4, 5900), 4);
+        assert_eq!(jobs.fit_into_memory(1, 100), 1);
     }
 }

@@ -5,11 +5,12 @@
 //! |---|---|
 //! | `trial` | what is run and with which seed; how it ended, and how that counts |
 //! | `process` | runs each trial in its own process |
-//! | `jobs` | how many trials run at once |
+//! | `jobs`, `machine` | how many trials run at once; what the machine has left for them |
 
 #[cfg(test)]
 pub(super) mod fake;
 mod jobs;
+mod machine;
 mod process;
 #[cfg(test)]
 mod tests;
@@ -207,7 +208,7 @@ impl TrialEngine<'_> {
                 Ok(_) = stop.wait_for(|is_set| *is_set), if !is_stopped => {}
                 () = tokio::time::sleep(time_left), if !time_left.is_zero() => {}
                 _ = ticks.tick() => {
-                    jobs.adapt();
+                    jobs.adapt(running.len());
                     (progress.running, progress.expected) = (running.len() as u64, policy.expected_trials());
                     progress.time_left = self.estimate_time_left(progress, busy_time);
                     (self.on_event)(TrialEvent::Progress(progress));

@@ -9,7 +9,7 @@ use tribunal_results::options::HumanDuration;
 use tribunal_workloads::workload::VariationContext;
 
 use crate::campaign::replay::ReplayCase;
-use crate::campaign::shrink::{start_time, steps_in_roles};
+use crate::campaign::shrink::{start_time, steps_in_roles, without_dangling_steps};
 use crate::record;
 use crate::run::{program, workload_context};
 use crate::suite::plan::Plan;
@@ -36,6 +36,7 @@ pub(super) fn list_recorded(case: &ReplayCase) -> Vec<Plan> {
             &mut plan.nemesis.schedule,
         );
         steps.retain(|step| start_time(step) <= end);
+        *steps = without_dangling_steps(steps);
         // The run may have lasted longer than its time.
         let last = steps.iter().map(start_time).max().map(with_margin);
         plan.time.0 = plan

@@ -57,7 +57,7 @@ pub(crate) async fn shrink_and_save(
     };
     // If this fails, so does the next write, which says why.
     let _saved = saver.save_recorded(engine.with_jobs(jobs));
-    let limit = time_for_shrinking(time);
+    let limit = time_for_shrinking(time, case);
     let shrunk = shrink::shrink(case, options, engine.within(limit))
         .await
         .inspect(on_shrunk);

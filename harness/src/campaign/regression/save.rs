@@ -31,9 +31,11 @@ const RACE_REPETITIONS: [u32; 4] = [1, 2, 4, 8];
 const VARIANTS_MAX: usize = 3;
 
 /// The part of the time for a failure that shrinking may take. A gate is worth more than a small scenario.
-pub(crate) fn time_for_shrinking(time: Duration) -> Duration {
-    time.saturating_sub(Duration::from_secs(120))
-        .clamp(time.mul_f64(0.4), time.mul_f64(0.7))
+pub(crate) fn time_for_shrinking(time: Duration, case: &ReplayCase) -> Duration {
+    let share = time
+        .saturating_sub(Duration::from_secs(120))
+        .clamp(time.mul_f64(0.4), time.mul_f64(0.7));
+    share.min(time.saturating_sub(2 * case.trial_time()))
 }
 
 pub(crate) struct FailureSaver<'a> {
@@ -44,14 +46,18 @@ pub(crate) struct FailureSaver<'a> {
     pub(crate) current: (&'a Plan, &'a PlanOrigin),
 }
 
-/// How often a scenario fits into a trial, of which at least two must fit into the time left.
-fn repetitions_max(plan: &Plan, engine: TrialEngine<'_>) -> u32 {
-    TRIAL_TIME_MAX
-        .min(engine.time_left() / 3)
-        .div_duration_f64(plan.time.0) as u32
-}
-
 impl FailureSaver<'_> {
+    /// How often a scenario fits into a trial, of which at least two must fit into the time left.
+    fn repetitions_max(&self, plan: &Plan, engine: TrialEngine<'_>) -> u32 {
+        let overhead = self
+            .case
+            .trial_time()
+            .saturating_sub(self.case.load_time(plan));
+        TRIAL_TIME_MAX
+            .min((engine.time_left() / 3).saturating_sub(overhead))
+            .div_duration_f64(self.case.load_time(plan)) as u32
+    }
+
     pub(crate) fn file(&self) -> PathBuf {
         self.store.file_for(self.problem, self.case.dir.path())
     }
@@ -92,7 +98,7 @@ impl FailureSaver<'_> {
         while !engine.is_over()
             && let Some(latest) = tried.last_mut().filter(|it| it.is_worth_measuring())
             // Only a file that cannot prove a fix justifies exceeding the time.
-            && (latest.plan.time.0 <= engine.time_left() || !saved.can_prove_fix())
+            && (self.case.load_time(&latest.plan) <= engine.time_left() || !saved.can_prove_fix())
         {
             latest.measure_batch(engine).await;
             let Measurement {
@@ -120,7 +126,8 @@ impl FailureSaver<'_> {
                 self.store.save(&file, &best.failure)?;
                 (saved, needed_max) = (best.failure.measured.clone(), u64::MAX);
             }
-            let times = repetitions_for(failures, trials).min(repetitions_max(&scenario, engine));
+            let times =
+                repetitions_for(failures, trials).min(self.repetitions_max(&scenario, engine));
             is_varying &= (times > 1 || concentrated.is_some()) && tried.len() < VARIANTS_MAX;
             if is_varying {
                 scenario = amplify::repeat(&concentrated.unwrap_or(scenario), times.max(1));
@@ -155,15 +162,16 @@ impl FailureSaver<'_> {
             return Some(plan.clone());
         }
         let mut scenarios = amplify::list_recorded(self.case);
-        if repetitions_max(&scenarios[0], engine) == 0 {
+        if self.repetitions_max(&scenarios[0], engine) == 0 {
             return scenarios.into_iter().next();
         }
         scenarios.splice(1..1, self.concentrate(&scenarios[0]));
         for times in RACE_REPETITIONS
             .into_iter()
-            .take_while(|_| !engine.is_over())
+            .take_while(|_| !engine.is_stopped() && engine.time_left() > 2 * self.case.trial_time())
         {
-            let repeat = |it| amplify::repeat(it, times.min(repetitions_max(it, engine)).max(1));
+            let repeat =
+                |it| amplify::repeat(it, times.min(self.repetitions_max(it, engine)).max(1));
             let mut repeated = Vec::from_iter(scenarios.iter().map(repeat));
             engine.report_detail(format!(
                 "trying to repeat the failure in trials of {}",
@@ -182,13 +190,17 @@ impl FailureSaver<'_> {
                 on_decided: &|_| {},
                 running: Vec::new(),
             };
-            engine.run(&mut race).await;
+            // The trials that measure the rate must still begin.
+            engine
+                .within(engine.time_left().saturating_sub(self.case.trial_time()))
+                .run(&mut race)
+                .await;
             if let Some(index) = candidates.iter().position(|it| it.holds == Some(true)) {
                 repeated[index].seed = candidates[index].plan.seed;
                 return Some(repeated.swap_remove(index));
             }
         }
-        let times = repetitions_max(&scenarios[0], engine);
+        let times = self.repetitions_max(&scenarios[0], engine);
         (!engine.is_over()).then(|| amplify::repeat(&scenarios[0], times.max(1)))
     }
 }

@@ -49,6 +49,7 @@ async fn save(per_second: f64, limit: u64, seed: u64) -> (SavedFailure, u64, Pla
     let run = trial_in(folder.path(), Violation, 1);
     let problem = &Problem::of_run(&run, |_, _| true)[0];
     let case = ReplayCase {
+        reaction: Duration::ZERO,
         dir: RunDir::at(&run.directory),
         plan: plan.clone(),
         info: run.run,

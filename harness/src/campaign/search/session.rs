@@ -281,17 +281,15 @@ impl<'a> SearchSession<'a> {
         })
     }
 
-    /// Saves the new problems as they were recorded. Without `keeps_going`, that is only the mildest.
+    /// Saves the new problems as they were recorded.
     fn save_pending(&mut self, (options, engine): Context<'_>) {
         let mut problems = std::mem::take(&mut self.summary.problems);
         let pending = problems
             .0
             .iter_mut()
             .filter(|it| it.is_pending && options.shrinks);
-        for (index, problem) in pending.enumerate() {
-            if index > 0 && !options.keeps_going {
-                problem.saved_as = None;
-            } else if problem.saved_as.is_none() {
+        for problem in pending {
+            if problem.saved_as.is_none() {
                 let saved = Self::open_case(problem).and_then(|case| {
                     let saver = self.saver(problem, &case, options);
                     saver
@@ -315,13 +313,12 @@ impl<'a> SearchSession<'a> {
         });
     }
 
-    /// The problems share the remaining time. Without `keeps_going`, one gets all of it.
+    /// The problems share the remaining time.
     async fn improve_pending(&mut self, (options, engine): Context<'_>) {
         while options.shrinks
             && let Some(mut problem) = self.summary.problems.take_pending()
         {
-            let others =
-                u32::from(options.keeps_going) * self.summary.problems.pending_count() as u32;
+            let others = self.summary.problems.pending_count() as u32;
             // Finding the triggers takes about as long again as measuring the rate.
             let shares = 1 + u32::from(!problem.is_shrunk);
             let engine = engine.within(engine.time_left() / (shares + others) * shares);
@@ -332,9 +329,6 @@ impl<'a> SearchSession<'a> {
             }
             self.summary.problems.add(problem);
             self.remove_replaced_files();
-            if !options.keeps_going {
-                break;
-            }
         }
     }
 
@@ -361,12 +355,11 @@ impl<'a> SearchSession<'a> {
         (options, engine): Context<'_>,
     ) -> Option<ShrinkOutcome> {
         let limit = match self.saver(problem, case, options) {
-            Some(_) => time_for_shrinking(engine.time_left()),
+            Some(_) => time_for_shrinking(engine.time_left(), case),
             None => engine.time_left(),
         };
         // No candidate could be decided in less time.
-        let is_hopeless =
-            engine.is_stopped() || limit < case.found_at().unwrap_or(case.plan.time.0);
+        let is_hopeless = engine.is_stopped() || limit < case.trial_time();
         if is_hopeless || (options.keeps_going && problem.is_shrunk) {
             return None;
         }

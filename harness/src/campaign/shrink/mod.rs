@@ -33,7 +33,7 @@ use crate::suite;
 use crate::suite::plan::Plan;
 
 pub(super) use self::race::{Candidate, Race, Threshold};
-pub(super) use self::reduce::start_time;
+pub(super) use self::reduce::{start_time, without_dangling_steps};
 pub(super) use self::suspects::steps_in_roles;
 
 /// The default name of the resulting suite, in the run directory.

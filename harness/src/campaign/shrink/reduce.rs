@@ -29,9 +29,9 @@ const TAIL: Duration = Duration::from_millis(1500);
 /// than it begins, and needs the time before to learn which events are rare.
 pub(super) fn with_steps(plan: &Plan, steps: &[ScheduleStep], gap: Duration) -> Plan {
     let mut plan = plan.clone();
-    plan.nemesis.schedule = steps.to_vec();
+    plan.nemesis.schedule = without_dangling_steps(steps);
     let is_timed = |step: &ScheduleStep| {
-        matches!(step.start, StepStart::At(_)) && step.awaited().is_null() && !is_overtaking(step)
+        matches!(step.start, StepStart::At(_)) && !step.has_events() && !is_overtaking(step)
     };
     if !steps.iter().all(is_timed) || steps.is_empty() {
         return plan;
@@ -54,6 +54,17 @@ pub(super) fn with_steps(plan: &Plan, steps: &[ScheduleStep], gap: Duration) -> 
     let tail = plan.time.0.saturating_sub(healed_at).min(TAIL);
     plan.time = round_down_to_ms((healed_at.saturating_sub(removed) + tail).min(plan.time.0));
     plan
+}
+
+/// Leaves out the steps that refer to one which is gone.
+pub(in crate::campaign) fn without_dangling_steps(steps: &[ScheduleStep]) -> Vec<ScheduleStep> {
+    let mut kept = Vec::new();
+    for step in steps {
+        if step.find_dangling_reference(&kept).is_none() {
+            kept.push(step.clone());
+        }
+    }
+    kept
 }
 
 pub(super) fn is_overtaking(step: &ScheduleStep) -> bool {

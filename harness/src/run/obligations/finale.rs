@@ -11,7 +11,8 @@ use tribunal_checkers::consistency::convergence::has_converged;
 use tribunal_checkers::run::obligations::{CATCH_UP_FACTOR, ProbeScope};
 use tribunal_checkers::run::recovery::Waiter;
 use tribunal_checkers::with_initial;
-use tribunal_results::{Nanos, RunRecord};
+use tribunal_nemesis::Processes as _;
+use tribunal_results::{Nanos, NodeId, NodeState, RunRecord};
 use tribunal_workloads::SystemFacts;
 use tribunal_workloads::generator::Generator;
 
@@ -22,7 +23,7 @@ use crate::run::drive::ClientDriver;
 use crate::run::load::build_generators;
 use crate::run::recorder::{OperationTotals, Recorder};
 use crate::run::resources::{RunningSystem, unless_stopped};
-use crate::suite::plan::Plan;
+use crate::suite::plan::{Plan, client_nodes};
 
 /// The time limit of the workload's final operations. The time that replicas get to converge is
 /// added to it.
@@ -119,6 +120,19 @@ pub(in crate::run) async fn measure_agreement(
     ))
 }
 
+/// How long the final operations are retried. Once a node has exited, the run has failed, and only the
+/// other nodes can still show a loss of data.
+fn patience(plan: &Plan, system: &RunningSystem<'_>) -> Duration {
+    let has_exited = |node: &NodeId| system.cluster.state(node) == NodeState::Died;
+    if client_nodes(plan).iter().all(has_exited) {
+        Duration::ZERO
+    } else if system.cluster.ids().iter().any(has_exited) {
+        plan.recovery.min(Plan::default().recovery).0
+    } else {
+        plan.recovery.0 + RECOVERY_MARGIN
+    }
+}
+
 /// Invokes the workload's final operations. If none succeeds, retries until the recovery time has passed.
 pub(in crate::run) async fn run_final_operations(
     plan: &Plan,
@@ -147,7 +161,7 @@ pub(in crate::run) async fn run_final_operations(
         let (new_ok, new_total) = ok_and_total_counts(system.recorder);
         // Done if an operation succeeded, or if the generator had none.
         let is_done = new_ok > ok || new_total == total;
-        let remaining = system.stalls.left(since, plan.recovery.0 + RECOVERY_MARGIN);
+        let remaining = system.stalls.left(since, patience(plan, system));
         if is_done || *stop.borrow() || remaining.is_zero() {
             break;
         }

@@ -4,7 +4,7 @@
 use tribunal_nemesis::Requirement;
 use tribunal_nemesis::profile::FaultScope;
 use tribunal_nemesis::schedule::{
-    self, AWAIT, CUES, Conditions, FaultPlan, StepAction, StepStart, UNTIL,
+    self, AWAIT, CUES, Conditions, FaultPlan, StepAction, StepStart, UNTIL, WHEN,
 };
 use tribunal_results::NodeId;
 use tribunal_results::options::DurationRange;
@@ -184,7 +184,12 @@ impl Resolver<'_> {
                 }
                 named.extend(trigger.node().map(|node| (step_path(i), node)));
             }
-            let watched = [AWAIT, UNTIL].map(|key| {
+            if let Some(fault) = step.find_dangling_reference(&plan.nemesis.schedule[..i]) {
+                let problem = SuiteProblem::new(format!("no earlier step has the type `{fault}`"));
+                let help = "`struck` and `healed` name the `type` of a step above this one";
+                self.report_problem(problem.help(help).at(step_path(i)));
+            }
+            let watched = [WHEN, AWAIT, UNTIL].map(|key| {
                 let names = step.check_events(key).unwrap_or_else(|error| {
                     self.report_problem(SuiteProblem::from(error).nested_under(&step_path(i)));
                     Vec::new()

@@ -16,12 +16,13 @@ use tribunal_results::NodeId;
 use tribunal_results::history::request::{ObservedRequest, RequestKind};
 use tribunal_targets::target::network::CLIENTS;
 
-use super::held::{HeldMessage, PendingDecision};
+use super::held::{HeldMessage, PendingDecision, RequestIdentity};
 use super::last_request::LastRequest;
 use super::log::RequestLog;
 use super::parser::{
     ParsedRequest, PathNamer, Protocol, ReplyStart, RequestParser, SecretMask, is_client_hello,
 };
+use super::retries::RetryObserver;
 use crate::fabric::messages::Overtaker;
 use crate::lock_mutex;
 use crate::points::{Moment, Occurrence, PointTable, Site};
@@ -42,6 +43,7 @@ const TLS_LIMITATION: &str = "TLS hides the requests, except by their position i
 pub(crate) struct RequestObserver {
     pub(crate) table: PointTable<HeldMessage>,
     pub(crate) overtaker: Arc<Overtaker>,
+    pub(crate) retries: RetryObserver,
     offers_points: AtomicBool,
     log: OnceLock<Arc<RequestLog>>,
     mask: OnceLock<SecretMask>,
@@ -318,13 +320,13 @@ impl Conversation {
             let now = log.now();
             // In a pipeline, it is unknown which request failed.
             let is_error = reply == ReplyStart::Error && answered == 1;
-            for (request, number) in self.pending.iter_mut().zip(&self.log_numbers[..answered]) {
+            for (request, number) in self.pending.iter().zip(&self.log_numbers[..answered]) {
                 let Some(number) = number else { continue };
                 log.update(*number, |logged| {
                     (logged.answered, logged.is_error) = (Some(now), is_error);
                     // The body may have arrived after the request was logged.
                     logged.name.clone_from(&request.name);
-                    logged.value_hashes = std::mem::take(&mut request.value_hashes);
+                    logged.value_hashes.clone_from(&request.value_hashes);
                 });
             }
         }
@@ -363,7 +365,12 @@ impl Conversation {
                 kind: request.kind,
             };
             let mut pending = None;
-            self.observer.table.offer(&occurrence, || {
+            let identity = RequestIdentity {
+                site: self.site.clone(),
+                name: request.name.clone(),
+                value_hashes: request.value_hashes.clone(),
+            };
+            let mut hold = || {
                 let (decision, receiver) = oneshot::channel();
                 pending = Some(receiver);
                 // Requests that leave together are held or discarded together.
@@ -372,13 +379,17 @@ impl Conversation {
                     Moment::After | Moment::Sent => std::slice::from_ref(number),
                 };
                 HeldMessage {
+                    request: identity.clone(),
                     begins_response,
                     repeatable: self.pending_bytes.clone().map(|bytes| (self.server, bytes)),
                     log: self.observer.log.get().cloned(),
                     log_numbers: affected.iter().flatten().copied().collect(),
                     decision,
                 }
-            });
+            };
+            if moment != Moment::After || !self.observer.retries.offer(&identity, &mut hold) {
+                self.observer.table.offer(&occurrence, hold);
+            }
             pending
         })
     }

@@ -13,6 +13,7 @@ use tokio::time::{sleep, timeout};
 
 use super::log::RequestLog;
 use super::parser::precedes_final_response;
+use crate::points::Site;
 
 /// How long a repeated request may wait for its reply.
 const RESEND_TIMEOUT: Duration = Duration::from_secs(2);
@@ -39,9 +40,18 @@ pub(crate) enum ReplyLoss {
     Resend,
 }
 
+/// What a request has in common with its retries.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct RequestIdentity {
+    pub(super) site: Site,
+    pub(super) name: String,
+    pub(super) value_hashes: Vec<u32>,
+}
+
 /// A request or reply that waits for a fault. If this is dropped, it is delivered.
 #[derive(Debug)]
 pub(crate) struct HeldMessage {
+    pub(crate) request: RequestIdentity,
     /// Whether the held bytes are the start of an HTTP response.
     pub(super) begins_response: bool,
     /// The server and the bytes of the request, if it can be sent again.
@@ -151,6 +161,11 @@ mod tests {
     async fn an_unanswered_resend_is_not_reported_as_delivered() {
         let server = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let held = HeldMessage {
+            request: RequestIdentity {
+                site: Site::disk(&"n1".into()),
+                name: String::new(),
+                value_hashes: Vec::new(),
+            },
             begins_response: true,
             repeatable: Some((server.local_addr().unwrap(), REQUEST.to_vec())),
             log: None,

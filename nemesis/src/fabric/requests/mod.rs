@@ -9,6 +9,7 @@
 //! | `conversation` | pairs the requests of one connection with replies, and offers them as points |
 //! | `parser` | finds and names the requests in a stream of bytes |
 //! | `held` | what a fault can do with a held request or reply |
+//! | `retries` | recognises the retries of a request whose reply was lost |
 //! | `last_request` | names the messages between nodes after their requests |
 //! | `log` | keeps the latest requests, for reports |
 
@@ -17,6 +18,8 @@ mod held;
 mod last_request;
 mod log;
 mod parser;
+mod retries;
 
 pub(crate) use conversation::{Conversation, RequestObserver, Speaker};
 pub(crate) use held::{HeldMessage, PendingDecision, ReplyLoss};
+pub(crate) use retries::RETRY_DELAY_MAX;

@@ -14,6 +14,7 @@ use tribunal_results::{NodeId, NodeState};
 use tribunal_targets::Pending;
 
 use super::crash_options::{CrashOptions, CrashSelection};
+use super::tearing::await_tearable;
 use super::{aim_and_strike, check_paths, crash_at_requests, first_start};
 use crate::context::disk::points::HeldCall;
 use crate::context::disk::{PowerFailure, PowerLosses};
@@ -114,6 +115,47 @@ impl Crash {
             ));
         }
         check_paths(&options.paths)
+    }
+
+    /// Also returns the words for a strike at the first start.
+    async fn await_call(
+        self,
+        (injection, detail): (&Injection, &mut CrashDetail),
+        scope: &TrapScope,
+        context: &FaultContext,
+        settings: AimSettings,
+    ) -> Result<(Hit<HeldCall>, &'static str), String> {
+        let table = context.tasks.file_points();
+        let recorded = detail.points.first().map(String::as_str);
+        let (hit, occasion) = match recorded.filter(|_| detail.first_start_points.is_some()) {
+            Some(point) => (
+                first_start::restart_until(point, scope, context).await?,
+                " at its first start,",
+            ),
+            None => (table.await_point(scope, recorded, settings).await, ""),
+        };
+        let hit = hit.ok_or_else(|| match recorded {
+                Some(point) => format!("the recorded point did not occur: {point}"),
+                None => format!(
+                    "no selected file call occurred in the data directory of {}; to crash it at its requests, \
+                     write `{{ type: crash-point, requests: all }}`",
+                    injection.nodes.join(",")
+                ),
+            })?;
+        let wants_tear = match recorded {
+            Some(_) => {
+                occasion.is_empty() && detail.outcomes.first() == Some(&Some(PowerOutcome::Torn))
+            }
+            None => self.loses_power && table.is_tear_due(self.name, &hit.point),
+        };
+        if !wants_tear {
+            return Ok((hit, occasion));
+        }
+        let (hit, is_found) = await_tearable(hit, scope, context).await?;
+        if is_found && detail.outcomes.is_empty() {
+            detail.outcomes.push(Some(PowerOutcome::Torn));
+        }
+        Ok((hit, occasion))
     }
 
     fn scope(self, nodes: &[NodeId], options: &CrashOptions) -> TrapScope {
@@ -298,7 +340,7 @@ impl AimedFault for Crash {
         settings: AimSettings,
     ) -> Pending<'a, Result<Strike, String>> {
         Box::pin(async move {
-            let detail: CrashDetail = injection.decode_detail()?;
+            let mut detail: CrashDetail = injection.decode_detail()?;
             if let Some(requests) = &detail.options.requests {
                 let selection = (requests, detail.options.moment);
                 return crash_at_requests::aim(
@@ -315,26 +357,10 @@ impl AimedFault for Crash {
                 .iter()
                 .try_for_each(|node| context.processes.disk(node).map(drop))?;
             self.observe(context);
-            let (table, scope) = (
-                context.tasks.file_points(),
-                self.scope(&injection.nodes, &detail.options),
-            );
-            let recorded = detail.points.first().map(String::as_str);
-            let (hit, occasion) = match recorded.filter(|_| detail.first_start_points.is_some()) {
-                Some(point) => (
-                    first_start::restart_until(point, &scope, context).await?,
-                    " at its first start,",
-                ),
-                None => (table.await_point(&scope, recorded, settings).await, ""),
-            };
-            let hit = hit.ok_or_else(|| match recorded {
-                Some(point) => format!("the recorded point did not occur: {point}"),
-                None => format!(
-                    "no selected file call occurred in the data directory of {}; to crash it at its requests, \
-                     write `{{ type: crash-point, requests: all }}`",
-                    injection.nodes.join(",")
-                ),
-            })?;
+            let scope = self.scope(&injection.nodes, &detail.options);
+            let (hit, occasion) = self
+                .await_call((injection, &mut detail), &scope, context, settings)
+                .await?;
             let mut sequence = CrashSequence {
                 fault: *self,
                 injection: refreshed(injection, context),
@@ -474,7 +500,9 @@ impl CrashSequence {
         }
         let (table, point) = (self.context.tasks.file_points(), (self.fault.name, point));
         if detail.points.is_empty() && !detail.is_deferred {
-            failure.outcome = table.choose_outcome(point, state, failure.seed);
+            failure.outcome = failure
+                .outcome
+                .or_else(|| table.choose_outcome(point, state, failure.seed));
             detail.is_deferred =
                 failure.outcome == Some(PowerOutcome::Kept) && number == 0 && nodes.len() == 1;
         }

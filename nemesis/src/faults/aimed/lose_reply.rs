@@ -1,19 +1,25 @@
 //! Loses the reply to a request that has taken effect. It prefers commits and other lasting writes.
+//! Once a kind of request was seen to be retried, it also loses the replies to some of its retries.
 
+use std::time::Duration;
+
+use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
 use rand_pcg::Pcg64Mcg;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
+use tokio::time::timeout;
 use tribunal_results::options::{DurationRange, HumanDuration, OptionError, OptionsSchema, decode};
 use tribunal_targets::Pending;
 
 use super::aim_and_strike;
 use super::requests::{
-    RequestPatterns, RequestPoints, await_request, check_delay, draw_delay, is_write, link_of,
+    DELAY_MAX, RequestPatterns, RequestPoints, await_request, check_delay, draw_delay, is_write,
+    link_of,
 };
 use crate::context::FaultContext;
-use crate::fabric::{HeldMessage, ReplyLoss};
+use crate::fabric::{HeldMessage, RETRY_DELAY_MAX, ReplyLoss};
 use crate::fault::{
     AimedFault, Fault, HealOutcome, Injection, InjectionChooser, InjectionOutcome, Strike,
     build_chooser,
@@ -27,6 +33,11 @@ const POINTS: RequestPoints = RequestPoints {
     is_preferred: is_write,
     head_start: 2,
 };
+
+/// The most retries of one request that are struck. Few clients make more than five attempts.
+const RETRIES_MAX: u32 = 4;
+/// A retry is awaited for three times the last delay, which allows for a backoff, and for this long.
+const RETRY_MARGIN: Duration = Duration::from_millis(50);
 
 /// The fault `lose-reply`.
 #[derive(Debug)]
@@ -74,6 +85,9 @@ struct LoseReplyDetail {
     /// Whether `point` is a full name. Earlier releases stored only verbs, and `COMMIT` can be either.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     exact: bool,
+    /// How many retries of the request lose their replies, too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    retries: Option<u32>,
 }
 
 impl LoseReplyOptions {
@@ -103,7 +117,8 @@ impl LoseReplyOptions {
             how,
             delay,
             point: None,
-            exact: false
+            exact: false,
+            retries: Some(rng.random_range(1..=RETRIES_MAX)).filter(|_| rng.random()),
         });
         Ok(injection)
     }
@@ -134,10 +149,7 @@ impl Fault for LoseReply {
     fn profile(&self) -> FaultProfile {
         FaultProfile::outage(FaultScope::Cluster, "reset")
             .with_priority(FaultPriority::High)
-            .with_parameters(&[(
-                "delay",
-                FaultParameter::TimeoutRange(super::requests::DELAY_MAX),
-            )])
+            .with_parameters(&[("delay", FaultParameter::TimeoutRange(DELAY_MAX))])
     }
 
     fn colour(&self) -> &'static str {
@@ -185,7 +197,10 @@ impl AimedFault for LoseReply {
         settings: AimSettings,
     ) -> Pending<'a, Result<Strike, String>> {
         Box::pin(async move {
-            let detail: LoseReplyDetail = injection.decode_detail()?;
+            let mut detail: LoseReplyDetail = injection.decode_detail()?;
+            detail.retries = detail
+                .retries
+                .filter(|_| settings.is_random || detail.point.is_some());
             let recorded = detail.point.as_deref();
             let hit = match detail.legacy_pattern() {
                 Some(verb) => {
@@ -201,12 +216,54 @@ impl AimedFault for LoseReply {
                     await_request(&scope, recorded, context, settings).await?
                 }
             };
-            Ok(prepare_strike(detail, hit))
+            Ok(prepare_strike(detail, hit, context))
         })
     }
 }
 
-fn prepare_strike(mut detail: LoseReplyDetail, hit: Hit<HeldMessage>) -> Strike {
+/// Watches for retries from now on. The result loses their replies, and returns how many.
+fn lose_retries(
+    (detail, loss): (&LoseReplyDetail, ReplyLoss),
+    first: &HeldMessage,
+    context: &FaultContext,
+) -> impl Future<Output = u32> + use<> {
+    let (observer, request) = (
+        std::sync::Arc::clone(&context.fabric.requests),
+        first.request.clone(),
+    );
+    let mut next = observer.retries.watch(&request);
+    let (wanted, is_replay) = (detail.retries.unwrap_or_default(), detail.point.is_some());
+    let late = detail.delay.0 * u32::from(loss == ReplyLoss::LateClose);
+    async move {
+        let mut count = 0;
+        let strikes = async {
+            while count < wanted {
+                let limit = match is_replay {
+                    true => RETRY_DELAY_MAX,
+                    false => 3 * observer.retries.delay_of(&request)? + RETRY_MARGIN + late,
+                };
+                let held = timeout(limit.min(RETRY_DELAY_MAX), next).await.ok()?.ok()?;
+                next = observer.retries.watch(&request);
+                held.has_connection().then_some(())?;
+                held.annotate("reply lost again".into());
+                let loss =
+                    Some(loss).filter(|it| *it == ReplyLoss::HttpError && held.supports(*it));
+                held.lose(loss.unwrap_or(ReplyLoss::Close), Duration::ZERO)
+                    .await;
+                count += 1;
+            }
+            Some(())
+        };
+        let _ended = timeout(DELAY_MAX, strikes).await;
+        count
+    }
+}
+
+fn prepare_strike(
+    mut detail: LoseReplyDetail,
+    hit: Hit<HeldMessage>,
+    context: &FaultContext,
+) -> Strike {
     let Hit {
         point,
         occurrence,
@@ -214,7 +271,9 @@ fn prepare_strike(mut detail: LoseReplyDetail, hit: Hit<HeldMessage>) -> Strike 
     } = hit;
     let loss = detail.how.iter().copied().find(|loss| held.supports(*loss));
     let (loss, delay) = (loss.unwrap_or(ReplyLoss::Close), detail.delay);
-    detail.how = vec![loss];
+    detail.retries = detail.retries.filter(|_| is_write(&occurrence));
+    let retries = lose_retries((&detail, loss), &held, context);
+    (detail.how, detail.retries) = (vec![loss], None);
     detail.exact |= detail.point.is_none();
     detail.point.get_or_insert_with(|| point.clone());
     let (client, server) = link_of(&occurrence);
@@ -236,7 +295,7 @@ fn prepare_strike(mut detail: LoseReplyDetail, hit: Hit<HeldMessage>) -> Strike 
             }
             let annotate = held.annotator();
             annotate(format!("reply lost: {instead}"));
-            let is_answered = held.lose(loss, delay.0).await;
+            let (is_answered, retries) = tokio::join!(held.lose(loss, delay.0), retries);
             if loss == ReplyLoss::Resend {
                 let instead = if is_answered {
                     format!("delivered again after {delay}")
@@ -245,6 +304,10 @@ fn prepare_strike(mut detail: LoseReplyDetail, hit: Hit<HeldMessage>) -> Strike 
                 };
                 annotate(format!("reply lost: {instead}"));
                 injection.what = describe(&instead);
+            }
+            if retries > 0 {
+                injection.what += &format!(", and to {retries} more with the same values");
+                injection.detail["retries"] = retries.into();
             }
             (
                 injection,

@@ -6,6 +6,7 @@
 //! | `crash_at_requests` | `crash-point`, at requests |
 //! | `lose_reply`, `hold_request` | `lose-reply` and `hold-request` |
 //! | `hold_file_call` | `hold-file-call` |
+//! | `tearing` | waits for an append that a power failure can tear |
 //! | `requests` | what the faults at requests share |
 //!
 //! The evidence of an injection names its `point`, and that of the heal has the `coverage` so far.
@@ -18,6 +19,7 @@ pub(super) mod hold_file_call;
 pub(super) mod hold_request;
 pub(super) mod lose_reply;
 mod requests;
+mod tearing;
 
 use tribunal_results::options::OptionError;
 use tribunal_targets::Pending;

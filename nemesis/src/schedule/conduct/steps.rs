@@ -4,30 +4,39 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rand_pcg::Pcg64Mcg;
-use tokio::sync::watch;
+use tokio::sync::{OwnedRwLockWriteGuard, watch};
 use tokio::time::{Instant, timeout};
 use tribunal_results::NodeId;
 use tribunal_results::options::OptionError;
 use tribunal_targets::Pending;
 
 use super::{InjectionSource, NemesisChanges, NemesisRunner};
-use crate::fault::{Fault, InjectionChooser};
+use crate::fault::{Fault, Injection, InjectionChooser};
 use crate::faults::process::refreshed;
 use crate::rng::stream;
 use crate::schedule::awaited::{
-    AWAIT, AwaitedEvents, REACTION_MAX, SystemState, UNTIL, aim_at_node,
+    AWAIT, AwaitedEvents, AwaitedState, REACTION_MAX, SystemState, UNTIL, WHEN, aim_at_node,
 };
 use crate::schedule::reach::find_effective_stream;
 use crate::schedule::step::{ScheduleStep, StepAction, StepStart};
 use crate::schedule::time_limits::run_unless_stopped;
 use crate::schedule::timeline::{PendingStrike, StoppedClock};
 use crate::schedule::triggers::NemesisChange;
+use crate::schedule::waiters::EventSource;
+
+/// What later steps can know of a step.
+#[derive(Default)]
+pub(super) struct StepProgress {
+    victim: Option<NodeId>,
+    has_ended: bool,
+}
 
 /// A step that has begun.
 pub(in crate::schedule) struct RunningStep<'a> {
     pub(super) id: u64,
     pub(super) pending: Option<PendingStrike<'a>>,
     clock: Option<StoppedClock<'a>>,
+    turn: Option<Arc<OwnedRwLockWriteGuard<()>>>,
     /// The node at which `await` has aimed its fault.
     victim: Option<NodeId>,
     until: AwaitedEvents,
@@ -36,7 +45,9 @@ pub(in crate::schedule) struct RunningStep<'a> {
 }
 
 impl RunningStep<'_> {
-    pub(super) fn into_shortfall(self) -> Option<String> {
+    /// Lets the schedule go on. Describes a wait that has ended without its event.
+    pub(super) fn end_wait(&mut self) -> Option<String> {
+        self.clock = None;
         let time = self.waiting_since?.elapsed();
         Some(format!(
             "it ended after {time:.1?}, without the awaited reaction"
@@ -61,6 +72,11 @@ impl NemesisRunner {
                 StepStart::At(time) => self.triggers.timeline.wait_until(time.0).await,
                 StepStart::When(_) => self.triggers.wait_for_trigger(number).await,
             }
+            let events = step.events(WHEN);
+            let wait = self.wait_for_events((WHEN, &events), Duration::MAX, (number as u64, &[]));
+            if !events.is_empty() && wait.await.is_none() {
+                std::future::pending().await
+            }
         };
         // A change that replaces the plan cancels the steps that have not started yet.
         let has_other_faults = |change: &Option<NemesisChange>| {
@@ -82,7 +98,8 @@ impl NemesisRunner {
         let mut running = RunningStep {
             id: number as u64,
             pending: Some(pending),
-            clock: (step.stops_schedule()).then(|| self.triggers.timeline.stop_clock()),
+            clock: None,
+            turn: None,
             victim: None,
             until: step.events(UNTIL),
             waiting_since: None,
@@ -92,6 +109,9 @@ impl NemesisRunner {
             .await
         {
             Ok((fault, source)) => {
+                if step.has_until() {
+                    self.pause_others(&mut running, &mut stop).await;
+                }
                 self.run_fault(
                     fault,
                     source,
@@ -105,12 +125,44 @@ impl NemesisRunner {
                 "step {number} of the schedule is skipped because it is invalid: {e}"
             ),
         }
+        self.progress[number].send_modify(|it| it.has_ended = true);
+    }
+
+    async fn pause_others<'a>(
+        &'a self,
+        step: &mut RunningStep<'a>,
+        stop: &mut watch::Receiver<bool>,
+    ) {
+        step.clock = Some(self.triggers.timeline.stop_clock());
+        run_unless_stopped(stop, async { step.turn = Some(self.take_turn().await) }).await;
+    }
+
+    /// Waits for the end of the random faults, and keeps further ones from starting.
+    async fn take_turn(&self) -> Arc<OwnedRwLockWriteGuard<()>> {
+        let mut shared = self.turn_of_steps.lock().await;
+        let turn = match shared.upgrade() {
+            Some(turn) => turn,
+            None => Arc::new(Arc::clone(&self.turns).write_owned().await),
+        };
+        *shared = Arc::downgrade(&turn);
+        turn
+    }
+
+    /// The victim of the nearest step before `id` with this fault; `None` if that was skipped.
+    async fn wait_for_step(&self, id: u64, (source, fault): (EventSource, &str)) -> Option<NodeId> {
+        let mut earlier = self.plan.schedule.iter().take(id as usize);
+        let mut progress =
+            self.progress[earlier.rposition(|it| it.act.fault() == fault)?].subscribe();
+        let is_due = |it: &StepProgress| {
+            it.has_ended || (source == EventSource::Struck && it.victim.is_some())
+        };
+        progress.wait_for(is_due).await.ok()?.victim.clone()
     }
 
     /// Finds the fault of a step that has begun, and waits for the step's events.
-    async fn prepare_step(
-        &self,
-        (step, running): (&ScheduleStep, &mut RunningStep<'_>),
+    async fn prepare_step<'a>(
+        &'a self,
+        (step, running): (&ScheduleStep, &mut RunningStep<'a>),
         mut rng: Pcg64Mcg,
         stop: &mut watch::Receiver<bool>,
     ) -> Result<(&'static dyn Fault, InjectionSource), OptionError> {
@@ -133,12 +185,24 @@ impl NemesisRunner {
             ));
         }
         let (start, mut event) = (Instant::now(), None);
+        // By default, the wait for an earlier step has no time limit.
+        let first = events
+            .references()
+            .next()
+            .filter(|it| events.sources().next() == Some(it.0));
+        if let Some(reference) = first.filter(|_| events.time_limit().is_none()) {
+            run_unless_stopped(stop, async {
+                drop(self.wait_for_step(running.id, reference).await)
+            })
+            .await;
+        }
         let limit = if events.has_state() {
+            self.pause_others(running, stop).await;
             REACTION_MAX
         } else {
             context.recovery
         };
-        let wait = self.wait_for_events(&events, limit, &[]);
+        let wait = self.wait_for_events((AWAIT, &events), limit, (running.id, &[]));
         run_unless_stopped(stop, async { event = wait.await }).await;
         let Some((node, text)) = event else {
             let reason = format!(
@@ -165,15 +229,24 @@ impl NemesisRunner {
     }
 
     /// Waits for the events of `until`, and lets the schedule go on.
-    pub(super) async fn wait_for_end(&self, step: &mut RunningStep<'_>, disabled: Vec<NodeId>) {
+    pub(super) async fn wait_for_end(
+        &self,
+        step: &mut RunningStep<'_>,
+        injection: &Injection,
+        disabled: Vec<NodeId>,
+    ) {
         let _clock = step.clock.take();
+        let victims = step.victim.clone().map_or(disabled, |node| vec![node]);
+        if let Some(progress) = self.progress.get(step.id as usize) {
+            progress
+                .send_modify(|it| it.victim = victims.first().or(injection.nodes.first()).cloned());
+        }
         if step.until.is_empty() {
             return;
         }
         step.waiting_since = Some(Instant::now());
-        let victims = step.victim.clone().map_or(disabled, |node| vec![node]);
         if (self
-            .wait_for_events(&step.until, REACTION_MAX, &victims)
+            .wait_for_events((UNTIL, &step.until), REACTION_MAX, (step.id, &victims))
             .await)
             .is_some()
         {
@@ -183,21 +256,28 @@ impl NemesisRunner {
 
     async fn wait_for_events(
         &self,
-        events: &AwaitedEvents,
+        (key, events): (&str, &AwaitedEvents),
         default_limit: Duration,
-        victims: &[NodeId],
+        (id, victims): (u64, &[NodeId]),
     ) -> Option<(NodeId, String)> {
-        let wait_for_state = |state, watched: Vec<NodeId>| -> Pending<'_, _> {
+        let wait_for_state = |state| -> Pending<'_, _> {
             Box::pin(async move {
-                if state == SystemState::FailsOver {
-                    return self.triggers.wait_for_state(state, victims).await;
+                match state {
+                    AwaitedState::Step(source, fault) => {
+                        self.wait_for_step(id, (source, &fault)).await
+                    }
+                    AwaitedState::System(state @ SystemState::FailsOver, _) => {
+                        self.triggers.wait_for_state(state, victims).await
+                    }
+                    AwaitedState::System(state, watched) => {
+                        self.recovering.wait_for_recovery(&self.context).await;
+                        self.triggers.wait_for_progress().await;
+                        self.triggers.wait_for_state(state, &watched).await
+                    }
                 }
-                self.recovering.wait_for_recovery(&self.context).await;
-                self.triggers.wait_for_progress().await;
-                self.triggers.wait_for_state(state, &watched).await
             })
         };
-        let wait = events.wait(&self.context, &self.triggers.waiters, &wait_for_state);
+        let wait = events.wait(key, &self.context, &self.triggers.waiters, &wait_for_state);
         timeout(events.time_limit().unwrap_or(default_limit), wait)
             .await
             .ok()?

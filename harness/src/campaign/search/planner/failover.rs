@@ -1,16 +1,51 @@
 //! Measures how long a system takes to replace its leader, which no run without faults can show.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 use tribunal_nemesis::profile::{FaultClass, FaultScope};
 use tribunal_results::History;
 
 /// In seconds. A leader that hands over as it exits is replaced sooner than faults can follow each other.
 const FAILOVER_MIN: f64 = 0.05;
 
-/// The times from a fault to the first new leader during it, in seconds, sorted.
 #[derive(Clone, Default)]
-pub(super) struct FailoverTimes(Vec<f64>);
+pub(super) struct FailoverTimes {
+    /// The times from a short fault to the first new leader during it, in seconds, sorted.
+    elections: Vec<f64>,
+    /// The times for which each fault has waited until the system reacted, sorted.
+    reactions: BTreeMap<String, Vec<Duration>>,
+}
 
 impl FailoverTimes {
+    pub(super) fn add_reaction(&mut self, fault: String, time: Duration) {
+        let times = self.reactions.entry(fault).or_default();
+        times.push(time);
+        times.sort();
+    }
+
+    /// The median, once the system has reacted to this fault.
+    pub(super) fn reaction_to(&self, fault: &str) -> Option<Duration> {
+        let times = self.reactions.get(fault)?;
+        Some(times[(times.len() - 1) / 2].max(Duration::from_secs_f64(FAILOVER_MIN)))
+    }
+
+    /// Kills and silence have different timers.
+    pub(super) fn expect_reaction(&self, fault: &str) -> Option<Duration> {
+        self.reaction_to(fault).or_else(|| match fault {
+            "lose-unsynced" => self.reaction_to("kill"),
+            "pause" => self.reaction_to("partition"),
+            _ => None,
+        })
+    }
+
+    pub(super) fn slowest_reaction(&self) -> Option<Duration> {
+        self.reactions
+            .keys()
+            .filter_map(|it| self.reaction_to(it))
+            .max()
+    }
+
     /// The faults of `history` must not overlap, or a failover could have begun before its fault.
     pub(super) fn add_run(&mut self, history: &History) {
         for span in history.fault_spans() {
@@ -25,23 +60,23 @@ impl FailoverTimes {
                 .leader_events()
                 .iter()
                 .find(|(time, event)| event.leads && during.contains(time));
-            self.0.extend(
+            self.elections.extend(
                 election
                     .filter(|_| may_depose)
                     .map(|(time, _)| (time - span.from) as f64 / 1e9),
             );
         }
-        self.0.sort_by(f64::total_cmp);
+        self.elections.sort_by(f64::total_cmp);
     }
 
     /// The slower ones include split votes, and status probes that waited for a paused node.
     pub(super) fn lower_quartile(&self) -> Option<f64> {
-        self.0.get(self.0.len() / 4).copied()
+        self.elections.get(self.elections.len() / 4).copied()
     }
 
     pub(super) fn median(&self) -> Option<f64> {
-        self.0
-            .get(self.0.len() / 2)
+        self.elections
+            .get(self.elections.len() / 2)
             .map(|time| time.max(FAILOVER_MIN))
     }
 }

@@ -13,8 +13,9 @@ use tribunal_results::options::DurationRange;
 
 use super::aim::{Intensity, Victim};
 use super::kinds::{FaultChoice, FaultKind};
-use super::rounds::ScheduleGenerator;
+use super::rounds::Theme;
 use super::sampler::Sampler;
+use super::schedule::ScheduleGenerator;
 use super::space::{ScenarioSpace, duration};
 use crate::campaign::scenario::{Load, Scenario};
 use crate::campaign::shrink::start_time;
@@ -69,12 +70,17 @@ impl ScenarioGenerator<'_> {
     /// Draws the duration of a run that needs at least `min` seconds besides its restarts.
     fn draw_time(&mut self, min: f64) -> f64 {
         let time = self.sampler.log_uniform("time", TIME).max(min);
-        self.limit_time(time + 2.0 * self.space.startup + self.space.warm_up)
+        let start = self.space.startup + self.space.warm_up;
+        // Starting should take at most a quarter of a run.
+        self.limit_time((time + self.space.startup + start).max(3.0 * start))
     }
 
     /// A run that saturates the system takes the processors of several others, and finds most bugs no sooner.
     fn moderate_rate(&self) -> f64 {
         let (min, _) = self.space.rate_range();
+        if self.space.is_slow() {
+            return min;
+        }
         (self.throughput / 3.0)
             .min(self.space.original.rate)
             .max(min)
@@ -94,7 +100,9 @@ impl ScenarioGenerator<'_> {
         }
         // A node without peers is cheap, and needs work to reach points such as a compaction.
         let max = space.rate_range().1;
-        load.rate = if sampler.one_in("high rate", if space.is_replicated() { 4 } else { 2 }) {
+        load.rate = if !space.is_slow()
+            && sampler.one_in("high rate", if space.is_replicated() { 4 } else { 2 })
+        {
             sampler.log_uniform("high", (space.original.rate, max))
         } else {
             sampler.log_uniform("moderate", (moderate / 2.0, moderate))
@@ -143,10 +151,19 @@ impl ScenarioGenerator<'_> {
         }
     }
 
-    /// Draws faults that do not wait for recovery.
-    pub(super) fn draw_combined(&mut self, has_strikes: bool) -> Scenario {
+    /// Draws rounds, whose faults do not wait for each other.
+    pub(super) fn draw_rounds(&mut self, theme: Theme) -> Scenario {
         let (horizon, mut nemesis) = (self.draw_horizon(), self.without_random_faults());
-        let time = self.draw_time((2.0 * horizon).max(f64::from(has_strikes) * 0.75 * TIME.1));
+        let reaction = self.space.failovers.slowest_reaction();
+        let reaction =
+            reaction.filter(|_| self.space.has_leader && self.space.may_strike_anywhere());
+        let terms = 3.0 * reaction.unwrap_or_default().as_secs_f64();
+        let time = self.draw_time(match theme {
+            Theme::Strikes => (2.0 * horizon).max(0.75 * TIME.1).max(terms),
+            Theme::Failovers => terms.max(6.0 * self.space.lease.unwrap_or_default().as_secs_f64()),
+            Theme::CatchUps => 4.0 * horizon,
+            Theme::Retries | Theme::Slowdowns => 2.0 * horizon,
+        });
         let groups = self.space.dependent_groups();
         let group = self
             .sampler
@@ -155,48 +172,32 @@ impl ScenarioGenerator<'_> {
         let confined = group.map(|group| self.space.confined_to(group));
         let mut schedule = self.schedule(time, horizon);
         schedule.space = confined.as_ref().unwrap_or(schedule.space);
-        let steps = match has_strikes {
-            true => schedule.draw_strikes(),
-            false => schedule.draw_slow_rounds(),
-        };
-        if !self.space.origin.is_auto && has_strikes {
-            nemesis.budget = DisruptionBudget::Minority;
+        let (steps, time) = (
+            schedule.draw(theme),
+            (schedule.start + schedule.time).as_secs_f64(),
+        );
+        match theme {
+            // The full load takes the others far ahead.
+            Theme::CatchUps => self.with_suite_workload(steps, self.space.original.rate, time),
+            Theme::Retries => self.with_suite_workload(steps, self.moderate_rate(), time),
+            Theme::Failovers => {
+                nemesis.schedule.extend(steps);
+                let mut scenario = self.draw_workload(nemesis, time);
+                // Some clients renew at the next leader, and some at the deposed one.
+                if let Some(Json::Object(options)) =
+                    scenario.load.and_then(|it| self.space.failover_options(it))
+                {
+                    scenario.shape = options;
+                }
+                scenario
+            }
+            Theme::Strikes | Theme::Slowdowns => {
+                if !self.space.origin.is_auto && theme == Theme::Strikes {
+                    nemesis.budget = DisruptionBudget::Minority;
+                }
+                self.complete_schedule(nemesis, steps, (time, horizon))
+            }
         }
-        self.complete_schedule(nemesis, steps, (time, horizon))
-    }
-
-    /// Draws outages that outlast `lease`, while clients renew theirs: some at the next leader, which must
-    /// honour them, and some at the deposed one, which must not.
-    pub(super) fn draw_failovers(&mut self, lease: f64) -> Scenario {
-        let horizon = self.draw_horizon();
-        let time = self.draw_time(6.0 * lease);
-        let mut nemesis = self.without_random_faults();
-        let steps = self.schedule(time, horizon).draw_long_outages(lease);
-        nemesis.schedule.extend(steps);
-        let mut scenario = self.draw_workload(nemesis, time);
-        let options = scenario
-            .load
-            .and_then(|load| self.space.failover_options(load));
-        if let Some(Json::Object(options)) = options {
-            scenario.shape = options;
-        }
-        scenario
-    }
-
-    /// Draws long outages of single nodes, while the full load takes the others far ahead.
-    pub(super) fn draw_catch_ups(&mut self) -> Scenario {
-        let horizon = self.draw_horizon();
-        let time = self.draw_time(4.0 * horizon);
-        let steps = self.schedule(time, horizon).draw_catch_ups();
-        self.with_suite_workload(steps, self.space.original.rate, time)
-    }
-
-    /// Draws broken connections, after which nodes retry their requests.
-    pub(super) fn draw_retries(&mut self) -> Scenario {
-        let horizon = self.draw_horizon();
-        let time = self.draw_time(2.0 * horizon);
-        let steps = self.schedule(time, horizon).draw_resets();
-        self.with_suite_workload(steps, self.moderate_rate(), time)
     }
 
     /// Completes steps to a scenario with the suite's own clients and workload options.
@@ -229,7 +230,7 @@ impl ScenarioGenerator<'_> {
         {
             let (inspection, extra) = self.schedule(time, horizon).draw_inspection();
             steps.extend(inspection);
-            time += extra.ceil();
+            time += extra.as_secs_f64().ceil();
         }
         steps.sort_by_key(start_time);
         nemesis.schedule.extend(steps);
@@ -247,7 +248,7 @@ impl ScenarioGenerator<'_> {
         kind.run_count += 1;
         let entries = Vec::from_iter(kind.choices.iter().map(|choice| choice.entry.clone()));
         let schedule = self.schedule(time, horizon);
-        let steps = schedule.repeat_without_pause(&entries, length);
+        let steps = schedule.repeat_without_pause(&entries, duration(length).0);
         self.with_suite_workload(steps, self.moderate_rate() / 4.0, time)
     }
 
@@ -260,15 +261,15 @@ impl ScenarioGenerator<'_> {
             .filter(|_| !self.sampler.one_in("slow terms", 4));
         let start = Duration::from_millis((1000.0 * self.space.warm_up.min(time / 2.0)) as u64);
         ScheduleGenerator {
-            failover: failover.unwrap_or(horizon / 4.0),
-            timeout: failover
-                .unwrap_or(f64::MAX)
-                .min(self.space.original.timeout.0.as_secs_f64()),
+            failover: duration(failover.unwrap_or(horizon / 4.0)).0,
+            timeout: duration(failover.unwrap_or(f64::MAX))
+                .min(self.space.original.timeout)
+                .0,
             space: &self.space,
             sampler: &mut self.sampler,
             start,
-            time: time - start.as_secs_f64(),
-            horizon: failover.map_or(horizon, |time| (8.0 * time).min(horizon)),
+            time: duration(time).0.saturating_sub(start),
+            horizon: duration(failover.map_or(horizon, |time| (8.0 * time).min(horizon))).0,
         }
     }
 

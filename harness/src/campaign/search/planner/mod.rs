@@ -5,8 +5,9 @@
 //! | `space`, `kinds`, `failover` | what the suite allows, and what was measured |
 //! | `sampler` | balanced random choices |
 //! | `generator` | draws scenarios |
-//! | `reactions` | draws rounds that wait for the system |
-//! | `rounds`, `trigger`, `aim` | draws timetables; the events at which faults strike; their victims and parameters |
+//! | `rounds`, `trigger` | the tables of rounds; the events at which their faults strike |
+//! | `reactions` | runs the fixed rounds, which measure the system's timers |
+//! | `schedule`, `aim` | draws the other rounds; the victims and parameters of their faults |
 //! | `fork` | continues a deterministic run in other ways |
 
 mod aim;
@@ -17,6 +18,7 @@ mod kinds;
 mod reactions;
 mod rounds;
 mod sampler;
+mod schedule;
 mod space;
 #[cfg(test)]
 mod tests;
@@ -35,6 +37,7 @@ use tribunal_results::{History, Nanos, RunVerdict};
 use self::generator::{ScenarioGenerator, TIME};
 use self::kinds::FaultKind;
 use self::reactions::ReactionPlanner;
+use self::rounds::Theme;
 use self::sampler::Sampler;
 use self::space::ScenarioSpace;
 use super::behaviour::BehaviourCoverage;
@@ -63,11 +66,7 @@ enum Strategy {
     AsWritten,
     Stress,
     Sequential,
-    Slowed,
-    Combined,
-    Failovers,
-    CatchUps,
-    Retries,
+    Rounds(Theme),
     /// With the index of its kind.
     Overtaking(usize),
     Forked,
@@ -118,7 +117,7 @@ impl<'a> Planner<'a> {
 
     /// Learns what the system can serve, and which faults have no effect.
     pub(super) fn record_verdict(&mut self, plan: &Plan, verdict: &RunVerdict) {
-        self.reactions.record_verdict(plan, verdict);
+        self.reactions.record_verdict(verdict);
         // A run that waits for the system lasts longer than its time.
         if !plan.nemesis.schedule.iter().any(|it| it.stops_schedule()) {
             let rate = verdict.evidence.total.ok as f64 / plan.time.0.as_secs_f64();
@@ -137,10 +136,8 @@ impl<'a> Planner<'a> {
 
     /// Learns how long failovers take.
     pub(super) fn record_history(&mut self, plan: &Plan, history: &History) {
-        self.reactions.record_history(plan, history);
-        if plan.nemesis.schedule.is_empty() {
-            self.generator.space.failovers.add_run(history);
-        }
+        self.reactions
+            .record_history(plan, history, &mut self.generator.space);
     }
 
     /// Steers away from the faults of a problem that the run with this seed has repeated.
@@ -180,14 +177,7 @@ impl<'a> Planner<'a> {
             Strategy::AsWritten => None,
             Strategy::Stress => Some(self.generator.stress()),
             Strategy::Sequential => Some(self.generator.draw_sequential()),
-            Strategy::Slowed => Some(self.generator.draw_combined(false)),
-            Strategy::Combined => Some(self.generator.draw_combined(true)),
-            Strategy::Failovers => {
-                let lease = self.generator.space.lease.unwrap_or_default();
-                Some(self.generator.draw_failovers(lease.as_secs_f64()))
-            }
-            Strategy::CatchUps => Some(self.generator.draw_catch_ups()),
-            Strategy::Retries => Some(self.generator.draw_retries()),
+            Strategy::Rounds(theme) => Some(self.generator.draw_rounds(theme)),
             Strategy::Overtaking(index) => Some(self.generator.draw_overtaking(index)),
             Strategy::Forked => {
                 self.fork_at_rare_moment(coverage);
@@ -217,42 +207,37 @@ impl<'a> Planner<'a> {
         let is_possible = space.may_strike_anywhere() && self.generator.time_left >= TIME.1;
         let index = space.find_overtaking().filter(|_| is_possible)?;
         let has_turn = space.has_leader
+            && !space.reacts_slowly()
             && self.duration.as_secs() > turn.end
             && turn.contains(&(elapsed.as_secs() % period));
         let weight = if has_turn { 100.0 } else { 0.02 };
         Some((index, weight * space.kinds[index].success().powi(2)))
     }
 
-    /// Slow is not broken: a limit that the suite does not state must allow for the system's own timers.
-    /// Rules for background work are exempt, since each of their violations waits out the limit.
     fn allow_for_recovery(&self, plan: &mut Plan) {
         let space = &self.generator.space;
-        let has_background_work = plan
-            .custom_options()
-            .is_some_and(|it| it.catch_up_time().is_some());
-        let has_faults = plan.nemesis.kinds().next().is_some();
-        if space.may_await_reactions()
-            && !space.is_stated("recovery")
-            && has_faults
-            && !has_background_work
+        if space.original.may_raise_recovery(&space.origin) && plan.nemesis.kinds().next().is_some()
         {
-            plan.recovery.0 = plan.recovery.0.max(self.reactions.recovery_limit());
+            plan.recovery.0 = plan
+                .recovery
+                .0
+                .max(self.reactions.recovery_limit(plan, space));
         }
     }
 
     /// The strategy of a run that is not left to chance.
     fn find_due_strategy(&mut self, time_left: Duration) -> Option<Strategy> {
-        let space = &self.generator.space;
+        let ScenarioGenerator { space, sampler, .. } = &mut self.generator;
         self.run_count += 1;
         let is_reaction_due = match self.run_count {
             1 if space.origin.is_auto => return Some(Strategy::Stress),
             1 => return Some(Strategy::AsWritten),
             2 => space.is_replicated(),
-            count => !count.is_multiple_of(if self.reactions.is_slow(space) { 4 } else { 2 }),
+            count => !count.is_multiple_of(if space.is_slow() { 4 } else { 2 }),
         };
         if is_reaction_due
-            && space.may_await_reactions()
-            && let Some(scenario) = self.reactions.draw(space, time_left)
+            && space.original.may_await_reactions(&space.origin)
+            && let Some(scenario) = self.reactions.draw((space, sampler), time_left)
         {
             return Some(Strategy::Reaction(scenario.into()));
         }
@@ -301,12 +286,15 @@ impl<'a> Planner<'a> {
             "strategy",
             [
                 (Strategy::Sequential, 1.0),
-                (Strategy::Combined, combined),
-                (Strategy::Failovers, failovers),
-                (Strategy::CatchUps, catch_ups),
-                (Strategy::Retries, retries),
+                (Strategy::Rounds(Theme::Strikes), combined),
+                (Strategy::Rounds(Theme::Failovers), failovers),
+                (Strategy::Rounds(Theme::CatchUps), catch_ups),
+                (Strategy::Rounds(Theme::Retries), retries),
                 (Strategy::Overtaking(overtake), fresh * overtaking),
-                (Strategy::Slowed, slowed * can_combine(true)),
+                (
+                    Strategy::Rounds(Theme::Slowdowns),
+                    slowed * can_combine(true),
+                ),
                 (Strategy::Forked, fresh * has_parents * forks),
                 (
                     Strategy::AsWritten,

@@ -21,6 +21,8 @@ use crate::suite::plan::{Plan, client_nodes, node_names, nodes_of_group};
 const CLIENTS_MAX: usize = 128;
 /// The time that a user's model needs grows exponentially with the clients on a key.
 const CUSTOM_CLIENTS_MAX: usize = 16;
+/// In seconds. A cluster that takes longer to form is unlikely to have short timers.
+const SLOW_START: f64 = 6.0;
 /// Operations per second.
 const RATE: (f64, f64) = (40.0, 4000.0);
 
@@ -117,44 +119,27 @@ impl<'a> ScenarioSpace<'a> {
         self.nodes.iter().any(|node| self.is_replica(node))
     }
 
-    /// Whether the node and others of its group may hold state. Stateless servers in front of a store do not.
     pub(super) fn is_replica(&self, node: &str) -> bool {
-        let writers = self
-            .origin
-            .profile
-            .as_ref()
-            .map(|profile| &profile.writing_groups)
-            .filter(|groups| !groups.is_empty());
-        let has_state =
-            writers.is_none_or(|groups| groups.contains(group_of(node).unwrap_or_default()));
-        self.original.target.target != "embedded" && has_state && !self.peers_of(node).is_empty()
-    }
-
-    /// Whether another group needs this one.
-    pub(super) fn is_needed(&self, group: &str) -> bool {
-        let groups = self.original.target.options["groups"].as_object();
-        let needs = groups
-            .into_iter()
-            .flatten()
-            .filter_map(|(_, it)| it["needs"].as_array());
-        needs.flatten().any(|needed| needed == group)
+        self.original.is_replica(node, &self.origin)
     }
 
     pub(super) fn has_primary(&self) -> bool {
         (self.origin.profile.as_ref()).is_some_and(|it| it.has_primary())
     }
 
-    /// How long the faults of most timetables may last.
+    /// How long most faults may last that do not wait for the system.
     pub(super) fn usual_horizon(&self) -> Duration {
         self.original.timeout.0.saturating_mul(3)
     }
 
-    /// Whether the system's timers are its own, and the suite lets runs and faults last until they expire.
-    pub(super) fn may_await_reactions(&self) -> bool {
-        self.origin.profile.is_some()
-            && self.may_lose_majority()
-            && self.may_combine_faults()
-            && self.fixed_time().is_none()
+    /// Whether such faults end before the system reacts.
+    pub(super) fn reacts_slowly(&self) -> bool {
+        self.failovers.slowest_reaction() > Some(self.usual_horizon())
+    }
+
+    /// Whether its runs mostly wait, so that many can share the processors under a light load.
+    pub(super) fn is_slow(&self) -> bool {
+        self.reacts_slowly() || (self.is_replicated() && self.startup + self.warm_up > SLOW_START)
     }
 
     /// The groups of several nodes that need other groups in order to start.

@@ -300,7 +300,14 @@ fn quick_failovers_make_rounds_denser_but_leadership_transfers_do_not() {
         let mut planner = Planner::new(&plan, &origin, 1);
         planner.record_history(&plan, &history);
         (0..50)
-            .map(|_| planner.generator.draw_combined(true).nemesis.schedule.len())
+            .map(|_| {
+                planner
+                    .generator
+                    .draw_rounds(Theme::Strikes)
+                    .nemesis
+                    .schedule
+                    .len()
+            })
             .sum::<usize>()
     };
     let quick = count_steps("pause", "80000000");
@@ -368,7 +375,7 @@ fn no_drawn_step_begins_before_the_system_serves() {
     });
     let mut generator = Planner::new(&suite.0, &suite.1, 1).generator;
     for _ in 0..20 {
-        for scenario in [true, false].map(|has_strikes| generator.draw_combined(has_strikes)) {
+        for scenario in [Theme::Strikes, Theme::Slowdowns].map(|it| generator.draw_rounds(it)) {
             let starts = scenario.nemesis.schedule.iter().map(start_time);
             assert!(starts.min() > Some(warm_up.0));
         }
@@ -443,7 +450,7 @@ fn a_node_that_fell_behind_under_the_full_load_restarts_while_its_peers_are_well
             cut["shape"] == json!([kill["nodes"]]) && start > healed && is_alone
         })
     };
-    let runs = [(); 20].map(|()| generator.draw_catch_ups());
+    let runs = [(); 20].map(|()| generator.draw_rounds(Theme::CatchUps));
     let count = runs.iter().filter(|run| has_restart(run)).count();
     assert!(count >= 12, "{count}");
 }
@@ -453,12 +460,12 @@ fn a_leader_is_paused_after_it_is_cut_off_and_wakes_up_before_the_heal() {
     let (mut plan, origin) = raft(3);
     plan.nemesis.faults = ["partition", "pause"].map(FaultPlan::from_auto).into();
     let mut generator = Planner::new(&plan, &origin, 1).generator;
-    let runs = [(); 20].map(|()| generator.draw_combined(true));
+    let runs = [(); 20].map(|()| generator.draw_rounds(Theme::Strikes));
     assert!(runs.iter().map(steps_of).any(|steps| {
         steps.windows(2).any(|pair| {
             let ((_, cut, cut_at, healed), (_, pause, start, end)) = (pair[0], pair[1]);
-            let is_within = (cut_at + 1..cut_at + 20).contains(&start) && end < healed;
-            cut["shape"] == "primaries" && pause["nodes"] == "leader" && is_within
+            let is_within = start == cut_at && end < healed;
+            cut["shape"] == "primaries" && pause["await"][0]["struck"] == "partition" && is_within
         })
     }));
 }
@@ -521,12 +528,12 @@ fn history_of_wait(run: &Plan, seconds: u64, proof: &Json) -> History {
 }
 
 #[test]
-fn only_a_system_that_fails_over_slowly_keeps_getting_rounds_that_wait() {
+fn rounds_keep_waiting_for_failovers_unless_the_system_has_none() {
     let (plan, mut origin) = raft(3);
     origin.profile = Some(SystemProfile::default());
     for (seconds, proof, waiting_runs, recovery) in [
-        (1, Json::Null, 2..3, 10),
-        (30, Json::Null, 20..31, 120),
+        (1, Json::Null, 12..25, 10),
+        (30, Json::Null, 25..36, 120),
         (75, json!({ "incomplete": "" }), 2..3, 10),
     ] {
         let (mut planner, mut limits, mut waiting) =
@@ -535,8 +542,10 @@ fn only_a_system_that_fails_over_slowly_keeps_getting_rounds_that_wait() {
             let (run, _) = planner.next_run(&BehaviourCoverage::default(), Duration::MAX);
             assert_eq!(check(&run.nemesis), Ok(()));
             planner.record_verdict(&run, &RunVerdict::default());
-            if run.nemesis.schedule.iter().any(|step| step.has_until()) {
+            if !run.nemesis.schedule.is_empty() {
                 planner.record_history(&run, &history_of_wait(&run, seconds, &proof));
+            }
+            if run.nemesis.schedule.iter().any(|step| step.has_until()) {
                 waiting.push(number);
             }
             limits.push(run.recovery.0.as_secs());

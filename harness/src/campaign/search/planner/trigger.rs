@@ -1,4 +1,6 @@
-//! When the precise fault of a round strikes, and which coarse fault provokes that event.
+//! When the precise fault of a round strikes.
+
+use std::time::Duration;
 
 use serde_json::{Value as Json, json};
 use tribunal_nemesis::profile::FaultClass::{self, Crash, Outage};
@@ -9,9 +11,10 @@ use super::aim::Victim;
 use super::kinds::FaultChoice;
 use super::sampler::Sampler;
 use super::space::ScenarioSpace;
+use crate::suite::reactions::{aim_at_events, aim_at_server};
 
-/// A step that precedes another by this many seconds strikes first, even on a busy machine.
-const LEAD: f64 = 0.08;
+/// A step that precedes another by this much strikes first, even on a busy machine.
+const LEAD: Duration = Duration::from_millis(80);
 /// The last occurrence of an event that is awaited, if it is rare, and if it is not.
 const RARE_COUNT_MAX: f64 = 5.0;
 const COMMON_COUNT_MAX: f64 = 24.0;
@@ -21,7 +24,7 @@ pub(super) enum Trigger {
     /// No event: just before the coarse fault. A node that crashes then has unsent work, and comes back
     /// to other peers.
     Clock,
-    /// No event: the leader has just been cut off. If it is paused, it wakes up unaware of its successor.
+    /// The leader has just been cut off. If it is paused, it wakes up unaware of its successor.
     CutOff,
     /// Early in the round, a node has acknowledged an operation, or is about to change a file.
     Work(&'static str),
@@ -37,65 +40,23 @@ pub(super) enum Trigger {
     RareUpdate,
     /// It begins to lead, or then acknowledges an operation.
     NewLeader(bool),
-}
-
-/// The victim of a coarse fault.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum Aim {
-    #[default]
-    Anywhere,
-    /// For long enough that it is replaced.
-    Leader,
-    /// For long enough that it falls behind.
-    OneNode,
+    /// The successor of the leader serves.
+    Replaced,
+    /// The former leader is back, and has not learned of its successor.
+    Returned,
 }
 
 impl Trigger {
-    pub(super) fn draw(space: &ScenarioSpace<'_>, sampler: &mut Sampler) -> Self {
-        // An event may select any node, also while others are down.
-        if !space.may_strike_anywhere() {
-            return Self::Clock;
-        }
-        let [files, crashes, leader] =
-            [space.has_files(), space.has_crashes(), space.has_leader].map(f64::from);
-        sampler.pick(
-            "trigger",
-            [
-                (Self::Clock, 3.0),
-                (Self::CutOff, leader),
-                (Self::Work("operation"), 1.0),
-                (Self::Work("file_call"), files),
-                (Self::Restart, crashes),
-                (Self::CatchUp("receives"), 1.0 + leader),
-                (Self::CatchUp("file_call"), (1.0 + leader) * files),
-                (Self::RareMessage("sends"), leader),
-                (Self::RareMessage("receives"), leader),
-                (Self::RareUpdate, leader * files),
-                (Self::NewLeader(false), leader),
-                (Self::NewLeader(true), leader),
-            ],
-        )
-    }
-
-    pub(super) fn draw_catch_up(space: &ScenarioSpace<'_>, sampler: &mut Sampler) -> Self {
-        let [files, crashes] = [space.has_files(), space.has_crashes()].map(f64::from);
-        sampler.pick(
-            "catch-up",
-            [
-                (Self::CatchUp("receives"), 1.0),
-                (Self::CatchUp("file_call"), files),
-                (Self::CaughtUp, 2.0 * crashes),
-            ],
-        )
-    }
-
-    pub(super) const fn aim(self) -> Aim {
+    pub(super) fn is_possible(self, space: &ScenarioSpace<'_>) -> bool {
         match self {
-            Self::Clock | Self::Work(_) | Self::Restart => Aim::Anywhere,
-            Self::CatchUp(_) | Self::CaughtUp => Aim::OneNode,
-            Self::CutOff | Self::RareMessage(_) | Self::RareUpdate | Self::NewLeader(_) => {
-                Aim::Leader
+            Self::Clock => true,
+            // An event may select any node, also while others are down.
+            _ if !space.may_strike_anywhere() => false,
+            Self::Work("file_call") | Self::CatchUp("file_call") | Self::RareUpdate => {
+                space.has_files()
             }
+            Self::Restart | Self::CaughtUp => space.has_crashes(),
+            _ => true,
         }
     }
 
@@ -112,51 +73,62 @@ impl Trigger {
         }
     }
 
-    /// When the precise step begins, if the coarse one lasts from `start` to `end`.
-    pub(super) fn start_time(self, (start, end): (f64, f64)) -> f64 {
+    /// When the precise step begins. The schedule is paused between `start` and the `hold` of the coarse one.
+    pub(super) fn start_time(self, start: Duration, hold: Duration) -> Duration {
         match self {
-            Self::Clock | Self::Work(_) | Self::Restart => start - LEAD,
-            // A whole lead would give a quick leader the time to step down.
-            Self::CutOff => start + LEAD / 8.0,
-            Self::CatchUp(_) => end,
+            Self::Clock | Self::Work(_) | Self::Restart => start.saturating_sub(LEAD),
+            Self::Replaced => start + hold / 4,
+            Self::CatchUp(_) => start + hold,
             // A longer absence takes longer to make up for.
-            Self::CaughtUp => end + (end - start) / 8.0,
-            Self::RareMessage(_) | Self::RareUpdate | Self::NewLeader(_) => start,
+            Self::CaughtUp => start + hold + hold / 8,
+            _ => start,
         }
     }
 
     /// Whether the precise fault strikes by the clock, at a victim that the schedule names.
     pub(super) const fn is_timed(self) -> bool {
-        matches!(self, Self::Clock | Self::CutOff | Self::CaughtUp)
+        matches!(self, Self::Clock | Self::CaughtUp)
     }
 
-    /// Makes `fault` wait for the events, and strike their node. `coarse` is the victim of the coarse fault.
-    /// `None` if the fault must not strike that node.
+    /// Makes `fault` wait for the events, and strike their node. `None` if it must not strike that node.
     pub(super) fn attach_to(
         self,
-        mut fault: FaultPlan,
-        (choice, coarse): (&FaultChoice, &Victim),
+        (fault, choice): (FaultPlan, &FaultChoice),
+        (coarse, victim): (Option<&FaultPlan>, &Victim),
         sampler: &mut Sampler,
     ) -> Option<FaultPlan> {
-        let mut events = self.draw_events(sampler);
-        if let Some(victim) = choice.victims.first() {
-            let watched = match coarse {
-                Victim::Nodes(nodes) if self.aim() == Aim::OneNode => Some(
-                    nodes
-                        .iter()
-                        .find(|it| choice.victims.contains(it))?
-                        .as_str(),
-                ),
-                _ => group_of(victim),
-            };
-            if let Some(name) = watched {
-                events.first_mut()?["node"] = name.into();
+        let group = choice.victims.first().and_then(|it| group_of(it));
+        let named = match victim {
+            Victim::Nodes(nodes) => nodes.iter().find(|it| choice.victims.contains(it)),
+            _ => None,
+        };
+        let mut events = match self {
+            Self::Replaced => {
+                return Some(aim_at_server(&fault, group_of(named?).unwrap_or_default()));
             }
-            let options = fault.options.as_object_mut()?;
-            options.retain(|name, _| name != "nodes");
+            // The leader may belong to a group that this entry must spare.
+            Self::CutOff if group.is_some() => return None,
+            Self::CutOff => json!([{ "struck": coarse?.fault }]),
+            Self::Returned => {
+                return Some(aim_at_events(
+                    &fault,
+                    json!({ "healed": named.and(coarse)?.fault }),
+                ));
+            }
+            _ => self.draw_events(sampler).into(),
+        };
+        if choice.victims.is_empty() {
+            // The suite has chosen its victims.
+            let mut fault = fault;
+            fault.options[AWAIT] = events;
+            return Some(fault);
         }
-        fault.options[AWAIT] = events.into();
-        Some(fault)
+        match (self, group) {
+            (Self::CatchUp(_), _) => events[0]["node"] = json!(named?),
+            (_, Some(group)) => events[0]["node"] = group.into(),
+            _ => {}
+        }
+        Some(aim_at_events(&fault, events))
     }
 
     fn draw_events(self, sampler: &mut Sampler) -> Vec<Json> {
@@ -169,7 +141,9 @@ impl Trigger {
         };
         let leads = json!({ "role": "leader" });
         match self {
-            Self::Clock | Self::CutOff | Self::CaughtUp => Vec::new(),
+            Self::Clock | Self::CutOff | Self::CaughtUp | Self::Replaced | Self::Returned => {
+                Vec::new()
+            }
             Self::Work(source) | Self::CatchUp(source) => vec![nth(source, "*")],
             Self::Restart => vec![json!({ "restart": "*" })],
             Self::RareMessage(source) => vec![nth(source, "rare")],

@@ -1,0 +1,148 @@
+//! When a run may wait for a system whose timers Tribunal does not know.
+
+use std::time::Duration;
+
+use serde_json::json;
+use tribunal_nemesis::schedule::{
+    AWAIT, DisruptionBudget, FaultPlan, REACTION_MAX, ScheduleStep, StepAction, StepStart, UNTIL,
+};
+use tribunal_results::options::HumanDuration;
+use tribunal_results::verdict::gap::GapKind;
+
+use super::compose::resolved_project;
+use super::origin::PlanOrigin;
+use super::plan::{Plan, client_nodes, node_names};
+use super::system_profile::group_name;
+
+/// How long clients use the system after a reaction, and after a heal.
+pub(crate) const SERVICE: Duration = Duration::from_secs(2);
+
+/// The fault, aimed at the node that serves among the `watched`: a node, a group, or all if empty.
+pub(crate) fn aim_at_server(fault: &FaultPlan, watched: &str) -> FaultPlan {
+    let mut event = json!({ "system": "serves" });
+    if !watched.is_empty() {
+        event["node"] = watched.into();
+    }
+    aim_at_events(fault, event)
+}
+
+/// The fault, aimed at the node of the events.
+pub(crate) fn aim_at_events(fault: &FaultPlan, events: serde_json::Value) -> FaultPlan {
+    let mut fault = fault.clone();
+    if let Some(options) = fault.options.as_object_mut() {
+        options.retain(|name, _| name != "nodes");
+    }
+    fault.options[AWAIT] = events;
+    fault
+}
+
+impl Plan {
+    /// Whether the node and others of its group may hold state. Stateless servers in front of a store do not.
+    pub(crate) fn is_replica(&self, node: &str, origin: &PlanOrigin) -> bool {
+        let mut writers = origin.profile.iter().map(|it| &it.writing_groups);
+        let has_state = writers.all(|it| it.is_empty() || it.contains(group_name(node)));
+        let is_peer = |other: &String| other != node && group_name(other) == group_name(node);
+        self.target.target != "embedded" && has_state && node_names(self).iter().any(is_peer)
+    }
+
+    /// Whether another group or service depends on this one.
+    pub(crate) fn is_dependency(&self, group: &str) -> bool {
+        let project = resolved_project(self).unwrap_or_default();
+        let parts = [&self.target.options["groups"], &project["services"]];
+        let mut others = parts.iter().filter_map(|it| it.as_object()).flatten();
+        others.any(|(_, other)| {
+            let mut needs = other["needs"].as_array().into_iter().flatten();
+            needs.any(|it| it == group) || other["depends_on"].get(group).is_some()
+        })
+    }
+
+    /// Whether the system's timers are its own, and the suite lets runs and faults last until they expire.
+    pub(crate) fn may_await_reactions(&self, origin: &PlanOrigin) -> bool {
+        let mut systems = tribunal_targets::systems::ALL.iter();
+        let is_real = systems.any(|it| it.name() == self.target.target)
+            && self.deterministic.is_none()
+            && self.gates.is_empty();
+        let limits = ["time", "nemesis.quiet", "nemesis.hold", "nemesis.overlap"];
+        (is_real || origin.profile.is_some())
+            && origin.is_auto
+            && !limits.iter().any(|field| origin.stated.contains(*field))
+            && self.nemesis.budget == DisruptionBudget::Any
+            && self.nemesis.interval.is_none()
+            && self.nemesis.schedule.is_empty()
+    }
+
+    /// Slow is not broken: a limit that the suite does not state must allow for the system's own timers.
+    /// Rules for background work are exempt, since each of their violations waits out the limit.
+    pub(crate) fn may_raise_recovery(&self, origin: &PlanOrigin) -> bool {
+        // Errors are excused for that long after a fault, which could be all of a calm period.
+        let forbids_errors = self.is_judged_by("errors")
+            || self
+                .workload
+                .common_options()
+                .forbid_gaps
+                .contains(&GapKind::Errors);
+        ((origin.profile.is_some() && !forbids_errors) || self.may_await_reactions(origin))
+            && self.target.target != "embedded"
+            && !origin.stated.contains("recovery")
+            && self.nemesis.kinds().next().is_some()
+            && self
+                .custom_options()
+                .is_none_or(|it| it.catch_up_time().is_none())
+    }
+
+    /// Prepares a run that cannot learn from others: it is patient, and ends with a failover.
+    pub(crate) fn allow_for_unknown_timers(&mut self, origin: &PlanOrigin) {
+        if self.may_raise_recovery(origin) {
+            self.recovery.0 = self.recovery.0.max(REACTION_MAX);
+        }
+        if self.may_await_reactions(origin) {
+            self.nemesis.schedule.extend(self.build_failover(origin));
+        }
+    }
+
+    fn build_failover(&self, origin: &PlanOrigin) -> Option<ScheduleStep> {
+        let mut faults = self.nemesis.faults.iter();
+        let partition = faults.find(|it| it.fault == "partition" && it.is_from_auto())?;
+        let (mut nodes, served) = (node_names(self), client_nodes(self));
+        if let Some(profile) = &origin.profile {
+            nodes = profile.find_talkers(&nodes);
+        }
+        let replicas = nodes.iter().filter(|it| self.is_replica(it, origin));
+        let node = replicas.min_by_key(|node| !served.iter().any(|it| **it == ***node))?;
+        let mut fault = aim_at_server(partition, group_name(node));
+        fault.options[UNTIL] = json!({ "system": "fails-over" });
+        Some(ScheduleStep {
+            start: StepStart::At(HumanDuration(self.time.0.saturating_sub(2 * SERVICE))),
+            hold: HumanDuration(SERVICE),
+            act: StepAction::Drawn(fault),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_single_run_is_patient_and_fails_over_unless_the_suite_states_the_limits() {
+        for (target, nodes, stated, expected) in [
+            ("etcd", 3, "rate", (1, 75)),
+            ("etcd", 1, "rate", (0, 75)),
+            ("etcd", 3, "recovery", (1, 10)),
+            ("etcd", 3, "time", (0, 10)),
+            ("raft-kv", 3, "rate", (0, 10)),
+        ] {
+            let (mut plan, mut origin) = (Plan::default(), PlanOrigin::default());
+            (plan.target.target, plan.nodes) = (target.into(), nodes);
+            plan.nemesis.faults = vec![FaultPlan::from_auto("partition")];
+            (origin.is_auto, origin.stated) = (true, [stated.to_owned()].into());
+            plan.allow_for_unknown_timers(&origin);
+            assert_eq!(tribunal_nemesis::schedule::check(&plan.nemesis), Ok(()));
+            assert_eq!(
+                (plan.nemesis.schedule.len(), plan.recovery.0.as_secs()),
+                expected,
+                "{target} {stated}"
+            );
+        }
+    }
+}

@@ -1,0 +1,65 @@
+//! Runs wait for what a system does only late or rarely: a recovery, a retry, an append that can tear.
+
+use serde_json::{Value as Json, json};
+
+use crate::common::{Run, exit};
+
+fn node(arguments: &[&str]) -> Json {
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/slow_systems.py");
+    let command = [
+        &["python3", "-S", script, "{{node.host}}", "{{node.port}}"],
+        arguments,
+    ]
+    .concat();
+    json!({ "command": command, "durable_setup": true })
+}
+
+fn suite(groups: Json, mut plan: Json) -> String {
+    let operations = json!({
+        "increment": { "method": "POST", "path": "/{{key}}/{{value}}", "fail": [503] },
+        "count": { "method": "GET", "path": "/{{key}}", "value": "" },
+    });
+    let client = json!({ "group": "api", "http": { "operations": operations } });
+    plan["target"] =
+        json!({ "type": "command", "options": { "groups": groups, "client": client } });
+    let defaults = json!({ "workload": "counter", "clients": 2, "rate": 60, "time": "4s" });
+    json!({ "defaults": defaults, "runs": [plan] }).to_string()
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_slow_election_fails_only_a_stated_limit() {
+    let groups = || json!({ "api": node(&["slow-election"]) });
+    let patient = suite(
+        groups(),
+        json!({ "nemesis": { "schedule": [{ "at": "3s", "type": "kill" }] } }),
+    );
+    Run::new().assert_yaml(&patient, exit(0, &["longest without writes: kill"]));
+    let strict = suite(groups(), json!({ "nemesis": ["kill"], "recovery": "3s" }));
+    Run::new().assert_yaml(&strict, exit(1, &["not-serving"]));
+}
+
+#[test]
+#[ignore = "slow"]
+fn one_request_loses_the_replies_to_its_retries() {
+    let groups = json!({ "store": node(&["store"]), "api": node(&["api", "{{store.addr}}"]) });
+    let fault = json!({ "type": "lose-reply", "between": ["api", "store"], "requests": ["POST *"], "how": ["close"] });
+    let plan = json!({ "nemesis": [fault], "timeout": "30s" });
+    let expected =
+        exit(1, &["VIOLATION"]).after(&["more with the same values", "a third attempt succeeded"]);
+    Run::new().assert_yaml(&suite(groups, plan), expected);
+}
+
+#[test]
+#[ignore = "needs FUSE"]
+fn a_power_failure_waits_for_a_short_record_that_can_tear() {
+    let fault = json!({ "type": "power-failure", "calls": ["fsync"], "zeros": false });
+    let yaml = suite(
+        json!({ "api": node(&["store"]) }),
+        json!({ "nemesis": [fault], "rate": 200 }),
+    );
+    Run::new().assert_yaml(
+        &yaml,
+        exit(1, &["exited unexpectedly"]).after(&["JSONDecodeError"]),
+    );
+}
