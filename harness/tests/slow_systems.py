@@ -30,7 +30,7 @@ def apply(path, token):
 
 
 def forward(method, path, token):
-    for attempt in (token, token, token + "-new"):
+    for attempt in [token] * 2 + [token + "-new"] * 8:
         try:
             connection = HTTPConnection(store[0])
             connection.request(method, path, headers={"Token": attempt})

@@ -60,6 +60,6 @@ fn a_power_failure_waits_for_a_short_record_that_can_tear() {
     );
     Run::new().assert_yaml(
         &yaml,
-        exit(1, &["exited unexpectedly"]).after(&["JSONDecodeError"]),
+        exit(1, &["exited unexpectedly"]).after(&["DecodeError"]),
     );
 }

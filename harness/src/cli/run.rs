@@ -152,8 +152,10 @@ fn print_plans(plans: &[Plan], origins: &PlanOrigins) -> CliResult {
             ),
             _ => "The settings of this run, with all defaults.".into(),
         };
+        let mut shown = plan.clone();
+        origin.inspect(|origin| shown.allow_for_unknown_timers(origin));
         let yaml =
-            suite::plan_to_yaml_with(plan, &comment).context("cannot write the plan as YAML")?;
+            suite::plan_to_yaml_with(&shown, &comment).context("cannot write the plan as YAML")?;
         say!("# {}\n{yaml}", plan.name);
         // As comments, so that the output remains YAML.
         if let Some(project) = suite::compose::describe(plan)

@@ -167,10 +167,19 @@ impl Plan {
     pub(crate) fn list_open_settings(&self, origin: &PlanOrigin) -> Vec<&'static str> {
         let is_measured = self.baseline_plan(origin).is_some() && !self.may_inherit_state();
         let fields = ["clients", "rate", "timeout", "ready", "recovery", "fabric"];
-        fields
-            .into_iter()
-            .filter(|field| is_measured && !origin.stated.contains(*field))
-            .collect()
+        let mut open = Vec::from_iter(
+            fields
+                .into_iter()
+                .filter(|field| is_measured && !origin.stated.contains(*field)),
+        );
+        let measured = PlanOrigin {
+            profile: is_measured.then(SystemProfile::default),
+            ..origin.clone()
+        };
+        if is_measured && self.may_await_reactions(&measured) && self.nodes > 1 {
+            open.push("a final failover in `nemesis.schedule`");
+        }
+        open
     }
 
     /// Whether the operations of an earlier run may have changed what this one sees.

@@ -45,6 +45,18 @@ impl Plan {
         self.target.target != "embedded" && has_state && node_names(self).iter().any(is_peer)
     }
 
+    /// Orders the groups of nodes: first those that report a leader, and then those that clients use.
+    pub(crate) fn rank_for_failover(&self, node: &str) -> impl Ord + use<> {
+        let group = &self.target.options["groups"][group_name(node)];
+        let has_roles = ["status", "status_http", "leader"]
+            .iter()
+            .any(|it| !group[it].is_null());
+        (
+            !has_roles,
+            !client_nodes(self).iter().any(|it| **it == *node),
+        )
+    }
+
     /// Whether another group or service depends on this one.
     pub(crate) fn is_dependency(&self, group: &str) -> bool {
         let project = resolved_project(self).unwrap_or_default();
@@ -103,12 +115,12 @@ impl Plan {
     fn build_failover(&self, origin: &PlanOrigin) -> Option<ScheduleStep> {
         let mut faults = self.nemesis.faults.iter();
         let partition = faults.find(|it| it.fault == "partition" && it.is_from_auto())?;
-        let (mut nodes, served) = (node_names(self), client_nodes(self));
+        let mut nodes = node_names(self);
         if let Some(profile) = &origin.profile {
             nodes = profile.find_talkers(&nodes);
         }
         let replicas = nodes.iter().filter(|it| self.is_replica(it, origin));
-        let node = replicas.min_by_key(|node| !served.iter().any(|it| **it == ***node))?;
+        let node = replicas.min_by_key(|node| self.rank_for_failover(node))?;
         let mut fault = aim_at_server(partition, group_name(node));
         fault.options[UNTIL] = json!({ "system": "fails-over" });
         Some(ScheduleStep {

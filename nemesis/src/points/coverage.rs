@@ -71,6 +71,7 @@ impl<H> PointTable<H> {
         self.with_points(fault, |fault| {
             fault.points.get(point).is_some_and(|it| {
                 it.is_frequent()
+                    && !it.coverage.has_enough_strikes()
                     && it.tries % 2 == 1
                     && !it.coverage.tried.contains(&PowerOutcome::Torn)
             })

@@ -213,6 +213,12 @@ impl ShrinkState<'_> {
             let line = format!("{took:>5}  {}: {hits} of {trials}  {end}", candidate.label);
             self.engine.report_detail(line.trim_end());
         };
+        for candidate in candidates.iter_mut() {
+            // A trial may fail early, but not before its nodes have started and reacted.
+            let waits = self.case.load_time(&candidate.plan) - candidate.plan.time.0;
+            candidate.time_min =
+                (Duration::from_nanos(self.case.load_start) + waits).min(self.case.trial_time());
+        }
         let before = total(candidates);
         let mut race = Race {
             candidates,

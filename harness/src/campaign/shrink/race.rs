@@ -35,6 +35,8 @@ pub(crate) struct Candidate {
     /// If its trials have seeds of their own, the seed becomes one that showed the anomaly.
     pub(crate) plan: Plan,
     pub(crate) tally: TrialTally,
+    /// No trial begins with less time left, since it could not finish.
+    pub(crate) time_min: Duration,
     /// Whether the plan shows the anomaly often enough; `None` until that is decided.
     pub(crate) holds: Option<bool>,
 }
@@ -94,8 +96,10 @@ impl TrialPolicy for Race<'_> {
     type Tag = (usize, u64);
     const AT_TIME_LIMIT: Flow = Flow::Cancel;
 
-    fn next_trial(&mut self, _: Duration) -> Option<(Self::Tag, TrialRequest)> {
-        let wanting = (0..self.candidates.len()).filter(|index| self.wants_trial(*index));
+    fn next_trial(&mut self, time_left: Duration) -> Option<(Self::Tag, TrialRequest)> {
+        let wanting = (0..self.candidates.len()).filter(|index| {
+            self.wants_trial(*index) && self.candidates[*index].time_min <= time_left
+        });
         let index = wanting.min_by_key(|index| self.candidates[*index].tally.found == 0)?;
         let Candidate { plan, tally, .. } = &self.candidates[index];
         let number = tally.total() + self.running_count(index);

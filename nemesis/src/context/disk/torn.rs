@@ -30,6 +30,8 @@ pub(super) enum DataLoss {
     Data,
     /// Some overwritten sectors survive, and a prefix of the appended data.
     Suffix,
+    /// Like `Suffix`, but an append that crosses a sector is neither lost nor kept as a whole.
+    ProperSuffix,
     /// The length survives, and some sectors.
     Sectors,
     /// Like `Sectors`, but an append loses its last sector, and else keeps its first. Then a record has a
@@ -42,7 +44,7 @@ impl DataLoss {
         match outcome {
             PowerOutcome::Lost => Self::Everything,
             PowerOutcome::Torn if has_zeros => Self::Tail,
-            PowerOutcome::Torn => Self::Suffix,
+            PowerOutcome::Torn => Self::ProperSuffix,
             PowerOutcome::Kept => Self::Nothing,
         }
     }
@@ -90,11 +92,12 @@ impl UnsyncedFile {
                 self.length
             )));
         }
-        let unit = if loss == DataLoss::Tail || rng.random::<bool>() {
-            SECTOR
-        } else {
-            PAGE
-        };
+        let unit =
+            if matches!(loss, DataLoss::Tail | DataLoss::ProperSuffix) || rng.random::<bool>() {
+                SECTOR
+            } else {
+                PAGE
+            };
         let kept_length = self.draw_kept_length(loss, length, unit, rng);
         // One sector can have both overwritten and appended bytes, which then share their fate.
         let seed = rng.random();
@@ -102,12 +105,12 @@ impl UnsyncedFile {
         let is_lost = |offset: u64| match loss {
             DataLoss::Tail if has_grown && offset / unit == (length - 1) / unit => true,
             DataLoss::Tail if has_grown && offset / unit == self.shortest / unit => false,
-            DataLoss::Suffix
+            DataLoss::Suffix | DataLoss::ProperSuffix
                 if kept_length > self.shortest && offset / unit == self.shortest / unit =>
             {
                 false
             }
-            DataLoss::Suffix | DataLoss::Sectors | DataLoss::Tail => {
+            DataLoss::Suffix | DataLoss::ProperSuffix | DataLoss::Sectors | DataLoss::Tail => {
                 stream(seed, &[&(offset / unit).to_string()]).random()
             }
             _ => true,
@@ -144,7 +147,7 @@ impl UnsyncedFile {
     fn draw_kept_length(&self, loss: DataLoss, length: u64, unit: u64, rng: &mut Pcg64Mcg) -> u64 {
         match loss {
             DataLoss::Data | DataLoss::Sectors | DataLoss::Tail => length,
-            DataLoss::Suffix if self.has_grown_at_once => {
+            DataLoss::Suffix | DataLoss::ProperSuffix if self.has_grown_at_once => {
                 if rng.random() {
                     length
                 } else {
@@ -154,6 +157,9 @@ impl UnsyncedFile {
             DataLoss::Suffix => (rng.random_range(self.shortest.min(length)..=length) / unit
                 * unit)
                 .max(self.shortest),
+            DataLoss::ProperSuffix if self.shortest / unit < length.saturating_sub(1) / unit => {
+                unit * rng.random_range(self.shortest / unit + 1..=(length - 1) / unit)
+            }
             _ => self.shortest,
         }
     }

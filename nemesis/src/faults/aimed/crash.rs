@@ -142,13 +142,10 @@ impl Crash {
                     injection.nodes.join(",")
                 ),
             })?;
-        let wants_tear = match recorded {
-            Some(_) => {
-                occasion.is_empty() && detail.outcomes.first() == Some(&Some(PowerOutcome::Torn))
-            }
-            None => self.loses_power && table.is_tear_due(self.name, &hit.point),
-        };
-        if !wants_tear {
+        let is_torn = detail.outcomes.first() == Some(&Some(PowerOutcome::Torn));
+        let is_free = self.loses_power && settings.is_random && recorded.is_none();
+        let is_due = is_free && table.is_tear_due(self.name, &hit.point);
+        if !(is_torn || is_due) || !occasion.is_empty() {
             return Ok((hit, occasion));
         }
         let (hit, is_found) = await_tearable(hit, scope, context).await?;

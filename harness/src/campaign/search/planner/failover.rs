@@ -9,32 +9,41 @@ use tribunal_results::History;
 /// In seconds. A leader that hands over as it exits is replaced sooner than faults can follow each other.
 const FAILOVER_MIN: f64 = 0.05;
 
+pub(super) type FaultAtGroup = (String, String);
+
 #[derive(Clone, Default)]
 pub(super) struct FailoverTimes {
     /// The times from a short fault to the first new leader during it, in seconds, sorted.
     elections: Vec<f64>,
-    /// The times for which each fault has waited until the system reacted, sorted.
-    reactions: BTreeMap<String, Vec<Duration>>,
+    /// The times for which each fault has waited until each group reacted, sorted.
+    reactions: BTreeMap<FaultAtGroup, Vec<Duration>>,
 }
 
 impl FailoverTimes {
-    pub(super) fn add_reaction(&mut self, fault: String, time: Duration) {
+    pub(super) fn add_reaction(&mut self, fault: FaultAtGroup, time: Duration) {
         let times = self.reactions.entry(fault).or_default();
         times.push(time);
         times.sort();
     }
 
     /// The median, once the system has reacted to this fault.
-    pub(super) fn reaction_to(&self, fault: &str) -> Option<Duration> {
+    pub(super) fn reaction_to(&self, fault: &FaultAtGroup) -> Option<Duration> {
         let times = self.reactions.get(fault)?;
         Some(times[(times.len() - 1) / 2].max(Duration::from_secs_f64(FAILOVER_MIN)))
     }
 
     /// Kills and silence have different timers.
     pub(super) fn expect_reaction(&self, fault: &str) -> Option<Duration> {
-        self.reaction_to(fault).or_else(|| match fault {
-            "lose-unsynced" => self.reaction_to("kill"),
-            "pause" => self.reaction_to("partition"),
+        let find = |name: &str| {
+            self.reactions
+                .keys()
+                .filter(|it| it.0 == name)
+                .filter_map(|it| self.reaction_to(it))
+                .max()
+        };
+        find(fault).or_else(|| match fault {
+            "lose-unsynced" => find("kill"),
+            "pause" => find("partition"),
             _ => None,
         })
     }

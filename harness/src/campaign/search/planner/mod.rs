@@ -117,7 +117,8 @@ impl<'a> Planner<'a> {
 
     /// Learns what the system can serve, and which faults have no effect.
     pub(super) fn record_verdict(&mut self, plan: &Plan, verdict: &RunVerdict) {
-        self.reactions.record_verdict(verdict);
+        self.reactions
+            .record_verdict(verdict, &self.generator.space);
         // A run that waits for the system lasts longer than its time.
         if !plan.nemesis.schedule.iter().any(|it| it.stops_schedule()) {
             let rate = verdict.evidence.total.ok as f64 / plan.time.0.as_secs_f64();

@@ -10,6 +10,7 @@ use tribunal_results::verdict::outages::Outages;
 use tribunal_results::{History, ResultClass, RunVerdict};
 
 use super::aim::Victim;
+use super::failover::FaultAtGroup;
 use super::kinds::FaultChoice;
 use super::rounds::{Aim, BRIEF_HOLD, FIXED_ROUNDS, FixedRound, Round, Turn, step};
 use super::sampler::Sampler;
@@ -18,33 +19,46 @@ use crate::campaign::replay::list_reactions;
 use crate::campaign::scenario::{Load, Scenario};
 use crate::campaign::shrink::start_time;
 use crate::suite::HEADROOM;
-use crate::suite::plan::{Plan, client_nodes};
+use crate::suite::plan::Plan;
 use crate::suite::reactions::{SERVICE, aim_at_server};
 use crate::suite::system_profile::group_name;
 
 /// A failure must be repeated many times to prove its fix, so a run should stay short.
 const ROUNDS_MAX: u32 = 3;
 
+/// A fixed round at one group.
+struct RoundAtGroup<'a> {
+    round: FixedRound,
+    key: RoundKey,
+    choice: &'a FaultChoice,
+    nodes: &'a [String],
+    /// Whether a system that is not slow gets it, once.
+    is_basic: bool,
+}
+
+/// The index in [`FIXED_ROUNDS`], and what is struck.
+type RoundKey = (usize, FaultAtGroup);
+
 #[derive(Default)]
 pub(super) struct ReactionPlanner {
-    /// How many runs each of the [`FIXED_ROUNDS`] has had.
-    run_counts: [usize; FIXED_ROUNDS.len()],
-    /// How many runs have waited for a first reaction to each fault.
-    attempts: BTreeMap<String, u32>,
+    run_counts: BTreeMap<RoundKey, usize>,
     /// The rounds whose runs have not ended yet.
-    running: Vec<(FixedRound, Vec<ScheduleStep>)>,
+    running: Vec<(RoundKey, Vec<ScheduleStep>)>,
     /// The faults from which the system was seen to recover.
     survived: BTreeSet<String>,
     longest_recovery: Duration,
 }
 
 impl ReactionPlanner {
-    pub(super) fn record_verdict(&mut self, verdict: &RunVerdict) {
+    pub(super) fn record_verdict(&mut self, verdict: &RunVerdict, space: &ScenarioSpace<'_>) {
         if verdict.headline().is_none() {
             let recovery = Duration::from_nanos(Outages::of(verdict).total().recovery_ns);
             self.longest_recovery = self.longest_recovery.max(recovery);
         }
-        if verdict.class == ResultClass::Pass {
+        // The loss of a follower says nothing about the time of an election.
+        let is_representative =
+            !space.is_replicated() || Outages::of(verdict).total().failovers > 0;
+        if verdict.class == ResultClass::Pass && is_representative {
             self.survived
                 .extend(verdict.evidence.faults_bitten.keys().cloned());
         }
@@ -61,15 +75,19 @@ impl ReactionPlanner {
             .running
             .iter()
             .position(|it| it.1 == plan.nemesis.schedule);
-        let round = index.map(|index| self.running.swap_remove(index).0);
-        let is_plain = matches!(
-            round,
-            Some((_, Aim::Leader, None, Turn::First | Turn::IfSlow))
-        );
-        if is_plain {
-            for (fault, time) in list_reactions(&plan.nemesis.schedule, history) {
-                space.failovers.add_reaction(fault, time);
-            }
+        let key = index.map(|index| self.running.swap_remove(index).0);
+        let plain = key.filter(|it| is_plain_failover(FIXED_ROUNDS[it.0]));
+        // Of several replicas, only one may have had to be replaced.
+        let reaction = list_reactions(&plan.nemesis.schedule, history)
+            .into_iter()
+            .map(|it| it.1)
+            .max();
+        let is_plain = plain.is_some();
+        if let Some(((_, fault), time)) = plain.zip(reaction.filter(|it| !it.is_zero()))
+ // Without a leader, only the first run strikes them all.
+ && (space.has_leader || space.has_primary() || space.failovers.reaction_to(&fault).is_none())
+        {
+            space.failovers.add_reaction(fault, time);
         }
         if plan.nemesis.schedule.is_empty() || (is_plain && !space.reacts_slowly()) {
             space.failovers.add_run(history);
@@ -79,15 +97,15 @@ impl ReactionPlanner {
     /// The least time that a run must allow for a recovery, unless the suite states it. Until the first
     /// rounds have ended, quick recoveries may only mean that no fault has struck hard.
     pub(super) fn recovery_limit(&self, plan: &Plan, space: &ScenarioSpace<'_>) -> Duration {
-        let is_open = |(round, count): (&FixedRound, usize)| {
-            let has_result = count > self.running.iter().filter(|it| it.0 == *round).count();
-            round.3 == Turn::First
-                && round.1 != Aim::Dependency
-                && !has_result
-                && find_victims(round.0, round.1, space, 0).is_some()
+        let is_open = |it: &RoundAtGroup<'_>| {
+            let (begun, running) = self.count_runs(&it.key);
+            it.is_basic
+                && it.round.3 == Turn::First
+                && it.round.1 != Aim::Dependency
+                && begun == running
         };
         let is_unknown = match space.original.may_await_reactions(&space.origin) {
-            true => FIXED_ROUNDS.iter().zip(self.run_counts).any(is_open),
+            true => list_rounds(space).iter().any(is_open),
             false => plan.nemesis.kinds().any(|it| !self.survived.contains(it)),
         };
         let seen = self
@@ -102,45 +120,44 @@ impl ReactionPlanner {
         (space, sampler): (&ScenarioSpace<'_>, &mut Sampler),
         time_left: Duration,
     ) -> Option<Scenario> {
-        let mut rows = Vec::from_iter(self.run_counts.into_iter().zip(FIXED_ROUNDS).enumerate());
-        rows.retain(|(_, (count, round))| {
-            space.reacts_slowly() || (*count == 0 && round.3 != Turn::IfSlow)
-        });
-        rows.sort_by_key(|(_, (count, _))| *count);
-        rows.into_iter()
-            .find_map(|(index, (count, round @ (faults, aim, ..)))| {
-                let (choice, nodes) = find_victims(faults, aim, space, count)?;
-                let mut fault = aim_at_server(&choice.entry, "");
-                fault.options["nodes"] = json!(nodes);
-                let outage = time_left.clamp(2 * SERVICE, REACTION_MAX) / 2;
-                let schedule = match aim {
-                    Aim::Leader => {
-                        self.build_failovers((round, choice, &nodes), (space, sampler), time_left)?
-                    }
-                    Aim::Dependency => vec![step(fault, SERVICE, outage)],
-                    _ => vec![step(fault, SERVICE, BRIEF_HOLD)],
-                };
-                self.run_counts[index] += 1;
-                self.running.push((round, schedule.clone()));
-                build_scenario(round, schedule, space)
-            })
+        let mut rounds = list_rounds(space);
+        rounds
+            .retain(|it| space.reacts_slowly() || (it.is_basic && self.count_runs(&it.key).0 == 0));
+        rounds.sort_by_key(|it| self.count_runs(&it.key).0);
+        rounds.into_iter().find_map(|it| {
+            let mut fault = aim_at_server(&it.choice.entry, "");
+            fault.options["nodes"] = json!(it.nodes);
+            let outage = time_left.clamp(2 * SERVICE, REACTION_MAX) / 2;
+            let schedule = match it.round.1 {
+                Aim::Leader => self.build_failovers(&it, (space, sampler), time_left)?,
+                Aim::Dependency => vec![step(fault, SERVICE, outage)],
+                _ => vec![step(fault, SERVICE, BRIEF_HOLD)],
+            };
+            *self.run_counts.entry(it.key.clone()).or_default() += 1;
+            self.running.push((it.key, schedule.clone()));
+            build_scenario(it.round, schedule, space)
+        })
     }
 
-    /// A system may never fail over by design, so only one run waits to see that. It gets a second one if
-    /// it has reacted to another fault.
-    fn begin_attempt(&mut self, round: FixedRound, fault: &str, space: &ScenarioSpace<'_>) -> bool {
-        let attempts = self.attempts.entry(fault.to_owned()).or_default();
-        let may_wait = *attempts <= u32::from(space.reacts_slowly())
-            && (round.2.is_none() && round.3 != Turn::LongCalls)
-            && self.running.iter().all(|it| it.0 != round);
-        *attempts += u32::from(may_wait);
-        may_wait
+    /// How many runs of a round have begun, and how many of them still run.
+    fn count_runs(&self, key: &RoundKey) -> (usize, usize) {
+        let running = self.running.iter().filter(|it| it.0 == *key).count();
+        (
+            self.run_counts.get(key).copied().unwrap_or_default(),
+            running,
+        )
     }
 
     /// If no leader is known, each replica is struck in turn, until the others serve.
     fn build_failovers(
-        &mut self,
-        (round, choice, nodes): (FixedRound, &FaultChoice, &[String]),
+        &self,
+        RoundAtGroup {
+            round,
+            key,
+            choice,
+            nodes,
+            ..
+        }: &RoundAtGroup<'_>,
         (space, sampler): (&ScenarioSpace<'_>, &mut Sampler),
         time_left: Duration,
     ) -> Option<Vec<ScheduleStep>> {
@@ -148,17 +165,21 @@ impl ReactionPlanner {
             space.has_leader || space.has_primary(),
             Duration::from_secs_f64(space.startup),
         );
-        let count = match space.failovers.reaction_to(&choice.entry.fault) {
+        let count = match space.failovers.reaction_to(&key.1) {
             Some(reaction) => {
                 let length = 2 * (reaction + SERVICE);
                 (time_left.saturating_sub(startup).div_duration_f64(length) as u32).min(ROUNDS_MAX)
             }
-            None if !self.begin_attempt(round, &choice.entry.fault, space) => return None,
+            // A system may never fail over by design. It gets a second try only if another fault took long.
+            None if !is_plain_failover(*round) || !matches!(self.count_runs(key), (0 | 1, 0)) => {
+                return None;
+            }
             None if has_leader => 1,
             None => nodes.len() as u32,
         };
         let within = time_left.checked_div(count)?.clamp(SERVICE, REACTION_MAX);
-        let kill = find_victims(&["kill"], Aim::Leader, space, 0).filter(|it| !it.0.is_exclusive);
+        let mut kills = find_victims(&["kill"], Aim::Leader, space).into_iter();
+        let kill = kills.find(|it| !it.0.is_exclusive && it.1 == *nodes);
         // A system that is slow to start may serve before any standby can take over.
         let calm = startup.min(within / 4).max(SERVICE);
         let mut steps = Vec::new();
@@ -213,33 +234,59 @@ fn build_scenario(
     })
 }
 
-/// An entry of the suite, and the nodes of one group that it may strike. The clients' own group has the
-/// first `turn`.
+const fn is_plain_failover(round: FixedRound) -> bool {
+    matches!(round, (_, Aim::Leader, None, Turn::First | Turn::IfSlow))
+}
+
+/// The rounds that apply to the system, those of its main group first. Each group of replicas has timers
+/// of its own.
+fn list_rounds<'a>(space: &'a ScenarioSpace<'_>) -> Vec<RoundAtGroup<'a>> {
+    let mut ranked = Vec::new();
+    for (index, round @ (faults, aim, _, turn)) in FIXED_ROUNDS.into_iter().enumerate() {
+        for (rank, (choice, nodes)) in find_victims(faults, aim, space).into_iter().enumerate() {
+            let key = (
+                index,
+                (choice.entry.fault.clone(), group_name(&nodes[0]).to_owned()),
+            );
+            let is_basic = turn != Turn::IfSlow && (rank == 0 || is_plain_failover(round));
+            ranked.push((
+                rank,
+                RoundAtGroup {
+                    round,
+                    key,
+                    choice,
+                    nodes,
+                    is_basic,
+                },
+            ));
+        }
+    }
+    ranked.sort_by_key(|it| it.0);
+    ranked.into_iter().map(|it| it.1).collect()
+}
+
+/// The entries of the first of the `faults` that applies, each with the nodes of a group that it may strike.
 fn find_victims<'a>(
     faults: &[&str],
     aim: Aim,
     space: &'a ScenarioSpace<'_>,
-    turn: usize,
-) -> Option<(&'a FaultChoice, Vec<String>)> {
+) -> Vec<(&'a FaultChoice, &'a [String])> {
     let is_eligible = |node: &str| match aim {
         Aim::Leader => space.is_replica(node),
         Aim::Dependency => space.original.is_dependency(group_name(node)),
         _ => true,
     };
-    let served = client_nodes(space.original);
-    faults.iter().find_map(|name| {
+    let found = faults.iter().find_map(|name| {
         let choices = space.kinds.iter().flat_map(|kind| &kind.choices);
         let mut groups = Vec::new();
         for choice in choices.filter(|it| it.entry.fault == *name) {
             let own = choice
                 .victims
                 .chunk_by(|a, b| group_name(a) == group_name(b));
-            groups.extend(
-                own.filter(|it| is_eligible(&it[0]))
-                    .map(|it| (choice, it.to_vec())),
-            );
+            groups.extend(own.filter(|it| is_eligible(&it[0])).map(|it| (choice, it)));
         }
-        groups.sort_by_key(|(_, nodes)| !served.iter().any(|it| **it == nodes[0]));
-        Some(groups.swap_remove(turn.checked_rem(groups.len())?))
-    })
+        groups.sort_by_key(|(_, nodes)| space.original.rank_for_failover(&nodes[0]));
+        Some(groups).filter(|it| !it.is_empty())
+    });
+    found.unwrap_or_default()
 }

@@ -566,3 +566,16 @@ fn rounds_keep_waiting_for_failovers_unless_the_system_has_none() {
             .all(|run| run.recovery == plan.recovery)
     );
 }
+
+#[test]
+fn each_group_of_replicas_fails_over_early_and_one_with_roles_first() {
+    let target = "{ type: command, options: { groups: { db: { command: [db], count: 3, status: [role] }, monitor: { command: [monitor], count: 3 } }, client: { group: monitor, adapter: [client] } } }";
+    let mut suite = auto_plan(target, 6);
+    suite.1.profile = Some(SystemProfile::default());
+    let kills = options_of(&draw_runs(&suite)[..12], "kill");
+    let waiting = kills.iter().filter(|it| !it["until"].is_null());
+    assert_eq!(
+        Vec::from_iter(waiting.map(|it| &it["await"]["node"])),
+        ["db", "monitor"]
+    );
+}
