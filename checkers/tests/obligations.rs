@@ -213,6 +213,22 @@ fn nodes_must_agree_even_on_indeterminate_writes() {
 }
 
 #[test]
+fn an_old_answer_is_forgotten_only_if_its_node_then_refuses_reads_like_a_follower() {
+    for (code, is_valid) in [("not-leader", true), ("corrupt", false)] {
+        let mut run = converging(ReadBackGoal::Visible);
+        run.answer(write(1, 1), &DONE);
+        run.answer(write(1, 2), &DONE);
+        let (validity, text) = run.finish(&mut |now, node, _, _| match node {
+            "n1" => value(Some(2)),
+            "n2" if now < LIMIT / 2 => value(Some(1)),
+            "n2" => fail(code),
+            _ => fail("not-leader"),
+        });
+        assert_eq!(validity == Validity::Valid, is_valid, "{text}");
+    }
+}
+
+#[test]
 fn the_next_fault_does_not_cure_a_stale_replica_or_an_unreadable_object() {
     for (goal, is_unreadable) in [
         (ReadBackGoal::Visible, false),

@@ -103,6 +103,16 @@ impl ServiceTracker {
         Some(node.clone())
     }
 
+    /// Whether a node that has a successor still claims to lead.
+    pub fn has_deposed_claimant(&self) -> bool {
+        let is_deposed = |node: &NodeId| {
+            self.leaders
+                .get(group_of(node))
+                .is_some_and(|it| it != node)
+        };
+        self.claimants.iter().any(is_deposed)
+    }
+
     fn list_writers(&self, since: Nanos) -> impl Iterator<Item = &NodeId> {
         let recent = self.writes.iter().filter(move |it| *it.1 >= Some(since));
         recent.map(|(node, _)| node)

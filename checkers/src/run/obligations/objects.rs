@@ -152,6 +152,11 @@ impl Object {
             if (is_throttled || !is_declined) && call.period.is_some() {
                 Streak::record(&mut self.failures, call, call.completed);
             }
+            if let Outcome::Fail(reason) = call.outcome
+                && (!is_outage(reason) || reason.code == "status-503")
+            {
+                self.forget_deposed_leaders(&reason.code);
+            }
             return;
         }
         (self.failures, view.error) = (None, None);
@@ -167,6 +172,21 @@ impl Object {
             }
             _ => None,
         };
+    }
+
+    /// A deposed leader may return old data, and then refuse reads with the same `code` as a follower. No
+    /// later read could show that it has caught up.
+    fn forget_deposed_leaders(&mut self, code: &str) {
+        let refuses = |view: &NodeView| view.error.as_ref().is_some_and(|it| it.code == code);
+        let is_follower =
+            |view: &NodeView| refuses(view) && view.content.is_none() && view.stale.is_none();
+        let has_leader = self.views.values().any(|it| it.error.is_none());
+        if has_leader && self.views.values().any(is_follower) {
+            for view in self.views.values_mut().filter(|it| refuses(it)) {
+                (view.content, view.stale) = (None, None);
+            }
+            self.differs_since = self.find_difference().and(self.differs_since);
+        }
     }
 
     fn compare_answer(&mut self, call: &CompletedCall<'_>, period: &QuietPeriod) {

@@ -1,7 +1,7 @@
 //! `recovery`: after each fault, every node becomes ready, and what worked before works again.
 
 use tribunal_results::verdict::gap::{Gap, GapKind};
-use tribunal_results::{NodeState, Reason, RunRecord, Verdict};
+use tribunal_results::{Anomaly, NodeState, Reason, RunRecord, Verdict};
 
 use super::nodes::{describe_missing_node, find_late_nodes};
 use super::obligation::MILLISECOND;
@@ -44,16 +44,7 @@ pub(super) fn judge(record: &RunRecord, tracker: &ProgressTracker) -> Verdict {
         return verdict;
     }
     if let Some(late) = excused.first() {
-        if record.history.stood_still(0, late.span.1) == 0 {
-            let text = format!("the wait ended before the limit: {}", late.sentence);
-            return Verdict::unknown(NAME, "not-answering", text);
-        }
-        let text = format!(
-            "this machine stalled or was busy while the system recovered; run the test on a machine \
-             whose disk and CPU are not busy. Symptom: {}",
-            late.sentence
-        );
-        return Verdict::unknown(NAME, "machine-stood-still", text);
+        return judge_excused_node(record, late);
     }
     if !record.is_run {
         return Verdict::valid(NAME, "nothing to check: only a history was given");
@@ -108,6 +99,20 @@ pub(super) fn judge(record: &RunRecord, tracker: &ProgressTracker) -> Verdict {
         Some(latency) => verdict.figure("first-answer-ms", latency / MILLISECOND),
         None => verdict,
     }
+}
+
+/// The verdict on a node that is late, but has had less time than the limit.
+fn judge_excused_node(record: &RunRecord, late: &Anomaly) -> Verdict {
+    if record.history.stood_still(0, late.span.1) == 0 {
+        let text = format!("the wait ended before the limit: {}", late.sentence);
+        return Verdict::unknown(NAME, "not-answering", text);
+    }
+    let text = format!(
+        "this machine stalled or was busy while the system recovered; run the test on a machine \
+         whose disk and CPU are not busy. Symptom: {}",
+        late.sentence
+    );
+    Verdict::unknown(NAME, "machine-stood-still", text)
 }
 
 /// Single operations may get no answer. It is an outage only if none has since the system was last

@@ -92,6 +92,13 @@ impl ObligationMonitor {
         overtime
     }
 
+    /// Such a node may lose its writes only when it steps down, so the final reads must come later.
+    pub(in crate::run) fn has_deposed_leader(&self) -> bool {
+        self.service
+            .iter()
+            .any(|it| lock(it).has_deposed_claimant())
+    }
+
     /// Waits out the [overtime](Self::evidence_overtime) that begins now.
     pub(in crate::run) async fn wait_for_evidence(&self) {
         let since = self.clock.now();

@@ -123,6 +123,8 @@ impl ReactionPlanner {
         let mut rounds = list_rounds(space);
         rounds
             .retain(|it| space.reacts_slowly() || (it.is_basic && self.count_runs(&it.key).0 == 0));
+        // Only a failover is worth another slow start.
+        rounds.retain(|it| it.round.1 == Aim::Leader || self.count_runs(&it.key).0 == 0);
         rounds.sort_by_key(|it| self.count_runs(&it.key).0);
         rounds.into_iter().find_map(|it| {
             let mut fault = aim_at_server(&it.choice.entry, "");
@@ -165,7 +167,8 @@ impl ReactionPlanner {
             space.has_leader || space.has_primary(),
             Duration::from_secs_f64(space.startup),
         );
-        let count = match space.failovers.reaction_to(&key.1) {
+        let reaction = space.failovers.reaction_to(&key.1);
+        let count = match reaction {
             Some(reaction) => {
                 let length = 2 * (reaction + SERVICE);
                 (time_left.saturating_sub(startup).div_duration_f64(length) as u32).min(ROUNDS_MAX)
@@ -181,7 +184,12 @@ impl ReactionPlanner {
         let mut kills = find_victims(&["kill"], Aim::Leader, space).into_iter();
         let kill = kills.find(|it| !it.0.is_exclusive && it.1 == *nodes);
         // A system that is slow to start may serve before any standby can take over.
-        let calm = startup.min(within / 4).max(SERVICE);
+        let first = (2 * startup).min(within / 3).max(SERVICE);
+        // A deposed leader may take as long to notice that, and must rejoin before it can take over.
+        let rest = startup.clamp(SERVICE, first)
+            + reaction
+                .filter(|_| space.reacts_slowly())
+                .unwrap_or_default();
         let mut steps = Vec::new();
         for (number, node) in (0..count).zip(nodes.iter().cycle()) {
             let coarse = aim_at_server(
@@ -199,7 +207,7 @@ impl ReactionPlanner {
                 hold: SERVICE,
                 precise,
             };
-            steps.extend(round.into_steps(calm + (SERVICE + calm) * number));
+            steps.extend(round.into_steps(first + (SERVICE + rest) * number));
         }
         Some(steps)
     }
