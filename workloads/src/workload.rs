@@ -48,6 +48,9 @@ pub struct SystemFacts {
     /// How long the main phase may continue after its time limit, while the system recovers or if it
     /// is slower than in the run that is replayed. The workload's operations do not depend on this.
     pub overtime_max: Nanos,
+    /// How long operations may fail after a fault.
+    #[doc(hidden)]
+    pub recovery: Nanos,
     /// The names of all nodes.
     #[doc(hidden)]
     pub nodes: Vec<NodeId>,
@@ -83,6 +86,7 @@ impl SystemFacts {
             test_commands: Vec::new(),
             resource_operations: Vec::new(),
             overtime_max: 0,
+            recovery: 0,
             nodes: Vec::new(),
             client_nodes: Vec::new(),
             holds_requests: false,

@@ -105,6 +105,7 @@ pub(super) fn system_facts(
     facts.test_commands = target.test_commands()?;
     // The driver ends the main phase, and continues it while the system recovers.
     facts.overtime_max = u64::MAX;
+    facts.recovery = nanos(plan.recovery.0);
     facts.awaits_convergence = plan.awaits_convergence();
     Ok(facts)
 }

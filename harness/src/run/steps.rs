@@ -409,9 +409,9 @@ async fn drive_clients(
         let stopped = triggers.stopped_time();
         let is_due = tokio::time::Instant::now() >= planned_end + stopped;
         let for_evidence = if is_due {
-            // A deposed leader gets as long to step down as its peers took to replace it.
-            let for_leader = stopped * u32::from(progress.has_deposed_leader());
-            progress.evidence_overtime().max(for_leader)
+            progress
+                .evidence_overtime()
+                .max(progress.step_down_overtime())
         } else {
             Duration::ZERO
         };

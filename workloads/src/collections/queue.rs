@@ -146,6 +146,7 @@ impl TypedWorkload for QueueWorkload {
             keys,
             ledger,
             catch_up: options.catch_up_ms * 1_000_000,
+            recovery: context.system.recovery,
             awaits_redelivery: options.delivery != QueueDelivery::AtLeastOnce,
             ..FinalDequeues::default()
         };
@@ -272,6 +273,7 @@ struct FinalDequeues {
     keys: Vec<Scalar>,
     ledger: Ledger,
     catch_up: Nanos,
+    recovery: Nanos,
     awaits_redelivery: bool,
     /// The number of times that a queue was found empty.
     empties: usize,
@@ -335,7 +337,7 @@ impl Generator for FinalDequeues {
             }
             _ => {
                 (self.is_done, self.next_at) = (
-                    waited > self.catch_up + FINALE_MAX,
+                    waited.saturating_sub(self.catch_up) > self.recovery.saturating_add(FINALE_MAX),
                     context.time + POLL_PAUSE,
                 )
             }

@@ -103,14 +103,19 @@ impl ServiceTracker {
         Some(node.clone())
     }
 
-    /// Whether a node that has a successor still claims to lead.
-    pub fn has_deposed_claimant(&self) -> bool {
-        let is_deposed = |node: &NodeId| {
+    /// A node that has a successor, but still claims to lead.
+    fn find_deposed_claimant(&self) -> Option<&NodeId> {
+        let is_deposed = |node: &&NodeId| {
             self.leaders
                 .get(group_of(node))
-                .is_some_and(|it| it != node)
+                .is_some_and(|it| it != *node)
         };
-        self.claimants.iter().any(is_deposed)
+        self.claimants.iter().find(is_deposed)
+    }
+
+    /// Whether the nodes' own reports show that each former leader has stepped down.
+    pub fn has_single_leader(&self) -> bool {
+        !self.claimants.is_empty() && self.find_deposed_claimant().is_none()
     }
 
     fn list_writers(&self, since: Nanos) -> impl Iterator<Item = &NodeId> {
@@ -296,9 +301,17 @@ pub(super) fn add_outages(verdict: Verdict, history: &History) -> Verdict {
     if history.fault_events().next().is_none() {
         return verdict;
     }
-    let ServiceTracker {
-        leaders, outages, ..
-    } = ServiceTracker::from_history(history);
+    let tracker = ServiceTracker::from_history(history);
+    let (leaders, outages) = (&tracker.leaders, &tracker.outages);
+    let deposed = tracker
+        .find_deposed_claimant()
+        .filter(|_| outages.total().failovers > 0)
+        .map(|node| {
+            let text = format!(
+                "{node} was replaced, but still claimed to lead at the end; it may yet lose writes"
+            );
+            Gap::new(GapKind::UnprovenObligation, text).with_subject("deposed leader")
+        });
     let mut nodes = history.node_events().iter().map(|(_, event)| &event.node);
     let has_follower = nodes.any(|node| leaders.get(group_of(node)).is_some_and(|it| it != node));
     let total = outages.total();
@@ -309,7 +322,7 @@ pub(super) fn add_outages(verdict: Verdict, history: &History) -> Verdict {
     });
     verdict
         .figure(outages::FIGURE, serde_json::json!(outages))
-        .with_gaps(gap)
+        .with_gaps(gap.or(deposed))
 }
 
 #[cfg(test)]
@@ -356,6 +369,25 @@ mod tests {
             }
         }
         tracker
+    }
+
+    #[test]
+    fn only_reports_show_that_a_former_leader_has_stepped_down() {
+        let mut tracker = ServiceTracker::default();
+        assert!(!tracker.has_single_leader());
+        for (node, leads, expected) in
+            [("n1", true, true), ("n2", true, false), ("n1", false, true)]
+        {
+            tracker.observe_claim(
+                0,
+                &LeaderEvent {
+                    node: node.into(),
+                    leads,
+                    detail: String::new(),
+                },
+            );
+            assert_eq!(tracker.has_single_leader(), expected);
+        }
     }
 
     #[test]

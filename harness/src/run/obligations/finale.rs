@@ -145,7 +145,9 @@ pub(in crate::run) async fn run_final_operations(
     let workload = plan.parts.workload(&plan.workload.workload);
     let extra = workload.map_or(0, |it| it.extra_finale_time(&plan.workload.own_options()));
     let settle = Duration::from_millis(plan.assume().settle_ms);
-    let time_limit = FINALE_TIMEOUT + settle + Duration::from_nanos(extra);
+    // A workload that waits for background work also retries by itself.
+    let for_retries = patience(plan, system) * u32::from(extra > 0);
+    let time_limit = FINALE_TIMEOUT + settle + Duration::from_nanos(extra) + for_retries;
     clients.end_load();
     // Nothing is probed once a node is lost, so the final reads must not come early.
     let has_lost_node = clients

@@ -39,6 +39,7 @@ pub(in crate::run) struct ObligationMonitor {
     evidence: Mutex<EvidenceTracker>,
     /// Only if a step may wait for it.
     service: Option<Mutex<ServiceTracker>>,
+    longest_failover: Mutex<Duration>,
     pub(super) clock: RunClock,
     pub(super) wait_max: Duration,
     is_main_phase: AtomicBool,
@@ -54,6 +55,7 @@ impl ObligationMonitor {
             evidence: Mutex::new(EvidenceTracker::new(plan)),
             service: (plan.nemesis.schedule.iter().any(|it| it.stops_schedule()))
                 .then(Mutex::default),
+            longest_failover: Mutex::default(),
             clock,
             wait_max: plan.recovery_wait_max(),
             is_main_phase: AtomicBool::new(true),
@@ -92,11 +94,11 @@ impl ObligationMonitor {
         overtime
     }
 
-    /// Such a node may lose its writes only when it steps down, so the final reads must come later.
-    pub(in crate::run) fn has_deposed_leader(&self) -> bool {
-        self.service
-            .iter()
-            .any(|it| lock(it).has_deposed_claimant())
+    /// A deposed leader may lose its writes only when it steps down, so the final reads must come later. It
+    /// gets as long as its peers took to replace it.
+    pub(in crate::run) fn step_down_overtime(&self) -> Duration {
+        let is_open = self.service.iter().any(|it| !lock(it).has_single_leader());
+        *lock(&self.longest_failover) * u32::from(is_open)
     }
 
     /// Waits out the [overtime](Self::evidence_overtime) that begins now.
@@ -199,6 +201,10 @@ impl ProgressSource for ObligationMonitor {
             SystemState::Serves => lock(service).find_server(nodes, since),
             SystemState::FailsOver => lock(service).find_successor(nodes, since),
         };
+        if state == SystemState::FailsOver && node.is_some() {
+            let mut longest = lock(&self.longest_failover);
+            *longest = waited.max(*longest);
+        }
         node.map_or(Poll::Pending, |node| Poll::Ready(Some(node)))
     }
 
