@@ -274,6 +274,68 @@ fn a_mutex_of_jepsens_may_be_given_back_by_anybody() {
     assert_eq!(code, Some(1), "{said}");
 }
 
+/// Checks sequential lock calls, each written as `process f type [answer]`.
+fn assert_lock_verdict(calls: &str, options: &str, code: i32, expected: &str) {
+    let events = calls.split("; ").map(|call| {
+        let words: Vec<&str> = call.splitn(4, ' ').collect();
+        let event = format!(":process {} :f :{} :type", words[0], words[1]);
+        let (kind, value) = (words[2], words.get(3).copied().unwrap_or("nil"));
+        format!("{{{event} :invoke}}\n{{{event} :{kind} :value {value}}}")
+    });
+    let options: Vec<&str> = options.split_whitespace().collect();
+    let (actual, said) = judged(&events.collect::<Vec<_>>().join("\n"), &options);
+    assert_eq!(actual, Some(code), "{calls} {options:?}: {said}");
+    assert!(said.contains(expected), "{calls} {options:?}: {said}");
+}
+
+#[test]
+fn imported_lock_fences_are_checked() {
+    let then =
+        |answer: &str| format!("0 acquire ok {{:fence 9}}; 0 release ok; 1 acquire ok {answer}");
+    for options in ["", "--model fencing"] {
+        assert_lock_verdict(&then("{:fence 4}"), options, 1, "token-not-monotonic");
+        assert_lock_verdict(&then("{:fence 9}"), options, 1, "token-not-monotonic");
+        assert_lock_verdict(&then("{:fence 10}"), options, 0, "valid");
+    }
+    assert_lock_verdict(&then("{:fence 4}"), "--model linearizable", 0, ":fence");
+    assert_lock_verdict(&then("{:fence 0}"), "", 0, "ignored values");
+    let changed = "0 acquire ok {:fence 1}; 0 acquire ok {:fence 2}";
+    assert_lock_verdict(changed, "", 1, "token-changed");
+}
+
+#[test]
+fn imported_lock_entries_are_counted() {
+    let correct = "0 acquire ok; 0 acquire ok; 0 release ok; 0 release ok; 1 acquire ok";
+    assert_lock_verdict(correct, "--model reentrancy", 0, "re-entered");
+    assert_lock_verdict(correct, "--assume entries=2", 0, "re-entered");
+    assert_lock_verdict(correct, "--assume entries=1", 1, "too-many-entries");
+    assert_lock_verdict(correct, "--assume permits=2", 0, "semaphore");
+    assert_lock_verdict(correct, "--model fencing", 2, "unknown");
+    assert_lock_verdict(correct, "", 1, "--assume entries=N");
+    let early = "0 acquire ok; 0 acquire ok; 0 release ok; 1 acquire ok";
+    assert_lock_verdict(early, "--assume entries=2", 1, "double-hold");
+}
+
+#[test]
+fn imported_lock_owners_outlive_their_processes() {
+    for middle in [
+        "0 acquire info; 5 release ok {:client :a}; 5 release ok {:client :a}",
+        "0 acquire info; 5 release info",
+        "0 acquire info; 5 release ok; 5 acquire ok {:client :a :fence 1}; 5 release ok; 5 release ok",
+        "0 release info; 5 acquire ok {:client :a :fence 1}; 5 release ok; 5 release ok",
+    ] {
+        let calls = format!(
+            "0 acquire ok {{:client :a :fence 1}}; {middle}; 1 acquire ok {{:client :b :fence 2}}"
+        );
+        assert_lock_verdict(&calls, "--assume entries=2", 0, "no two at the same time");
+    }
+    let unseen = "0 acquire info; 5 acquire ok {:fence 1}; 5 release ok; 5 acquire ok {:fence 1}; \
+                  5 release ok; 5 release ok; 1 acquire ok {:fence 2}";
+    assert_lock_verdict(unseen, "", 0, "checked only in part");
+    let foreign = "0 acquire ok {:client :a}; 1 release ok {:client :b}";
+    assert_lock_verdict(foreign, "", 1, "foreign-release");
+}
+
 /// Judges a text from standard input; exit code and all that was printed.
 fn judged(text: &str, arguments: &[&str]) -> (Option<i32>, String) {
     let mut child = Command::new(env!("CARGO_BIN_EXE_tribunal"))

@@ -4,6 +4,7 @@ mod file;
 mod follow;
 pub(super) mod judge_process;
 mod limits;
+mod locks;
 mod long;
 pub(super) mod options;
 mod programs;

@@ -17,6 +17,7 @@ use rustc_hash::FxHashMap;
 use super::edn::EdnValue;
 use super::event::{ClientId, ClientNumbers, FINAL, ImportedEvent};
 use super::kafka::{self, LogConsumers};
+use super::locks::LockAnswers;
 use super::objects::{ImportedObjectKind, ObjectKinds};
 use super::skipped::SkippedInput;
 use super::value::{as_pair, as_tuple, is_step_list, keyed_tuple};
@@ -44,6 +45,7 @@ pub(super) struct HistoryAssembler {
     consumers: LogConsumers,
     skipped: SkippedInput,
     marks: EventualMarks,
+    locks: LockAnswers,
     /// Whether a write had an untagged pair as its value, which was interpreted as `[key value]`.
     has_pair_writes: bool,
     places: EventPositions,
@@ -79,6 +81,7 @@ impl HistoryAssembler {
             consumers: LogConsumers::default(),
             skipped: SkippedInput::default(),
             marks: EventualMarks::default(),
+            locks: LockAnswers::default(),
             has_pair_writes: false,
             places: EventPositions::default(),
             completions: Vec::new(),
@@ -217,6 +220,9 @@ impl HistoryAssembler {
                 self.builder.add_invocation(process, None, operation, stamp)
             }
             ClientAction::Complete(outcome) => {
+                if !self.is_custom {
+                    self.locks.record_completion(index, event);
+                }
                 self.builder.add_completion(process, None, outcome, stamp)
             }
         }
@@ -421,6 +427,7 @@ impl HistoryAssembler {
             ));
         }
         notes.extend(self.skipped.warning_notes());
+        notes.extend(self.locks.warning_notes());
         notes.append(&mut self.notes);
         let mut history = std::mem::take(&mut self.builder).finish();
         // Only now are the kinds of objects and the unused client numbers known.
@@ -442,6 +449,7 @@ impl HistoryAssembler {
             partial: self.skipped.has_unknown_ops(),
             places: EventPositions {
                 marks: self.marks,
+                locks: self.locks,
                 ..match self.timed {
                     true => EventPositions::default(),
                     false => self.places,

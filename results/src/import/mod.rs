@@ -10,6 +10,7 @@
 //! | [`edn`], `json`, `input` | parsers that keep positions |
 //! | `event`, `value`, `translate`, `objects` | what Jepsen's events, values and operations mean |
 //! | `kafka` | the operations of Jepsen's and Maelstrom's `kafka` workload |
+//! | `locks` | the owners, fences and re-entries of locks |
 //! | `skipped` | counts what is ignored |
 //! | `assemble`, `sessions` | build the history from events, or from sessions without times |
 
@@ -25,6 +26,7 @@ mod input;
 mod jepsen;
 mod json;
 mod kafka;
+mod locks;
 pub(crate) mod objects;
 mod porcupine;
 mod sessions;
@@ -44,6 +46,7 @@ use crate::history::long::LongHistory;
 use crate::{Assumptions, History, InitialState, Nanos};
 use assemble::HistoryAssembler;
 pub use input::FORM_BYTES_MAX;
+pub use locks::LockHistory;
 pub use objects::ImportedObjectKind;
 pub(crate) use value::is_portable_keyword;
 
@@ -162,6 +165,11 @@ impl ImportedHistory {
         self.places.marks
     }
 
+    /// The history with Jepsen's `:acquire` and `:release` as operations of locks, if it has any.
+    pub fn lock_history(&self) -> Option<LockHistory> {
+        self.places.locks.lock_history(&self.history)
+    }
+
     /// Whether the file gives the times of events.
     pub const fn has_times(&self) -> bool {
         self.timed && self.places.places.is_empty()
@@ -183,6 +191,8 @@ pub struct EventPositions {
     has_shared_lines: bool,
     /// Kept here, since a new field of [`ImportedHistory`] would break programs that construct one.
     marks: EventualMarks,
+    /// Kept here for the same reason.
+    locks: locks::LockAnswers,
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -288,7 +288,7 @@ pub(crate) fn parse_answer(
         Operation::Advance { .. } => parse_row(flag).map(|row| (Answer::Row(row), None)),
         Operation::Txn { .. } => unconstrained(checked_txn_answer(parse_steps(value)?, operation)?),
         // Ignore the completion's value, since clients put all sorts of things there: the new
-        // value, a lease, or the client object.
+        // value, a lease, or the client object. `locks` reads owners and fences.
         Operation::Increment { .. }
         | Operation::AcquirePermits { .. }
         | Operation::ReleasePermits { .. } => unconstrained(Answer::Done),

@@ -7,7 +7,8 @@ use tribunal_results::history::long::LongHistory;
 use tribunal_results::import::{self, ImportedHistory, ImportedObjectKind};
 
 use super::{
-    CheckArgs, CheckMethod, judge_history, long, programs, read_messages, record_display_name,
+    CheckArgs, CheckMethod, judge_history, locks, long, most_severe_code, programs, read_messages,
+    record_display_name,
 };
 use crate::cli::history_input::{self, CheckProgress};
 use crate::cli::maelstrom::store::MaelstromStore;
@@ -29,6 +30,7 @@ pub(super) fn check_file(args: &CheckArgs, record: &Path, file: PathBuf) -> CliR
     let (mut imported, long) =
         read_history(args, &file, object, &progress).map_err(CliError::usage)?;
     imported.name_places();
+    let lock_history = imported.lock_history();
     for note in &imported.notes {
         note!("{}: {note}", record_display_name(record));
     }
@@ -72,15 +74,18 @@ pub(super) fn check_file(args: &CheckArgs, record: &Path, file: PathBuf) -> CliR
         messages: read_messages(args, None)?,
         ..RunRecord::default()
     };
-    let result = match &long {
-        Some(long) => long::check_long_history(args, record, long, &run_record.assume, &progress),
-        None => judge_history(args, record, &method, &run_record, has_skipped, &progress),
-    };
+    let name = record_display_name(record);
+    let checks = locks::split_check(method, run_record, lock_history, &name);
+    let codes = checks.iter().map(|(method, part)| match &long {
+        Some(long) => long::check_long_history(args, record, long, &part.assume, &progress),
+        None => judge_history(args, record, method, part, has_skipped, &progress),
+    });
+    let codes: Result<Vec<u8>, CliError> = codes.collect();
     if args.records.len() == 1 {
         // The process is about to exit, and freeing millions of calls would only take time.
-        std::mem::forget((run_record, long));
+        std::mem::forget((checks, long));
     }
-    result
+    Ok(most_severe_code(&codes?))
 }
 
 fn check_with_programs(args: &CheckArgs, record: &Path, imported: &ImportedHistory) -> CliResult {

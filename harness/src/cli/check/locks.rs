@@ -1,0 +1,94 @@
+//! Chooses the checkers for Jepsen's `:acquire` and `:release`, which may act on locks or permits.
+
+use tribunal_checkers::Checker;
+use tribunal_results::RunRecord;
+use tribunal_results::import::LockHistory;
+
+use super::CheckMethod;
+
+/// Divides a check between `record`, which has permits, and the same history with `locks`.
+pub(super) fn split_check(
+    method: CheckMethod,
+    record: RunRecord,
+    locks: Option<LockHistory>,
+    name: &str,
+) -> Vec<(CheckMethod, RunRecord)> {
+    let Some(locks) = locks else {
+        return vec![(method, record)];
+    };
+    let (of_permits, of_locks) = match method {
+        CheckMethod::Models(checkers) => {
+            let (of_locks, others): (Vec<_>, Vec<_>) = checkers
+                .into_iter()
+                .partition(|checker| needs_locks(checker.name(), &locks));
+            (method_of(others), method_of(of_locks))
+        }
+        CheckMethod::Applicable if record.assume.permits == 1 => {
+            default_methods(&record, &locks, name)
+        }
+        other => (Some(other), None),
+    };
+    let of_locks = of_locks.map(|method| {
+        if !locks.has_fences {
+            note!("{name}: the file has no fences, so tokens only number the holds");
+        }
+        if locks.uncertain_calls > 0 {
+            note!(
+                "{name}: lock calls that were checked only in part, after an indeterminate call or \
+                 a grant without a fence: {}",
+                locks.uncertain_calls
+            );
+        }
+        let record = RunRecord {
+            assume: record.assume.clone(),
+            history: locks.history,
+            messages: record.messages.clone(),
+            ..RunRecord::default()
+        };
+        (method, record)
+    });
+    let of_permits = of_permits.map(|method| (method, record));
+    of_permits.into_iter().chain(of_locks).collect()
+}
+
+/// `fencing` must not see the numbers of holds, since they would prove nothing about the system.
+fn needs_locks(checker: &str, locks: &LockHistory) -> bool {
+    matches!(checker, "mutual-exclusion" | "reentrancy") || checker == "fencing" && locks.has_fences
+}
+
+fn method_of(checkers: Vec<&'static dyn Checker>) -> Option<CheckMethod> {
+    (!checkers.is_empty()).then_some(CheckMethod::Models(checkers))
+}
+
+/// The methods for permits and for locks, if the user named no checker.
+fn default_methods(
+    record: &RunRecord,
+    locks: &LockHistory,
+    name: &str,
+) -> (Option<CheckMethod>, Option<CheckMethod>) {
+    let has_limit = record.assume.entries.is_some();
+    // Without fences, a re-entry looks like a mutex that was granted twice.
+    let is_reentrant = locks.has_reentries && (locks.has_fences || has_limit);
+    if locks.has_reentries && !has_limit {
+        let advice = if is_reentrant {
+            "if the lock is not reentrant, add --assume entries=1"
+        } else {
+            "add --assume entries=N for a reentrant lock, or --assume permits=N for a semaphore"
+        };
+        note!("{name}: a client acquired a lock that it already held; {advice}");
+    }
+    let of_locks = if locks.has_fences {
+        Some(CheckMethod::Applicable)
+    } else if locks.has_owners || has_limit {
+        let mut checkers = tribunal_checkers::applicable(&locks.history);
+        checkers.retain(|checker| match checker.name() {
+            "fencing" | "fifo" | "leases" => false,
+            "mutual-exclusion" => true,
+            _ => is_reentrant,
+        });
+        method_of(checkers)
+    } else {
+        None
+    };
+    ((!is_reentrant).then_some(CheckMethod::Applicable), of_locks)
+}

@@ -1,0 +1,305 @@
+//! Interprets Jepsen's `:acquire` and `:release` as operations of locks with owners.
+//!
+//! Jepsen uses these names for mutexes, reentrant locks and semaphores alike, so the imported history
+//! has permits. The lock checkers get a second history, in which each release names the token of its
+//! grant. If the file has no fences, holds are numbered, since the checkers count entries by token.
+//!
+//! After an indeterminate call, a client continues as a new process, but may still hold its lock.
+//! Its calls on that hold are attributed to the process that began the hold.
+
+use rustc_hash::FxHashMap;
+
+use super::edn::EdnValue;
+use super::event::{ClientId, ImportedEvent};
+use super::value::{as_pair, get_field};
+use crate::history::event::EventType;
+use crate::{Answer, Call, History, LockGrant, Operation, OperationKind, Outcome, Scalar};
+
+/// An imported history for the lock checkers. A process may continue after an indeterminate call.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct LockHistory {
+    /// The history, with operations of locks instead of permits.
+    pub history: History,
+    /// Whether the tokens come from the file. Otherwise, they only number the holds.
+    pub has_fences: bool,
+    /// Whether the file names the owners of locks.
+    pub has_owners: bool,
+    /// Whether a client acquired a lock that it had not released.
+    pub has_reentries: bool,
+    /// The number of successful calls that could be checked only in part.
+    pub uncertain_calls: u64,
+}
+
+/// The parts of completions that operations on permits cannot store.
+#[derive(Clone, Debug, Default)]
+pub(super) struct LockAnswers {
+    /// By the index of the completion.
+    owners: FxHashMap<u64, Owner>,
+    /// By the index of the completion.
+    fences: FxHashMap<u64, u64>,
+    has_names: bool,
+    ignored: u64,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+enum Owner {
+    Named(EdnValue),
+    Process(Option<ClientId>),
+}
+
+impl LockAnswers {
+    pub(super) fn record_completion(&mut self, index: u64, event: &ImportedEvent) {
+        if event.f != "acquire" && event.f != "release" {
+            return;
+        }
+        let value = as_pair(&event.value).map_or(&event.value, |(_, value)| value);
+        let (name, fence, parts) = match value {
+            EdnValue::Map(map) => (get_field(map, "client"), get_field(map, "fence"), map.len()),
+            other => (None, None, usize::from(*other != EdnValue::Nil)),
+        };
+        let name = name.filter(|name| **name != EdnValue::Nil);
+        let fence = match fence {
+            // Hazelcast writes 0 or -1 if there is no fence.
+            Some(EdnValue::Int(fence)) if *fence > 0 && event.f == "acquire" => {
+                Some(fence.unsigned_abs())
+            }
+            _ => None,
+        };
+        if event.kind == EventType::Ok {
+            self.fences.extend(fence.map(|fence| (index, fence)));
+            let used = usize::from(name.is_some()) + usize::from(fence.is_some());
+            self.ignored += u64::from(parts > used);
+        }
+        self.has_names |= name.is_some();
+        let owner = match name {
+            Some(name) => Owner::Named(name.clone()),
+            None => Owner::Process(event.client.clone()),
+        };
+        self.owners.insert(index, owner);
+    }
+
+    pub(super) fn warning_notes(&self) -> Vec<String> {
+        let mut notes = Vec::new();
+        if self.ignored > 0 {
+            notes.push(format!(
+                "ignored values in answers of :acquire and :release: {} (only :client and the \
+                 positive :fence of a grant are read)",
+                self.ignored
+            ));
+        }
+        if self.has_names || !self.fences.is_empty() {
+            notes.push(
+                "only the checkers mutual-exclusion, fencing and reentrancy use :fence and :client"
+                    .to_owned(),
+            );
+        }
+        notes
+    }
+
+    pub(super) fn lock_history(&self, history: &History) -> Option<LockHistory> {
+        if self.owners.is_empty() {
+            return None;
+        }
+        let mut result = LockHistory {
+            has_fences: !self.fences.is_empty(),
+            has_owners: self.has_names,
+            ..LockHistory::default()
+        };
+        let processes = self.describe_processes(history);
+        let mut locks: FxHashMap<Scalar, LockState> = FxHashMap::default();
+        let mut history = history.clone();
+        history.finalize_calls(true, |call| {
+            let (Operation::AcquirePermits { key, .. } | Operation::ReleasePermits { key, .. }) =
+                &call.operation
+            else {
+                return;
+            };
+            let lock = key.clone();
+            let state = locks.entry(lock.clone()).or_default();
+            let fence = call
+                .completed
+                .and_then(|end| self.fences.get(&end.index).copied());
+            let holder = state.find_earlier_process(call, fence, &processes);
+            let started = processes.get(&call.process).map_or(0, |own| own.started);
+            call.process = holder.unwrap_or(call.process);
+            if call.operation.kind() == OperationKind::AcquirePermits {
+                // An `Acquire` without a ticket is a re-entry.
+                call.operation = if state.is_held_by(call.process) {
+                    Operation::Acquire { lock, ticket: None }
+                } else {
+                    Operation::TryAcquire { lock }
+                };
+                if call.is_ok() {
+                    call.outcome =
+                        Outcome::Ok(state.grant(call.process, started, fence, &mut result));
+                }
+            } else {
+                let token = state.release(call, started, &mut result);
+                call.operation = Operation::Release { lock, token };
+            }
+            if matches!(call.outcome, Outcome::Info(_)) {
+                state
+                    .holds
+                    .entry(call.process)
+                    .and_modify(|hold| hold.is_uncounted = true);
+                state.uncertain_entries += 1;
+                state.uncertain_since.get_or_insert(call.invoked.index);
+            }
+        });
+        result.history = history;
+        Some(result)
+    }
+
+    fn describe_processes(&self, history: &History) -> FxHashMap<u64, ProcessSpan<'_>> {
+        let mut processes: FxHashMap<u64, ProcessSpan<'_>> = FxHashMap::default();
+        for call in history.calls() {
+            let process = processes.entry(call.process).or_insert(ProcessSpan {
+                owner: None,
+                started: call.invoked.index,
+                ended: 0,
+                has_crashed: false,
+            });
+            process.ended = call.completed.map_or(u64::MAX, |end| end.index);
+            process.has_crashed = matches!(call.outcome, Outcome::Info(_));
+            if !process.is_named() {
+                process.owner = self.owners.get(&process.ended).or(process.owner);
+            }
+        }
+        processes
+    }
+}
+
+/// A process, with the indexes of its first and last events.
+struct ProcessSpan<'a> {
+    owner: Option<&'a Owner>,
+    started: u64,
+    ended: u64,
+    has_crashed: bool,
+}
+
+impl ProcessSpan<'_> {
+    const fn is_named(&self) -> bool {
+        matches!(self.owner, Some(Owner::Named(_)))
+    }
+}
+
+#[derive(Default)]
+struct LockState {
+    /// The latest hold of each process.
+    holds: FxHashMap<u64, ImportedHold>,
+    last_token: u64,
+    /// The entries that indeterminate calls may have left, and the index of the first such call.
+    uncertain_entries: u64,
+    uncertain_since: Option<u64>,
+}
+
+#[derive(Default)]
+struct ImportedHold {
+    token: Option<u64>,
+    /// Successful entries, minus the releases that may have succeeded.
+    depth: u64,
+    /// Whether the checkers cannot count this process's entries, because a call was
+    /// indeterminate or a grant had no fence.
+    is_uncounted: bool,
+}
+
+impl LockState {
+    fn is_held_by(&self, process: u64) -> bool {
+        self.holds.get(&process).is_some_and(|hold| hold.depth > 0)
+    }
+
+    /// Whether a process that began at index `started` may own an entry of an indeterminate call.
+    fn may_inherit_entry(&self, started: u64) -> bool {
+        self.uncertain_entries > 0 && self.uncertain_since.is_some_and(|at| at < started)
+    }
+
+    /// The finished process whose hold this call continues.
+    fn find_earlier_process(
+        &self,
+        call: &Call,
+        fence: Option<u64>,
+        processes: &FxHashMap<u64, ProcessSpan<'_>>,
+    ) -> Option<u64> {
+        if self.is_held_by(call.process) {
+            return None;
+        }
+        let own = processes.get(&call.process)?;
+        let is_release = call.operation.kind() == OperationKind::ReleasePermits;
+        let candidates = self.holds.iter().filter_map(|(process, hold)| {
+            let is_same_hold = match fence.zip(hold.token) {
+                Some((new, old)) => new == old && (hold.depth > 0 || hold.is_uncounted),
+                None => hold.depth > 0,
+            };
+            let other = is_same_hold.then(|| processes.get(process))??;
+            let is_owner = own.owner == other.owner;
+            // Without names, any later process may be the client that crashed.
+            let may_be_owner = other.has_crashed && !(own.is_named() && other.is_named());
+            let fits = other.ended < own.started && (is_owner || is_release && may_be_owner);
+            fits.then_some((is_owner, other.ended, *process))
+        });
+        candidates.max().map(|(_, _, process)| process)
+    }
+
+    fn grant(
+        &mut self,
+        process: u64,
+        started: u64,
+        fence: Option<u64>,
+        result: &mut LockHistory,
+    ) -> Answer {
+        let may_inherit = self.may_inherit_entry(started);
+        let hold = self.holds.entry(process).or_default();
+        let is_reentry = hold.depth > 0;
+        let is_same_fence = fence.is_some() && fence == hold.token;
+        hold.is_uncounted |= may_inherit && is_same_fence && !is_reentry;
+        // After an indeterminate call, only the fence shows that the hold continued.
+        result.has_reentries |= is_reentry || hold.is_uncounted && is_same_fence;
+        let token = if is_reentry {
+            fence.or(hold.token)
+        } else if result.has_fences {
+            fence
+        } else {
+            Some(self.last_token + 1)
+        };
+        let is_repeated = token == hold.token;
+        if !is_repeated {
+            self.last_token = token.unwrap_or(self.last_token);
+            if hold.token.is_some() {
+                hold.depth = 0;
+            }
+        }
+        hold.token = token;
+        hold.depth += 1;
+        hold.is_uncounted |= token.is_none();
+        result.uncertain_calls += u64::from(hold.is_uncounted);
+        match token {
+            Some(token) if !(hold.is_uncounted && is_repeated) => Answer::Grant(LockGrant {
+                token,
+                lease_ms: LockGrant::UNLIMITED,
+            }),
+            _ => Answer::Done,
+        }
+    }
+
+    /// Returns the token of a release whose process began at index `started`. The checkers accept
+    /// any release without a token.
+    fn release(&mut self, call: &Call, started: u64, result: &mut LockHistory) -> u64 {
+        if let Some(hold) = self.holds.get_mut(&call.process)
+            && hold.depth > 0
+        {
+            hold.depth -= u64::from(!call.is_fail());
+            return hold.token.unwrap_or(LockGrant::NO_TOKEN);
+        }
+        if !call.is_ok() {
+            return LockGrant::NO_TOKEN;
+        }
+        if self.may_inherit_entry(started) {
+            self.uncertain_entries -= 1;
+            result.uncertain_calls += 1;
+            return LockGrant::NO_TOKEN;
+        }
+        let released = self.holds.get(&call.process).and_then(|hold| hold.token);
+        released.unwrap_or(self.last_token)
+    }
+}
