@@ -34,6 +34,7 @@ mod following;
 mod fuzz;
 mod glossary;
 mod histories;
+mod hold_limits;
 mod interleavings;
 mod isolation;
 mod jepsen;

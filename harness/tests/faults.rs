@@ -135,7 +135,8 @@ runs:
 fn a_fault_that_no_built_in_suite_has_takes_effect() {
     // `command` needs commands of the suite: `running.rs` tests it.
     let faults = faults_without_suite().into_iter();
-    for fault in faults.filter(|fault| *fault != "command") {
+    // `session_locks` has the adapters that the faults of holders need.
+    for fault in faults.filter(|fault| *fault != "command" && !fault.ends_with("-holder")) {
         let run = format!(
             "
 suite: faults

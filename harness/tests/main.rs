@@ -111,6 +111,7 @@ mod search;
 mod secrets;
 #[cfg(feature = "serve")]
 mod serve;
+mod session_locks;
 mod shell_nodes;
 #[cfg(all(target_os = "linux", feature = "etcd", feature = "redis"))]
 mod side_channels;

@@ -283,6 +283,22 @@ pub trait Fault: Send + Sync {
         None
     }
 
+    /// Whether the fault lasts until [its effect](Self::wait_for_effect). The schedule is paused meanwhile.
+    #[doc(hidden)]
+    fn waits_for_effect(&self) -> bool {
+        false
+    }
+
+    /// Waits until the system has reacted to the injected fault, within a limit of the fault's own.
+    #[doc(hidden)]
+    fn wait_for_effect<'a>(
+        &'a self,
+        _injection: &'a Injection,
+        _context: &'a FaultContext,
+    ) -> Pending<'a, ()> {
+        Box::pin(async {})
+    }
+
     /// After this time, injecting or healing counts as hung. It must exceed the fault's own waits.
     #[doc(hidden)]
     fn time_limit(&self, injection: &Injection, context: &FaultContext) -> Duration {

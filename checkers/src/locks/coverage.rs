@@ -1,14 +1,15 @@
 //! Finds what a history left untested about its locks or semaphores.
 
 use rustc_hash::FxHashMap;
+use tribunal_results::history::holds::{
+    HeldUntil, HoldLimits, HolderStrike, are_locks_hosted, is_loss,
+};
 use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::{
     Answer, History, Nanos, NodeState, OperationKind, Outcome, RunRecord, Validity, Verdict,
 };
 
-use super::holds::locks_end_with_nodes;
 use super::late_grants::{GrantKind, find_late_grants};
-use super::losses::is_loss;
 use crate::findings::explain::{end_time, pluralize};
 
 pub(super) fn add_lock_gaps(verdict: Verdict, record: &RunRecord) -> Verdict {
@@ -31,6 +32,8 @@ fn add_gaps(verdict: Verdict, record: &RunRecord, kind: GrantKind) -> Verdict {
         find_short_holds(record),
         find_idle_restarts(&record.history),
         find_losses(record),
+        find_open_sessions(&record.history),
+        find_missing_takeover(&record.history),
     ];
     gaps.into_iter().flatten().fold(verdict, Verdict::with_gap)
 }
@@ -71,6 +74,47 @@ fn find_losses(record: &RunRecord) -> Option<Gap> {
     Some(Gap::new(GapKind::Unchecked, text).required_if(record.is_run && is_unexplained))
 }
 
+/// A gap if holds were not judged, because their sessions may have ended before the grant arrived.
+fn find_open_sessions(history: &History) -> Option<Gap> {
+    use OperationKind::{Acquire, AcquirePermits, TryAcquire};
+    if HeldUntil::of(history) != HeldUntil::Session {
+        return None;
+    }
+    let (mut limits, calls) = (HoldLimits::default(), history.calls().iter());
+    let grants = calls.filter(|it| {
+        it.is_ok() && matches!(it.operation.kind(), Acquire | TryAcquire | AcquirePermits)
+    });
+    let (mut total, mut open) = (0, 0);
+    for grant in grants {
+        (total, open) = (
+            total + 1,
+            open + usize::from(limits.limit(history, grant) <= end_time(grant)),
+        );
+    }
+    let text = format!(
+        "{open} of {total} holds were not judged, since no later call confirmed their session"
+    );
+    (open > 0).then(|| Gap::new(GapKind::Unchecked, text).required_if(2 * open > total))
+}
+
+/// A gap if locks end with sessions, but no holder was seen to lose its lock.
+fn find_missing_takeover(history: &History) -> Option<Gap> {
+    let has_takeover = || {
+        history
+            .fault_spans()
+            .iter()
+            .any(|it| HolderStrike::of(it).is_some_and(|it| it.taken_at.is_some()))
+    };
+    (HeldUntil::of(history) == HeldUntil::Session && !has_takeover()).then(|| {
+        let gap = Gap::new(
+            GapKind::InsufficientEvidence,
+            "no holder was struck until another client got its lock",
+        );
+        gap.with_subject("takeover")
+            .with_scenario_remedy("`kill-holder`, `pause-holder` and `partition-holder` do that")
+    })
+}
+
 /// A gap unless the fault `hold` made a client release a lock that had passed to another.
 fn find_short_holds(record: &RunRecord) -> Option<Gap> {
     let faults = record.history.fault_spans();
@@ -104,7 +148,10 @@ fn find_idle_restarts(history: &History) -> Option<Gap> {
             restarts.extend(kills.remove(&event.node).map(|killed| (killed, *time)));
         }
     }
-    if restarts.is_empty() || locks_end_with_nodes(history) {
+    if restarts.is_empty()
+        || are_locks_hosted(history)
+        || HeldUntil::of(history) == HeldUntil::NodeExit
+    {
         return None;
     }
     let spans_restart = |(from, to): (Nanos, Nanos)| {

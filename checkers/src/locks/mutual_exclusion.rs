@@ -6,6 +6,7 @@
 //! Whether the system may acknowledge such a call is left to the checker `leases`.
 
 use rustc_hash::FxHashSet;
+use tribunal_results::history::holds::HeldUntil;
 use tribunal_results::verdict::ANOMALIES_LISTED_MAX;
 use tribunal_results::verdict::held::HoldTimes;
 use tribunal_results::verdict::proof::ProvenAnomaly;
@@ -268,9 +269,14 @@ fn describe_double_hold(
         calls.extend(support.iter().copied());
         held.push((grant, support));
     }
+    let remarks =
+        holds::explain_overlap(history, &Vec::from_iter(held.iter().map(|it| it.0)), at.0);
     let mut finding = ProvenFinding::new(name, sentence, calls, holds::overlap_proof(held, at.0));
     let granted = holds::call_by_index(history, first.grant).and_then(holds::token_and_lease);
-    if granted.is_some_and(|(_, lease_ms)| lease_ms == LockGrant::UNLIMITED) {
+    finding.remarks.extend(remarks);
+    if granted.is_some_and(|(_, lease_ms)| lease_ms == LockGrant::UNLIMITED)
+        && HeldUntil::of(history) == HeldUntil::Lease
+    {
         let advice =
             "If this lock has a lease, the response that grants it must include `lease_ms`.";
         finding.remarks.push(advice.into());

@@ -45,6 +45,7 @@ impl Trigger {
             tribunal_nemesis::find(fault).map_or(FaultProfile::UNKNOWN, |it| it.profile());
         let by_name = format!("the fault {fault}");
         let (severity, text) = match (profile.class, profile.scope) {
+            (ClientPause, _) if fault != "hold" => (Severity::Outage, "the loss of a holder"),
             (ClientPause, _) => (Severity::Delay, "a stalled client"),
             (Slowdown, FaultScope::Links) => (Severity::Delay, "a slow or unreliable link"),
             (Slowdown, FaultScope::Cluster) => (Severity::Delay, "a late request"),

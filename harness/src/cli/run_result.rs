@@ -292,6 +292,27 @@ pub(super) fn add_outages(block: &mut Block, outages: &Outages, detail: OutputDe
             format!("{} ({})", count(total.failovers), list_first(causes, max)),
         );
     }
+    if total.takeover_ns.is_some() {
+        let times = rows.iter().filter_map(|(fault, it)| {
+            Some(format!("{} {}", visible(fault), duration(it.takeover_ns?)))
+        });
+        block.add_field(
+            "takeovers",
+            format!(
+                "longest until another client got the lock: {}",
+                list_first(times, max)
+            ),
+        );
+    }
+    if let Some(time) = total.overlap_ns {
+        block.add_field(
+            "overlap",
+            format!(
+                "two running clients both claimed a lock for up to {}",
+                duration(time)
+            ),
+        );
+    }
     if total.faults > 0 {
         let times = rows
             .iter()

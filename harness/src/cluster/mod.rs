@@ -9,6 +9,7 @@
 //! | `restart` | decides what an exit means, and applies restart policies |
 //! | `restart_loop` | detects a service that never starts |
 //! | `signals` | terminates, pauses and resumes a node |
+//! | `client_processes` | signals the processes of an adapter, and lists their ports |
 //! | `grace` | how long a node may take to exit |
 //! | `ready`, `idle` | decides when a node is ready |
 //! | `spawn` | starts processes, from threads that live as long as the cluster |
@@ -37,6 +38,7 @@
 pub mod addresses;
 mod bypass;
 mod channels;
+mod client_processes;
 #[cfg(target_os = "linux")]
 mod container;
 mod error;
@@ -76,6 +78,7 @@ pub use self::addresses::{AddressBlock, AddressLayout, NODES_MAX};
 pub use self::bypass::BypassMonitor;
 pub(crate) use self::bypass::explain_bypass;
 pub(crate) use self::channels::{ChannelFindings, Suspicion};
+pub(crate) use self::client_processes::ClientProcesses;
 #[cfg(target_os = "linux")]
 pub use self::container::unpack_images;
 pub use self::error::{ClusterError, UnreadyNode};

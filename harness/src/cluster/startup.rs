@@ -120,6 +120,14 @@ impl Cluster {
         }
     }
 
+    /// Marks the files of durable set-ups as synced once more. A node may listen before it has written them.
+    pub(crate) fn sync_durable_setups(&self) {
+        let durable = self.nodes.iter().filter(|it| it.settings.has_durable_setup);
+        durable
+            .flat_map(|it| &it.disk)
+            .for_each(|disk| disk.settle());
+    }
+
     /// Shortens the back-off of restarts, since all faults are healed.
     pub(crate) fn begin_settling(&self) {
         self.context.phase.send_replace(ClusterPhase::Settling);

@@ -6,15 +6,20 @@
 //! A late release does visible harm only if another client holds the lock, and a third then requests
 //! it. Critical sections are too short to leave that to chance, so a `Takeover` arranges it.
 
+mod strikes;
+
 use std::collections::BTreeMap;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::watch;
 use tribunal_nemesis::Pending;
-use tribunal_nemesis::context::{ClientPause, Clients, LockHolder};
+use tribunal_nemesis::context::{ClientPause, Clients, HolderControl, LockHolder};
+use tribunal_results::history::holds::HeldUntil;
 use tribunal_results::{Answer, LockGrant, Nanos, NodeId, Operation, OperationKind, Outcome};
+use tribunal_targets::target::LockClients;
 
+use self::strikes::ActiveStrike;
 use crate::program::clock::RunClock;
 use crate::program::lock;
 
@@ -34,6 +39,8 @@ pub struct CriticalSections {
     state: Mutex<CriticalSectionState>,
     /// Changes whenever a client is paused or continues.
     changed: watch::Sender<u64>,
+    pub(super) clients: Arc<LockClients>,
+    can_renew: bool,
 }
 
 #[derive(Debug, Default)]
@@ -50,6 +57,7 @@ struct CriticalSectionState {
     ended_leases: BTreeMap<u64, (Duration, Duration)>,
     takeovers: BTreeMap<u64, Takeover>,
     has_released_late: bool,
+    strike: Option<ActiveStrike>,
 }
 
 /// The end of a pause that has outlasted its lease.
@@ -75,6 +83,8 @@ struct PausedClient {
     inside: LockHolder,
     since: Nanos,
     lease: Option<Duration>,
+    /// `None` for permits.
+    renewal: Option<Operation>,
     /// The operation that the pause blocks, and since when.
     blocked: Option<(OperationKind, Nanos)>,
 }
@@ -126,6 +136,10 @@ impl CriticalSectionState {
         let Some((&token, takeover)) = waiting.filter(|_| self.inside.contains_key(&holder)) else {
             return false;
         };
+        if let Some(strike) = self.strike.as_mut().filter(|it| it.token == token) {
+            takeover.successor = strike.accept_successor(process).then_some(holder);
+            return takeover.successor.is_some();
+        }
         takeover.successor = Some(holder);
         self.end_pauses(now, |owner| owner == token);
         true
@@ -168,6 +182,16 @@ impl CriticalSections {
             clock,
             state: Mutex::default(),
             changed: watch::Sender::new(0),
+            clients: Arc::default(),
+            can_renew: false,
+        }
+    }
+
+    pub(super) fn with_terms(self, held_until: HeldUntil, can_renew: bool) -> Self {
+        Self {
+            clients: Arc::new(LockClients::new(held_until)),
+            can_renew,
+            ..self
         }
     }
 
@@ -223,7 +247,10 @@ impl CriticalSections {
         outcome: &Outcome,
     ) {
         let mut state = lock(&self.state);
-        if state.advance_takeovers(process, operation) {
+        if let Some(strike) = &mut state.strike {
+            strike.observe(process, (operation, outcome), self.clock.now());
+        }
+        if state.advance_takeovers(process, operation) || state.strike.is_some() {
             self.notify_change();
         }
         match outcome {
@@ -253,6 +280,7 @@ impl CriticalSections {
             inside,
             since: self.clock.now(),
             lease: reported_lease(outcome),
+            renewal: build_renewal(operation, outcome),
             blocked: None,
         });
         drop(state);
@@ -266,8 +294,19 @@ impl CriticalSections {
         limit: Duration,
         is_ready: fn(&Takeover) -> bool,
     ) {
-        let mut changes = self.changes();
         let is_over = || lock(&self.state).takeovers.get(&token).is_none_or(is_ready);
+        self.wait_until(limit, is_over).await;
+    }
+
+    /// Keeps the successor paused until others have requested the lock. Its own `lease` must not expire.
+    async fn wait_for_late_release(&self, token: u64, lease: Duration) {
+        let is_ready = |it: &Takeover| it.successor.is_none() || it.is_complete();
+        self.wait_for_takeover(token, TAKEOVER_WAIT_MAX.min(lease / 2), is_ready)
+            .await;
+    }
+
+    async fn wait_until(&self, limit: Duration, is_over: impl Fn() -> bool) {
+        let mut changes = self.changes();
         let wait = async { while !is_over() && changes.changed().await.is_ok() {} };
         let _ = tokio::time::timeout(limit, wait).await;
     }
@@ -293,6 +332,18 @@ const fn reported_lease(outcome: &Outcome) -> Option<Duration> {
         }
         _ => None,
     }
+}
+
+fn build_renewal(grant: &Operation, outcome: &Outcome) -> Option<Operation> {
+    let token = match outcome {
+        Outcome::Ok(Answer::Grant(grant)) => grant.token,
+        _ => LockGrant::NO_TOKEN,
+    };
+    let lock = grant
+        .key()
+        .filter(|_| grant.kind() != OperationKind::AcquirePermits)?
+        .clone();
+    Some(Operation::Renew { lock, token })
 }
 
 fn lock_name(operation: &Operation) -> String {
@@ -331,6 +382,7 @@ impl Clients for CriticalSections {
         let mut state = lock(&self.state);
         state.end_pauses(self.clock.now(), |owner| owner == token);
         state.takeovers.remove(&token);
+        state.strike.take_if(|it| it.token == token);
         state.ended_leases.remove(&token);
         let own = state.ended.extract_if(.., |(owner, _)| *owner == token);
         let released = own.map(|(_, held)| held).collect();
@@ -341,6 +393,7 @@ impl Clients for CriticalSections {
 
     fn release_all(&self) {
         let mut state = lock(&self.state);
+        state.strike.iter_mut().for_each(ActiveStrike::cancel);
         if state.paused.is_empty() && state.requests.is_empty() && state.takeovers.is_empty() {
             return;
         }
@@ -374,18 +427,17 @@ impl Clients for CriticalSections {
             let limit = lease.clamp(TAKEOVER_WAIT_MIN, TAKEOVER_WAIT_MAX);
             self.wait_for_takeover(token, limit, |it| it.successor.is_some())
                 .await;
-            // The successor's own lease must not expire.
-            let limit = TAKEOVER_WAIT_MAX.min(lease / 2);
-            self.wait_for_takeover(token, limit, |it| {
-                it.successor.is_none() || it.is_complete()
-            })
-            .await;
+            self.wait_for_late_release(token, lease).await;
             let state = lock(&self.state);
             state
                 .takeovers
                 .get(&token)
                 .is_some_and(|it| it.requests.is_some())
         })
+    }
+
+    fn holders(&self) -> Option<&dyn HolderControl> {
+        Some(self)
     }
 
     fn has_released_late(&self) -> bool {

@@ -57,7 +57,7 @@ pub(super) fn open_clients(
             addresses.push(locate(&node)?);
         }
     }
-    let encoding = plan.register_encoding();
+    let (encoding, locks) = (plan.register_encoding(), Arc::clone(&sections.clients));
     let open = move |node: usize, process: u64| {
         // The plan was checked: there is at least one node.
         let (node, address) = addresses[node % addresses.len()].clone();
@@ -72,6 +72,7 @@ pub(super) fn open_clients(
             },
         )
         .with_encoding(encoding)
+        .with_lock_clients(Arc::clone(&locks))
     };
     let workload = plan.parts.workload(&plan.workload.workload);
     let moves_after = workload.and_then(|load| load.moves_after(&plan.workload.own_options()));
@@ -88,6 +89,7 @@ pub(super) fn open_clients(
         .map(|options| options.node_arguments())
         .unwrap_or_default();
     clients.routing.routes = routes;
+    clients.cluster = Some(Arc::clone(system.cluster));
     Ok(clients)
 }
 

@@ -11,6 +11,7 @@ use tokio::task::JoinHandle;
 use tribunal_nemesis::FaultContext;
 use tribunal_nemesis::context::{ClusterRoles, FaultTasks};
 use tribunal_nemesis::fabric::Fabric;
+use tribunal_results::history::holds::HeldUntil;
 use tribunal_results::history::journal::JournalHeader;
 use tribunal_results::run::RunDir;
 use tribunal_results::{EventBody, FaultEvent, NodeEvent, NodeId, Process};
@@ -319,13 +320,19 @@ impl Recording {
         let (nodes, mut node_events) = mpsc::unbounded_channel();
         let (faults, mut fault_events) = mpsc::channel(FAULT_QUEUE_MAX);
         let task_recorder = Arc::clone(&recorder);
+        let mut promise = Some(plan.held_until()).filter(|it| *it != HeldUntil::default());
         let reports = tokio::spawn(async move {
             loop {
-                let body = tokio::select! {
+                let mut body = tokio::select! {
                     Some(event) = node_events.recv() => EventBody::Node(event),
                     Some(event) = fault_events.recv() => EventBody::Fault(event),
                     else => return,
                 };
+                if let EventBody::Node(event) = &mut body
+                    && let Some(promise) = promise.take()
+                {
+                    event.detail = format!("{promise}\n{}", event.detail).trim_end().to_owned();
+                }
                 task_recorder.record(Process::Nemesis, None, body);
             }
         });

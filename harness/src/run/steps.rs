@@ -8,8 +8,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tribunal_nemesis::schedule::StepTriggers;
 use tribunal_nemesis::{FaultContext, FaultRequirement, schedule};
-use tribunal_results::FaultEvent;
 use tribunal_results::run::RunDir;
+use tribunal_results::{FaultEvent, OperationKind};
 use tribunal_workloads::generator::Generator;
 use tribunal_workloads::{SystemFacts, WorkloadGenerators};
 
@@ -21,6 +21,7 @@ use super::diagnosis::{WorkingSystem, diagnose};
 use super::drive::ClientDriver;
 use super::load::{
     build_generators, build_preparation, build_triggers, open_clients, overtime_max, system_facts,
+    workload_context,
 };
 use super::node_monitors::{self, FailFastMonitor, NodeMonitors};
 use super::obligations::{
@@ -173,7 +174,11 @@ pub(super) async fn prepare_load(
     phases: &mut PhaseTimer,
 ) -> anyhow::Result<Option<PreparedLoad>> {
     let (plan, mut stop) = (run.plan, run.context.stop.clone());
-    let sections = Arc::new(CriticalSections::new(*system.recorder.clock()));
+    let can_renew = workload_context(plan)
+        .available
+        .contains(&OperationKind::Renew);
+    let sections = CriticalSections::new(*system.recorder.clock());
+    let sections = Arc::new(sections.with_terms(plan.held_until(), can_renew));
     let fault_context = system.fault_context(plan, &sections).await;
     fault_context.limit_waits(plan.restart_patience(), stop.clone());
     if plan.nemesis.needs().contains(&FaultRequirement::Disk) {

@@ -5,8 +5,9 @@
 use std::time::Duration;
 
 use serde_json::json;
-use tribunal_nemesis::schedule::FaultPlan;
+use tribunal_nemesis::schedule::{FaultPlan, REACTION_MAX};
 use tribunal_results::OperationKind;
+use tribunal_results::history::holds::HeldUntil;
 use tribunal_results::options::HumanDuration;
 
 use super::origin::PlanOrigin;
@@ -194,6 +195,10 @@ impl Plan {
 
     /// Sets what the suite leaves open, and describes what the baseline has changed.
     pub(crate) fn derive_settings(&mut self, origin: &PlanOrigin) -> Option<String> {
+        // The lock of a lost client stays taken for a session, whose length is unknown.
+        if self.held_until() == HeldUntil::Session && !origin.stated.contains("recovery") {
+            self.recovery.0 = self.recovery.0.max(REACTION_MAX);
+        }
         let original = self.clone();
         if let Some(profile) = &origin.profile {
             profile.apply(self, origin);

@@ -8,6 +8,7 @@ use tribunal_checkers::run::obligations::{ObjectReads, ProbeOptions, REPLICA_STU
 use tribunal_checkers::run::recovery::RecoveryPolicy;
 use tribunal_nemesis::FaultRequirement;
 use tribunal_results::NodeId;
+use tribunal_results::history::holds::HeldUntil;
 use tribunal_results::verdict::gap::GapKind;
 use tribunal_targets::TopologyShape;
 use tribunal_targets::custom::embedded::holds_client_locks;
@@ -46,6 +47,7 @@ impl Plan {
         policy.locks.permits = assume.permits;
         policy.locks.clients_may_renew = self.has_client_library();
         policy.locks.end_with_nodes = holds_client_locks(&self.target.target);
+        policy.locks.held_until = self.held_until();
         policy.nodes = client_nodes(self);
         for (operation, group) in self.custom_options().iter().flat_map(CustomOptions::groups) {
             policy
@@ -55,6 +57,10 @@ impl Plan {
         policy.majority_of = liveness.majority.then(|| self.replicas());
         policy.may_lack_majority = liveness.may_lack_majority;
         policy
+    }
+
+    pub(crate) fn held_until(&self) -> HeldUntil {
+        serde_json::from_value(self.workload.options["held_until"].clone()).unwrap_or_default()
     }
 
     /// Most faults leave no majority that can be judged. Drawn ones must not fail a run for that.

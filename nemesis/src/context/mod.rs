@@ -4,6 +4,11 @@
 pub mod clocks;
 pub mod disk;
 pub(crate) mod fake;
+#[doc(hidden)]
+mod holders;
+
+#[doc(hidden)]
+pub use holders::{HolderAction, HolderControl};
 
 earlier_names!(context);
 
@@ -405,6 +410,12 @@ pub trait Clients: Send + Sync {
     #[doc(hidden)]
     fn resume_during_next_hold(&self, _token: u64, _lease: Duration) -> Pending<'_, bool> {
         Box::pin(async { false })
+    }
+
+    /// Control over the processes of paused clients.
+    #[doc(hidden)]
+    fn holders(&self) -> Option<&dyn HolderControl> {
+        None
     }
 
     /// Whether [`resume_during_next_hold`](Self::resume_during_next_hold) ever returned true.

@@ -13,6 +13,7 @@ use tribunal_results::history::request::ObservedRequest;
 use tribunal_targets::Router;
 use tribunal_targets::node::service::network::layout::NodeLayout;
 
+use super::isolation::PortOwner;
 use super::links::fate::CorruptionContext;
 use super::links::link::{Counters, Link, LinkSetup};
 use super::links::rule::LinkRule;
@@ -456,6 +457,13 @@ impl Fabric {
             link.clear_rule(owner);
         }
         self.apply_rule_change(from, to);
+    }
+
+    /// Cuts off one client from all nodes, or with `None` connects it again.
+    #[doc(hidden)]
+    pub fn isolate_client(&self, client: Option<Arc<dyn PortOwner>>) {
+        self.requests.isolation.0.send_replace(client);
+        self.notify_switch();
     }
 
     /// Clears every rule.

@@ -14,12 +14,14 @@
 //! | [`switch`] | carries packets between network namespaces |
 //! | `requests` | follows the requests on connections, for aimed faults and reports |
 //! | `messages` | learns the kinds of messages between nodes, and holds them for faults |
+//! | `isolation` | cuts off a single client |
 //! | `lines` | applies rules to individual messages that the caller transports |
 //! | `audit` | counts the traffic that faults should prevent |
 //! | `usage` | which links the system has used |
 
 mod audit;
 mod control;
+mod isolation;
 mod lines;
 mod links;
 mod messages;
@@ -30,6 +32,8 @@ pub mod switch;
 mod usage;
 
 pub use control::{Fabric, FabricOptions, LinkSpec};
+#[doc(hidden)]
+pub use isolation::PortOwner;
 pub use links::link::Counters;
 #[doc(hidden)]
 pub use links::link::{Port, Transport};

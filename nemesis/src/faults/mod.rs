@@ -15,7 +15,7 @@
 //! | `aimed` | nodes crash at a file call, replies are lost | `AimedFault`: a wait for a point |
 //! | [`clock`] | nodes read a wrong time | `ClockFault`: a clock skew |
 //! | [`members`] | nodes join or leave the system | `MemberFault` |
-//! | [`clients`] | clients pause | |
+//! | [`clients`] | lock holders pause, die or are cut off | |
 //! | [`elsewhere`] | externally managed nodes | |
 //! | [`aim`] | | selects the target nodes |
 
@@ -80,6 +80,9 @@ pub static ALL: &[&dyn Fault] = &[
     &members::REMOVE_NODE,
     &members::REPLACE_NODE,
     &clients::hold::Hold,
+    &clients::holder::PAUSE_HOLDER,
+    &clients::holder::KILL_HOLDER,
+    &clients::holder::PARTITION_HOLDER,
     &disk::wipe::Wipe,
     &disk::tear::Tear,
     &disk::truncate::Truncate,

@@ -2,6 +2,7 @@
 
 mod steps;
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -195,6 +196,7 @@ impl NemesisRunner {
         mut changes: NemesisChanges,
         mut stop: watch::Receiver<bool>,
     ) {
+        let (start, mut tried) = (Instant::now(), BTreeSet::new());
         while let Some(mut turn) = mix.next_turn(|label| self.triggers.has_due_points(label)) {
             let quiet = async {
                 sleep(turn.quiet).await;
@@ -216,7 +218,12 @@ impl NemesisRunner {
                 Ok(()) = changes.changed() => return,
                 waited = quiet => waited,
             };
-            if !turn.happens {
+            // Faults that pause the schedule repeat only while that takes less than half of the time.
+            let is_too_costly = turn.happens
+                && turn.entry.fault.waits_for_effect()
+                && !tried.insert(turn.entry.fault.name())
+                && 2 * self.triggers.stopped_time() > start.elapsed();
+            if !turn.happens || is_too_costly {
                 // The fault is not injected this time. Still wait for its duration, so that a lower
                 // `probability` lowers the rate of faults.
                 run_unless_stopped(&mut stop, sleep(turn.hold)).await;
@@ -297,6 +304,9 @@ impl NemesisRunner {
             self.admission.release_claim(id);
             return None;
         };
+        let _clock = fault
+            .waits_for_effect()
+            .then(|| self.triggers.timeline.stop_clock());
         let mut observer = TrafficObserver::new(&self.context.fabric, &self.report);
         let (injection, injected) = self.inject(fault, id, strike, pending).await;
         let injection = injection.as_ref();
@@ -364,7 +374,7 @@ impl NemesisRunner {
                 .await;
         };
         tokio::select! {
-            () = held => {}
+            _ = async { tokio::join!(held, fault.wait_for_effect(injection, &self.context)) } => {}
             () = self.admission.wait_for_preemption(id) => {}
             () = self.triggers.wait_for_suspension() => {}
         }

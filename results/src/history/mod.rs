@@ -12,6 +12,8 @@ pub mod assumptions;
 mod builder;
 pub mod event;
 pub mod fault;
+#[doc(hidden)]
+pub mod holds;
 pub(crate) mod ignored;
 pub mod journal;
 pub mod long;

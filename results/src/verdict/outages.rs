@@ -21,6 +21,12 @@ pub struct Outage {
     pub unavailable_ns: Nanos,
     /// How long that went on after all faults were healed.
     pub recovery_ns: Nanos,
+    /// How long the lock of a struck holder took to pass to another client.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub takeover_ns: Option<Nanos>,
+    /// How long that holder, which kept running, then still claimed the lock.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub overlap_ns: Option<Nanos>,
 }
 
 impl Outage {
@@ -34,6 +40,8 @@ impl Outage {
         self.failovers = self.failovers.saturating_add(other.failovers);
         self.unavailable_ns = self.unavailable_ns.max(other.unavailable_ns);
         self.recovery_ns = self.recovery_ns.max(other.recovery_ns);
+        self.takeover_ns = self.takeover_ns.max(other.takeover_ns);
+        self.overlap_ns = self.overlap_ns.max(other.overlap_ns);
     }
 }
 

@@ -71,6 +71,18 @@ pub trait Client: Send {
         reason
     }
 
+    /// The id of the process that holds the connection, unless that is this one.
+    #[doc(hidden)]
+    fn pid(&self) -> Option<u32> {
+        None
+    }
+
+    /// Closes a connection that would stay open for a while after the client is dropped.
+    #[doc(hidden)]
+    fn close(&mut self) -> Pending<'_, ()> {
+        Box::pin(async {})
+    }
+
     /// Whether the connection can carry another operation. It cannot after a failure or a missing
     /// answer, nor after the node has closed it.
     fn is_usable(&mut self) -> bool {

@@ -9,6 +9,7 @@
 //! | `session` | [`Session`]: a worker's connections, with timeouts |
 //! | `register_encoding` | deletes and large values, as clients get them |
 //! | `limits` | the length of quoted errors, and the depth of results |
+//! | `lock_clients` | what sessions share with the faults that strike lock holders |
 //! | `login` | the credentials that a worker keeps across connections |
 //! | [`assertion_files`] | the files to which assertions inside nodes and clients write |
 //! | [`network`] | the delay or loss of single messages, for targets whose messages the controller routes |
@@ -22,6 +23,8 @@ mod configured;
 pub(crate) mod dependency;
 mod interface;
 mod limits;
+#[doc(hidden)]
+mod lock_clients;
 mod login;
 pub mod network;
 pub mod program;
@@ -43,6 +46,8 @@ pub use interface::{System, Target};
 pub use limits::quote_start;
 #[cfg(feature = "http")]
 pub(crate) use limits::too_deep_reason;
+#[doc(hidden)]
+pub use lock_clients::{AdapterState, LockClients};
 #[doc(hidden)]
 pub use login::{LoginState, SharedLogin};
 #[doc(hidden)]

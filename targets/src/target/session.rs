@@ -1,11 +1,15 @@
 //! A worker's session with its node, which spans a sequence of connections.
 
+use std::sync::Arc;
+
 use serde_json::Value as Json;
 use tokio::time::{sleep, timeout};
+use tribunal_results::history::holds::HeldUntil;
 use tribunal_results::operation::watch::WatchOperation;
 use tribunal_results::{Operation, Outcome, Reason};
 
 use super::limits::limit_depth;
+use super::lock_clients::{AdapterState, LockClients};
 use super::register_encoding::RegisterEncoding;
 use super::{Client, ClientSpec, SharedLogin, System, Target, lock_mutex, unknown};
 
@@ -19,6 +23,7 @@ pub struct Session {
     context: Option<Json>,
     login: SharedLogin,
     encoding: RegisterEncoding,
+    locks: Arc<LockClients>,
 }
 
 impl Session {
@@ -31,6 +36,7 @@ impl Session {
             context: None,
             login: SharedLogin::default(),
             encoding: RegisterEncoding::default(),
+            locks: Arc::default(),
         }
     }
 
@@ -40,6 +46,13 @@ impl Session {
     pub const fn with_encoding(mut self, encoding: RegisterEncoding) -> Self {
         self.encoding = encoding;
         self
+    }
+
+    /// Lets faults strike this session's adapter while it holds a lock.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_lock_clients(self, locks: Arc<LockClients>) -> Self {
+        Self { locks, ..self }
     }
 
     /// Moves this session to another node: returns `to`, the session for that node, after giving it
@@ -84,6 +97,18 @@ impl Session {
         operation: &Operation,
         deadline: Option<impl Future<Output = ()>>,
     ) -> Outcome {
+        let (locks, process) = (&self.locks, self.spec.process);
+        if locks.state(process) == Some(AdapterState::Killed) {
+            // The dying adapter must not return to the pool.
+            if let Some(mut client) = self.client.take() {
+                let _ = timeout(self.spec.timeout, client.close()).await;
+            }
+            return Outcome::Info(Reason::new(
+                "client-killed",
+                "a fault has killed the client",
+            ));
+        }
+        let is_cut_off = || locks.state(process) == Some(AdapterState::CutOff);
         // Taken out of `self`, so that the connection is closed if this future is dropped.
         let mut client = match self.client.take().and_then(keep_if_usable) {
             Some(client) => client,
@@ -101,6 +126,9 @@ impl Session {
         let limit = client.time_for(sent).unwrap_or(self.spec.timeout);
         let node = &self.spec.node;
         let expired = async {
+            while is_cut_off() {
+                sleep(limit).await;
+            }
             sleep(limit).await;
             let Some(deadline) = deadline else {
                 return Reason::new("timeout", format!("no answer from {node} within {limit:?}"));
@@ -119,9 +147,16 @@ impl Session {
         }
         // After `info`, a late answer could arrive on this connection, so it is not reused.
         if !matches!(outcome, Outcome::Info(_)) {
+            if !is_cut_off() {
+                locks.set_state(process, client.pid().map(AdapterState::Running));
+            }
             self.client = keep_if_usable(client);
+        } else if locks.held_until == HeldUntil::Session {
+            // An idle adapter would keep its session and its locks. One that takes too long is killed.
+            let _ = timeout(limit, client.close()).await;
         }
-        self.encoding.decode(operation, outcome)
+        self.encoding
+            .decode(operation, locks.apply_promise(outcome))
     }
 
     /// The credentials that a login has returned since the last call.
@@ -134,6 +169,7 @@ impl Session {
     pub fn renumber(&mut self, process: u64) {
         self.client = None;
         self.context = None;
+        self.locks.set_state(self.spec.process, None);
         self.spec.process = process;
     }
 }

@@ -9,6 +9,7 @@
 //! The workloads `mutex` and `fenced-mutex` generate the same load with fewer checkers. They also
 //! support locks without a queue, where each thread retries until it gets the lock.
 
+mod orphans;
 mod probes;
 mod round;
 mod rounds;
@@ -18,15 +19,17 @@ use rounds::{LockRounds, SharedLockRounds};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
+use tribunal_results::history::holds::HeldUntil;
 use tribunal_results::options::{DurationRange, OptionError, OptionsSchema, decode};
 use tribunal_results::{Assumptions, Nanos, OperationKind};
 
+use super::latency::{DEFAULT_HOLD, GrantLatency};
 use super::stall::can_vary_stalls;
 use crate::ReadBackGoal;
 use crate::generator::{Seed, Sequence};
 use crate::shape::KeySkew;
 use crate::workload::{
-    LoadContext, SystemFacts, Variation, VariationContext, Workload, WorkloadContext,
+    LoadContext, ObjectNames, SystemFacts, Variation, VariationContext, Workload, WorkloadContext,
     WorkloadGenerators, check_fraction, check_in_range,
 };
 
@@ -47,13 +50,16 @@ const WRAP_UP_MAX: Nanos = 500_000_000;
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Options {
+    /// What ends a hold besides its release.
+    held_until: HeldUntil,
     /// The number of locks.
     locks: usize,
     /// Makes some locks busier than others: the nth has the weight `1/n^skew`.
     skew: KeySkew,
     /// Adds four locks that stay unused for this long between two acquisitions.
     idle: Option<DurationRange>,
-    /// How long a critical section lasts, between acquire and release.
+    /// How long a critical section lasts, between acquire and release. By default, it also lasts at least
+    /// three times as long as the fastest grant.
     hold: DurationRange,
     /// The pause after a critical section. Without it, one client may starve the others of an
     /// unfair lock.
@@ -87,10 +93,11 @@ pub(crate) struct Options {
 impl Default for Options {
     fn default() -> Self {
         Self {
+            held_until: HeldUntil::default(),
             locks: 3,
             skew: KeySkew::default(),
             idle: None,
-            hold: DurationRange::millis(5, 60),
+            hold: DEFAULT_HOLD,
             rest: DurationRange::millis(0, 0),
             guarded_writes: 2,
             renew_share: 0.15,
@@ -193,6 +200,10 @@ impl Options {
             probes_entry_count: false,
             abandoned_lease_max: context.abandoned_lease_max(json.get("abandon_share").is_some()),
             clients_may_renew: context.system.clients_may_renew,
+            latency: GrantLatency::new(self.hold, context.time_limit),
+            // A system that gets random names has no fixed set of locks.
+            replaces_orphans: self.held_until != HeldUntil::Session
+                && *context.object_names() != ObjectNames::default(),
             options: self,
         }
     }
@@ -337,7 +348,6 @@ impl Workload for LockWorkload {
         parameters.probes_entry_count = self.checkers.contains(&"reentrancy");
         let seed = Seed::new(context.seed).named("lock");
         let limit = context.time_limit;
-        let probes = probes::LockProbes::new(&parameters, context.clients);
         let rounds = SharedLockRounds::new(
             LockRounds::new(
                 seed.named("rounds"),
@@ -349,7 +359,10 @@ impl Workload for LockWorkload {
         );
         // First release the locks that are still held after the main phase. They would otherwise
         // block the final check of each lock.
-        let finale = Sequence::new(vec![Box::new(rounds.final_releases()), Box::new(probes)]);
+        let finale = Sequence::new(vec![
+            Box::new(rounds.final_releases()),
+            Box::new(rounds.final_probes()),
+        ]);
         Ok(context.with_rate_and_time_limits(seed, rounds, finale))
     }
 }

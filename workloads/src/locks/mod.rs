@@ -1,5 +1,6 @@
 //! Locks and semaphores.
 
+mod latency;
 pub mod lock;
 pub mod semaphore;
 mod stall;

@@ -17,9 +17,11 @@ use rounds::{SemaphoreRounds, is_not_held};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
+use tribunal_results::history::holds::HeldUntil;
 use tribunal_results::options::{DurationRange, OptionError};
 use tribunal_results::{Answer, Assumptions, Nanos, Operation, OperationKind, Outcome, Scalar};
 
+use super::latency::{DEFAULT_HOLD, GrantLatency};
 use super::stall::can_vary_stalls;
 use crate::generator::{
     Completion, EachThread, Generator, GeneratorContext, LazyGenerator, Offer, PerKey, Proposal,
@@ -48,6 +50,9 @@ const ABANDON_SHARE: f64 = 0.01;
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Options {
+    /// What ends a hold besides its release.
+    #[serde(rename = "held_until")]
+    _held_until: HeldUntil,
     /// The number of permits per semaphore. Defaults to the target's value, or else 1.
     permits: Option<u32>,
     /// Whether the system grants waiting requests in FIFO order. If it does, the order is checked
@@ -59,7 +64,7 @@ pub(crate) struct Options {
     operations_per_key: u64,
     /// The maximum number of permits in one request.
     permits_at_once: u32,
-    /// How long permits are held.
+    /// How long permits are held. By default, also at least three times as long as the fastest grant.
     hold: DurationRange,
     /// The fraction of multi-permit acquisitions that are released one permit at a time.
     split_share: f64,
@@ -76,17 +81,21 @@ pub(crate) struct Options {
     /// In milliseconds.
     #[serde(skip)]
     abandoned_lease_max: u64,
+    #[serde(skip)]
+    latency: GrantLatency,
 }
 
 impl Default for Options {
     fn default() -> Self {
         Self {
+            _held_until: HeldUntil::default(),
+            latency: GrantLatency::default(),
             permits: None,
             queue: true,
             group: None,
             operations_per_key: 120,
             permits_at_once: 2,
-            hold: DurationRange::millis(5, 60),
+            hold: DEFAULT_HOLD,
             split_share: 0.3,
             stranger_share: None,
             abandon_share: None,
@@ -172,6 +181,7 @@ impl TypedWorkload for SemaphoreWorkload {
             options.stranger_share.get_or_insert(STRANGER_SHARE);
         }
         options.abandoned_lease_max = context.abandoned_lease_max(options.abandon_share.is_some());
+        options.latency = GrantLatency::new(options.hold, context.time_limit);
         options.stalled_lease_max = context.stalled_lease_max();
         // Unlike with a lock, the next grant would not show whether a library still renews the permits.
         if !context.system.clients_may_renew {

@@ -1,6 +1,7 @@
 //! Checks the facts of a proof against the record, each by its definition in `results/FORMAT.md`.
 
 use rustc_hash::{FxHashMap, FxHashSet};
+use tribunal_results::history::holds::HoldLimits;
 use tribunal_results::verdict::proof::{Contradiction, Fact, FactKind, Proof};
 use tribunal_results::{
     Answer, Call, Operation, OperationKind, Outcome, RunRecord, Scalar, TableRow,
@@ -21,6 +22,7 @@ pub(super) struct FactCheck<'a> {
     /// Maps each call to all calls that must come after it, according to the transitive closure of
     /// the facts checked so far.
     after: FxHashMap<u64, FxHashSet<u64>>,
+    pub(super) hold_limits: std::cell::RefCell<HoldLimits>,
 }
 
 impl<'a> FactCheck<'a> {
@@ -29,6 +31,7 @@ impl<'a> FactCheck<'a> {
             record,
             index,
             after: FxHashMap::default(),
+            hold_limits: Default::default(),
         }
     }
 

@@ -2,7 +2,8 @@
 //!
 //! To avoid false violations, the verifier assumes the shortest possible hold. A hold begins when
 //! its grant completes, and ends when its release is invoked. A lease is measured from the
-//! invocation of its grant, on the fastest clock that the assumptions allow.
+//! invocation of its grant, on the fastest clock that the assumptions allow. Its other ends have one
+//! definition, which the checkers use too: `tribunal_results::history::holds`.
 
 use tribunal_results::verdict::proof::{Fact, Proof, Quantity};
 use tribunal_results::{Answer, Call, Operation, Outcome, Scalar};
@@ -36,6 +37,12 @@ fn permit_delta(call: &Call) -> i128 {
 }
 
 impl<'a> FactCheck<'a> {
+    fn hold_limit(&self, grant: &Call) -> u64 {
+        self.hold_limits
+            .borrow_mut()
+            .limit(&self.record.history, grant)
+    }
+
     /// The earliest time at which the lease that a call was granted can expire; `u64::MAX` if the
     /// grant has no lease.
     fn earliest_lease_end(&self, call: &Call) -> u64 {
@@ -95,6 +102,7 @@ impl<'a> FactCheck<'a> {
             && permit_delta(grant) > 0
             && completion_point(grant) <= at
             && !is_released
+            && self.hold_limit(grant) > time
             && leases.any(|call| self.earliest_lease_end(call) > time)
     }
 
@@ -287,7 +295,9 @@ impl<'a> FactCheck<'a> {
             .max()
             .unwrap_or_default();
         let live = |call: &&Call| {
-            call.is_ok() && permit_delta(call) > 0 && self.earliest_lease_end(call) > at.0
+            call.is_ok()
+                && permit_delta(call) > 0
+                && self.earliest_lease_end(call).min(self.hold_limit(call)) > at.0
         };
         let mut live: Vec<&Call> = grants.iter().copied().filter(live).collect();
         live.sort_by_key(|call| (pool(call), call.event()));

@@ -7,14 +7,14 @@
 //!
 //! [`HoldTracker`] processes the history event by event, so the verdict on a prefix is the same as
 //! if the record ended there. Later events never shorten a certain hold, but a late answer to a
-//! renewal can extend it. The exception is a lock that ends with its node's process (`exits`): only
-//! later events show how long that lived, so a check of a growing history may miss an overlap.
-//! Likewise, a later report that the lock was lost (`losses`) shortens a hold.
+//! renewal can extend it. The exceptions are the other ends of a hold, which
+//! `tribunal_results::history::holds` defines. Only later events show them, so a check of a growing history
+//! may miss an overlap, or see one too early.
 
 mod clocks;
 mod ended_holds;
-mod exits;
 mod hold;
+mod remarks;
 mod tracker;
 
 use tribunal_results::verdict::ANOMALIES_LISTED_MAX;
@@ -25,8 +25,8 @@ use tribunal_results::{Answer, Call, History, LockGrant, Nanos, Operation, Outco
 
 pub(crate) use clocks::LeaseClockDrift;
 pub(crate) use ended_holds::EndedHolds;
-pub(crate) use exits::{cap_at_exit, locks_end_with_nodes};
 pub(crate) use hold::LockHold;
+pub(crate) use remarks::explain_overlap;
 pub(crate) use tracker::{HoldChange, HoldTracker, LeaseLapse, LockHolds, ReleaseOutcome};
 
 use crate::history::stream::CallEvent;

@@ -1,25 +1,24 @@
 //! Tracks the holds of each lock, event by event.
 
 use rustc_hash::FxHashMap;
+use tribunal_results::history::holds::HoldLimits;
 use tribunal_results::{
     Answer, Assumptions, Call, History, LockGrant, Operation, OperationKind, Outcome, Scalar,
 };
 
 use super::{
-    HistoryPoint, LeaseClockDrift, LockHold, call_by_index, cap_at_exit, completion_point,
-    invocation_point,
+    HistoryPoint, LeaseClockDrift, LockHold, call_by_index, completion_point, invocation_point,
 };
 use crate::history::intern::TokenMap;
 use crate::history::stream::CallEvent;
 use crate::history::stream::moments;
-use crate::locks::losses::LostGrants;
 
 /// All locks of a history, with their holds.
 #[derive(Debug)]
 pub(crate) struct HoldTracker {
     pub(crate) clocks: LeaseClockDrift,
     ids: FxHashMap<Scalar, usize>,
-    losses: LostGrants,
+    limits: HoldLimits,
     /// The index of the lock that the previous event concerned, cached to avoid a hash lookup.
     last: usize,
     /// The holds of each lock, in the order of each lock's first operation.
@@ -112,7 +111,7 @@ impl HoldTracker {
         Self {
             clocks: LeaseClockDrift::new(assume),
             ids: FxHashMap::default(),
-            losses: LostGrants::default(),
+            limits: HoldLimits::default(),
             last: 0,
             locks: Vec::new(),
         }
@@ -152,8 +151,7 @@ impl HoldTracker {
             && let Some(hold) = lock.holds.get_mut(at)
             && let Some(grant) = call_by_index(history, hold.grant)
         {
-            let end = cap_at_exit(history, grant, Some(hold.leased_until));
-            hold.leased_until = self.losses.cap(history, hold.grant, end);
+            hold.leased_until = hold.leased_until.min(self.limits.limit(history, grant));
         }
         Some((id, change))
     }

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tribunal_results::history::holds::HolderStrike;
 use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::verdict::outages::{self, Outage, Outages};
 use tribunal_results::{
@@ -292,8 +293,30 @@ impl ServiceTracker {
         }
         tracker.end_outage();
         tracker.close_faults(tracker.faults.len());
+        for fault in history.fault_spans() {
+            if let Some(outage) =
+                HolderStrike::of(&fault).and_then(|it| measure_takeover(&it, history))
+            {
+                tracker.outages.add(&fault.fault, &outage);
+            }
+        }
         tracker
     }
+}
+
+fn measure_takeover(strike: &HolderStrike, history: &History) -> Option<Outage> {
+    let taken_at = strike.taken_at?;
+    let claimed = strike
+        .find_last_claim(history)
+        .map_or(0, |it| it.invoked.time);
+    Some(Outage {
+        takeover_ns: Some(taken_at.saturating_sub(strike.at)),
+        overlap_ns: strike
+            .notice_due
+            .filter(|_| strike.is_asked)
+            .map(|_| claimed.saturating_sub(taken_at)),
+        ..Outage::default()
+    })
 }
 
 /// Adds the outages, and a gap if no fault has made another node replace the leader.

@@ -178,6 +178,11 @@ impl Claims {
         self.0.retain(|claim| claim.permits > 0);
     }
 
+    /// Records that a client is gone. The system then has its time for recovery to end the session.
+    pub(super) fn end_session(&mut self, process: u64) {
+        self.0.retain(|claim| claim.process != process);
+    }
+
     pub(super) fn renew(&mut self, process: u64, time: Nanos) {
         for claim in self.0.iter_mut().filter(|claim| claim.process == process) {
             claim.renewed = claim.renewed.max(time);

@@ -3,10 +3,12 @@
 //! A lock counts as a semaphore with one permit. A denied request is an outage unless [`Claims`]
 //! explain it.
 
+mod gaps;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use tribunal_results::verdict::gap::{Gap, GapKind};
+use tribunal_results::history::holds::{HeldUntil, is_loss};
 use tribunal_results::{
     Answer, FaultEvent, FaultPhase, Nanos, NodeEvent, NodeState, Operation, OperationKind, Outcome,
     Reason, Scalar,
@@ -22,8 +24,7 @@ use super::outage::{Outage, REPORTED_MIN, Subject};
 use super::periods::QuietPeriod;
 use super::policy::RecoveryPolicy;
 use super::streak::Streak;
-use crate::findings::explain::{format_seconds, pluralize};
-use crate::locks::losses::is_loss;
+use crate::findings::explain::format_seconds;
 use crate::run::evidence::availability::is_served;
 
 /// The most permits of one semaphore that a probe acquires.
@@ -43,6 +44,8 @@ pub(super) struct Locks {
     has_seen_expiry: bool,
     /// How many faults began before each lock had been granted since the previous one.
     early_faults: usize,
+    /// The longest time before any fault for which a free lock was denied, with its index.
+    longest_idle_denial: Option<(Nanos, usize)>,
     /// The highest value of any guarded write.
     pub(super) last_written: i64,
 }
@@ -115,6 +118,7 @@ impl Locks {
             can_try: false,
             has_seen_expiry: false,
             early_faults: 0,
+            longest_idle_denial: None,
             last_written: 0,
         }
     }
@@ -228,6 +232,11 @@ impl Locks {
             .for_each(|lock| lock.claims.stop_renewals(process, time));
     }
 
+    fn ends_session(&self, call: &CompletedCall<'_>) -> bool {
+        self.policy.locks.held_until == HeldUntil::Session
+            && matches!(call.outcome, Outcome::Info(_))
+    }
+
     fn record_grant(&mut self, index: usize, call: &CompletedCall<'_>, permits: u32) {
         let (lease, goal) = (self.lease(), self.probed_permits(&self.all[index]));
         let capacity = self.capacity(&self.all[index]);
@@ -277,7 +286,7 @@ impl Locks {
             call.period.map(|period| self.grace_end(period)),
             self.awaited_lease(),
         );
-        let lock = &mut self.all[index];
+        let (ends_session, lock) = (self.ends_session(call), &mut self.all[index]);
         let needed = lock
             .claims
             .held_at(call.invoked, lease)
@@ -301,12 +310,23 @@ impl Locks {
                     before.max(needed)
                 },
             );
+            // A request that times out may have got the lock, for the length of another session.
+            lock.failures
+                .take_if(|it| ends_session && is_timeout(reason) && !is_timeout(&it.last_error));
             Streak::record(&mut lock.failures, call, call.completed);
+            let time = lock.failures.as_ref().map_or(0, Streak::duration);
+            if time >= REPORTED_MIN
+                && call.last_heal.is_none()
+                && self.lease.is_some()
+                && !is_error(call.outcome)
+            {
+                self.longest_idle_denial = self.longest_idle_denial.max(Some((time, index)));
+            }
         }
         let kind = call.operation.kind();
         let is_pending = match call.outcome {
             // A node that holds its clients' locks releases a grant that comes too late.
-            Outcome::Info(_) => !self.policy.locks.end_with_nodes,
+            Outcome::Info(_) => !self.policy.locks.end_with_nodes && !ends_session,
             outcome => kind == OperationKind::Acquire && is_error(outcome),
         };
         if is_pending {
@@ -351,62 +371,6 @@ impl Locks {
             ..streak.to_outage(Subject::Object, &symptom, self.policy.limit, period)
         })
     }
-
-    /// The locks that were not seen to become free.
-    pub(super) fn gaps(&self, healed: Nanos) -> Vec<Gap> {
-        let busy = self
-            .all
-            .iter()
-            .filter(|lock| lock.denied_at >= Some(healed) && !self.is_proven(lock, healed));
-        let (held, leased): (Vec<_>, Vec<_>) =
-            busy.partition(|lock| self.lease() == Nanos::MAX || self.may_be_held_for_ever(lock));
-        let gap = |locks: &[&Lock], cause: &str| {
-            let others = (locks.len() > 1).then(|| format!(" and {} more", locks.len() - 1));
-            let text = format!(
-                "{}{} stayed busy to the end: {cause}",
-                locks.first()?.name(),
-                others.unwrap_or_default()
-            );
-            Some(Gap::new(GapKind::UnprovenObligation, text).with_subject(cause))
-        };
-        let leased = gap(
-            &leased,
-            "either a grant has leaked, or its lease had not expired",
-        )
-        .map(|gap| gap.required_if(self.awaited_lease().is_some()));
-        let early = (self.early_faults > 0).then(|| {
-            let text = format!(
-                "{} began before every lock or permit had been granted again",
-                pluralize(self.early_faults, "fault")
-            );
-            Gap::new(GapKind::UnprovenObligation, text).with_subject("early faults")
-        });
-        let is_partial = |lock: &&Lock| {
-            lock.is_semaphore
-                && (lock.proven_at < Some(healed)
-                    || lock.proven_permits < self.policy.locks.permits)
-        };
-        let partial = self.all.iter().filter(is_partial).count();
-        let partial = (partial > 0).then(|| {
-            let text = format!(
-                "not all permits of {} were acquired at the end",
-                pluralize(partial, "semaphore")
-            );
-            Gap::new(GapKind::UnprovenObligation, text)
-        });
-        let for_leases = leased
-            .into_iter()
-            .map(|gap| gap.with_remedy("shorten the lease, or raise `recovery`"))
-            .chain(early);
-        gap(
-            &held,
-            "a client that never released it may hold it for ever",
-        )
-        .or(partial)
-        .into_iter()
-        .chain(for_leases)
-        .collect()
-    }
 }
 
 impl Obligations for Locks {
@@ -420,7 +384,10 @@ impl Obligations for Locks {
     }
 
     fn observe_node(&mut self, event: &NodeEvent, time: Nanos) {
-        if event.state == NodeState::Starting && self.policy.locks.end_with_nodes {
+        let terms = self.policy.locks;
+        if event.state == NodeState::Starting
+            && (terms.end_with_nodes || terms.held_until == HeldUntil::NodeExit)
+        {
             let lease = self.lease();
             for lock in &mut self.all {
                 lock.claims.end_with_node(&event.node, time, lease);
@@ -473,7 +440,11 @@ impl Obligations for Locks {
             self.policy.locks.end_with_nodes,
             matches!(call.outcome, Outcome::Info(_)),
         );
-        if is_indeterminate && !is_hosted {
+        if self.ends_session(call) {
+            self.all
+                .iter_mut()
+                .for_each(|it| it.claims.end_session(call.process));
+        } else if is_indeterminate && !is_hosted {
             self.stop_renewals(Some(call.process), call.completed);
         }
         let (lease, lock) = (self.lease(), &mut self.all[index]);

@@ -5,6 +5,7 @@ use std::fmt::Debug;
 use std::panic::RefUnwindSafe;
 use std::sync::Arc;
 
+use tribunal_results::history::holds::HeldUntil;
 use tribunal_results::verdict::gap::Gap;
 use tribunal_results::{Nanos, NodeId, Operation, OperationKind, Outcome, RunRecord};
 
@@ -75,6 +76,8 @@ pub struct LockTerms {
     pub clients_may_renew: bool,
     /// Whether a node holds its clients' locks, as with file locks.
     pub end_with_nodes: bool,
+    /// What the suite promises.
+    pub held_until: HeldUntil,
 }
 
 /// How a run probes and waits. Unlike the policy, this has no part in the verdict.
@@ -121,6 +124,7 @@ impl RecoveryPolicy {
                 permits: 1,
                 clients_may_renew: false,
                 end_with_nodes: false,
+                held_until: HeldUntil::Lease,
             },
             majority_of: None,
             may_lack_majority: false,

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
+use tribunal_results::history::holds::{HeldUntil, are_locks_hosted};
 use tribunal_results::history::replica::ReplicaRound;
 use tribunal_results::{
     Call, EventBody, FaultEvent, History, HistoryEvent, Nanos, NodeEvent, NodeId, Operation,
@@ -16,7 +17,6 @@ use super::obligation::{CompletedCall, Invocation, MARGIN, Wait, Waiter};
 use super::outage::Outage;
 use super::periods::{Disruptions, QuietPeriod, Stalls};
 use super::policy::RecoveryPolicy;
-use crate::locks::holds::locks_end_with_nodes;
 
 /// What works and what does not, after the events so far.
 ///
@@ -71,7 +71,8 @@ impl ProgressTracker {
     ) -> Self {
         let history = &record.history;
         (policy.locks.permits, policy.locks.end_with_nodes) =
-            (record.assume.permits, locks_end_with_nodes(history));
+            (record.assume.permits, are_locks_hosted(history));
+        policy.locks.held_until = HeldUntil::of(history);
         // The final probes of one broken object do not show that their kind of operation has stopped.
         let is_of_load = |call: &&Call| match &policy.object_reads {
             _ if !policy.has_read_back => true,

@@ -67,7 +67,13 @@ fn run_name(plan: &Plan) -> String {
 
 /// The faults that `auto` has chosen only since the format was released, the newest first. An entry
 /// from before then still fits.
-const LATER_AUTO_FAULTS: [&str; 3] = ["overtake", "hold-file-call", "hold"];
+const LATER_AUTO_FAULTS: [&str; 5] = [
+    "kill-holder",
+    "pause-holder",
+    "overtake",
+    "hold-file-call",
+    "hold",
+];
 
 fn setting_of(plan: &Plan, omitted: &[&str]) -> String {
     let mut nemesis = storable_part(plan.nemesis.clone());

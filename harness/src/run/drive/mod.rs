@@ -12,15 +12,17 @@
 //!
 //! A fault can pause clients inside a critical section ([`CriticalSections`]). Their next
 //! operations are held back, and recorded as invoked only when the client resumes, at the latest
-//! when the time is up.
+//! when the time is up (`paused`).
 
 mod asking;
+mod paused;
 mod primaries;
 mod routing;
 mod setup_check;
 mod steering;
 mod worker;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -38,6 +40,7 @@ pub(super) use self::setup_check::{SetupCheck, SetupFailure};
 pub(super) use self::steering::Steering;
 pub use self::worker::SessionFactory;
 use self::worker::{WorkerReport, WorkerRequest, cannot_start};
+use crate::cluster::Cluster;
 use crate::program::clock::nanos;
 use crate::program::secrets;
 use crate::run::critical_sections::CriticalSections;
@@ -50,6 +53,8 @@ enum Origin {
     #[default]
     Workload,
     Probe,
+    /// Asks a paused client whether it has its lock. Its next operation stays held back.
+    Question,
     /// A read that takes the place of this write of the workload.
     Replaces(Operation),
 }
@@ -99,6 +104,9 @@ pub struct ClientDriver {
     pub(super) setup_check: Option<Arc<SetupCheck>>,
     /// Whether the main workload runs, whose operations may be redirected, replaced or delayed.
     pub(super) is_under_load: bool,
+    /// Its durable set-ups last until each node has served a call.
+    pub(super) cluster: Option<Arc<Cluster>>,
+    serving_nodes: BTreeSet<NodeId>,
 }
 
 impl ClientDriver {
@@ -130,6 +138,8 @@ impl ClientDriver {
             steering: None,
             setup_check: None,
             is_under_load: false,
+            cluster: None,
+            serving_nodes: BTreeSet::new(),
         };
         for thread in 0..count {
             let requests = clients.spawn_worker(thread, Some(connects.clone()));
@@ -206,7 +216,7 @@ impl ClientDriver {
                     steering.halt();
                 }
             }
-            self.invoke_released(generator).await;
+            self.serve_paused_clients(generator).await;
             let (mut offer, mut wake_at) = (Offer::Exhausted, end);
             if is_invoking {
                 match self.take_due_probe(now) {
@@ -380,17 +390,6 @@ impl ClientDriver {
         }
     }
 
-    /// Invokes the operations of clients that are no longer paused.
-    async fn invoke_released(&mut self, generator: &mut dyn Generator) {
-        let (threads, sections) = (&self.threads, &self.sections);
-        let is_released = |held: &mut Proposal| !sections.is_stopped(threads.process(held.thread));
-        let released: Vec<Proposal> = self.held_back.extract_if(.., is_released).collect();
-        for proposal in released {
-            self.record_invocation(&proposal);
-            self.send_to_worker(proposal, generator).await;
-        }
-    }
-
     /// Records the invocation, and returns its time.
     fn record_invocation(&self, proposal: &Proposal) -> u64 {
         let process = self.threads.process(proposal.thread);
@@ -484,13 +483,33 @@ impl ClientDriver {
         if let Some(check) = &self.setup_check {
             check.record(node.as_ref(), (operation, &outcome), (now, has_had_fault));
         }
+        if let Some(node) = node.filter(|_| outcome.reason().is_none() && !has_had_fault)
+            && self.serving_nodes.insert(node)
+        {
+            self.cluster.iter().for_each(|it| it.sync_durable_setups());
+        }
+        if let Some(proposal) = self.find_completed(proposal, &outcome) {
+            self.free_thread(&proposal, (process, &outcome, now), generator);
+        }
+        if !has_worker {
+            self.workers[thread].requests = self.spawn_worker(thread, None);
+        }
+    }
+
+    fn free_thread(
+        &mut self,
+        proposal: &Proposal,
+        (process, outcome, now): (u64, &Outcome, u64),
+        generator: &mut dyn Generator,
+    ) {
+        let (thread, operation) = (proposal.thread, &proposal.operation);
         // The generator must see the completion under the old process number. Only afterwards does
         // an indeterminate outcome give the thread a new one.
         self.threads.give_back(thread, false);
         let origin = std::mem::take(&mut self.workers[thread].origin);
         let unsent;
         let reported = match &origin {
-            Origin::Workload => Some((operation, &outcome)),
+            Origin::Workload | Origin::Question => Some((operation, outcome)),
             Origin::Probe => None,
             Origin::Replaces(write) => {
                 unsent = skipped_outcome();
@@ -513,12 +532,6 @@ impl ClientDriver {
         }
         self.threads
             .give_back(thread, matches!(outcome, Outcome::Info(_)));
-        if !has_worker {
-            let requests = self.spawn_worker(thread, None);
-            if let Some(worker) = self.workers.get_mut(thread) {
-                worker.requests = requests;
-            }
-        }
     }
 
     fn spawn_worker(

@@ -35,7 +35,10 @@ pub(super) const DEFAULT_TIME: HumanDuration = HumanDuration::millis(30_000);
 pub(in crate::suite) const DEFAULT_READY: HumanDuration = HumanDuration::millis(60_000);
 
 /// Faults that a suite excludes with another, of which they are a form. They are newer than many suites.
-const IMPLIED_EXCLUSIONS: [(&str, &str); 4] = [
+const IMPLIED_EXCLUSIONS: [(&str, &str); 7] = [
+    ("pause-holder", "hold"),
+    ("kill-holder", "hold"),
+    ("partition-holder", "hold"),
     (HOLD_FILE_CALL, "pause"),
     (HOLD_FILE_CALL, "slow-fsync"),
     ("overtake", "partition"),

@@ -171,13 +171,34 @@ impl ProxyRoute {
             add_count(&self.forward.tally.refused, 1);
             Err(ConnectionReset)
         } else {
-            self.proxy_connection(&mut sockets).await
+            self.proxy_unless_isolated(&mut sockets).await
         };
         if result.is_err() {
             // If the node is gone, the client's next attempt must be refused.
             self.gates.probe();
             sockets.reset_both();
         }
+    }
+
+    async fn proxy_unless_isolated(
+        &self,
+        sockets: &mut ProxiedSockets,
+    ) -> Result<(), ConnectionReset> {
+        let client = sockets
+            .client
+            .as_ref()
+            .filter(|_| self.caller_gates.is_none());
+        let Some(peer) = client.and_then(|it| it.peer_addr().ok()) else {
+            return self.proxy_connection(sockets).await;
+        };
+        tokio::select! {
+            biased;
+            () = self.requests.isolation.wait_until_isolated(peer.port()) => {}
+            result = self.proxy_connection(sockets) => return result,
+        }
+        let _may_be_closed = sockets.node.take().map(|it| it.set_zero_linger());
+        self.requests.isolation.wait_for_end().await;
+        Err(ConnectionReset)
     }
 
     /// Connects to the node and forwards bytes until both ends have closed or a reset is due.

@@ -23,6 +23,7 @@ use super::parser::{
     ParsedRequest, PathNamer, Protocol, ReplyStart, RequestParser, SecretMask, is_client_hello,
 };
 use super::retries::RetryObserver;
+use crate::fabric::isolation::ClientIsolation;
 use crate::fabric::messages::Overtaker;
 use crate::lock_mutex;
 use crate::points::{Moment, Occurrence, PointTable, Site};
@@ -44,6 +45,7 @@ pub(crate) struct RequestObserver {
     pub(crate) table: PointTable<HeldMessage>,
     pub(crate) overtaker: Arc<Overtaker>,
     pub(crate) retries: RetryObserver,
+    pub(crate) isolation: ClientIsolation,
     offers_points: AtomicBool,
     log: OnceLock<Arc<RequestLog>>,
     mask: OnceLock<SecretMask>,

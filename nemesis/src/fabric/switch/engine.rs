@@ -18,8 +18,9 @@ use nix::sys::time::TimeSpec;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::client_filter::ClientFilter;
 use super::device::{LoopbackSender, Tun};
-use super::flows::{FlowId, FlowTable, SegmentAction, build_refusal_reset};
+use super::flows::{FlowId, FlowTable, SegmentAction, build_refusal_reset, build_rejection};
 use super::names::{DNS_PORT, NameServer};
 use super::packet::{BYTES_MAX, PREFIX, Packet};
 use super::routing::{PacketRoute, RoutingTable};
@@ -126,6 +127,7 @@ pub(super) struct SwitchEngine {
     traffic: Vec<Vec<Option<LinkTraffic>>>,
     flows: FlowTable,
     streams: StreamTable,
+    filter: ClientFilter,
     queue: DelayQueue<SwitchEvent>,
     /// Queued bytes of all links.
     queued_bytes: usize,
@@ -136,7 +138,7 @@ impl SwitchEngine {
     pub(super) fn new(
         routes: RoutingTable,
         name_servers: NameServers,
-        streams: StreamTable,
+        (streams, filter): (StreamTable, ClientFilter),
         tuns: Vec<Tun>,
         link: impl Fn(usize, usize) -> Option<Arc<Link>>,
     ) -> Self {
@@ -152,6 +154,7 @@ impl SwitchEngine {
             tuns: tuns.into(),
             flows: FlowTable::default(),
             streams,
+            filter,
             queue: DelayQueue::default(),
             queued_bytes: 0,
         };
@@ -300,6 +303,9 @@ impl SwitchEngine {
         let traffic = self.traffic[from][to].as_ref()?;
         let tally = &traffic.link.tally;
         let segment = packet.tcp_segment();
+        if segment.is_some_and(|it| self.filter.drops(ports, &it)) {
+            return None;
+        }
         let is_syn = segment.is_some_and(|segment| segment.is_syn());
         if let Some((port, _)) = packet.udp_datagram() {
             traffic.link.record_port(Transport::Udp, port);
@@ -517,6 +523,9 @@ impl SwitchEngine {
     }
 
     fn refresh_all_rules(&mut self) {
+        for (port, bytes) in self.filter.refresh(&mut self.flows) {
+            self.write_to_port(port, &bytes);
+        }
         let ports = 0..self.tuns.len();
         for from in ports.clone() {
             for to in ports.clone() {
@@ -565,14 +574,6 @@ impl SwitchEngine {
         for (port, bytes) in deliveries {
             self.write_to_port(port, &bytes);
         }
-    }
-}
-
-/// Builds the packet that tells the sender that nothing listens at the destination.
-fn build_rejection(packet: &Packet<'_>) -> Option<Vec<u8>> {
-    match packet.tcp_segment() {
-        Some(segment) if segment.is_syn() => build_refusal_reset(packet),
-        _ => packet.build_port_unreachable(),
     }
 }
 

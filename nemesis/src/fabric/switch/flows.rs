@@ -1,6 +1,6 @@
 //! Tracks the sequence numbers of TCP connections through the switch, so that both ends can be reset.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use super::packet::{Packet, TcpEndpoint, TcpSegment, build_reset, build_segment, flag};
 
@@ -168,6 +168,18 @@ impl FlowTable {
         self.flows.iter().filter_map(live_flow).collect()
     }
 
+    /// Returns the connections whose end at the switch port `port` has one of these TCP ports.
+    pub(super) fn connections_from(&self, port: usize, tcp_ports: &BTreeSet<u16>) -> Vec<FlowId> {
+        let own = self.flows.iter().filter(|(ends, flow)| {
+            (0..2).any(|end| flow.ports[end] == port && tcp_ports.contains(&ends.0[end].port))
+        });
+        own.map(|(ends, flow)| FlowId {
+            ends: *ends,
+            generation: flow.generation,
+        })
+        .collect()
+    }
+
     /// Ends a connection as a proxy would: the client gets `last_bytes` and a FIN, and the server an RST.
     pub(super) fn close_connection(
         &mut self,
@@ -210,6 +222,14 @@ impl FlowTable {
             (at_a, build_reset(b, a, flow.next[1], flow.next[0])),
             (at_b, build_reset(a, b, flow.next[0], flow.next[1])),
         ]
+    }
+}
+
+/// Builds the packet that tells the sender that nothing listens at the destination.
+pub(super) fn build_rejection(packet: &Packet<'_>) -> Option<Vec<u8>> {
+    match packet.tcp_segment() {
+        Some(segment) if segment.is_syn() => build_refusal_reset(packet),
+        _ => packet.build_port_unreachable(),
     }
 }
 

@@ -17,6 +17,7 @@
 //! | `routing` | decides where a packet goes |
 //! | `names` | the name server of containers |
 //! | `packet` | reads and corrupts packets |
+//! | `client_filter` | drops the packets of a client that is cut off |
 //! | `flows` | tracks TCP connections, so that they can be reset |
 //! | `streams` | reassembles their bytes, and holds requests for aimed faults |
 //!
@@ -25,6 +26,7 @@
 //! Namespaces exist only while a process is in them, so even a SIGKILL of the controller leaves
 //! nothing behind once the nodes are gone.
 
+mod client_filter;
 mod device;
 mod engine;
 mod flows;

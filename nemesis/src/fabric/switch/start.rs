@@ -17,6 +17,7 @@ use tribunal_results::NodeId;
 use tribunal_targets::node::service::network::NAME_SERVER;
 use tribunal_targets::node::service::network::layout::{NodeAddress, NodeLayout};
 
+use super::client_filter::ClientFilter;
 use super::device::{
     CONTAINER_INTERFACE, INTERFACE, LoopbackSender, Tun, has_route_to, loopback_up,
 };
@@ -115,7 +116,8 @@ impl Switch {
         let streams = StreamTable::new(Arc::clone(requests), names.clone());
         let routes = RoutingTable::new(subnet, owners.iter().map(|it| it.1.clone()).collect());
         let link = |from: usize, to: usize| link(names.get(from)?, names.get(to)?);
-        let engine = SwitchEngine::new(routes, name_servers, streams, tuns, link);
+        let filter = ClientFilter::new(requests.isolation.0.subscribe());
+        let engine = SwitchEngine::new(routes, name_servers, (streams, filter), tuns, link);
         let (waker, wake) = UnixStream::pair()?;
         waker.set_nonblocking(true)?;
         wake.set_nonblocking(true)?;

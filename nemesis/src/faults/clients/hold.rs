@@ -19,7 +19,7 @@ use tribunal_results::options::forms::{As, IntegerFormat};
 use tribunal_results::options::{OptionError, OptionsSchema, decode};
 use tribunal_targets::Pending;
 
-use crate::context::FaultContext;
+use crate::context::{FaultContext, LockHolder};
 use crate::fault::{
     Fault, HealOutcome, Injection, InjectionChooser, InjectionOutcome, Requirement, build_chooser,
 };
@@ -85,6 +85,27 @@ fn choose_injection(options: &Options, rng: &mut Pcg64Mcg) -> Injection {
     }
 }
 
+/// Fails if no client enters a critical section in time.
+pub(super) async fn pause_next_holders(
+    token: u64,
+    clients: usize,
+    context: &FaultContext,
+) -> Result<Vec<LockHolder>, String> {
+    // A derived `recovery` is at least four timeouts of an operation.
+    let limit = ENTER_TIMEOUT_MIN.max(context.recovery / 4);
+    let held = match timeout(limit, context.clients.hold(token, clients)).await {
+        Ok(held) => held,
+        // Fewer clients than requested entered a critical section before the timeout.
+        // Continue with those that are already paused.
+        Err(_) => context.clients.enough(token),
+    };
+    if held.is_empty() {
+        let reason = format!("no client entered a critical section within {limit:?}");
+        return Err(reason);
+    }
+    Ok(held)
+}
+
 impl Fault for Hold {
     fn name(&self) -> &'static str {
         "hold"
@@ -135,19 +156,10 @@ impl Fault for Hold {
                 Ok(chosen) => chosen,
                 Err(reason) => return InjectionOutcome::Skipped(reason),
             };
-            // A derived `recovery` is at least four timeouts of an operation.
-            let limit = ENTER_TIMEOUT_MIN.max(context.recovery / 4);
-            let held = match timeout(limit, context.clients.hold(token, clients)).await {
-                Ok(held) => held,
-                // Fewer clients than requested entered a critical section before the timeout.
-                // Continue with those that are already paused.
-                Err(_) => context.clients.enough(token),
-            };
-            if held.is_empty() {
-                let reason = format!("no client entered a critical section within {limit:?}");
-                return InjectionOutcome::Skipped(reason);
+            match pause_next_holders(token, clients, context).await {
+                Ok(held) => InjectionOutcome::Installed(json!({ "clients": held })),
+                Err(reason) => InjectionOutcome::Skipped(reason),
             }
-            InjectionOutcome::Installed(json!({ "clients": held }))
         })
     }
 

@@ -1,3 +1,4 @@
 //! Faults of clients.
 
 pub mod hold;
+pub(super) mod holder;

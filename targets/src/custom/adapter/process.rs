@@ -453,8 +453,7 @@ async fn close_connection(mut adapter: Adapter, limit: Duration) -> Option<Adapt
 
 /// A client that uses an adapter. If no response arrives in time, the outcome is indeterminate.
 pub(super) struct AdapterClient {
-    /// The adapter that serves this client. It is `None` only during `drop`, which returns it to
-    /// the pool.
+    /// The adapter that serves this client. It is `None` after a failed `close`, and during `drop`.
     adapter: Option<Adapter>,
     pool: Arc<AdapterPool>,
     /// The adapter answered `info`, so its connection must not be used again.
@@ -491,6 +490,18 @@ impl AdapterClient {
 impl Client for AdapterClient {
     fn invoke<'a>(&'a mut self, operation: &'a Operation) -> Pending<'a, Outcome> {
         Box::pin(self.execute_operation(operation))
+    }
+
+    fn pid(&self) -> Option<u32> {
+        Some(self.adapter.as_ref()?.life.group?.as_raw().cast_unsigned())
+    }
+
+    fn close(&mut self) -> Pending<'_, ()> {
+        Box::pin(async {
+            if let Some(adapter) = self.adapter.take().filter(Adapter::is_usable) {
+                self.adapter = close_connection(adapter, Duration::MAX).await;
+            }
+        })
     }
 
     fn explain_timeout(&self, reason: Reason) -> Reason {

@@ -12,6 +12,7 @@ use tribunal_results::{
 
 use super::Options;
 use crate::generator::TurnRng;
+use crate::locks::latency::GrantLatency;
 use crate::locks::stall::draw_stall_leases;
 
 /// Stands in for a lease that a stall cannot outlast, in nanoseconds. It is short enough that waiting
@@ -39,6 +40,8 @@ pub(super) struct LockRoundParameters {
     /// In milliseconds.
     pub(super) abandoned_lease_max: u64,
     pub(super) clients_may_renew: bool,
+    pub(super) latency: GrantLatency,
+    pub(super) replaces_orphans: bool,
 }
 
 /// The random choices for one round of acquiring, holding and releasing a lock. They are made
@@ -179,8 +182,9 @@ impl LockRoundPlan {
     ) -> Vec<(f64, HolderAction)> {
         // Limit the hold time to 80 % of the lease, so that the lease does not expire before the
         // release.
-        let length =
-            (parameters.options.hold.at(self.length).as_nanos() as f64).min(lease_nanos * 0.8);
+        let length = (parameters.options.hold.at(self.length).as_nanos() as f64)
+            .max(parameters.latency.hold_min() as f64)
+            .min(lease_nanos * 0.8);
         let fenced = grant.token.is_some();
         let mut script = schedule_writes(parameters, length);
         if self.renew {

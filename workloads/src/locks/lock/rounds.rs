@@ -4,11 +4,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tribunal_results::{Answer, Nanos, Operation, OperationKind, Outcome, Scalar};
 
+use super::orphans::OrphanedLocks;
+use super::probes::LockProbes;
 use super::round::{
     HeldLock, HoldLength, LockRoundParameters, LockRoundPlan, ReceivedGrant,
     is_rejected_by_manager, release_operation,
 };
-use crate::generator::{Completion, Generator, GeneratorContext, Offer, Proposal, Seed, TurnRng};
+use crate::generator::{
+    Completion, Generator, GeneratorContext, LazyGenerator, Offer, Proposal, Seed, TurnRng,
+};
 
 /// How long a thread pauses after a failed operation, so that its retries do not use up the rate
 /// limit that all threads share.
@@ -42,6 +46,7 @@ pub(super) struct LockRounds {
     /// When each of the idle locks is used next.
     idle_until: Vec<Nanos>,
     stalls: Vec<RecentStall>,
+    orphans: OrphanedLocks,
 }
 
 /// A stall, which keeps its thread and its lock from stalling again for a while.
@@ -62,6 +67,18 @@ impl SharedLockRounds {
 
     fn lock_state(&self) -> MutexGuard<'_, LockRounds> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns a generator that acquires each of the locks that are in use when it begins.
+    pub(super) fn final_probes(&self) -> impl Generator + use<> {
+        let shared = Self(Arc::clone(&self.0));
+        LazyGenerator::new(move || {
+            let rounds = &mut *shared.lock_state();
+            rounds
+                .orphans
+                .replace_suspects(&mut rounds.parameters.locks);
+            Box::new(LockProbes::new(&rounds.parameters, rounds.workers.len()))
+        })
     }
 
     /// Returns a generator that releases the locks that were granted after the rounds ended.
@@ -165,6 +182,7 @@ impl LockRounds {
             workers: (0..threads).map(worker).collect(),
             idle_until: vec![0; parameters.idle_locks.len()],
             stalls: Vec::new(),
+            orphans: OrphanedLocks::default(),
             parameters,
             window,
             overtime_after: None,
@@ -386,6 +404,16 @@ impl LockRounds {
         }
     }
 
+    fn learn_from(&mut self, call: &Completion<'_>, now: Nanos) {
+        self.parameters.latency.record_completion(call, now);
+        if self.parameters.replaces_orphans {
+            let holds = |it: &LockWorker| matches!(&it.stage, LockRoundStage::Inside(hold) if Some(&hold.lock) == call.operation.key());
+            let is_held = self.workers.iter().any(holds);
+            self.orphans
+                .observe(call, (is_held, now), &mut self.parameters.locks);
+        }
+    }
+
     fn count_contenders(&self, lock: &Scalar) -> usize {
         let workers = self.workers.iter();
         workers.filter(|w| w.lock.as_ref() == Some(lock)).count()
@@ -441,6 +469,9 @@ impl Generator for LockRounds {
 
     fn taken(&mut self, context: &GeneratorContext<'_>, proposal: &Proposal, _: &[u32]) {
         self.started_at.get_or_insert(context.time);
+        self.parameters
+            .latency
+            .record_invocation(proposal.thread, context.time);
         let Some(worker) = self.workers.get_mut(proposal.thread - context.range.start) else {
             return;
         };
@@ -469,6 +500,7 @@ impl Generator for LockRounds {
         completion: &Completion<'_>,
         _: &[u32],
     ) {
+        self.learn_from(completion, context.time);
         let thread = completion.thread - context.range.start;
         let Some(worker) = self.workers.get_mut(thread) else {
             return;

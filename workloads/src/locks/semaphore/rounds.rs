@@ -178,7 +178,11 @@ impl Generator for SemaphoreRounds {
         }
     }
 
-    fn taken(&mut self, _: &GeneratorContext<'_>, _: &Proposal, _: &[u32]) {}
+    fn taken(&mut self, context: &GeneratorContext<'_>, proposal: &Proposal, _: &[u32]) {
+        self.options
+            .latency
+            .record_invocation(proposal.thread, context.time);
+    }
 
     fn completed(
         &mut self,
@@ -186,6 +190,9 @@ impl Generator for SemaphoreRounds {
         completion: &Completion<'_>,
         _: &[u32],
     ) {
+        self.options
+            .latency
+            .record_completion(completion, context.time);
         let (now, options) = (context.time, &self.options);
         let Some(worker) = self
             .workers
@@ -219,7 +226,14 @@ impl Generator for SemaphoreRounds {
                     {
                         (grant.lease_ms as f64 * 1e6 * leases) as Nanos
                     }
-                    _ => worker.plan.length,
+                    (Answer::Grant(grant), _) => {
+                        let half_lease = grant.lease_ms.saturating_mul(500_000);
+                        worker
+                            .plan
+                            .length
+                            .max(options.latency.hold_min().min(half_lease))
+                    }
+                    _ => worker.plan.length.max(options.latency.hold_min()),
                 };
                 worker.not_before = now.saturating_add(length);
             }

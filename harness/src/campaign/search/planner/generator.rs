@@ -294,6 +294,7 @@ impl ScenarioGenerator<'_> {
         let holds_calls = kinds
             .iter()
             .any(|kind| kind.is_aimed() && kind.class == FaultClass::Slowdown);
+        let needs_writes = self.space.is_slow() && kinds.iter().any(|kind| kind.is_aimed());
         // A library that mishandles a split reply does so at once.
         let time = if matches!(kinds[..], [kind] if kind.splits_replies()) {
             self.limit_time(TIME.0.max(2.0 * longest) + self.space.warm_up)
@@ -309,6 +310,11 @@ impl ScenarioGenerator<'_> {
                 .extend(self.schedule(time, longest).draw_lag());
         }
         let mut scenario = self.draw_workload(nemesis, time);
+        // A slow system gets few such runs, and under a light load each would reach hardly any point.
+        if let Some(load) = scenario.load.as_mut().filter(|_| needs_writes) {
+            load.rate = self.space.original.rate / 2.0;
+            scenario.shape.clear();
+        }
         if let Some(load) = scenario.load.as_mut().filter(|_| holds_calls) {
             // A held call must return. After a timeout, any effect of it would be allowed.
             load.timeout.0 += duration(longest).0;
@@ -324,7 +330,9 @@ impl ScenarioGenerator<'_> {
         while chosen.len() < count {
             let weight = |(index, kind): (usize, &FaultKind)| {
                 // An aimed fault would try far fewer points in a mix. A listed one must prove to work alone.
-                let is_solitary = kind.is_aimed() || (kind.is_listed && kind.run_count == 0);
+                let is_solitary = kind.is_aimed()
+                    || kind.strikes_holder()
+                    || (kind.is_listed && kind.run_count == 0);
                 let weight = match (chosen.is_empty(), kind.class) {
                     (false, _) if is_solitary || chosen.contains(&index) => 0.0,
                     (false, _) => 1.0 / f64::from(1 + kind.run_count),
@@ -436,6 +444,10 @@ fn draw_victims(
     sampler: &mut Sampler,
 ) -> Vec<Victim> {
     let mut victims = vec![Victim::Any];
+    if is_aimed && space.is_slow() {
+        // Each failover costs the time of many other points.
+        return victims;
+    }
     victims.extend(space.has_leader.then_some(Victim::Leader));
     let may_crash_many = choice.profile.class == FaultClass::Crash
         && choice.victims.len() > 1

@@ -4,7 +4,8 @@ use serde_json::{Value as Json, json};
 use tribunal_nemesis::FaultRequirement;
 use tribunal_nemesis::faults::network::CLIENTS;
 use tribunal_nemesis::profile::{FaultClass, FaultPriority, FaultProfile, FaultScope};
-use tribunal_nemesis::schedule::FaultPlan;
+use tribunal_nemesis::schedule::{FaultPlan, REACTION_MAX};
+use tribunal_results::history::holds::HeldUntil;
 use tribunal_results::{ResultClass, RunVerdict};
 use tribunal_targets::custom::command::groups::group_of;
 use tribunal_targets::custom::embedded::shares_directory;
@@ -76,6 +77,9 @@ impl FaultKind {
     fn new(entries: &[FaultPlan], plan: &Plan, origin: &PlanOrigin) -> Option<Self> {
         let (first, system) = (entries.first()?, origin.profile.as_ref());
         let fault = plan.nemesis.fault(&first.fault)?;
+        if first.is_from_auto() && fault.waits_for_effect() && !may_lose_locks(plan, origin) {
+            return None;
+        }
         let (profile, requirement) = (fault.profile(), fault.needs_with(&first.options));
         // Processes on one directory coordinate through files, which may all be gone after the baseline.
         let shares_files =
@@ -181,6 +185,10 @@ impl FaultKind {
             && self.choices.iter().all(|it| is_on_client_link(&it.entry))
     }
 
+    pub(super) fn strikes_holder(&self) -> bool {
+        tribunal_nemesis::find(&self.name).is_some_and(|it| it.waits_for_effect())
+    }
+
     pub(super) fn is_of_disks(&self) -> bool {
         self.requirement == Some(FaultRequirement::Disk)
     }
@@ -212,7 +220,7 @@ impl FaultKind {
         // No other fault can stand in for these. Points are unknown until a run with them has ended.
         let has_open_work = self.uncovered_points > 0
             || (self.is_aimed() && self.is_decided.is_none())
-            || self.class == FaultClass::ClientPause;
+            || (self.class == FaultClass::ClientPause && !self.strikes_holder());
         // The bonus fades, since some points are never covered.
         let bonus = if has_open_work
             && !(is_replicated && self.is_aimed() && self.scope != FaultScope::Disks)
@@ -260,6 +268,13 @@ impl FaultKind {
             self.misses += 1;
         }
     }
+}
+
+/// Whether the lock of a struck holder is freed soon enough.
+fn may_lose_locks(plan: &Plan, origin: &PlanOrigin) -> bool {
+    let mut leases = origin.profile.iter().map(|it| it.lease);
+    plan.held_until() == HeldUntil::Session
+        || leases.all(|lease| lease.is_some_and(|it| it.0 <= REACTION_MAX))
 }
 
 fn is_action(entry: &FaultPlan) -> bool {

@@ -128,7 +128,9 @@ impl ReactionPlanner {
         rounds.sort_by_key(|it| self.count_runs(&it.key).0);
         rounds.into_iter().find_map(|it| {
             let mut fault = aim_at_server(&it.choice.entry, "");
-            fault.options["nodes"] = json!(it.nodes);
+            if it.round.1 != Aim::Holder {
+                fault.options["nodes"] = json!(it.nodes);
+            }
             let outage = time_left.clamp(2 * SERVICE, REACTION_MAX) / 2;
             let schedule = match it.round.1 {
                 Aim::Leader => self.build_failovers(&it, (space, sampler), time_left)?,
@@ -294,6 +296,9 @@ fn find_victims<'a>(
             groups.extend(own.filter(|it| is_eligible(&it[0])).map(|it| (choice, it)));
         }
         groups.sort_by_key(|(_, nodes)| space.original.rank_for_failover(&nodes[0]));
+        if aim == Aim::Holder {
+            groups.truncate(1);
+        }
         Some(groups).filter(|it| !it.is_empty())
     });
     found.unwrap_or_default()

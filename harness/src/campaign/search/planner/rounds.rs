@@ -13,7 +13,7 @@ use serde_json::json;
 use tribunal_nemesis::schedule::{FaultPlan, ScheduleStep, StepAction, StepStart, UNTIL};
 use tribunal_results::options::HumanDuration;
 
-use self::Aim::{All, Anywhere, Connections, Dependency, Leader, OneNode};
+use self::Aim::{All, Anywhere, Connections, Dependency, Holder, Leader, OneNode};
 use self::Theme::{CatchUps, Failovers, Retries, Slowdowns, Strikes};
 use super::trigger::Trigger::{
     self, CatchUp, CaughtUp, Clock, CutOff, NewLeader, RareMessage, RareUpdate, Replaced, Restart,
@@ -30,6 +30,8 @@ pub(super) enum Aim {
     Anywhere,
     /// Until it is replaced.
     Leader,
+    /// A client, until another one gets its lock.
+    Holder,
     /// For long enough that it falls behind.
     OneNode,
     /// For an instant, while writes are being acknowledged.
@@ -91,7 +93,10 @@ pub(super) enum Turn {
 pub(super) type FixedRound = (&'static [&'static str], Aim, Option<Trigger>, Turn);
 
 /// The rounds that measure the timers of a system.
-pub(super) const FIXED_ROUNDS: [FixedRound; 8] = [
+pub(super) const FIXED_ROUNDS: [FixedRound; 11] = [
+    (&["partition-holder"], Holder, None, Turn::First),
+    (&["pause-holder"], Holder, None, Turn::First),
+    (&["kill-holder"], Holder, None, Turn::First),
     (&["partition"], Leader, None, Turn::First),
     (&["lose-unsynced", "kill"], All, None, Turn::First),
     (&["kill", "pause"], Dependency, None, Turn::First),

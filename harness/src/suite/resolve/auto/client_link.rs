@@ -5,7 +5,6 @@ use tribunal_nemesis::faults::network::CLIENTS;
 use tribunal_nemesis::profile::{FaultClass, FaultScope};
 use tribunal_nemesis::schedule::FaultPlan;
 use tribunal_results::NodeId;
-use tribunal_results::verdict::gap::GapKind;
 
 use crate::suite::plan::Plan;
 
@@ -13,26 +12,21 @@ pub(super) struct ClientLink {
     server: NodeId,
     has_adapter: bool,
     takes_locks: bool,
-    /// Whether a run fails if a fault has no effect, or leaves a gap such as a logged traceback.
     is_strict: bool,
 }
 
 impl ClientLink {
     /// `None` unless an adapter or HTTP requests access a single server.
-    pub(super) fn find(plan: &Plan, servers: &[NodeId], has_minimum: bool) -> Option<Self> {
+    pub(super) fn find(plan: &Plan, servers: &[NodeId], is_strict: bool) -> Option<Self> {
         let ([server], client) = (servers, &plan.target.options["client"]) else {
             return None;
         };
         let has_adapter = !client["adapter"].is_null();
-        let forbidden = plan.workload.common_options().forbid_gaps;
         (has_adapter || !client["http"].is_null()).then(|| Self {
             server: server.clone(),
             has_adapter,
             takes_locks: plan.takes_locks(),
-            is_strict: (has_minimum && plan.evidence.faults_of_each > 0)
-                || forbidden
-                    .iter()
-                    .any(|kind| *kind != GapKind::UnavailableFault),
+            is_strict,
         })
     }
 

@@ -9,6 +9,8 @@ use tribunal_nemesis::profile::FaultTolerance;
 use tribunal_nemesis::schedule::{Conditions, FaultPlan};
 use tribunal_nemesis::{FaultRequirement, Requirement};
 use tribunal_results::NodeId;
+use tribunal_results::history::holds::HeldUntil;
+use tribunal_results::verdict::gap::GapKind;
 use tribunal_targets::System;
 use tribunal_targets::node::service::lifecycle::StartCondition;
 
@@ -37,6 +39,8 @@ pub(super) struct FaultSupport<'a> {
     system: System,
     conditions: Conditions,
     client_link: Option<ClientLink>,
+    /// Whether a run fails if a fault has no effect, or leaves a gap such as a logged traceback.
+    is_strict: bool,
     settings: LoadSettings<'a>,
 }
 
@@ -55,10 +59,16 @@ impl<'a> FaultSupport<'a> {
         servers.retain(|node| !is_job(&system, node));
         let mut lacks = plan.unmet_requirements();
         lacks.extend((!workload.takes_locks()).then_some(Requirement::Locks));
+        let forbidden = plan.workload.common_options().forbid_gaps;
+        let is_strict = (has_minimum && plan.evidence.faults_of_each > 0)
+            || forbidden
+                .iter()
+                .any(|kind| *kind != GapKind::UnavailableFault);
         Some(Self {
+            is_strict,
             plan,
             system,
-            client_link: ClientLink::find(plan, &servers, has_minimum),
+            client_link: ClientLink::find(plan, &servers, is_strict),
             conditions: Conditions { nodes, lacks },
             settings,
         })
@@ -108,7 +118,24 @@ impl<'a> FaultSupport<'a> {
         if let Err(reason) = plan.nemesis.rehearse(entry, &self.conditions) {
             return Err(reason.replacen(&format!("`{name}` cannot happen: "), "", 1));
         }
+        if fault.waits_for_effect() {
+            self.check_holder_fault(name)?;
+        }
         Ok(())
+    }
+
+    fn check_holder_fault(&self, name: &str) -> Result<(), &'static str> {
+        match self.plan.held_until() {
+            _ if self.plan.target.options["client"]["adapter"].is_null() => {
+                Err("the clients are not adapters")
+            }
+            _ if self.plan.workload.workload == "semaphore" => {
+                Err("it does not support semaphores")
+            }
+            HeldUntil::Session => Ok(()),
+            HeldUntil::Lease if name != "partition-holder" && !self.is_strict => Ok(()),
+            _ => Err("the workload does not have `held_until: session`"),
+        }
     }
 
     /// Whether other services wait until this one has completed, as for a migration.

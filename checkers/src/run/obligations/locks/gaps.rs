@@ -1,0 +1,76 @@
+//! What a run did not show about the availability of its locks.
+
+use tribunal_results::Nanos;
+use tribunal_results::verdict::gap::{Gap, GapKind};
+
+use super::{Lock, Locks};
+use crate::findings::explain::{format_seconds, pluralize};
+
+impl Locks {
+    fn find_idle_denial(&self) -> Option<Gap> {
+        let (time, index) = self.longest_idle_denial?;
+        let text = format!(
+            "{} was denied for {} without any fault, although no client held it",
+            self.all.get(index)?.name(),
+            format_seconds(time)
+        );
+        Some(Gap::new(GapKind::UnprovenObligation, text).with_subject("idle lock"))
+    }
+
+    /// The locks that were not seen to become free.
+    pub(in crate::run::obligations) fn gaps(&self, healed: Nanos) -> Vec<Gap> {
+        let busy = self
+            .all
+            .iter()
+            .filter(|lock| lock.denied_at >= Some(healed) && !self.is_proven(lock, healed));
+        let (held, leased): (Vec<_>, Vec<_>) =
+            busy.partition(|lock| self.lease() == Nanos::MAX || self.may_be_held_for_ever(lock));
+        let gap = |locks: &[&Lock], cause: &str| {
+            let others = (locks.len() > 1).then(|| format!(" and {} more", locks.len() - 1));
+            let text = format!(
+                "{}{} stayed busy to the end: {cause}",
+                locks.first()?.name(),
+                others.unwrap_or_default()
+            );
+            Some(Gap::new(GapKind::UnprovenObligation, text).with_subject(cause))
+        };
+        let leased = gap(
+            &leased,
+            "either a grant has leaked, or its lease had not expired",
+        )
+        .map(|gap| gap.required_if(self.awaited_lease().is_some()));
+        let early = (self.early_faults > 0).then(|| {
+            let text = format!(
+                "{} began before every lock or permit had been granted again",
+                pluralize(self.early_faults, "fault")
+            );
+            Gap::new(GapKind::UnprovenObligation, text).with_subject("early faults")
+        });
+        let is_partial = |lock: &&Lock| {
+            lock.is_semaphore
+                && (lock.proven_at < Some(healed)
+                    || lock.proven_permits < self.policy.locks.permits)
+        };
+        let partial = self.all.iter().filter(is_partial).count();
+        let partial = (partial > 0).then(|| {
+            let text = format!(
+                "not all permits of {} were acquired at the end",
+                pluralize(partial, "semaphore")
+            );
+            Gap::new(GapKind::UnprovenObligation, text)
+        });
+        let for_leases = leased
+            .into_iter()
+            .map(|gap| gap.with_remedy("shorten the lease, or raise `recovery`"))
+            .chain(early);
+        gap(
+            &held,
+            "a client that never released it may hold it for ever",
+        )
+        .or(partial)
+        .into_iter()
+        .chain(for_leases)
+        .chain(self.find_idle_denial())
+        .collect()
+    }
+}

@@ -1,0 +1,198 @@
+//! Strikes the process of a client that holds a lock, until another client gets that lock.
+//!
+//! Unlike `hold`, this also stops the threads with which a library renews a session or a lease.
+
+use std::time::Duration;
+
+use rand::RngExt as _;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value as Json, json};
+use tribunal_results::history::holds::HOLDER;
+use tribunal_results::options::{HumanDuration, OptionError, OptionsSchema, decode};
+use tribunal_targets::Pending;
+
+use super::hold::{Hold, pause_next_holders};
+use crate::context::{FaultContext, HolderAction};
+use crate::fault::{
+    Fault, HealOutcome, Injection, InjectionChooser, InjectionOutcome, Requirement, build_chooser,
+};
+use crate::faults::NoOptions;
+use crate::faults::process::add_shortfall;
+use crate::profile::{FaultPriority, FaultProfile};
+
+/// The fault `pause-holder`.
+pub(crate) static PAUSE_HOLDER: HolderFault = HolderFault(HolderAction::Pause);
+/// The fault `kill-holder`.
+pub(crate) static KILL_HOLDER: HolderFault = HolderFault(HolderAction::Kill);
+/// The fault `partition-holder`.
+pub(crate) static PARTITION_HOLDER: HolderFault = HolderFault(HolderAction::Partition);
+
+#[derive(Debug)]
+pub(crate) struct HolderFault(HolderAction);
+
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+struct PartitionOptions {
+    /// How long the holder may still claim its lock after another client has got it. By default, it
+    /// must only notice the loss within `recovery` after the partition.
+    overlap_max: Option<HumanDuration>,
+}
+
+/// Stored in [`Injection::detail`].
+#[derive(Default, Serialize, Deserialize)]
+struct HolderDetail {
+    token: u64,
+    overlap_max: Option<HumanDuration>,
+}
+
+fn token_of(injection: &Injection) -> u64 {
+    injection
+        .decode_detail::<HolderDetail>()
+        .unwrap_or_default()
+        .token
+}
+
+impl Fault for HolderFault {
+    fn name(&self) -> &'static str {
+        match self.0 {
+            HolderAction::Pause => "pause-holder",
+            HolderAction::Kill => "kill-holder",
+            HolderAction::Partition => "partition-holder",
+        }
+    }
+
+    fn about(&self) -> &'static str {
+        match self.0 {
+            HolderAction::Pause => {
+                "freezes an adapter that holds a lock, until another client gets it"
+            }
+            HolderAction::Kill => {
+                "kills an adapter that holds a lock, and waits until another client gets it"
+            }
+            HolderAction::Partition => {
+                "cuts off an adapter that holds a lock, until another client gets it"
+            }
+        }
+    }
+
+    fn profile(&self) -> FaultProfile {
+        // A search gives these faults rounds of their own.
+        Hold.profile().with_priority(FaultPriority::Low)
+    }
+
+    fn colour(&self) -> &'static str {
+        match self.0 {
+            HolderAction::Pause => "#a88cd9",
+            HolderAction::Kill => "#d9668c",
+            HolderAction::Partition => "#d9a08c",
+        }
+    }
+
+    fn requires(&self) -> Option<Requirement> {
+        Some(Requirement::Locks)
+    }
+
+    fn works_elsewhere(&self) -> bool {
+        true
+    }
+
+    fn options_schema(&self) -> Option<OptionsSchema> {
+        Some(match self.0 {
+            HolderAction::Partition => OptionsSchema::of::<PartitionOptions>(),
+            _ => OptionsSchema::of::<NoOptions>(),
+        })
+    }
+
+    fn configured(&self, options: &Json) -> Option<Result<InjectionChooser, OptionError>> {
+        let (name, parsed) = (
+            self.name(),
+            match self.0 {
+                HolderAction::Partition => {
+                    decode::<PartitionOptions>(options).map(|it| it.overlap_max)
+                }
+                _ => decode::<NoOptions>(options).map(|_| None),
+            },
+        );
+        build_chooser(parsed, move |overlap_max, _, rng| {
+            Ok(Injection {
+                fault: name.to_owned(),
+                nodes: Vec::new(),
+                links: Vec::new(),
+                what: name.replace("-holder", " the next client that gets a lock"),
+                detail: json!(HolderDetail {
+                    token: rng.random(),
+                    overlap_max: *overlap_max
+                }),
+            })
+        })
+    }
+
+    fn inject<'a>(
+        &'a self,
+        injection: &'a Injection,
+        context: &'a FaultContext,
+    ) -> Pending<'a, InjectionOutcome> {
+        let struck = async move {
+            let HolderDetail { token, overlap_max } = injection.decode_detail()?;
+            let holders = context
+                .clients
+                .holders()
+                .ok_or("the clients are not adapters")?;
+            pause_next_holders(token, 1, context).await?;
+            holders.strike(token, self.0, overlap_max.map(|it| it.0), context)
+        };
+        Box::pin(async move {
+            match struck.await {
+                Ok(strike) => InjectionOutcome::Installed(json!({ HOLDER: strike })),
+                Err(reason) => InjectionOutcome::Skipped(reason),
+            }
+        })
+    }
+
+    fn waits_for_effect(&self) -> bool {
+        true
+    }
+
+    fn wait_for_effect<'a>(
+        &'a self,
+        injection: &'a Injection,
+        context: &'a FaultContext,
+    ) -> Pending<'a, ()> {
+        Box::pin(async move {
+            if let Some(holders) = context.clients.holders() {
+                holders.wait_for_successor(token_of(injection)).await;
+            }
+        })
+    }
+
+    fn heal<'a>(
+        &'a self,
+        injection: &'a Injection,
+        context: &'a FaultContext,
+    ) -> Pending<'a, HealOutcome> {
+        Box::pin(async move {
+            let token = token_of(injection);
+            let restored = match context.clients.holders() {
+                Some(holders) => holders.restore(token).await,
+                None => None,
+            };
+            context.clients.release(token);
+            let Some((strike, waited)): Option<(_, Duration)> = restored else {
+                return HealOutcome::default();
+            };
+            let mut proof = json!({ HOLDER: strike });
+            if strike.taken_at.is_none() {
+                add_shortfall(
+                    &mut proof,
+                    &format!("no other client got the lock within {waited:.1?}"),
+                );
+            }
+            // The client may talk to its server past the fabric.
+            HealOutcome {
+                bit: strike.taken_at.is_some() || self.0 != HolderAction::Partition,
+                proof,
+            }
+        })
+    }
+}

@@ -1,0 +1,360 @@
+//! When a hold of a lock or of permits may have ended, before its release and the end of its lease.
+//!
+//! All lock checkers and the verifier use this definition. A successful acquire, renewal or partial release
+//! *confirms* the hold as of its invocation.
+//!
+//! | event | the hold is certain only until |
+//! |---|---|
+//! | the client reports `lock-lost` | its last confirmation, unless it is held until the release |
+//! | with sessions: no release succeeds | its last confirmation after any fault, or else the first failure |
+//! | the granting node exits, and locks end with nodes | the last call that the node acknowledged |
+//! | a fault strikes the holder | the strike; its last confirmation, if that is [overdue](HolderStrike::notice_due) |
+//!
+//! The first two rows do not excuse the successor of a struck holder, unless another fault was active. Only
+//! the stale holder can have taken its lock.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::fault::{FaultSpan, HOLDS_CLIENT_LOCKS, NodeState};
+use super::{Call, EventStamp, History};
+use crate::{Nanos, Operation, OperationKind, Outcome};
+
+/// The error code with which a holder reports that it has lost its lock.
+pub const LOCK_LOST: &str = "lock-lost";
+/// The key of a [`HolderStrike`] in the proof of a fault.
+pub const HOLDER: &str = "holder";
+
+/// What ends a hold besides its release.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema,
+)]
+#[serde(rename_all = "kebab-case")]
+pub enum HeldUntil {
+    /// Nothing.
+    Release,
+    /// The lease that the grant reports, if any.
+    #[default]
+    Lease,
+    /// The end of the client's session or connection, which its library keeps alive.
+    Session,
+    /// The exit of the node that granted it.
+    NodeExit,
+}
+
+impl fmt::Display for HeldUntil {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("held_until: ")?;
+        self.serialize(formatter)
+    }
+}
+
+impl HeldUntil {
+    /// The promise of a run. It is the first line of its first node event, since the header's public type
+    /// cannot get further fields.
+    pub fn of(history: &History) -> Self {
+        let line = history
+            .node_events()
+            .first()
+            .and_then(|(_, it)| it.detail.lines().next());
+        let mut stated = [Self::Release, Self::Session, Self::NodeExit].into_iter();
+        stated
+            .find(|it| line == Some(&it.to_string()))
+            .unwrap_or_default()
+    }
+
+    pub const fn ignores_leases(self) -> bool {
+        matches!(self, Self::Release | Self::Session)
+    }
+}
+
+/// Whether the nodes' processes hold the locks for their clients, as with the target `embedded`.
+pub fn are_locks_hosted(history: &History) -> bool {
+    let first = history.node_events().first();
+    first.is_some_and(|(_, event)| event.detail.ends_with(HOLDS_CLIENT_LOCKS))
+}
+
+pub fn is_loss(outcome: &Outcome) -> bool {
+    matches!(outcome, Outcome::Fail(reason) if reason.code == LOCK_LOST)
+}
+
+/// A fault that has struck the process of a lock's holder.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HolderStrike {
+    pub process: u64,
+    pub lock: String,
+    /// After the grant, and before the fault acted.
+    pub at: Nanos,
+    /// When another client first got the lock.
+    pub taken_at: Option<Nanos>,
+    /// The client that held the lock when the stale holder continued, and when it had got it.
+    pub successor: Option<(u64, Nanos)>,
+    /// Whether the holder was asked with `renew` meanwhile.
+    pub is_asked: bool,
+    /// By when a holder that kept running had to know of its loss.
+    pub notice_due: Option<Nanos>,
+}
+
+impl HolderStrike {
+    pub fn of(fault: &FaultSpan) -> Option<Self> {
+        fault
+            .proof
+            .iter()
+            .rev()
+            .find_map(|it| Self::deserialize(it.get(HOLDER)?).ok())
+    }
+
+    /// The last call with which a running holder claimed the lock: a renewal if it was asked, or else its release.
+    pub fn find_last_claim<'h>(&self, history: &'h History) -> Option<&'h Call> {
+        self.notice_due?;
+        let calls = history.calls();
+        let later = calls
+            .iter()
+            .skip(calls.partition_point(|it| it.invoked.time < self.at));
+        let own = later.filter(|it| it.process == self.process);
+        let kind = if self.is_asked {
+            OperationKind::Renew
+        } else {
+            OperationKind::Release
+        };
+        let hold = own.take_while(|it| !requests_lock(it) && !is_loss(&it.outcome));
+        hold.filter(|it| it.is_ok() && it.operation.kind() == kind)
+            .last()
+    }
+}
+
+/// Whether the call asks for a new hold of a lock, unlike a re-entry.
+const fn requests_lock(call: &Call) -> bool {
+    matches!(
+        call.operation,
+        Operation::Request { .. }
+            | Operation::TryAcquire { .. }
+            | Operation::Acquire {
+                ticket: Some(_),
+                ..
+            }
+    )
+}
+
+fn permit_change(call: &Call) -> i64 {
+    match call.operation {
+        Operation::Acquire { .. } | Operation::TryAcquire { .. } => 1,
+        Operation::Release { .. } => -1,
+        Operation::AcquirePermits { permits, .. } => permits.into(),
+        Operation::ReleasePermits { permits, .. } => -i64::from(permits),
+        _ => 0,
+    }
+}
+
+/// What a client has said about one of its holds.
+struct HoldReports {
+    confirmed: Nanos,
+    /// The first release that did not succeed, or the call after which the client was gone.
+    failed: Option<Nanos>,
+    /// When the last of these calls ended.
+    end: Nanos,
+    is_released: bool,
+    is_lost: bool,
+}
+
+impl HoldReports {
+    fn collect(history: &History, grant: &Call) -> Self {
+        let (calls, mut held) = (history.calls(), permit_change(grant));
+        let mut reports = Self {
+            confirmed: grant.invoked.time,
+            failed: None,
+            end: Nanos::MAX,
+            is_released: false,
+            is_lost: false,
+        };
+        let later = calls
+            .iter()
+            .skip(calls.partition_point(|it| it.invoked <= grant.invoked));
+        for call in later.filter(|it| it.process == grant.process) {
+            let is_same = call.operation.key() == grant.operation.key();
+            if is_same && requests_lock(call) {
+                break;
+            } else if !is_same && !call.is_info() {
+                continue;
+            }
+            reports.end = call.completed.map_or(Nanos::MAX, |it| it.time);
+            // The resource accepts a write from a former holder until it has seen a newer token.
+            if call.is_ok() && call.operation.kind() != OperationKind::GuardedWrite {
+                (reports.confirmed, held) = (call.invoked.time, held + permit_change(call));
+            } else if call.is_info() || permit_change(call) < 0 {
+                reports.failed.get_or_insert(call.invoked.time);
+            }
+            reports.is_released = held <= 0;
+            reports.is_lost =
+                is_loss(&call.outcome) && call.operation.kind() != OperationKind::AcquirePermits;
+            if reports.is_released || reports.is_lost || call.is_info() {
+                break;
+            }
+        }
+        reports
+    }
+
+    /// Whether this is the hold that its client had at `time`.
+    const fn includes(&self, grant: &Call, time: Nanos) -> bool {
+        grant.invoked.time <= time && time <= self.end
+    }
+}
+
+/// Applies the definition to one history, which may grow between two calls.
+#[derive(Debug, Default)]
+pub struct HoldLimits {
+    /// The end of the history that the other fields describe.
+    known: Option<EventStamp>,
+    scanned: usize,
+    promise: HeldUntil,
+    has_losses: bool,
+    /// When the first fault or stall of the machine began.
+    first_disturbance: Option<Nanos>,
+    strikes: Vec<HolderStrike>,
+}
+
+impl HoldLimits {
+    /// Until when the hold that began with `grant` is certain, unless it was released or its lease ran out.
+    pub fn limit(&mut self, history: &History, grant: &Call) -> Nanos {
+        self.update(history);
+        self.limit_under(self.promise, history, grant)
+    }
+
+    /// The other promises under which the hold may have ended by `time`.
+    pub fn list_excuses(&mut self, history: &History, grant: &Call, time: Nanos) -> Vec<HeldUntil> {
+        self.update(history);
+        let has_exit =
+            find_exit(history, grant).is_some_and(|(_, state)| state != NodeState::Stopped);
+        let others = has_exit
+            .then_some(HeldUntil::NodeExit)
+            .into_iter()
+            .chain([HeldUntil::Session]);
+        others
+            .filter(|it| self.limit_under(*it, history, grant) <= time)
+            .collect()
+    }
+
+    /// The fault that struck the client during this hold.
+    pub fn find_strike(&mut self, history: &History, grant: &Call) -> Option<&HolderStrike> {
+        self.update(history);
+        self.strike_of(grant, &HoldReports::collect(history, grant))
+    }
+
+    fn strike_of(&self, grant: &Call, reports: &HoldReports) -> Option<&HolderStrike> {
+        self.strikes
+            .iter()
+            .find(|it| it.process == grant.process && reports.includes(grant, it.at))
+    }
+
+    fn update(&mut self, history: &History) {
+        if std::mem::replace(&mut self.known, history.end()) == history.end() {
+            return;
+        }
+        let mut added = history
+            .calls()
+            .iter()
+            .skip(std::mem::replace(&mut self.scanned, history.calls().len()));
+        self.has_losses |= added.any(|it| is_loss(&it.outcome));
+        self.promise = HeldUntil::of(history);
+        let mut faults = history.fault_spans();
+        faults.retain(|it| it.skipped.is_none());
+        let stalls = history
+            .standstills()
+            .iter()
+            .map(|(end, it)| end.saturating_sub(it.lasted));
+        self.first_disturbance = faults.iter().map(|it| it.from).chain(stalls).min();
+        let parse = |fault: &FaultSpan| {
+            let mut strike = HolderStrike::of(fault)?;
+            let lasts_until = |a: &FaultSpan, b: &FaultSpan| a.to.is_none_or(|end| end > b.from);
+            if faults
+                .iter()
+                .any(|it| it.id != fault.id && lasts_until(it, fault) && lasts_until(fault, it))
+            {
+                (strike.successor, strike.notice_due) = (None, None);
+            }
+            Some(strike)
+        };
+        self.strikes = faults.iter().filter_map(parse).collect();
+    }
+
+    fn limit_under(&self, promise: HeldUntil, history: &History, grant: &Call) -> Nanos {
+        let at_node = match promise == HeldUntil::NodeExit || are_locks_hosted(history) {
+            true => last_sign_of_life(history, grant),
+            false => Nanos::MAX,
+        };
+        let has_events = self.has_losses || !self.strikes.is_empty();
+        match promise {
+            HeldUntil::Release => at_node,
+            HeldUntil::Lease | HeldUntil::NodeExit if !has_events => at_node,
+            _ => at_node.min(self.limit_at_client(promise, history, grant)),
+        }
+    }
+
+    fn limit_at_client(&self, promise: HeldUntil, history: &History, grant: &Call) -> Nanos {
+        let reports = HoldReports::collect(history, grant);
+        if let Some(strike) = self.strike_of(grant, &reports) {
+            let claimed = strike.find_last_claim(history).map(|it| it.invoked.time);
+            return claimed
+                .filter(|_| claimed > strike.notice_due)
+                .unwrap_or(strike.at);
+        }
+        let mut successors = self.strikes.iter().filter_map(|it| it.successor);
+        let is_successor = successors
+            .any(|(process, time)| process == grant.process && reports.includes(grant, time));
+        let is_open = promise == HeldUntil::Session && !reports.is_released;
+        let is_disturbed = self
+            .first_disturbance
+            .is_some_and(|time| time < reports.end);
+        if !is_successor && (reports.is_lost || (is_open && is_disturbed)) {
+            reports.confirmed
+        } else {
+            reports.failed.filter(|_| is_open).unwrap_or(Nanos::MAX)
+        }
+    }
+}
+
+/// The first event since a grant that shows that the process of its node is gone.
+fn find_exit(history: &History, grant: &Call) -> Option<(Nanos, NodeState)> {
+    let events = history.node_events();
+    let mut later = events
+        .iter()
+        .skip(events.partition_point(|(time, _)| *time < grant.invoked.time));
+    let (time, event) = later.find(|(_, event)| {
+        let is_alive = matches!(
+            event.state,
+            NodeState::Ready | NodeState::Paused | NodeState::Unresponsive
+        );
+        !is_alive && grant.node.as_ref() == Some(&event.node)
+    })?;
+    // A service that exits as its settings allow is also recorded as stopped.
+    let has_exited = super::fault::SelfExit::of(event).is_some();
+    Some((
+        *time,
+        if has_exited {
+            NodeState::Died
+        } else {
+            event.state
+        },
+    ))
+}
+
+/// An exit is recorded some time after the kernel has released the locks. So the process certainly lived
+/// only until the invocation of the last call that it acknowledged.
+fn last_sign_of_life(history: &History, grant: &Call) -> Nanos {
+    let gone_at = match find_exit(history, grant) {
+        // Nodes are stopped only after the last call.
+        Some((_, NodeState::Stopped)) => return Nanos::MAX,
+        exit => exit.map_or(Nanos::MAX, |(time, _)| time),
+    };
+    let calls = history.calls();
+    let mut earlier = calls
+        .iter()
+        .take(calls.partition_point(|call| call.invoked.time < gone_at));
+    let last = earlier.rfind(|call| {
+        call.node == grant.node
+            && call.is_ok()
+            && call.completed.is_some_and(|end| end.time < gone_at)
+    });
+    last.map_or(0, |call| call.invoked.time)
+}
