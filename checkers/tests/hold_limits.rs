@@ -126,7 +126,7 @@ impl World {
             .iter()
             .find(|it| promise == "node-exit" && it.1 == hold.node && it.0 > hold.granted);
         (hold.granted..released).contains(&time)
-            && (!may_be_lost || time < hold.confirmed)
+            && (!may_be_lost || (time < hold.confirmed && promise != "session"))
             && exit.is_none_or(|it| time < it.2)
     }
 }

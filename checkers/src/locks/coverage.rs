@@ -1,9 +1,7 @@
 //! Finds what a history left untested about its locks or semaphores.
 
 use rustc_hash::FxHashMap;
-use tribunal_results::history::holds::{
-    HeldUntil, HoldLimits, HolderStrike, are_locks_hosted, is_loss,
-};
+use tribunal_results::history::holds::{HeldUntil, HoldLimits, are_locks_hosted, is_loss};
 use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::{
     Answer, History, Nanos, NodeState, OperationKind, Outcome, RunRecord, Validity, Verdict,
@@ -33,7 +31,7 @@ fn add_gaps(verdict: Verdict, record: &RunRecord, kind: GrantKind) -> Verdict {
         find_idle_restarts(&record.history),
         find_losses(record),
         find_open_sessions(&record.history),
-        find_missing_takeover(&record.history),
+        find_untested_notice(&record.history),
     ];
     gaps.into_iter().flatten().fold(verdict, Verdict::with_gap)
 }
@@ -92,26 +90,22 @@ fn find_open_sessions(history: &History) -> Option<Gap> {
         );
     }
     let text = format!(
-        "{open} of {total} holds were not judged, since no later call confirmed their session"
+        "{open} of {total} holds were not judged, since their sessions may have ended first"
     );
     (open > 0).then(|| Gap::new(GapKind::Unchecked, text).required_if(2 * open > total))
 }
 
-/// A gap if locks end with sessions, but no holder was seen to lose its lock.
-fn find_missing_takeover(history: &History) -> Option<Gap> {
-    let has_takeover = || {
-        history
-            .fault_spans()
-            .iter()
-            .any(|it| HolderStrike::of(it).is_some_and(|it| it.taken_at.is_some()))
-    };
-    (HeldUntil::of(history) == HeldUntil::Session && !has_takeover()).then(|| {
+/// A gap if locks end with sessions, but no holder had to notice the loss of its lock.
+fn find_untested_notice(history: &History) -> Option<Gap> {
+    (HeldUntil::of(history) == HeldUntil::Session
+        && !HoldLimits::default().has_tested_notice(history))
+    .then(|| {
         let gap = Gap::new(
             GapKind::InsufficientEvidence,
-            "no holder was struck until another client got its lock",
+            "no running holder had to notice the loss of its lock",
         );
-        gap.with_subject("takeover")
-            .with_scenario_remedy("`kill-holder`, `pause-holder` and `partition-holder` do that")
+        gap.with_subject("lost lock")
+            .with_scenario_remedy("`partition-holder` tests that, if no other fault overlaps it")
     })
 }
 

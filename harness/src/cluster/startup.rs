@@ -121,8 +121,11 @@ impl Cluster {
     }
 
     /// Marks the files of durable set-ups as synced once more. A node may listen before it has written them.
-    pub(crate) fn sync_durable_setups(&self) {
-        let durable = self.nodes.iter().filter(|it| it.settings.has_durable_setup);
+    pub(crate) fn sync_durable_setups(&self, is_selected: impl Fn(&NodeId) -> bool) {
+        let durable = self
+            .nodes
+            .iter()
+            .filter(|it| it.settings.has_durable_setup && is_selected(it.id()));
         durable
             .flat_map(|it| &it.disk)
             .for_each(|disk| disk.settle());

@@ -157,7 +157,8 @@ impl CriticalSectionState {
             } else if is_release(operation)
                 && takeover.expired.iter().any(|it| it.process == process)
             {
-                (takeover.requests, self.has_released_late) = (Some(0), true);
+                takeover.requests = Some(0);
+                self.has_released_late |= self.strike.is_none();
             }
         }
         self.takeovers.values().any(Takeover::is_complete)

@@ -360,6 +360,8 @@ impl NemesisRunner {
         hold: Duration,
         step: Option<&mut RunningStep<'_>>,
     ) {
+        // The effect, such as the lease of the next holder, may be over before `hold`.
+        let hold = hold * u32::from(!fault.waits_for_effect());
         let required = fault.required_time(injection, &self.context);
         let (hold_min, extension) = required.unwrap_or_default();
         self.triggers.timeline.extend_workload(extension);

@@ -1,30 +1,35 @@
 //! When a hold of a lock or of permits may have ended, before its release and the end of its lease.
 //!
 //! All lock checkers and the verifier use this definition. A successful acquire, renewal or partial release
-//! *confirms* the hold as of its invocation.
+//! *confirms* the hold as of its invocation. With sessions only the grant does, since a library may
+//! answer the others by itself.
 //!
 //! | event | the hold is certain only until |
 //! |---|---|
 //! | the client reports `lock-lost` | its last confirmation, unless it is held until the release |
 //! | with sessions: no release succeeds | its last confirmation after any fault, or else the first failure |
 //! | the granting node exits, and locks end with nodes | the last call that the node acknowledged |
-//! | a fault strikes the holder | the strike; its last confirmation, if that is [overdue](HolderStrike::notice_due) |
+//! | a fault strikes the holder | its last claim, if that is [overdue](HolderStrike::notice_due); otherwise it is never certain |
 //!
-//! The first two rows do not excuse the successor of a struck holder, unless another fault was active. Only
+//! The first two rows do not excuse the successor of a struck holder, unless a fault or a stall intervened. Only
 //! the stale holder can have taken its lock.
 
+use std::collections::HashMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
 use super::fault::{FaultSpan, HOLDS_CLIENT_LOCKS, NodeState};
 use super::{Call, EventStamp, History};
-use crate::{Nanos, Operation, OperationKind, Outcome};
+use crate::{Nanos, Operation, OperationKind, Outcome, Scalar};
 
 /// The error code with which a holder reports that it has lost its lock.
 pub const LOCK_LOST: &str = "lock-lost";
 /// The key of a [`HolderStrike`] in the proof of a fault.
 pub const HOLDER: &str = "holder";
+
+/// A shorter stall of the machine ends no session.
+const SESSION_MIN: Nanos = 1_000_000_000;
 
 /// What ends a hold besides its release.
 #[derive(
@@ -159,8 +164,9 @@ struct HoldReports {
 }
 
 impl HoldReports {
-    fn collect(history: &History, grant: &Call) -> Self {
-        let (calls, mut held) = (history.calls(), permit_change(grant));
+    /// `later` has the client's further calls on this lock.
+    fn collect<'h>(grant: &Call, later: impl Iterator<Item = &'h Call>) -> Self {
+        let mut held = permit_change(grant);
         let mut reports = Self {
             confirmed: grant.invoked.time,
             failed: None,
@@ -168,16 +174,7 @@ impl HoldReports {
             is_released: false,
             is_lost: false,
         };
-        let later = calls
-            .iter()
-            .skip(calls.partition_point(|it| it.invoked <= grant.invoked));
-        for call in later.filter(|it| it.process == grant.process) {
-            let is_same = call.operation.key() == grant.operation.key();
-            if is_same && requests_lock(call) {
-                break;
-            } else if !is_same && !call.is_info() {
-                continue;
-            }
+        for call in later.take_while(|it| !requests_lock(it)) {
             reports.end = call.completed.map_or(Nanos::MAX, |it| it.time);
             // The resource accepts a write from a former holder until it has seen a newer token.
             if call.is_ok() && call.operation.kind() != OperationKind::GuardedWrite {
@@ -212,6 +209,9 @@ pub struct HoldLimits {
     /// When the first fault or stall of the machine began.
     first_disturbance: Option<Nanos>,
     strikes: Vec<HolderStrike>,
+    /// The positions of the first `indexed` calls, by client and lock. Most histories never need them.
+    positions: HashMap<(u64, Option<Scalar>), Vec<usize>>,
+    indexed: usize,
 }
 
 impl HoldLimits {
@@ -238,7 +238,40 @@ impl HoldLimits {
     /// The fault that struck the client during this hold.
     pub fn find_strike(&mut self, history: &History, grant: &Call) -> Option<&HolderStrike> {
         self.update(history);
-        self.strike_of(grant, &HoldReports::collect(history, grant))
+        let reports = self.collect_reports(history, grant);
+        self.strike_of(grant, &reports)
+    }
+
+    /// Whether a running holder has lost its lock, and nothing else kept it from noticing that.
+    pub fn has_tested_notice(&mut self, history: &History) -> bool {
+        self.update(history);
+        self.strikes.iter().any(|it| it.notice_due.is_some())
+    }
+
+    fn collect_reports(&mut self, history: &History, grant: &Call) -> HoldReports {
+        let (calls, holder) = (history.calls(), |call: &Call| {
+            (call.process, call.operation.key().cloned())
+        });
+        for (position, call) in calls
+            .iter()
+            .enumerate()
+            .skip(std::mem::replace(&mut self.indexed, calls.len()))
+        {
+            self.positions
+                .entry(holder(call))
+                .or_default()
+                .push(position);
+        }
+        let own = self
+            .positions
+            .get(&holder(grant))
+            .map_or(&[][..], Vec::as_slice);
+        let earlier =
+            own.partition_point(|it| calls.get(*it).is_some_and(|it| it.invoked <= grant.invoked));
+        HoldReports::collect(
+            grant,
+            own.iter().skip(earlier).filter_map(|it| calls.get(*it)),
+        )
     }
 
     fn strike_of(&self, grant: &Call, reports: &HoldReports) -> Option<&HolderStrike> {
@@ -267,9 +300,13 @@ impl HoldLimits {
         let parse = |fault: &FaultSpan| {
             let mut strike = HolderStrike::of(fault)?;
             let lasts_until = |a: &FaultSpan, b: &FaultSpan| a.to.is_none_or(|end| end > b.from);
-            if faults
-                .iter()
-                .any(|it| it.id != fault.id && lasts_until(it, fault) && lasts_until(fault, it))
+            let mut stalls = history
+                .machine_stalls()
+                .filter(|(end, _)| (fault.from..fault.to.unwrap_or(Nanos::MAX)).contains(end));
+            if stalls.any(|(_, it)| it.lasted >= SESSION_MIN)
+                || faults
+                    .iter()
+                    .any(|it| it.id != fault.id && lasts_until(it, fault) && lasts_until(fault, it))
             {
                 (strike.successor, strike.notice_due) = (None, None);
             }
@@ -278,7 +315,7 @@ impl HoldLimits {
         self.strikes = faults.iter().filter_map(parse).collect();
     }
 
-    fn limit_under(&self, promise: HeldUntil, history: &History, grant: &Call) -> Nanos {
+    fn limit_under(&mut self, promise: HeldUntil, history: &History, grant: &Call) -> Nanos {
         let at_node = match promise == HeldUntil::NodeExit || are_locks_hosted(history) {
             true => last_sign_of_life(history, grant),
             false => Nanos::MAX,
@@ -291,13 +328,16 @@ impl HoldLimits {
         }
     }
 
-    fn limit_at_client(&self, promise: HeldUntil, history: &History, grant: &Call) -> Nanos {
-        let reports = HoldReports::collect(history, grant);
+    fn limit_at_client(&mut self, promise: HeldUntil, history: &History, grant: &Call) -> Nanos {
+        let mut reports = self.collect_reports(history, grant);
+        if promise == HeldUntil::Session {
+            reports.confirmed = grant.invoked.time;
+        }
         if let Some(strike) = self.strike_of(grant, &reports) {
             let claimed = strike.find_last_claim(history).map(|it| it.invoked.time);
             return claimed
                 .filter(|_| claimed > strike.notice_due)
-                .unwrap_or(strike.at);
+                .unwrap_or(grant.invoked.time);
         }
         let mut successors = self.strikes.iter().filter_map(|it| it.successor);
         let is_successor = successors

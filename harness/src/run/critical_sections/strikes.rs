@@ -282,10 +282,13 @@ impl HolderControl for CriticalSections {
                 }
                 it.impairment
                     .take_if(|it| matches!(it, Impairment::CutOff(..)));
+                let left = it
+                    .record
+                    .notice_due
+                    .map(|due| Duration::from_nanos(due.saturating_sub(now)));
+                // A holder that is unsure now may claim the lock again when it has reconnected.
                 (
-                    it.record
-                        .notice_due
-                        .map(|due| Duration::from_nanos(due.saturating_sub(now))),
+                    left.map(|time| time.max(it.patience * u32::from(it.record.is_asked))),
                     it.lease,
                 )
             })?;

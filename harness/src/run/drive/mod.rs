@@ -483,10 +483,14 @@ impl ClientDriver {
         if let Some(check) = &self.setup_check {
             check.record(node.as_ref(), (operation, &outcome), (now, has_had_fault));
         }
-        if let Some(node) = node.filter(|_| outcome.reason().is_none() && !has_had_fault)
-            && self.serving_nodes.insert(node)
+        let is_first = self.serving_nodes.is_empty();
+        if let Some(node) =
+            node.filter(|_| outcome.reason().is_none() && (is_first || !has_had_fault))
+            && self.serving_nodes.insert(node.clone())
         {
-            self.cluster.iter().for_each(|it| it.sync_durable_setups());
+            self.cluster
+                .iter()
+                .for_each(|it| it.sync_durable_setups(|id| is_first || *id == node));
         }
         if let Some(proposal) = self.find_completed(proposal, &outcome) {
             self.free_thread(&proposal, (process, &outcome, now), generator);

@@ -133,7 +133,14 @@ impl<'a> FaultSupport<'a> {
                 Err("it does not support semaphores")
             }
             HeldUntil::Session => Ok(()),
-            HeldUntil::Lease if name != "partition-holder" && !self.is_strict => Ok(()),
+            // The checker `leases` would demand that a library refuses the late release.
+            HeldUntil::Lease
+                if name != "partition-holder"
+                    && !self.is_strict
+                    && !self.plan.is_judged_by("leases") =>
+            {
+                Ok(())
+            }
             _ => Err("the workload does not have `held_until: session`"),
         }
     }
