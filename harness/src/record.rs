@@ -14,6 +14,7 @@ use tribunal_results::assertion::{AssertionLine, AssertionTally};
 use tribunal_results::history::journal::{self, Journal};
 use tribunal_results::history::message;
 use tribunal_results::history::request::RequestLog;
+use tribunal_results::report::account::Account;
 use tribunal_results::report::futures::FutureShare;
 use tribunal_results::report::{self, RunReport};
 use tribunal_results::run::{RunDir, RunInfo};
@@ -21,8 +22,8 @@ use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::{Anomaly, History, MessageJournal, NodeLog, RunVerdict};
 use tribunal_targets::files::read_tail;
 
-use crate::suite;
 use crate::suite::plan::Plan;
+use crate::{logs, suite};
 
 const CHUNK_BYTES: usize = 1 << 18;
 /// The name of the file with the results of `replay --when`, which forks many runs from instants of
@@ -246,14 +247,37 @@ pub fn write_all(
     let requests = verdict
         .headline()
         .and_then(|_| requests_for_display(dir, info));
-    let html = report::html::render_with_requests(&report, &requests.unwrap_or_default())
-        .context("cannot render the report")?;
+    let account = write_account(dir, &report)?;
+    let merged = account.merge_logs(logs::read_excerpts(dir, &info.nodes, &account), &history);
+    let html =
+        report::html::render_with_logs(&report, &requests.unwrap_or_default(), (&account, &merged))
+            .context("cannot render the report")?;
     write_file(dir, &dir.report(), html.as_bytes())?;
     let runs = [(info, verdict)];
     let junit = report::junit::render(&runs).context("cannot render the JUnit report")?;
     write_file(dir, &dir.junit(), junit.as_bytes())?;
     let summary = report::markdown::render(&runs);
     write_file(dir, &dir.summary(), summary.as_bytes())
+}
+
+const ACCOUNT_FILE: &str = "account.json";
+
+fn write_account(dir: &RunDir, report: &RunReport<'_>) -> anyhow::Result<Account> {
+    let mut account = Account::new(report.verdict, report.history);
+    if report.verdict.headline().is_some() {
+        account.add(logs::find_unusual_lines(
+            dir,
+            &report.info.nodes,
+            (&account, report.history),
+        ));
+        write_json(dir, &dir.path().join(ACCOUNT_FILE), &account)?;
+    }
+    Ok(account)
+}
+
+/// The account of the run's first anomaly; empty for a run of an earlier release.
+pub(crate) fn read_account(dir: &RunDir) -> Account {
+    read_json(&dir.path().join(ACCOUNT_FILE)).unwrap_or_default()
 }
 
 /// The key in `run.json` for the run's random key suffix. The run appends a hyphen and this suffix

@@ -10,6 +10,7 @@
 )]
 
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+mod accounts;
 mod aimed_faults;
 mod assertions;
 mod auto_faults;

@@ -16,7 +16,7 @@ use tribunal_results::{Anomaly, History, Nanos, NodeId, Verdict};
 use self::candidates::describe_candidates;
 use self::divergence::lead_with_divergence;
 use self::faults::FaultInterval;
-use crate::findings::explain::{format_seconds, insert_leading_fact};
+use crate::findings::explain::format_seconds;
 
 /// The timeline of faults and leaders in a history.
 pub struct FaultsAndLeaders<'a> {
@@ -47,8 +47,8 @@ impl<'a> FaultsAndLeaders<'a> {
         }
     }
 
-    /// Adds simultaneous leaders to the start of each anomaly's facts, and the candidate faults to
-    /// their end. The anomaly's sentence remains the symptom, which includes diverged replicas.
+    /// Adds simultaneous leaders and the candidate faults to the end of each anomaly's facts.
+    /// The anomaly's sentence remains the symptom, which includes diverged replicas.
     pub fn annotate(&self, verdict: &mut Verdict) {
         lead_with_divergence(self.history, verdict);
         let details = verdict
@@ -57,9 +57,8 @@ impl<'a> FaultsAndLeaders<'a> {
             .map(|it| verdict.symptom_detail(it));
         let details = Vec::from_iter(details);
         for (anomaly, detail) in verdict.anomalies.iter_mut().zip(details) {
-            if let Some(leaders) = self.describe_rival_leaders(anomaly) {
-                insert_leading_fact(anomaly, leaders);
-            }
+            let rivals = self.describe_rival_leaders(anomaly);
+            anomaly.facts.extend(rivals);
             let node = detail.as_ref().and_then(SymptomDetail::node);
             let candidates = describe_candidates(&self.faults, (anomaly, node), self.history);
             anomaly.facts.extend(candidates);
@@ -131,7 +130,7 @@ mod tests {
         let rivals = "n1 and n2 both claimed to lead from 2.500 s to 3.000 s.";
         let anomaly = annotate(stale_read(2_600_000_000, 2_700_000_000));
         assert_eq!(anomaly.sentence, "p0 read an old value");
-        assert_eq!(anomaly.own_facts(), [rivals, own]);
+        assert_eq!(anomaly.own_facts(), [own, rivals]);
         assert_eq!(anomaly.candidate_faults(), [heading, pause]);
         let later = annotate(stale_read(3_100_000_000, 3_200_000_000));
         assert_eq!(later.facts, [own, heading, pause]);

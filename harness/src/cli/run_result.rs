@@ -1,7 +1,10 @@
 //! Describes the result of one run for the terminal.
 
 use tribunal_checkers::catalogue::glossary;
-use tribunal_results::report::text::{count, duration, run_evidence_line, some_of, visible};
+use tribunal_results::report::account::{Account, EntryKind};
+use tribunal_results::report::text::{
+    count, duration, instant, run_evidence_line, some_of, visible,
+};
 use tribunal_results::run::{RunDir, RunInfo};
 use tribunal_results::text::{join, list_first};
 use tribunal_results::verdict::gap::{BROKEN_SETUP, Gap, GapKind};
@@ -149,6 +152,10 @@ impl<'a> RunResult<'a> {
 
     fn add_anomaly(&self, block: &mut Block, anomaly: &Anomaly) {
         let is_full = self.detail == OutputDetail::Full;
+        let account = record::read_account(self.dir);
+        if account.is_informative() && (self.verdict.class == ResultClass::Violation || is_full) {
+            self.add_account(block, &account);
+        }
         let facts = anomaly
             .own_facts()
             .iter()
@@ -164,13 +171,17 @@ impl<'a> RunResult<'a> {
         entry
             .iter()
             .for_each(|entry| block.add_field("why", entry.what));
-        self.add_candidates(block, anomaly);
+        if is_full || !account.has(EntryKind::Fault) {
+            self.add_candidates(block, anomaly);
+        }
         if let Some(entry) = entry.filter(|_| anomaly.candidate_faults().len() <= 1) {
             let causes = clip_at_word(entry.cause, self.detail.limit(CAUSES_CHARS_MAX));
             block.add_field("look for", causes);
         }
         let once = self.verdict.once();
-        if let Some(common) = record::common(self.dir, &once.verdict) {
+        if account.summary.is_none()
+            && let Some(common) = record::common(self.dir, &once.verdict)
+        {
             block.add_field(
                 "in common",
                 visible(&record::without_key_suffix(self.info, &common)),
@@ -185,6 +196,28 @@ impl<'a> RunResult<'a> {
                 lines
                     .iter()
                     .for_each(|line| block.add_line(format!("    {line}")));
+            }
+        }
+    }
+
+    fn add_account(&self, block: &mut Block, account: &Account) {
+        if let Some((text, _)) = &account.summary {
+            block.add_line(format!("  {}", visible(text)));
+        }
+        block.add_field("events", account.caption());
+        for entry in &account.entries {
+            // The headline may have quoted this line.
+            if entry.kind != EntryKind::Log
+                || !self
+                    .verdict
+                    .claim
+                    .contains(entry.text.trim_end_matches('…'))
+            {
+                block.add_line(format!(
+                    "  {:>9}  {}",
+                    instant(entry.time),
+                    record::without_key_suffix(self.info, &entry.to_string())
+                ));
             }
         }
     }
@@ -236,17 +269,12 @@ impl<'a> RunResult<'a> {
         if let Some(refused) = valid.find_map(|it| it.figures.get("bad-answers")?.as_str()) {
             block.add_field("refused", format!("{UNSURE}{}{UNSURE:#}", visible(refused)));
         }
-        let others = verdict
-            .once()
-            .verdict
-            .verdicts
-            .iter()
-            .map(|it| it.anomalies_total)
-            .fold(0, u64::saturating_add);
-        if verdict.class == ResultClass::Violation && others > 1 {
+        let shown = record::read_account(self.dir).summary.map_or(1, |it| it.1);
+        let others = verdict.count_anomalies_once().saturating_sub(shown);
+        if verdict.class == ResultClass::Violation && others > 0 {
             block.add_field(
                 "also",
-                format!("{} in this run", describe_more_anomalies(others - 1)),
+                format!("{} in this run", describe_more_anomalies(others)),
             );
         }
     }

@@ -19,6 +19,7 @@ use super::obligations::{ObligationMonitor, measure_agreement, ok_and_total_coun
 use super::recorded::{RecordedRun, ShelvedRecord};
 use super::resources::RunningSystem;
 use crate::judge::{self, ExecutionOutcome};
+use crate::logs::UsualPatterns;
 use crate::program::clock::nanos;
 use crate::record;
 use crate::suite::plan::{Plan, client_nodes, node_names};
@@ -128,6 +129,11 @@ pub(super) async fn conclude(
         }
     }
     if let Some(profile) = &mut recorded.profile {
+        let mut usual = UsualPatterns::default();
+        usual.add_run(run.dir, &node_names(run.plan));
+        if let Err(error) = usual.store(run.dir) {
+            tracing::warn!("cannot keep the patterns of the baseline's logs: {error}");
+        }
         profile.local_endpoint = local_endpoint;
         profile.reaches_host = recorded.channels.reaches_host;
     }

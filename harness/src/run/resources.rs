@@ -28,6 +28,7 @@ use super::recorder::Recorder;
 use super::stalls::StallMonitor;
 use super::switch_trigger::{SwitchTrigger, await_stuck_startup};
 use crate::cluster::{BypassMonitor, ChannelFindings, Cluster, ClusterError};
+use crate::logs::LogClock;
 use crate::program::clock::RunClock;
 use crate::program::secrets::mask_secrets;
 use crate::suite::plan::Plan;
@@ -46,6 +47,7 @@ pub(super) struct RunResources {
     recording: Option<Recording>,
     stalls: Option<StallMonitor>,
     network: Option<RunNetwork>,
+    log_clock: Option<LogClock>,
     assertions: Option<AssertionCollector>,
     nodes: Option<(Arc<Cluster>, BypassMonitor)>,
     setup_check: Option<Arc<SetupCheck>>,
@@ -111,6 +113,7 @@ impl RunResources {
         let stalls =
             StallMonitor::watch(recorder, dir).context("cannot monitor this machine for stalls")?;
         let stalls = self.stalls.insert(stalls);
+        self.log_clock = start_log_clock(plan, dir, recorder)?;
         status.watch(recorder, plan);
         status.phase(&describe_startup(&target, &ids));
         let network = RunNetwork::open(run, &target, &ids, *recorder.clock()).await?;
@@ -185,6 +188,7 @@ impl RunResources {
             problems.extend(bypass.end().await);
             problems.extend(cluster.stop().await);
         }
+        drop(self.log_clock);
         if let Some(assertions) = self.assertions {
             problems.extend(assertions.finish());
         }
@@ -232,6 +236,20 @@ impl RunningSystem<'_> {
         let address = |node: &NodeId| Some((node.clone(), self.cluster.address(node)?));
         self.cluster.ids().iter().filter_map(address).collect()
     }
+}
+
+/// In the deterministic machine, a further thread would change what stored runs replay.
+fn start_log_clock(
+    plan: &Plan,
+    dir: &RunDir,
+    recorder: &Recorder,
+) -> anyhow::Result<Option<LogClock>> {
+    let start = || LogClock::start(dir, &node_names(plan), *recorder.clock());
+    plan.deterministic
+        .is_none()
+        .then(start)
+        .transpose()
+        .context("cannot follow the logs of the nodes")
 }
 
 /// Returns whether all nodes became ready before `interrupted` completed.

@@ -7,6 +7,7 @@
 use askama::Template;
 use serde_json::Value;
 
+use super::account::{Account, AccountEntry, EntryKind};
 use super::contradiction::AnomalyView;
 use super::effects::{self, FaultEffect, IntervalPerformance};
 use super::futures::{self, FutureCurve};
@@ -61,6 +62,20 @@ pub fn render_with_requests(
     report: &RunReport<'_>,
     requests: &RequestLog,
 ) -> Result<String, ReportError> {
+    render_with_logs(
+        report,
+        requests,
+        (&Account::new(report.verdict, report.history), &[]),
+    )
+}
+
+/// Like [`render_with_requests`], with an account that has log lines, and the logs of all nodes in one order.
+#[doc(hidden)]
+pub fn render_with_logs(
+    report: &RunReport<'_>,
+    requests: &RequestLog,
+    (account, logs): (&Account, &[AccountEntry]),
+) -> Result<String, ReportError> {
     let spans = report.history.fault_spans();
     let once = report.verdict.once();
     let deduplicated = RunReport {
@@ -74,6 +89,8 @@ pub fn render_with_requests(
         style: STYLE,
         scripts: SCRIPTS,
         report,
+        account,
+        logs,
         class: report.verdict.class.name(),
         sign: text::sign(report.verdict.class),
         headline: capitalize(&clip(&report.verdict.claim, 2_000)),
@@ -88,12 +105,7 @@ pub fn render_with_requests(
         contradictions: contradiction::anomaly_views(&deduplicated, &spans),
         common: common::of(&once.verdict, report.history)
             .map(|line| capitalize(&clip(&line, CELL_MAX))),
-        anomalies_total: deduplicated
-            .verdict
-            .verdicts
-            .iter()
-            .map(|v| v.anomalies_total)
-            .sum(),
+        anomalies_total: report.verdict.count_anomalies_once(),
         once: &once,
         shown: count(embedded.shown as u64),
         total: count(total as u64),
@@ -145,6 +157,8 @@ struct ReportPage<'a> {
     gaps: String,
     scripts: [&'static str; 9],
     report: &'a RunReport<'a>,
+    account: &'a Account,
+    logs: &'a [AccountEntry],
     class: &'static str,
     sign: &'static str,
     headline: String,
@@ -179,6 +193,12 @@ struct ReportPage<'a> {
     nodes: Vec<NodeView<'a>>,
     plan: &'a str,
     data: &'a str,
+}
+
+impl ReportPage<'_> {
+    fn find_log_row(&self, entry: &AccountEntry) -> usize {
+        self.logs.partition_point(|it| it.time < entry.time)
+    }
 }
 
 /// Capitalizes a sentence, unless it starts with a name such as `paxos-kv`.

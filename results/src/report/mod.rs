@@ -5,6 +5,7 @@
 //!
 //! | module | what it makes |
 //! |---|---|
+//! | `account` | the chronology of a violation |
 //! | [`claim`] | what runs prove, statistically |
 //! | [`common`] | what all anomalies of a run have in common |
 //! | [`html`] | one self-contained page about one run |
@@ -16,6 +17,8 @@
 //! | `requests` | the requests around an anomaly, for the page and for a terminal |
 //! | [`text`] | numbers, times and evidence in words, the same everywhere |
 
+#[doc(hidden)]
+pub mod account;
 mod bands;
 mod causal_past;
 pub mod claim;

@@ -39,6 +39,33 @@ impl ReportedAnomaly {
 }
 
 impl RunVerdict {
+    /// The number of anomalies, listed or not. Checkers that cite a common call see the same incident, so
+    /// only the largest of their totals counts.
+    #[doc(hidden)]
+    pub fn count_anomalies_once(&self) -> u64 {
+        let mut groups: Vec<(Vec<u64>, u64)> = Vec::new();
+        for verdict in &self.verdicts {
+            let mut calls = Vec::from_iter(
+                verdict
+                    .anomalies
+                    .iter()
+                    .flat_map(|it| it.calls.iter().copied()),
+            );
+            calls.sort_unstable();
+            match groups
+                .iter_mut()
+                .find(|it| it.0.iter().any(|call| calls.binary_search(call).is_ok()))
+            {
+                Some((known, total)) => {
+                    known.extend(calls);
+                    *total = verdict.anomalies_total.max(*total);
+                }
+                None => groups.push((calls, verdict.anomalies_total)),
+            }
+        }
+        groups.iter().map(|it| it.1).fold(0, u64::saturating_add)
+    }
+
     /// Merges anomalies that different checkers found in the same calls.
     pub fn once(&self) -> DeduplicatedVerdict {
         let mut verdict = self.clone();

@@ -139,7 +139,7 @@ function scrollToMoments() {
     figure.scrollLeft = left - figure.clientWidth * 0.6;
     figure.classList.add("shown");
   }
-  for (const moment of document.querySelectorAll("#nodes details[open] .moment:not(.shown)")) {
+  for (const moment of document.querySelectorAll(":is(#logs, #nodes details[open]) .moment:not(.shown)")) {
     const log = moment.parentElement;
     log.scrollTop = moment.offsetTop - log.offsetTop - log.clientHeight / 3;
     moment.classList.add("shown");

@@ -13,6 +13,7 @@ use tribunal_results::{Call, History, Nanos, NodeId, NodeState, Outcome};
 
 use super::assertions;
 use super::points::SearchPoints;
+use crate::logs::reduce_line;
 
 /// Maximum number of distinct log patterns per run.
 const LINES_MAX: usize = 200;
@@ -160,15 +161,8 @@ fn read_log_patterns(dir: &RunDir, node: &NodeId) -> LogCounts {
     patterns
 }
 
-/// Reduces a log line to a pattern that is comparable between runs: its first words, except those
-/// that contain digits.
 fn log_pattern(line: &str) -> Option<String> {
-    // Words with digits are mostly times, ids and node names, which differ in every run.
-    let plain = |word: &&str| !word.contains(|c: char| c.is_ascii_digit());
-    let words = line.split_whitespace().filter(plain).take(WORDS_MAX);
-    let words = Vec::from_iter(words).join(" ");
-    let has_letters = words.contains(char::is_alphabetic);
-    has_letters.then(|| format!("a node prints \"{words}\""))
+    reduce_line(line, WORDS_MAX).map(|words| format!("a node prints \"{words}\""))
 }
 
 /// The maxima of the earlier runs of one plan.

@@ -3,12 +3,13 @@
 use std::path::Path;
 
 use tribunal_results::run::RunDir;
-use tribunal_results::{History, Nanos, NodeId};
+use tribunal_results::{History, Nanos, NodeId, ResultClass};
 
 use super::SearchState;
 use super::behaviour::{self, Behaviours};
 use super::corpus::CorpusEntry;
 use super::planner::NovelRun;
+use crate::campaign::engine::RunOutput;
 use crate::campaign::scenario::Scenario;
 use crate::record;
 use crate::suite::plan::{Plan, node_names};
@@ -75,6 +76,30 @@ impl SearchState<'_> {
             });
         }
         Ok(new)
+    }
+
+    /// Learns what a passing run logs, or writes the report of a failure again with that knowledge.
+    pub(super) fn compare_logs(
+        &mut self,
+        run: &RunOutput,
+        plan: &Plan,
+        plan_index: usize,
+    ) -> anyhow::Result<()> {
+        let (dir, usual) = (
+            RunDir::at(&run.directory),
+            &mut self.usual_patterns[plan_index],
+        );
+        match run.verdict.headline() {
+            None if run.verdict.class == ResultClass::Pass => {
+                usual.add_run(&dir, &node_names(plan))
+            }
+            Some(_) if run.verdict.known.is_empty() && usual.store(&dir)? => {
+                let (info, verdict) = record::read(&dir)?;
+                record::write_all(&dir, &info, &verdict, plan)?;
+            }
+            _ => {}
+        }
+        Ok(())
     }
 
     /// Adds the runs that earlier or concurrent searches have stored.

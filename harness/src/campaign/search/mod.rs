@@ -30,6 +30,7 @@ use super::engine::{
     Flow, RunOutput, TrialOutcome, TrialPolicy, TrialRequest, TrialResult, write_plan,
 };
 use super::scenario::fault_name;
+use crate::logs::UsualPatterns;
 use crate::program::clock::RunClock;
 use crate::suite::plan::Plan;
 use crate::suite::{PlanOrigin, seed};
@@ -139,6 +140,8 @@ struct SearchState<'a> {
     /// One for each plan.
     planners: Vec<Planner<'a>>,
     coverage: BehaviourCoverage,
+    /// The log patterns of each plan's passing runs.
+    usual_patterns: Vec<UsualPatterns>,
     consecutive_errors: u64,
     /// Whether a run has shown a known issue. Runs that ended at it would hardly reach their faults.
     has_known_issue: bool,
@@ -260,6 +263,7 @@ impl<'a> SearchState<'a> {
             clock: RunClock::start(),
             tally: SearchTally::default(),
             coverage: BehaviourCoverage::default(),
+            usual_patterns: vec![UsualPatterns::default(); options.plans.len()],
             consecutive_errors: 0,
             has_known_issue: false,
             error: None,
@@ -293,6 +297,12 @@ impl<'a> SearchState<'a> {
         self.has_known_issue |= !run.verdict.known.is_empty();
         self.planners[plan_index].record_verdict(plan, &run.verdict);
         self.planners[plan_index].record_files(plan, &RunDir::at(directory));
+        if let Err(e) = self.compare_logs(run, plan, plan_index) {
+            tracing::warn!(
+                "cannot compare the logs of run {}: {e:#}",
+                directory.display()
+            );
+        }
         match self.record_behaviours(directory, plan, plan_index) {
             Ok(new) => trial.new = new,
             // Only warn: the run's verdict is valid even if its behaviours cannot be read.

@@ -1,0 +1,159 @@
+//! Chooses the log lines for the account of a violation, and for the report.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tribunal_results::report::account::{Account, AccountEntry, EntryKind};
+use tribunal_results::run::RunDir;
+use tribunal_results::{History, Nanos};
+
+use super::clock::LogFile;
+use super::pattern::{LINES_MAX, PATTERNS_MAX, UsualPatterns, extract_message, pattern_of};
+
+const UNUSUAL_LINES_MAX: usize = 4;
+/// A pattern is rare if at most one in this many passing runs has it.
+const RARITY: u64 = 10;
+/// A line that repeats more often is mostly about retries.
+const REPEATS_MAX: u64 = 3;
+/// Lines are seen a little later than the events that they describe.
+const DELAY: Nanos = 50_000_000;
+/// The lines of all nodes that a report shows in one order.
+const EXCERPT_LINES_MAX: usize = 2_000;
+
+/// Removes the node's own timestamp and process id.
+fn without_timestamp(mut text: &str) -> &str {
+    while let Some((word, rest)) = text.trim_start().split_once(' ')
+        && (word == "UTC"
+            || (word.contains(|c: char| c.is_ascii_digit())
+                && !word.contains(|c: char| c.is_alphabetic() && !"TZ".contains(c))))
+    {
+        text = rest;
+    }
+    text.trim_start()
+}
+
+/// The lines within the account's time whose patterns are rare in passing runs, and absent before the
+/// first fault. Those that occur seldom, and near an event of their node, come first.
+pub(crate) fn find_unusual_lines(
+    dir: &RunDir,
+    nodes: &[String],
+    (account, history): (&Account, &History),
+) -> Vec<AccountEntry> {
+    let (usual, (from, to)) = (UsualPatterns::load(dir), account.span);
+    let calm_until = history
+        .fault_events()
+        .next()
+        .map_or(from, |(time, _)| time.min(from));
+    let (mut calm, mut found) = (
+        BTreeSet::new(),
+        BTreeMap::<String, (u64, Nanos, AccountEntry)>::new(),
+    );
+    for file in LogFile::list(dir, nodes) {
+        let times = file.read_times();
+        let [early, first, end] =
+            [calm_until, from, to.saturating_add(DELAY)].map(|it| times.count_until(it));
+        let ranges = [
+            0..early.min(LINES_MAX),
+            first..end.min(first + LINES_MAX),
+            first.max(end.saturating_sub(LINES_MAX))..end,
+        ];
+        file.visit_lines(ranges, |number, line| {
+            let Some(pattern) =
+                pattern_of(line).filter(|_| calm.len() + found.len() < PATTERNS_MAX)
+            else {
+                return;
+            };
+            if number < early {
+                calm.insert(pattern);
+                return;
+            }
+            let time = times.time_of(number);
+            let distance = account.distance_to_event(&file.node, time);
+            let entry = || {
+                AccountEntry::new(
+                    time,
+                    EntryKind::Log,
+                    Some(&file.node),
+                    without_timestamp(&extract_message(line)),
+                )
+            };
+            let (count, nearest, best) = found
+                .entry(pattern)
+                .or_insert_with(|| (0, distance, entry()));
+            *count += 1;
+            if distance < *nearest {
+                (*nearest, *best) = (distance, entry());
+            }
+        });
+    }
+    let mut ranked = Vec::from_iter(found.into_iter().filter_map(
+        |(pattern, (count, distance, entry))| {
+            let runs = usual.counts.get(&pattern).copied().unwrap_or_default();
+            let is_severe = ["error", "fatal", "panic"]
+                .iter()
+                .any(|word| pattern.to_lowercase().contains(word));
+            (runs <= usual.runs / RARITY && !calm.contains(&pattern))
+                .then_some(((runs, count > REPEATS_MAX, !is_severe, distance), entry))
+        },
+    ));
+    ranked.sort_by_key(|it| it.0);
+    // Nodes take turns, so that one burst of lines cannot take all places.
+    let mut counts = BTreeMap::new();
+    ranked.retain(|(_, entry)| {
+        *counts
+            .entry(entry.node.clone())
+            .and_modify(|it| *it += 1)
+            .or_insert(1)
+            < UNUSUAL_LINES_MAX
+    });
+    ranked
+        .into_iter()
+        .map(|it| it.1)
+        .take(UNUSUAL_LINES_MAX)
+        .collect()
+}
+
+/// The lines of all nodes. Of a long log, only those around the account's events, or else the last.
+pub(crate) fn read_excerpts(
+    dir: &RunDir,
+    nodes: &[String],
+    account: &Account,
+) -> Vec<AccountEntry> {
+    let mut files = Vec::from_iter(
+        LogFile::list(dir, nodes)
+            .into_iter()
+            .map(|it| (it.read_times(), it)),
+    );
+    // Short files leave their share to the longer ones.
+    files.sort_by_key(|(times, _)| times.count_until(Nanos::MAX));
+    let moments = Vec::from_iter(account.entries.iter().map(|it| it.time).chain([Nanos::MAX]));
+    let mut entries = Vec::new();
+    for (index, (times, file)) in files.iter().enumerate() {
+        let (total, share) = (
+            times.count_until(Nanos::MAX),
+            EXCERPT_LINES_MAX.saturating_sub(entries.len()) / (files.len() - index),
+        );
+        let width = if total <= share {
+            total
+        } else {
+            share / moments.len()
+        };
+        let ends = moments
+            .iter()
+            .map(|time| (times.count_until(*time) + width / 4).clamp(width, total));
+        let mut next = 0;
+        file.visit_lines(ends.map(|end| end - width..end), |number, line| {
+            let entry = |kind, text: &str| {
+                AccountEntry::new(times.time_of(number), kind, Some(&file.node), text)
+            };
+            if number > next {
+                entries.push(entry(
+                    EntryKind::Omission,
+                    &format!("… {} lines of {} are not shown", number - next, file.node),
+                ));
+            }
+            entries.push(entry(EntryKind::Log, line));
+            next = number + 1;
+        });
+    }
+    entries
+}

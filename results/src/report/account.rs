@@ -1,0 +1,383 @@
+//! The account of a violation: its calls, and the faults, leaders, exits and log lines around them.
+//!
+//! The selection is a heuristic. No verdict or signature depends on it.
+
+use std::collections::{HashMap, HashSet};
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::TEXT_MAX;
+use super::text::{clip, counted, instant, visible};
+use crate::{
+    Anomaly, Answer, Call, FaultSpan, History, Nanos, NodeState, Operation, Outcome, RunVerdict,
+};
+
+/// The most calls, faults, and changes of nodes in an account.
+const CALLS_MAX: usize = 4;
+const FAULTS_MAX: usize = 2;
+const CHANGES_MAX: usize = 4;
+/// The most faults, and changes of nodes, among the logs.
+const LOG_EVENTS_MAX: usize = 500;
+/// How long before the anomaly and its faults a log line may belong to it.
+const LEAD_TIME: Nanos = 500_000_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum EntryKind {
+    Call,
+    Fault,
+    /// A change of a node's role or state.
+    Node,
+    Log,
+    /// Stands for log lines that are left out.
+    Omission,
+    Anomaly,
+}
+
+impl fmt::Display for EntryKind {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(formatter)
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AccountEntry {
+    pub time: Nanos,
+    pub kind: EntryKind,
+    pub node: Option<String>,
+    pub text: String,
+}
+
+impl AccountEntry {
+    pub fn new(time: Nanos, kind: EntryKind, node: Option<&str>, text: &str) -> Self {
+        Self {
+            time,
+            kind,
+            node: node.map(str::to_owned),
+            text: clip(text, TEXT_MAX).into_owned(),
+        }
+    }
+}
+
+/// Without the time. A node's own words follow a bar.
+impl fmt::Display for AccountEntry {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let (EntryKind::Log, Some(node)) = (self.kind, &self.node) {
+            write!(formatter, "{} │ ", visible(node))?;
+        }
+        formatter.write_str(&visible(&self.text))
+    }
+}
+
+/// Empty if the run has no anomaly.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Account {
+    /// The extent of the incident, and the number of anomalies that this covers.
+    pub summary: Option<(String, u64)>,
+    /// The time in which log lines may belong to it.
+    pub span: (Nanos, Nanos),
+    pub entries: Vec<AccountEntry>,
+}
+
+impl Account {
+    /// The account of the first anomaly, without log lines.
+    pub fn new(verdict: &RunVerdict, history: &History) -> Self {
+        let Some(anomaly) = verdict.headline() else {
+            return Self::default();
+        };
+        let calls = anomaly
+            .calls
+            .iter()
+            .filter_map(|it| history.call_at(*it))
+            .filter(|it| it.is_recorded());
+        let mut entries = keep_ends(calls.map(describe_call).collect(), CALLS_MAX);
+        let to = match entries
+            .iter()
+            .map(|it| it.time)
+            .fold(anomaly.span.1, Nanos::max)
+        {
+            0 => history.end().map_or(0, |it| it.time),
+            end => end,
+        };
+        entries.extend(
+            describe_candidates(anomaly, history)
+                .into_iter()
+                .filter(|it| it.time <= to),
+        );
+        let from = entries
+            .iter()
+            .map(|it| it.time)
+            .fold(anomaly.span.0, Nanos::min);
+        let mut changes = list_changes(history, &[NodeState::Died, NodeState::Unresponsive]);
+        let leader = history
+            .leader_events()
+            .iter()
+            .rfind(|(time, it)| *time < from && it.leads);
+        entries.extend(
+            changes
+                .iter()
+                .find(|it| Some(it.time) == leader.map(|it| it.0))
+                .cloned(),
+        );
+        changes.retain(|it| (from..=to).contains(&it.time));
+        let mut account = Self {
+            summary: summarize_losses(verdict, history),
+            span: (from.saturating_sub(LEAD_TIME), to),
+            entries,
+        };
+        account.add(keep_ends(changes, CHANGES_MAX));
+        account
+    }
+
+    pub fn add(&mut self, entries: Vec<AccountEntry>) {
+        self.entries.extend(entries);
+        self.entries.sort_by_key(|it| it.time);
+    }
+
+    /// Whether it says more than the anomaly itself.
+    pub fn is_informative(&self) -> bool {
+        self.summary.is_some() || self.has(EntryKind::Fault) || self.has(EntryKind::Log)
+    }
+
+    pub fn has(&self, kind: EntryKind) -> bool {
+        self.entries.iter().any(|it| it.kind == kind)
+    }
+
+    pub fn caption(&self) -> &'static str {
+        match self.has(EntryKind::Log) {
+            true => "chosen by timing, which proves no cause; │ marks unusual log lines",
+            false => "chosen by timing, which proves no cause",
+        }
+    }
+
+    /// How far `time` is from the nearest event of this node. Other nodes rank after those with events.
+    pub fn distance_to_event(&self, node: &str, time: Nanos) -> Nanos {
+        let own = self
+            .entries
+            .iter()
+            .filter(|it| it.node.as_deref() == Some(node));
+        own.map(|it| it.time.abs_diff(time))
+            .min()
+            .unwrap_or(self.span.1.saturating_add(self.span.1.abs_diff(time)))
+    }
+
+    /// Puts log lines into one order with all faults and changes of nodes, and the anomaly's calls.
+    pub fn merge_logs(&self, mut lines: Vec<AccountEntry>, history: &History) -> Vec<AccountEntry> {
+        use NodeState::{Died, Ready, Starting, Unresponsive};
+        if lines.is_empty() {
+            return lines;
+        }
+        let faults = history
+            .fault_spans()
+            .into_iter()
+            .filter(|it| it.skipped.is_none());
+        let mut events = Vec::from_iter(faults.flat_map(|it| describe_fault(&it, "")));
+        events.extend(list_changes(
+            history,
+            &[Starting, Ready, Died, Unresponsive],
+        ));
+        events.sort_by_key(|it| it.time.abs_diff(self.span.1));
+        lines.extend(events.into_iter().take(LOG_EVENTS_MAX));
+        lines.extend(
+            self.entries
+                .iter()
+                .filter(|it| it.kind == EntryKind::Call)
+                .cloned(),
+        );
+        lines.extend(
+            (self.span.1 > 0)
+                .then(|| AccountEntry::new(self.span.1, EntryKind::Anomaly, None, "anomaly 1")),
+        );
+        lines.sort_by_key(|it| it.time);
+        lines
+    }
+}
+
+/// The first entry and the last ones.
+fn keep_ends(mut entries: Vec<AccountEntry>, max: usize) -> Vec<AccountEntry> {
+    entries.sort_by_key(|it| it.time);
+    if entries.len() > max {
+        entries.drain(1..=entries.len() - max);
+    }
+    entries
+}
+
+fn describe_call(call: &Call) -> AccountEntry {
+    let (node, client) = (
+        call.node.as_deref().unwrap_or("the system"),
+        format!("p{}'s {}", call.process, call.operation),
+    );
+    let text = match &call.outcome {
+        Outcome::Ok(Answer::Done) => format!("{node} acknowledges {client}"),
+        Outcome::Ok(Answer::Values(values)) => format!(
+            "{node} answers {client} with {}",
+            counted(values.len() as u64, "element")
+        ),
+        Outcome::Ok(_) => format!("{node} answers p{}'s {call}", call.process),
+        Outcome::Fail(reason) => format!("{client} fails at {node}: {}", reason.code),
+        Outcome::Info(reason) => {
+            format!("{client} at {node} has no known outcome: {}", reason.code)
+        }
+    };
+    let (start, end) = (
+        call.invoked.time,
+        call.completed.unwrap_or(call.invoked).time,
+    );
+    let sent =
+        (end.saturating_sub(start) > LEAD_TIME).then(|| format!(" (sent at {})", instant(start)));
+    AccountEntry::new(
+        end,
+        EntryKind::Call,
+        call.node.as_deref(),
+        &format!("{}{}", clip(&text, TEXT_MAX / 2), sent.unwrap_or_default()),
+    )
+}
+
+/// Its start, with `remark`, and its end.
+fn describe_fault(fault: &FaultSpan, remark: &str) -> Vec<AccountEntry> {
+    let node = fault
+        .nodes
+        .first()
+        .filter(|_| fault.nodes.len() == 1)
+        .map(|it| &**it);
+    let start = AccountEntry::new(
+        fault.from,
+        EntryKind::Fault,
+        node,
+        &format!("{}{remark}", fault.description()),
+    );
+    let text = format!("{} of {} is healed", fault.fault, instant(fault.from));
+    std::iter::once(start)
+        .chain(
+            fault
+                .to
+                .map(|time| AccountEntry::new(time, EntryKind::Fault, node, &text)),
+        )
+        .collect()
+}
+
+/// A verdict has its candidates as text: a time, a description, and then sentences about lost data.
+fn describe_candidates(anomaly: &Anomaly, history: &History) -> Vec<AccountEntry> {
+    let faults = history.fault_spans();
+    let describe = |line: &String| {
+        let seconds: f64 = line.split(' ').find_map(|it| it.parse().ok())?;
+        let mut same_time = faults
+            .iter()
+            .filter(|it| (it.from as f64 / 1e9 - seconds).abs() < 0.002);
+        let fault = same_time
+            .clone()
+            .find(|it| line.contains(it.description()))
+            .or_else(|| same_time.next())?;
+        Some(describe_fault(
+            fault,
+            line.find(". ").map_or("", |start| &line[start..]),
+        ))
+    };
+    anomaly
+        .candidate_faults()
+        .iter()
+        .skip(1)
+        .take(FAULTS_MAX)
+        .filter_map(describe)
+        .flatten()
+        .collect()
+}
+
+/// The changes of leaders, and of nodes into these states.
+fn list_changes(history: &History, states: &[NodeState]) -> Vec<AccountEntry> {
+    let roles = history.leader_events().iter().map(|(time, it)| {
+        (
+            *time,
+            &it.node,
+            if it.leads {
+                "becomes leader"
+            } else {
+                "no longer claims to lead"
+            },
+        )
+    });
+    let events = history
+        .node_events()
+        .iter()
+        .filter(|it| states.contains(&it.1.state));
+    let events = events.map(|(time, it)| {
+        let text = match it.state {
+            NodeState::Starting => "starts",
+            NodeState::Ready => "is ready",
+            NodeState::Unresponsive => "is still not ready",
+            _ => "exits",
+        };
+        (*time, &it.node, text)
+    });
+    roles
+        .chain(events)
+        .map(|(time, node, text)| {
+            AccountEntry::new(time, EntryKind::Node, Some(node), &format!("{node} {text}"))
+        })
+        .collect()
+}
+
+/// Says how many elements the first anomaly's checker has found lost, and who had acknowledged them.
+fn summarize_losses(run: &RunVerdict, history: &History) -> Option<(String, u64)> {
+    let verdict = run.verdicts.iter().find(|it| !it.anomalies.is_empty())?;
+    let count = verdict.figures.get("lost-count")?.as_u64().filter(|it| {
+        *it > 1
+            && verdict
+                .anomalies
+                .iter()
+                .any(|it| it.name.starts_with("lost-"))
+    })?;
+    let (mut text, lost) = (
+        format!("{} are lost", counted(count, "acknowledged write")),
+        list_missing_elements(history),
+    );
+    let times = lost.iter().filter_map(|it| Some(it.completed?.time));
+    // The checker may have excused some of them.
+    if let Some((from, to)) = times
+        .clone()
+        .min()
+        .zip(times.max())
+        .filter(|_| lost.len() as u64 == count)
+    {
+        let node = lost
+            .first()?
+            .node
+            .as_ref()
+            .filter(|node| lost.iter().all(|it| it.node.as_ref() == Some(node)));
+        let subject = node.map_or_else(
+            || "they were acknowledged".to_owned(),
+            |it| format!("{it} acknowledged all of them,"),
+        );
+        text += &format!("; {subject} from {} to {}", instant(from), instant(to));
+    }
+    Some((text, count))
+}
+
+/// The acknowledged additions that the last read of their set lacks, or that no dequeue has returned.
+fn list_missing_elements(history: &History) -> Vec<&Call> {
+    let (mut last_reads, mut seen) = (HashMap::new(), HashSet::new());
+    for call in history.calls() {
+        match (&call.operation, &call.outcome) {
+            (Operation::Members { key }, Outcome::Ok(Answer::Values(values))) => {
+                drop(last_reads.insert(key, values))
+            }
+            (Operation::Dequeue { key }, Outcome::Ok(Answer::Value(value))) => {
+                seen.extend(value.iter().map(|it| (key, it)))
+            }
+            _ => {}
+        }
+    }
+    seen.extend(
+        last_reads
+            .into_iter()
+            .flat_map(|(key, values)| values.iter().map(move |it| (key, it))),
+    );
+    let is_missing = |call: &&Call| matches!(&call.operation, Operation::Add { key, value } | Operation::Enqueue { key, value } if !seen.contains(&(key, value)));
+    history
+        .calls()
+        .iter()
+        .filter(|it| it.is_ok())
+        .filter(is_missing)
+        .collect()
+}
