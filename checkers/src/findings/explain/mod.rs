@@ -1,6 +1,7 @@
 //! Human-readable descriptions of calls.
 
 use std::fmt::Display;
+use std::ops::Range;
 
 use tribunal_results::history::EventPosition;
 use tribunal_results::{Anomaly, Call, EventStamp, Nanos, OperationKind, Outcome};
@@ -8,6 +9,8 @@ use tribunal_results::{Anomaly, Call, EventStamp, Nanos, OperationKind, Outcome}
 /// When a long answer is shortened, this many characters are kept at its start, and as many at its
 /// end.
 const ANSWER_END_CHARS: usize = 80;
+/// The most bytes of brackets and their labels that are kept of the middle of a long answer.
+const STRUCTURE_BYTES_MAX: usize = 160;
 
 /// The longest error text that a sentence quotes, in characters.
 pub(crate) const ERROR_LENGTH_MAX: usize = 200;
@@ -122,7 +125,47 @@ pub(crate) fn elide_middle(answer: String) -> String {
     } else {
         ""
     };
-    format!("{},{space}…{}", &answer[..cut], &answer[resumed..])
+    let (mut text, middle) = (answer[..cut].to_owned(), &answer[cut..resumed]);
+    let mut kept = find_unmatched_brackets(middle);
+    if kept.iter().map(Range::len).sum::<usize>() > STRUCTURE_BYTES_MAX {
+        return format!("{text},{space}…");
+    }
+    kept.push(middle.len()..middle.len());
+    let mut end = 0;
+    for range in kept {
+        let omitted = &middle[end..range.start];
+        if matches!(omitted, "" | ",") {
+            text += omitted;
+        } else {
+            if omitted.starts_with(',') {
+                text.extend([",", space]);
+            }
+            text += if omitted.ends_with(',') {
+                "…,"
+            } else {
+                "…"
+            };
+        }
+        end = range.end;
+        text += &middle[range];
+    }
+    text + &answer[resumed..]
+}
+
+/// The brackets without a partner, in order, each opening one with its label. Omitting them would join two lists.
+fn find_unmatched_brackets(text: &str) -> Vec<Range<usize>> {
+    let (mut closing, mut opening, mut label) = (Vec::new(), Vec::new(), 0);
+    for (at, mark) in text.match_indices(['[', '{', ']', '}', ',']) {
+        let end = at + mark.len();
+        if matches!(mark, "[" | "{") {
+            opening.push(label..end);
+        } else if mark != "," && opening.pop().is_none() {
+            closing.push(at..end);
+        }
+        label = end;
+    }
+    closing.append(&mut opening);
+    closing
 }
 
 /// Describes who made a call, what it returned, when, and on which node. A read gets the short form
@@ -233,6 +276,15 @@ pub(crate) fn insert_leading_fact(anomaly: &mut Anomaly, fact: String) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_lists_of_two_keys_are_never_joined() {
+        let [x, y] = ["1", "2"].map(|it| [it; 100].join(", "));
+        let text = elide_middle(format!("{{r x → [{x}], r y → [{y}]}}"));
+        assert!(text.contains("1, …], r y → […, 2"), "{text}");
+        let text = elide_middle(format!("{{r x → [{x}], r z → [3], r y → [{y}]}}"));
+        assert!(text.contains("1, …], …, r y → […, 2"), "{text}");
+    }
 
     #[test]
     fn a_long_list_is_cut_between_its_elements() {
