@@ -5,10 +5,14 @@
 //! | `candidates` | selects the faults that may have caused an anomaly |
 //! | `divergence` | finds replicas that disagree to the end |
 //! | `faults` | describes the timing of a fault |
+//! | `lost_setup` | names the lost files of a first start |
+//! | `repeated_write` | finds a write that may have been applied twice |
 
 mod candidates;
 mod divergence;
 mod faults;
+mod lost_setup;
+mod repeated_write;
 
 use tribunal_results::verdict::symptom::SymptomDetail;
 use tribunal_results::{Anomaly, History, Nanos, NodeId, Verdict};
@@ -16,7 +20,9 @@ use tribunal_results::{Anomaly, History, Nanos, NodeId, Verdict};
 use self::candidates::describe_candidates;
 use self::divergence::lead_with_divergence;
 use self::faults::FaultInterval;
-use crate::findings::explain::format_seconds;
+use self::lost_setup::describe_lost_setup;
+use self::repeated_write::describe_repeated_write;
+use crate::findings::explain::{format_seconds, insert_leading_fact};
 
 /// The timeline of faults and leaders in a history.
 pub struct FaultsAndLeaders<'a> {
@@ -59,6 +65,14 @@ impl<'a> FaultsAndLeaders<'a> {
         for (anomaly, detail) in verdict.anomalies.iter_mut().zip(details) {
             let rivals = self.describe_rival_leaders(anomaly);
             anomaly.facts.extend(rivals);
+            let hint = match verdict.checker.as_str() {
+                "crash-log" | "recovery" => describe_lost_setup(self.history, anomaly),
+                "linearizable" => describe_repeated_write(self.history, anomaly),
+                _ => None,
+            };
+            if let Some(hint) = hint {
+                insert_leading_fact(anomaly, hint);
+            }
             let node = detail.as_ref().and_then(SymptomDetail::node);
             let candidates = describe_candidates(&self.faults, (anomaly, node), self.history);
             anomaly.facts.extend(candidates);

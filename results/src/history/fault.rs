@@ -297,6 +297,9 @@ pub const INCOMPLETE: &str = "incomplete";
 /// disturbs the system, but does not count as tested.
 #[doc(hidden)]
 pub const ABANDONED: &str = "abandoned";
+/// The key in a proof for the damaged files that a node had not changed since its first start.
+#[doc(hidden)]
+pub const LOST_SETUP: &str = "lost_setup";
 
 impl FaultSpan {
     /// See [`INCOMPLETE`].

@@ -4,8 +4,9 @@
 //! failure. A store that creates its own files must sync them. A process counts as setup if it is a
 //! shell, or if it has exited, or has become or launched another program, by the time the node is ready.
 
-use std::collections::{HashMap, HashSet};
-use std::path::PathBuf;
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use procfs_core::FromRead as _;
 use procfs_core::process::Stat;
@@ -71,6 +72,8 @@ pub(super) struct FirstStart {
     was_empty: Option<bool>,
     /// The inodes that each process has changed.
     writers: HashMap<Writer, HashSet<u64>>,
+    /// The files that the program wrote, with their versions when it was first ready.
+    files: BTreeMap<PathBuf, (u64, SystemTime)>,
     is_over: bool,
     is_repeatable: bool,
 }
@@ -113,6 +116,14 @@ impl Disk {
         first_start.is_over = true;
         first_start.is_repeatable =
             setup.is_empty() && !own.is_empty() && first_start.was_empty == Some(true);
+        for inode in own.iter().flat_map(|(_, inodes)| inodes) {
+            let path = lock_mutex(&self.content).tree.relative_path(*inode);
+            if let Some(path) = path
+                && let Some(version) = self.file_version(&path)
+            {
+                first_start.files.insert(path, version);
+            }
+        }
         if setup.is_empty() {
             return;
         }
@@ -131,6 +142,20 @@ impl Disk {
     pub fn end_durable_first_start(&self) {
         lock_mutex(&self.first_start).is_over = true;
         self.settle();
+    }
+
+    /// The files that the program wrote at its first start, and has not changed since.
+    pub(crate) fn first_start_files(&self) -> Vec<String> {
+        let mut files = lock_mutex(&self.first_start).files.clone();
+        files.retain(|path, version| self.file_version(path) == Some(*version));
+        files.keys().map(|it| it.display().to_string()).collect()
+    }
+
+    /// The length and modification time of a regular file.
+    fn file_version(&self, path: &Path) -> Option<(u64, SystemTime)> {
+        let file = self.root().join(path).symlink_metadata().ok()?;
+        file.is_file()
+            .then_some((file.len(), file.modified().ok()?))
     }
 
     /// Whether the node's program has created all of its files, and so can start again without them.

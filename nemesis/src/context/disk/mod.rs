@@ -149,6 +149,14 @@ pub(crate) struct PowerLosses {
     pub(crate) undone: Vec<String>,
 }
 
+impl PowerLosses {
+    /// Whether a file that existed below `root` has lost content or its name.
+    pub(crate) fn has_damaged(&self, root: &Path, file: &str) -> bool {
+        let subject = format!("{file} ");
+        self.files.iter().any(|it| it.starts_with(&subject)) || !root.join(file).exists()
+    }
+}
+
 /// The disk of one node, or of all that share a directory. It outlives their processes.
 #[derive(Debug)]
 pub struct Disk {
@@ -359,6 +367,10 @@ impl Disk {
 
     #[doc(hidden)]
     pub const fn end_durable_first_start(&self) {}
+
+    pub(crate) const fn first_start_files(&self) -> Vec<String> {
+        Vec::new()
+    }
 
     pub(crate) const fn is_first_start_repeatable(&self) -> bool {
         false

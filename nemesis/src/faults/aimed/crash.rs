@@ -8,6 +8,7 @@ use rand::seq::SliceRandom as _;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use tokio::time::{Instant, sleep};
+use tribunal_results::history::fault::LOST_SETUP;
 use tribunal_results::history::points::PowerOutcome;
 use tribunal_results::options::{OptionError, OptionsSchema};
 use tribunal_results::{NodeId, NodeState};
@@ -16,8 +17,8 @@ use tribunal_targets::Pending;
 use super::crash_options::{CrashOptions, CrashSelection};
 use super::tearing::await_tearable;
 use super::{aim_and_strike, check_paths, crash_at_requests, first_start};
+use crate::context::disk::PowerFailure;
 use crate::context::disk::points::HeldCall;
-use crate::context::disk::{PowerFailure, PowerLosses};
 use crate::context::{FaultContext, Processes, on_each, revive};
 use crate::fault::{
     AimedFault, Fault, FaultRequirement, HealOutcome, Injection, InjectionChooser,
@@ -441,30 +442,32 @@ impl CrashSequence {
             self.injection.what = format!("crash of {} {}", nodes.join(","), hit.occurrence.text);
             failure = None;
         }
-        let mut losses = Vec::new();
+        let (mut losses, mut lost_setup) = (Vec::new(), json!({}));
         for node in nodes {
             let Some(failure) = failure else { break };
             self.context.fabric.discard_undelivered(node).await;
-            let result = self.context.processes.disk(node)?.fail_power(failure);
-            let PowerLosses { files, undone } =
+            let disk = self.context.processes.disk(node)?;
+            let mut setup = disk.first_start_files();
+            let result = disk.fail_power(failure);
+            let lost =
                 result.map_err(|e| format!("cannot simulate the power failure of {node}: {e}"))?;
-            let undone = undone
-                .into_iter()
-                .rev()
-                .map(|call| format!("{call} was undone"));
+            setup.retain(|file| lost.has_damaged(disk.root(), file));
+            lost_setup[&**node] = json!(setup);
+            let undone = lost.undone.iter().map(|call| format!("{call} was undone"));
             let locate = |loss: String| match nodes {
                 [_] => loss,
                 _ => format!("on {node}, {loss}"),
             };
-            losses.extend(files.into_iter().chain(undone).map(locate));
+            losses.extend(lost.files.into_iter().chain(undone.rev()).map(locate));
         }
         drop(hit.held);
         if let more @ 1.. = losses.len().saturating_sub(LOSSES_LISTED_MAX) {
             losses.truncate(LOSSES_LISTED_MAX);
             losses.push(format!("and {more} more"));
         }
-        self.crashes
-            .push(json!({ "point": hit.point, "losses": losses, "outcome": outcome }));
+        self.crashes.push(json!({
+            "point": hit.point, "losses": losses, "outcome": outcome, LOST_SETUP: lost_setup,
+        }));
         Ok(())
     }
 

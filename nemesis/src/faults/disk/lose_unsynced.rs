@@ -1,6 +1,9 @@
 //! Kills nodes, and drops all their unsynced writes. The names of their files stay.
 
+use std::path::Path;
+
 use serde_json::{Value as Json, json};
+use tribunal_results::history::fault::LOST_SETUP;
 use tribunal_results::options::OptionsSchema;
 
 use super::{TIER, files};
@@ -34,8 +37,12 @@ impl ProcessFault for LoseUnsynced {
         let exit = node.kill().await?;
         node.fabric.discard_undelivered(&node.name).await;
         disk.released().await?;
+        let mut setup = disk.first_start_files();
         let lost = disk.lose_unsynced().map_err(|e| e.to_string())?;
-        Ok(json!({ "tier": TIER, "exit": exit, "lost": lost, "disk": disk.tally() }))
+        setup.retain(|file| lost.contains_key(Path::new(file)));
+        Ok(
+            json!({ "tier": TIER, "exit": exit, "lost": lost, LOST_SETUP: setup, "disk": disk.tally() }),
+        )
     }
 
     async fn heal(node: AffectedNode) -> Result<Json, String> {
