@@ -3,7 +3,7 @@
 use tribunal_results::assertion::AssertionLine;
 use tribunal_results::history::fault::SelfExit;
 use tribunal_results::record::LogGap;
-use tribunal_results::text::{clip, join};
+use tribunal_results::text::{LOGGED_ERROR, clip, join};
 use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::verdict::reasons::LOST_EVIDENCE;
 use tribunal_results::verdict::symptom::SymptomDetail;
@@ -12,6 +12,7 @@ use tribunal_results::{
 };
 
 use super::exceptions::{PYTHON_TRACEBACK, RUST_BACKTRACE, find_exception};
+use super::logged_error::{find_error, is_heading};
 use super::restarts;
 use crate::checker::{Budget, define_checker};
 use crate::findings::explain;
@@ -28,6 +29,8 @@ define_checker! {
 
 /// The maximum length of a quoted line, in characters.
 const QUOTED_MAX: usize = 200;
+/// How many lines beside a crash message are searched for its error.
+const CONTEXT_LINES: usize = 20;
 /// The maximum number of types of exceptions that are quoted.
 const EXCEPTIONS_MAX: usize = 2;
 
@@ -48,7 +51,7 @@ const ABORT_DISTANCE_MAX: usize = 100;
 
 /// Patterns that mark a log line as a crash. A pattern matches only at the start of a word, so
 /// `fatal error` does not match `non-fatal error`.
-const CRASH_PATTERNS: [&str; 29] = [
+const CRASH_PATTERNS: [&str; 30] = [
     "PANIC:  ",
     "was terminated by signal 6",
     "panicked at",
@@ -70,6 +73,7 @@ const CRASH_PATTERNS: [&str; 29] = [
     "core dumped",
     "AddressSanitizer",
     "ThreadSanitizer",
+    "WARNING: DATA RACE",
     "UndefinedBehaviorSanitizer",
     "stack overflow",
     "has overflowed its stack",
@@ -194,7 +198,10 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
         let total = anomalies.len() as u64;
         Verdict::with_symptoms(NAME, anomalies.into_iter().zip(details).collect(), total)
     } else if let Some(first) = unserved.first() {
-        let text = format!("no node was ever ready: {}", describe_exit(first).sentence);
+        let text = format!(
+            "the system did not start: {}",
+            describe_exit(first).sentence
+        );
         Verdict::unknown(NAME, "never-served", text)
     } else if let Some(text) = describe_unchecked_output(record) {
         Verdict::unknown(NAME, LOST_EVIDENCE, text)
@@ -351,9 +358,10 @@ fn find_crashes<'a>(
         let pattern = crash_pattern(line, assume, is_excused)?;
         disk_crash = None;
         let quoted: String = line.trim().chars().take(QUOTED_MAX).collect();
+        let context = quote_context(&log.lines, at).unwrap_or_default();
         Some(Anomaly {
             name: "crash".into(),
-            sentence: format!("{} logged a crash: {quoted}", log.node),
+            sentence: format!("{} logged a crash: {quoted}{context}", log.node),
             key: None,
             calls: Vec::new(),
             facts: vec![format!(
@@ -364,6 +372,32 @@ fn find_crashes<'a>(
         })
     };
     log.lines.iter().enumerate().filter_map(crash)
+}
+
+/// The text to append to the crash message at `lines[at]`, if another line has its error or its place.
+fn quote_context(lines: &[String], at: usize) -> Option<String> {
+    let line = lines.get(at)?;
+    let after = lines[at + 1..]
+        .iter()
+        .take(CONTEXT_LINES)
+        .map(String::as_str);
+    let mut after = after.take_while(|it| LogGap::parse(it).is_none());
+    let quote = |text: &str| clip(text.trim(), 2 * QUOTED_MAX).into_owned();
+    if line.contains("got signal") {
+        let before = lines[at.saturating_sub(CONTEXT_LINES)..at].iter();
+        let error = find_error(&Vec::from_iter(before.map(String::as_str))).pop()?;
+        return Some(format!("\n{LOGGED_ERROR}{}", quote(error)));
+    }
+    let context = if is_heading(line) {
+        after.next()
+    } else if line.contains("DATA RACE") {
+        after.find(|it| it.contains(".go:"))
+    } else if line.contains("Java Runtime Environment") {
+        after.skip_while(|it| !is_heading(it)).nth(1)
+    } else {
+        None
+    };
+    Some(format!(" … {}", quote(context?)))
 }
 
 /// Whether the crash message at `lines[at]` mentions an error that one of the injected disk faults
@@ -489,6 +523,19 @@ mod tests {
             ..RunRecord::default()
         };
         CrashLogChecker.check(&record, Budget::default())
+    }
+
+    #[test]
+    fn a_panic_has_its_message_and_a_data_race_its_place() {
+        let panic = verdict(&["thread 'main' panicked at a.rs:1:2:", "no log"]);
+        assert!(panic.summary.ends_with("a.rs:1:2: … no log"));
+        let race = verdict(&[
+            "WARNING: DATA RACE",
+            "Write at 0x1:",
+            "  main.f()",
+            "    a.go:4",
+        ]);
+        assert!(race.summary.ends_with("DATA RACE … a.go:4"));
     }
 
     #[test]

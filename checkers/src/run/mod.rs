@@ -9,6 +9,8 @@ pub mod evidence;
 mod exceptions;
 #[doc(hidden)]
 pub mod fault_audit;
+#[doc(hidden)]
+pub mod logged_error;
 pub mod obligations;
 pub mod protocol;
 #[doc(hidden)]

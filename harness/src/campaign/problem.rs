@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use tribunal_nemesis::profile::{FaultClass, FaultProfile, FaultScope};
 use tribunal_nemesis::schedule::{ScheduleStep, StepAction};
 use tribunal_results::run::RunDir;
+use tribunal_results::text::summarize_output;
 use tribunal_results::verdict::is_liveness_checker;
 use tribunal_targets::custom::command::groups::group_of;
 
@@ -167,7 +168,7 @@ impl Problem {
             let index = index.unwrap_or_else(|| {
                 problems.push(Self {
                     plan: run.run.plan.clone(),
-                    example: first_and_last_line(&anomaly.sentence),
+                    example: summarize_output(&anomaly.sentence),
                     operations: mismatched_operations(&run.verdict, anomaly),
                     triggers: triggers.clone(),
                     is_shrunk: triggers.is_empty() && run.verdict.evidence.faults_idle.is_empty(),
@@ -243,12 +244,6 @@ impl Problem {
         };
         self.signatures.iter().map(entry).collect()
     }
-}
-
-/// The message of an exit ends with the node's log, whose last line says most.
-fn first_and_last_line(text: &str) -> String {
-    let mut lines = text.lines();
-    Vec::from_iter(lines.next().into_iter().chain(lines.next_back())).join(" … ")
 }
 
 /// Distinct problems, those with the mildest faults first.

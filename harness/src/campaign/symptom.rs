@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use tribunal_checkers::custom::{MODEL, RESOURCE};
 use tribunal_results::run::RunInfo;
+use tribunal_results::text::{LOGGED_ERROR, join};
 use tribunal_results::verdict::symptom::SymptomDetail;
 use tribunal_results::{Anomaly, RunVerdict, Signature, Verdict};
 use tribunal_targets::custom::command::groups::group_of;
@@ -54,8 +55,14 @@ impl Symptom {
             .strip_suffix(']')
             .and_then(|text| text.split_once('['));
         let is_in_message = |(name, pattern)| {
+            let pattern = WildMatch::new(&format!("*{pattern}*"));
+            // A pattern may span the lines that were adjacent before errors were quoted.
+            let lines = anomaly
+                .sentence
+                .split('\n')
+                .filter(|it| !it.starts_with(LOGGED_ERROR));
             name == anomaly.name
-                && WildMatch::new(&format!("*{pattern}*")).matches(&anomaly.sentence)
+                && (pattern.matches(&anomaly.sentence) || pattern.matches(&join(lines, "\n")))
         };
         stored == self.anomaly || stored == anomaly.name || parts.is_some_and(is_in_message)
     }
@@ -145,6 +152,21 @@ fn without_values(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_quoted_error_does_not_split_a_committed_pattern() {
+        let anomaly = Anomaly {
+            name: "exit".into(),
+            sentence: format!("code 1\n{LOGGED_ERROR}bad log\nbye"),
+            ..Anomaly::default()
+        };
+        let symptom = Symptom {
+            checker: "crash-log".into(),
+            anomaly: "exit".into(),
+        };
+        assert!(symptom.matches("exit[code 1?bye]", &anomaly));
+        assert!(symptom.matches("exit[bad log]", &anomaly));
+    }
 
     #[test]
     fn committed_patterns_match_their_details_whatever_the_message_says() {

@@ -10,6 +10,7 @@ use serde_json::Value as Json;
 use tribunal_results::assertion::AssertionTally;
 use tribunal_results::report::text::{clip, counted, visible};
 use tribunal_results::run::{RunDir, RunInfo, quoted};
+use tribunal_results::text::LOGGED_ERROR;
 use tribunal_results::verdict::AnswerCounts;
 use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::{ResultClass, RunVerdict, Signature, Validity, Verdict, report};
@@ -31,6 +32,8 @@ const FIELD_WIDTH: usize = 10;
 const GAP_CHARS_MAX: usize = 240;
 /// and the output of a node to this many lines.
 const QUOTED_LINES_MAX: usize = 8;
+/// How many last lines remain of a longer output whose error is quoted.
+const LINES_AFTER_ERROR: usize = 3;
 
 pub(super) const fn style_for_class(class: ResultClass) -> Style {
     match class {
@@ -94,7 +97,12 @@ impl Block {
         let mut quoted = Vec::from_iter(lines);
         // Other results end with advice, or begin with a request.
         if class == ResultClass::Violation && quoted.len() > detail.limit(QUOTED_LINES_MAX) {
-            quoted.splice(..=quoted.len() - QUOTED_LINES_MAX, ["…".to_owned()]);
+            let omitted = if quoted[0].starts_with(LOGGED_ERROR) {
+                1..quoted.len() - LINES_AFTER_ERROR
+            } else {
+                0..quoted.len() - (QUOTED_LINES_MAX - 1)
+            };
+            quoted.splice(omitted, ["…".to_owned()]);
         }
         self.0.extend(
             quoted

@@ -9,10 +9,12 @@ use std::time::{Duration, SystemTime};
 
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use tribunal_targets::files::read_tail;
+use tribunal_checkers::run::logged_error::find_error;
+use tribunal_results::text::{LOGGED_ERROR, join};
 use tribunal_targets::target::quote_start;
 
 use crate::program::lock;
+use crate::program::secrets::read_masked_tail;
 
 /// The maximum number of lines of one stream that an error message quotes.
 const LINES_MAX: usize = 12;
@@ -33,11 +35,13 @@ const FAILURE_WORDS: [&str; 8] = [
 const SAME_TIME: Duration = Duration::from_millis(100);
 /// How many bytes at the end of a log are read to find its last lines.
 const TAIL_BYTES_MAX: u64 = 4096;
-/// How many bytes at the end of a log are searched for "address in use". This is enough to find the
+/// How many bytes at the end of a log are searched for an error. This is enough to find the
 /// message even if a long stack trace follows it.
 const SEARCHED_BYTES_MAX: u64 = 256 * 1024;
 /// The maximum number of characters of a log line that an error message quotes.
 const QUOTED_CHARS_MAX: usize = 160;
+/// The same for the error before an exit, which often follows a long prefix.
+const ERROR_CHARS_MAX: usize = 400;
 
 #[derive(Clone, Debug)]
 pub(super) struct NodeLogFiles {
@@ -211,12 +215,28 @@ impl NodeLogFiles {
         }
     }
 
+    /// The [last lines](Self::last_lines) of a process that has exited, preceded by its error if it logged one.
+    pub(super) fn describe_exit(&self, since: LogStart) -> String {
+        let last = self.last_lines(since);
+        let mut logs = [(&self.stderr, since.stderr), (&self.stdout, since.stdout)];
+        if self.most_relevant_file(since) == self.stdout.as_path() {
+            logs.reverse();
+        }
+        match logs
+            .iter()
+            .find_map(|(path, since)| read_error(path, *since))
+        {
+            Some(error) if last.contains('\n') => format!("{LOGGED_ERROR}{error}\n{last}"),
+            _ => last,
+        }
+    }
+
     /// The first line after `since` that reports that the node's address is in use.
     pub(super) fn find_address_in_use(&self, since: LogStart) -> Option<String> {
         self.flush();
         let logs = [(&self.stderr, since.stderr), (&self.stdout, since.stdout)];
         logs.iter().find_map(|(path, since)| {
-            let text = read_tail(path, *since, SEARCHED_BYTES_MAX).ok()?;
+            let text = read_masked_tail(path, *since, SEARCHED_BYTES_MAX).ok()?;
             let line = text.lines().find(|line| reports_address_in_use(line))?;
             Some(quote_start(line.trim(), QUOTED_CHARS_MAX))
         })
@@ -252,8 +272,15 @@ fn reports_address_in_use(line: &str) -> bool {
         || (line.contains("port") && in_use.iter().any(|words| line.contains(words)))
 }
 
+fn read_error(path: &Path, start_offset: u64) -> Option<String> {
+    let text = read_masked_tail(path, start_offset, SEARCHED_BYTES_MAX).ok()?;
+    let lines = find_error(&Vec::from_iter(text.trim_end().lines()));
+    let quotes = lines.iter().map(|line| quote_start(line, ERROR_CHARS_MAX));
+    (!lines.is_empty()).then(|| join(quotes, " … "))
+}
+
 fn read_last_lines(path: &Path, start_offset: u64) -> io::Result<String> {
-    let text = read_tail(path, start_offset, TAIL_BYTES_MAX)?;
+    let text = read_masked_tail(path, start_offset, TAIL_BYTES_MAX)?;
     let lines: Vec<_> = text.trim_end().lines().collect();
     Ok(lines[lines.len().saturating_sub(LINES_MAX)..].join("\n"))
 }
@@ -261,6 +288,20 @@ fn read_last_lines(path: &Path, start_offset: u64) -> io::Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_error_far_from_the_end_leads_the_exit_and_its_summary() {
+        let dir = tempfile::tempdir().unwrap();
+        let logs = NodeLogFiles::in_directory(dir.path());
+        let (mut stdout, _, start) = logs.open_for_append().unwrap();
+        writeln!(stdout, "[ERROR] bad log\n{}bye", "limit\n".repeat(150)).unwrap();
+        let text = format!("exit\n{}", logs.describe_exit(start));
+        assert!(text.ends_with(&logs.last_lines(start)));
+        assert_eq!(
+            tribunal_results::text::summarize_output(&text),
+            "exit … logged error: [ERROR] bad log … bye"
+        );
+    }
 
     #[test]
     fn address_in_use_is_recognized_for_each_runtime() {

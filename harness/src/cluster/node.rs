@@ -327,7 +327,7 @@ impl ClusterNode {
             }
             if status.state == NodeState::Died {
                 status.past.is_job = false;
-                status.detail = self.logs.last_lines(status.log_start);
+                status.detail = self.logs.describe_exit(status.log_start);
             }
             restart_after = status.will_restart.then_some(status.past.starts);
         });

@@ -35,7 +35,7 @@ impl ClusterNode {
                 "{}, as in each of its {} starts",
                 status.past.last_exit, status.past.restarts
             ),
-            last: self.logs.last_lines(status.log_start),
+            last: self.logs.describe_exit(status.log_start),
             log: self.logs.most_relevant_file(status.log_start).to_owned(),
             taken: self.logs.find_address_in_use(status.log_start),
         })

@@ -15,6 +15,22 @@ pub fn clip(text: &str, max: usize) -> Cow<'_, str> {
     }
 }
 
+/// Begins the line of a message that quotes a node's error, before the node's last output.
+#[doc(hidden)]
+pub const LOGGED_ERROR: &str = "logged error: ";
+
+/// Reduces a message that ends with a node's output to its first line, its [`LOGGED_ERROR`] and its last line.
+#[doc(hidden)]
+pub fn summarize_output(text: &str) -> String {
+    let mut lines = text.lines().map(str::trim);
+    let first = lines.next();
+    let error = lines.clone().find(|line| line.starts_with(LOGGED_ERROR));
+    let last = lines
+        .next_back()
+        .filter(|last| error.is_none_or(|it| !it.contains(*last)));
+    join([first, error, last].into_iter().flatten(), " … ")
+}
+
 /// The longest prefix of a text that has at most `max` bytes.
 #[doc(hidden)]
 pub fn byte_prefix(text: &str, max: usize) -> &str {

@@ -11,7 +11,7 @@ use super::gap::{Gap, GapKind, sort_gaps};
 use super::outages::{Outage, Outages};
 use super::{ResultClass, RunVerdict};
 use crate::run::RunInfo;
-use crate::text::join;
+use crate::text::{join, summarize_output};
 
 /// The number of different texts that are kept of one checker's gaps of one kind, without a subject.
 const TEXTS_MAX: usize = 4;
@@ -53,6 +53,12 @@ impl GapTally {
         for fault in faults {
             self.faults.entry(fault.to_owned()).or_default();
         }
+    }
+
+    /// Stops expecting a fault that no run can test.
+    #[doc(hidden)]
+    pub fn forget_fault(&mut self, fault: &str) {
+        self.faults.remove(fault);
     }
 
     /// Whether the fault took effect in a run that was decided.
@@ -126,10 +132,7 @@ impl GapTally {
     /// Adds a run that ended without a verdict. If `is_required`, it alone prevents a pass.
     pub fn add_missing_verdict(&mut self, reason: &str, is_required: bool) {
         self.runs += 1;
-        // A reason that quotes a node ends with the node's last words.
-        let mut lines = reason.lines().map(str::trim);
-        let ends = [lines.next(), lines.next_back()].into_iter().flatten();
-        let text = format!("no verdict: {}", join(ends, " … "));
+        let text = format!("no verdict: {}", summarize_output(reason));
         let gap = Gap::new(GapKind::NoVerdict, text).with_subject("run");
         self.add_gap("", gap.required_if(is_required), false);
     }

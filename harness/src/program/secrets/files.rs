@@ -4,12 +4,38 @@ use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufReader, BufWriter, Read as _, Write as _};
 use std::path::Path;
 
-use super::{mask_secrets, registry};
+use tribunal_targets::files::read_tail;
+
+use super::{MASK, mask_secrets, registry, replace_ranges};
 
 /// Lines longer than this many bytes are masked in pieces.
 const LINE_MAX: u64 = 1 << 20;
 /// Larger files in a node's data are skipped: they are not configuration, and may be huge.
 const DATA_FILE_MAX: u64 = 1 << 20;
+/// How many bytes before a cut are read to recognize a secret that spans it.
+const CUT_MARGIN: u64 = 16 << 10;
+
+/// Like [`read_tail`], but masks secrets first, since the end of a secret cannot be recognized alone.
+pub(crate) fn read_masked_tail(
+    path: &Path,
+    start_offset: u64,
+    max_bytes: u64,
+) -> io::Result<String> {
+    let text = read_tail(path, start_offset, max_bytes + CUT_MARGIN)?;
+    let mut cut = text.len().saturating_sub(max_bytes as usize);
+    while !text.is_char_boundary(cut) {
+        cut += 1;
+    }
+    let secrets = registry().find_occurrences(&text);
+    while let Some(secret) = secrets.iter().find(|it| it.start < cut && cut < it.end) {
+        cut = secret.end;
+    }
+    let kept = secrets.iter().filter(|it| it.start >= cut);
+    let kept = kept.map(|it| it.start - cut..it.end - cut);
+    Ok(replace_ranges(&text[cut..], kept.collect(), |_| {
+        MASK.into()
+    }))
+}
 
 /// Masks the secrets in a file, or in all files below a directory. Links are not followed.
 pub(crate) fn mask_files(path: &Path) {
@@ -69,4 +95,20 @@ fn copy_masked(path: &Path, output: &mut impl io::Write) -> io::Result<bool> {
         line.clear();
     }
     Ok(has_secret)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tail_never_begins_within_a_secret() {
+        registry().define_variable("TAIL_TEST_TOKEN", "QZ7QZ8QZ9QZ");
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(file.path(), "é QZ7QZ8QZ9QZ end").unwrap();
+        for max_bytes in 4..20 {
+            let tail = read_masked_tail(file.path(), 0, max_bytes).unwrap();
+            assert!(tail.ends_with(" end") && !tail.contains('Z'), "{tail}");
+        }
+    }
 }

@@ -27,7 +27,7 @@ use std::sync::{LazyLock, Mutex, MutexGuard, Weak};
 use serde_json::Value as Json;
 use tribunal_results::template;
 
-pub(crate) use self::files::mask_files;
+pub(crate) use self::files::{mask_files, read_masked_tail};
 use self::find::ArgumentScanner;
 pub(crate) use self::find::is_secret_name;
 use self::registry::{SecretRegistry, TextPosition};
