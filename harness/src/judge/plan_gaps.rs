@@ -118,13 +118,25 @@ fn listed_requirement(plan: &Plan, entry: &FaultPlan) -> Option<FaultRequirement
         .filter(|_| !entry.is_from_auto())
 }
 
+/// The faults of the suite's own list that need the FUSE layer.
+pub(crate) fn listed_disk_faults(plan: &Plan) -> impl Iterator<Item = &str> {
+    plan.nemesis
+        .faults
+        .iter()
+        .filter(move |entry| listed_requirement(plan, entry) == Some(FaultRequirement::Disk))
+        .map(|entry| entry.fault.as_str())
+}
+
 /// The faults that `auto` had to leave out. The gap is required if the suite lists such a fault, too.
 pub(crate) fn find_unavailable_faults(
     plan: &Plan,
     is_tested: impl Fn(&str) -> bool,
 ) -> Option<Gap> {
-    let entries = || plan.nemesis.faults.iter();
-    let lacking = entries().find_map(|entry| entry.options[AUTO_LACKS].as_array())?;
+    let lacking = plan
+        .nemesis
+        .faults
+        .iter()
+        .find_map(|entry| entry.options[AUTO_LACKS].as_array())?;
     let lacking = lacking.iter().filter_map(Json::as_str);
     if plan.deterministic.is_some() {
         let text = format!(
@@ -136,10 +148,7 @@ pub(crate) fn find_unavailable_faults(
                 .with_remedy("also run without `deterministic`"),
         );
     }
-    let listed = entries().filter(|entry| {
-        listed_requirement(plan, entry) == Some(FaultRequirement::Disk) && !is_tested(&entry.fault)
-    });
-    let mut listed = Vec::from_iter(listed.map(|entry| entry.fault.as_str()));
+    let mut listed = Vec::from_iter(listed_disk_faults(plan).filter(|fault| !is_tested(fault)));
     listed.dedup();
     let text = format!(
         "disk faults are unavailable on this machine: {}",

@@ -21,7 +21,7 @@ use crate::campaign::problem::{Problem, Problems};
 use crate::campaign::recorded::{DEPTH_MAX, RecordedRuns};
 use crate::campaign::shard::ShardManifest;
 use crate::judge::plan_gaps::{
-    UNPROXIED_PORT, find_unavailable_faults, local_traffic_gap, unproxied_gap,
+    UNPROXIED_PORT, find_unavailable_faults, listed_disk_faults, local_traffic_gap, unproxied_gap,
 };
 use crate::program::paths::{relative_to_cwd, write_atomically};
 use crate::record;
@@ -78,6 +78,19 @@ struct SearchedPlanGaps {
 }
 
 impl SearchedPlanGaps {
+    /// Gives the faults that this machine lacks a gap of their own, since more time would not test them.
+    fn add_unavailable_faults(&mut self, plan: &Plan) {
+        let Some(gap) = find_unavailable_faults(plan, |it| self.of_runs.has_tested(it)) else {
+            return;
+        };
+        for fault in listed_disk_faults(plan) {
+            if gap.is_required && !self.of_runs.has_tested(fault) {
+                self.of_runs.forget_fault(fault);
+            }
+        }
+        self.of_plan.push(gap);
+    }
+
     /// Makes the gap required if the suite asked for what it lacks.
     fn apply_demands(&self, gap: Gap) -> Gap {
         if self.has_met_fault_minimum == Some(false) && gap.subject.as_deref() == Some(FAULT_LIST) {
@@ -138,6 +151,11 @@ fn auto_plans(options: &SearchOptions) -> impl Iterator<Item = &Plan> {
 impl SearchSummary {
     pub(crate) const fn has_violation(&self) -> bool {
         self.violation.is_some()
+    }
+
+    /// Whether the fault took effect in a run that was decided.
+    pub(crate) fn has_tested(&self, fault: &str) -> bool {
+        self.gaps.values().any(|it| it.of_runs.has_tested(fault))
     }
 
     /// Whether a problem or a saved failure refers to this run, which may have been moved since.
@@ -283,9 +301,7 @@ impl SearchSummary {
             let gaps = self.gaps.entry(plan.name.clone()).or_default();
             gaps.forbidden = plan.workload.common_options().forbid_gaps;
             gaps.of_runs.expect_faults(plan.nemesis.kinds());
-            gaps.of_plan.extend(find_unavailable_faults(plan, |fault| {
-                gaps.of_runs.has_tested(fault)
-            }));
+            gaps.add_unavailable_faults(plan);
             gaps.of_plan.extend(coverage.points.find_gap(&plan.name));
             // Only a run with a fault of links would have settled this suspicion of the baseline.
             let endpoint = (origin.profile.iter().flat_map(|it| &it.local_endpoint)).next();

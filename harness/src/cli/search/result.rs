@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use tribunal_results::ResultClass;
 use tribunal_results::report::text::{count, counted, small_percent, visible};
 use tribunal_results::text::{join, list_first};
-use tribunal_results::verdict::gap::GapKind;
+use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::verdict::gap_tally::FAULT_LIST;
 
 use crate::campaign::search::{BehaviourCoverage, SearchOptions, SearchReport, SearchSummary};
@@ -116,20 +116,25 @@ impl SearchResult<'_> {
             );
             return block;
         }
-        block.add_line(format!(
-            "no {}violation in {} with {}; {}",
-            if summary.known > 0 { "new " } else { "" },
-            counted(decided, "run"),
-            counted(
-                summary.tally.operations.values().sum(),
-                "acknowledged operation"
-            ),
-            describe_gap_count(report.gaps.len() as u64)
-        ));
+        let gaps = describe_gap_count(report.gaps.len() as u64);
+        block.add_line(if decided == 0 {
+            format!("no run passed or failed; {gaps}")
+        } else {
+            format!(
+                "no {}violation in {} with {}; {gaps}",
+                if summary.known > 0 { "new " } else { "" },
+                counted(decided, "run"),
+                counted(
+                    summary.tally.operations.values().sum(),
+                    "acknowledged operation"
+                ),
+            )
+        });
         self.add_tried(&mut block);
         self.add_gaps(&mut block);
         self.add_unusual_runs(&mut block);
-        if decided > 0 {
+        let is_unavailable = |it: &Gap| it.is_required && it.kind == GapKind::UnavailableFault;
+        if decided > 0 && !report.gaps.iter().any(is_unavailable) {
             block.add_field("more time", self.describe_outlook());
         }
         block
@@ -148,6 +153,7 @@ impl SearchResult<'_> {
         let faults = tally
             .faults
             .iter()
+            .filter(|(name, _)| summary.has_tested(name))
             .map(|(name, groups)| (Reverse(groups.values().max().copied().unwrap_or(0)), name));
         let faults = BTreeSet::from_iter(faults)
             .into_iter()
@@ -155,8 +161,10 @@ impl SearchResult<'_> {
         let faults = list_first(faults, self.detail.limit(FAULTS_MAX));
         block.add_field(
             "faults",
-            if faults.is_empty() {
+            if tally.faults.is_empty() {
                 "none took effect"
+            } else if faults.is_empty() {
+                "none took effect in a run that passed or failed"
             } else {
                 &faults
             },
