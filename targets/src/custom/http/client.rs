@@ -8,7 +8,7 @@ use serde_json::Value as Json;
 use tribunal_results::operation::watch::WatchOperation;
 use tribunal_results::{Answer, Operation, Outcome, Reason, Scalar};
 
-use super::config::{HttpConfig, RequestConfig};
+use super::config::{HttpConfig, REFUSABLE_OPERATIONS, RequestConfig};
 use super::events::{self, ServerEvents, receive_notices};
 use super::released::HttpApi;
 use super::resource::{ResourceLayout, perform_resource_call};
@@ -201,7 +201,7 @@ impl HttpClient {
                     .await
                     .map_err(Failure::Unknown)?
             }
-            (_, Some(mut answer)) if has_value => {
+            (_, Some(mut answer)) if has_value && call.is_confirmed(&response.body) => {
                 ResponseVariables::new(&path, &response)
                     .fill_answer(&mut answer)
                     .map_err(Failure::bad_answer)?;
@@ -303,6 +303,11 @@ impl Client for HttpClient {
     }
 }
 
+fn returns_data(operation: &Operation) -> bool {
+    !operation.kind().mutates()
+        || matches!(operation, Operation::Dequeue { .. } | Operation::Pop { .. } | Operation::Drain { .. } | Operation::Generate { .. } | Operation::Txn { .. })
+}
+
 impl RequestConfig {
     fn request_template<'a>(
         &'a self,
@@ -352,6 +357,11 @@ impl RequestConfig {
         }
     }
 
+    /// Whether the body has `true` at `value`, if that is given.
+    fn is_confirmed(&self, body: &[u8]) -> bool {
+        self.value.as_deref().is_none_or(|pointer| select_value(&parse_body(body), pointer) == Some(Json::Bool(true)))
+    }
+
     /// Whether this status of a release or renewal says that the client does not hold the lock.
     fn is_not_held(&self, status: u16) -> bool {
         /// Conflict, Gone and Precondition Failed describe the lock. Other failures may come from a
@@ -393,11 +403,21 @@ impl RequestConfig {
                 _ => Json::Null,
             }),
             _ if !self.ok.contains(&status) => return unknown(operation, reason()),
+            None if self.answer.is_none() && returns_data(operation) => Some(parse_body(body)),
             None => self.answer.clone(),
             Some(pointer) => {
                 let document =
                     serde_json::from_slice(body).unwrap_or_else(|_| Json::String(text()));
+                let is_refusable = REFUSABLE_OPERATIONS.contains(&operation.kind().name());
                 match select_value(&document, pointer) {
+                    Some(Json::Bool(true)) if is_refusable => self.answer.clone(),
+                    Some(Json::Bool(false)) if is_refusable => {
+                        return Outcome::Fail(Reason::new("precondition-failed", excerpt()));
+                    }
+                    Some(_) if self.answer.is_some() => {
+                        let text = format!("expected true or false at {pointer}: {}", excerpt());
+                        return unknown(operation, Reason::new("bad-answer", text));
+                    }
                     Some(field) => Some(field),
                     None => {
                         let text =

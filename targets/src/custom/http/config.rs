@@ -18,6 +18,9 @@ use super::tls::HttpTls;
 /// The error if this build has no HTTP client.
 pub(crate) const NO_HTTP: &str = "this build has no HTTP client; build with the feature `http`";
 
+/// The operations that a server may refuse with `false` in the body.
+pub(super) const REFUSABLE_OPERATIONS: [&str; 5] = ["cas", "acquire", "try-acquire", "renew", "release"];
+
 pub(crate) fn check_json_pointer(pointer: &str) -> Result<(), String> {
     match pointer.is_empty() || pointer.starts_with('/') {
         true => Ok(()),
@@ -84,7 +87,8 @@ pub(super) struct RequestConfig {
     /// Statuses that guarantee that the operation had no effect. Unlisted ones are indeterminate.
     #[serde(default)]
     pub(super) fail: Vec<u16>,
-    /// A JSON pointer to the value in the answer's body; `""` is the whole body.
+    /// A JSON pointer to the value in the answer's body; `""` is the whole body, which reads return
+    /// by default. For `cas` and the operations of locks, `false` there means a refusal.
     pub(super) value: Option<String>,
     /// A fixed result to report when the operation succeeds, for results that the response body
     /// does not contain, such as the lease duration of a lock. A string in it may be a variable of the
@@ -293,7 +297,7 @@ impl RequestConfig {
         let Some(answer) = &self.answer else {
             return Ok(());
         };
-        if self.value.is_some() {
+        if self.value.is_some() && !REFUSABLE_OPERATIONS.contains(&kind) {
             return Err("give either `answer` or `value`, not both".into());
         }
         if answer.to_string().contains("{{") {

@@ -85,6 +85,15 @@ mod tests {
             {"value":""} | read k1 | 200 x y | ok x y
             {"fail":[409]} | write k1 5 | 204 | ok
             {"fail":[409]} | write k1 5 | 409 no | fail status-409
+            {} | read k1 | 200 5 | ok 5
+            {} | read k1 | 204 | ok nothing
+            {} | members k1 | 200 [1,2] | ok [1, 2]
+            {"value":"/v"} | cas k1 [1,2] | 200 {"v":true} | ok
+            {"value":"/v"} | cas k1 [1,2] | 200 {"v":false} | fail precondition-failed
+            {"value":""} | try-acquire a | 200 true | ok
+            {"value":"","answer":{"lease_ms":500}} | try-acquire a | 200 true | ok lease 500 ms
+            {"value":"","answer":{"lease_ms":500}} | try-acquire a | 200 false | fail precondition-failed
+            {"value":"","answer":{"lease_ms":500}} | try-acquire a | 200 null | info bad-answer
             {} | write k1 5 | 500 | info status-500
             {} | write k1 5 | 404 | info status-404
             {} | write k1 5 | 302 | info status-302
@@ -116,7 +125,8 @@ mod tests {
         let typo = call(json!({ "answer": { "lease": 500 } })).check_answer("try-acquire");
         assert!(typo.unwrap_err().contains("`lease_ms`"));
         let twice = call(json!({ "answer": { "lease_ms": 500 }, "value": "" }));
-        assert!(twice.check_answer("try-acquire").is_err());
+        assert_eq!(twice.check_answer("try-acquire"), Ok(()));
+assert!(twice.check_answer("read").unwrap_err().contains("not both"));
     }
 
     #[test]
