@@ -54,6 +54,20 @@ fn custom_operation_names(workload: &str) -> &'static [&'static str] {
 /// The workloads that can have deletes and large values.
 const REGISTER_WORKLOADS: [&str; 3] = ["register", "causal", "convergence"];
 
+/// Whether `register`, `set` or `counter` is sure to use more than one key.
+fn has_several_keys(plan: &Plan) -> bool {
+    let option = |name: &str| plan.workload.options[name].as_f64();
+    let outlasts_key = |default: f64| {
+        plan.rate * plan.time.0.as_secs_f64() > 2.0 * option("operations_per_key").unwrap_or(default)
+    };
+    if plan.workload.workload == "register" {
+        let groups = plan.clients as f64 / option("group").unwrap_or(5.0);
+        option("keys").unwrap_or(groups) >= 2.0 || outlasts_key(200.0)
+    } else {
+        option("objects").map_or(outlasts_key(100.0), |count| count >= 2.0)
+    }
+}
+
 impl Plan {
     /// The deletes and large values that the suite declares.
     pub(crate) fn register_encoding(&self) -> RegisterEncoding {
@@ -101,6 +115,7 @@ impl Resolver<'_> {
             return true;
         }
         self.check_job_lists(plan);
+        self.check_sent_arguments(plan);
         self.check_register_options(plan);
         self.check_built_in_operations(plan, &listed)
     }
@@ -131,6 +146,40 @@ impl Resolver<'_> {
             };
             let problem = SuiteProblem::new(format!("`{option}` {text}"));
             self.report_problem(problem.at(field_path("workload").key(option)));
+        }
+    }
+
+    /// Rejects a request that lacks an argument without which no server can answer correctly.
+    fn check_sent_arguments(&mut self, plan: &Plan) {
+        let ((client, path), options) = (client_options(plan), &plan.workload.options);
+        let needed: &[(&str, &str)] = match plan.workload.workload.as_str() {
+            _ if !plan.expect.is_empty() || options["eventual"] == true => return,
+            "register" => &[("read", "key"), ("write", "key"), ("write", "value"), ("cas", "key"), ("cas", "from"), ("cas", "to")],
+            "set" => &[("members", "key"), ("add", "key"), ("add", "value")],
+            "counter" => &[("count", "key"), ("increment", "key")],
+            _ => return,
+        };
+        let http = &client["http"];
+        for &(name, argument) in needed {
+            let call = &http["operations"][name];
+            let headers = [http, call].into_iter().filter_map(|it| it["headers"].as_object());
+            let texts = headers.flat_map(|it| it.values()).chain([&call["path"], &call["body"]]);
+            let is_sent = texts.filter_map(Json::as_str).flat_map(template::variables).any(|variable| {
+                let variable = variable.strip_prefix("json:").unwrap_or(variable).trim();
+                // The value of a `cas` holds both `from` and `to`.
+                variable == argument || (argument != "key" && variable.starts_with("value"))
+            });
+            let is_used = call.is_object() && (name != "cas" || options["cas_share"] != 0.0);
+            if is_sent || !is_used || (argument == "key" && !has_several_keys(plan)) {
+                continue;
+            }
+            let title = format!("the request of `{name}` never sends `{{{{{argument}}}}}`");
+            let help = match argument {
+                "key" => "the workload has several keys; use the variable in `path`, `body` or `headers`",
+                _ => "use the variable in `path`, `body` or `headers`",
+            };
+            let path = path.key("http").key("operations").key(name);
+            self.report_problem(SuiteProblem::new(title).help(help).at(path).marking(EntryPart::Key));
         }
     }
 
