@@ -55,6 +55,7 @@ pub fn conclude(plan: &Plan, judgement: &Judgement, execution: &ExecutionOutcome
     withdraw_effects_of_full_disk(plan, &mut judgement, execution);
     let gates = gates::judge(&plan.gates, &judgement.evidence);
     if execution.broken_setup.is_some() {
+        withdraw_lack_of_progress(plan, &mut judgement);
         let gap = Gap::new(
             GapKind::InsufficientEvidence,
             "the system does not work even without faults",
@@ -83,6 +84,17 @@ pub fn conclude(plan: &Plan, judgement: &Judgement, execution: &ExecutionOutcome
     let signatures = Signature::of(&verdict, workload, target, plan.target.bug.as_deref());
     verdict.signatures = signatures.iter().map(Signature::to_string).collect();
     verdict
+}
+
+/// A request that has never worked shows no loss of liveness. Exits and forbidden errors still count.
+fn withdraw_lack_of_progress(plan: &Plan, judgement: &mut Judgement) {
+    let stands = |it: &Anomaly| it.name == "unexpected-exit" || plan.expect.contains(&it.name);
+    judgement.verdicts.retain(|verdict| {
+        verdict.validity != Validity::Invalid
+            || !is_liveness_checker(&verdict.checker)
+            || verdict.checker == "errors"
+            || verdict.anomalies.iter().any(stands)
+    });
 }
 
 /// Makes a full disk of this machine a harness error. It explains crashes and outages, but no wrong answer.

@@ -56,7 +56,9 @@ impl ProgressSource for WorkingSystem {
 }
 
 fn describe_failure(run: ActiveRun<'_>, failure: &SetupFailure) -> String {
+    let partial = format!("serves no `{}`", failure.example.operation.name());
     let (subject, noun) = match failure.has_served {
+        _ if failure.is_partial => (partial.as_str(), "call"),
         true => ("accepts no write", "write"),
         false => ("serves no call", "call"),
     };

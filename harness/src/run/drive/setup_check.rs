@@ -1,6 +1,7 @@
 //! Decides whether a system works at all, before the first fault. Faults can show nothing on one that
-//! serves no call or accepts no write.
+//! serves no call, accepts no write, or answers each call of one operation with an error.
 
+use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -19,6 +20,13 @@ const PERMANENT_ERRORS: [&str; 8] = [
 ];
 /// How long a system may give only those errors.
 const PERMANENT_ERROR_TIME: Duration = Duration::from_secs(3);
+/// These errors are no answer to a particular request, or mark an optional operation.
+#[rustfmt::skip]
+const UNSPECIFIC_ERRORS: [&str; 6] = [
+    "timeout", Reason::NEVER_RETURNED, "no-connection", "connection-lost", "not-sent", "not-supported",
+];
+/// An operation counts as failing after this many errors without a success.
+const OPERATION_FAILURES_MIN: u64 = 3;
 /// Half of a long run may pass until the system serves, up to this limit.
 const WARM_UP_MAX: Duration = Duration::from_secs(60);
 
@@ -34,6 +42,8 @@ pub(in crate::run) struct FailedCall {
 pub(in crate::run) struct SetupFailure {
     /// Whether other operations than writes were served.
     pub(in crate::run) has_served: bool,
+    /// Whether the system works, except for the operation of the example.
+    pub(in crate::run) is_partial: bool,
     pub(in crate::run) failures: u64,
     pub(in crate::run) duration: Duration,
     pub(in crate::run) may_be_starting: bool,
@@ -45,6 +55,7 @@ pub(in crate::run) struct SetupFailure {
 struct FailedCalls {
     count: u64,
     first_at: Option<Nanos>,
+    last_at: Nanos,
     has_transient_error: bool,
     /// The last failure at each node.
     last: Vec<FailedCall>,
@@ -53,6 +64,7 @@ struct FailedCalls {
 impl FailedCalls {
     fn add(&mut self, call: FailedCall, now: Nanos) {
         self.count += 1;
+        self.last_at = now;
         self.first_at.get_or_insert(now);
         self.has_transient_error |= !PERMANENT_ERRORS.contains(&&*call.reason.code);
         self.last.retain(|other| other.node != call.node);
@@ -75,12 +87,38 @@ struct SetupState {
     has_had_fault: bool,
     calls: FailedCalls,
     writes: FailedCalls,
+    /// The errors of each built-in operation; `None` once it has worked.
+    operations: BTreeMap<&'static str, Option<FailedCalls>>,
     last_failure: Nanos,
 }
 
 impl SetupState {
     /// The failures that keep the system from counting as working.
     fn failures(&self) -> Option<&FailedCalls> {
+        self.general_failures().or_else(|| {
+            let mut failing = self.operations.values().flatten();
+            failing.find(|it| !self.has_had_fault && it.count >= OPERATION_FAILURES_MIN)
+        })
+    }
+
+    fn record_operation(&mut self, node: Option<&NodeId>, (operation, outcome): (&Operation, &Outcome), now: Nanos) {
+        let entry = self.operations.entry(operation.kind().name()).or_insert_with(|| Some(FailedCalls::default()));
+        // A rejected update may be a correct answer, as for a lock that is taken.
+        let is_rejected = matches!(outcome, Outcome::Fail(_)) && !operation.is_read_only();
+        match outcome.reason() {
+            Some(reason) if UNSPECIFIC_ERRORS.contains(&&*reason.code) => {}
+            Some(reason) if !is_rejected && !is_about_data(reason) => {
+                if let Some(failures) = entry {
+                    let call = FailedCall { node: node.cloned(), operation: operation.clone(), reason: reason.clone() };
+                    failures.add(call, now);
+                }
+            }
+            _ => *entry = None,
+        }
+    }
+
+    /// The failures of all calls, or of all writes.
+    fn general_failures(&self) -> Option<&FailedCalls> {
         let failures = if self.has_served {
             &self.writes
         } else {
@@ -123,6 +161,10 @@ impl SetupCheck {
     ) {
         let (mut state, is_write) = (lock(&self.state), !operation.is_read_only());
         state.has_had_fault = has_had_fault;
+        // While nothing can be written, an error says nothing about one operation.
+        if !has_had_fault && (state.has_written || outcome.reason().is_none()) && !matches!(operation, Operation::Custom { .. }) {
+            state.record_operation(node, (operation, outcome), now);
+        }
         match outcome.reason() {
             _ if state.has_written || has_had_fault => {}
             None => (state.has_served, state.has_written) = (true, is_write),
@@ -159,7 +201,13 @@ impl SetupCheck {
     pub(super) fn deadline(&self) -> Option<Nanos> {
         let state = lock(&self.state);
         let failures = state.failures()?;
-        let limit = match failures.has_transient_error || state.has_served {
+        let may_change = if state.has_written {
+            // The objects may not exist yet.
+            failures.last.iter().any(|it| it.reason.code == "status-404")
+        } else {
+            state.has_served
+        };
+        let limit = match failures.has_transient_error || may_change {
             true => self.limit,
             false => self.limit.min(PERMANENT_ERROR_TIME),
         };
@@ -176,9 +224,10 @@ impl SetupCheck {
         let failures = state.failures()?;
         Some(SetupFailure {
             has_served: state.has_served,
+            is_partial: state.has_written,
             failures: failures.count,
-            duration: Duration::from_nanos(state.last_failure - failures.first_at?),
-            may_be_starting: failures.has_transient_error,
+            duration: Duration::from_nanos(failures.last_at - failures.first_at?),
+            may_be_starting: failures.has_transient_error && !state.has_written,
             example: failures.example()?.clone(),
         })
     }
@@ -215,6 +264,17 @@ mod tests {
             }
             check.deadline().is_some_and(|end| end <= second * SECOND)
         })
+    }
+
+    #[test]
+    fn an_operation_that_never_works_is_broken() {
+        let reads_fail = |code: &'static str, until: u64| {
+            gives_up_at(99, |second, is_write| (!is_write && second < until).then_some(code))
+        };
+        assert_eq!(reads_fail("status-400", 99), Some(4));
+        assert_eq!(reads_fail("status-500", 99), Some(11));
+        assert_eq!(reads_fail("status-404", 8), None);
+        assert_eq!(reads_fail("timeout", 99), None);
     }
 
     #[test]
