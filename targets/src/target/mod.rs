@@ -6,6 +6,7 @@
 //! | `configured` | the trait [`Configured`]: a built-in system with parsed options |
 //! | `client` | the trait [`Client`]: one connection to one node |
 //! | `dependency` | servers that a user's application needs |
+//! | `exchanges` | the requests and responses of calls |
 //! | `session` | [`Session`]: a worker's connections, with timeouts |
 //! | `register_encoding` | deletes and large values, as clients get them |
 //! | `limits` | the length of quoted errors, and the depth of results |
@@ -21,6 +22,8 @@ pub mod assertion_files;
 mod client;
 mod configured;
 pub(crate) mod dependency;
+#[doc(hidden)]
+pub mod exchanges;
 mod interface;
 mod limits;
 #[doc(hidden)]

@@ -1,6 +1,7 @@
 //! A worker's session with its node, which spans a sequence of connections.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use serde_json::Value as Json;
 use tokio::time::{sleep, timeout};
@@ -8,6 +9,7 @@ use tribunal_results::history::holds::HeldUntil;
 use tribunal_results::operation::watch::WatchOperation;
 use tribunal_results::{Operation, Outcome, Reason};
 
+use super::exchanges::{ExchangeLog, capture_exchange};
 use super::limits::limit_depth;
 use super::lock_clients::{AdapterState, LockClients};
 use super::register_encoding::RegisterEncoding;
@@ -24,6 +26,7 @@ pub struct Session {
     login: SharedLogin,
     encoding: RegisterEncoding,
     locks: Arc<LockClients>,
+    exchanges: Option<(Arc<ExchangeLog>, Instant)>,
 }
 
 impl Session {
@@ -37,6 +40,7 @@ impl Session {
             login: SharedLogin::default(),
             encoding: RegisterEncoding::default(),
             locks: Arc::default(),
+            exchanges: None,
         }
     }
 
@@ -53,6 +57,14 @@ impl Session {
     #[must_use]
     pub fn with_lock_clients(self, locks: Arc<LockClients>) -> Self {
         Self { locks, ..self }
+    }
+
+    /// Keeps requests and responses in a log, with their times since `origin`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_exchange_log(mut self, log: Option<Arc<ExchangeLog>>, origin: Instant) -> Self {
+        self.exchanges = log.map(|log| (log, origin));
+        self
     }
 
     /// Moves this session to another node: returns `to`, the session for that node, after giving it
@@ -136,9 +148,10 @@ impl Session {
             deadline.await;
             Reason::new(Reason::NEVER_RETURNED, format!("no answer from {node}"))
         };
+        let log = self.exchanges.as_ref();
         let outcome = tokio::select! {
             biased;
-            outcome = client.invoke(sent) => limit_depth(sent, outcome),
+            outcome = capture_exchange(log, process, client.invoke(sent)) => limit_depth(sent, outcome),
             // The request may still be in flight. Returning drops the client and its connection.
             reason = expired => return unknown(operation, client.explain_timeout(reason)),
         };

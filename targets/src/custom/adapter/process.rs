@@ -18,6 +18,7 @@ use tribunal_results::{Operation, Outcome, Reason};
 use super::message::{AdapterOutcome, AdapterRequest, AdapterResponse};
 use crate::node::wire::{LineReader, NextLine};
 use crate::target::assertion_files;
+use crate::target::exchanges::{note_request, note_response};
 use crate::target::reaper::{PendingReaper, Reaper};
 use crate::target::{Client, ClientSpec, Pending, lock_mutex, unknown};
 
@@ -211,6 +212,7 @@ impl Adapter {
         let line = request
             .line(self.last_id)
             .map_err(|e| Reason::new("not-sent", e.to_string()))?;
+        note_request(&[line.as_slice()]);
         // Set before the first await, so that a cancelled call leaves the adapter unusable: its
         // late response would be mistaken for that of the next request.
         self.is_broken = true;
@@ -242,7 +244,10 @@ impl Adapter {
         loop {
             match self.lines.next().await {
                 Ok(NextLine::Whole(line)) if is_sdk_greeting(line) => {}
-                Ok(NextLine::Whole(line)) => return AdapterResponse::read(line).map_err(protocol),
+                Ok(NextLine::Whole(line)) => {
+                    note_response(&[line]);
+                    return AdapterResponse::read(line).map_err(protocol);
+                }
                 Ok(NextLine::TooLong) => {
                     return Err(protocol("the adapter wrote a line that is too long".into()));
                 }

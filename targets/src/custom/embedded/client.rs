@@ -10,6 +10,7 @@ use tribunal_results::{Operation, Outcome, Reason};
 
 use crate::custom::adapter::message::{AdapterRequest, AdapterResponse};
 use crate::node::wire::{LineReader, NextLine};
+use crate::target::exchanges::{note_request, note_response};
 use crate::target::{Client, ClientSpec, Pending, unknown};
 
 #[derive(Debug)]
@@ -57,12 +58,17 @@ impl ScriptClient {
             request.extend(fields);
         }
         request["process"] = self.process.into();
+        let request = format!("{request}\n");
+        note_request(&[request.as_bytes()]);
         self.writer
-            .write_all(format!("{request}\n").as_bytes())
+            .write_all(request.as_bytes())
             .await
             .map_err(lost)?;
         let response = match self.lines.next().await.map_err(lost)? {
-            NextLine::Whole(line) => AdapterResponse::read(line).map_err(protocol)?,
+            NextLine::Whole(line) => {
+                note_response(&[line]);
+                AdapterResponse::read(line).map_err(protocol)?
+            }
             NextLine::TooLong => {
                 return Err(protocol("the script wrote a line that is too long".into()));
             }

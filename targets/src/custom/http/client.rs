@@ -14,6 +14,7 @@ use super::released::HttpApi;
 use super::resource::{ResourceLayout, perform_resource_call};
 use super::sender::{HttpEndpoint, REDIRECTS_MAX, RequestSender, RequestTemplate};
 use super::variables::{ResponseVariables, parse_body, select_value};
+use crate::target::exchanges::note_response;
 use crate::target::{
     Client, ClientSpec, Failure, Pending, SharedLogin, quote_start, too_deep_reason, unknown,
 };
@@ -258,6 +259,7 @@ impl HttpClient {
             }
         };
         let status = response.status().as_u16();
+        note_response(&[status.to_string().as_bytes()]);
         self.check_login(call, status)?;
         if status != 200 {
             let outcome = call.custom_outcome(operation, status, &[]);
@@ -305,7 +307,14 @@ impl Client for HttpClient {
 
 fn returns_data(operation: &Operation) -> bool {
     !operation.kind().mutates()
-        || matches!(operation, Operation::Dequeue { .. } | Operation::Pop { .. } | Operation::Drain { .. } | Operation::Generate { .. } | Operation::Txn { .. })
+        || matches!(
+            operation,
+            Operation::Dequeue { .. }
+                | Operation::Pop { .. }
+                | Operation::Drain { .. }
+                | Operation::Generate { .. }
+                | Operation::Txn { .. }
+        )
 }
 
 impl RequestConfig {
@@ -359,7 +368,9 @@ impl RequestConfig {
 
     /// Whether the body has `true` at `value`, if that is given.
     fn is_confirmed(&self, body: &[u8]) -> bool {
-        self.value.as_deref().is_none_or(|pointer| select_value(&parse_body(body), pointer) == Some(Json::Bool(true)))
+        self.value.as_deref().is_none_or(|pointer| {
+            select_value(&parse_body(body), pointer) == Some(Json::Bool(true))
+        })
     }
 
     /// Whether this status of a release or renewal says that the client does not hold the lock.

@@ -19,7 +19,8 @@ use super::tls::HttpTls;
 pub(crate) const NO_HTTP: &str = "this build has no HTTP client; build with the feature `http`";
 
 /// The operations that a server may refuse with `false` in the body.
-pub(super) const REFUSABLE_OPERATIONS: [&str; 5] = ["cas", "acquire", "try-acquire", "renew", "release"];
+pub(super) const REFUSABLE_OPERATIONS: [&str; 5] =
+    ["cas", "acquire", "try-acquire", "renew", "release"];
 
 pub(crate) fn check_json_pointer(pointer: &str) -> Result<(), String> {
     match pointer.is_empty() || pointer.starts_with('/') {

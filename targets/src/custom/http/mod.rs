@@ -126,7 +126,7 @@ mod tests {
         assert!(typo.unwrap_err().contains("`lease_ms`"));
         let twice = call(json!({ "answer": { "lease_ms": 500 }, "value": "" }));
         assert_eq!(twice.check_answer("try-acquire"), Ok(()));
-assert!(twice.check_answer("read").unwrap_err().contains("not both"));
+        assert!(twice.check_answer("read").unwrap_err().contains("not both"));
     }
 
     #[test]

@@ -13,7 +13,9 @@ use tribunal_results::Operation;
 use super::coding::{content_type_of, keep_supported_codings};
 use super::config::{HeaderTemplates, HttpConfig};
 use super::connection::{HttpConnection, HttpResponse};
+use super::fill::is_from_login;
 use super::variables::{RequestVariables, ResponseVariables, resolve_url};
+use crate::target::exchanges::{note_request, note_response};
 use crate::target::{Failure, SharedLogin, lock_mutex};
 
 /// How many redirects a login or `subscribe` follows; the limit of the Fetch standard.
@@ -68,6 +70,21 @@ fn invalid_request(error: impl std::fmt::Display) -> Failure {
         "{}{error}",
         tribunal_results::Reason::INVALID_REQUEST
     ))
+}
+
+/// The text to log. The credentials of a login stay variables, since not all of them can be masked.
+fn without_credentials<'a>(template: &'a str, filled: &'a str) -> &'a [u8] {
+    let has_credentials = tribunal_results::template::variables(template).any(is_from_login);
+    let text = if has_credentials { template } else { filled };
+    text.as_bytes()
+}
+
+fn note_http_request(template: RequestTemplate<'_>, path: &str, body: &str) {
+    note_request(&[
+        template.method.as_bytes(),
+        without_credentials(template.path, path),
+        without_credentials(template.body.unwrap_or_default(), body),
+    ]);
 }
 
 impl RequestSender {
@@ -132,6 +149,7 @@ impl RequestSender {
             text => variables.fill_body(text.unwrap_or_default()),
         };
         let body = body.map_err(invalid_request)?;
+        note_http_request(template, &path, &body);
         // hyper would leave it out, which some servers refuse with 411.
         if body.is_empty() && ["POST", "PUT", "PATCH"].contains(&template.method) {
             request = request.header(header::CONTENT_LENGTH, 0);
@@ -156,6 +174,7 @@ impl RequestSender {
         }
         let path = request.uri().to_string();
         let response = self.connection.send_request(request).await?;
+        note_response(&[response.status.to_string().as_bytes(), &response.body[..]]);
         if let Some(url) = self.cookie_url(&path) {
             let mut login = lock_mutex(&self.login);
             let values = response.headers.get_all(header::SET_COOKIE).iter();
