@@ -116,6 +116,8 @@ mod session_locks;
 mod shell_nodes;
 #[cfg(all(target_os = "linux", feature = "etcd", feature = "redis"))]
 mod side_channels;
+#[cfg(feature = "http")]
+mod slips;
 mod slow_systems;
 mod stores;
 mod suite;

@@ -1,6 +1,7 @@
 //! The inputs of a run besides its plan, its outcome, and the timing of its phases.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -9,6 +10,7 @@ use tokio::sync::watch;
 use tribunal_nemesis::fabric::switch::PrivateNetwork;
 use tribunal_results::RunVerdict;
 use tribunal_results::run::{RunDir, RunInfo};
+use tribunal_targets::target::exchanges::ExchangeLog;
 
 use super::status::StatusDisplay;
 use crate::program::clock::RunClock;
@@ -18,6 +20,7 @@ use crate::suite::plan::Plan;
 const FABRIC_THREADS: usize = 2;
 
 /// The inputs of a run besides its plan.
+#[derive(Clone)]
 pub struct RunContext {
     /// Where run directories go: `<out>/<suite>/<run>`.
     pub out: PathBuf,
@@ -45,6 +48,7 @@ pub(super) struct ActiveRun<'a> {
     /// The random suffix that is appended to every key after a hyphen, to separate the data of
     /// different runs.
     pub(super) key_suffix: Option<&'a str>,
+    pub(super) exchanges: Option<&'a Arc<ExchangeLog>>,
 }
 
 impl<'a> ActiveRun<'a> {
@@ -59,6 +63,7 @@ impl<'a> ActiveRun<'a> {
             dir,
             context,
             status,
+            exchanges: None,
             key_suffix: info
                 .machine
                 .get(crate::record::KEY_SUFFIX)

@@ -132,6 +132,11 @@ pub(super) fn diagnose(
             .or(symptom),
         channels: findings.channels,
         requests,
+        failed_operation: failure.map(|it| it.example.operation.name().to_owned()),
+        exchanges: run
+            .exchanges
+            .map(|log| log.take_exchanges())
+            .unwrap_or_default(),
         ..RecordedRun::default()
     }
 }

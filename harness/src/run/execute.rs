@@ -11,6 +11,7 @@ use super::fabric_choice::{find_doubt, has_certain_violation, keep_proxies, pref
 use super::leftovers::LeftoverRegister;
 use super::recorded::{RecordedRun, RecordingKind, SetupStage, ShelvedRecord};
 use super::report::judge_and_report;
+use super::single_client::ClientDiagnosis;
 use super::status::StatusDisplay;
 use super::steps::record_here;
 use super::switch_process::record_on_switch;
@@ -57,6 +58,19 @@ pub(crate) enum Measuring {
     OnlyBaseline(PlanOrigin),
 }
 
+impl Measuring {
+    /// Of the trials of a campaign, only the baseline of a search tries one client.
+    fn client_diagnosis(&self) -> ClientDiagnosis {
+        match self {
+            Self::Nothing | Self::StoredPlan => ClientDiagnosis::default(),
+            Self::OpenSettings(origin) | Self::OnlyBaseline(origin) => ClientDiagnosis {
+                may_try: matches!(self, Self::OnlyBaseline(_)) || !origin.is_stored_plan(),
+                lines: origin.operation_lines.clone(),
+            },
+        }
+    }
+}
+
 /// Like [`execute`], and sets the derived settings in `plan`. If the system fails while it is measured,
 /// that record is judged instead.
 pub(crate) async fn execute_with(
@@ -80,21 +94,28 @@ pub(crate) async fn execute_with(
         status,
         phases: &mut phases,
     };
-    let recorded = execution.measure_and_record(measuring).await?;
-    let mut recorded = recorded.map(|it| (it.ending, it.requests));
+    let diagnosis = measuring.client_diagnosis();
+    let mut recorded = execution.measure_and_record(measuring).await?;
     drop(reserve);
-    if let Some((ending, _)) = &mut recorded
+    if let Some(RecordedRun { ending, .. }) = &mut recorded
         && let Err(error) =
             record::write_side_channels(&dir, ending.local_endpoint.as_deref(), &ending.link_gaps)
     {
         let text = format!("cannot record the traffic between nodes: {error}");
         ending.error.get_or_insert(text);
     }
-    let frozen = matches!(&recorded, Some((ending, _)) if ending.frozen.is_some());
+    let frozen = matches!(&recorded, Some(it) if it.ending.frozen.is_some());
     let verdict = match recorded {
         Some(recorded) => {
             let output = (&dir, &mut info);
-            judge_and_report(plan, output, recorded, phases, status).await
+            judge_and_report(
+                plan,
+                output,
+                (recorded, diagnosis),
+                phases,
+                (context, status),
+            )
+            .await
         }
         None => RunVerdict::default(),
     };

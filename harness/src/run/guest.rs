@@ -115,6 +115,7 @@ async fn record_plan(
         context,
         status: &status,
         key_suffix: None,
+        exchanges: None,
     };
     let (mut resources, mut frozen) = (RunResources::default(), None);
     let result = guest

@@ -15,6 +15,7 @@ use tribunal_workloads::{
     Generator, ObjectNames, SystemFacts, Workload, WorkloadContext, WorkloadGenerators,
 };
 
+use super::context::ActiveRun;
 use super::critical_sections::CriticalSections;
 use super::drive::ClientDriver;
 use super::network::CLIENTS;
@@ -34,11 +35,12 @@ const SUFFIX_LENGTH: u32 = 8;
 
 /// Connects the clients of a plan to the nodes, round-robin.
 pub(super) fn open_clients(
-    plan: &Plan,
+    run: ActiveRun<'_>,
     system: &RunningSystem<'_>,
     fault_context: &FaultContext,
     sections: Arc<CriticalSections>,
 ) -> anyhow::Result<ClientDriver> {
+    let plan = run.plan;
     let nodes = client_nodes(plan);
     let locate = |node: &NodeId| match fault_context.fabric.address(CLIENTS, node) {
         Some(address) => Ok((node.clone(), address)),
@@ -58,6 +60,7 @@ pub(super) fn open_clients(
         }
     }
     let (encoding, locks) = (plan.register_encoding(), Arc::clone(&sections.clients));
+    let (exchanges, origin) = (run.exchanges.cloned(), system.recorder.clock().moment(0));
     let open = move |node: usize, process: u64| {
         // The plan was checked: there is at least one node.
         let (node, address) = addresses[node % addresses.len()].clone();
@@ -72,6 +75,7 @@ pub(super) fn open_clients(
             },
         )
         .with_encoding(encoding)
+        .with_exchange_log(exchanges.clone(), origin)
         .with_lock_clients(Arc::clone(&locks))
     };
     let workload = plan.parts.workload(&plan.workload.workload);

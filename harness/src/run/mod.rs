@@ -27,6 +27,7 @@
 //! | `redact` | removes secrets from events, and from the output of nodes and clients |
 //! | [`messages`] | the journal of messages between nodes |
 //! | `report` | judges the record, and writes the result |
+//! | `exchanges`, `single_client` | quotes the requests and responses of an anomaly; tries whether one client suffices for it |
 //! | `requests` | stores the request log of a run that failed |
 //! | `assertions` | collects the assertion records of nodes and clients |
 //! | `node_monitors` | follows the status and logs of nodes; pauses them at the first anomaly |
@@ -48,6 +49,7 @@ pub mod deterministic;
 mod diagnosis;
 pub(crate) mod directory;
 pub mod drive;
+mod exchanges;
 mod execute;
 mod fabric_choice;
 pub(crate) mod guest;
@@ -65,6 +67,7 @@ mod redact;
 mod report;
 mod requests;
 mod resources;
+mod single_client;
 pub mod stalls;
 pub mod status;
 mod steps;

@@ -6,6 +6,7 @@ use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 use tribunal_results::run::RunDir;
+use tribunal_targets::target::exchanges::Exchange;
 
 use super::requests::ObservedRequests;
 use crate::cluster::ChannelFindings;
@@ -42,6 +43,10 @@ pub(super) struct RecordedRun {
     pub(super) is_abandoned: bool,
     /// Set if this is a baseline that showed nothing wrong.
     pub(super) profile: Option<SystemProfile>,
+    /// The name of the operation that shows a broken set-up.
+    pub(super) failed_operation: Option<String>,
+    /// They must be masked before they leave the process.
+    pub(super) exchanges: Vec<Exchange>,
     #[serde(skip)]
     pub(super) requests: ObservedRequests,
 }

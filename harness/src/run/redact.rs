@@ -1,7 +1,9 @@
 //! Removes secrets from the record of a run, before it is judged.
 
 use tribunal_results::operation::test_command::TestCommand;
+use tribunal_results::report::text::visible;
 use tribunal_results::run::RunDir;
+use tribunal_results::text::{clip, join};
 use tribunal_results::{Answer, EventBody, Outcome};
 
 use crate::program::secrets;
@@ -45,6 +47,16 @@ pub(super) fn mask_event(body: &mut EventBody) {
         EventBody::Leader(event) => mask(&mut event.detail),
         EventBody::Invoke(_) | EventBody::Complete(..) | EventBody::Machine(_) => {}
     }
+}
+
+/// Masks a request or a response, and then cuts it to one short line.
+pub(super) fn quote_masked(text: &str) -> String {
+    const CHARS_MAX: usize = 160;
+    // A server may also return credentials that the suite does not know.
+    let mut masked = serde_json::Value::String(secrets::mask_secrets(text));
+    secrets::mask_options(&mut masked);
+    let line = join(masked.as_str().unwrap_or_default().split_whitespace(), " ");
+    clip(&visible(&line), CHARS_MAX).into_owned()
 }
 
 /// Masks the files of nodes and clients, which must have stopped.

@@ -3,30 +3,36 @@
 use tribunal_results::run::{RunDir, RunInfo};
 use tribunal_results::{ResultClass, RunVerdict};
 
-use super::context::PhaseTimer;
+use super::context::{ActiveRun, PhaseTimer, RunContext};
 use super::directory;
 use super::load::overtime_max;
-use super::requests::{self, ObservedRequests};
+use super::recorded::RecordedRun;
+use super::requests;
+use super::single_client::ClientDiagnosis;
 use super::status::StatusDisplay;
-use crate::judge::{self, ExecutionOutcome};
+use crate::judge;
 use crate::record;
 use crate::suite::plan::Plan;
 
 pub(super) async fn judge_and_report(
     plan: &Plan,
     (dir, info): (&RunDir, &mut RunInfo),
-    (ending, observed): (ExecutionOutcome, ObservedRequests),
+    (recorded, diagnosis): (RecordedRun, ClientDiagnosis),
     mut phases: PhaseTimer,
-    status: &StatusDisplay,
+    (context, status): (&RunContext, &StatusDisplay),
 ) -> RunVerdict {
     status.phase("judging");
     let judgement = phases.measure("judge", judge::in_child(dir, plan)).await;
-    let mut verdict = judge::conclude(plan, &judgement, &ending);
+    let mut verdict = judge::conclude(plan, &judgement, &recorded.ending);
+    let run = ActiveRun::new(plan, (dir, &*info), context, status);
+    diagnosis
+        .annotate_verdict(run, &recorded, &mut verdict)
+        .await;
 
     status.phase("writing the report");
-    requests::store_log(dir, &verdict, observed);
+    requests::store_log(dir, &verdict, recorded.requests);
     // A judging error is not stored in `run.json`, since the record can be judged again.
-    info.error = ending.error;
+    info.error = recorded.ending.error;
     write_report(plan, dir, info, &mut verdict, phases);
     directory::link_latest(dir);
     verdict

@@ -10,6 +10,7 @@ use tribunal_nemesis::schedule::StepTriggers;
 use tribunal_nemesis::{FaultContext, FaultRequirement, schedule};
 use tribunal_results::run::RunDir;
 use tribunal_results::{FaultEvent, OperationKind};
+use tribunal_targets::target::exchanges::ExchangeLog;
 use tribunal_workloads::generator::Generator;
 use tribunal_workloads::{SystemFacts, WorkloadGenerators};
 
@@ -58,6 +59,11 @@ pub(super) async fn record_here(
         requests::should_log(run.plan),
         may_abandon.then_some(trigger),
     );
+    let log = Arc::new(ExchangeLog::default());
+    let run = ActiveRun {
+        exchanges: run.plan.has_own_client().then_some(&log),
+        ..run
+    };
     match kind {
         RecordingKind::Baseline => {
             phases
@@ -201,7 +207,7 @@ pub(super) async fn prepare_load(
             .transpose()?
             .unwrap_or_default();
     }
-    let mut clients = open_clients(plan, system, &fault_context, sections)?;
+    let mut clients = open_clients(run, system, &fault_context, sections)?;
     let progress = ObligationMonitor::new(plan, *system.recorder.clock());
     let mut generators = build_generators(plan, &facts)?;
     let monitor = Arc::clone(&progress);

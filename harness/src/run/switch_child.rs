@@ -12,7 +12,7 @@ use super::recorded::{RecordedRun, RecordingKind, SetupStage};
 use super::status::StatusDisplay;
 use super::steps::record_here;
 use super::switch_process::SwitchReport;
-use super::{logging, requests};
+use super::{logging, redact, requests};
 use crate::program::secrets;
 use crate::{record, suite};
 
@@ -77,6 +77,10 @@ impl SwitchRecording {
         // The hashes in the log must not leave this process. The controller deletes it if the run passes.
         if recorded.profile.is_none() {
             requests::write_log(dir, std::mem::take(&mut recorded.requests));
+        }
+        for exchange in &mut recorded.exchanges {
+            exchange.request = redact::quote_masked(&exchange.request);
+            exchange.response = redact::quote_masked(&exchange.response);
         }
         Ok(recorded)
     }

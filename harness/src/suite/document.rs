@@ -1,5 +1,6 @@
 //! Parses YAML into JSON, and keeps the text so that errors can point to their lines.
 
+use std::cell::OnceCell;
 use std::path::Path;
 
 use serde_json::{Map, Value as Json};
@@ -14,6 +15,7 @@ use super::locate::{EntryPart, SpanIndex, ValuePath, byte_offsets};
 pub(super) struct Document {
     file: String,
     text: String,
+    spans: OnceCell<SpanIndex>,
     pub(super) root: Json,
 }
 
@@ -55,6 +57,7 @@ impl Document {
         let document = Self {
             file: file.to_owned(),
             text: text.to_owned(),
+            spans: OnceCell::new(),
             root,
         };
         if problems.is_empty() {
@@ -62,6 +65,14 @@ impl Document {
         } else {
             Err(document.located_error(problems))
         }
+    }
+
+    /// The position of a value, as `FILE:LINE`.
+    pub(super) fn locate_line(&self, path: &ValuePath) -> Option<String> {
+        let spans = self.spans.get_or_init(|| SpanIndex::new(&self.text));
+        let start = spans.find_span(path, EntryPart::Key)?.start;
+        let line = self.text.get(..start)?.split('\n').count();
+        Some(format!("{}:{line}", self.file))
     }
 
     /// Builds an error that shows each problem at its position in the YAML text. Positions are not

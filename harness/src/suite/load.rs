@@ -230,6 +230,16 @@ fn build_plans(
         if !loaded.origin.stated.contains("seed") {
             plan.seed = naming::default_seed(&suite, &plan.name);
         }
+        if let Some(target) = draft.fields.get("target")
+            && !loaded.origin.is_stored_plan()
+        {
+            let paths = plan.operation_paths().into_iter();
+            loaded.origin.operation_lines = paths
+                .filter_map(|(name, path)| {
+                    Some((name, document.locate_line(&target.path.join(&path))?))
+                })
+                .collect();
+        }
         plans.push(loaded);
     }
     Ok(plans)

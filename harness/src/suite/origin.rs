@@ -1,6 +1,6 @@
 //! What the reader of a suite knows about a plan, but the plan itself does not say.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tribunal_nemesis::schedule::FaultPlan;
 
@@ -30,6 +30,18 @@ pub(crate) struct PlanOrigin {
     pub(crate) profile: Option<SystemProfile>,
     /// The further faults that `auto` chooses if the plan moves to the switch.
     pub(crate) switch_faults: Vec<FaultPlan>,
+    /// Where the suite describes each operation of the client, as `FILE:LINE`.
+    pub(crate) operation_lines: BTreeMap<String, String>,
+}
+
+impl PlanOrigin {
+    /// Whether the suite is a stored plan, as in the trials of `search`, `shrink` and `replay`. Such a
+    /// plan states every field.
+    pub(crate) fn is_stored_plan(&self) -> bool {
+        ["seed", "expect", "evidence", "judge", "fabric", "messages"]
+            .iter()
+            .all(|field| self.stated.contains(*field))
+    }
 }
 
 /// Collects [`PlanOrigin::stated`]. The options of a profile arrive as those of the command line.

@@ -101,15 +101,27 @@ impl SetupState {
         })
     }
 
-    fn record_operation(&mut self, node: Option<&NodeId>, (operation, outcome): (&Operation, &Outcome), now: Nanos) {
-        let entry = self.operations.entry(operation.kind().name()).or_insert_with(|| Some(FailedCalls::default()));
+    fn record_operation(
+        &mut self,
+        node: Option<&NodeId>,
+        (operation, outcome): (&Operation, &Outcome),
+        now: Nanos,
+    ) {
+        let entry = self
+            .operations
+            .entry(operation.kind().name())
+            .or_insert_with(|| Some(FailedCalls::default()));
         // A rejected update may be a correct answer, as for a lock that is taken.
         let is_rejected = matches!(outcome, Outcome::Fail(_)) && !operation.is_read_only();
         match outcome.reason() {
             Some(reason) if UNSPECIFIC_ERRORS.contains(&&*reason.code) => {}
             Some(reason) if !is_rejected && !is_about_data(reason) => {
                 if let Some(failures) = entry {
-                    let call = FailedCall { node: node.cloned(), operation: operation.clone(), reason: reason.clone() };
+                    let call = FailedCall {
+                        node: node.cloned(),
+                        operation: operation.clone(),
+                        reason: reason.clone(),
+                    };
                     failures.add(call, now);
                 }
             }
@@ -138,8 +150,7 @@ pub(in crate::run) struct SetupCheck {
 impl SetupCheck {
     /// The check for a system that the suite itself sets up. Test commands have their own checker.
     pub(in crate::run) fn for_plan(plan: &Plan) -> Option<Self> {
-        let is_checked = ["command", "compose", "embedded", "running"]
-            .contains(&&*plan.target.target)
+        let is_checked = plan.has_own_client()
             && plan.deterministic.is_none()
             && plan.workload.workload != "test-template";
         let warm_up = (plan.time.0 / 2).min(WARM_UP_MAX).max(plan.recovery.0);
@@ -162,7 +173,10 @@ impl SetupCheck {
         let (mut state, is_write) = (lock(&self.state), !operation.is_read_only());
         state.has_had_fault = has_had_fault;
         // While nothing can be written, an error says nothing about one operation.
-        if !has_had_fault && (state.has_written || outcome.reason().is_none()) && !matches!(operation, Operation::Custom { .. }) {
+        if !has_had_fault
+            && (state.has_written || outcome.reason().is_none())
+            && !matches!(operation, Operation::Custom { .. })
+        {
             state.record_operation(node, (operation, outcome), now);
         }
         match outcome.reason() {
@@ -203,7 +217,10 @@ impl SetupCheck {
         let failures = state.failures()?;
         let may_change = if state.has_written {
             // The objects may not exist yet.
-            failures.last.iter().any(|it| it.reason.code == "status-404")
+            failures
+                .last
+                .iter()
+                .any(|it| it.reason.code == "status-404")
         } else {
             state.has_served
         };
@@ -269,7 +286,9 @@ mod tests {
     #[test]
     fn an_operation_that_never_works_is_broken() {
         let reads_fail = |code: &'static str, until: u64| {
-            gives_up_at(99, |second, is_write| (!is_write && second < until).then_some(code))
+            gives_up_at(99, |second, is_write| {
+                (!is_write && second < until).then_some(code)
+            })
         };
         assert_eq!(reads_fail("status-400", 99), Some(4));
         assert_eq!(reads_fail("status-500", 99), Some(11));

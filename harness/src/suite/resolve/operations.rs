@@ -58,7 +58,8 @@ const REGISTER_WORKLOADS: [&str; 3] = ["register", "causal", "convergence"];
 fn has_several_keys(plan: &Plan) -> bool {
     let option = |name: &str| plan.workload.options[name].as_f64();
     let outlasts_key = |default: f64| {
-        plan.rate * plan.time.0.as_secs_f64() > 2.0 * option("operations_per_key").unwrap_or(default)
+        plan.rate * plan.time.0.as_secs_f64()
+            > 2.0 * option("operations_per_key").unwrap_or(default)
     };
     if plan.workload.workload == "register" {
         let groups = plan.clients as f64 / option("group").unwrap_or(5.0);
@@ -69,6 +70,19 @@ fn has_several_keys(plan: &Plan) -> bool {
 }
 
 impl Plan {
+    /// Whether the system is the user's own, with a client that the suite describes.
+    pub(crate) fn has_own_client(&self) -> bool {
+        ["command", "compose", "embedded", "running"].contains(&self.target.target.as_str())
+    }
+
+    /// Where the suite describes each operation of the client, relative to the field `target`.
+    pub(in crate::suite) fn operation_paths(&self) -> Vec<(String, ValuePath)> {
+        let listed = listed_operations(self).into_iter();
+        listed
+            .filter_map(|(name, path)| Some((name.to_owned(), path.split_first_key()?.1)))
+            .collect()
+    }
+
     /// The deletes and large values that the suite declares.
     pub(crate) fn register_encoding(&self) -> RegisterEncoding {
         if !REGISTER_WORKLOADS.contains(&self.workload.workload.as_str()) {
@@ -154,7 +168,14 @@ impl Resolver<'_> {
         let ((client, path), options) = (client_options(plan), &plan.workload.options);
         let needed: &[(&str, &str)] = match plan.workload.workload.as_str() {
             _ if !plan.expect.is_empty() || options["eventual"] == true => return,
-            "register" => &[("read", "key"), ("write", "key"), ("write", "value"), ("cas", "key"), ("cas", "from"), ("cas", "to")],
+            "register" => &[
+                ("read", "key"),
+                ("write", "key"),
+                ("write", "value"),
+                ("cas", "key"),
+                ("cas", "from"),
+                ("cas", "to"),
+            ],
             "set" => &[("members", "key"), ("add", "key"), ("add", "value")],
             "counter" => &[("count", "key"), ("increment", "key")],
             _ => return,
@@ -162,24 +183,38 @@ impl Resolver<'_> {
         let http = &client["http"];
         for &(name, argument) in needed {
             let call = &http["operations"][name];
-            let headers = [http, call].into_iter().filter_map(|it| it["headers"].as_object());
-            let texts = headers.flat_map(|it| it.values()).chain([&call["path"], &call["body"]]);
-            let is_sent = texts.filter_map(Json::as_str).flat_map(template::variables).any(|variable| {
-                let variable = variable.strip_prefix("json:").unwrap_or(variable).trim();
-                // The value of a `cas` holds both `from` and `to`.
-                variable == argument || (argument != "key" && variable.starts_with("value"))
-            });
+            let headers = [http, call]
+                .into_iter()
+                .filter_map(|it| it["headers"].as_object());
+            let texts = headers
+                .flat_map(|it| it.values())
+                .chain([&call["path"], &call["body"]]);
+            let is_sent = texts
+                .filter_map(Json::as_str)
+                .flat_map(template::variables)
+                .any(|variable| {
+                    let variable = variable.strip_prefix("json:").unwrap_or(variable).trim();
+                    // The value of a `cas` holds both `from` and `to`.
+                    variable == argument || (argument != "key" && variable.starts_with("value"))
+                });
             let is_used = call.is_object() && (name != "cas" || options["cas_share"] != 0.0);
             if is_sent || !is_used || (argument == "key" && !has_several_keys(plan)) {
                 continue;
             }
             let title = format!("the request of `{name}` never sends `{{{{{argument}}}}}`");
             let help = match argument {
-                "key" => "the workload has several keys; use the variable in `path`, `body` or `headers`",
+                "key" => {
+                    "the workload has several keys; use the variable in `path`, `body` or `headers`"
+                }
                 _ => "use the variable in `path`, `body` or `headers`",
             };
             let path = path.key("http").key("operations").key(name);
-            self.report_problem(SuiteProblem::new(title).help(help).at(path).marking(EntryPart::Key));
+            self.report_problem(
+                SuiteProblem::new(title)
+                    .help(help)
+                    .at(path)
+                    .marking(EntryPart::Key),
+            );
         }
     }
 

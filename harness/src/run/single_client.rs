@@ -1,0 +1,202 @@
+//! Helps to tell a mistake in the suite from a bug of the system: adds requests and responses to a
+//! verdict, and tries whether one client suffices for its anomaly. No result or signature changes.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tribunal_nemesis::fabric::FabricKind;
+use tribunal_nemesis::schedule::NemesisPlan;
+use tribunal_results::options::HumanDuration;
+use tribunal_results::verdict::is_liveness_checker;
+use tribunal_results::{History, ResultClass, RunVerdict, Verdict};
+
+use super::context::{ActiveRun, PhaseTimer, RunContext};
+use super::exchanges::ExchangeQuoter;
+use super::leftovers::LeftoverRegister;
+use super::recorded::{RecordedRun, RecordingKind};
+use super::resources::unless_stopped;
+use super::status::StatusDisplay;
+use super::steps::record_here;
+use super::switch_process::record_on_switch;
+use super::{directory, load};
+use crate::suite::plan::Plan;
+use crate::{judge, record};
+
+const LOAD_TIME: HumanDuration = HumanDuration::millis(1_000);
+/// The try is given up after this time, which includes the start of the nodes.
+const TIME_LIMIT: Duration = Duration::from_secs(15);
+
+#[derive(Default)]
+pub(super) struct ClientDiagnosis {
+    /// Whether the run may take the time to try one client.
+    pub(super) may_try: bool,
+    /// Where the suite describes each operation.
+    pub(super) lines: BTreeMap<String, String>,
+}
+
+impl ClientDiagnosis {
+    pub(super) async fn annotate_verdict(
+        &self,
+        run: ActiveRun<'_>,
+        recorded: &RecordedRun,
+        verdict: &mut RunVerdict,
+    ) {
+        let has_subject = verdict.headline().is_some() || recorded.failed_operation.is_some();
+        if !has_subject || recorded.exchanges.is_empty() || !run.plan.expect.is_empty() {
+            return;
+        }
+        let Ok(journal) = record::history(&run.dir.history()) else {
+            return;
+        };
+        let quoter = ExchangeQuoter {
+            history: &journal.history,
+            exchanges: &recorded.exchanges,
+            lines: &self.lines,
+        };
+        if verdict.class == ResultClass::Insufficient
+            && let Some(operation) = &recorded.failed_operation
+            && let Some(line) = quoter.quote_last_failure(operation)
+        {
+            verdict.claim += &format!("\n    {line}");
+        }
+        let first = verdict.verdicts.iter().find(|it| !it.anomalies.is_empty());
+        let suspect = first.filter(|it| begins_without_fault(it, &journal.history));
+        let is_in_claim = suspect.is_some();
+        if let Some(found) = suspect {
+            let repeated = self
+                .try_one_client(run, &found.checker)
+                .await
+                .unwrap_or_else(|error| {
+                    tracing::warn!("cannot try one client: {error:#}");
+                    None
+                });
+            let lines = match repeated {
+                Some(lines) => [lines, vec![format!("with all clients: {}", verdict.claim)]],
+                None => [
+                    vec![verdict.claim.clone()],
+                    quoter.quote_anomaly(&found.anomalies[0]),
+                ],
+            };
+            verdict.claim = lines.concat().join("\n    ");
+        }
+        let anomalies = verdict.verdicts.iter_mut().flat_map(|it| &mut it.anomalies);
+        for anomaly in anomalies.skip(usize::from(is_in_claim)) {
+            let (end, lines) = (anomaly.own_facts().len(), quoter.quote_anomaly(anomaly));
+            anomaly.facts.splice(end..end, lines);
+        }
+    }
+
+    /// Runs one client on new nodes. If `checker` finds an anomaly again, returns a headline and its calls.
+    async fn try_one_client(
+        &self,
+        run: ActiveRun<'_>,
+        checker: &str,
+    ) -> anyhow::Result<Option<Vec<String>>> {
+        if !self.may_try || run.context.fail_fast || *run.context.stop.borrow() {
+            return Ok(None);
+        }
+        let Some(plan) = plan_for_one_client(run.plan) else {
+            return Ok(None);
+        };
+        crate::program::abort::set_abort_exit_code(ResultClass::Violation.exit_code());
+        run.status.phase("trying one client without faults");
+        // A run directory of its own lets `doctor --clean` find what a killed controller leaves.
+        let (dir, info) = directory::create_run_directory(&plan, run.context)?;
+        let leftovers = LeftoverRegister::begin(&dir)?;
+        let status = StatusDisplay::new(&plan.name, true);
+        let recorded =
+            record_briefly(ActiveRun::new(&plan, (&dir, &info), run.context, &status)).await;
+        let verdicts = if recorded.has_failed() || recorded.ending.interrupted {
+            Vec::new()
+        } else {
+            judge::in_child(&dir, &plan).await.verdicts
+        };
+        let journal = record::history(&dir.history());
+        if let Err(error) = leftovers
+            .end()
+            .and_then(|()| std::fs::remove_dir_all(dir.path()))
+        {
+            tracing::warn!("cannot remove {}: {error}", dir.path().display());
+        }
+        let found = verdicts.iter().find(|it| it.checker == checker);
+        let Some(anomaly) = found.and_then(|it| it.anomalies.first()) else {
+            return Ok(None);
+        };
+        let history = journal?.history;
+        // A call that timed out may overlap with later ones.
+        let mut reasons = history.calls().iter().filter_map(|it| it.outcome.reason());
+        if reasons.any(|reason| reason.code == "timeout") {
+            return Ok(None);
+        }
+        let quoter = ExchangeQuoter {
+            history: &history,
+            exchanges: &recorded.exchanges,
+            lines: &self.lines,
+        };
+        let mut lines = vec![format!(
+            "{} occurs even with one client, one call at a time and no fault; either the suite's client or the system is wrong",
+            anomaly.name
+        )];
+        for line in quoter.quote_anomaly(anomaly) {
+            lines.push(record::without_key_suffix(&info, &line).into_owned());
+        }
+        Ok(Some(lines))
+    }
+}
+
+/// Whether the first anomaly is a wrong answer, with a call before the first fault. Its other calls may
+/// be final reads, which follow all faults.
+fn begins_without_fault(verdict: &Verdict, history: &History) -> bool {
+    let first_fault = history
+        .fault_events()
+        .next()
+        .map_or(u64::MAX, |(time, _)| time);
+    let events = verdict.anomalies.iter().take(1).flat_map(|it| &it.calls);
+    let mut ends = events.filter_map(|at| history.call_at(*at)?.completed);
+    !is_liveness_checker(&verdict.checker) && ends.any(|end| end.time < first_fault)
+}
+
+/// `None` if the workload needs several clients, or a second run might see the data of the first.
+fn plan_for_one_client(original: &Plan) -> Option<Plan> {
+    let mut plan = original.clone();
+    plan.clients = 1;
+    plan.nemesis = NemesisPlan::default();
+    plan.time = plan.time.min(LOAD_TIME);
+    if let Some(options) = plan.workload.options.as_object_mut() {
+        options.remove("overtime");
+        if plan.workload.workload == "register" {
+            // These divide the clients among the keys.
+            options.retain(|name, _| !["keys", "group", "skew"].contains(&name.as_str()));
+        }
+    }
+    let starts_afresh = !plan.may_inherit_state() && plan.judge.initial.is_none();
+    (starts_afresh && load::program(&plan).is_ok()).then_some(plan)
+}
+
+/// Records a run, and interrupts it at the time limit.
+async fn record_briefly(run: ActiveRun<'_>) -> RecordedRun {
+    let (halt, stop) = watch::channel(false);
+    let mut user_stop = run.context.stop.clone();
+    let timer = tokio::spawn(async move {
+        unless_stopped(&mut user_stop, tokio::time::sleep(TIME_LIMIT)).await;
+        halt.send_replace(true);
+        halt.closed().await;
+    });
+    let context = RunContext {
+        stop,
+        ..run.context.clone()
+    };
+    let run = ActiveRun {
+        context: &context,
+        ..run
+    };
+    let mut phases = PhaseTimer::start();
+    let recorded = if run.plan.fabric == FabricKind::Switch && context.private.is_err() {
+        record_on_switch(run, RecordingKind::Run, &mut phases).await
+    } else {
+        Box::pin(record_here(run, RecordingKind::Run, false, &mut phases)).await
+    };
+    timer.abort();
+    recorded
+}

@@ -1,0 +1,57 @@
+//! Mistakes in the HTTP description of a correct server.
+
+use crate::common::{Run, exit, text_of};
+
+const SERVER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/slips.py");
+const SUITE: &str = r#"suite: slips
+runs:
+  - target:
+      type: command
+      options:
+        command: [python3, "SERVER", "{{node.host}}", "{{node.port}}"]
+        client:
+          http:
+            operations:
+              read: { method: GET, path: '/raw/{{key}}', absent: [404] }
+              write: { method: PUT, path: '/kv/{{key}}', body: '{"value": {{json:value}}}' }
+              cas: { method: POST, path: '/swap/{{key}}', body: '{"from": {{json:from}}, "to": {{json:to}}}', value: /swapped }
+    nodes: 1
+    workload: register
+    nemesis: none
+    time: 2s
+"#;
+
+fn suite_with(right: &str, wrong: &str) -> String {
+    SUITE.replace(right, wrong).replace("SERVER", SERVER)
+}
+
+#[test]
+fn results_and_refusals_are_read_from_the_body() {
+    Run::new().assert_yaml(&suite_with("", ""), exit(0, &[]));
+}
+
+#[test]
+fn a_wrong_path_recurs_with_one_client_and_shows_no_secret() {
+    let (run, secret) = (Run::new(), "Zx81kQp0vLm27Rt5");
+    let suite = suite_with("/raw/{{key}}", &["/row/{{key}}?password=", secret].concat());
+    let parts = ["even with one client", ":10): GET /row/", "no such route"];
+    let output = run.assert_yaml(&suite, exit(1, &parts));
+    let verdict = std::fs::read_to_string(run.only_run("slips").join("verdict.json")).unwrap();
+    assert!(!verdict.contains(secret) && !text_of(&output).contains(secret));
+}
+
+#[test]
+fn a_request_without_its_arguments_is_refused() {
+    for (variable, error) in [
+        ("{{key}}", "`read` never sends `{{key}}`"),
+        ("{{json:from}}", "`cas` never sends `{{from}}`"),
+    ] {
+        Run::new().assert_yaml(&suite_with(variable, "1"), exit(64, &[error]));
+    }
+}
+
+#[test]
+fn a_request_that_never_works_is_a_broken_setup() {
+    let parts = ["serves no `cas`", ":12): POST /swap/"];
+    Run::new().assert_yaml(&suite_with("/swapped", "/done"), exit(3, &parts));
+}
