@@ -137,8 +137,14 @@ pub(super) fn describe_faults(nemesis: &NemesisPlan) -> String {
             .map(|step| step.act.fault())
             .collect(),
     );
+    let ignores_hold = |it: &FaultPlan| {
+        tribunal_nemesis::faults::find(&it.fault).is_some_and(|it| it.waits_for_effect())
+    };
     match (random, scheduled) {
         (None, None) => "no faults".into(),
+        (Some(random), None) if nemesis.faults.iter().all(ignores_hold) => {
+            format!("{random} until the system reacts")
+        }
         (Some(random), None) if nemesis.hold == AIMED_HOLD => random,
         (Some(random), None) => format!("{random} for {}", nemesis.hold),
         (None, Some(scheduled)) if nemesis.schedule.iter().any(|it| it.has_until()) => {

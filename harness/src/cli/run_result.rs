@@ -17,6 +17,7 @@ use crate::judge::pass::PassSummary;
 use crate::record;
 use crate::run::RunOutcome;
 use crate::run::directory::system_name;
+use crate::run::single_client::RECURS_ALONE;
 
 /// Maximum number of facts (steps of the explanation) of an anomaly. The report has all of them.
 const FACTS_MAX: usize = 6;
@@ -163,8 +164,9 @@ impl<'a> RunResult<'a> {
         for fact in some_of(facts, FACTS_MAX) {
             block.add_line(format!("  · {fact}"));
         }
-        // An expected anomaly needs no diagnosis.
-        if self.verdict.class != ResultClass::Violation && !is_full {
+        // An expected anomaly needs no diagnosis, and the typical causes need faults or concurrency.
+        let is_explained = self.verdict.claim.contains(RECURS_ALONE);
+        if (self.verdict.class != ResultClass::Violation || is_explained) && !is_full {
             return;
         }
         let entry = glossary::find(&anomaly.name).map(|(entry, _)| entry);
@@ -332,14 +334,19 @@ pub(super) fn add_outages(block: &mut Block, outages: &Outages, detail: OutputDe
             ),
         );
     }
-    if let Some(time) = total.overlap_ns {
-        block.add_field(
+    match total.overlap_ns {
+        Some(0) => block.add_field(
+            "overlap",
+            "none: no holder that was cut off claimed its successor's lock",
+        ),
+        Some(time) => block.add_field(
             "overlap",
             format!(
                 "two running clients both claimed a lock for up to {}",
                 duration(time)
             ),
-        );
+        ),
+        None => {}
     }
     if total.faults > 0 {
         let times = rows

@@ -23,6 +23,9 @@ use super::{directory, load};
 use crate::suite::plan::Plan;
 use crate::{judge, record};
 
+/// Follows the name of the anomaly in the claim, if the try was successful.
+pub(crate) const RECURS_ALONE: &str =
+    "occurs even with one client, one call at a time and no fault";
 const LOAD_TIME: HumanDuration = HumanDuration::millis(1_000);
 /// The try is given up after this time, which includes the start of the nodes.
 const TIME_LIMIT: Duration = Duration::from_secs(15);
@@ -135,7 +138,7 @@ impl ClientDiagnosis {
             lines: &self.lines,
         };
         let mut lines = vec![format!(
-            "{} occurs even with one client, one call at a time and no fault; either the suite's client or the system is wrong",
+            "{} {RECURS_ALONE}; either the suite's client or the system is wrong",
             anomaly.name
         )];
         for line in quoter.quote_anomaly(anomaly) {

@@ -6,6 +6,8 @@ use serde_json::json;
 use tribunal_nemesis::schedule::{
     AWAIT, DisruptionBudget, FaultPlan, REACTION_MAX, ScheduleStep, StepAction, StepStart, UNTIL,
 };
+use tribunal_nemesis::{Fault, faults::find};
+use tribunal_results::history::holds::HeldUntil;
 use tribunal_results::options::HumanDuration;
 use tribunal_results::verdict::gap::GapKind;
 
@@ -108,8 +110,25 @@ impl Plan {
             self.recovery.0 = self.recovery.0.max(REACTION_MAX);
         }
         if self.may_await_reactions(origin) {
+            self.schedule_holder_faults();
             self.nemesis.schedule.extend(self.build_failover(origin));
         }
+    }
+
+    /// Only these faults test a session, so they are not left to chance.
+    fn schedule_holder_faults(&mut self) {
+        let has_sessions = self.held_until() == HeldUntil::Session;
+        let faults = self.nemesis.faults.extract_if(.., |it| {
+            has_sessions
+                && it.is_from_auto()
+                && find(&it.fault).is_some_and(Fault::waits_for_effect)
+        });
+        let steps = faults.zip(1..).map(|(fault, turn): (_, u32)| ScheduleStep {
+            start: StepStart::At(HumanDuration(turn * SERVICE)),
+            hold: HumanDuration(SERVICE / 2),
+            act: StepAction::Drawn(aim_at_server(&fault, "")),
+        });
+        self.nemesis.schedule.extend(steps);
     }
 
     fn build_failover(&self, origin: &PlanOrigin) -> Option<ScheduleStep> {

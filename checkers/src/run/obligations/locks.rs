@@ -190,7 +190,8 @@ impl Locks {
 
     /// Whether the probes that began at `since` can still show that the lock is granted.
     pub(super) fn is_open(&self, lock: &Lock, since: Nanos) -> bool {
-        self.can_be_granted(lock, since) && !self.is_proven(lock, since)
+        let has_failed_again = !lock.is_semaphore && lock.failures.is_some();
+        self.can_be_granted(lock, since) && (has_failed_again || !self.is_proven(lock, since))
     }
 
     /// Whether a probe that began at `since` can still expect a grant.
