@@ -52,7 +52,7 @@ pub(super) struct ImportedEvent {
     pub(super) others: Vec<String>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(super) enum ClientId {
     Number(u64),
     Name(String),

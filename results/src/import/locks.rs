@@ -7,6 +7,8 @@
 //! After an indeterminate call, a client continues as a new process, but may still hold its lock.
 //! Its calls on that hold are attributed to the process that began the hold.
 
+use std::collections::BTreeSet;
+
 use rustc_hash::FxHashMap;
 
 use super::edn::EdnValue;
@@ -42,7 +44,7 @@ pub(super) struct LockAnswers {
     ignored: u64,
 }
 
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Owner {
     Named(EdnValue),
     Process(Option<ClientId>),
@@ -107,7 +109,7 @@ impl LockAnswers {
             ..LockHistory::default()
         };
         let processes = self.describe_processes(history);
-        let mut locks: FxHashMap<Scalar, LockState> = FxHashMap::default();
+        let mut locks: FxHashMap<Scalar, LockState<'_>> = FxHashMap::default();
         let mut history = history.clone();
         history.finalize_calls(true, |call| {
             let (Operation::AcquirePermits { key, .. } | Operation::ReleasePermits { key, .. }) =
@@ -123,6 +125,9 @@ impl LockAnswers {
             let holder = state.find_earlier_process(call, fence, &processes);
             let started = processes.get(&call.process).map_or(0, |own| own.started);
             call.process = holder.unwrap_or(call.process);
+            for key in state.hold_keys(call.process, &processes) {
+                state.continuable.remove(&key);
+            }
             if call.operation.kind() == OperationKind::AcquirePermits {
                 // An `Acquire` without a ticket is a re-entry.
                 call.operation = if state.is_held_by(call.process) {
@@ -146,6 +151,8 @@ impl LockAnswers {
                 state.uncertain_entries += 1;
                 state.uncertain_since.get_or_insert(call.invoked.index);
             }
+            let keys = state.hold_keys(call.process, &processes);
+            state.continuable.extend(keys);
         });
         result.history = history;
         Some(result)
@@ -184,10 +191,32 @@ impl ProcessSpan<'_> {
     }
 }
 
+/// The processes among which a call looks for a hold to continue.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum ProcessGroup<'a> {
+    Owner(Option<&'a Owner>),
+    Crashed,
+    CrashedUnnamed,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum HoldClass {
+    Held,
+    HeldWithoutToken,
+    /// The hold has this token, and may not have ended.
+    Token(u64),
+}
+
+/// The numbers are the index of the holder's last event, and the holder.
+type HoldKey<'a> = (ProcessGroup<'a>, HoldClass, u64, u64);
+
 #[derive(Default)]
-struct LockState {
+struct LockState<'a> {
     /// The latest hold of each process.
     holds: FxHashMap<u64, ImportedHold>,
+    /// An index of the holds that a later process may continue. Crashed processes can leave any
+    /// number of them, so a scan for each call would take quadratic time.
+    continuable: BTreeSet<HoldKey<'a>>,
     last_token: u64,
     /// The entries that indeterminate calls may have left, and the index of the first such call.
     uncertain_entries: u64,
@@ -204,7 +233,7 @@ struct ImportedHold {
     is_uncounted: bool,
 }
 
-impl LockState {
+impl<'a> LockState<'a> {
     fn is_held_by(&self, process: u64) -> bool {
         self.holds.get(&process).is_some_and(|hold| hold.depth > 0)
     }
@@ -219,26 +248,64 @@ impl LockState {
         &self,
         call: &Call,
         fence: Option<u64>,
-        processes: &FxHashMap<u64, ProcessSpan<'_>>,
+        processes: &FxHashMap<u64, ProcessSpan<'a>>,
     ) -> Option<u64> {
         if self.is_held_by(call.process) {
             return None;
         }
         let own = processes.get(&call.process)?;
         let is_release = call.operation.kind() == OperationKind::ReleasePermits;
-        let candidates = self.holds.iter().filter_map(|(process, hold)| {
-            let is_same_hold = match fence.zip(hold.token) {
-                Some((new, old)) => new == old && (hold.depth > 0 || hold.is_uncounted),
-                None => hold.depth > 0,
-            };
-            let other = is_same_hold.then(|| processes.get(process))??;
-            let is_owner = own.owner == other.owner;
-            // Without names, any later process may be the client that crashed.
-            let may_be_owner = other.has_crashed && !(own.is_named() && other.is_named());
-            let fits = other.ended < own.started && (is_owner || is_release && may_be_owner);
-            fits.then_some((is_owner, other.ended, *process))
-        });
-        candidates.max().map(|(_, _, process)| process)
+        let classes = match fence {
+            Some(fence) => [HoldClass::Token(fence), HoldClass::HeldWithoutToken],
+            None => [HoldClass::Held; 2],
+        };
+        let find_latest = |group: ProcessGroup<'a>| {
+            let latest = classes.into_iter().filter_map(|class| {
+                let earlier = (group, class, 0, 0)..(group, class, own.started, 0);
+                let &(_, _, ended, process) = self.continuable.range(earlier).next_back()?;
+                Some((ended, process))
+            });
+            latest.max().map(|(_, process)| process)
+        };
+        // Without names, any later process may be the client that crashed.
+        let crashed = if own.is_named() {
+            ProcessGroup::CrashedUnnamed
+        } else {
+            ProcessGroup::Crashed
+        };
+        find_latest(ProcessGroup::Owner(own.owner))
+            .or_else(|| find_latest(crashed).filter(|_| is_release))
+    }
+
+    /// The entries of `continuable` for the current hold of a process.
+    fn hold_keys(
+        &self,
+        process: u64,
+        processes: &FxHashMap<u64, ProcessSpan<'a>>,
+    ) -> Vec<HoldKey<'a>> {
+        let (Some(hold), Some(span)) = (self.holds.get(&process), processes.get(&process)) else {
+            return Vec::new();
+        };
+        let is_held = hold.depth > 0;
+        let groups = [
+            Some(ProcessGroup::Owner(span.owner)),
+            span.has_crashed.then_some(ProcessGroup::Crashed),
+            (span.has_crashed && !span.is_named()).then_some(ProcessGroup::CrashedUnnamed),
+        ];
+        let classes = [
+            is_held.then_some(HoldClass::Held),
+            match hold.token {
+                Some(token) => (is_held || hold.is_uncounted).then_some(HoldClass::Token(token)),
+                None => is_held.then_some(HoldClass::HeldWithoutToken),
+            },
+        ];
+        let mut keys = Vec::new();
+        for group in groups.into_iter().flatten() {
+            for class in classes.into_iter().flatten() {
+                keys.push((group, class, span.ended, process));
+            }
+        }
+        keys
     }
 
     fn grant(
@@ -301,5 +368,91 @@ impl LockState {
         }
         let released = self.holds.get(&call.process).and_then(|hold| hold.token);
         released.unwrap_or(self.last_token)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::history::EventStamp;
+    use crate::text::tokenizer::testing::Mutator;
+
+    fn scan_holds(
+        state: &LockState<'_>,
+        call: &Call,
+        fence: Option<u64>,
+        processes: &FxHashMap<u64, ProcessSpan<'_>>,
+    ) -> Option<u64> {
+        let own = processes.get(&call.process)?;
+        let is_release = call.operation.kind() == OperationKind::ReleasePermits;
+        let candidates = state.holds.iter().filter_map(|(process, hold)| {
+            let is_same_hold = match fence.zip(hold.token) {
+                Some((new, old)) => new == old && (hold.depth > 0 || hold.is_uncounted),
+                None => hold.depth > 0,
+            };
+            let other = is_same_hold.then(|| processes.get(process))??;
+            let is_owner = own.owner == other.owner;
+            // Without names, any later process may be the client that crashed.
+            let may_be_owner = other.has_crashed && !(own.is_named() && other.is_named());
+            let fits = other.ended < own.started && (is_owner || is_release && may_be_owner);
+            fits.then_some((is_owner, other.ended, *process))
+        });
+        candidates.max().map(|(_, _, process)| process)
+    }
+
+    #[test]
+    fn the_index_finds_the_same_process_as_a_scan() {
+        let owners = [
+            Owner::Named(EdnValue::Int(1)),
+            Owner::Named(EdnValue::Int(2)),
+            Owner::Process(None),
+        ];
+        let tokens = [None, Some(1), Some(2)];
+        let mut rng = Mutator::new(b"");
+        for _ in 0..5_000 {
+            let mut state = LockState::default();
+            let mut processes = FxHashMap::default();
+            for process in 0..6 {
+                let started = rng.random_below(10) as u64;
+                let span = ProcessSpan {
+                    owner: owners.get(rng.random_below(4)),
+                    started,
+                    ended: started + 1,
+                    has_crashed: rng.random_below(2) == 0,
+                };
+                let hold = ImportedHold {
+                    token: tokens[rng.random_below(3)],
+                    depth: u64::from(process > 0 && rng.random_below(2) == 0),
+                    is_uncounted: rng.random_below(2) == 0,
+                };
+                processes.insert(process, span);
+                state.holds.insert(process, hold);
+                let keys = state.hold_keys(process, &processes);
+                state.continuable.extend(keys);
+            }
+            let (key, permits) = (Scalar::Int(0), 1);
+            let call = Call {
+                process: 0,
+                node: None,
+                operation: match rng.random_below(2) {
+                    0 => Operation::AcquirePermits { key, permits },
+                    _ => Operation::ReleasePermits {
+                        key,
+                        permits,
+                        token: None,
+                    },
+                },
+                invoked: EventStamp { index: 0, time: 0 },
+                completed: None,
+                outcome: Outcome::Ok(Answer::Done),
+                moved: 0,
+            };
+            for fence in tokens {
+                assert_eq!(
+                    state.find_earlier_process(&call, fence, &processes),
+                    scan_holds(&state, &call, fence, &processes)
+                );
+            }
+        }
     }
 }
