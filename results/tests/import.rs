@@ -10,7 +10,7 @@ pub(crate) fn read(format: &str, text: &str) -> ImportedHistory {
     import::read(text.as_bytes(), None, import::find(format)).unwrap_or_else(|e| panic!("{e}"))
 }
 
-fn refusal(format: &str, text: &str) -> String {
+pub(crate) fn refusal(format: &str, text: &str) -> String {
     match import::read(text.as_bytes(), None, import::find(format)) {
         Ok(imported) => panic!("taken as {:?}", imported.history),
         Err(error) => error.to_string(),
@@ -619,13 +619,8 @@ fn times_are_taken_or_are_the_position() {
         times(&write([":time 5", ":time 9", "", ":time 12"])),
         [5, 9, 9, 12]
     );
-    let backwards = write([":time -5", ":time 9", ":time 7", ":time 12"]);
-    assert_eq!(times(&backwards), [0, 9, 9, 12]);
-    let notes = read("jepsen-edn", &backwards).notes;
-    assert_eq!(
-        notes,
-        ["times that ran backwards and were set to the previous time: 1"]
-    );
+    let negative = write([":time -5", ":time 9", ":time -1", ":time 12"]);
+    assert_eq!(times(&negative), [0, 9, 9, 12]);
 }
 
 #[test]

@@ -18,6 +18,7 @@ mod export;
 mod exported_run;
 mod history_file;
 mod import;
+mod import_order;
 #[cfg(feature = "report")]
 mod junit;
 mod messages;

@@ -1,26 +1,20 @@
 //! Builds a history from the events of a file.
 //!
-//! The order of the file is authoritative. Nemesis events and unknown operations are skipped and
-//! counted. An event keeps its index, or gets its position in the file as its index. If its time is
-//! missing or runs backwards, it gets the time of the previous event. If no event has a time,
-//! positions serve as times.
+//! Events are added in the order of the file; `times` decides whether that order stays. Nemesis
+//! events and unknown operations are skipped and counted. An event keeps its index, or gets its
+//! position in the file as its index. If no event has a time, positions serve as times.
 //!
 //! Some facts are known only at the end of the file: the kind of each object, the unused client
 //! numbers, and whether there are times. [`HistoryAssembler::finish`] applies them to all calls.
-//!
-//! Some examples of Elle have completions only. Such an operation may have been invoked at any time
-//! after its client's previous one ended, so [`visit_with_invocations`] puts the invocation there. This
-//! implies no real-time order.
 
-use rustc_hash::FxHashMap;
-
-use super::edn::EdnValue;
+use super::completions::visit_with_invocations;
 use super::event::{ClientId, ClientNumbers, FINAL, ImportedEvent};
 use super::kafka::{self, LogConsumers};
 use super::locks::LockAnswers;
 use super::objects::{ImportedObjectKind, ObjectKinds};
 use super::skipped::SkippedInput;
-use super::value::{as_pair, as_tuple, is_step_list, keyed_tuple};
+use super::times::FileTimes;
+use super::value::{as_pair, as_tuple, is_step_list};
 use super::{EventPositions, EventualMarks, ImportError, ImportedHistory, translate, value};
 use crate::history::event::EventType;
 use crate::history::{EventStamp, HistoryBuilder};
@@ -58,10 +52,7 @@ pub(super) struct HistoryAssembler {
     /// The last index that the file gave to an event.
     last_index: Option<i64>,
     event_count: u64,
-    timed: bool,
-    now: u64,
-    /// The number of events whose time was earlier than that of the previous event.
-    backward_times: u64,
+    times: FileTimes,
     notes: Vec<String>,
 }
 
@@ -89,9 +80,7 @@ impl HistoryAssembler {
             is_custom: false,
             last_index: None,
             event_count: 0,
-            timed: false,
-            now: 0,
-            backward_times: 0,
+            times: FileTimes::default(),
             notes: Vec::new(),
         }
     }
@@ -150,9 +139,10 @@ impl HistoryAssembler {
         self.clients.reserve_number(client)?;
         self.skipped.count_ignored_fields(event);
         self.marks.has_broadcasts |= event.f == "broadcast";
-        if event.has_flag(FINAL) && self.marks.final_reads_from.is_none() {
+        if event.has_flag(FINAL) {
             let time = event.time.and_then(|time| u64::try_from(time).ok());
-            self.marks.final_reads_from = Some(time.unwrap_or(0));
+            let earliest = time.into_iter().chain(self.marks.final_reads_from).min();
+            self.marks.final_reads_from = Some(earliest.unwrap_or(0));
         }
         let is_invocation = event.kind == EventType::Invoke;
         // It is not known yet whether the file has invocations at all, so defer this completion.
@@ -202,19 +192,16 @@ impl HistoryAssembler {
         let Some((process, action)) = action else {
             return Ok(());
         };
-        self.advance_time(event.time);
         // Keep the file's own index if possible, so that verdicts refer to events as the file does.
         let file_index = event.index.filter(|index| *index <= INDEX_MAX);
         let file_index = file_index.and_then(|index| u64::try_from(index).ok());
         let index = self.builder.skip_to_index(file_index.unwrap_or(position));
-        if !self.timed {
+        let time = self.times.record_event(index, event);
+        if !self.times.has_times() {
             self.places
                 .add_position(index, event.at, file_index.unwrap_or(position));
         }
-        let stamp = EventStamp {
-            index,
-            time: self.now,
-        };
+        let stamp = EventStamp { index, time };
         match action {
             ClientAction::Invoke(operation) => {
                 self.builder.add_invocation(process, None, operation, stamp)
@@ -393,17 +380,6 @@ impl HistoryAssembler {
         }
     }
 
-    fn advance_time(&mut self, time: Option<i64>) {
-        // Elle writes -1 as the time of an event that has no timestamp.
-        self.timed |= time.is_some_and(|time| time >= 0);
-        let time = time.map_or(self.now, |time| u64::try_from(time).unwrap_or(0));
-        if time < self.now {
-            self.backward_times += 1;
-        }
-        // A history's time must never decrease.
-        self.now = self.now.max(time);
-    }
-
     pub(super) fn finish(mut self) -> Result<ImportedHistory, ImportError> {
         let completions = std::mem::take(&mut self.completions);
         if !completions.is_empty() {
@@ -420,23 +396,22 @@ impl HistoryAssembler {
             self.skipped.count_unknown_ops(f, *count);
         }
         let mut notes = self.clients.renumbering_notes();
-        if self.backward_times > 0 {
-            notes.push(format!(
-                "times that ran backwards and were set to the previous time: {}",
-                self.backward_times
-            ));
-        }
+        notes.extend(self.times.warning_note());
         notes.extend(self.skipped.warning_notes());
         notes.extend(self.locks.warning_notes());
         notes.append(&mut self.notes);
         let mut history = std::mem::take(&mut self.builder).finish();
         // Only now are the kinds of objects and the unused client numbers known.
         let common = self.objects.common_kinds();
-        history.finalize_calls(self.timed, |call| {
+        history.finalize_calls(self.times.has_times(), |call| {
             call.process = self.clients.final_number(call.process);
             self.discard_ambiguous_read(call, common);
             translate::resolve_call_kind(call, |key| self.objects.resolve_kind(key, common));
         });
+        if let Some((sorted, new_indexes)) = self.times.sort_history(&history)? {
+            history = sorted;
+            self.locks.renumber_events(&new_indexes);
+        }
         Ok(ImportedHistory {
             history,
             // In Jepsen and Knossos, any client may release a mutex, not only its holder.
@@ -450,7 +425,7 @@ impl HistoryAssembler {
             places: EventPositions {
                 marks: self.marks,
                 locks: self.locks,
-                ..match self.timed {
+                ..match self.times.has_times() {
                     true => EventPositions::default(),
                     false => self.places,
                 }
@@ -475,70 +450,6 @@ fn parse_ok_answer(
         objects.constrain_kind(key, constraint)?;
     }
     Ok(answer)
-}
-
-/// Calls `visit` with every completion and a synthetic invocation for it. The invocation comes
-/// right after the client's previous completion, or at the start of the history.
-fn visit_with_invocations<E>(
-    events: &[ImportedEvent],
-    mut visit: impl FnMut(&ImportedEvent) -> Result<(), E>,
-) -> Result<(), E> {
-    let keyed = has_keyed_values(events);
-    let mut next: Vec<Option<&ImportedEvent>> = vec![None; events.len()];
-    let mut last: FxHashMap<Option<&ClientId>, usize> = FxHashMap::default();
-    // Emit each client's first invocation, and link each completion to the client's next one.
-    for (at, event) in events.iter().enumerate() {
-        match last.insert(event.client.as_ref(), at) {
-            Some(before) => {
-                if let Some(slot) = next.get_mut(before) {
-                    *slot = Some(event);
-                }
-            }
-            None => visit(&synthesize_invocation(event, keyed))?,
-        }
-    }
-    for (event, next) in events.iter().zip(next) {
-        visit(event)?;
-        if let Some(next) = next {
-            visit(&synthesize_invocation(next, keyed))?;
-        }
-    }
-    Ok(())
-}
-
-fn synthesize_invocation(event: &ImportedEvent, values_have_keys: bool) -> ImportedEvent {
-    let attach_key = |value: EdnValue| match (as_tuple(&event.value), as_pair(&event.value)) {
-        (Some((key, _)), _) => keyed_tuple(key.clone(), value),
-        (None, Some((key, _))) if values_have_keys => keyed_tuple(key.clone(), value),
-        _ => value,
-    };
-    let value = match event.f.as_ref() {
-        _ if is_step_list(&event.value) => event.value.clone(),
-        // For these operations, the completion's value is the result and not the argument.
-        "read" | "get" | "dequeue" | "drain" | "pop" | "generate" => attach_key(EdnValue::Nil),
-        _ => event.value.clone(),
-    };
-    ImportedEvent {
-        kind: EventType::Invoke,
-        value,
-        time: None,
-        error: EdnValue::Nil,
-        others: Vec::new(),
-        ..event.clone()
-    }
-}
-
-/// Guesses whether the values in the file are `[key value]` pairs. Returns true if there is at
-/// least one update, and the value of every update is a pair.
-fn has_keyed_values(events: &[ImportedEvent]) -> bool {
-    let is_update = |event: &&ImportedEvent| {
-        matches!(
-            event.f.as_ref(),
-            "write" | "put" | "add" | "append" | "enqueue" | "push"
-        )
-    };
-    let mut updates = events.iter().filter(is_update).peekable();
-    updates.peek().is_some() && updates.all(|event| as_pair(&event.value).is_some())
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@ use rustc_hash::FxHashMap;
 
 use super::edn::EdnValue;
 use super::event::{ClientId, ImportedEvent};
+use super::times::NewIndexes;
 use super::value::{as_pair, get_field};
 use crate::history::event::EventType;
 use crate::{Answer, Call, History, LockGrant, Operation, OperationKind, Outcome, Scalar};
@@ -79,6 +80,14 @@ impl LockAnswers {
             None => Owner::Process(event.client.clone()),
         };
         self.owners.insert(index, owner);
+    }
+
+    pub(super) fn renumber_events(&mut self, new_indexes: &NewIndexes) {
+        let renumber = |index: u64| new_indexes.get(&index).copied().unwrap_or(index);
+        let owners = std::mem::take(&mut self.owners).into_iter();
+        self.owners = owners.map(|(at, owner)| (renumber(at), owner)).collect();
+        let fences = std::mem::take(&mut self.fences).into_iter();
+        self.fences = fences.map(|(at, fence)| (renumber(at), fence)).collect();
     }
 
     pub(super) fn warning_notes(&self) -> Vec<String> {

@@ -11,11 +11,14 @@
 //! | `event`, `value`, `translate`, `objects` | what Jepsen's events, values and operations mean |
 //! | `kafka` | the operations of Jepsen's and Maelstrom's `kafka` workload |
 //! | `locks` | the owners, fences and re-entries of locks |
+//! | `completions` | adds invocations to a file without any |
+//! | `times` | sorts events whose times contradict their order |
 //! | `skipped` | counts what is ignored |
 //! | `assemble`, `sessions` | build the history from events, or from sessions without times |
 
 mod assemble;
 mod awdit;
+mod completions;
 mod dbcop;
 mod decode;
 pub mod edn;
@@ -31,6 +34,7 @@ pub(crate) mod objects;
 mod porcupine;
 mod sessions;
 mod skipped;
+mod times;
 pub(crate) mod translate;
 pub(crate) mod value;
 
