@@ -109,3 +109,50 @@ fn fences_move_with_their_calls() {
     });
     assert_eq!(sorted.history, late.history);
 }
+
+#[test]
+fn events_are_read_after_any_log_prefix() {
+    for prefix in [
+        "2030-01-01 10:00:01,000{GMT}\tINFO\t[jepsen worker 0] jepsen.util: [ 1000 ]",
+        "INFO jepsen.util - [1000]",
+        "INFO jepsen.util - 1000",
+        "INFO jepsen.print: [node a] 10:00:01.5",
+        "[2030-01-01 10:00:01] [INFO] jepsen.print:",
+        "10:00:01.000 [worker 0] INFO j.util -",
+        "2030-01-01T10:00:01Z",
+        "[ 1.5 ]",
+    ] {
+        let text = format!(
+            "{prefix} 0 :invoke :write 1\n{prefix} :nemesis :info :start nil\n\
+             INFO jepsen.core - waiting for: 0 :invoke :write 1\n{prefix} 0 :ok :write 1"
+        );
+        let imported = import::read(text.as_bytes(), None, None).expect(prefix);
+        assert_eq!(
+            shown(&imported),
+            ["p0 write register = 1 -> ok"],
+            "{prefix}"
+        );
+    }
+}
+
+#[test]
+fn times_in_logs_are_not_ignored() {
+    let late = "[5] 0 :invoke :read\n[6] 0 :ok :read\n[3] 1 :invoke :read\n[4] 1 :ok :read";
+    assert_eq!(read("porcupine", late).history.calls()[0].process, 1);
+    let log = |start: &str, end: &str| format!("{start} 0 :invoke :read\n{end} 0 :ok :read");
+    read("porcupine", &log("10:00:05,002", "10:00:05,001"));
+    read("porcupine", &log("23:59:59", "00:00:01"));
+    let error = refusal("porcupine", &log("10:00:05,000", "10:00:03,000"));
+    assert!(error.starts_with("line 2: the timestamps"), "{error}");
+}
+
+#[test]
+fn logs_without_readable_events_are_rejected() {
+    for (text, cause) in [
+        ("INFO jepsen.core - starting", "no events"),
+        ("INFO jepsen.util - [ 1 ] 0 :okay :read", "the second word"),
+    ] {
+        let error = refusal("porcupine", text);
+        assert!(error.contains(cause), "{error}");
+    }
+}

@@ -6,7 +6,7 @@
 //! | module | what it does |
 //! |---|---|
 //! | `decode` | undoes compression and UTF-16 |
-//! | `jepsen` (with `fast_edn` and `fast_event`), `porcupine`, `awdit`, `dbcop` | the formats |
+//! | `jepsen` (with `fast_edn` and `fast_event`), `porcupine` (with `log_prefix`), `awdit`, `dbcop` | the formats |
 //! | [`edn`], `json`, `input` | parsers that keep positions |
 //! | `event`, `value`, `translate`, `objects` | what Jepsen's events, values and operations mean |
 //! | `kafka` | the operations of Jepsen's and Maelstrom's `kafka` workload |
@@ -30,6 +30,7 @@ mod jepsen;
 mod json;
 mod kafka;
 mod locks;
+mod log_prefix;
 pub(crate) mod objects;
 mod porcupine;
 mod sessions;

@@ -1,5 +1,5 @@
 //! Jepsen's text logs (`history.txt`, `jepsen.log` or console output), which Porcupine's tests use. An event is a
-//! line `process :type :f value`, with or without the name of a logger before it.
+//! line `process :type :f value`, with or without a prefix.
 
 use std::io::BufRead;
 
@@ -7,6 +7,9 @@ use super::assemble::HistoryAssembler;
 use super::edn::{EdnReader, EdnValue};
 use super::event::{ImportedEvent, parse_client};
 use super::input::TextLineReader;
+use super::log_prefix::{
+    LogClock, is_process, parse_event_time, split_event, split_first_word, strip_logger_prefix,
+};
 use super::value::as_name;
 use super::{FileHead, FileLocation, FormatReader, ImportError, ImportFormat};
 use crate::history::event::EventType;
@@ -18,15 +21,21 @@ pub(super) static FORMAT: ImportFormat = ImportFormat {
     read: FormatReader::Entries(read_text_log),
 };
 
-/// The prefix of Jepsen's logger names.
-const LOGGER: &str = "jepsen.";
-const LOG_LEVELS: [&str; 5] = ["TRACE", "DEBUG", "INFO", "WARN", "ERROR"];
-
 fn detect_text_log(head: &FileHead<'_>) -> bool {
     let is_jepsen_line = |line: &str| {
         let line = TextLogLine::from_line(line);
         line.event_type().is_some() || line.is_logged
     };
+    // A bracket may also open a timestamp or a tag.
+    if let Some((tag, _)) = head
+        .text
+        .strip_prefix('[')
+        .and_then(|text| text.split_once(']'))
+        && !tag.contains(['{', '[', '(', '"', ';', '\n'])
+        && !tag.split_whitespace().any(|word| word.starts_with(':'))
+    {
+        return head.text.lines().any(is_jepsen_line);
+    }
     let is_structured = head.text.starts_with(['{', '[', '(', '#', ';']);
     !is_structured && (head.text.lines().any(is_jepsen_line) || head.has_extension(".log"))
 }
@@ -37,6 +46,8 @@ fn read_text_log(
 ) -> Result<(), ImportError> {
     let mut lines = TextLineReader::new(input);
     let mut skipped = 0_u64;
+    let mut has_calls = false;
+    let mut clock = LogClock::default();
     // Log messages and error texts may span several lines, which can look like anything.
     let mut may_continue = false;
     while let Some((number, text)) = lines.read_line()? {
@@ -45,12 +56,22 @@ fn read_text_log(
             let event = line.parse_event(number);
             let event =
                 event.map_err(|reason| ImportError::invalid(FileLocation::Line(number), reason))?;
+            if event.client.is_some() {
+                has_calls = true;
+                clock
+                    .check_timestamp(line.prefix)
+                    .map_err(|reason| ImportError::invalid(event.at, reason))?;
+            }
             may_continue = line.is_logged || event.client.is_none() || event.error != EdnValue::Nil;
             assembler.add_event(&event)?;
         } else if !text.trim().is_empty() {
             may_continue |= line.is_logged;
             skipped += 1;
         }
+    }
+    if !has_calls {
+        let reason = "the log has no events of clients; expected lines like `0 :invoke :read nil`";
+        return Err(ImportError::invalid(FileLocation::Line(1), reason));
     }
     if skipped > 0 {
         assembler.add_note(format!("skipped lines that are not events: {skipped}"));
@@ -62,6 +83,9 @@ fn read_text_log(
 struct TextLogLine<'a> {
     /// Whether the line began with a logger prefix, such as `INFO jepsen.util -`.
     is_logged: bool,
+    /// All text before the process.
+    prefix: &'a str,
+    time: Option<i64>,
     process: &'a str,
     kind: &'a str,
     rest: &'a str,
@@ -70,10 +94,14 @@ struct TextLogLine<'a> {
 impl<'a> TextLogLine<'a> {
     fn from_line(line: &'a str) -> Self {
         let message = strip_logger_prefix(line);
-        let (process, rest) = split_first_word(message.unwrap_or(line));
+        let text = message.unwrap_or(line);
+        let (stamp, event) = split_event(text, message.is_some()).unwrap_or(("", text));
+        let (process, rest) = split_first_word(event);
         let (kind, rest) = split_first_word(rest);
         Self {
-            is_logged: message.is_some(),
+            is_logged: message.is_some() || !stamp.is_empty(),
+            prefix: line.strip_suffix(event).unwrap_or_default(),
+            time: parse_event_time(stamp),
             process,
             kind,
             rest,
@@ -88,7 +116,7 @@ impl<'a> TextLogLine<'a> {
     /// violation. `may_be_continuation` says whether the line could be the rest of a multi-line
     /// message.
     fn is_event(&self, may_be_continuation: bool) -> bool {
-        let has_process = self.process.parse::<u64>().is_ok() || self.process.ends_with("nemesis");
+        let has_process = is_process(self.process);
         match (has_process, self.event_type().is_some()) {
             (true, true) => true,
             (false, false) => false,
@@ -139,26 +167,12 @@ impl<'a> TextLogLine<'a> {
             kind,
             f: as_name(&f).unwrap_or_default().to_owned().into(),
             value,
-            time: None,
+            time: self.time,
             index: None,
             error,
             others: Vec::new(),
         })
     }
-}
-
-/// Returns the message of a log line: `INFO [thread] jepsen.util: …` or `INFO jepsen.util - …`.
-fn strip_logger_prefix(line: &str) -> Option<&str> {
-    let (before, name) = line.split_once(LOGGER)?;
-    let has_level = before
-        .split_whitespace()
-        .any(|word| LOG_LEVELS.contains(&word));
-    // `jepsen.` may also occur inside an event, if its error names a Jepsen class. That is not a
-    // logger prefix.
-    let is_in_event = before.split_whitespace().any(|word| word.starts_with(':'));
-    let is_logger = !is_in_event && (has_level || name.starts_with("util"));
-    let (_, message) = split_first_word(name);
-    is_logger.then(|| message.trim_start().strip_prefix("- ").unwrap_or(message))
 }
 
 /// Parses a text of exactly one form. Returns nil if it is blank, and `None` for anything else.
@@ -169,9 +183,4 @@ fn parse_single_form(text: &str) -> Option<EdnValue> {
         .next()
         .is_none()
         .then(|| first.map_or(EdnValue::Nil, |next_form| next_form.value))
-}
-
-fn split_first_word(text: &str) -> (&str, &str) {
-    let text = text.trim_start();
-    text.split_once(char::is_whitespace).unwrap_or((text, ""))
 }
