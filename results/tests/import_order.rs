@@ -156,3 +156,25 @@ fn logs_without_readable_events_are_rejected() {
         assert!(error.contains(cause), "{error}");
     }
 }
+
+#[test]
+fn a_drain_with_a_status_is_empty_only_after_its_dequeues() {
+    for (argument, dequeue, status, outcome) in [
+        ("nil", ":exhausted", ":exhausted", "ok []"),
+        ("nil", "nil", "\"empty\"", "ok []"),
+        ("[7 nil]", "[7 :empty]", "[7 :exhausted]", "ok []"),
+        ("nil", ":timeout", ":exhausted", "info unknown"),
+        ("nil", ":exhausted", ":timeout", "info unknown"),
+        ("nil", ":exhausted", "3", "info unknown"),
+        ("[7 nil]", "nil", "[7 8]", "ok [7, 8]"),
+    ] {
+        let text = format!(
+            "0 :invoke :drain {argument}\n1 :invoke :dequeue {argument}\n\
+             1 :fail :dequeue {dequeue}\n0 :ok :drain {status}\n0 :invoke :drain {argument}"
+        );
+        let calls = shown(&read("porcupine", &text));
+        assert!(calls[0].ends_with(outcome), "{text}: {calls:?}");
+    }
+    let alone = read("porcupine", "0 :invoke :drain nil\n0 :ok :drain :exhausted");
+    assert!(alone.history.calls()[0].is_info());
+}

@@ -8,6 +8,7 @@
 //! numbers, and whether there are times. [`HistoryAssembler::finish`] applies them to all calls.
 
 use super::completions::visit_with_invocations;
+use super::drains::DrainTracker;
 use super::event::{ClientId, ClientNumbers, FINAL, ImportedEvent};
 use super::kafka::{self, LogConsumers};
 use super::locks::LockAnswers;
@@ -40,6 +41,7 @@ pub(super) struct HistoryAssembler {
     skipped: SkippedInput,
     marks: EventualMarks,
     locks: LockAnswers,
+    drains: DrainTracker,
     /// Whether a write had an untagged pair as its value, which was interpreted as `[key value]`.
     has_pair_writes: bool,
     places: EventPositions,
@@ -73,6 +75,7 @@ impl HistoryAssembler {
             skipped: SkippedInput::default(),
             marks: EventualMarks::default(),
             locks: LockAnswers::default(),
+            drains: DrainTracker::default(),
             has_pair_writes: false,
             places: EventPositions::default(),
             completions: Vec::new(),
@@ -270,11 +273,7 @@ impl HistoryAssembler {
             client => client,
         };
         let process = self.clients.current_number(client);
-        let invoked = process.and_then(|process| {
-            let call = self.builder.outstanding_call(process)?;
-            Some((process, &call.operation))
-        });
-        let Some((process, operation)) = invoked else {
+        let Some(call) = process.and_then(|process| self.builder.outstanding_call(process)) else {
             // A skipped Kafka transaction may have polled, so the consumer's offsets are unknown.
             if kafka::is_log_event(f, payload) && f == "txn" {
                 self.consumers.forget_positions(client);
@@ -287,6 +286,7 @@ impl HistoryAssembler {
                 false => Ok(None),
             };
         };
+        let (process, operation) = (call.process, &call.operation);
         if !translate::can_complete(f, operation) {
             return match self.is_custom || translate::is_known_operation(f) {
                 true => Err(format!("{client} invoked {operation}, but completed a {f}")),
@@ -297,21 +297,16 @@ impl HistoryAssembler {
             self.consumers.forget_positions(client);
         }
         let reason = |default_code| value::parse_reason(&event.error, payload, default_code);
+        let drained = self.drains.record_completion(call, event);
         let outcome = match event.kind {
             EventType::Fail => Outcome::Fail(reason("failed")),
-            EventType::Info => {
-                self.clients.retire_number(client);
-                Outcome::Info(reason("unknown"))
-            }
+            EventType::Info => Outcome::Info(reason("unknown")),
             _ if self.is_custom => Outcome::Ok(Answer::Custom(value::to_plain_json(payload))),
             EventType::Ok | EventType::Invoke if kafka::is_send_or_poll(operation) => {
                 let (operation, outcome) = self
                     .consumers
                     .parse_ok_completion(client, operation, payload)?;
                 self.builder.amend_outstanding(process, operation);
-                if matches!(outcome, Outcome::Info(_)) {
-                    self.clients.retire_number(client);
-                }
                 outcome
             }
             EventType::Ok | EventType::Invoke => {
@@ -319,9 +314,17 @@ impl HistoryAssembler {
                 if lacks_key && as_pair(payload).is_some() {
                     return Err(AMBIGUOUS_PAIRS.into());
                 }
-                Outcome::Ok(parse_ok_answer(event, operation, steps, &mut self.objects)?)
+                match drained {
+                    Some(outcome) => outcome,
+                    None => {
+                        Outcome::Ok(parse_ok_answer(event, operation, steps, &mut self.objects)?)
+                    }
+                }
             }
         };
+        if matches!(outcome, Outcome::Info(_)) {
+            self.clients.retire_number(client);
+        }
         Ok(Some((process, ClientAction::Complete(outcome))))
     }
 
@@ -399,6 +402,7 @@ impl HistoryAssembler {
         notes.extend(self.times.warning_note());
         notes.extend(self.skipped.warning_notes());
         notes.extend(self.locks.warning_notes());
+        notes.extend(self.drains.warning_note());
         notes.append(&mut self.notes);
         let mut history = std::mem::take(&mut self.builder).finish();
         // Only now are the kinds of objects and the unused client numbers known.

@@ -11,6 +11,7 @@
 //! | `event`, `value`, `translate`, `objects` | what Jepsen's events, values and operations mean |
 //! | `kafka` | the operations of Jepsen's and Maelstrom's `kafka` workload |
 //! | `locks` | the owners, fences and re-entries of locks |
+//! | `drains` | drains that answer with a status |
 //! | `completions` | adds invocations to a file without any |
 //! | `times` | sorts events whose times contradict their order |
 //! | `skipped` | counts what is ignored |
@@ -21,6 +22,7 @@ mod awdit;
 mod completions;
 mod dbcop;
 mod decode;
+mod drains;
 pub mod edn;
 pub(crate) mod event;
 mod fast_edn;
