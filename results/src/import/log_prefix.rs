@@ -79,11 +79,11 @@ pub(super) fn parse_event_time(prefix: &str) -> Option<i64> {
 /// Checks that the lines of a log are in the order of their timestamps. These show when a line was
 /// logged, on a clock that may be set back, so they are not used to sort events.
 #[derive(Default)]
-pub(super) struct LogClock {
+pub(super) struct TimestampOrder {
     latest: Option<Time>,
 }
 
-impl LogClock {
+impl TimestampOrder {
     pub(super) fn check_timestamp(&mut self, prefix: &str) -> Result<(), String> {
         let Some(time) = parse_time_of_day(prefix) else {
             return Ok(());

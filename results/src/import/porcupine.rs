@@ -8,7 +8,8 @@ use super::edn::{EdnReader, EdnValue};
 use super::event::{ImportedEvent, parse_client};
 use super::input::TextLineReader;
 use super::log_prefix::{
-    LogClock, is_process, parse_event_time, split_event, split_first_word, strip_logger_prefix,
+    TimestampOrder, is_process, parse_event_time, split_event, split_first_word,
+    strip_logger_prefix,
 };
 use super::value::as_name;
 use super::{FileHead, FileLocation, FormatReader, ImportError, ImportFormat};
@@ -47,7 +48,7 @@ fn read_text_log(
     let mut lines = TextLineReader::new(input);
     let mut skipped = 0_u64;
     let mut has_calls = false;
-    let mut clock = LogClock::default();
+    let mut clock = TimestampOrder::default();
     // Log messages and error texts may span several lines, which can look like anything.
     let mut may_continue = false;
     while let Some((number, text)) = lines.read_line()? {

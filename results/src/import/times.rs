@@ -94,12 +94,12 @@ impl FileTimes {
     }
 
     /// Lists the events with the order and the times that they have in the file.
-    fn list_events<'a>(&self, history: &'a History) -> Vec<CallEvent<'a>> {
+    fn list_events<'a>(&self, history: &'a History) -> Vec<TimedCallEvent<'a>> {
         let mut events = Vec::with_capacity(2 * history.calls().len());
         for call in history.calls() {
             for EventStamp { index, time } in std::iter::once(call.invoked).chain(call.completed) {
                 let time = self.backward.get(&index).copied().unwrap_or(time);
-                events.push(CallEvent { call, index, time });
+                events.push(TimedCallEvent { call, index, time });
             }
         }
         events.sort_by_key(|event| event.index);
@@ -115,19 +115,19 @@ fn order_error(at: FileLocation, cause: &str) -> ImportError {
     ImportError::invalid(at, reason)
 }
 
-struct CallEvent<'a> {
+struct TimedCallEvent<'a> {
     call: &'a Call,
     index: u64,
     time: Nanos,
 }
 
-impl CallEvent<'_> {
+impl TimedCallEvent<'_> {
     const fn is_invocation(&self) -> bool {
         self.index == self.call.invoked.index
     }
 }
 
-fn sort_events(mut events: Vec<CallEvent<'_>>) -> Result<(History, NewIndexes), String> {
+fn sort_events(mut events: Vec<TimedCallEvent<'_>>) -> Result<(History, NewIndexes), String> {
     check_clock(&events)?;
     // The same indexes are used again, so an event that does not move keeps its own.
     let indexes: Vec<u64> = events.iter().map(|event| event.index).collect();
@@ -156,7 +156,7 @@ fn sort_events(mut events: Vec<CallEvent<'_>>) -> Result<(History, NewIndexes), 
 }
 
 /// Fails if the times do not look like the starts and ends of calls on a monotonic clock.
-fn check_clock(events: &[CallEvent<'_>]) -> Result<(), String> {
+fn check_clock(events: &[TimedCallEvent<'_>]) -> Result<(), String> {
     let mut latest: FxHashMap<u64, Nanos> = FxHashMap::default();
     let mut previous = 0;
     let (mut has_duration, mut has_copied_time) = (false, false);
@@ -182,7 +182,7 @@ fn check_clock(events: &[CallEvent<'_>]) -> Result<(), String> {
 }
 
 /// Orders events with the same time so that the calls of different processes overlap.
-fn sort_tied_events(events: &mut [CallEvent<'_>]) -> Result<(), String> {
+fn sort_tied_events(events: &mut [TimedCallEvent<'_>]) -> Result<(), String> {
     // The indexes of the first and the last event of each process.
     let mut spans: FxHashMap<u64, (u64, u64)> = FxHashMap::default();
     let mut continuing: Option<u64> = None;
