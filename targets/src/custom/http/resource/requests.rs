@@ -1,9 +1,7 @@
 //! The request of each operation on a resource, and what its response means.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
-use jiff::Timestamp;
-use jiff::fmt::rfc2822::DateTimeParser;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use tribunal_results::operation::resource::ResourceOperation::{self, *};
@@ -168,12 +166,12 @@ impl ResourceSender<'_> {
 }
 
 /// A number of seconds, or a date (RFC 9110, 10.2.3).
-fn parse_retry_after(text: &str, now: Timestamp) -> Option<Duration> {
+fn parse_retry_after(text: &str, now: SystemTime) -> Option<Duration> {
     if let Ok(seconds) = text.parse() {
         return Duration::try_from_secs_f64(seconds).ok();
     }
-    let date = DateTimeParser::new().parse_timestamp(text).ok()?;
-    Some(date.duration_since(now).try_into().unwrap_or_default())
+    let date = httpdate::parse_http_date(text).ok()?;
+    Some(date.duration_since(now).unwrap_or_default())
 }
 
 /// The words of a text that are the same for all resources.
@@ -215,9 +213,10 @@ impl ResourceExchange {
                 .as_ref()
                 .is_some_and(|it| layout.redirects.contains(it)),
             redirect,
+            // Some rate limiters add this header to every response.
             retry_after: header("header.Retry-After")
-                .filter(|_| status >= 400)
-                .and_then(|text| parse_retry_after(&text, Timestamp::now())),
+                .filter(|_| matches!(status, 429 | 503))
+                .and_then(|text| parse_retry_after(&text, SystemTime::now())),
             has_more: kind == List && find_continuation(&parts, "", &layout.list.items).is_some(),
             body: parts.body,
         }
@@ -327,11 +326,13 @@ mod tests {
 
     #[test]
     fn retry_after_is_a_delay_or_a_date() {
-        let now = "1999-12-31T23:59:50Z".parse().unwrap();
+        let now = httpdate::parse_http_date("Fri, 31 Dec 1999 23:59:50 GMT").unwrap();
         for (text, seconds) in [
             ("120", Some(120)),
             ("Fri, 31 Dec 1999 23:59:59 GMT", Some(9)),
             ("Fri, 31 Dec 1999 23:00:00 GMT", Some(0)),
+            ("Friday, 31-Dec-99 23:59:59 GMT", Some(9)),
+            ("Fri Dec 31 23:59:59 1999", Some(9)),
             ("-1", None),
             ("1e99", None),
             ("soon", None),
