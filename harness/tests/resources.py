@@ -20,6 +20,8 @@ db.execute("PRAGMA synchronous = OFF")
 db.execute("CREATE TABLE IF NOT EXISTS notes (id PRIMARY KEY, title, slug, request)")
 lock = threading.Lock()
 requests = itertools.count(1)
+writes = itertools.count(1)
+timed_out = set()
 
 
 def race(bug):
@@ -68,6 +70,8 @@ def serve(method, path, headers, body):
     is_outdated = headers["If-Match"] not in (None, note and etag(note))
     if "unconditional" not in variants and (is_outdated or (note and headers["If-None-Match"])):
         return 412, {}
+    if "flash" in variants and next(writes) % 7 == 0:
+        return 200, note  # With `redirects`, this failure looks like a success.
     race("lost-update")
     if method == "DELETE":
         if "broken-delete" in variants:
@@ -88,6 +92,10 @@ class Handler(BaseHTTPRequestHandler):
         with lock:
             busy = next((int(it) for it in variants if it.isdigit() and next(requests) % 7 == 0), None)
             status, answer = (busy, {}) if busy else serve(self.command, self.path, self.headers, body)
+            kind = self.command, "If-Match" in self.headers, "If-None-Match" in self.headers
+            if "gateway" in variants and status < 300 and kind not in timed_out:
+                timed_out.add(kind)
+                status, answer = 504, {}
             if "no-commit" not in variants:
                 db.commit()
         content = b"" if status == 304 else json.dumps(answer).encode()
@@ -97,6 +105,8 @@ class Handler(BaseHTTPRequestHandler):
             self.send_header("Location", f"/notes/{answer.get('id', '')}")
         if busy:
             self.send_header("Retry-After", "0")
+        elif "limiter" in variants:
+            self.send_header("Retry-After", "60")
         if "title" in answer:
             self.send_header("ETag", etag(answer))
         self.send_header("Content-Length", str(len(content)))

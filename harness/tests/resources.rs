@@ -59,8 +59,15 @@ fn a_correct_server_passes_and_the_claim_lists_the_operations() {
 #[test]
 #[ignore = "slow"]
 fn a_correct_server_may_throttle_be_busy_or_redirect_after_a_write() {
-    for variant in ["'429'", "'503'", "redirects"] {
-        let checked = "checked create, read, read-if-changed, update, update-if-match, delete";
+    for variant in [
+        "'429'",
+        "'503'",
+        "redirects",
+        "redirects, flash",
+        "gateway",
+        "limiter",
+    ] {
+        let checked = "checked create, read, read-if-changed, update, update-if-match, delete,";
         run_resource(variant, POSTED, "none", exit(0, &[checked]));
     }
 }

@@ -46,8 +46,6 @@ pub(in crate::custom::http) struct ResourceLayout {
     pub(super) has_write_etags: bool,
     /// The [pattern](super::requests::ResourceExchange::error_pattern) of a GET for a missing resource.
     pub(super) absence: (u16, String),
-    /// The [patterns](super::requests::ResourceExchange::redirect) of the redirects that follow a successful write.
-    pub(super) redirects: BTreeSet<String>,
     /// The draft standard has `Idempotency-Key` in quotes, but most servers expect none.
     pub(super) quotes_key: bool,
     pub(super) list: ListLayout,
@@ -125,7 +123,6 @@ impl ResourceLayout {
             update_method: "PUT",
             has_write_etags: false,
             absence: (404, String::new()),
-            redirects: BTreeSet::new(),
             quotes_key: false,
             list: ListLayout::default(),
         }

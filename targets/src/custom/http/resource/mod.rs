@@ -53,7 +53,16 @@ pub(super) async fn perform_resource_call(
         .zip(layout.get())
         .ok_or_else(unsupported)?;
     let start = Instant::now();
-    let exchange = sender.send_operation(layout, kind, &arguments).await?;
+    let mut exchange = sender.send_operation(layout, kind, &arguments).await?;
+    // A server may redirect to the same page after a success and after a failure.
+    if exchange.is_redirect()
+        && !kind.is_read_only()
+        && sender
+            .confirm_write(layout, (kind, &arguments), &exchange)
+            .await
+    {
+        exchange.accept_write();
+    }
     // This delays the client's next request. It must not turn the answer into a timeout.
     if let Some(pause) = exchange.retry_after {
         tokio::time::sleep(pause.min((timeout / 2).saturating_sub(start.elapsed()))).await;

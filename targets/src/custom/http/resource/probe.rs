@@ -262,7 +262,7 @@ impl ResourceProbe<'_> {
 
     async fn try_retry(&mut self) -> Result<(), ProbeError> {
         let created = self.script.create_resource().await?;
-        let repeated = self.script.send_step(RetryCreate, &created).await?;
+        let repeated = self.script.send_valid_step(RetryCreate, &created).await?;
         match repeated.is_success()
             && repeated.created_id(&self.script.layout.id) == Some(created.id)
         {
@@ -315,7 +315,7 @@ impl ResourceProbe<'_> {
             return Ok(());
         };
         let deleted = self.script.create_resource().await?;
-        self.script.send_step(delete, &deleted).await?;
+        self.script.send_valid_step(delete, &deleted).await?;
         for kind in [List, UpdateIfMatch, Update] {
             if !self.supports(kind) {
                 continue;
@@ -323,12 +323,8 @@ impl ResourceProbe<'_> {
             let (is_put, script) = (self.supports(Put), &mut self.script);
             script.subject = vec![if kind == List { List } else { delete }];
             let next = script.next_version(&deleted);
-            let result =
-                script
-                    .send_step(kind, &next)
-                    .await?
-                    .to_result(&script.layout, kind, &next);
-            match (kind, result) {
+            let exchange = script.send_step(kind, &next).await?;
+            match (kind, exchange.to_result(&script.layout, kind, &next)) {
                 (List, Ok(result)) if result["listed"] == true => {
                     return Err(script.disagreement("the list shows a deleted resource"));
                 }
@@ -337,7 +333,7 @@ impl ResourceProbe<'_> {
                         .disagreement("If-Match holds for a deleted resource (RFC 9110, 13.1.1)"));
                 }
                 (Update, Ok(_)) if is_put => drop(script.expect_value(&next).await?),
-                (Update, Ok(_)) => {
+                (Update, result) if !is_put && (result.is_ok() || exchange.is_redirect()) => {
                     let is_upsert = script.send_step(Read, &next).await?.is_success();
                     self.support.operations.extend(is_upsert.then_some(Put));
                 }

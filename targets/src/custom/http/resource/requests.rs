@@ -35,11 +35,8 @@ pub(super) struct ResourceExchange {
     pub(super) status: u16,
     pub(super) etag: Option<String>,
     pub(super) location: Option<String>,
-    /// For a write that was answered with 302 or 303: its method, and the status and location without ids.
-    /// Servers redirect after a success, but also to a login or a form.
-    pub(super) redirect: Option<String>,
-    /// Whether the probe has seen this redirect after a success.
-    pub(super) is_known_redirect: bool,
+    /// Whether the request has succeeded. Status 202 promises nothing.
+    is_success: bool,
     /// How long the server asks the client to wait.
     pub(super) retry_after: Option<Duration>,
     /// Whether a list announces a further page.
@@ -101,6 +98,33 @@ impl ResourceConfig {
 }
 
 impl ResourceSender<'_> {
+    /// Whether a GET shows the effect of a write. If not, the write may still have had one.
+    ///
+    /// Values are unique, so no other write can have stored this one. Another client may have deleted
+    /// the resource, but the model lets the deletion of a missing resource succeed.
+    pub(super) async fn confirm_write(
+        &mut self,
+        layout: &ResourceLayout,
+        (kind, arguments): (ResourceOperation, &ResourceArguments),
+        write: &ResourceExchange,
+    ) -> bool {
+        let id = match kind {
+            Create | RetryCreate => write.created_id(&layout.id),
+            _ => Some(arguments.id.clone()),
+        };
+        let Some(id) = id else { return false };
+        let written = ResourceArguments {
+            id,
+            ..arguments.clone()
+        };
+        let read = self.send_operation(layout, Read, &written).await;
+        read.and_then(|read| read.to_result(layout, Read, &written))
+            .is_ok_and(|result| match kind {
+                Delete | DeleteIfMatch => result["value"].is_null(),
+                _ => result["value"] == written.value,
+            })
+    }
+
     pub(super) async fn send_operation(
         &mut self,
         layout: &ResourceLayout,
@@ -158,7 +182,7 @@ impl ResourceSender<'_> {
         let parts = ResponseVariables::new(&path, &response);
         Ok(ResourceExchange::new(
             layout,
-            (kind, &arguments.id, shown),
+            (kind, shown),
             response.status,
             parts,
         ))
@@ -190,29 +214,17 @@ fn keep_fixed_words(text: &str, id: &str) -> String {
 impl ResourceExchange {
     fn new(
         layout: &ResourceLayout,
-        (kind, id, request): (ResourceOperation, &str, String),
+        (kind, request): (ResourceOperation, String),
         status: u16,
         parts: ResponseVariables<'_>,
     ) -> Self {
         let header = |name: &str| text_at(&parts.find_value(name)?, "");
-        let location = header("header.Location");
-        let method = request.split(' ').next().unwrap_or_default();
-        let redirect = location
-            .as_ref()
-            .filter(|_| matches!(status, 302 | 303) && !kind.is_read_only())
-            .map(|target| {
-                let (depth, words) = (target.matches('/').count(), keep_fixed_words(target, id));
-                format!("{method} {status} {depth} {words}")
-            });
         Self {
             request,
             status,
             etag: header("header.ETag"),
-            location,
-            is_known_redirect: redirect
-                .as_ref()
-                .is_some_and(|it| layout.redirects.contains(it)),
-            redirect,
+            location: header("header.Location"),
+            is_success: matches!(status, 200 | 201 | 203..=205),
             // Some rate limiters add this header to every response.
             retry_after: header("header.Retry-After")
                 .filter(|_| matches!(status, 429 | 503))
@@ -222,9 +234,17 @@ impl ResourceExchange {
         }
     }
 
-    /// Status 202 promises nothing.
     pub(super) const fn is_success(&self) -> bool {
-        matches!(self.status, 200 | 201 | 203..=205) || self.is_known_redirect
+        self.is_success
+    }
+
+    pub(super) const fn is_redirect(&self) -> bool {
+        matches!(self.status, 300..=303 | 307 | 308)
+    }
+
+    /// Counts a write as a success despite its status. The ETag of such a response may be that of any version.
+    pub(super) fn accept_write(&mut self) {
+        (self.is_success, self.etag) = (true, None);
     }
 
     pub(super) fn excerpt(&self) -> String {

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use tribunal_results::Reason;
-use tribunal_results::operation::resource::ResourceOperation::{self, Create, Put, Read};
+use tribunal_results::operation::resource::ResourceOperation::{
+    self, Create, Delete, DeleteIfMatch, Put, Read, RetryCreate,
+};
 use tribunal_results::text::join;
 
 use super::layout::{IdSource, ResourceLayout, VALUE_MAX, find_id_fields, split_location};
@@ -22,6 +24,15 @@ const FIRST_PAUSE: Duration = Duration::from_millis(25);
 const CONFLICT_WAIT: Duration = Duration::from_millis(400);
 const ERROR_WAIT: Duration = Duration::from_secs(3);
 const THROTTLED_WAIT: Duration = Duration::from_secs(70);
+/// How often a write is repeated if it is redirected without an effect.
+const REDIRECT_RETRIES: u32 = 3;
+/// The statuses with which servers report a missing resource.
+const ABSENT_STATUSES: [u16; 4] = [400, 403, 404, 410];
+
+/// Whether a status reports an overload or a gateway's error. The request may have taken effect.
+const fn is_temporary(status: u16) -> bool {
+    matches!(status, 408 | 421 | 425 | 444 | 460 | 499 | 502..=504 | 507 | 509 | 520..)
+}
 
 /// A resource as a GET has shown it.
 pub(super) type ResourceVersion = ResourceArguments;
@@ -34,6 +45,8 @@ pub(super) struct ProbeScript<'a> {
     name: &'a str,
     value_count: u64,
     transcript: Vec<String>,
+    /// Whether the last request was repeated after an attempt that may have taken effect.
+    has_indeterminate_attempt: bool,
 }
 
 impl<'a> ProbeScript<'a> {
@@ -45,6 +58,7 @@ impl<'a> ProbeScript<'a> {
             name,
             value_count: 0,
             transcript: Vec::new(),
+            has_indeterminate_attempt: false,
         }
     }
 
@@ -67,6 +81,7 @@ impl<'a> ProbeScript<'a> {
         arguments: &ResourceArguments,
     ) -> Result<ResourceExchange, Failure> {
         let (mut waited, mut backoff) = (Duration::ZERO, FIRST_PAUSE);
+        self.has_indeterminate_attempt = false;
         loop {
             let exchange = self
                 .sender
@@ -74,7 +89,7 @@ impl<'a> ProbeScript<'a> {
                 .await?;
             let wait_max = match exchange.status {
                 _ if exchange.status == 429 || exchange.retry_after.is_some() => THROTTLED_WAIT,
-                408 | 425 | 502..=504 => ERROR_WAIT,
+                status if is_temporary(status) => ERROR_WAIT,
                 409 | 423 => CONFLICT_WAIT,
                 _ => Duration::ZERO,
             };
@@ -83,6 +98,7 @@ impl<'a> ProbeScript<'a> {
             if waited > wait_max {
                 return Ok(exchange);
             }
+            self.has_indeterminate_attempt |= is_temporary(exchange.status);
             tokio::time::sleep(pause).await;
             backoff = ERROR_WAIT.min(2 * backoff);
         }
@@ -94,10 +110,52 @@ impl<'a> ProbeScript<'a> {
         kind: ResourceOperation,
         arguments: &ResourceArguments,
     ) -> Result<ResourceExchange, Failure> {
-        let mut exchange = self.send_step(kind, arguments).await?;
-        self.layout.redirects.extend(exchange.redirect.clone());
-        exchange.is_known_redirect = exchange.redirect.is_some();
-        Ok(exchange)
+        let mut retries = 0..REDIRECT_RETRIES;
+        loop {
+            let mut exchange = self.send_step(kind, arguments).await?;
+            // A repeated write may be refused because its first attempt has succeeded.
+            let is_uncertain = exchange.is_redirect() || self.has_indeterminate_attempt;
+            if exchange.is_success() || kind.is_read_only() || !is_uncertain {
+                return Ok(exchange);
+            }
+            let is_post = matches!(kind, Create | RetryCreate);
+            if is_post && !exchange.is_redirect() {
+                // Without an id, no GET can decide this. The probe starts again with new values.
+                let quoted = self.transcript.pop().unwrap_or_default();
+                return Err(Failure::Unknown(Reason::new(
+                    "unavailable",
+                    format!("\n{quoted}"),
+                )));
+            }
+            let has_effect = !is_post && self.find_effect(kind, arguments).await?;
+            let leads_to_page = matches!(exchange.status, 302 | 303);
+            if has_effect || (leads_to_page && (is_post || retries.next().is_none())) {
+                exchange.accept_write();
+            }
+            if exchange.is_success() || !leads_to_page {
+                return Ok(exchange);
+            }
+            tokio::time::sleep(FIRST_PAUSE).await;
+        }
+    }
+
+    /// Whether a GET shows the effect of a write. The layout may not be known yet.
+    async fn find_effect(
+        &mut self,
+        kind: ResourceOperation,
+        written: &ResourceArguments,
+    ) -> Result<bool, Failure> {
+        let read = self.send_step(Read, written).await?;
+        // The caller reads again, and an error must still quote the write.
+        self.transcript.pop();
+        if matches!(kind, Delete | DeleteIfMatch) {
+            return Ok(ABSENT_STATUSES.contains(&read.status));
+        }
+        Ok(read.is_success()
+            && self
+                .layout
+                .find_value_field(&read.body, written.value)
+                .is_some())
     }
 
     pub(super) async fn send_step(
@@ -126,7 +184,7 @@ impl<'a> ProbeScript<'a> {
             one_line(&exchange.request),
             one_line(&response)
         );
-        if matches!(exchange.status, 408 | 425 | 502..=504) {
+        if is_temporary(exchange.status) {
             return Err(Failure::Unknown(Reason::new(
                 "unavailable",
                 format!("\n{quoted}"),
@@ -193,7 +251,7 @@ impl<'a> ProbeScript<'a> {
     ) -> Result<(), Failure> {
         let read = self.send_step(Read, resource).await?;
         match read.status {
-            400 | 403 | 404 | 410 => {
+            status if ABSENT_STATUSES.contains(&status) => {
                 self.layout.absence = read.error_pattern(&resource.id);
                 Ok(())
             }
@@ -240,7 +298,10 @@ impl<'a> ProbeScript<'a> {
     /// Finds the path of a new resource, and its value in the response to a GET.
     pub(super) async fn locate_resources(&mut self) -> Result<(), Failure> {
         let first = match self.send_creation().await {
-            Err(Failure::Refused(_)) if self.sender.config.idempotency_key => {
+            Err(Failure::Refused(reason))
+                if reason.code == ResourceOperation::PROBE
+                    && self.sender.config.idempotency_key =>
+            {
                 self.layout.quotes_key = true;
                 self.send_creation().await?
             }
