@@ -17,6 +17,7 @@ fn options(http: &str) -> Json {
 
 /// Each line of `script` is a response: `STATUS | HEADER | … | BODY`. The server closes the connection
 /// after each, and reports the requests as `PATH | HEADER | …`, or verbatim unless they are GETs.
+/// A response with the header `Length: none` gets no `Content-Length`.
 async fn start(http: &str, script: &'static str) -> (Session, Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (address, (report, requests)) = (listener.local_addr().unwrap(), channel(100));
@@ -43,12 +44,15 @@ async fn start(http: &str, script: &'static str) -> (Session, Receiver<String>) 
                     .unwrap();
             }
             let _ = report.send(request).await;
-            let (head, body) = response.trim().rsplit_once(" | ").unwrap();
+            let (head, body) = response.trim().rsplit_once(" |").unwrap();
+            let body = body.trim_start();
             let head = head.replace(" | ", "\r\n");
-            let text = format!(
-                "HTTP/1.1 {head}\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}",
-                body.len()
-            );
+            let length = if head.contains("Length: none") {
+                String::new()
+            } else {
+                format!("Content-Length: {}\r\n", body.len())
+            };
+            let text = format!("HTTP/1.1 {head}\r\nConnection: close\r\n{length}\r\n{body}");
             stream.write_all(text.as_bytes()).await.unwrap();
         }
     });
@@ -130,6 +134,7 @@ async fn a_failed_login_names_its_cause() {
             "(redirected with status 308) returned status 405",
             true,
         ),
+        ("200 | Length: none |", "truncated", false),
         ("503 | later", "status 503", false),
     ] {
         let reason = start(WITH_LOGIN, script)
@@ -423,5 +428,32 @@ operations: { a: { method: GET, path: / } }";
         let (mut session, requests) = start(http, script).await;
         assert_eq!(session.try_connect().await.is_ok(), is_done, "{script}");
         assert_eq!(received(requests).len(), script.lines().count());
+    }
+}
+
+#[tokio::test]
+async fn a_body_that_a_crash_may_have_truncated_is_no_result() {
+    const LOST: &str = "info connection-lost";
+    for (own, script, expected) in [
+        ("", "200 | Length: none | [1]", "[1]"),
+        ("", "200 | Length: none | [1\n501 | 0", LOST),
+        ("", "200 | Length: none | 12", LOST),
+        ("", "200 | Length: none | 12\n501 | 0", "12"),
+        ("", "200 | Length: none |", LOST),
+        ("", "200 | Length: none |\n501 | 0", "null"),
+        ("", "204 | Length: none |", "null"),
+        ("", "409 | Length: none | sold", LOST),
+        ("answer: 1", "200 | Length: none |", "1"),
+        ("answer: '{{body}}'", "200 | Length: none |", LOST),
+        ("absent: [404]", "404 | Length: none |", "null"),
+        (
+            "next: '{{header.Next}}'",
+            "200 | Next: /2 | [1]\n200 | Length: none |",
+            LOST,
+        ),
+    ] {
+        let http = format!("operations: {{ a: {{ method: GET, path: /, {own} }} }}");
+        let outcome = call(&mut start(&http, script).await.0, "a", json!({})).await;
+        assert_eq!(outcome, expected, "{own}: {script}");
     }
 }

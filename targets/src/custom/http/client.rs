@@ -21,6 +21,9 @@ use crate::target::{
 
 /// An operation that follows pages may take this multiple of the timeout.
 const PAGES_TIMEOUT_FACTOR: u32 = 10;
+/// These say nothing about the state of the object: a timeout, wrong routing, throttling,
+/// and the codes of gateways for a call that was cut off and may have had its effect.
+const NOT_REFUSALS: [u16; 7] = [408, 421, 425, 429, 444, 460, 499];
 
 /// What the clients of a run have learned about the system.
 #[derive(Debug, Default)]
@@ -189,6 +192,9 @@ impl HttpClient {
         let (path, response) = self.sender.send_request(request).await?;
         let status = response.status;
         self.check_login(call, status)?;
+        if call.needs_body(operation, is_custom, status) {
+            endpoint.confirm_body(&response).await?;
+        }
         let has_value = call.ok.contains(&status) && !call.absent.contains(&status);
         let value = match (endpoint.next_page_path(operation), call.answer.clone()) {
             (Some(next), _) if has_value => {
@@ -341,9 +347,6 @@ impl RequestConfig {
         status: u16,
         body: &[u8],
     ) -> Outcome {
-        /// These say nothing about the state of the object: a timeout, wrong routing, throttling,
-        /// and the codes of gateways for a call that was cut off and may have had its effect.
-        const NOT_REFUSALS: [u16; 7] = [408, 421, 425, 429, 444, 460, 499];
         let document = || parse_body(body);
         let is_listed = [&self.ok, &self.absent, &self.fail]
             .iter()
@@ -363,6 +366,22 @@ impl RequestConfig {
                 }
             }
             outcome => outcome,
+        }
+    }
+
+    /// Whether the outcome depends on the body of a response with this status.
+    fn needs_body(&self, operation: &Operation, is_custom: bool, status: u16) -> bool {
+        if self.absent.contains(&status) || self.fail.contains(&status) {
+            return false;
+        }
+        if !self.ok.contains(&status) {
+            // A model sees the body of a refusal.
+            return is_custom && (400..500).contains(&status) && !NOT_REFUSALS.contains(&status);
+        }
+        match &self.answer {
+            _ if self.value.is_some() => true,
+            Some(answer) => answer.to_string().contains("body"),
+            None => is_custom || returns_data(operation),
         }
     }
 

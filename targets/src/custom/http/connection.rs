@@ -4,10 +4,11 @@ use std::io;
 use std::net::SocketAddr;
 
 use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
-use hyper::body::{Bytes, Incoming};
+use hyper::body::{Body as _, Bytes, Incoming};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper::{Request, Response, header};
 use hyper_util::rt::TokioIo;
+use serde::de::IgnoredAny;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
@@ -29,6 +30,34 @@ pub(crate) struct HttpResponse {
     pub(crate) status: u16,
     pub(crate) headers: header::HeaderMap,
     pub(crate) body: Bytes,
+    /// Whether the body ended with its connection, as it also does if the server dies (RFC 9112, 6.3).
+    pub(crate) is_close_delimited: bool,
+}
+
+/// Whether all of a body has arrived.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum BodyState {
+    Complete,
+    Truncated,
+    /// An empty body, a number or a text may be the start of a longer one.
+    Uncertain,
+}
+
+impl HttpResponse {
+    pub(super) fn body_state(&self) -> BodyState {
+        if !self.is_close_delimited {
+            return BodyState::Complete;
+        }
+        let text = self.body.trim_ascii();
+        let has_delimiters = matches!(text.first(), Some(b'{' | b'[' | b'"'));
+        match serde_json::from_slice::<IgnoredAny>(text) {
+            Ok(_) if has_delimiters || matches!(text, b"true" | b"false" | b"null") => {
+                BodyState::Complete
+            }
+            Err(error) if has_delimiters && error.is_eof() => BodyState::Truncated,
+            _ => BodyState::Uncertain,
+        }
+    }
 }
 
 async fn connect_tcp(address: SocketAddr) -> io::Result<TcpStream> {
@@ -105,6 +134,10 @@ impl HttpConnection {
         request: Request<Full<Bytes>>,
     ) -> Result<HttpResponse, Failure> {
         let (head, body) = self.begin_request(request).await?.into_parts();
+        let mut codings = head.headers.get_all(header::TRANSFER_ENCODING).iter();
+        let is_chunked =
+            codings.any(|value| value.as_bytes().to_ascii_lowercase().ends_with(b"chunked"));
+        let is_close_delimited = !is_chunked && body.size_hint().exact().is_none();
         // The server has received the request by now, so every later error is indeterminate.
         let body = Limited::new(body, BODY_MAX).collect().await;
         let body = body.map_err(|e| {
@@ -119,6 +152,7 @@ impl HttpConnection {
             status: head.status.as_u16(),
             headers: head.headers,
             body,
+            is_close_delimited,
         })
     }
 

@@ -56,10 +56,21 @@ impl RequestSender {
         let endpoint = Arc::clone(&self.endpoint);
         let process = lock_mutex(&self.login).begin_login(process);
         let mut redirect_note = String::new();
+        let uses_fields = endpoint
+            .api
+            .all_templates()
+            .flat_map(template::variables)
+            .any(|name| plain_name(name).starts_with("login."));
         for step in endpoint.api.login.iter().flatten() {
             let response = self
                 .send_login_request(step, process, &mut redirect_note)
                 .await?;
+            // A field that a fault has cut off must not count as a rejected login.
+            if uses_fields && response.status < 400 {
+                endpoint.confirm_body(&response).await.map_err(|failure| {
+                    Reason::new("no-connection", format!("login: {}", failure.reason()))
+                })?;
+            }
             let (status, body) = (response.status, parse_body(&response.body));
             let mut login = lock_mutex(&self.login);
             if let Json::Object(fields) = body

@@ -10,6 +10,7 @@ use tribunal_results::{Operation, Reason, template};
 
 use super::layout::{IdSource, ResourceLayout, VALUE_MAX, split_location, text_at};
 use crate::custom::http::config::HeaderTemplates;
+use crate::custom::http::connection::{BodyState, HttpResponse};
 use crate::custom::http::pages::find_continuation;
 use crate::custom::http::resource_config::{ID, ResourceConfig};
 use crate::custom::http::sender::{RequestSender, RequestTemplate};
@@ -174,17 +175,34 @@ impl ResourceSender<'_> {
             operation: Some(&operation),
             process: self.process,
         };
+        self.send_template(layout, (kind, shown), template).await
+    }
+
+    async fn send_template(
+        &mut self,
+        layout: &ResourceLayout,
+        (kind, shown): (ResourceOperation, String),
+        template: RequestTemplate<'_>,
+    ) -> Result<ResourceExchange, Failure> {
         let request = self.sender.build_request(template, None)?;
         let (path, response) = self.sender.send_request(request).await?;
         if response.status == 401 {
             self.sender.expire_login(response.status)?;
         }
-        let parts = ResponseVariables::new(&path, &response);
+        let needs_body = match kind {
+            Create | RetryCreate => {
+                response.status < 400 && matches!(layout.id, IdSource::Field(_))
+            }
+            _ => kind.is_read_only() && matches!(response.status, 200..300 | 400 | 403),
+        };
+        if needs_body {
+            self.sender.endpoint.confirm_body(&response).await?;
+        }
         Ok(ResourceExchange::new(
             layout,
             (kind, shown),
-            response.status,
-            parts,
+            &path,
+            &response,
         ))
     }
 }
@@ -215,14 +233,17 @@ impl ResourceExchange {
     fn new(
         layout: &ResourceLayout,
         (kind, request): (ResourceOperation, String),
-        status: u16,
-        parts: ResponseVariables<'_>,
+        path: &str,
+        response: &HttpResponse,
     ) -> Self {
+        let (status, parts) = (response.status, ResponseVariables::new(path, response));
+        // Only its whole body shows whether the response to a write describes a later write.
+        let has_usable_etag = kind.is_read_only() || response.body_state() == BodyState::Complete;
         let header = |name: &str| text_at(&parts.find_value(name)?, "");
         Self {
             request,
             status,
-            etag: header("header.ETag"),
+            etag: header("header.ETag").filter(|_| has_usable_etag),
             location: header("header.Location"),
             is_success: matches!(status, 200 | 201 | 203..=205),
             // Some rate limiters add this header to every response.
