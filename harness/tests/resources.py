@@ -96,11 +96,14 @@ class Handler(BaseHTTPRequestHandler):
             if "gateway" in variants and status < 300 and kind not in timed_out:
                 timed_out.add(kind)
                 status, answer = 504, {}
+            total = len(select("1")) if "ranges" in variants and answer.get("data") else None
             if "no-commit" not in variants:
                 db.commit()
         content = b"" if status == 304 else json.dumps(answer).encode()
         is_redirect = "redirects" in variants and self.command != "GET" and status < 300
-        self.send_response_only(303 if is_redirect else status)
+        self.send_response_only(303 if is_redirect else 206 if total else status)
+        if total:
+            self.send_header("Content-Range", f"0-{len(answer['data']) - 1}/{total}")
         if is_redirect:
             self.send_header("Location", f"/notes/{answer.get('id', '')}")
         if busy:

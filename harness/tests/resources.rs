@@ -206,3 +206,14 @@ fn a_server_that_ignores_if_match_has_not_fixed_its_if_match_race() {
         );
     }
 }
+
+#[test]
+#[ignore = "slow"]
+fn a_list_may_be_a_range() {
+    run_resource(
+        "ranges",
+        &format!("{POSTED}, require: [list]"),
+        "none",
+        exit(0, &["checked create"]),
+    );
+}

@@ -457,3 +457,31 @@ async fn a_body_that_a_crash_may_have_truncated_is_no_result() {
         assert_eq!(outcome, expected, "{own}: {script}");
     }
 }
+
+#[tokio::test]
+async fn a_range_is_a_result_only_if_it_has_all_members() {
+    const NEXT: &str = "next: '{{header.Next}}'";
+    for (own, script, is_whole) in [
+        ("", "206 | Content-Range: items 0-1/2 | [1,2]", true),
+        ("", "206 | Content-Range: */0 | []", true),
+        ("", "200 | Content-Range: 0-1/* | [1,2]", true),
+        ("", "206 | Content-Range: 0-1/* | [1,2]", false),
+        ("", "206 | Content-Range: 1-2/3 | [2,3]", false),
+        ("", "200 | Content-Range: 0-1/3 | [1,2]", false),
+        ("ok: [206]", "206 | Content-Range: 0-1/3 | [1,2]", false),
+        (NEXT, "206 | Content-Range: 0-1/3 | [1,2]", false),
+        (
+            NEXT,
+            "206 | Next: /2 | [1]\n206 | Content-Range: 1-1/2 | [2]",
+            true,
+        ),
+    ] {
+        let http = format!("operations: {{ members: {{ method: GET, path: /, {own} }} }}");
+        let (mut session, _) = start(&http, script).await;
+        let outcome = session
+            .perform(&Operation::Members { key: "k".into() })
+            .await;
+        let code = outcome.reason().map(|reason| reason.code.as_str());
+        assert_eq!(code, (!is_whole).then_some("bad-answer"), "{script}");
+    }
+}

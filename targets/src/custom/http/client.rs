@@ -190,7 +190,7 @@ impl HttpClient {
         let template = call.request_template(operation, self.process);
         let request = self.sender.build_request(template, None)?;
         let (path, response) = self.sender.send_request(request).await?;
-        let status = response.status;
+        let status = call.effective_status(response.status);
         self.check_login(call, status)?;
         if call.needs_body(operation, is_custom, status) {
             endpoint.confirm_body(&response).await?;
@@ -214,8 +214,22 @@ impl HttpClient {
                     .map_err(Failure::bad_answer)?;
                 answer
             }
-            _ if is_custom => return Ok(call.custom_outcome(operation, status, &response.body)),
-            _ => return Ok(call.response_to_outcome(operation, status, &response.body)),
+            _ => {
+                let outcome = if is_custom {
+                    call.custom_outcome(operation, status, &response.body)
+                } else {
+                    call.response_to_outcome(operation, status, &response.body)
+                };
+                // A checker would report the other items as lost.
+                let must_be_whole =
+                    status != response.status || matches!(outcome, Outcome::Ok(Answer::Values(_)));
+                if has_value && must_be_whole && response.is_partial() {
+                    return Err(Failure::bad_answer(
+                        "the response has only a part of the list; raise the page size, or set `next`",
+                    ));
+                }
+                return Ok(outcome);
+            }
         };
         operation
             .parse_answer(Some(value))

@@ -10,6 +10,7 @@
 //! | `events` | subscriptions to server-sent events |
 //! | `login` | the requests before a client's first operation |
 //! | `pages` | follows the pages of a list |
+//! | `ranges` | recognizes partial lists |
 //! | `released` | the public subset of the options |
 //! | `resource`, `resource_config` | the client of the workload `resource`, and its options |
 //! | `sender` | builds and sends requests, with cookies |
@@ -34,6 +35,8 @@ pub mod fill;
 mod login;
 #[cfg(feature = "http")]
 mod pages;
+#[cfg(feature = "http")]
+mod ranges;
 mod released;
 #[cfg(feature = "http")]
 mod resource;

@@ -15,6 +15,18 @@ use crate::target::Failure;
 const PAGES_MAX: usize = 10_000;
 const BYTES_MAX: usize = 8 << 20;
 
+impl RequestConfig {
+    /// Status 206 counts as 200 unless the suite lists it. The caller must check the range.
+    pub(super) fn effective_status(&self, status: u16) -> u16 {
+        let mut listed = self.ok.iter().chain(&self.absent).chain(&self.fail);
+        if status == 206 && self.ok.contains(&200) && !listed.any(|it| *it == status) {
+            200
+        } else {
+            status
+        }
+    }
+}
+
 impl RequestSender {
     /// Returns the items of the first page, which is given with its path, and of all later ones.
     pub(super) async fn read_list(
@@ -60,7 +72,7 @@ impl RequestSender {
             bytes += response.body.len();
             if bytes > BYTES_MAX {
                 break;
-            } else if !call.ok.contains(&response.status) {
+            } else if !call.ok.contains(&call.effective_status(response.status)) {
                 return Err(Reason::new(
                     format!("status-{}", response.status),
                     format!("at page {number}"),
@@ -85,6 +97,11 @@ impl RequestSender {
                 }
             };
             if !has_next_page(&page, next.path, pointer, number == 1).map_err(bad_answer)? {
+                if response.has_later_items() {
+                    return Err(bad_answer(format!(
+                        "`next` ends at page {number}, but Content-Range announces more items"
+                    )));
+                }
                 return Ok(items);
             }
             let request = self

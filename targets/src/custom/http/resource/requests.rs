@@ -245,12 +245,14 @@ impl ResourceExchange {
             status,
             etag: header("header.ETag").filter(|_| has_usable_etag),
             location: header("header.Location"),
-            is_success: matches!(status, 200 | 201 | 203..=205),
+            is_success: matches!(status, 200 | 201 | 203..=205) || (kind == List && status == 206),
             // Some rate limiters add this header to every response.
             retry_after: header("header.Retry-After")
                 .filter(|_| matches!(status, 429 | 503))
                 .and_then(|text| parse_retry_after(&text, SystemTime::now())),
-            has_more: kind == List && find_continuation(&parts, "", &layout.list.items).is_some(),
+            has_more: kind == List
+                && (response.is_partial()
+                    || find_continuation(&parts, "", &layout.list.items).is_some()),
             body: parts.body,
         }
     }
