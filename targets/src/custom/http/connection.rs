@@ -13,6 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 
+use super::closes::count_injected_closes;
 use super::coding::{BODY_MAX, decode_body};
 use super::tls::HttpTls;
 use crate::target::Failure;
@@ -30,32 +31,30 @@ pub(crate) struct HttpResponse {
     pub(crate) status: u16,
     pub(crate) headers: header::HeaderMap,
     pub(crate) body: Bytes,
-    /// Whether the body ended with its connection, as it also does if the server dies (RFC 9112, 6.3).
-    pub(crate) is_close_delimited: bool,
+    pub(crate) body_state: BodyState,
 }
 
 /// Whether all of a body has arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum BodyState {
+pub(crate) enum BodyState {
     Complete,
     Truncated,
     /// An empty body, a number or a text may be the start of a longer one.
     Uncertain,
 }
 
-impl HttpResponse {
-    pub(super) fn body_state(&self) -> BodyState {
-        if !self.is_close_delimited {
-            return BodyState::Complete;
-        }
-        let text = self.body.trim_ascii();
+impl BodyState {
+    /// For a body that ended with its connection, as it also does if the server dies (RFC 9112, 6.3).
+    fn from_close_delimited(body: &[u8], has_injected_close: bool) -> Self {
+        let text = body.trim_ascii();
         let has_delimiters = matches!(text.first(), Some(b'{' | b'[' | b'"'));
         match serde_json::from_slice::<IgnoredAny>(text) {
             Ok(_) if has_delimiters || matches!(text, b"true" | b"false" | b"null") => {
-                BodyState::Complete
+                Self::Complete
             }
-            Err(error) if has_delimiters && error.is_eof() => BodyState::Truncated,
-            _ => BodyState::Uncertain,
+            Err(error) if has_delimiters && error.is_eof() => Self::Truncated,
+            _ if has_injected_close => Self::Truncated,
+            _ => Self::Uncertain,
         }
     }
 }
@@ -133,6 +132,7 @@ impl HttpConnection {
         &mut self,
         request: Request<Full<Bytes>>,
     ) -> Result<HttpResponse, Failure> {
+        let closes_before = count_injected_closes();
         let (head, body) = self.begin_request(request).await?.into_parts();
         let mut codings = head.headers.get_all(header::TRANSFER_ENCODING).iter();
         let is_chunked =
@@ -148,11 +148,16 @@ impl HttpConnection {
             }
         });
         let body = decode_body(&head.headers, body?.to_bytes()).map_err(Failure::bad_answer)?;
+        let body_state = if is_close_delimited {
+            BodyState::from_close_delimited(&body, count_injected_closes() != closes_before)
+        } else {
+            BodyState::Complete
+        };
         Ok(HttpResponse {
             status: head.status.as_u16(),
             headers: head.headers,
             body,
-            is_close_delimited,
+            body_state,
         })
     }
 
@@ -177,5 +182,24 @@ impl HttpConnection {
 impl Drop for HttpConnection {
     fn drop(&mut self) {
         self.driver.abort();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_complete_json_survives_an_injected_close() {
+        for (body, expected) in [
+            ("[1]", BodyState::Complete),
+            ("12", BodyState::Truncated),
+            ("", BodyState::Truncated),
+        ] {
+            assert_eq!(
+                BodyState::from_close_delimited(body.as_bytes(), true),
+                expected
+            );
+        }
     }
 }

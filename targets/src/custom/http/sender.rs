@@ -48,7 +48,7 @@ impl HttpEndpoint {
     /// Fails if a fault may have truncated the body. Call it only if the body is needed: the status
     /// of such a response is still valid.
     pub(super) async fn confirm_body(&self, response: &HttpResponse) -> Result<(), Failure> {
-        let is_complete = match response.body_state() {
+        let is_complete = match response.body_state {
             BodyState::Complete => true,
             BodyState::Truncated => false,
             // A server that still answers has closed the connection by itself.

@@ -330,7 +330,7 @@ mod tests {
             status,
             headers: hyper::HeaderMap::new(),
             body: Bytes::copy_from_slice(body.as_bytes()),
-            is_close_delimited: false,
+            body_state: crate::custom::http::connection::BodyState::Complete,
         })
     }
 

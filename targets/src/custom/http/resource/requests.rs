@@ -238,7 +238,7 @@ impl ResourceExchange {
     ) -> Self {
         let (status, parts) = (response.status, ResponseVariables::new(path, response));
         // Only its whole body shows whether the response to a write describes a later write.
-        let has_usable_etag = kind.is_read_only() || response.body_state() == BodyState::Complete;
+        let has_usable_etag = kind.is_read_only() || response.body_state == BodyState::Complete;
         let header = |name: &str| text_at(&parts.find_value(name)?, "");
         Self {
             request,
