@@ -221,8 +221,11 @@ impl HttpClient {
                     call.response_to_outcome(operation, status, &response.body)
                 };
                 // A checker would report the other items as lost.
-                let must_be_whole =
-                    status != response.status || matches!(outcome, Outcome::Ok(Answer::Values(_)));
+                let must_be_whole = status != response.status
+                    || matches!(
+                        outcome,
+                        Outcome::Ok(Answer::Values(_) | Answer::Balances(_) | Answer::Rows(_))
+                    );
                 if has_value && must_be_whole && response.is_partial() {
                     return Err(Failure::bad_answer(
                         "the response has only a part of the list; raise the page size, or set `next`",
