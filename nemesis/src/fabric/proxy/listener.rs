@@ -284,6 +284,7 @@ impl ProxyRoute {
         let Some(replacement) = shared.closed_with.get() else {
             return ended.map(drop);
         };
+        tribunal_targets::custom::http::note_injected_close();
         // The client may be gone, which is no error.
         let _ = client.write_all(replacement).await;
         let _ = client.shutdown().await;
