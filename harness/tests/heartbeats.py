@@ -40,7 +40,7 @@ def serve(connection):
                 pass
             for letter in b"abc":
                 os.write(log, bytes([letter]))
-            connection.sendall(b"HTTP/1.0 200 OK\r\nContent-Length: 32\r\n\r\n" + uuid.uuid4().hex.encode())
+            connection.sendall(b"HTTP/1.0 200 OK\r\n\r\n" + uuid.uuid4().hex.encode())
             return
         expected = 1
         while len(message := stream.read(24)) == 24:

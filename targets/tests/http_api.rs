@@ -134,7 +134,7 @@ async fn a_failed_login_names_its_cause() {
             "(redirected with status 308) returned status 405",
             true,
         ),
-        ("200 | Length: none |", "truncated", false),
+        ("200 | Length: none | {", "truncated", false),
         ("503 | later", "status 503", false),
     ] {
         let reason = start(WITH_LOGIN, script)
@@ -434,13 +434,15 @@ operations: { a: { method: GET, path: / } }";
 #[tokio::test]
 async fn a_body_that_a_crash_may_have_truncated_is_no_result() {
     const LOST: &str = "info connection-lost";
+    let http = "operations: { a: { method: GET, path: / } }";
+    let mut session = start(http, "200 | Length: none | 12").await.0;
+    assert_eq!(call(&mut session, "a", json!({})).await, "12");
+    let _closing = tribunal_targets::custom::http::InjectedClose::begin();
     for (own, script, expected) in [
         ("", "200 | Length: none | [1]", "[1]"),
-        ("", "200 | Length: none | [1\n501 | 0", LOST),
+        ("", "200 | Length: none | [1", LOST),
         ("", "200 | Length: none | 12", LOST),
-        ("", "200 | Length: none | 12\n501 | 0", "12"),
         ("", "200 | Length: none |", LOST),
-        ("", "200 | Length: none |\n501 | 0", "null"),
         ("", "204 | Length: none |", "null"),
         ("", "409 | Length: none | sold", LOST),
         ("answer: 1", "200 | Length: none |", "1"),

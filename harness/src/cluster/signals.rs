@@ -26,6 +26,7 @@ impl ClusterNode {
     /// Terminates the process for a fault, and returns a description of its exit status.
     pub(super) async fn terminate(&self, cause: TerminationCause) -> Result<String, String> {
         let _guard = self.lifecycle.lock().await;
+        let _closing = tribunal_targets::custom::http::InjectedClose::begin();
         let exit = self.terminate_locked(cause).await?;
         self.set_down(true);
         match self.status.borrow().state {

@@ -57,6 +57,10 @@ pub(super) async fn inject_with_timeout(
             && !matches!(processes.state(node), NodeState::Died | NodeState::Stopped)
     };
     let limits = (fault.time_limit(&injection, context), INTERRUPT_GRACE);
+    // The user's own command may end any process.
+    let _closing = (fault.profile().scope == crate::profile::FaultScope::External
+        && fault.requires() != Some(crate::fault::Requirement::Locks))
+    .then(tribunal_targets::custom::http::InjectedClose::begin);
     match run_with_fault_timeout("injecting the fault", context, limits, action).await {
         Ok((injection, InjectionOutcome::Skipped(reason))) if pids.iter().any(was_stopped) => {
             (injection, InjectionOutcome::abandoned(&reason))

@@ -284,7 +284,7 @@ impl ProxyRoute {
         let Some(replacement) = shared.closed_with.get() else {
             return ended.map(drop);
         };
-        tribunal_targets::custom::http::note_injected_close();
+        drop(tribunal_targets::custom::http::InjectedClose::begin());
         // The client may be gone, which is no error.
         let _ = client.write_all(replacement).await;
         let _ = client.shutdown().await;

@@ -118,7 +118,7 @@ impl OneSidedClose {
         self,
         sockets: &mut ProxiedSockets,
     ) -> Result<(), ConnectionReset> {
-        tribunal_targets::custom::http::note_injected_close();
+        drop(tribunal_targets::custom::http::InjectedClose::begin());
         let tally = &self.cause.tally;
         add_count(
             match self.mode {

@@ -193,7 +193,7 @@ impl HttpClient {
         let status = call.effective_status(response.status);
         self.check_login(call, status)?;
         if call.needs_body(operation, is_custom, status) {
-            endpoint.confirm_body(&response).await?;
+            response.confirm_body()?;
         }
         let has_value = call.ok.contains(&status) && !call.absent.contains(&status);
         let value = match (endpoint.next_page_path(operation), call.answer.clone()) {

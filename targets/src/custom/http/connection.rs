@@ -13,7 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 
-use super::closes::count_injected_closes;
+use super::closes::watch_closes;
 use super::coding::{BODY_MAX, decode_body};
 use super::tls::HttpTls;
 use crate::target::Failure;
@@ -39,8 +39,19 @@ pub(crate) struct HttpResponse {
 pub(crate) enum BodyState {
     Complete,
     Truncated,
-    /// An empty body, a number or a text may be the start of a longer one.
-    Uncertain,
+}
+
+impl HttpResponse {
+    /// Fails if a fault may have truncated the body. Call it only if the body is needed: the status
+    /// of such a response is still valid.
+    pub(super) fn confirm_body(&self) -> Result<(), Failure> {
+        match self.body_state {
+            BodyState::Complete => Ok(()),
+            BodyState::Truncated => Err(Failure::lost(
+                "the body has no Content-Length, and may have been truncated",
+            )),
+        }
+    }
 }
 
 impl BodyState {
@@ -53,8 +64,9 @@ impl BodyState {
                 Self::Complete
             }
             Err(error) if has_delimiters && error.is_eof() => Self::Truncated,
+            // An empty body, a number or a text may be the start of a longer one.
             _ if has_injected_close => Self::Truncated,
-            _ => Self::Uncertain,
+            _ => Self::Complete,
         }
     }
 }
@@ -132,7 +144,7 @@ impl HttpConnection {
         &mut self,
         request: Request<Full<Bytes>>,
     ) -> Result<HttpResponse, Failure> {
-        let closes_before = count_injected_closes();
+        let has_injected_close = watch_closes();
         let (head, body) = self.begin_request(request).await?.into_parts();
         let mut codings = head.headers.get_all(header::TRANSFER_ENCODING).iter();
         let is_chunked =
@@ -149,7 +161,7 @@ impl HttpConnection {
         });
         let body = decode_body(&head.headers, body?.to_bytes()).map_err(Failure::bad_answer)?;
         let body_state = if is_close_delimited {
-            BodyState::from_close_delimited(&body, count_injected_closes() != closes_before)
+            BodyState::from_close_delimited(&body, has_injected_close())
         } else {
             BodyState::Complete
         };

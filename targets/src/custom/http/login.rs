@@ -67,7 +67,7 @@ impl RequestSender {
                 .await?;
             // A field that a fault has cut off must not count as a rejected login.
             if uses_fields && response.status < 400 {
-                endpoint.confirm_body(&response).await.map_err(|failure| {
+                response.confirm_body().map_err(|failure| {
                     Reason::new("no-connection", format!("login: {}", failure.reason()))
                 })?;
             }

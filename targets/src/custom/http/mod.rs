@@ -4,7 +4,7 @@
 //! |---|---|
 //! | [`fill`] | substitutes variables in requests |
 //! | `client` | the client that sends the suite's requests (feature `http`) |
-//! | `closes` | counts the connections that faults have closed |
+//! | `closes` | tracks when faults close connections |
 //! | `coding` | decompresses response bodies, and converts them to UTF-8 |
 //! | `config` | the options, and their validation |
 //! | `connection` | one HTTP/1.1 connection |
@@ -56,7 +56,7 @@ mod variables;
 #[cfg(feature = "http")]
 pub use client::open;
 #[doc(hidden)]
-pub use closes::note_injected_close;
+pub use closes::InjectedClose;
 pub(crate) use config::{NO_HTTP, check_json_pointer};
 pub use released::{HttpApi, HttpMethod, HttpOperation};
 pub use tls::HttpTls;

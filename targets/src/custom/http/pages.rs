@@ -78,10 +78,7 @@ impl RequestSender {
                     format!("at page {number}"),
                 ));
             }
-            self.endpoint
-                .confirm_body(&response)
-                .await
-                .map_err(Failure::reason)?;
+            response.confirm_body().map_err(Failure::reason)?;
             let page = ResponseVariables::new(&path, &response);
             let is_empty = match select_value(&page.body, pointer) {
                 Some(Json::Array(list)) => {

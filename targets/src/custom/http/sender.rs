@@ -12,7 +12,7 @@ use tribunal_results::Operation;
 
 use super::coding::{content_type_of, keep_supported_codings};
 use super::config::{HeaderTemplates, HttpConfig};
-use super::connection::{BodyState, HttpConnection, HttpResponse};
+use super::connection::{HttpConnection, HttpResponse};
 use super::fill::is_from_login;
 use super::variables::{RequestVariables, ResponseVariables, resolve_url};
 use crate::target::exchanges::{note_request, note_response};
@@ -43,29 +43,6 @@ impl HttpEndpoint {
             .clone()
             .unwrap_or_else(|| self.address.to_string());
         HttpConnection::open_tls(self.address, &authority, tls).await
-    }
-
-    /// Fails if a fault may have truncated the body. Call it only if the body is needed: the status
-    /// of such a response is still valid.
-    pub(super) async fn confirm_body(&self, response: &HttpResponse) -> Result<(), Failure> {
-        let is_complete = match response.body_state {
-            BodyState::Complete => true,
-            BodyState::Truncated => false,
-            // A server that still answers has closed the connection by itself.
-            BodyState::Uncertain => self.ping_server().await.is_ok(),
-        };
-        is_complete.then_some(()).ok_or_else(|| {
-            Failure::lost("the body has no Content-Length, and may have been truncated")
-        })
-    }
-
-    /// Accepts any status for `OPTIONS *` (RFC 9110, 9.3.7). A connection alone would only reach the proxy.
-    async fn ping_server(&self) -> io::Result<()> {
-        let mut connection = self.connect().await?;
-        let request = connection.request_builder().method("OPTIONS").uri("*");
-        let request = request.body(Full::default()).map_err(io::Error::other)?;
-        connection.send_request(request).await?;
-        Ok(())
     }
 }
 

@@ -196,7 +196,7 @@ impl ResourceSender<'_> {
             _ => kind.is_read_only() && matches!(response.status, 200..300 | 400 | 403),
         };
         if needs_body {
-            self.sender.endpoint.confirm_body(&response).await?;
+            response.confirm_body()?;
         }
         Ok(ResourceExchange::new(
             layout,
