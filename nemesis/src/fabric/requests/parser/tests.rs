@@ -457,6 +457,8 @@ fn refined_names_keep_their_earlier_ones() {
             "BEGIN, SELECT f() FROM a, COMMIT [f()]",
             "BEGIN, SELECT a, COMMIT",
         ),
+        (b"PUT k1 7\n".to_vec(), "PUT", "request 1 of a connection"),
+        (b"stats\n".to_vec(), "STATS", "request 1 of a connection"),
         (
             b"{\"method\":\"put\"}\n".to_vec(),
             "put",

@@ -77,7 +77,14 @@ impl UnknownReader {
         }
         if !self.has_json_lines && !self.lines.is_within_message() && !bytes.starts_with(b"{\"") {
             // A later piece may begin within a body, which must not become a name.
-            return push(name_message(bytes).as_deref(), begins_exchange);
+            push(name_message(bytes).as_deref(), begins_exchange);
+            // Saved failures may know a command that ends with a bare LF by its position.
+            if bytes.first().is_some_and(u8::is_ascii_alphabetic) && !bytes.ends_with(b"\r\n") {
+                for request in pending[first..].iter_mut().filter(|it| !it.is_ambiguous) {
+                    request.earlier_name = Some(name_position(position));
+                }
+            }
+            return;
         }
         let mut has_method = false;
         self.lines.feed(bytes, |bytes| {
@@ -131,7 +138,7 @@ fn name_message(bytes: &[u8]) -> Option<String> {
     let word = &bytes[..bytes.iter().take(13).position(u8::is_ascii_whitespace)?];
     // Mixed case indicates data, such as an encoded password.
     let is_command = word.len() >= 3
-        && bytes.ends_with(b"\r\n")
+        && bytes.ends_with(b"\n")
         && (word.iter().all(u8::is_ascii_uppercase) || word.iter().all(u8::is_ascii_lowercase));
     is_command.then(|| String::from_utf8_lossy(word).to_ascii_uppercase())
 }
