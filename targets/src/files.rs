@@ -5,6 +5,8 @@ use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::os::unix::fs::{MetadataExt as _, lchown};
 use std::path::{Component, Path, PathBuf};
 
+use tribunal_results::text::cut;
+
 /// The user's cache directory, which may not exist yet; `None` without a home directory.
 pub fn cache_directory() -> Option<PathBuf> {
     let variable = |name: &str| {
@@ -16,16 +18,17 @@ pub fn cache_directory() -> Option<PathBuf> {
         .or_else(|| Some(variable("HOME")?.join(".cache/tribunal")))
 }
 
-/// Reads a file from `start_offset`, but at most its last `max_bytes`.
+/// Reads a file from `start_offset`, but at most its last `max_bytes`. Secrets are masked.
 pub fn read_tail(path: &Path, start_offset: u64, max_bytes: u64) -> io::Result<String> {
     let mut file = File::open(path)?;
     let length = file.metadata()?.len();
+    let read_max = max_bytes.saturating_add(cut::MARGIN as u64);
     file.seek(SeekFrom::Start(
-        start_offset.max(length.saturating_sub(max_bytes)),
+        start_offset.max(length.saturating_sub(read_max)),
     ))?;
     let mut bytes = Vec::new();
-    file.take(max_bytes).read_to_end(&mut bytes)?;
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
+    file.take(read_max).read_to_end(&mut bytes)?;
+    Ok(cut::keep_tail(&bytes, max_bytes as usize))
 }
 
 /// Removes `.` and `..` from a path, without resolving links.

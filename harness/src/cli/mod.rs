@@ -209,6 +209,7 @@ pub fn main() -> ExitCode {
         return code;
     }
     name_service::use_built_in_sources();
+    crate::program::secrets::mask_all_cuts();
     let command = match parse_command() {
         Ok(command) => command,
         Err(e) => {

@@ -11,10 +11,10 @@ use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use tribunal_checkers::run::logged_error::find_error;
 use tribunal_results::text::{LOGGED_ERROR, join};
+use tribunal_targets::files::read_tail;
 use tribunal_targets::target::quote_start;
 
 use crate::program::lock;
-use crate::program::secrets::read_masked_tail;
 
 /// The maximum number of lines of one stream that an error message quotes.
 const LINES_MAX: usize = 12;
@@ -236,7 +236,7 @@ impl NodeLogFiles {
         self.flush();
         let logs = [(&self.stderr, since.stderr), (&self.stdout, since.stdout)];
         logs.iter().find_map(|(path, since)| {
-            let text = read_masked_tail(path, *since, SEARCHED_BYTES_MAX).ok()?;
+            let text = read_tail(path, *since, SEARCHED_BYTES_MAX).ok()?;
             let line = text.lines().find(|line| reports_address_in_use(line))?;
             Some(quote_start(line.trim(), QUOTED_CHARS_MAX))
         })
@@ -273,14 +273,14 @@ fn reports_address_in_use(line: &str) -> bool {
 }
 
 fn read_error(path: &Path, start_offset: u64) -> Option<String> {
-    let text = read_masked_tail(path, start_offset, SEARCHED_BYTES_MAX).ok()?;
+    let text = read_tail(path, start_offset, SEARCHED_BYTES_MAX).ok()?;
     let lines = find_error(&Vec::from_iter(text.trim_end().lines()));
     let quotes = lines.iter().map(|line| quote_start(line, ERROR_CHARS_MAX));
     (!lines.is_empty()).then(|| join(quotes, " … "))
 }
 
 fn read_last_lines(path: &Path, start_offset: u64) -> io::Result<String> {
-    let text = read_masked_tail(path, start_offset, TAIL_BYTES_MAX)?;
+    let text = read_tail(path, start_offset, TAIL_BYTES_MAX)?;
     let lines: Vec<_> = text.trim_end().lines().collect();
     Ok(lines[lines.len().saturating_sub(LINES_MAX)..].join("\n"))
 }

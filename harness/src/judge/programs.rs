@@ -18,7 +18,7 @@ use tribunal_checkers::Budget;
 use tribunal_checkers::custom::{self, CustomSpec, Program, ProgramError};
 use tribunal_results::report::text::visible;
 use tribunal_results::run::quoted;
-use tribunal_results::text::join;
+use tribunal_results::text::{clip, cut, join};
 use tribunal_results::{History, Verdict};
 use tribunal_targets::target::program;
 use tribunal_workloads::custom::CustomOptions;
@@ -42,7 +42,7 @@ const ANSWER_BYTES_MAX: u64 = 256 << 20;
 /// How many lines of a program's standard error are shown while it runs, and after it has failed.
 const FORWARDED_LINES_MAX: usize = 200;
 const LAST_LINES_MAX: usize = 30;
-const LINE_BYTES_MAX: u64 = 4096;
+const LINE_BYTES_MAX: usize = 4096;
 /// The maximum length of a question that an error quotes, in characters.
 const QUOTED_MAX: usize = 600;
 
@@ -288,22 +288,34 @@ impl Drop for ProgramProcess {
 }
 
 fn describe_timeout(limit: Duration, question: &str) -> String {
-    let question: String = question.chars().take(QUOTED_MAX).collect();
+    let question = clip(question, QUOTED_MAX);
     format!(
         "it did not answer within {} s; it hangs, or does not flush its output\nquestion: {question}",
         limit.as_secs()
     )
 }
 
+/// Reads a line, and returns its start. `None` at the end of the stream.
+async fn read_masked_line(errors: &mut BufReader<ChildStderr>) -> Option<String> {
+    let (mut line, mut piece) = (None, Vec::<u8>::new());
+    while !piece.ends_with(b"\n") {
+        piece.clear();
+        let mut bounded = (&mut *errors).take((LINE_BYTES_MAX + cut::MARGIN) as u64);
+        let Ok(1..) = bounded.read_until(b'\n', &mut piece).await else {
+            break;
+        };
+        line.get_or_insert_with(|| cut::keep_head(piece.trim_ascii_end(), LINE_BYTES_MAX));
+    }
+    line
+}
+
 /// Shows what the program prints, so that `print` works for debugging. Returns the last lines.
 async fn forward_errors(errors: ChildStderr, is_shown: Arc<AtomicBool>) -> Vec<String> {
     let (mut errors, mut last_lines) = (BufReader::new(errors), Vec::new());
     for count in 0.. {
-        let (mut line, mut bounded) = (Vec::new(), (&mut errors).take(LINE_BYTES_MAX));
-        let Ok(1..) = bounded.read_until(b'\n', &mut line).await else {
+        let Some(line) = read_masked_line(&mut errors).await else {
             break;
         };
-        let line = secrets::mask_secrets(String::from_utf8_lossy(&line).trim_end());
         match count {
             _ if !is_shown.load(Ordering::Relaxed) => {}
             ..FORWARDED_LINES_MAX => note!("{}", visible(&line)),

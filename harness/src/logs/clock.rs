@@ -15,13 +15,14 @@ use std::time::Duration;
 
 use tribunal_results::Nanos;
 use tribunal_results::run::RunDir;
+use tribunal_results::text::cut;
 
 use crate::program::clock::RunClock;
 
 /// A line's time is up to this much too late.
 const INTERVAL: Duration = Duration::from_millis(10);
-/// The rest of a longer line is not read.
-const LINE_BYTES_MAX: u64 = 4096;
+/// The rest of a longer line is left out.
+const LINE_BYTES_MAX: usize = 4096;
 
 /// The standard output or error of a node.
 pub(super) struct LogFile {
@@ -71,9 +72,9 @@ impl LogFile {
                     line.clear();
                     if number >= range.start {
                         (&mut file)
-                            .take(LINE_BYTES_MAX)
+                            .take((LINE_BYTES_MAX + cut::MARGIN) as u64)
                             .read_until(b'\n', &mut line)?;
-                        visit(number, String::from_utf8_lossy(&line).trim_end());
+                        visit(number, cut::keep_head(&line, LINE_BYTES_MAX).trim_end());
                     }
                     if !line.ends_with(b"\n") {
                         file.skip_until(b'\n')?;

@@ -1,5 +1,8 @@
 //! Formats texts for messages, and holds the tokenizer that the parsers of this crate share.
+//! `cut` shortens a text without exposing a part of a secret.
 
+#[doc(hidden)]
+pub mod cut;
 pub(crate) mod tokenizer;
 
 use std::borrow::Cow;
@@ -11,7 +14,7 @@ use serde_json::Value as Json;
 pub fn clip(text: &str, max: usize) -> Cow<'_, str> {
     match text.char_indices().nth(max) {
         None => Cow::Borrowed(text),
-        Some((end, _)) => Cow::Owned(format!("{}…", text.get(..end).unwrap_or_default())),
+        Some((end, _)) => Cow::Owned(cut::keep_range(text, 0..end) + "…"),
     }
 }
 

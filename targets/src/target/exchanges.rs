@@ -6,11 +6,12 @@ use std::time::Instant;
 
 use serde::{Deserialize, Serialize};
 use tribunal_results::support::lock_mutex;
+use tribunal_results::text::cut;
 use tribunal_results::{Nanos, Outcome};
 
 use super::client::Pending;
 
-/// More than is ever shown, so that a text can be masked before it is cut for display.
+/// More than is ever shown, since secrets that the suite does not know are found by their context.
 const TEXT_BYTES_MAX: usize = 512;
 /// A log keeps this many of the first calls, and as many of the latest.
 const CALLS_MAX: usize = 10_000;
@@ -91,13 +92,12 @@ fn quote_parts(parts: &[&[u8]]) -> String {
     let mut text = String::with_capacity(64);
     for part in parts {
         let room = TEXT_BYTES_MAX.saturating_sub(text.len());
-        let start = String::from_utf8_lossy(&part[..part.len().min(room)]);
         if part.len() > room {
-            text.push_str(start.trim_end_matches(char::REPLACEMENT_CHARACTER));
+            text.push_str(&cut::keep_head(part, room));
             text.push('…');
             break;
         }
-        text.push_str(&start);
+        text.push_str(&String::from_utf8_lossy(part));
         text.push(' ');
     }
     text

@@ -1,6 +1,7 @@
 //! Limits on what a history records of a system's answers.
 
 use serde_json::Value as Json;
+use tribunal_results::text::clip;
 use tribunal_results::{Answer, Operation, Outcome, Reason};
 
 use super::client::unknown;
@@ -8,13 +9,9 @@ use super::client::unknown;
 /// `serde_json` reads 127 levels, and histories, verdicts and models wrap a result in further ones.
 const RESULT_DEPTH_MAX: usize = 100;
 
-/// The first `length` characters of a text. `…` marks a cut, which lets the harness mask the start
-/// of a secret before it.
+/// The first `length` characters of a text. `…` marks a cut, which never exposes a part of a secret.
 pub fn quote_start(text: &str, length: usize) -> String {
-    match text.char_indices().nth(length) {
-        Some((end, _)) => format!("{}…", &text[..end]),
-        None => text.to_owned(),
-    }
+    clip(text, length).into_owned()
 }
 
 pub(crate) fn too_deep_reason() -> Reason {

@@ -4,38 +4,14 @@ use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufReader, BufWriter, Read as _, Write as _};
 use std::path::Path;
 
-use tribunal_targets::files::read_tail;
+use tribunal_results::text::cut;
 
-use super::{MASK, mask_secrets, registry, replace_ranges};
+use super::{mask_secrets, registry};
 
 /// Lines longer than this many bytes are masked in pieces.
 const LINE_MAX: u64 = 1 << 20;
 /// Larger files in a node's data are skipped: they are not configuration, and may be huge.
 const DATA_FILE_MAX: u64 = 1 << 20;
-/// How many bytes before a cut are read to recognize a secret that spans it.
-const CUT_MARGIN: u64 = 16 << 10;
-
-/// Like [`read_tail`], but masks secrets first, since the end of a secret cannot be recognized alone.
-pub(crate) fn read_masked_tail(
-    path: &Path,
-    start_offset: u64,
-    max_bytes: u64,
-) -> io::Result<String> {
-    let text = read_tail(path, start_offset, max_bytes + CUT_MARGIN)?;
-    let mut cut = text.len().saturating_sub(max_bytes as usize);
-    while !text.is_char_boundary(cut) {
-        cut += 1;
-    }
-    let secrets = registry().find_occurrences(&text);
-    while let Some(secret) = secrets.iter().find(|it| it.start < cut && cut < it.end) {
-        cut = secret.end;
-    }
-    let kept = secrets.iter().filter(|it| it.start >= cut);
-    let kept = kept.map(|it| it.start - cut..it.end - cut);
-    Ok(replace_ranges(&text[cut..], kept.collect(), |_| {
-        MASK.into()
-    }))
-}
 
 /// Masks the secrets in a file, or in all files below a directory. Links are not followed.
 pub(crate) fn mask_files(path: &Path) {
@@ -86,20 +62,59 @@ fn copy_masked(path: &Path, output: &mut impl io::Write) -> io::Result<bool> {
     let mut input = BufReader::new(File::open(path)?);
     let (mut line, mut has_secret) = (Vec::new(), false);
     while (&mut input).take(LINE_MAX).read_until(b'\n', &mut line)? > 0 {
+        let mut piece = Vec::with_capacity(line.len());
         for chunk in line.utf8_chunks() {
             let masked = mask_secrets(chunk.valid());
             has_secret |= masked != chunk.valid();
-            output.write_all(masked.as_bytes())?;
-            output.write_all(chunk.invalid())?;
+            piece.extend_from_slice(masked.as_bytes());
+            piece.extend_from_slice(chunk.invalid());
         }
-        line.clear();
+        // A secret may continue in the next piece of a long line, so its end is masked again.
+        let carried = if line.ends_with(b"\n") {
+            0
+        } else {
+            cut::MARGIN
+        };
+        line = piece.split_off(piece.len().saturating_sub(carried));
+        output.write_all(&piece)?;
     }
+    output.write_all(&line)?;
     Ok(has_secret)
 }
 
 #[cfg(test)]
 mod tests {
+    use tribunal_targets::files::read_tail;
+    use tribunal_targets::target::quote_start;
+
     use super::*;
+
+    #[test]
+    fn no_cut_keeps_a_part_of_a_secret() {
+        registry().define_variable("CUT_TEST_TOKEN", "JW1JW2JW3JW");
+        let text = "é JW1JW2JW3JW é.";
+        for max in 0..text.chars().count() {
+            for kept in [
+                cut::keep_head(text.as_bytes(), max),
+                cut::keep_tail(text.as_bytes(), max),
+                quote_start(text, max),
+            ] {
+                assert!(!kept.contains(['J', 'W']), "{kept}");
+            }
+        }
+        assert_eq!(quote_start(text, 3), "é ***…");
+    }
+
+    #[test]
+    fn a_secret_between_the_pieces_of_a_long_line_is_masked() {
+        registry().define_variable("PIECE_TEST_TOKEN", "VK4VK5VK6VK");
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let padding = ".".repeat(LINE_MAX as usize - 5);
+        fs::write(file.path(), format!("{padding}VK4VK5VK6VK end")).unwrap();
+        mask_files(file.path());
+        let text = fs::read_to_string(file.path()).unwrap();
+        assert_eq!(text.strip_prefix(&padding), Some("*** end"));
+    }
 
     #[test]
     fn a_tail_never_begins_within_a_secret() {
@@ -107,7 +122,7 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         fs::write(file.path(), "é QZ7QZ8QZ9QZ end").unwrap();
         for max_bytes in 4..20 {
-            let tail = read_masked_tail(file.path(), 0, max_bytes).unwrap();
+            let tail = read_tail(file.path(), 0, max_bytes).unwrap();
             assert!(tail.ends_with(" end") && !tail.contains('Z'), "{tail}");
         }
     }

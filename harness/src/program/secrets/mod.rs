@@ -5,6 +5,7 @@
 //! - Plans and injections must be replayable, so each secret in them is stored as a reference
 //!   `{{env.NAME}}` ([`conceal_secrets`]). A literal secret gets a generated variable.
 //! - In errors, logs and command lines, each secret becomes `***` ([`mask_secrets`]).
+//! - A text is masked whenever any crate cuts it ([`mask_all_cuts`]).
 //!
 //! Operations and their results are never changed.
 //!
@@ -26,8 +27,9 @@ use std::sync::{LazyLock, Mutex, MutexGuard, Weak};
 
 use serde_json::Value as Json;
 use tribunal_results::template;
+use tribunal_results::text::{byte_prefix, cut};
 
-pub(crate) use self::files::{mask_files, read_masked_tail};
+pub(crate) use self::files::mask_files;
 use self::find::ArgumentScanner;
 pub(crate) use self::find::is_secret_name;
 use self::registry::{SecretRegistry, TextPosition};
@@ -41,8 +43,11 @@ pub(crate) const MASK: &str = "***";
 /// that a run can be judged again with the same result.
 pub(crate) const VERBATIM_KEY: &str = "crash";
 
-static REGISTRY: LazyLock<Mutex<SecretRegistry>> =
-    LazyLock::new(|| Mutex::new(SecretRegistry::from_process()));
+static REGISTRY: LazyLock<Mutex<SecretRegistry>> = LazyLock::new(|| {
+    // A test that uses Tribunal as a library does not go through `main`.
+    mask_all_cuts();
+    Mutex::new(SecretRegistry::from_process())
+});
 
 fn registry() -> MutexGuard<'static, SecretRegistry> {
     lock(&REGISTRY)
@@ -143,6 +148,28 @@ pub(crate) fn conceal_secrets(options: &mut Json) {
 /// Replaces the known secrets in a text with `***`.
 pub(crate) fn mask_secrets(text: &str) -> String {
     replace_ranges(text, registry().find_occurrences(text), |_| MASK.into())
+}
+
+/// Makes `tribunal_results::text::cut` mask the secrets of this process.
+pub(crate) fn mask_all_cuts() {
+    cut::set_masker(mask_range);
+}
+
+/// A range of a text, with `***` for each secret that is wholly or partly within it.
+fn mask_range(text: &str, kept: Range<usize>) -> String {
+    /// Enough for the syntax after a secret that identifies it, such as a closing tag.
+    const CONTEXT_BYTES: usize = 64;
+    let registry = registry();
+    // Clients cut every long response, so search no further than a secret can reach.
+    let searched = byte_prefix(text, kept.end + registry.length_max() + CONTEXT_BYTES);
+    let to_offset = |at: usize| at.clamp(kept.start, kept.end) - kept.start;
+    let secrets = registry
+        .find_occurrences(searched)
+        .into_iter()
+        .map(|secret| to_offset(secret.start)..to_offset(secret.end))
+        .filter(|secret| !secret.is_empty())
+        .collect();
+    replace_ranges(&text[kept], secrets, |_| MASK.into())
 }
 
 /// Masks all strings in a JSON value.

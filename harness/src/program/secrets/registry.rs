@@ -96,6 +96,15 @@ impl SecretRegistry {
         self.values.is_empty()
     }
 
+    /// The length of the longest secret, in bytes.
+    pub(super) fn length_max(&self) -> usize {
+        self.values
+            .iter()
+            .map(String::len)
+            .max()
+            .unwrap_or_default()
+    }
+
     pub(super) fn add_secret_ranges(&mut self, text: &str, secrets: &[Range<usize>]) {
         for range in secrets {
             self.add_secret(&text[range.clone()]);
@@ -156,7 +165,8 @@ impl SecretRegistry {
         }
     }
 
-    /// The starts of secrets at the places where a text was cut.
+    /// The starts of secrets at the places where a text was cut by another program, or before
+    /// the secret was known.
     fn find_cut_secrets(&self, text: &str) -> Vec<Range<usize>> {
         let mut ranges = Vec::new();
         for (end, _) in text.match_indices('…') {

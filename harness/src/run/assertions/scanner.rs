@@ -109,11 +109,11 @@ impl ObjectScanner {
     fn finish_field(&mut self) {
         let is_cut = std::mem::take(&mut self.is_field_cut);
         if let Some(start) = self.field_start.take().filter(|_| is_cut) {
-            let mut value = self.segment.bytes.split_off(start);
+            let value = self.segment.bytes.split_off(start);
             let name = ASSERT.as_bytes();
             self.segment.omits_assertion |= memchr::memmem::find(&value, name).is_some();
-            value.truncate(FIELD_PREVIEW);
-            let preview = format!("{}…", String::from_utf8_lossy(value.trim_ascii()));
+            let head = tribunal_results::text::cut::keep_head(&value, FIELD_PREVIEW);
+            let preview = format!("{}…", head.trim_ascii());
             let preview = Json::from(preview).to_string();
             self.segment.bytes.extend(preview.bytes());
         }

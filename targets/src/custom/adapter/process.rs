@@ -13,6 +13,7 @@ use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tribunal_results::assertion::OUTPUT_VARIABLE;
+use tribunal_results::text::cut;
 use tribunal_results::{Operation, Outcome, Reason};
 
 use super::message::{AdapterOutcome, AdapterRequest, AdapterResponse};
@@ -268,7 +269,7 @@ impl Adapter {
             let _all = timeout(STDERR_DRAIN_TIMEOUT, &mut self.stderr_reader).await;
         }
         let stderr_tail = lock_mutex(&self.stderr_tail);
-        let stderr_tail = String::from_utf8_lossy(&stderr_tail);
+        let stderr_tail = cut::keep_tail(&stderr_tail, STDERR_TAIL_MAX);
         let text = match stderr_tail.trim() {
             "" => "the adapter exited without output on standard error".to_owned(),
             stderr_tail => {
@@ -293,13 +294,15 @@ impl Drop for Adapter {
     }
 }
 
-/// Reads standard error until end-of-file, and keeps its last [`STDERR_TAIL_MAX`] bytes.
+/// Reads standard error until end-of-file, and keeps enough to mask its last [`STDERR_TAIL_MAX`] bytes.
 async fn collect_stderr_tail(mut stderr: impl AsyncRead + Unpin, stderr_tail: Arc<Mutex<Vec<u8>>>) {
     let mut chunk = [0; 512];
     while let Ok(count @ 1..) = stderr.read(&mut chunk).await {
         let mut stderr_tail = lock_mutex(&stderr_tail);
         stderr_tail.extend(chunk.iter().take(count));
-        let excess = stderr_tail.len().saturating_sub(STDERR_TAIL_MAX);
+        let excess = stderr_tail
+            .len()
+            .saturating_sub(STDERR_TAIL_MAX + cut::MARGIN);
         stderr_tail.drain(..excess);
     }
 }

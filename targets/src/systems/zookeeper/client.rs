@@ -283,7 +283,7 @@ fn parse_znode(data: &[u8]) -> Result<(Scalar, i32), Failure> {
     let value = reader.read_bytes().map_err(Failure::bad_answer)?;
     let value = serde_json::from_slice(value).map_err(|e| {
         let text = String::from_utf8_lossy(value);
-        let text: String = text.chars().take(200).collect();
+        let text = crate::target::quote_start(&text, 200);
         Failure::bad_answer(format!("the znode holds {text:?}: {e}"))
     })?;
     // The version follows four other fields: `czxid`, `mzxid`, `ctime` and `mtime`.

@@ -285,7 +285,7 @@ fn parse_status(response: &str) -> io::Result<Status> {
                 .lines()
                 .next()
                 .unwrap_or("the server closed the connection");
-            let line: String = line.chars().take(200).collect();
+            let line = crate::target::quote_start(line, 200);
             Err(io::Error::other(line))
         }
     }
