@@ -283,3 +283,44 @@ mod external {
         assert_no_secret_below(project.folder.path());
     }
 }
+
+#[test]
+fn the_output_of_a_node_is_masked_and_escaped() {
+    // The last 4096 bytes of standard output begin within the token.
+    const NOISY_SUITE: &str = r#"
+suite: noisy
+runs:
+  - name: exits
+    workload: resource
+    nemesis: none
+    time: 1s
+    target:
+      type: command
+      options:
+        command: [sh, -c, 'printf "%s %04075d\n" "$API_TOKEN" 0; printf "a\n::error::b\n##[error]c\033[8m\n" >&2; exit 1']
+        env: { API_TOKEN: made-up-token-1234-Pl4nted }
+        client: { http: { resource: { path: /notes, body: { title: "{{value}}" } } } }
+"#;
+    let folder = tempfile::tempdir().unwrap();
+    fs::write(folder.path().join("suite.yaml"), NOISY_SUITE).unwrap();
+    for arguments in ["run suite.yaml", "search suite.yaml --for 60s --no-shrink"] {
+        let output = Command::new(env!("CARGO_BIN_EXE_tribunal"))
+            .args(arguments.split(' '))
+            .current_dir(folder.path())
+            .env("CLICOLOR_FORCE", "1")
+            .env_remove("NO_COLOR")
+            .env_remove("GITHUB_ACTIONS")
+            .output()
+            .unwrap();
+        let text = text_of(&output);
+        assert_eq!(output.status.code(), Some(70), "{text}");
+        assert!(text.contains("\u{1b}[0m"), "{text}");
+        for forbidden in [PLANTED, "##[", "\u{1b}[8m"] {
+            assert!(!text.contains(forbidden), "{text}");
+        }
+        assert!(
+            !text.lines().any(|line| line.trim().starts_with("::")),
+            "{text}"
+        );
+    }
+}

@@ -18,6 +18,7 @@ use tribunal_results::{History, NodeId, import};
 
 use super::history_input::{self, CheckProgress};
 use super::{CliError, CliResult, exit};
+use crate::program::escape::EscapingWriter;
 use crate::program::terminal;
 use crate::record;
 
@@ -125,7 +126,8 @@ fn write_single_file(
     exported: &ExportedHistory<'_>,
 ) -> Result<(), CliError> {
     let Some(path) = output else {
-        let mut output = BufWriter::with_capacity(1 << 16, terminal::RawStdout);
+        let mut output =
+            BufWriter::with_capacity(1 << 16, EscapingWriter::new(terminal::RawStdout));
         return write_history(format, &mut output, exported, Path::new("standard output"));
     };
     // A rename would replace a link, a pipe or a device such as /dev/stdout with a file.

@@ -13,6 +13,7 @@ use tribunal_results::verdict::gap_tally::tally_runs;
 use tribunal_results::{ResultClass, RunVerdict};
 
 use crate::campaign::search::SearchReport;
+use crate::program::terminal::{note_workflow_command, print_workflow_command};
 
 /// Maximum number of annotations that a command emits. GitHub shows only ten per step, and hides
 /// the rest.
@@ -27,13 +28,13 @@ pub(super) fn is_in_actions() -> bool {
 /// Starts a collapsible group in the log, which lasts until [`end_group`].
 pub(super) fn begin_group(title: &str) {
     if is_in_actions() {
-        say!("::group::{}", escape_data(title));
+        print_workflow_command(&format!("::group::{}", escape_data(title)));
     }
 }
 
 pub(super) fn end_group() {
     if is_in_actions() {
-        say!("::endgroup::");
+        print_workflow_command("::endgroup::");
     }
 }
 
@@ -43,7 +44,7 @@ pub(super) fn report_runs(runs: &[(&RunInfo, &RunVerdict)]) -> anyhow::Result<()
         return Ok(());
     }
     for line in error_annotations(runs) {
-        say!("{line}");
+        print_workflow_command(&line);
     }
     annotate_gaps(&tally_runs(runs.iter().copied()));
     append_to_step_summary(&markdown::render(runs))
@@ -58,7 +59,7 @@ pub(super) fn report_search(report: &SearchReport<'_>) -> anyhow::Result<()> {
     for line in error_annotations(&Vec::from_iter(
         results.iter().map(|(info, verdict)| (info, verdict)),
     )) {
-        say!("{line}");
+        print_workflow_command(&line);
     }
     annotate_gaps(&report.gaps);
     append_to_step_summary(&report.to_markdown()?)
@@ -70,7 +71,9 @@ pub(super) fn annotate_gaps(gaps: &[Gap]) {
     const GAPS_TEXT_MAX: usize = 4_000;
     if is_in_actions() && !gaps.is_empty() {
         let text = escape_data(&clip(&join(gaps, "\n"), GAPS_TEXT_MAX));
-        note!("::warning title=Not tested or not decided::{text}");
+        note_workflow_command(&format!(
+            "::warning title=Not tested or not decided::{text}"
+        ));
     }
 }
 

@@ -58,7 +58,7 @@ use tribunal_results::ResultClass;
 pub(crate) use tribunal_results::run::quoted;
 
 use crate::cluster::guard;
-use crate::program::{abort, name_service, terminal};
+use crate::program::{abort, escape, name_service, secrets, terminal};
 use crate::suite::SuiteError;
 
 const AFTER_HELP: &str = "\
@@ -209,7 +209,7 @@ pub fn main() -> ExitCode {
         return code;
     }
     name_service::use_built_in_sources();
-    crate::program::secrets::mask_all_cuts();
+    secrets::mask_all_cuts();
     let command = match parse_command() {
         Ok(command) => command,
         Err(e) => {
@@ -218,7 +218,7 @@ pub fn main() -> ExitCode {
             } else {
                 exit::PASS
             };
-            let text = e.render().ansi().to_string();
+            let text = escape::mark_styles(&e.render().ansi().to_string());
             if e.use_stderr() {
                 note!("{}", text.trim_end());
             } else {
@@ -376,7 +376,7 @@ impl From<SuiteError> for CliError {
                 false => exit::USAGE,
             },
             // Colours are removed if there is no terminal.
-            error: anyhow::anyhow!(error.render(true)),
+            error: anyhow::anyhow!(escape::mark_styles(&error.render(true))),
             rendered: true,
         }
     }

@@ -16,15 +16,16 @@ use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::{ResultClass, RunVerdict, Signature, Validity, Verdict, report};
 
 use crate::campaign::symptom::list_model_signatures;
+use crate::program::escape::OutputStyle;
 pub(super) use crate::program::paths::relative_to_cwd;
 use crate::program::terminal;
 use crate::record;
 use crate::run::RunOutcome;
 
-pub(super) const GOOD: Style = AnsiColor::Green.on_default().bold();
-pub(super) const BAD: Style = AnsiColor::Red.on_default().bold();
-pub(super) const UNSURE: Style = AnsiColor::Yellow.on_default().bold();
-pub(super) const FAINT: Style = Style::new().dimmed();
+pub(super) const GOOD: OutputStyle = OutputStyle(AnsiColor::Green.on_default().bold());
+pub(super) const BAD: OutputStyle = OutputStyle(AnsiColor::Red.on_default().bold());
+pub(super) const UNSURE: OutputStyle = OutputStyle(AnsiColor::Yellow.on_default().bold());
+pub(super) const FAINT: OutputStyle = OutputStyle(Style::new().dimmed());
 
 /// The width of the names of fields.
 const FIELD_WIDTH: usize = 10;
@@ -35,7 +36,7 @@ const QUOTED_LINES_MAX: usize = 8;
 /// How many last lines remain of a longer output whose error is quoted.
 const LINES_AFTER_ERROR: usize = 3;
 
-pub(super) const fn style_for_class(class: ResultClass) -> Style {
+pub(super) const fn style_for_class(class: ResultClass) -> OutputStyle {
     match class {
         ResultClass::Pass => GOOD,
         ResultClass::Violation | ResultClass::HarnessError => BAD,
@@ -124,7 +125,7 @@ impl Block {
             if gap.is_required {
                 UNSURE
             } else {
-                Style::new()
+                OutputStyle(Style::new())
             },
             gap.clone(),
         );

@@ -3,6 +3,7 @@
 //! | module | what it does |
 //! |---|---|
 //! | `terminal` | prints results and diagnostics, wrapped to the terminal |
+//! | `escape` | keeps printed text from acting on a terminal or a CI runner |
 //! | `abort` | sets the exit code for when memory runs out |
 //! | [`clock`] | the one clock of a run |
 //! | `cache` | the user's cache directory |
@@ -24,6 +25,7 @@ pub(crate) mod abort;
 pub(crate) mod cache;
 pub(crate) mod child;
 pub mod clock;
+pub(crate) mod escape;
 pub(crate) mod name_service;
 pub(crate) mod pages;
 pub(crate) mod paths;

@@ -16,6 +16,7 @@ use terminal_size::Width;
 use textwrap::core::display_width;
 use textwrap::{Options, WordSplitter};
 
+use super::escape::{escape_line_starts, escape_text};
 use super::{lock, secrets};
 
 /// Prints a line of results to standard output.
@@ -52,7 +53,7 @@ pub(crate) fn set_status_line(text: Option<String>) {
     match text {
         Some(text) => line
             .get_or_insert_with(ProgressBar::new_spinner)
-            .set_message(text),
+            .set_message(mask_and_escape(&text)),
         None => line.take().iter().for_each(ProgressBar::finish_and_clear),
     }
 }
@@ -72,10 +73,13 @@ pub(crate) fn print_results(text: Arguments<'_>) {
 /// removed the secrets.
 pub(crate) fn print_unmasked(text: Arguments<'_>) {
     let choice = AutoStream::choice(&io::stdout());
-    let text = wrap_to_terminal(apply_colour(text, choice), &io::stdout());
+    write_results(&render_text(&text.to_string(), choice, &io::stdout()));
+}
+
+fn write_results(text: &str) {
     let mut error = lock(&STDOUT_ERROR);
     if error.is_none() {
-        *error = write_above_status_line(io::stdout().as_fd(), &text).err();
+        *error = write_above_status_line(io::stdout().as_fd(), text).err();
     }
 }
 
@@ -83,12 +87,32 @@ pub(crate) fn print_unmasked(text: Arguments<'_>) {
 pub(crate) fn print_diagnostic(text: Arguments<'_>) {
     let text = secrets::mask_secrets(&text.to_string());
     let choice = AutoStream::choice(&io::stderr());
-    let text = wrap_to_terminal(
-        apply_colour(format_args!("{text}\n"), choice),
-        &io::stderr(),
-    );
+    write_diagnostic(&render_text(&(text + "\n"), choice, &io::stderr()));
+}
+
+fn write_diagnostic(text: &str) {
     let _guard = lock(&STDERR_LOCK);
-    let _ignored = write_above_status_line(io::stderr().as_fd(), &text);
+    let _ignored = write_above_status_line(io::stderr().as_fd(), text);
+}
+
+/// Prints a one-line workflow command of Tribunal itself, which `say!` would escape.
+pub(crate) fn print_workflow_command(line: &str) {
+    write_results(&(mask_and_escape(line) + "\n"));
+}
+
+/// Like [`print_workflow_command`], to standard error.
+pub(crate) fn note_workflow_command(line: &str) {
+    write_diagnostic(&(mask_and_escape(line) + "\n"));
+}
+
+/// Prepares a line that is not wrapped, such as that of a progress bar.
+pub(crate) fn mask_and_escape(line: &str) -> String {
+    escape_text(&secrets::mask_secrets(line)).replace('\n', r"\n")
+}
+
+fn render_text(text: &str, choice: ColorChoice, stream: &impl AsFd) -> String {
+    let text = apply_colour(format_args!("{}", escape_text(text)), choice);
+    escape_line_starts(&wrap_to_terminal(text, stream))
 }
 
 /// The error that kept results from being printed, unless it was a broken pipe.

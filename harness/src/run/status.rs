@@ -22,6 +22,10 @@ const RELAYED_INTERVAL: Duration = Duration::from_secs(1);
 /// The rate of operations is measured over this many updates.
 const RATE_SAMPLES: usize = 6;
 
+fn show_line(bar: &ProgressBar, text: &str) {
+    bar.set_message(terminal::mask_and_escape(text));
+}
+
 /// Shows what a run is doing, on standard error.
 pub struct StatusDisplay {
     shared: Arc<SharedDisplayState>,
@@ -113,7 +117,7 @@ impl StatusDisplay {
     /// Shows a line that the display of another process printed.
     pub(crate) fn relay_line(&self, line: &str) {
         match &self.shared.mode {
-            DisplayMode::Live(lines) => lines.head.set_message(line.to_owned()),
+            DisplayMode::Live(lines) => show_line(&lines.head, line),
             DisplayMode::Plain(_) => note!("{line}"),
             DisplayMode::Quiet => {}
         }
@@ -152,7 +156,7 @@ impl StatusDisplay {
         };
         match &self.shared.mode {
             DisplayMode::Live(lines) if phase == "done" => lines.clear(),
-            DisplayMode::Live(lines) => lines.head.set_message(format!("{name}  {phase}")),
+            DisplayMode::Live(lines) => show_line(&lines.head, &format!("{name}  {phase}")),
             DisplayMode::Plain(_) if phase != "done" => note!("{name}: {phase}"),
             DisplayMode::Plain(_) | DisplayMode::Quiet => {}
         }
@@ -217,11 +221,14 @@ impl SharedDisplayState {
         match &self.mode {
             DisplayMode::Live(lines) => {
                 let [nodes, faults, evidence] = &lines.more;
-                lines.head.set_message(head);
-                nodes.set_message(format!("  nodes     {}", format_nodes(&state)));
-                faults.set_message(format!("  faults    {}", format_faults(&state, time)));
+                show_line(&lines.head, &head);
+                show_line(nodes, &format!("  nodes     {}", format_nodes(&state)));
+                show_line(
+                    faults,
+                    &format!("  faults    {}", format_faults(&state, time)),
+                );
                 let so_far = format_evidence(&state, progress, &goals);
-                evidence.set_message(format!("  evidence  {so_far}"));
+                show_line(evidence, &format!("  evidence  {so_far}"));
             }
             DisplayMode::Plain(_) => note!("{head}  {}", format_faults(&state, time)),
             DisplayMode::Quiet => {}
