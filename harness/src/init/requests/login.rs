@@ -2,27 +2,24 @@
 
 use super::fields::decode_percent;
 use super::recording::{RecordedRequest, RequestRecording};
-use super::secrets::{LOGIN_WORDS, SecretVariables, has_password};
-
-/// These name a login only if the request has a secret.
-const SESSION_WORDS: &str = "auth jwt oauth session sessions token tokens";
-const TOKEN_FIELDS: &str = "token access_token accessToken access jwt key";
+use super::secrets::{
+    LOGIN_WORDS, SESSION_WORDS, SecretVariables, TOKEN_FIELDS, has_password, returns_token,
+    split_scheme,
+};
 
 /// How many requests may prepare the login.
 const STEPS_MAX: usize = 10;
 
 fn find_login(requests: &[RecordedRequest]) -> Option<usize> {
     let rank = |request: &RecordedRequest| {
-        let returns_token = TOKEN_FIELDS
-            .split(' ')
-            .any(|name| request.response.body[name].is_string());
         // The strongest sign comes first.
         let signs = [
             request.has_path_word(LOGIN_WORDS),
             has_password(request)
                 && request.has_path_word(SESSION_WORDS)
                 && !request.has_path_word("users"),
-            has_password(request) && (request.has_path_word(SESSION_WORDS) || returns_token),
+            has_password(request)
+                && (request.has_path_word(SESSION_WORDS) || returns_token(request)),
         ];
         let is_possible = request.method == "POST" && !request.has_path_word("register signup");
         signs.iter().position(|holds| *holds && is_possible)
@@ -99,7 +96,7 @@ fn guess_authorization(
     let body = &login.response.body;
     let (scheme, field) = match request.headers.get("authorization") {
         Some(value) if body.is_null() && !value.starts_with("Basic") => {
-            let (scheme, token) = value.split_once(' ')?;
+            let (scheme, token) = split_scheme(value)?;
             variables.learn_response("login.token", &token.into());
             (scheme, "token")
         }

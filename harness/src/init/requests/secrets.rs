@@ -20,9 +20,17 @@ use crate::program::secrets::mask_source;
 pub(super) const LOGIN_WORDS: &str = "login signin authenticate authwithpassword";
 /// The last words of further names of secrets. In a body, `key` and `code` are usually data.
 const SECRET_WORDS: &str = "csrf xsrf otp totp pin cvv cvc sid session sig signature ticket";
-/// The fields of a login that hold no secret.
-const PUBLIC_FIELDS: &str =
-    "user username email login identity identifier name id type jsonrpc method action op";
+/// These name a login only if the request has a secret.
+pub(super) const SESSION_WORDS: &str = "auth jwt oauth session sessions token tokens";
+pub(super) const TOKEN_FIELDS: &str = "token access_token accessToken access jwt key";
+/// The fields and headers of a login that hold no secret, without `-` and `_`.
+const PUBLIC_FIELDS: &str = "user username email login identity identifier name id type jsonrpc \
+    method action op granttype responsetype scope next redirecturi locale lang language submit commit \
+    host origin referer useragent acceptlanguage acceptencoding xrequestedwith";
+const PUBLIC_VALUES: &str = "true false on off yes no 0 1";
+/// Any other first word of an `Authorization` header may be a part of the secret.
+const SCHEMES: &str = "basic bearer digest token apikey api-key key jwt oauth dpop negotiate ntlm \
+    hawk bot ssws aws4-hmac-sha256";
 /// A shorter value may be equal to a token by chance.
 const TOKEN_LENGTH_MIN: usize = 8;
 /// A shorter secret is replaced only as the value of a field with a secret name.
@@ -61,8 +69,8 @@ pub(super) fn has_password(request: &RecordedRequest) -> bool {
     is_found
 }
 
-/// Whether it may send a password in a field that its name does not reveal, as a remote procedure call does.
-fn has_unnamed_password(request: &RecordedRequest) -> bool {
+/// Whether it sends credentials, so that any of its values may be secret, whatever its name.
+fn sends_credentials(request: &RecordedRequest) -> bool {
     let is_login = |word: &str| is_one_of(LOGIN_WORDS, word) || word.ends_with("password");
     let last_word = |text: &str| {
         text.trim_end_matches('/')
@@ -73,7 +81,12 @@ fn has_unnamed_password(request: &RecordedRequest) -> bool {
             .replace(['-', '_'], "")
     };
     let has_login_path = request.has_path_word(LOGIN_WORDS) || is_login(&last_word(&request.path));
-    let mut is_found = has_login_path && !has_password(request);
+    let opens_session = request.has_path_word(SESSION_WORDS)
+        || request.has_path_word("register signup")
+        || returns_token(request);
+    let mut is_found = has_login_path
+        || (opens_session && has_password(request))
+        || (request.method == "POST" && is_one_of("auth token", &last_word(&request.path)));
     request.clone().edit_fields(&mut |name, value| {
         is_found |= is_one_of("method action op", name) && is_login(&last_word(&unquoted(value)));
         None
@@ -81,13 +94,101 @@ fn has_unnamed_password(request: &RecordedRequest) -> bool {
     is_found
 }
 
+pub(super) fn returns_token(request: &RecordedRequest) -> bool {
+    TOKEN_FIELDS
+        .split(' ')
+        .any(|name| request.response.body[name].is_string())
+}
+
+/// Whether a value of a login may stay in a draft.
+fn is_harmless(name: &str, value: &str) -> bool {
+    // A form may nest its fields: `user[email]`.
+    let field = name
+        .rsplit('[')
+        .next()
+        .unwrap_or_default()
+        .replace([']', '-', '_'], "");
+    value.is_empty() || is_one_of(PUBLIC_FIELDS, &field) || is_one_of(PUBLIC_VALUES, value)
+}
+
+fn is_variable(value: &str) -> bool {
+    value.starts_with("{{") && map_literals(value, |_| String::new()) == value
+}
+
+fn has_letters_and_digits(text: &str) -> bool {
+    text.contains(char::is_alphabetic) && text.contains(char::is_numeric)
+}
+
+/// The scheme and the credentials of an `Authorization` header, if it has a scheme.
+pub(super) fn split_scheme(value: &str) -> Option<(&str, &str)> {
+    value.split_once(' ').filter(|(word, rest)| {
+        is_one_of(SCHEMES, word) || (word.chars().all(char::is_alphabetic) && is_variable(rest))
+    })
+}
+
+/// The names and values of the secrets in the URLs within a text.
+fn find_url_secrets(text: &str) -> Vec<(String, String)> {
+    let (text, mut secrets) = (decode_percent(text), Vec::<(&str, &str)>::new());
+    for url in text.split(|c: char| c.is_whitespace() || "\"'<>()".contains(c)) {
+        let (address, parameters) = url.split_once(['?', '#']).unwrap_or((url, ""));
+        let pairs = parameters
+            .split(['?', '#', '&', ';'])
+            .filter_map(|pair| pair.split_once('='));
+        secrets.extend(pairs.filter(|(name, value)| {
+            let is_key = is_one_of("key code", name) && value.len() >= TOKEN_LENGTH_MIN;
+            is_secret(name, value) || is_key || is_random_token(value)
+        }));
+        let Some((_, address)) = address.split_once("://") else {
+            continue;
+        };
+        let (authority, path) = address.split_once('/').unwrap_or((address, ""));
+        // Some services take a token as the name of the user, and webhooks have one in their path.
+        let user = authority
+            .rsplit_once('@')
+            .and_then(|(user, _)| user.rsplit(':').next());
+        let user = user.filter(|user| user.len() >= TOKEN_LENGTH_MIN);
+        let segments = path
+            .split('/')
+            .filter(|part| is_secret("", part) || is_random_token(part));
+        secrets.extend(segments.chain(user).map(|token| ("token", token)));
+    }
+    let literals = secrets
+        .into_iter()
+        .filter(|(_, value)| !value.contains("{{"));
+    literals
+        .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .collect()
+}
+
+/// Ids are usually shorter, or have letters of only one case.
+fn is_random_token(text: &str) -> bool {
+    text.len() >= 3 * TOKEN_LENGTH_MIN
+        && !text.contains(['/', '.'])
+        && text.contains(char::is_uppercase)
+        && text.contains(char::is_lowercase)
+        && text.contains(char::is_numeric)
+}
+
+/// Whether a URL has a secret that is too short, or too deeply encoded, to be replaced on its own.
+fn has_inseparable_secret(text: &str) -> bool {
+    find_url_secrets(text)
+        .iter()
+        .any(|(_, secret)| secret.len() < TOKEN_LENGTH_MIN || !text.contains(secret.as_str()))
+}
+
 /// Edits each value of a request. The editor gets its name, its text, and whether its place makes it secret.
 fn edit_values(
     request: &mut RecordedRequest,
     edit: &mut dyn FnMut(&str, &str, bool) -> Option<String>,
 ) {
+    let is_login = sends_credentials(request);
+    let is_concealed = |name: &str, value: &str| {
+        is_secret(name, value)
+            || (is_login && !is_harmless(name, value))
+            || has_inseparable_secret(value)
+    };
     for (name, value) in &mut request.headers {
-        let replaced = match value.split_once(' ') {
+        let replaced = match split_scheme(value) {
             Some((scheme, token)) if name.ends_with("authorization") => {
                 let name = if is_one_of("basic", scheme) {
                     "basic-auth"
@@ -100,26 +201,23 @@ fn edit_values(
             _ => edit(
                 name,
                 value,
-                is_secret(name, value) || (name.ends_with("key") && !value.is_empty()),
+                is_concealed(name, value) || (name.ends_with("key") && !value.is_empty()),
             ),
         };
         *value = replaced.unwrap_or_else(|| value.clone());
     }
-    let hides_password = has_unnamed_password(request);
-    let mut edit_field = |name: &str, value: &Json, is_suspect: bool| {
+    let mut edit_field = |name: &str, value: &Json, is_key: bool| {
         let text = unquoted(value);
-        let is_suspect =
-            is_suspect && value.is_string() && !text.is_empty() && !is_one_of(PUBLIC_FIELDS, name);
-        edit(name, &text, is_suspect || is_secret(name, &text))
+        edit(name, &text, is_key || is_concealed(name, &text))
     };
     request.query = edit_form(&request.query, &mut |name, value| {
         let is_key = name == "key" && unquoted(value).len() >= TOKEN_LENGTH_MIN;
-        edit_field(name, value, hides_password || is_key)
+        edit_field(name, value, is_key)
     });
-    if !request.edit_body(&mut |name, value| edit_field(name, value, hides_password))
+    if !request.edit_body(&mut |name, value| edit_field(name, value, false))
         && let Some(body) = &mut request.body
     {
-        *body = edit("body", body, hides_password).unwrap_or_else(|| body.clone());
+        *body = edit("body", body, is_login).unwrap_or_else(|| body.clone());
     }
     let segments = request.path.split('/');
     request.path = join(
@@ -158,6 +256,14 @@ impl SecretNames {
                 if password.is_empty() { user } else { password },
             );
         }
+        if name.ends_with("authorization") && value.contains(' ') {
+            // Without a known scheme, any part may be a token that other requests send, too.
+            for part in value.split([' ', ',', ':', '=', '"']) {
+                if has_letters_and_digits(part) || part.len() >= 2 * TOKEN_LENGTH_MIN {
+                    self.add("token", part);
+                }
+            }
+        }
         let value = value.strip_prefix("Bearer ").unwrap_or(value);
         if value.len() >= WORD_LENGTH_MIN && !value.contains("{{") {
             self.0.entry(value.into()).or_insert_with(|| name.into());
@@ -167,6 +273,9 @@ impl SecretNames {
     fn add_request(&mut self, request: &RecordedRequest) {
         edit_values(&mut request.clone(), &mut |name, value, is_secret| {
             is_secret.then(|| self.add(name, value));
+            for (name, secret) in find_url_secrets(value) {
+                self.add(&name, &secret);
+            }
             None
         });
         edit_document(&request.response.body.to_string(), &mut |name, value| {
@@ -294,10 +403,8 @@ impl SecretVariables {
         (name, value, is_secret): (&str, &str, bool),
     ) -> Option<String> {
         let decoded = decode_percent(value);
-        let is_variable =
-            value.starts_with("{{") && map_literals(value, |_| String::new()) == value;
         if (self.by_value.contains_key(&decoded) && value.len() >= TOKEN_LENGTH_MIN)
-            || (is_secret && !is_variable)
+            || (is_secret && !is_variable(value))
         {
             return Some(self.variable_for(position, name, decoded));
         }

@@ -103,6 +103,24 @@ curl h/c -X PATCH --json '[{"path":"/password","value":"hunter3"}]'; curl 'h/sig
 + user=ann
 - hunter
 
+curl h/login -d 'password=hunter1'; curl h/a -H 'Authorization: key=hunter2, user=ann'
+curl h/b -H 'Authorization: ann:hunter3 x'; curl h/c -H 'Authorization: hunter x'; curl 'h/d?t=hunter2'
++ {{env.APP_AUTHORIZATION}}
+- hunter
+
+curl h/a --json '{"hook":"https://x.test/in?a=b&token=hunter-123","to":"see /in#access_token=hunter2"}'
+curl h/b -d 'to=https%3A%2F%2Fx.test%2F%3Fsig%3Dhunter3'; curl h/c --json '["https://hunter-456@x.test"]'
+curl h/d --json '{"hook":"https://x.test/services/hunter7AbCdEfGhIjKlMnOpQr"}'
++ https://x.test/in?a=b&token={{env.
+- hunter
+
+curl h/login -H 'X-Device: hunter1' --json '{"user":"ann","password":"hunter2","answer":"hunter3","code":481516}'
+curl h/oauth/token -d 'grant_type=refresh&assertion=hunter4'; curl h/a
++ "user":"ann"
++ grant_type=refresh
+- hunter
+- 481516
+
 curl h/login -d 'password=admin'; curl 'h/admin/a?key=hunter-123'
 clean() {
   curl -X DELETE h/all
