@@ -117,9 +117,13 @@ pub(super) fn run_init(args: &InitArgs) -> CliResult {
         print_install_source(source.as_ref());
         let variables = init::list_variables(&files);
         if !variables.is_empty() {
+            let names = variables.into_iter().map(|name| match args.ci {
+                CiProvider::Github => init::github_secret_name(name),
+                _ => name.to_owned(),
+            });
             say!(
                 "Add these secrets to the CI settings of your repository: {}.",
-                join(variables, ", ")
+                join(names, ", ")
             );
         }
     }

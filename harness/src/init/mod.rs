@@ -26,7 +26,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 pub(crate) use checkout::find_in_checkout;
-pub(crate) use ci::{adapt_ci_files, list_suites};
+pub(crate) use ci::{adapt_ci_files, github_secret_name, list_suites};
 pub(crate) use files::files_with_clients;
 pub use files::{CiProvider, InitOptions, files};
 pub(crate) use find::explain_missing_program;
