@@ -3,6 +3,8 @@
 //! The user's code runs elsewhere, and answers questions in JSON lines (`docs/reference/models.md`). The
 //! caller provides it as a [`Program`], so this crate starts no process.
 //!
+//! The verifier cannot know a user's model, so the model is asked twice instead.
+//!
 //! | module | what it does |
 //! |---|---|
 //! | `calls` | presents calls in the user's terms: name, arguments and result |

@@ -1,4 +1,6 @@
 //! Matches violations with known issues, and finds issues that expired or became more frequent.
+//!
+//! A known issue changes the exit code, never the result class of a run.
 
 use jiff::civil::Date;
 use tribunal_results::run::RunInfo;

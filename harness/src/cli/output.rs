@@ -1,4 +1,7 @@
 //! The styles and the layout of results on the terminal, and the totals of several runs.
+//!
+//! `run_result` and `search::result` render typed results into a `Block`. Snapshot tests pin the text
+//! for the results in `harness/tests/recorded`.
 
 use std::collections::BTreeSet;
 use std::fmt::Display;

@@ -1,4 +1,6 @@
 //! Runs a user's model and rules as child processes, and judges a history by them.
+//!
+//! They start only for a plan that the user trusts: one that was just run, or with `check --trust`.
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -1,4 +1,8 @@
 //! The request log of a run. It stays in memory until the verdict shows whether anyone needs it.
+//!
+//! For `command` and `compose`, the fabric keeps the newest requests with hashes of their values.
+//! `requests.jsonl` has no hashes, and only the values that the history also has. No checker reads
+//! it.
 
 use std::fs::File;
 use std::io::BufWriter;

@@ -5,6 +5,9 @@
 //! that the machine reads is in its memory. Nothing in it can observe the host: no real time, no
 //! randomness, no other load.
 //!
+//! So no device may wait for the host. During a run, a process of the lowest priority keeps the CPU
+//! busy, so that QEMU skips no time.
+//!
 //! | module | what it does |
 //! |---|---|
 //! | [`emulator`] | finds QEMU, and controls the machine that it emulates |

@@ -1,4 +1,6 @@
 //! Runs the parts of a fault within time limits, so that one that hangs or panics cannot end the run.
+//!
+//! A fault that fails after it may have acted is *abandoned*, not skipped.
 
 use std::sync::Arc;
 use std::time::Duration;

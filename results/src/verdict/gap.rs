@@ -1,4 +1,8 @@
 //! Gaps: what a run did not test, or did not decide, and the result class that follows.
+//!
+//! Checkers add gaps to their verdicts, and `harness/src/judge/plan_gaps.rs` adds those that follow
+//! from the plan. In memory, gaps are typed values in a verdict's `figures`, because a new field
+//! would break users' struct literals.
 
 use std::fmt;
 

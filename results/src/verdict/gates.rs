@@ -1,6 +1,8 @@
 //! Gates: thresholds that a suite sets for the metrics of a run. A violated gate does not mean that
 //! the system is incorrect. The result is *regression*, or *insufficient* if the metric could not
 //! be measured.
+//!
+//! Only a run that would otherwise pass can become a regression.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,9 @@
 //! The one loop that runs trials. A [`TrialPolicy`] says which trials to run and when to stop. The
 //! [`TrialEngine`] owns the jobs, the time limit and Ctrl-C, and emits [`TrialEvent`]s.
 //!
+//! `harness/src/cli/trials.rs` shows the events. Tests of policies use a fake executor in virtual
+//! time.
+//!
 //! | module | what it does |
 //! |---|---|
 //! | `trial` | what is run and with which seed; how it ended, and how that counts |

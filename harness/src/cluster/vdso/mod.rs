@@ -10,6 +10,9 @@
 //! `execve` would avoid that, but a signal can make the waiting call fail with `EINTR`, it needs
 //! `no_new_privs` or root, and a process can have only one listener.
 //!
+//! Only tokio's `Child::wait` may wait for a traced node in a container: `try_wait` or `waitpid`
+//! would take its ptrace stops.
+//!
 //! | module | what it does |
 //! |---|---|
 //! | `tracer` | follows the processes of a node, and passes their signals on |

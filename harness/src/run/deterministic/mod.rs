@@ -3,6 +3,9 @@
 //! The machine starts the nodes and records the whole run (see `guest` in `harness/src/run`). The
 //! host then judges the record like any other.
 //!
+//! The nodes start once for all plans with the same `Plan::startup_plan`, and every run continues
+//! from a snapshot.
+//!
 //! | module | what it does |
 //! |---|---|
 //! | `host` | boots machines, runs plans in them, and extracts the records |

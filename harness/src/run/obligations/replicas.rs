@@ -2,6 +2,8 @@
 //!
 //! Samples are sparse under load, and dense while the run waits for replicas to catch up. A system
 //! whose status has neither field gets no request and no file.
+//!
+//! The checkers `replica-hashes` and `replica-progress` get this file in place of the logs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

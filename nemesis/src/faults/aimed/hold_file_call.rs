@@ -1,4 +1,6 @@
 //! Holds a process between two file calls, so that the calls of other processes overtake it.
+//!
+//! The process is stopped, because a call that waits in the file system would keep kernel locks.
 
 use std::time::Duration;
 

@@ -1,5 +1,8 @@
 //! Faults that wait for a [point](crate::points), and try each point in turn.
 //!
+//! Such a fault begins in the history only when it strikes. `results/src/history/points.rs` derives
+//! the coverage, and `nemesis/src/context/disk/directory_log.rs` has the rules of a power failure.
+//!
 //! | module | faults |
 //! |---|---|
 //! | `crash`, `crash_options` | `crash-point` and `power-failure`, at file calls |
