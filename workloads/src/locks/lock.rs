@@ -73,7 +73,7 @@ pub(crate) struct Options {
     /// The fraction of attempts that use `try-acquire` instead of queueing, if the target supports
     /// it.
     try_share: f64,
-    /// The fraction of rounds in which a client tries to release another client's lock. The default
+    /// The fraction of cycles in which a client tries to release another client's lock. The default
     /// is 0 for locks without tokens, and for the target `command`.
     stranger_share: f64,
     /// The fraction of critical sections that renew their lease and last longer than one lease

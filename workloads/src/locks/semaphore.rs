@@ -41,7 +41,7 @@ const PERMITS_MAX: u32 = 1_000;
 /// take too long to check.
 const OPERATIONS_PER_KEY_MAX: u64 = 100_000;
 
-/// The default fraction of rounds in which a client tries to release another client's permits.
+/// The default fraction of cycles in which a client tries to release another client's permits.
 const STRANGER_SHARE: f64 = 0.05;
 
 /// The default fraction of grants that are never released.
@@ -68,7 +68,7 @@ pub(crate) struct Options {
     hold: DurationRange,
     /// The fraction of multi-permit acquisitions that are released one permit at a time.
     split_share: f64,
-    /// The fraction of rounds in which a client tries to release another client's permits. The
+    /// The fraction of cycles in which a client tries to release another client's permits. The
     /// default is 0.05 if the target is known to reject that.
     stranger_share: Option<f64>,
     /// The fraction of acquisitions whose permits are left to expire, by default 0.01.
