@@ -110,6 +110,7 @@ fn a_system_that_is_missing_is_told_with_how_to_install_it() {
         ("findings/redis-redlock", "apt-get install redis-server"),
         ("findings/pysyncobj-lost-writes", "pip install pysyncobj"),
         ("findings/pycrdt-reordered-updates", "pip install pycrdt"),
+        ("findings/yjs-reordered-updates", "npm install -g yjs"),
         ("findings/nomad-node-id", "conda-forge nomad"),
     ] {
         let output = with_empty_path(&["run", suite, "--out", &run.out()]);

@@ -331,6 +331,7 @@ static BUILT_IN: &[BuiltInSuite] = suites! {
     "findings/saq-groups" in "saq/saq-groups"
     "findings/stoolap-lost-rows" in "stoolap/stoolap-lost-rows"
     "findings/stoolap-snapshots" in "stoolap/stoolap-snapshots"
+    "findings/yjs-reordered-updates" in "yjs/yjs-reordered-updates"
     "findings/zookeeper-deposed-leader" in "zookeeper/zookeeper-deposed-leader"
     "findings/zookeeper-stale-reads" in "zookeeper/zookeeper-stale-reads"
     "flp"
