@@ -33,7 +33,12 @@ impl World {
     }
 
     fn note(&mut self, name: &str, node: usize, value: Json) -> u64 {
-        self.push(json!({ "process": "nemesis", "type": "info", "f": name, "node": format!("n{node}"), "value": value }))
+        let kind = if value["phase"] == "inject" {
+            "invoke"
+        } else {
+            "info"
+        };
+        self.push(json!({ "process": "nemesis", "type": kind, "f": name, "node": format!("n{node}"), "value": value }))
     }
 
     fn call(

@@ -7,7 +7,6 @@
 //! | [`run`] | one run from its plan to its report |
 //! | [`cluster`] | node processes: addresses, spawning, guarding, readiness |
 //! | [`judge`] | verdicts from what is on disk, in a bounded child process |
-//! | `logs` | the output of nodes, on the run's clock |
 //! | [`record`] | the files of a run directory, read and written |
 //! | [`campaign`] | many runs: repeated, proved, replayed, shrunk, compared |
 //! | [`explore`] | runs reference nodes in virtual time, through thousands of schedules |
@@ -30,7 +29,6 @@ pub mod explore;
 pub mod init;
 mod isolation;
 pub mod judge;
-mod logs;
 pub mod record;
 pub mod run;
 #[cfg(feature = "serve")]

@@ -19,9 +19,9 @@ use super::obligations::{ObligationMonitor, measure_agreement, ok_and_total_coun
 use super::recorded::{RecordedRun, ShelvedRecord};
 use super::resources::RunningSystem;
 use crate::judge::{self, ExecutionOutcome};
-use crate::logs::UsualPatterns;
 use crate::program::clock::nanos;
 use crate::record;
+use crate::record::logs::UsualPatterns;
 use crate::suite::plan::{Plan, client_nodes, node_names};
 use crate::suite::system_profile::{OperationProfile, SystemProfile, group_name};
 

@@ -6,7 +6,7 @@
 //!    and `node` in [`cluster`](crate::cluster)
 //! 2. clients: `load`, [`drive`], [`recorder`]
 //! 3. faults: `conduct` in `nemesis/src/schedule`; `node_monitors`
-//! 4. verdict: `child` and `conclude` in `harness/src/judge`; `harness/src/record.rs`
+//! 4. verdict: `child` and `conclude` in `harness/src/judge`; `harness/src/record/mod.rs`
 //!
 //! | module | what it does |
 //! |---|---|

@@ -360,7 +360,7 @@ fn list_missing_elements(history: &History) -> Vec<&Call> {
     for call in history.calls() {
         match (&call.operation, &call.outcome) {
             (Operation::Members { key }, Outcome::Ok(Answer::Values(values))) => {
-                drop(last_reads.insert(key, values))
+                last_reads.insert(key, values);
             }
             (Operation::Dequeue { key }, Outcome::Ok(Answer::Value(value))) => {
                 seen.extend(value.iter().map(|it| (key, it)))

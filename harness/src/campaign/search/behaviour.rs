@@ -13,7 +13,7 @@ use tribunal_results::{Call, History, Nanos, NodeId, NodeState, Outcome};
 
 use super::assertions;
 use super::points::SearchPoints;
-use crate::logs::reduce_line;
+use crate::record::logs::reduce_line;
 
 /// Maximum number of distinct log patterns per run.
 const LINES_MAX: usize = 200;

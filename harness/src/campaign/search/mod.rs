@@ -30,8 +30,8 @@ use super::engine::{
     Flow, RunOutput, TrialOutcome, TrialPolicy, TrialRequest, TrialResult, write_plan,
 };
 use super::scenario::fault_name;
-use crate::logs::UsualPatterns;
 use crate::program::clock::RunClock;
+use crate::record::logs::UsualPatterns;
 use crate::suite::plan::Plan;
 use crate::suite::{PlanOrigin, seed};
 

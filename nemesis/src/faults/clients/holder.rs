@@ -22,14 +22,34 @@ use crate::faults::process::add_shortfall;
 use crate::profile::{FaultPriority, FaultProfile};
 
 /// The fault `pause-holder`.
-pub(crate) static PAUSE_HOLDER: HolderFault = HolderFault(HolderAction::Pause);
+pub(crate) static PAUSE_HOLDER: HolderFault = HolderFault {
+    name: "pause-holder",
+    about: "freezes an adapter that holds a lock, until another client gets it",
+    colour: "#a88cd9",
+    action: HolderAction::Pause,
+};
 /// The fault `kill-holder`.
-pub(crate) static KILL_HOLDER: HolderFault = HolderFault(HolderAction::Kill);
+pub(crate) static KILL_HOLDER: HolderFault = HolderFault {
+    name: "kill-holder",
+    about: "kills an adapter that holds a lock, and waits until another client gets it",
+    colour: "#d9668c",
+    action: HolderAction::Kill,
+};
 /// The fault `partition-holder`.
-pub(crate) static PARTITION_HOLDER: HolderFault = HolderFault(HolderAction::Partition);
+pub(crate) static PARTITION_HOLDER: HolderFault = HolderFault {
+    name: "partition-holder",
+    about: "cuts off an adapter that holds a lock, until another client gets it",
+    colour: "#d9a08c",
+    action: HolderAction::Partition,
+};
 
 #[derive(Debug)]
-pub(crate) struct HolderFault(HolderAction);
+pub(crate) struct HolderFault {
+    name: &'static str,
+    about: &'static str,
+    colour: &'static str,
+    action: HolderAction,
+}
 
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
@@ -55,25 +75,11 @@ fn token_of(injection: &Injection) -> u64 {
 
 impl Fault for HolderFault {
     fn name(&self) -> &'static str {
-        match self.0 {
-            HolderAction::Pause => "pause-holder",
-            HolderAction::Kill => "kill-holder",
-            HolderAction::Partition => "partition-holder",
-        }
+        self.name
     }
 
     fn about(&self) -> &'static str {
-        match self.0 {
-            HolderAction::Pause => {
-                "freezes an adapter that holds a lock, until another client gets it"
-            }
-            HolderAction::Kill => {
-                "kills an adapter that holds a lock, and waits until another client gets it"
-            }
-            HolderAction::Partition => {
-                "cuts off an adapter that holds a lock, until another client gets it"
-            }
-        }
+        self.about
     }
 
     fn profile(&self) -> FaultProfile {
@@ -82,11 +88,7 @@ impl Fault for HolderFault {
     }
 
     fn colour(&self) -> &'static str {
-        match self.0 {
-            HolderAction::Pause => "#a88cd9",
-            HolderAction::Kill => "#d9668c",
-            HolderAction::Partition => "#d9a08c",
-        }
+        self.colour
     }
 
     fn requires(&self) -> Option<Requirement> {
@@ -98,7 +100,7 @@ impl Fault for HolderFault {
     }
 
     fn options_schema(&self) -> Option<OptionsSchema> {
-        Some(match self.0 {
+        Some(match self.action {
             HolderAction::Partition => OptionsSchema::of::<PartitionOptions>(),
             _ => OptionsSchema::of::<NoOptions>(),
         })
@@ -107,7 +109,7 @@ impl Fault for HolderFault {
     fn configured(&self, options: &Json) -> Option<Result<InjectionChooser, OptionError>> {
         let (name, parsed) = (
             self.name(),
-            match self.0 {
+            match self.action {
                 HolderAction::Partition => {
                     decode::<PartitionOptions>(options).map(|it| it.overlap_max)
                 }
@@ -140,7 +142,7 @@ impl Fault for HolderFault {
                 .holders()
                 .ok_or("the clients are not adapters")?;
             pause_next_holders(token, 1, context).await?;
-            holders.strike(token, self.0, overlap_max.map(|it| it.0), context)
+            holders.strike(token, self.action, overlap_max.map(|it| it.0), context)
         };
         Box::pin(async move {
             match struck.await {
@@ -190,7 +192,7 @@ impl Fault for HolderFault {
             }
             // The client may talk to its server past the fabric.
             HealOutcome {
-                bit: strike.taken_at.is_some() || self.0 != HolderAction::Partition,
+                bit: strike.taken_at.is_some() || self.action != HolderAction::Partition,
                 proof,
             }
         })

@@ -100,14 +100,7 @@ impl FaultKind {
             } else {
                 find_victims(entry, plan)
             };
-            let is_exclusive = match profile.class {
-                // Without `auto`, neither a command nor a crash of unknown nodes is known to be harmless.
-                _ if !origin.is_auto && profile.scope == FaultScope::External => true,
-                FaultClass::Crash if !origin.is_auto && victims.is_empty() => true,
-                FaultClass::Slowdown | FaultClass::Outage => false,
-                FaultClass::Crash => may_restart_dependent(&victims, plan),
-                FaultClass::Damage | FaultClass::ClientPause => true,
-            };
+            let is_exclusive = must_strike_alone(profile, &victims, plan, origin);
             victims.retain(|node| {
                 writers.is_none_or(|groups| groups.contains(group_name(node)))
                     && (talkers.as_ref()).is_none_or(|nodes| is_unlikely || nodes.contains(node))
@@ -267,6 +260,22 @@ impl FaultKind {
         {
             self.misses += 1;
         }
+    }
+}
+
+fn must_strike_alone(
+    profile: FaultProfile,
+    victims: &[String],
+    plan: &Plan,
+    origin: &PlanOrigin,
+) -> bool {
+    match profile.class {
+        // Without `auto`, neither a command nor a crash of unknown nodes is known to be harmless.
+        _ if !origin.is_auto && profile.scope == FaultScope::External => true,
+        FaultClass::Crash if !origin.is_auto && victims.is_empty() => true,
+        FaultClass::Slowdown | FaultClass::Outage => false,
+        FaultClass::Crash => may_restart_dependent(victims, plan),
+        FaultClass::Damage | FaultClass::ClientPause => true,
     }
 }
 

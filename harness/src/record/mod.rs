@@ -1,4 +1,10 @@
 //! The files of a run directory: reads the record, and writes the results.
+//!
+//! | module | what it does |
+//! |---|---|
+//! | `logs` | the output of nodes, on the run's clock |
+
+pub(crate) mod logs;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -22,8 +28,8 @@ use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::{Anomaly, History, MessageJournal, NodeLog, RunVerdict};
 use tribunal_targets::files::read_tail;
 
+use crate::suite;
 use crate::suite::plan::Plan;
-use crate::{logs, suite};
 
 const CHUNK_BYTES: usize = 1 << 18;
 /// The name of the file with the results of `replay --when`, which forks many runs from instants of

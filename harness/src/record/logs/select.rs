@@ -85,13 +85,22 @@ pub(crate) fn find_unusual_lines(
             }
         });
     }
+    found.retain(|pattern, _| !calm.contains(pattern));
+    choose_rarest(found, &usual)
+}
+
+/// `found` has, for each pattern, its count, its least distance to an event, and that line.
+fn choose_rarest(
+    found: BTreeMap<String, (u64, Nanos, AccountEntry)>,
+    usual: &UsualPatterns,
+) -> Vec<AccountEntry> {
     let mut ranked = Vec::from_iter(found.into_iter().filter_map(
         |(pattern, (count, distance, entry))| {
             let runs = usual.counts.get(&pattern).copied().unwrap_or_default();
             let is_severe = ["error", "fatal", "panic"]
                 .iter()
                 .any(|word| pattern.to_lowercase().contains(word));
-            (runs <= usual.runs / RARITY && !calm.contains(&pattern))
+            (runs <= usual.runs / RARITY)
                 .then_some(((runs, count > REPEATS_MAX, !is_severe, distance), entry))
         },
     ));
