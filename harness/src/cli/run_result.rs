@@ -27,8 +27,8 @@ const SIGNATURES_MAX: usize = 4;
 const CANDIDATES_MAX: usize = 2;
 /// the outages of this many kinds of faults,
 const OUTAGES_MAX: usize = 3;
-/// and this many characters of an anomaly's typical causes.
-const CAUSES_CHARS_MAX: usize = 160;
+/// and this many characters of an event, or of an anomaly's typical causes.
+const LINE_CHARS_MAX: usize = 160;
 
 pub(super) struct RunResult<'a> {
     pub(super) dir: &'a RunDir,
@@ -177,7 +177,7 @@ impl<'a> RunResult<'a> {
             self.add_candidates(block, anomaly);
         }
         if let Some(entry) = entry.filter(|_| anomaly.candidate_faults().len() <= 1) {
-            let causes = clip_at_word(entry.cause, self.detail.limit(CAUSES_CHARS_MAX));
+            let causes = clip_at_word(entry.cause, self.detail.limit(LINE_CHARS_MAX));
             block.add_field("look for", causes);
         }
         let once = self.verdict.once();
@@ -218,7 +218,10 @@ impl<'a> RunResult<'a> {
                 block.add_line(format!(
                     "  {:>9}  {}",
                     instant(entry.time),
-                    record::without_key_suffix(self.info, &entry.to_string())
+                    clip_at_word(
+                        &record::without_key_suffix(self.info, &entry.to_string()),
+                        self.detail.limit(LINE_CHARS_MAX)
+                    )
                 ));
             }
         }

@@ -65,7 +65,7 @@ impl ClientDiagnosis {
         }
         let first = verdict.verdicts.iter().find(|it| !it.anomalies.is_empty());
         let suspect = first.filter(|it| begins_without_fault(it, &journal.history));
-        let is_in_claim = suspect.is_some();
+        let mut is_in_claim = false;
         if let Some(found) = suspect {
             let repeated = self
                 .try_one_client(run, &found.checker)
@@ -74,6 +74,7 @@ impl ClientDiagnosis {
                     tracing::warn!("cannot try one client: {error:#}");
                     None
                 });
+            is_in_claim = repeated.is_some() || found.anomalies[0].candidate_faults().len() <= 1;
             let lines = match repeated {
                 Some(lines) => [lines, vec![format!("with all clients: {}", verdict.claim)]],
                 None => [
@@ -81,7 +82,9 @@ impl ClientDiagnosis {
                     quoter.quote_anomaly(&found.anomalies[0]),
                 ],
             };
-            verdict.claim = lines.concat().join("\n    ");
+            if is_in_claim {
+                verdict.claim = lines.concat().join("\n    ");
+            }
         }
         let anomalies = verdict.verdicts.iter_mut().flat_map(|it| &mut it.anomalies);
         for anomaly in anomalies.skip(usize::from(is_in_claim)) {

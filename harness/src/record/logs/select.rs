@@ -105,14 +105,12 @@ fn choose_rarest(
         },
     ));
     ranked.sort_by_key(|it| it.0);
-    // Nodes take turns, so that one burst of lines cannot take all places.
+    // Neither the errors of one node nor its other lines may take all places.
     let mut counts = BTreeMap::new();
-    ranked.retain(|(_, entry)| {
-        *counts
-            .entry(entry.node.clone())
-            .and_modify(|it| *it += 1)
-            .or_insert(1)
-            < UNUSUAL_LINES_MAX
+    ranked.retain(|((_, _, is_mild, _), entry)| {
+        let count = counts.entry((entry.node.clone(), *is_mild)).or_insert(0);
+        *count += 1;
+        *count <= UNUSUAL_LINES_MAX / 2
     });
     ranked
         .into_iter()

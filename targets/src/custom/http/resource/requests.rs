@@ -230,6 +230,10 @@ fn keep_fixed_words(text: &str, id: &str) -> String {
 }
 
 impl ResourceExchange {
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "`Retry-After` may be a calendar date"
+    )]
     fn new(
         layout: &ResourceLayout,
         (kind, request): (ResourceOperation, String),
