@@ -13,7 +13,7 @@ use serde_json::Value as Json;
 use tribunal_results::assertion::AssertionTally;
 use tribunal_results::report::text::{clip, counted, visible};
 use tribunal_results::run::{RunDir, RunInfo, quoted};
-use tribunal_results::text::LOGGED_ERROR;
+use tribunal_results::text::{LOGGED_ERROR, headline_lines};
 use tribunal_results::verdict::AnswerCounts;
 use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::{ResultClass, RunVerdict, Signature, Validity, Verdict, report};
@@ -92,7 +92,7 @@ impl Block {
         detail: OutputDetail,
     ) {
         let (style, label) = (style_for_class(class), label.to_uppercase());
-        let mut lines = text.lines().map(|line| visible(line.trim()).into_owned());
+        let mut lines = headline_lines(text).map(|line| visible(line.trim()).into_owned());
         let first = lines.next().unwrap_or_default();
         self.add_line(format!(
             "{style}{label}{style:#} {}  {first}",

@@ -304,6 +304,16 @@ mod tests {
     }
 
     #[test]
+    fn ulimits_and_the_kernel_version_do_not_follow_an_error() {
+        let report = "Max nice priority   0   0\nCore pattern: core\n\nKernel version: Linux";
+        let text = format!("exit\n{LOGGED_ERROR}bad log\n{report}");
+        assert_eq!(
+            tribunal_results::text::summarize_output(&text),
+            "exit … logged error: bad log"
+        );
+    }
+
+    #[test]
     fn address_in_use_is_recognized_for_each_runtime() {
         for line in [
             "Error: listen EADDRINUSE: address already in use :::8080",

@@ -93,7 +93,7 @@ pub fn render_with_logs(
         logs,
         class: report.verdict.class.name(),
         sign: text::sign(report.verdict.class),
-        headline: capitalize(&clip(&report.verdict.claim, 2_000)),
+        headline: format_headline(&report.verdict.claim),
         gaps: render_gaps(&gaps)?,
         claim: claim::describe_run(report.verdict),
         run: run_summary_fields(report),
@@ -199,6 +199,11 @@ impl ReportPage<'_> {
     fn find_log_row(&self, entry: &AccountEntry) -> usize {
         self.logs.partition_point(|it| it.time < entry.time)
     }
+}
+
+fn format_headline(claim: &str) -> String {
+    let lines = Vec::from_iter(crate::text::headline_lines(claim));
+    capitalize(&clip(&lines.join("\n"), 2_000))
 }
 
 /// Capitalizes a sentence, unless it starts with a name such as `paxos-kv`.

@@ -22,10 +22,27 @@ pub fn clip(text: &str, max: usize) -> Cow<'_, str> {
 #[doc(hidden)]
 pub const LOGGED_ERROR: &str = "logged error: ";
 
+/// Whether a line is one of the ulimits or kernel settings with which MariaDB ends a crash report.
+#[doc(hidden)]
+pub fn is_machine_detail(line: &str) -> bool {
+    let starts_with =
+        |prefixes: &[&str]| prefixes.iter().any(|it| line.trim_start().starts_with(it));
+    starts_with(&["Resource Limits", "Core pattern:", "Kernel version:"])
+        || (starts_with(&["Max ", "Limit "]) && line.trim().contains("  "))
+}
+
+/// The lines of a message that a headline shows. The stored message keeps all, since known issues match it.
+#[doc(hidden)]
+pub fn headline_lines(text: &str) -> impl DoubleEndedIterator<Item = &str> + Clone {
+    let has_error = text.contains(LOGGED_ERROR);
+    text.lines()
+        .filter(move |line| !(has_error && (line.trim().is_empty() || is_machine_detail(line))))
+}
+
 /// Reduces a message that ends with a node's output to its first line, its [`LOGGED_ERROR`] and its last line.
 #[doc(hidden)]
 pub fn summarize_output(text: &str) -> String {
-    let mut lines = text.lines().map(str::trim);
+    let mut lines = headline_lines(text).map(str::trim);
     let first = lines.next();
     let error = lines.clone().find(|line| line.starts_with(LOGGED_ERROR));
     let last = lines

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json};
 use tribunal_results::run::RunDir;
+use tribunal_results::text::is_machine_detail;
 
 use super::clock::LogFile;
 
@@ -59,9 +60,10 @@ pub(crate) fn reduce_line(line: &str, words_max: usize) -> Option<String> {
         .filter(|it| it.contains(char::is_alphabetic))
 }
 
-/// An indented line, as of a stack trace, has no pattern of its own.
+/// An indented line, as of a stack trace, has no pattern of its own. Neither has a ulimit.
 pub(super) fn pattern_of(line: &str) -> Option<String> {
-    let pattern = reduce_line(line, 10).filter(|_| !line.starts_with([' ', '\t']))?;
+    let pattern = reduce_line(line, 10)
+        .filter(|_| !line.starts_with([' ', '\t']) && !is_machine_detail(line))?;
     Some(pattern.chars().take(160).collect())
 }
 
