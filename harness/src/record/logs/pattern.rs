@@ -10,6 +10,7 @@ use tribunal_results::run::RunDir;
 use tribunal_results::text::is_machine_detail;
 
 use super::clock::LogFile;
+use crate::program::secrets::mask_secrets;
 
 /// The fields of a JSON log that say what happened, in the order in which they are shown.
 const JSON_FIELDS: [&str; 13] = [
@@ -45,9 +46,15 @@ pub(super) fn extract_message(line: &str) -> Cow<'_, str> {
         values = fields.values().collect();
     }
     let texts = values.into_iter().map(|it| it.get("message").unwrap_or(it));
-    Vec::from_iter(texts.map(|it| it.as_str().map_or_else(|| it.to_string(), str::to_owned)))
-        .join(" ")
-        .into()
+    let message =
+        Vec::from_iter(texts.map(|it| it.as_str().map_or_else(|| it.to_string(), str::to_owned)))
+            .join(" ");
+    // An escape may have hidden a secret when the line was masked.
+    if line.contains('\\') {
+        mask_secrets(&message).into()
+    } else {
+        message.into()
+    }
 }
 
 /// The first words of a line that have no digits. The others are mostly times, ids and names of nodes.
