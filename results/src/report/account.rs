@@ -110,16 +110,7 @@ impl Account {
             .map(|it| it.time)
             .fold(anomaly.span.0, Nanos::min);
         let mut changes = list_changes(history, &[NodeState::Died, NodeState::Unresponsive]);
-        let leader = history
-            .leader_events()
-            .iter()
-            .rfind(|(time, it)| *time < from && it.leads);
-        entries.extend(
-            changes
-                .iter()
-                .find(|it| Some(it.time) == leader.map(|it| it.0))
-                .cloned(),
-        );
+        entries.extend(describe_leader_before(history, from));
         changes.retain(|it| (from..=to).contains(&it.time));
         let mut account = Self {
             summary: summarize_losses(verdict, history),
@@ -284,6 +275,23 @@ fn describe_candidates(anomaly: &Anomaly, history: &History) -> Vec<AccountEntry
         .collect()
 }
 
+/// The latest promotion before `time` whose node still claims to lead.
+fn describe_leader_before(history: &History, time: Nanos) -> Option<AccountEntry> {
+    let mut seen = HashSet::new();
+    for (since, event) in history.leader_events().iter().rev() {
+        if *since < time && seen.insert(&event.node) && event.leads {
+            let text = format!("{} becomes leader", event.node);
+            return Some(AccountEntry::new(
+                *since,
+                EntryKind::Node,
+                Some(&*event.node),
+                &text,
+            ));
+        }
+    }
+    None
+}
+
 /// The changes of leaders, and of nodes into these states.
 fn list_changes(history: &History, states: &[NodeState]) -> Vec<AccountEntry> {
     let roles = history.leader_events().iter().map(|(time, it)| {
@@ -321,17 +329,17 @@ fn list_changes(history: &History, states: &[NodeState]) -> Vec<AccountEntry> {
 /// Says how many elements the first anomaly's checker has found lost, and who had acknowledged them.
 fn summarize_losses(run: &RunVerdict, history: &History) -> Option<(String, u64)> {
     let verdict = run.verdicts.iter().find(|it| !it.anomalies.is_empty())?;
-    let count = verdict.figures.get("lost-count")?.as_u64().filter(|it| {
-        *it > 1
-            && verdict
-                .anomalies
-                .iter()
-                .any(|it| it.name.starts_with("lost-"))
-    })?;
-    let (mut text, lost) = (
-        format!("{} are lost", counted(count, "acknowledged write")),
-        list_missing_elements(history),
-    );
+    let count = verdict.figures.get("lost-count")?.as_u64()?;
+    if count < 2 || !verdict.anomalies.first()?.name.starts_with("lost-") {
+        return None;
+    }
+    let lost = list_missing_elements(history);
+    // `set-full` also counts elements that were read, but never acknowledged.
+    let noun = match verdict.checker == "set-full" && lost.len() as u64 != count {
+        true => "element",
+        false => "acknowledged write",
+    };
+    let mut text = format!("{} are lost", counted(count, noun));
     let times = lost.iter().filter_map(|it| Some(it.completed?.time));
     // The checker may have excused some of them.
     if let Some((from, to)) = times
