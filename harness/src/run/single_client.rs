@@ -64,7 +64,9 @@ impl ClientDiagnosis {
             verdict.claim += &format!("\n    {line}");
         }
         let first = verdict.verdicts.iter().find(|it| !it.anomalies.is_empty());
-        let suspect = first.filter(|it| begins_without_fault(it, &journal.history));
+        let suspect = first.filter(|it| {
+            verdict.class == ResultClass::Violation && begins_without_fault(it, &journal.history)
+        });
         let mut is_in_claim = false;
         if let Some(found) = suspect {
             let repeated = self
