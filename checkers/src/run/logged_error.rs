@@ -106,9 +106,13 @@ fn has_error_level(line: &str) -> Option<bool> {
     let mut before = 0;
     line.split_inclusive(|c: char| !c.is_alphanumeric() && c != '_')
         .find_map(|part| {
-            let prefix = line[..before].trim_end_matches(['"', ':', '=', ' ']);
+            let prefix = &line[..before];
             before += part.len();
             let word = part.trim_end_matches(|c: char| !c.is_alphanumeric());
+            if word.is_empty() {
+                return None;
+            }
+            let prefix = prefix.trim_end_matches(['"', ':', '=', ' ']);
             let is_marked = prefix.ends_with("level")
                 || prefix.ends_with(['[', '\t'])
                 || (prefix.is_empty() && part.ends_with(':'));
