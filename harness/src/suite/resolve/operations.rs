@@ -57,9 +57,10 @@ const REGISTER_WORKLOADS: [&str; 3] = ["register", "causal", "convergence"];
 /// Whether `register`, `set` or `counter` is sure to use more than one key.
 fn has_several_keys(plan: &Plan) -> bool {
     let option = |name: &str| plan.workload.options[name].as_f64();
+    // The rate is only a limit, so a suite may have chosen a length that its system never reaches.
     let outlasts_key = |default: f64| {
-        plan.rate * plan.time.0.as_secs_f64()
-            > 2.0 * option("operations_per_key").unwrap_or(default)
+        let length = option("operations_per_key").unwrap_or(default);
+        length <= default && plan.rate * plan.time.0.as_secs_f64() > 2.0 * length
     };
     if plan.workload.workload == "register" {
         let groups = plan.clients as f64 / option("group").unwrap_or(5.0);
@@ -197,7 +198,12 @@ impl Resolver<'_> {
                     // The value of a `cas` holds both `from` and `to`.
                     variable == argument || (argument != "key" && variable.starts_with("value"))
                 });
-            let is_used = call.is_object() && (name != "cas" || options["cas_share"] != 0.0);
+            let is_used = call.is_object()
+                && match name {
+                    "cas" => options["cas_share"] != 0.0,
+                    "write" => options["cas_share"] != 1.0,
+                    _ => true,
+                };
             if is_sent || !is_used || (argument == "key" && !has_several_keys(plan)) {
                 continue;
             }
