@@ -178,3 +178,13 @@ fn a_drain_with_a_status_is_empty_only_after_its_dequeues() {
     let alone = read("porcupine", "0 :invoke :drain nil\n0 :ok :drain :exhausted");
     assert!(alone.history.calls()[0].is_info());
 }
+
+#[test]
+fn a_drain_may_log_dequeues_under_its_own_process() {
+    let start = "0 :invoke :drain nil\n0 :invoke :dequeue nil\n0 :ok :dequeue 5\n0 :ok :drain";
+    let calls = shown(&read("porcupine", &format!("{start} :exhausted")));
+    assert!(calls[0].ends_with("ok []"), "{calls:?}");
+    assert!(calls[1].starts_with("p1 dequeue"), "{calls:?}");
+    let error = refusal("porcupine", &format!("{start} [5]"));
+    assert!(error.contains("must end with a status"), "{error}");
+}

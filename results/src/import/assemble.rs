@@ -8,7 +8,7 @@
 //! numbers, and whether there are times. [`HistoryAssembler::finish`] applies them to all calls.
 
 use super::completions::visit_with_invocations;
-use super::drains::DrainTracker;
+use super::drains::{DrainTracker, find_status};
 use super::event::{ClientId, ClientNumbers, FINAL, ImportedEvent};
 use super::kafka::{self, LogConsumers};
 use super::locks::LockAnswers;
@@ -182,7 +182,8 @@ impl HistoryAssembler {
     ) -> Result<(), String> {
         let position = self.event_count;
         self.event_count += 1;
-        let action = match (&event.client, event.kind) {
+        let drain_client = self.find_drain_client(event)?;
+        let action = match (drain_client.as_ref().or(event.client.as_ref()), event.kind) {
             (None, _) => None,
             (Some(client), _)
                 if !self.is_custom && self.consumers.track_consumer_event(client, event) =>
@@ -216,6 +217,32 @@ impl HistoryAssembler {
                 self.builder.add_completion(process, None, outcome, stamp)
             }
         }
+    }
+
+    /// The client for a dequeue that a drain logs under its own process, which is still busy.
+    fn find_drain_client(&self, event: &ImportedEvent) -> Result<Option<ClientId>, String> {
+        let client = match &event.client {
+            Some(ClientId::Unnamed(_)) => return Ok(None),
+            Some(client) if event.f == "dequeue" || event.f == "drain" => client,
+            _ => return Ok(None),
+        };
+        let process = self.clients.current_number(client);
+        let call = process.and_then(|process| self.builder.outstanding_call(process));
+        let Some(Operation::Drain { key }) = call.map(|call| &call.operation) else {
+            return Ok(None);
+        };
+        let drain_client = ClientId::Name(format!("the drain of {client}"));
+        if event.f == "dequeue" {
+            return Ok(Some(drain_client));
+        }
+        // Its elements would count twice.
+        let has_dequeues = self.clients.current_number(&drain_client).is_some();
+        if has_dequeues && event.kind == EventType::Ok && find_status(key, &event.value).is_none() {
+            return Err(format!(
+                "{drain_client} logs its dequeues, so it must end with a status such as :exhausted"
+            ));
+        }
+        Ok(None)
     }
 
     fn parse_invocation(

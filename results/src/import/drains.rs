@@ -74,7 +74,7 @@ fn is_empty_status(status: &EdnValue) -> bool {
 }
 
 /// The value of a completion without its key; `None` if it is nil or a list.
-fn find_status<'a>(key: &Scalar, value: &'a EdnValue) -> Option<&'a EdnValue> {
+pub(super) fn find_status<'a>(key: &Scalar, value: &'a EdnValue) -> Option<&'a EdnValue> {
     let status = match as_pair(value) {
         Some((first, second)) => {
             let has_key = parse_scalar(first).is_ok_and(|first| first == *key);
