@@ -64,6 +64,8 @@ proptest! {
 fn the_order_stays_unless_times_contradict_a_precedence() {
     let tied = read("jepsen-edn", &log_calls(&[(0, 1, 2), (1, 2, 3)])).history;
     assert!(precedes(&tied.calls()[0], &tied.calls()[1]));
+    let set_back = read("jepsen-edn", &log_calls(&[(0, 1, 2), (1, 5, 4), (0, 6, 7)])).history;
+    assert!(precedes(&set_back.calls()[1], &set_back.calls()[2]));
     let text = "{:process 0 :type :invoke :f :read :time 2}
                 {:process 1 :type :invoke :f :read :time 1}";
     assert_eq!(
@@ -142,6 +144,8 @@ fn times_in_logs_are_not_ignored() {
     let log = |start: &str, end: &str| format!("{start} 0 :invoke :read\n{end} 0 :ok :read");
     read("porcupine", &log("10:00:05,002", "10:00:05,001"));
     read("porcupine", &log("23:59:59", "00:00:01"));
+    let [summer, winter] = ["02:59:59 INFO jepsen.util -", "02:00:00 INFO jepsen.util -"];
+    read("porcupine", &log(summer, winter));
     let error = refusal("porcupine", &log("10:00:05,000", "10:00:03,000"));
     assert!(error.starts_with("line 2: the timestamps"), "{error}");
 }

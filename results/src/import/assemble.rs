@@ -200,7 +200,7 @@ impl HistoryAssembler {
         let file_index = event.index.filter(|index| *index <= INDEX_MAX);
         let file_index = file_index.and_then(|index| u64::try_from(index).ok());
         let index = self.builder.skip_to_index(file_index.unwrap_or(position));
-        let time = self.times.record_event(index, event);
+        let time = self.times.record_event(index, process, event);
         if !self.times.has_times() {
             self.places
                 .add_position(index, event.at, file_index.unwrap_or(position));

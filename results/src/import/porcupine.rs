@@ -84,7 +84,8 @@ fn read_text_log(
 struct TextLogLine<'a> {
     /// Whether the line began with a logger prefix, such as `INFO jepsen.util -`.
     is_logged: bool,
-    /// All text before the process.
+    /// The text before the process, without the prefix of Jepsen's logger. That logger writes in
+    /// order, even if its clock is set back.
     prefix: &'a str,
     time: Option<i64>,
     process: &'a str,
@@ -101,7 +102,7 @@ impl<'a> TextLogLine<'a> {
         let (kind, rest) = split_first_word(rest);
         Self {
             is_logged: message.is_some() || !stamp.is_empty(),
-            prefix: line.strip_suffix(event).unwrap_or_default(),
+            prefix: stamp,
             time: parse_event_time(stamp),
             process,
             kind,

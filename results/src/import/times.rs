@@ -21,6 +21,9 @@ pub(super) type NewIndexes = FxHashMap<u64, u64>;
 #[derive(Debug, Default)]
 pub(super) struct FileTimes {
     latest_invocation: Option<Nanos>,
+    /// The process of `latest_invocation`.
+    latest_process: u64,
+    second_latest_invocation: Option<Nanos>,
     latest_completion: Option<Nanos>,
     /// The times that ran backwards, by the index of their event.
     backward: FxHashMap<u64, Nanos>,
@@ -36,7 +39,12 @@ impl FileTimes {
     }
 
     /// Records the time of an event. Returns a time that never decreases, as a history requires.
-    pub(super) fn record_event(&mut self, index: u64, event: &ImportedEvent) -> Nanos {
+    pub(super) fn record_event(
+        &mut self,
+        index: u64,
+        process: u64,
+        event: &ImportedEvent,
+    ) -> Nanos {
         let now = self
             .latest_invocation
             .max(self.latest_completion)
@@ -47,7 +55,15 @@ impl FileTimes {
             return now;
         };
         let (same, opposite) = if event.kind == EventType::Invoke {
+            let earlier = Some(time).min(self.latest_invocation);
+            self.second_latest_invocation = earlier.max(self.second_latest_invocation);
+            if Some(time) > self.latest_invocation {
+                self.latest_process = process;
+            }
             (&mut self.latest_invocation, self.latest_completion)
+        } else if process == self.latest_process {
+            // A call that ends before its own start contradicts no order between calls.
+            (&mut self.latest_completion, self.second_latest_invocation)
         } else {
             (&mut self.latest_completion, self.latest_invocation)
         };
