@@ -278,3 +278,21 @@ fn without_a_model_an_object_is_lost_only_if_nothing_may_have_removed_it() {
         assert_eq!(verdict.validity, expected, "{name}: {verdict:?}");
     }
 }
+
+#[test]
+fn a_redirect_does_not_prove_that_an_object_existed() {
+    for (missing, expected) in [(0, true), (1, false)] {
+        let calls = [
+            ("add", json!({ "id": 0 }), json!({ "redirect": 302 })),
+            ("read", json!({ "id": 0 }), json!({})),
+            ("add", json!({ "id": 1 }), json!({ "redirect": 302 })),
+            ("read", json!({ "id": missing }), json!(404)),
+        ];
+        let mut spec = CustomSpec::default();
+        spec.declared = calls.iter().map(|call| call.0.into()).collect();
+        (spec.creators, spec.read_only) = (["add".into()].into(), ["read".into()].into());
+        let verdict = check_retention(&to_history(&calls), &spec, Some(&ResourceReads));
+        let is_lost = verdict.validity == Validity::Invalid;
+        assert_eq!(is_lost, expected, "{verdict:?}");
+    }
+}

@@ -27,6 +27,11 @@ fn is_found(read: &Call) -> bool {
     matches!(Ending::of(read), Ending::Ok(result) if !result.is_null())
 }
 
+/// Whether a write has the result that `init` drafts for a redirect, which may also follow a failure.
+fn is_redirected(write: &Call) -> bool {
+    matches!(Ending::of(write), Ending::Ok(result) if result["redirect"].is_u64())
+}
+
 /// Whether a read says that its object exists, or that it does not. Status 403 says neither.
 fn shows_existence(read: &Call) -> bool {
     match Ending::of(read) {
@@ -75,6 +80,22 @@ impl<'h> ObjectCalls<'h> {
     fn count_invoked_writes(&self, read: &Call) -> usize {
         self.writes
             .partition_point(|write| write.invoked.index < end_of(read))
+    }
+
+    /// The last write before a read that found nothing, if only redirects say that the object existed.
+    fn find_unproven_write(&self, read: &Call, keeps: impl Fn(&str) -> bool) -> Option<&'h Call> {
+        let last = *self.last_writes(read).first()?;
+        if is_found(read) || !is_redirected(last) {
+            return None;
+        }
+        let invoked = &self.writes[..self.count_invoked_writes(read)];
+        let removals = invoked.iter().filter(|it| !keeps(it.operation.name()));
+        let removed = removals.map(|it| end_of(it)).max();
+        let writes = invoked.iter().filter(|it| !is_redirected(it));
+        let is_proven = writes
+            .chain(self.reads.iter().filter(|it| is_found(it)))
+            .any(|it| Some(it.invoked.index) > removed && end_of(it) < read.invoked.index);
+        (!is_proven).then_some(last)
     }
 
     /// The latest write that completed before a read, followed by all others that may be later.
@@ -269,6 +290,7 @@ impl<'a> RemovalEvidence<'a> {
             .map(|write| write.operation.name());
         direct
             .find(|write| !keeps(write))
+            .or_else(|| Some(object.find_unproven_write(read, keeps)?.operation.name()))
             .or_else(|| self.find_parent_remover(read.operation.name(), object))
     }
 

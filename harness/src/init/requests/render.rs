@@ -104,6 +104,14 @@ fn render_operations(login: &[RecordedRequest], operations: &[DraftOperation]) -
         call["ok"] = json!(unusual.map(|status| [status]));
         call["fail"] = json!([429]);
         call["answer"] = json!(returns_location.then(|| json!({ "url": "{{header.Location}}" })));
+        // Tells `retention` that the write may have failed.
+        if matches!(unusual, Some(300..400))
+            && request.method != "GET"
+            && !*returns_location
+            && !request.response.body.is_object()
+        {
+            call["answer"] = json!({ "redirect": unusual });
+        }
         // Pages would fill the history, and no operation uses them.
         if request.method == "GET"
             && request.response.status == Some(200)
