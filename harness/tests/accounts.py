@@ -24,7 +24,8 @@ class Handler(BaseHTTPRequestHandler):
     do_POST = do_GET
 
 
-log("starting up")
+for _ in range(2000):
+    log("starting up")
 if os.path.exists("started"):
     log(f"no snapshot for <b>{os.environ['API_TOKEN']}</b> \x1b[2J")
 open("started", "w").close()

@@ -50,14 +50,14 @@ fn a_store_that_syncs_everything_passes_and_the_coverage_is_shown() {
 #[ignore = "needs FUSE"]
 fn a_power_failure_undoes_a_rename_that_was_not_synced() {
     let text = find_bug(&Run::new(), "store", "no-dir-sync");
-    assert!(text.contains(" s: power failure of n1 "), "{text}");
+    assert!(text.contains(" s  power failure of n1 "), "{text}");
 }
 
 #[test]
 #[ignore = "needs FUSE"]
 fn a_crash_between_two_renames_is_found_and_replayed() {
     let run = Run::new();
-    assert!(find_bug(&run, "store", "no-journal").contains(" s: crash of n1 "));
+    assert!(find_bug(&run, "store", "no-journal").contains(" s  crash of n1 "));
     let failed = run.latest("store");
     let output = tribunal(&[
         "replay",

@@ -658,7 +658,9 @@ async fn a_node_is_not_ready_if_another_process_answers_in_its_place() {
     let error = cluster.wait_ready(cluster.ids(), SOON).await.unwrap_err();
     let me = format!("process {} (", std::process::id());
     assert!(matches!(&error, ClusterError::AddressTaken { by, .. } if by.starts_with(&me)));
-    drop(taken);
+    // A child that another test is starting may have a copy of the socket, which would keep listening.
+    let _ = std::net::TcpStream::from(std::os::fd::OwnedFd::from(taken))
+        .shutdown(std::net::Shutdown::Both);
     assert_eq!(cluster.stop().await, [""; 0]);
 }
 

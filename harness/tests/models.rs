@@ -60,7 +60,7 @@ fn a_model_finds_the_race_in_the_seat_booking() {
 fn a_rule_names_the_order_that_was_charged_twice() {
     let (_, text) = run_example("payments");
     assert!(
-        text.contains(" s: lost reply to POST /charge") && !text.contains("after a lost reply"),
+        text.contains(" s  lost reply to POST /charge") && !text.contains("after a lost reply"),
         "{text}"
     );
     assert!(

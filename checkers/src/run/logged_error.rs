@@ -103,6 +103,12 @@ fn find_last_error(lines: &[&str]) -> Option<usize> {
 
 /// Whether the first log level in a line is that of an error; `None` if it has no level.
 fn has_error_level(line: &str) -> Option<bool> {
+    // glog and klog begin with the level's letter, the month and the day.
+    if let Some([level @ (b'I' | b'W' | b'E' | b'F'), date @ .., b' ']) = line.as_bytes().get(..6)
+        && date.iter().all(u8::is_ascii_digit)
+    {
+        return Some(matches!(level, b'E' | b'F'));
+    }
     let mut before = 0;
     line.split_inclusive(|c: char| !c.is_alphanumeric() && c != '_')
         .find_map(|part| {

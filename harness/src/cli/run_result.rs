@@ -27,7 +27,7 @@ const SIGNATURES_MAX: usize = 4;
 const CANDIDATES_MAX: usize = 2;
 /// the outages of this many kinds of faults,
 const OUTAGES_MAX: usize = 3;
-/// and this many characters of an event, or of an anomaly's typical causes.
+/// and this many characters of a log line, or of an anomaly's typical causes.
 const LINE_CHARS_MAX: usize = 160;
 
 pub(super) struct RunResult<'a> {
@@ -208,22 +208,19 @@ impl<'a> RunResult<'a> {
         }
         block.add_field("events", account.caption());
         for entry in &account.entries {
-            // The headline may have quoted this line.
-            if entry.kind != EntryKind::Log
-                || !self
+            let mut text = record::without_key_suffix(self.info, &entry.to_string()).into_owned();
+            if entry.kind == EntryKind::Log {
+                // The headline may have quoted this line.
+                if self
                     .verdict
                     .claim
                     .contains(entry.text.trim_end_matches('…'))
-            {
-                block.add_line(format!(
-                    "  {:>9}  {}",
-                    instant(entry.time),
-                    clip_at_word(
-                        &record::without_key_suffix(self.info, &entry.to_string()),
-                        self.detail.limit(LINE_CHARS_MAX)
-                    )
-                ));
+                {
+                    continue;
+                }
+                text = clip_at_word(&text, self.detail.limit(LINE_CHARS_MAX));
             }
+            block.add_line(format!("  {:>9}  {text}", instant(entry.time)));
         }
     }
 

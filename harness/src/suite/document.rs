@@ -72,7 +72,7 @@ impl Document {
         let spans = self.spans.get_or_init(|| SpanIndex::new(&self.text));
         let start = spans.find_span(path, EntryPart::Key)?.start;
         let line = self.text.get(..start)?.split('\n').count();
-        Some(format!("{}:{line}", self.file))
+        Some(format!("{}:{line}", self.file.rsplit('/').next()?))
     }
 
     /// Builds an error that shows each problem at its position in the YAML text. Positions are not

@@ -117,7 +117,13 @@ impl Account {
             span: (from.saturating_sub(LEAD_TIME), to),
             entries,
         };
-        account.add(keep_ends(changes, CHANGES_MAX));
+        changes.sort_by_key(|it| it.time);
+        if let omitted @ 2.. = changes.len().saturating_sub(CHANGES_MAX) {
+            let text = format!("… {omitted} more changes of roles and nodes");
+            let note = AccountEntry::new(changes[1].time, EntryKind::Omission, None, &text);
+            changes.splice(1..=omitted, [note]);
+        }
+        account.add(changes);
         account
     }
 
