@@ -50,7 +50,7 @@ fn the_lock_of_a_dead_holder_must_become_available() {
     assert_plan(
         &plan("never-expires", json!(["kill-holder"])),
         1,
-        &["stayed unavailable"],
+        &["liveness, not safety", "last error: held"],
     );
 }
 

@@ -150,7 +150,9 @@ fn the_lock_service_reuses_tokens_until_it_is_fixed() {
 #[test]
 fn the_causal_store_breaks_sessions_until_it_is_fixed() {
     let workload = "workload: { type: causal, moves_after: 1, read_share: 0.9 }";
-    assert_fails_until_fixed("causal", "suite.yaml", &[workload, "nodes: 3"]);
+    // Without a fault, updates may always arrive before a client has moved.
+    let nemesis = "nemesis: { schedule: [{ at: 1s, hold: 1s, type: partition }] }";
+    assert_fails_until_fixed("causal", "suite.yaml", &[workload, nemesis, "nodes: 3"]);
 }
 
 /// Runs the target of an example with and without `FIXED`, in a scenario that shows its bug.

@@ -115,19 +115,23 @@ pub(super) fn run_init(args: &InitArgs) -> CliResult {
     print_summary(args, &node, language, &files);
     if args.ci != CiProvider::None {
         print_install_source(source.as_ref());
-        let variables = init::list_variables(&files);
-        if !variables.is_empty() {
-            let names = variables.into_iter().map(|name| match args.ci {
-                CiProvider::Github => init::github_secret_name(name),
-                _ => name.to_owned(),
-            });
-            say!(
-                "Add these secrets to the CI settings of your repository: {}.",
-                join(names, ", ")
-            );
-        }
+        print_needed_secrets(args.ci, &files);
     }
     Ok(exit::PASS)
+}
+
+fn print_needed_secrets(ci: CiProvider, files: &[GeneratedFile]) {
+    let variables = init::list_variables(files);
+    if !variables.is_empty() {
+        let names = variables.into_iter().map(|name| match ci {
+            CiProvider::Github => init::github_secret_name(name),
+            _ => name.to_owned(),
+        });
+        say!(
+            "Add these secrets to the CI settings of your repository: {}.",
+            join(names, ", ")
+        );
+    }
 }
 
 /// Replaces the suite and its adapter by drafts from recorded requests.
