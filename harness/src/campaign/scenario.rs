@@ -137,13 +137,11 @@ pub(super) fn describe_faults(nemesis: &NemesisPlan) -> String {
             .map(|step| step.act.fault())
             .collect(),
     );
-    let ignores_hold = |it: &FaultPlan| {
-        tribunal_nemesis::faults::find(&it.fault).is_some_and(|it| it.waits_for_effect())
-    };
+    let waits = |name: &str| nemesis.fault(name).is_some_and(|it| it.waits_for_effect());
     match (random, scheduled) {
         (None, None) => "no faults".into(),
-        (Some(random), None) if nemesis.faults.iter().all(ignores_hold) => {
-            format!("{random} until the system reacts")
+        (Some(names), None) | (None, Some(names)) if nemesis.kinds().all(waits) => {
+            format!("{names} until the system reacts")
         }
         (Some(random), None) if nemesis.hold == AIMED_HOLD => random,
         (Some(random), None) => format!("{random} for {}", nemesis.hold),

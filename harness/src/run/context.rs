@@ -2,7 +2,6 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::Context as _;
 use tokio::runtime::{Builder, Handle, Runtime};
@@ -138,14 +137,13 @@ impl PhaseTimer {
     }
 
     /// Stores the phase durations and the overhead in `info`. Overhead is all time except the
-    /// planned workload and the operations after it.
-    pub(super) fn write_to_info(self, info: &mut RunInfo, workload: Duration) {
+    /// workload and the operations after it.
+    pub(super) fn write_to_info(self, info: &mut RunInfo) {
         let took = |phase: &str| {
             let entry = self.phases.iter().find(|(name, _)| name == phase);
             entry.map_or(0.0, |(_, took)| *took)
         };
-        let useful =
-            took("workload").min(workload.as_secs_f64() * 1e3) + took("recovery") + took("finale");
+        let useful = took("workload") + took("recovery") + took("finale");
         info.overhead_ms = (to_millis(self.clock.now()) - useful).max(0.0);
         info.phases = self.phases;
     }

@@ -5,7 +5,6 @@ use tribunal_results::{ResultClass, RunVerdict};
 
 use super::context::{ActiveRun, PhaseTimer, RunContext};
 use super::directory;
-use super::load::overtime_max;
 use super::recorded::RecordedRun;
 use super::requests;
 use super::single_client::ClientDiagnosis;
@@ -54,7 +53,7 @@ fn write_report(
     let is_finding = !plan.expect.is_empty() && verdict.class == ResultClass::Pass;
     let finding = plan.finding.as_ref().filter(|_| is_finding);
     info.finding = finding.map(|published| published.says_of(directory::tested_product(info)));
-    phases.write_to_info(info, plan.time.0.saturating_add(overtime_max(plan)));
+    phases.write_to_info(info);
     let Err(error) = record::write_all(dir, info, verdict, plan) else {
         return;
     };

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde_json::json;
 use tribunal_nemesis::schedule::{NemesisPlan, REACTION_MAX, ScheduleStep};
+use tribunal_results::history::holds::HeldUntil;
 use tribunal_results::options::HumanDuration;
 use tribunal_results::verdict::outages::Outages;
 use tribunal_results::{History, ResultClass, RunVerdict};
@@ -182,6 +183,7 @@ impl ReactionPlanner {
             None if has_leader => 1,
             None => nodes.len() as u32,
         };
+        let count = count.min(count_affordable_rounds(space, time_left));
         let within = time_left.checked_div(count)?.clamp(SERVICE, REACTION_MAX);
         let mut kills = find_victims(&["kill"], Aim::Leader, space).into_iter();
         let kill = kills.find(|it| !it.0.is_exclusive && it.1 == *nodes);
@@ -212,6 +214,14 @@ impl ReactionPlanner {
             steps.extend(round.into_steps(first + (SERVICE + rest) * number));
         }
         Some(steps)
+    }
+}
+
+/// After each round, the locks of the clients that timed out stay taken until their sessions end.
+fn count_affordable_rounds(space: &ScenarioSpace<'_>, time_left: Duration) -> u32 {
+    match space.original.held_until() {
+        HeldUntil::Session => (time_left.div_duration_f64(space.original.recovery.0) as u32).max(1),
+        _ => u32::MAX,
     }
 }
 
