@@ -172,7 +172,7 @@ fn locks_permits_and_the_verifier_agree_with_the_model() {
                 "{promise}: {}",
                 json!(world.events)
             );
-            for result in tribunal_checkers::verify::witnesses(&record, &verdict.anomalies) {
+            for result in tribunal_checkers::verify::confirmed_proofs(&record, &verdict) {
                 result.unwrap();
             }
             counts[usize::from(expected)] += 1;
