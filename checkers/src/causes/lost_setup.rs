@@ -3,11 +3,11 @@
 use serde_json::Value as Json;
 use tribunal_results::history::fault::LOST_SETUP;
 use tribunal_results::text::join;
-use tribunal_results::{Anomaly, History, NodeId, NodeState};
+use tribunal_results::{Anomaly, History, Nanos, NodeId, NodeState};
 
 const FILES_MAX: usize = 3;
 
-/// Describes such a loss of the anomaly's node, if the node names the file or was never ready again.
+/// Describes such a loss of the anomaly's node, if the node names the file or never started again.
 pub(super) fn describe_lost_setup(history: &History, anomaly: &Anomaly) -> Option<String> {
     let words = anomaly
         .sentence
@@ -24,8 +24,8 @@ pub(super) fn describe_lost_setup(history: &History, anomaly: &Anomaly) -> Optio
         let node = span.nodes.iter().find(is_subject)?;
         let files = span.proof.iter().flat_map(|it| list_files(it, node));
         let (named, others): (Vec<&str>, Vec<&str>) = files.partition(|file| words.iter().any(|it| file.rsplit('/').next() == Some(*it)));
-        let was_ready = history.node_events().iter().any(|(time, it)| *time > span.from && it.node == *node && it.state == NodeState::Ready);
-        let files = if named.is_empty() && !was_ready { others } else { named };
+        let has_started = has_started_since(history, node, span.from);
+        let files = if named.is_empty() && !has_started { others } else { named };
         let more = if files.len() > FILES_MAX { ", …" } else { "" };
         (!files.is_empty()).then(|| {
             format!(
@@ -34,6 +34,21 @@ pub(super) fn describe_lost_setup(history: &History, anomaly: &Anomaly) -> Optio
                 span.fault, join(files.iter().take(FILES_MAX).map(|it| format!("`{it}`")), ", ")
             )
         })
+    })
+}
+
+/// A node may listen before it reads its files, so one that has clients must also have served them.
+fn has_started_since(history: &History, node: &NodeId, since: Nanos) -> bool {
+    let mut events = history.node_events().iter();
+    let ready =
+        events.find(|(time, it)| *time > since && it.node == *node && it.state == NodeState::Ready);
+    let mut calls = history
+        .calls()
+        .iter()
+        .filter(|it| it.node.as_ref() == Some(node))
+        .peekable();
+    ready.is_some_and(|(time, _)| {
+        calls.peek().is_none() || calls.any(|it| it.is_ok() && it.invoked.time > *time)
     })
 }
 

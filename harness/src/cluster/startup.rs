@@ -120,15 +120,15 @@ impl Cluster {
         }
     }
 
-    /// Marks the files of durable set-ups as synced once more. A node may listen before it has written them.
-    pub(crate) fn sync_durable_setups(&self, is_selected: impl Fn(&NodeId) -> bool) {
-        let durable = self
-            .nodes
-            .iter()
-            .filter(|it| it.settings.has_durable_setup && is_selected(it.id()));
-        durable
-            .flat_map(|it| &it.disk)
-            .for_each(|disk| disk.settle());
+    /// Extends the set-up to the first successful call. A node may listen before it has written its files.
+    pub(crate) fn extend_setups(&self, is_selected: impl Fn(&NodeId) -> bool) {
+        for node in self.nodes.iter().filter(|it| is_selected(it.id())) {
+            match &node.disk {
+                Ok(disk) if node.settings.has_durable_setup => disk.settle(),
+                Ok(disk) => disk.note_first_success(),
+                Err(_) => {}
+            }
+        }
     }
 
     /// Shortens the back-off of restarts, since all faults are healed.

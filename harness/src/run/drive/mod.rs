@@ -490,7 +490,7 @@ impl ClientDriver {
         {
             self.cluster
                 .iter()
-                .for_each(|it| it.sync_durable_setups(|id| is_first || *id == node));
+                .for_each(|it| it.extend_setups(|id| is_first || *id == node));
         }
         if let Some(proposal) = self.find_completed(proposal, &outcome) {
             self.free_thread(&proposal, (process, &outcome, now), generator);

@@ -116,14 +116,8 @@ impl Disk {
         first_start.is_over = true;
         first_start.is_repeatable =
             setup.is_empty() && !own.is_empty() && first_start.was_empty == Some(true);
-        for inode in own.iter().flat_map(|(_, inodes)| inodes) {
-            let path = lock_mutex(&self.content).tree.relative_path(*inode);
-            if let Some(path) = path
-                && let Some(version) = self.file_version(&path)
-            {
-                first_start.files.insert(path, version);
-            }
-        }
+        let inodes = own.iter().flat_map(|(_, inodes)| inodes);
+        first_start.files = self.list_versions(inodes.copied());
         if setup.is_empty() {
             return;
         }
@@ -142,6 +136,28 @@ impl Disk {
     pub fn end_durable_first_start(&self) {
         lock_mutex(&self.first_start).is_over = true;
         self.settle();
+    }
+
+    /// Counts the unsynced files as those of the first start. A node may listen before it writes them.
+    #[doc(hidden)]
+    pub fn note_first_success(&self) {
+        let inodes = lock_mutex(&self.content).unsynced.changed_inodes();
+        let files = self.list_versions(inodes);
+        let mut first_start = lock_mutex(&self.first_start);
+        for (path, version) in files {
+            first_start.files.entry(path).or_insert(version);
+        }
+    }
+
+    fn list_versions(
+        &self,
+        inodes: impl IntoIterator<Item = u64>,
+    ) -> BTreeMap<PathBuf, (u64, SystemTime)> {
+        let describe = |inode| {
+            let path = lock_mutex(&self.content).tree.relative_path(inode)?;
+            self.file_version(&path).map(|version| (path, version))
+        };
+        inodes.into_iter().filter_map(describe).collect()
     }
 
     /// The files that the program wrote at its first start, and has not changed since.

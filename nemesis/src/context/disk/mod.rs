@@ -368,6 +368,9 @@ impl Disk {
     #[doc(hidden)]
     pub const fn end_durable_first_start(&self) {}
 
+    #[doc(hidden)]
+    pub const fn note_first_success(&self) {}
+
     pub(crate) const fn first_start_files(&self) -> Vec<String> {
         Vec::new()
     }
