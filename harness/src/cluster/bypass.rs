@@ -16,6 +16,7 @@ use tribunal_targets::custom::command::short_command;
 
 use super::channels::ChannelFindings;
 use super::inspector::ChannelInspector;
+use super::spawn::SPAWNER_NAME;
 use super::{Cluster, procfs};
 use crate::program::lock;
 use crate::suite::plan::Plan;
@@ -264,7 +265,11 @@ fn find_connected_process<'a>(
     processes: &BTreeSet<u32>,
     connections: impl Iterator<Item = &'a (SocketAddr, u64)> + Clone,
 ) -> Option<(u32, SocketAddr)> {
-    processes.iter().find_map(|&pid| {
+    // A child that is still starting has copies of the proxies' own connections.
+    let mut started = processes
+        .iter()
+        .filter(|pid| procfs::process_name(**pid) != SPAWNER_NAME);
+    started.find_map(|&pid| {
         let open = procfs::socket_inodes(pid);
         let hit = connections.clone().find(|(_, inode)| open.contains(inode));
         hit.map(|(to, _)| (pid, *to))

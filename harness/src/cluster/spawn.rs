@@ -26,6 +26,9 @@ use super::procfs::{self, kill_group};
 use super::vdso::{ClockControl, PendingClocks};
 use crate::program::child::die_with_parent;
 
+/// The name of the threads that start nodes. A child keeps it until `exec` has closed the inherited files.
+pub(super) const SPAWNER_NAME: &str = "tribunal-spawn";
+
 const QUEUE_MAX: usize = 16;
 /// The kernel's tables of sockets in this process's network.
 const PROC_NET_DIR: &str = "/proc/net";
@@ -88,7 +91,7 @@ impl Spawner {
         let (sender, queue) = mpsc::channel(QUEUE_MAX);
         let runtime = Handle::current();
         std::thread::Builder::new()
-            .name("spawner".into())
+            .name(SPAWNER_NAME.into())
             .spawn(move || serve_spawn_requests(queue, &runtime))?;
         Ok(Self(sender))
     }
@@ -103,7 +106,7 @@ impl Spawner {
         let (runtime, namespace) = (Handle::current(), Arc::clone(&network.namespace));
         let (report, entered) = std::sync::mpsc::sync_channel(1);
         std::thread::Builder::new()
-            .name("spawner".into())
+            .name(SPAWNER_NAME.into())
             .spawn(move || {
                 let entered = namespace.enter().and_then(|()| match is_for_container {
                     true => unshare_pid_namespace(),
