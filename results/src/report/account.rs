@@ -244,7 +244,7 @@ fn describe_fault(fault: &FaultSpan, remark: &str) -> Vec<AccountEntry> {
         node,
         &format!("{}{remark}", fault.description()),
     );
-    let text = format!("{} of {} is healed", fault.fault, instant(fault.from));
+    let text = format!("{} ends (began at {})", fault.fault, instant(fault.from));
     std::iter::once(start)
         .chain(
             fault
