@@ -3,7 +3,6 @@
 import os
 
 from kazoo.client import KazooClient, KazooState
-
 from tribunal import Failed, Invocation, Node, serve_adapter
 
 

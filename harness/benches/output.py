@@ -67,7 +67,7 @@ def compare(builds: list[str]) -> None:
         rounds = [[measure(build, line_rate, rate, seconds) for build in builds] for _ in range(ROUNDS)]
         for index, build in enumerate(builds):
             cpu, memory, report, reached = (statistics.median(it[index][column] for it in rounds) for column in range(4))
-            print(f"{name:12} {cpu:5.2f} s of CPU {memory:4.0f} MB  report {report:5.0f} kB {reached:6.0f}/s  {build}", flush=True)
+            print(f"{name:12} {cpu:5.2f} s of CPU {memory:4.0f} MB  report {report:5.0f} kB {reached:6.0f}/s  {build}")
 
 
 if __name__ == "__main__":
