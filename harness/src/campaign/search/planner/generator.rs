@@ -283,8 +283,10 @@ impl ScenarioGenerator<'_> {
         let has_many_places = kinds
             .iter()
             .any(|kind| kind.is_aimed() || kind.choices.len() > 1);
-        // Slow links keep work in flight when a fault strikes.
+        // Slow links keep work in flight when a fault strikes. But if they began before a slow first election
+        // has ended, the other faults would no longer wait for it.
         let may_lag = self.space.is_replicated()
+            && !self.space.is_slow()
             && self.space.may_combine_faults()
             && kinds.iter().all(|kind| {
                 kind.class != FaultClass::Slowdown
@@ -391,7 +393,7 @@ impl ScenarioGenerator<'_> {
             sampler.log_uniform("hold", (timeout / 8.0, timeout / 2.0))
         };
         for choice in kinds.iter().flat_map(|kind| &kind.choices) {
-            for victim in &draw_victims(choice, first.is_aimed(), space, sampler) {
+            for victim in &draw_victims(choice, first, space, sampler) {
                 nemesis.faults.push(choice.draw(
                     (victim, "random"),
                     Intensity {
@@ -436,17 +438,25 @@ impl ScenarioGenerator<'_> {
     }
 }
 
-/// The victims of the entries of one random fault.
+/// The victims of the entries of one random fault, in a run whose main kind is `first`.
 fn draw_victims(
     choice: &FaultChoice,
-    is_aimed: bool,
+    first: &FaultKind,
     space: &ScenarioSpace<'_>,
     sampler: &mut Sampler,
 ) -> Vec<Victim> {
-    let mut victims = vec![Victim::Any];
+    let (mut victims, is_aimed) = (vec![Victim::Any], first.is_aimed());
     if is_aimed && space.is_slow() {
-        // Each failover costs the time of many other points.
-        return victims;
+        // Each failover costs the time of many other points, so every other run spares the leader.
+        let spares_leader = first.class == FaultClass::Crash
+            && first.run_count % 2 == 1
+            && space.has_leader
+            && space.may_lose_majority();
+        return if spares_leader {
+            vec![Victim::Followers]
+        } else {
+            victims
+        };
     }
     victims.extend(space.has_leader.then_some(Victim::Leader));
     let may_crash_many = choice.profile.class == FaultClass::Crash

@@ -15,6 +15,8 @@ mod failover;
 mod fork;
 mod generator;
 mod kinds;
+#[cfg(test)]
+mod reaction_tests;
 mod reactions;
 mod rounds;
 mod sampler;
@@ -234,7 +236,9 @@ impl<'a> Planner<'a> {
             1 if space.origin.is_auto => return Some(Strategy::Stress),
             1 => return Some(Strategy::AsWritten),
             2 => space.is_replicated(),
-            count => !count.is_multiple_of(if space.is_slow() { 4 } else { 2 }),
+            count if !space.is_slow() => count % 2 == 1,
+            count if self.reactions.needs_failovers() => count % 4 != 0,
+            count => count % 4 == 1,
         };
         if is_reaction_due
             && space.original.may_await_reactions(&space.origin)
@@ -242,9 +246,14 @@ impl<'a> Planner<'a> {
         {
             return Some(Strategy::Reaction(scenario.into()));
         }
-        // Until each class of faults has had a run, every second run has new ones.
-        (self.run_count.is_multiple_of(2) && !space.list_overdue_kinds().is_empty())
-            .then_some(Strategy::Sequential)
+        // Until each class of faults has had a run, every second run has new ones. A slow system has too
+        // few runs to leave them, or the points of aimed faults, to chance.
+        let has_overdue = !space.list_overdue_kinds().is_empty();
+        let is_due = match space.is_slow() {
+            true => has_overdue || self.run_count.is_multiple_of(2),
+            false => has_overdue && self.run_count.is_multiple_of(2),
+        };
+        is_due.then_some(Strategy::Sequential)
     }
 
     fn draw_strategy(&mut self, time_left: Duration) -> Strategy {

@@ -26,6 +26,8 @@ use crate::suite::system_profile::group_name;
 
 /// A failure must be repeated many times to prove its fix, so a run should stay short.
 const ROUNDS_MAX: u32 = 3;
+/// After this many, each further failover is less likely to find a bug than a fault that was never tried.
+const URGENT_FAILOVERS: usize = 15;
 
 /// A fixed round at one group.
 struct RoundAtGroup<'a> {
@@ -48,9 +50,14 @@ pub(super) struct ReactionPlanner {
     /// The faults from which the system was seen to recover.
     survived: BTreeSet<String>,
     longest_recovery: Duration,
+    planned_failovers: usize,
 }
 
 impl ReactionPlanner {
+    pub(super) const fn needs_failovers(&self) -> bool {
+        self.planned_failovers < URGENT_FAILOVERS
+    }
+
     pub(super) fn record_verdict(&mut self, verdict: &RunVerdict, space: &ScenarioSpace<'_>) {
         if verdict.headline().is_none() {
             let recovery = Duration::from_nanos(Outages::of(verdict).total().recovery_ns);
@@ -84,9 +91,10 @@ impl ReactionPlanner {
             .map(|it| it.1)
             .max();
         let is_plain = plain.is_some();
+        // Without a leader, only the first run strikes them all.
+        let has_leader = space.has_leader || space.has_primary();
         if let Some(((_, fault), time)) = plain.zip(reaction.filter(|it| !it.is_zero()))
- // Without a leader, only the first run strikes them all.
- && (space.has_leader || space.has_primary() || space.failovers.reaction_to(&fault).is_none())
+            && (has_leader || space.failovers.reaction_to(&fault).is_none())
         {
             space.failovers.add_reaction(fault, time);
         }
@@ -139,6 +147,7 @@ impl ReactionPlanner {
                 _ => vec![step(fault, SERVICE, BRIEF_HOLD)],
             };
             *self.run_counts.entry(it.key.clone()).or_default() += 1;
+            self.planned_failovers += schedule.iter().filter(|it| it.has_until()).count();
             self.running.push((it.key, schedule.clone()));
             build_scenario(it.round, schedule, space)
         })

@@ -18,9 +18,9 @@ const FAULTS: [&str; 6] = [
     "power-failure",
     "slow-fsync",
 ];
-const SECOND: Nanos = 1_000_000_000;
+pub(super) const SECOND: Nanos = 1_000_000_000;
 
-fn auto_plan(target: &str, nodes: usize) -> (Plan, PlanOrigin) {
+pub(super) fn auto_plan(target: &str, nodes: usize) -> (Plan, PlanOrigin) {
     let text = format!("{{ target: {target}, workload: {{ type: register }} }}");
     let mut plan: Plan = serde_yaml::from_str(&text).unwrap();
     (plan.nodes, plan.nemesis.faults) = (nodes, FAULTS.map(FaultPlan::from_auto).into());
@@ -33,11 +33,11 @@ fn auto_plan(target: &str, nodes: usize) -> (Plan, PlanOrigin) {
     )
 }
 
-fn raft(nodes: usize) -> (Plan, PlanOrigin) {
+pub(super) fn raft(nodes: usize) -> (Plan, PlanOrigin) {
     auto_plan("{ type: raft-kv }", nodes)
 }
 
-fn draw_runs((plan, origin): &(Plan, PlanOrigin)) -> Vec<Plan> {
+pub(super) fn draw_runs((plan, origin): &(Plan, PlanOrigin)) -> Vec<Plan> {
     let mut planner = Planner::new(plan, origin, 1);
     let draw = |_| {
         let (plan, _) = planner.next_run(&BehaviourCoverage::default(), Duration::MAX);
@@ -47,7 +47,7 @@ fn draw_runs((plan, origin): &(Plan, PlanOrigin)) -> Vec<Plan> {
     (0..200).map(draw).collect()
 }
 
-fn options_of(runs: &[Plan], fault: &str) -> Vec<Json> {
+pub(super) fn options_of(runs: &[Plan], fault: &str) -> Vec<Json> {
     let entries = runs.iter().flat_map(|run| {
         Vec::from_iter(run.nemesis.clone().entries_mut().map(|entry| entry.clone()))
     });
@@ -505,77 +505,5 @@ fn the_replies_of_a_single_server_are_split_first() {
         options_of(&runs, "stall")
             .iter()
             .all(|it| it["between"] == link)
-    );
-}
-
-/// A run in which the first step waits this long, and then ends with this proof.
-fn history_of_wait(run: &Plan, seconds: u64, proof: &Json) -> History {
-    let (step, mut text) = (
-        &run.nemesis.schedule[0],
-        json!({"format": "tribunal-history", "version": 2}).to_string(),
-    );
-    for (index, (kind, phase)) in (0..).zip([("invoke", "inject"), ("info", "healed")]) {
-        let (time, value) = (
-            index * (seconds + step.hold.0.as_secs()) * SECOND,
-            json!({"id": 0, "phase": phase, "proof": proof}),
-        );
-        let event = json!({"index": index, "time": time, "process": "nemesis", "type": kind, "f": step.act.fault(), "value": value});
-        text += &format!("\n{event}");
-    }
-    tribunal_results::history::journal::read((text + "\n").as_bytes())
-        .unwrap()
-        .history
-}
-
-#[test]
-fn rounds_keep_waiting_for_failovers_unless_the_system_has_none() {
-    let (plan, mut origin) = raft(3);
-    origin.profile = Some(SystemProfile::default());
-    for (seconds, proof, waiting_runs, recovery) in [
-        (1, Json::Null, 12..25, 10),
-        (30, Json::Null, 25..36, 120),
-        (75, json!({ "incomplete": "" }), 2..3, 10),
-    ] {
-        let (mut planner, mut limits, mut waiting) =
-            (Planner::new(&plan, &origin, 1), Vec::new(), Vec::new());
-        for number in 0..40 {
-            let (run, _) = planner.next_run(&BehaviourCoverage::default(), Duration::MAX);
-            assert_eq!(check(&run.nemesis), Ok(()));
-            planner.record_verdict(&run, &RunVerdict::default());
-            if !run.nemesis.schedule.is_empty() {
-                planner.record_history(&run, &history_of_wait(&run, seconds, &proof));
-            }
-            if run.nemesis.schedule.iter().any(|step| step.has_until()) {
-                waiting.push(number);
-            }
-            limits.push(run.recovery.0.as_secs());
-        }
-        assert!(
-            waiting[0] == 1 && waiting_runs.contains(&waiting.len()),
-            "{waiting:?}"
-        );
-        assert_eq!(
-            (limits[1], limits[10..].iter().min()),
-            (75, Some(&recovery))
-        );
-    }
-    origin.stated.insert("recovery".into());
-    assert!(
-        draw_runs(&(plan.clone(), origin))
-            .iter()
-            .all(|run| run.recovery == plan.recovery)
-    );
-}
-
-#[test]
-fn each_group_of_replicas_fails_over_early_and_one_with_roles_first() {
-    let target = "{ type: command, options: { groups: { db: { command: [db], count: 3, status: [role] }, monitor: { command: [monitor], count: 3 } }, client: { group: monitor, adapter: [client] } } }";
-    let mut suite = auto_plan(target, 6);
-    suite.1.profile = Some(SystemProfile::default());
-    let kills = options_of(&draw_runs(&suite)[..12], "kill");
-    let waiting = kills.iter().filter(|it| !it["until"].is_null());
-    assert_eq!(
-        Vec::from_iter(waiting.map(|it| &it["await"]["node"])),
-        ["db", "monitor"]
     );
 }

@@ -1,0 +1,104 @@
+//! Rounds that wait for the system, and the runs between them.
+
+use serde_json::{Value as Json, json};
+use tribunal_nemesis::schedule::check;
+use tribunal_results::options::HumanDuration;
+
+use super::tests::{SECOND, auto_plan, draw_runs, options_of, raft};
+use super::*;
+use crate::suite::system_profile::{SystemProfile, group_name};
+
+/// A run in which the first step waits this long, and then ends with this proof.
+fn history_of_wait(run: &Plan, seconds: u64, proof: &Json) -> History {
+    let (step, mut text) = (
+        &run.nemesis.schedule[0],
+        json!({"format": "tribunal-history", "version": 2}).to_string(),
+    );
+    for (index, (kind, phase)) in (0..).zip([("invoke", "inject"), ("info", "healed")]) {
+        let (time, value) = (
+            index * (seconds + step.hold.0.as_secs()) * SECOND,
+            json!({"id": 0, "phase": phase, "proof": proof}),
+        );
+        let event = json!({"index": index, "time": time, "process": "nemesis", "type": kind, "f": step.act.fault(), "value": value});
+        text += &format!("\n{event}");
+    }
+    tribunal_results::history::journal::read((text + "\n").as_bytes())
+        .unwrap()
+        .history
+}
+
+#[test]
+fn rounds_keep_waiting_for_failovers_unless_the_system_has_none() {
+    let (plan, mut origin) = raft(3);
+    origin.profile = Some(SystemProfile::default());
+    for (seconds, proof, waiting_runs, recovery) in [
+        (1, Json::Null, 12..25, 10),
+        (30, Json::Null, 25..36, 120),
+        (75, json!({ "incomplete": "" }), 2..3, 10),
+    ] {
+        let (mut planner, mut limits, mut waiting) =
+            (Planner::new(&plan, &origin, 1), Vec::new(), Vec::new());
+        for number in 0..40 {
+            let (run, _) = planner.next_run(&BehaviourCoverage::default(), Duration::MAX);
+            assert_eq!(check(&run.nemesis), Ok(()));
+            planner.record_verdict(&run, &RunVerdict::default());
+            if !run.nemesis.schedule.is_empty() {
+                planner.record_history(&run, &history_of_wait(&run, seconds, &proof));
+            }
+            if run.nemesis.schedule.iter().any(|step| step.has_until()) {
+                waiting.push(number);
+            }
+            limits.push(run.recovery.0.as_secs());
+        }
+        assert!(
+            waiting[0] == 1 && waiting_runs.contains(&waiting.len()),
+            "{waiting:?}"
+        );
+        assert_eq!(
+            (limits[1], limits[10..].iter().min()),
+            (75, Some(&recovery))
+        );
+    }
+    origin.stated.insert("recovery".into());
+    assert!(
+        draw_runs(&(plan.clone(), origin))
+            .iter()
+            .all(|run| run.recovery == plan.recovery)
+    );
+}
+
+#[test]
+fn each_group_of_replicas_fails_over_early_and_one_with_roles_first() {
+    let target = "{ type: command, options: { groups: { db: { command: [db], count: 3, status: [role] }, monitor: { command: [monitor], count: 3 } }, client: { group: monitor, adapter: [client] } } }";
+    let mut suite = auto_plan(target, 6);
+    suite.1.profile = Some(SystemProfile::default());
+    let kills = options_of(&draw_runs(&suite)[..12], "kill");
+    let waiting = kills.iter().filter(|it| !it["until"].is_null());
+    assert_eq!(
+        Vec::from_iter(waiting.map(|it| &it["await"]["node"])),
+        ["db", "monitor"]
+    );
+}
+
+#[test]
+fn a_slow_system_gets_every_class_of_fault_and_crashes_that_spare_its_leader() {
+    let (plan, mut origin) = raft(3);
+    origin.profile = Some(SystemProfile {
+        warm_up: HumanDuration::millis(10_000),
+        writing_groups: [group_name("n1").to_owned()].into(),
+        ..SystemProfile::default()
+    });
+    for seed in 0..5 {
+        let (mut planner, mut runs) = (Planner::new(&plan, &origin, seed), Vec::new());
+        for _ in 0..24 {
+            let (run, _) = planner.next_run(&BehaviourCoverage::default(), Duration::MAX);
+            assert!(run.nemesis.schedule.is_empty() || run.nemesis.faults.is_empty());
+            if !run.nemesis.schedule.is_empty() {
+                planner.record_history(&run, &history_of_wait(&run, 30, &Json::Null));
+            }
+            runs.push(run);
+        }
+        assert_eq!(planner.generator.space.list_overdue_kinds(), []);
+        assert_eq!(options_of(&runs, "power-failure")[0]["nodes"], "followers");
+    }
+}
