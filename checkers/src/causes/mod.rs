@@ -6,13 +6,11 @@
 //! | `divergence` | finds replicas that disagree to the end |
 //! | `faults` | describes the timing of a fault |
 //! | `lost_setup` | names the lost files of a first start |
-//! | `repeated_write` | finds a write that may have been applied twice |
 
 mod candidates;
 mod divergence;
 mod faults;
 mod lost_setup;
-mod repeated_write;
 
 use tribunal_results::verdict::symptom::SymptomDetail;
 use tribunal_results::{Anomaly, History, Nanos, NodeId, Verdict};
@@ -21,7 +19,6 @@ use self::candidates::describe_candidates;
 use self::divergence::lead_with_divergence;
 use self::faults::FaultInterval;
 use self::lost_setup::describe_lost_setup;
-use self::repeated_write::describe_repeated_write;
 use crate::findings::explain::{format_seconds, insert_leading_fact};
 
 /// The timeline of faults and leaders in a history.
@@ -65,12 +62,9 @@ impl<'a> FaultsAndLeaders<'a> {
         for (anomaly, detail) in verdict.anomalies.iter_mut().zip(details) {
             let rivals = self.describe_rival_leaders(anomaly);
             anomaly.facts.extend(rivals);
-            let hint = match verdict.checker.as_str() {
-                "crash-log" | "recovery" => describe_lost_setup(self.history, anomaly),
-                "linearizable" => describe_repeated_write(self.history, anomaly),
-                _ => None,
-            };
-            if let Some(hint) = hint {
+            if matches!(verdict.checker.as_str(), "crash-log" | "recovery")
+                && let Some(hint) = describe_lost_setup(self.history, anomaly)
+            {
                 insert_leading_fact(anomaly, hint);
             }
             let node = detail.as_ref().and_then(SymptomDetail::node);

@@ -2,8 +2,8 @@
 //!
 //! Every verdict that users see comes from here. The checker first receives the assumed initial
 //! state ([`initial`]). Its anomalies are then derived again by independent code ([`confirmed`]),
-//! and annotated with the orders of calls that were ruled out ([`orders`]) and with releases by
-//! former holders ([`late_release`]).
+//! and annotated with the orders of calls that were ruled out ([`orders`]), with releases by
+//! former holders ([`late_release`]), and with writes that may have been repeated ([`repeated_write`]).
 
 mod confirm;
 mod cycle;
@@ -11,6 +11,7 @@ mod documents;
 mod initial;
 mod late_release;
 mod orders;
+mod repeated_write;
 mod types;
 mod values;
 pub(crate) mod verify;
@@ -52,5 +53,6 @@ pub(crate) fn judge_with(
         _ => check_and_verify(&with_initial(record)),
     };
     let verdict = late_release::add_late_releases(&record.history, verdict);
-    orders::add_refuted_orders(&record.history, verdict)
+    let verdict = orders::add_refuted_orders(&record.history, verdict);
+    repeated_write::add_repeated_writes(&record.history, verdict)
 }

@@ -2,15 +2,26 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tribunal_results::{Anomaly, Answer, Call, History, Operation, Outcome, Scalar};
+use tribunal_results::{Anomaly, Answer, Call, History, Operation, Outcome, Scalar, Verdict};
 
-use crate::findings::explain::{call_name, end_time, format_seconds};
+use crate::findings::explain::{call_name, end_time, format_seconds, insert_leading_fact};
 
 /// How many of an anomaly's values are examined. Each takes a few passes over the calls of its key.
 const VALUES_MAX: usize = 64;
 
+pub(super) fn add_repeated_writes(history: &History, mut verdict: Verdict) -> Verdict {
+    if verdict.checker == "linearizable" {
+        for anomaly in &mut verdict.anomalies {
+            if let Some(hint) = describe_repeated_write(history, anomaly) {
+                insert_leading_fact(anomaly, hint);
+            }
+        }
+    }
+    verdict
+}
+
 /// Describes a value of the anomaly that was overwritten while its write was pending, and then returned.
-pub(super) fn describe_repeated_write(history: &History, anomaly: &Anomaly) -> Option<String> {
+fn describe_repeated_write(history: &History, anomaly: &Anomaly) -> Option<String> {
     let key = anomaly.key.as_ref()?;
     let own = anomaly
         .calls
@@ -63,9 +74,12 @@ fn describe_return(
             .any(|it| precedes(write, it.1) && precedes(it.0, again));
     (matches!(write.operation, Operation::Write { .. }) && !is_too_late).then(|| {
         format!(
-            "{} may have been applied twice: it was still pending when {} began, and its value was seen \
+            "{} may have been applied twice: it was concurrent with {}, and its value was seen \
              both before that overwrite, at {}, and after it, at {}.",
-            call_name(write), call_name(overwrite), format_seconds(end_time(first)), format_seconds(end_time(again))
+            call_name(write),
+            call_name(overwrite),
+            format_seconds(end_time(first)),
+            format_seconds(end_time(again))
         )
     })
 }
