@@ -336,6 +336,31 @@ fn imported_lock_owners_outlive_their_processes() {
     assert_lock_verdict(foreign, "", 1, "foreign-release");
 }
 
+#[test]
+fn an_indeterminate_lock_call_excuses_no_other_client_and_no_certain_entry() {
+    let (grant, again) = (
+        "1 acquire ok {:client :b :fence 3}",
+        "6 acquire ok {:client :b :fence 3}",
+    );
+    let start = format!("0 acquire info {{:client :a}}; {grant}");
+    for (rest, options, expected) in [
+        (format!("1 release ok; {grant}"), "", "token-not-monotonic"),
+        ("2 release ok {:client :c}".into(), "", "foreign-release"),
+        (
+            format!("1 acquire info; {again}"),
+            "--assume entries=1",
+            "invalid",
+        ),
+        (
+            format!("{grant}; 1 acquire info; {again}"),
+            "--assume entries=2",
+            "invalid",
+        ),
+    ] {
+        assert_lock_verdict(&format!("{start}; {rest}"), options, 1, expected);
+    }
+}
+
 /// Judges a text from standard input; exit code and all that was printed.
 fn judged(text: &str, arguments: &[&str]) -> (Option<i32>, String) {
     let mut child = Command::new(env!("CARGO_BIN_EXE_tribunal"))

@@ -7,7 +7,7 @@
 //! After an indeterminate call, a client continues as a new process, but may still hold its lock.
 //! Its calls on that hold are attributed to the process that began the hold.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rustc_hash::FxHashMap;
 
@@ -132,7 +132,9 @@ impl LockAnswers {
                 .completed
                 .and_then(|end| self.fences.get(&end.index).copied());
             let holder = state.find_earlier_process(call, fence, &processes);
-            let started = processes.get(&call.process).map_or(0, |own| own.started);
+            let Some(own) = processes.get(&call.process) else {
+                return;
+            };
             call.process = holder.unwrap_or(call.process);
             for key in state.hold_keys(call.process, &processes) {
                 state.continuable.remove(&key);
@@ -145,11 +147,10 @@ impl LockAnswers {
                     Operation::TryAcquire { lock }
                 };
                 if call.is_ok() {
-                    call.outcome =
-                        Outcome::Ok(state.grant(call.process, started, fence, &mut result));
+                    call.outcome = Outcome::Ok(state.grant(call.process, own, fence, &mut result));
                 }
             } else {
-                let token = state.release(call, started, &mut result);
+                let token = state.release(call, own, &mut result);
                 call.operation = Operation::Release { lock, token };
             }
             if matches!(call.outcome, Outcome::Info(_)) {
@@ -157,8 +158,8 @@ impl LockAnswers {
                     .holds
                     .entry(call.process)
                     .and_modify(|hold| hold.is_uncounted = true);
-                state.uncertain_entries += 1;
-                state.uncertain_since.get_or_insert(call.invoked.index);
+                let entries = state.uncertain_entries.entry(own.name());
+                entries.or_insert((0, call.invoked.index)).0 += 1;
             }
             let keys = state.hold_keys(call.process, &processes);
             state.continuable.extend(keys);
@@ -186,6 +187,9 @@ impl LockAnswers {
     }
 }
 
+/// `None` if the file does not name the client.
+type OwnerName<'a> = Option<&'a Owner>;
+
 /// A process, with the indexes of its first and last events.
 struct ProcessSpan<'a> {
     owner: Option<&'a Owner>,
@@ -194,7 +198,11 @@ struct ProcessSpan<'a> {
     has_crashed: bool,
 }
 
-impl ProcessSpan<'_> {
+impl<'a> ProcessSpan<'a> {
+    fn name(&self) -> OwnerName<'a> {
+        self.owner.filter(|_| self.is_named())
+    }
+
     const fn is_named(&self) -> bool {
         matches!(self.owner, Some(Owner::Named(_)))
     }
@@ -228,8 +236,7 @@ struct LockState<'a> {
     continuable: BTreeSet<HoldKey<'a>>,
     last_token: u64,
     /// The entries that indeterminate calls may have left, and the index of the first such call.
-    uncertain_entries: u64,
-    uncertain_since: Option<u64>,
+    uncertain_entries: BTreeMap<OwnerName<'a>, (u64, u64)>,
 }
 
 #[derive(Default)]
@@ -247,9 +254,18 @@ impl<'a> LockState<'a> {
         self.holds.get(&process).is_some_and(|hold| hold.depth > 0)
     }
 
-    /// Whether a process that began at index `started` may own an entry of an indeterminate call.
-    fn may_inherit_entry(&self, started: u64) -> bool {
-        self.uncertain_entries > 0 && self.uncertain_since.is_some_and(|at| at < started)
+    /// The client whose indeterminate call may have left an entry to this process.
+    fn find_inherited_entry(&self, own: &ProcessSpan<'a>) -> Option<OwnerName<'a>> {
+        let entries = &self.uncertain_entries;
+        let is_open = |name: &OwnerName<'a>| {
+            entries
+                .get(name)
+                .is_some_and(|&(count, since)| count > 0 && since < own.started)
+        };
+        match own.name() {
+            None => entries.keys().copied().find(is_open),
+            name => [name, None].into_iter().find(is_open),
+        }
     }
 
     /// The finished process whose hold this call continues.
@@ -320,11 +336,11 @@ impl<'a> LockState<'a> {
     fn grant(
         &mut self,
         process: u64,
-        started: u64,
+        own: &ProcessSpan<'a>,
         fence: Option<u64>,
         result: &mut LockHistory,
     ) -> Answer {
-        let may_inherit = self.may_inherit_entry(started);
+        let may_inherit = self.find_inherited_entry(own).is_some();
         let hold = self.holds.entry(process).or_default();
         let is_reentry = hold.depth > 0;
         let is_same_fence = fence.is_some() && fence == hold.token;
@@ -358,9 +374,8 @@ impl<'a> LockState<'a> {
         }
     }
 
-    /// Returns the token of a release whose process began at index `started`. The checkers accept
-    /// any release without a token.
-    fn release(&mut self, call: &Call, started: u64, result: &mut LockHistory) -> u64 {
+    /// Returns the token of a release. The checkers accept any release without a token.
+    fn release(&mut self, call: &Call, own: &ProcessSpan<'a>, result: &mut LockHistory) -> u64 {
         if let Some(hold) = self.holds.get_mut(&call.process)
             && hold.depth > 0
         {
@@ -370,8 +385,10 @@ impl<'a> LockState<'a> {
         if !call.is_ok() {
             return LockGrant::NO_TOKEN;
         }
-        if self.may_inherit_entry(started) {
-            self.uncertain_entries -= 1;
+        if let Some(name) = self.find_inherited_entry(own) {
+            self.uncertain_entries
+                .entry(name)
+                .and_modify(|it| it.0 -= 1);
             result.uncertain_calls += 1;
             return LockGrant::NO_TOKEN;
         }

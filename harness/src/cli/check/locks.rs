@@ -9,13 +9,14 @@ use super::CheckMethod;
 /// Divides a check between `record`, which has permits, and the same history with `locks`.
 pub(super) fn split_check(
     method: CheckMethod,
-    record: RunRecord,
+    mut record: RunRecord,
     locks: Option<LockHistory>,
     name: &str,
 ) -> Vec<(CheckMethod, RunRecord)> {
     let Some(locks) = locks else {
         return vec![(method, record)];
     };
+    let assume = record.assume.clone();
     let (of_permits, of_locks) = match method {
         CheckMethod::Models(checkers) => {
             let (of_locks, others): (Vec<_>, Vec<_>) = checkers
@@ -24,7 +25,7 @@ pub(super) fn split_check(
             (method_of(others), method_of(of_locks))
         }
         CheckMethod::Applicable if record.assume.permits == 1 => {
-            default_methods(&record, &locks, name)
+            default_methods(&mut record, &locks, name)
         }
         other => (Some(other), None),
     };
@@ -40,7 +41,7 @@ pub(super) fn split_check(
             );
         }
         let record = RunRecord {
-            assume: record.assume.clone(),
+            assume,
             history: locks.history,
             messages: record.messages.clone(),
             ..RunRecord::default()
@@ -62,7 +63,7 @@ fn method_of(checkers: Vec<&'static dyn Checker>) -> Option<CheckMethod> {
 
 /// The methods for permits and for locks, if the user named no checker.
 fn default_methods(
-    record: &RunRecord,
+    record: &mut RunRecord,
     locks: &LockHistory,
     name: &str,
 ) -> (Option<CheckMethod>, Option<CheckMethod>) {
@@ -90,5 +91,14 @@ fn default_methods(
     } else {
         None
     };
+    // The lock checkers stop counting a hold's entries at an indeterminate call. As permits, they still count.
+    if let Some(limit) = record
+        .assume
+        .entries
+        .filter(|_| is_reentrant && locks.uncertain_calls > 0)
+    {
+        record.assume.permits = limit;
+        return (Some(CheckMethod::Applicable), of_locks);
+    }
     ((!is_reentrant).then_some(CheckMethod::Applicable), of_locks)
 }
