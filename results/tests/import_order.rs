@@ -170,17 +170,20 @@ fn a_drain_with_a_status_is_empty_only_after_its_dequeues() {
         ("nil", ":timeout", ":exhausted", "info unknown"),
         ("nil", ":exhausted", ":timeout", "info unknown"),
         ("nil", ":exhausted", "3", "info unknown"),
-        ("[7 nil]", "nil", "[7 8]", "ok [7, 8]"),
     ] {
         let text = format!(
-            "0 :invoke :drain {argument}\n1 :invoke :dequeue {argument}\n\
-             1 :fail :dequeue {dequeue}\n0 :ok :drain {status}\n0 :invoke :drain {argument}"
+            "0 :invoke :drain {argument}\n0 :invoke :dequeue {argument}\n\
+             0 :fail :dequeue {dequeue}\n0 :ok :drain {status}\n0 :invoke :drain {argument}"
         );
         let calls = shown(&read("porcupine", &text));
         assert!(calls[0].ends_with(outcome), "{text}: {calls:?}");
     }
-    let alone = read("porcupine", "0 :invoke :drain nil\n0 :ok :drain :exhausted");
-    assert!(alone.history.calls()[0].is_info());
+    for others in ["", "1 :invoke :dequeue nil\n1 :ok :dequeue 2\n"] {
+        let text = format!("0 :invoke :drain nil\n{others}0 :ok :drain :exhausted");
+        assert!(read("porcupine", &text).history.calls()[0].is_info());
+    }
+    let pair = read("porcupine", "0 :invoke :drain [7 nil]\n0 :ok :drain [7 8]");
+    assert!(shown(&pair)[0].ends_with("ok [7, 8]"));
 }
 
 #[test]
@@ -191,4 +194,28 @@ fn a_drain_may_log_dequeues_under_its_own_process() {
     assert!(calls[1].starts_with("p1 dequeue"), "{calls:?}");
     let error = refusal("porcupine", &format!("{start} [5]"));
     assert!(error.contains("must end with a status"), "{error}");
+}
+
+#[test]
+fn a_drain_may_log_only_the_completions_of_its_dequeues() {
+    let start = "0 :invoke :drain nil\n0 :ok :dequeue 1\n0 :invoke :drain nil\n0 :ok :dequeue 2\n";
+    let calls = shown(&read(
+        "porcupine",
+        &format!("{start}0 :ok :drain :exhausted"),
+    ));
+    assert!(
+        calls.len() == 1 && calls[0].ends_with("ok [1, 2]"),
+        "{calls:?}"
+    );
+    let error = refusal("porcupine", &format!("{start}0 :fail :drain :exhausted"));
+    assert!(error.contains("must end as :ok"), "{error}");
+}
+
+#[test]
+fn an_indeterminate_call_may_repeat_the_time_of_its_invocation() {
+    let text = "{:process 0 :type :invoke :f :write :value 1 :time 10}
+                {:process 1 :type :invoke :f :read :value nil :time 20}
+                {:process 1 :type :ok :f :read :value 1 :time 30}
+                {:process 0 :type :info :f :write :value 1 :time 10}";
+    assert_eq!(read("jepsen-edn", text).history.calls().len(), 2);
 }

@@ -8,7 +8,7 @@
 //! numbers, and whether there are times. [`HistoryAssembler::finish`] applies them to all calls.
 
 use super::completions::visit_with_invocations;
-use super::drains::{DrainTracker, find_status};
+use super::drains::{DrainTracker, drain_client_of, find_status};
 use super::event::{ClientId, ClientNumbers, FINAL, ImportedEvent};
 use super::kafka::{self, LogConsumers};
 use super::locks::LockAnswers;
@@ -182,6 +182,9 @@ impl HistoryAssembler {
     ) -> Result<(), String> {
         let position = self.event_count;
         self.event_count += 1;
+        if self.add_to_open_drain(event)? {
+            return Ok(());
+        }
         let drain_client = self.find_drain_client(event)?;
         let action = match (drain_client.as_ref().or(event.client.as_ref()), event.kind) {
             (None, _) => None,
@@ -219,19 +222,51 @@ impl HistoryAssembler {
         }
     }
 
-    /// The client for a dequeue that a drain logs under its own process, which is still busy.
-    fn find_drain_client(&self, event: &ImportedEvent) -> Result<Option<ClientId>, String> {
-        let client = match &event.client {
-            Some(ClientId::Unnamed(_)) => return Ok(None),
-            Some(client) if event.f == "dequeue" || event.f == "drain" => client,
-            _ => return Ok(None),
+    fn outstanding_operation(&self, client: &ClientId) -> Option<&Operation> {
+        let process = self.clients.current_number(client)?;
+        Some(&self.builder.outstanding_call(process)?.operation)
+    }
+
+    /// The client and the queue of the drain under whose process this event was logged.
+    fn find_open_drain<'a>(&self, event: &'a ImportedEvent) -> Option<(&'a ClientId, &Scalar)> {
+        let is_of_queue = event.f == "dequeue" || event.f == "drain";
+        let client = event
+            .client
+            .as_ref()
+            .filter(|it| is_of_queue && !matches!(it, ClientId::Unnamed(_)))?;
+        match self.outstanding_operation(client)? {
+            Operation::Drain { key } => Some((client, key)),
+            _ => None,
+        }
+    }
+
+    /// Returns whether the event only gives an element of a drain, or repeats the drain's invocation.
+    fn add_to_open_drain(&mut self, event: &ImportedEvent) -> Result<bool, String> {
+        let Some((client, key)) = self.find_open_drain(event) else {
+            return Ok(false);
         };
-        let process = self.clients.current_number(client);
-        let call = process.and_then(|process| self.builder.outstanding_call(process));
-        let Some(Operation::Drain { key }) = call.map(|call| &call.operation) else {
+        if event.f == "drain" {
+            return Ok(event.kind == EventType::Invoke && self.drains.has_elements(client));
+        }
+        let dequeue = Operation::Dequeue { key: key.clone() };
+        if event.kind == EventType::Ok
+            && self
+                .outstanding_operation(&drain_client_of(client))
+                .is_none()
+            && let Answer::Value(element) =
+                parse_ok_answer(event, &dequeue, None, &mut self.objects)?
+        {
+            self.drains.add_element(client, element);
+            return Ok(true);
+        }
+        Ok(false)
+    }
+
+    fn find_drain_client(&self, event: &ImportedEvent) -> Result<Option<ClientId>, String> {
+        let Some((client, key)) = self.find_open_drain(event) else {
             return Ok(None);
         };
-        let drain_client = ClientId::Name(format!("the drain of {client}"));
+        let drain_client = drain_client_of(client);
         if event.f == "dequeue" {
             return Ok(Some(drain_client));
         }
@@ -324,7 +359,7 @@ impl HistoryAssembler {
             self.consumers.forget_positions(client);
         }
         let reason = |default_code| value::parse_reason(&event.error, payload, default_code);
-        let drained = self.drains.record_completion(call, event);
+        let drained = self.drains.record_completion((client, call), event)?;
         let outcome = match event.kind {
             EventType::Fail => Outcome::Fail(reason("failed")),
             EventType::Info => Outcome::Info(reason("unknown")),

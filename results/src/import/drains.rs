@@ -3,11 +3,14 @@
 //! Older tests of Jepsen log each dequeue of a drain, and end the drain with `:exhausted`. The drain
 //! itself then took nothing, and saw the queue empty. Without such dequeues, or with another status,
 //! the file does not show which elements it took, so it is indeterminate.
+//!
+//! Jepsen's early test of RabbitMQ logs only the completions of these dequeues, and repeats the drain's
+//! invocation between them. Their elements become the drain's answer.
 
 use rustc_hash::FxHashMap;
 
 use super::edn::EdnValue;
-use super::event::ImportedEvent;
+use super::event::{ClientId, ImportedEvent};
 use super::value::{as_elements, as_name, as_pair, as_tuple, parse_scalar};
 use crate::history::event::EventType;
 use crate::{Answer, Call, Operation, Outcome, Reason, Scalar};
@@ -16,42 +19,77 @@ const EMPTY_STATUSES: [&str; 3] = ["exhausted", "empty", "drained"];
 
 #[derive(Debug, Default)]
 pub(super) struct DrainTracker {
-    /// The invocation index of each queue's latest dequeue, unless that ended with an error.
-    latest_dequeues: FxHashMap<Scalar, u64>,
+    /// The invocation index of each client's latest dequeue, unless that ended with an error.
+    latest_dequeues: FxHashMap<ClientId, u64>,
+    /// The elements that each client's open drain has logged without invocations.
+    elements: FxHashMap<ClientId, Vec<Scalar>>,
     indeterminate: u64,
 }
 
+/// The client of the dequeues that a drain logs under its own process, which is still busy.
+pub(super) fn drain_client_of(client: &ClientId) -> ClientId {
+    ClientId::Name(format!("the drain of {client}"))
+}
+
 impl DrainTracker {
+    pub(super) fn add_element(&mut self, client: &ClientId, element: Option<Scalar>) {
+        self.elements
+            .entry(client.clone())
+            .or_default()
+            .extend(element);
+    }
+
+    pub(super) fn has_elements(&self, client: &ClientId) -> bool {
+        self.elements.contains_key(client)
+    }
+
     /// Records the completion of `call`. Returns its outcome if it is a drain with a status.
     pub(super) fn record_completion(
         &mut self,
-        call: &Call,
+        (client, call): (&ClientId, &Call),
         event: &ImportedEvent,
-    ) -> Option<Outcome> {
+    ) -> Result<Option<Outcome>, String> {
         match &call.operation {
-            Operation::Dequeue { key } => {
-                // Clients also report `:exhausted` if they give up after a timeout.
-                if has_error(key, event) {
-                    self.latest_dequeues.remove(key);
-                } else {
-                    self.latest_dequeues.insert(key.clone(), call.invoked.index);
-                }
-                None
+            // Clients also report `:exhausted` if they give up after a timeout.
+            Operation::Dequeue { key } if has_error(key, event) => {
+                self.latest_dequeues.remove(client)
             }
-            Operation::Drain { key } if event.kind == EventType::Ok => {
-                let status = find_status(key, &event.value)?;
-                let latest = self.latest_dequeues.get(key);
-                if is_empty_status(status) && latest.is_some_and(|at| *at > call.invoked.index) {
-                    return Some(Outcome::Ok(Answer::Values(Vec::new())));
-                }
-                self.indeterminate += 1;
-                Some(Outcome::Info(Reason::new(
-                    "unknown",
-                    "the drain does not list its elements",
-                )))
+            Operation::Dequeue { .. } => self
+                .latest_dequeues
+                .insert(client.clone(), call.invoked.index),
+            Operation::Drain { key } => {
+                let status = find_status(key, &event.value).filter(|_| event.kind == EventType::Ok);
+                return self.end_drain((client, call), status.map(is_empty_status));
             }
             _ => None,
-        }
+        };
+        Ok(None)
+    }
+
+    fn end_drain(
+        &mut self,
+        (client, call): (&ClientId, &Call),
+        is_empty: Option<bool>,
+    ) -> Result<Option<Outcome>, String> {
+        let latest = self.latest_dequeues.get(&drain_client_of(client));
+        let has_dequeues = latest.is_some_and(|at| *at > call.invoked.index);
+        Ok(Some(match (self.elements.remove(client), is_empty) {
+            (Some(elements), Some(true)) => Outcome::Ok(Answer::Values(elements)),
+            (Some(_), _) => {
+                return Err(format!(
+                    "the drain of {client} logs its elements, so it must end as :ok with :exhausted"
+                ));
+            }
+            (None, None) => return Ok(None),
+            (None, Some(true)) if has_dequeues => Outcome::Ok(Answer::Values(Vec::new())),
+            (None, Some(_)) => {
+                self.indeterminate += 1;
+                Outcome::Info(Reason::new(
+                    "unknown",
+                    "the drain does not list its elements",
+                ))
+            }
+        }))
     }
 
     pub(super) fn warning_note(&self) -> Option<String> {

@@ -68,7 +68,8 @@ impl FileTimes {
             (&mut self.latest_completion, self.latest_invocation)
         };
         *same = Some(time).max(*same);
-        if Some(time) < opposite {
+        // An indeterminate call precedes nothing.
+        if Some(time) < opposite && event.kind != EventType::Info {
             self.first_conflict.get_or_insert(event.at);
         }
         if time < now {
@@ -187,7 +188,7 @@ fn check_clock(events: &[TimedCallEvent<'_>]) -> Result<(), String> {
         if !event.is_invocation() {
             has_duration |= time > own;
             // The call took no time, although a later event was logged while it was open.
-            has_copied_time |= time == own && previous > time;
+            has_copied_time |= time == own && previous > time && !event.call.is_info();
         }
         previous = time;
     }
