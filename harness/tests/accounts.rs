@@ -42,6 +42,7 @@ fn lost_writes_are_one_incident_with_the_unusual_line_among_thousands() {
         "kill n1",
         "n1 │ info no snapshot for <b>***",
         "n1 answers p",
+        ", but without ",
     ];
     let places = parts.map(|part| text.find(part));
     assert!(places[0].is_some() && places.is_sorted(), "{text}");

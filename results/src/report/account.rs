@@ -11,6 +11,7 @@ use super::TEXT_MAX;
 use super::text::{clip, counted, instant, visible};
 use crate::{
     Anomaly, Answer, Call, FaultSpan, History, Nanos, NodeState, Operation, Outcome, RunVerdict,
+    Scalar,
 };
 
 /// The most calls, faults, and changes of nodes in an account.
@@ -91,7 +92,9 @@ impl Account {
             .iter()
             .filter_map(|it| history.call_at(*it))
             .filter(|it| it.is_recorded());
-        let mut entries = keep_ends(calls.map(describe_call).collect(), CALLS_MAX);
+        let calls = Vec::from_iter(calls);
+        let entries = calls.iter().map(|it| describe_call(it, &calls));
+        let mut entries = keep_ends(entries.collect(), CALLS_MAX);
         let to = match entries
             .iter()
             .map(|it| it.time)
@@ -200,7 +203,23 @@ fn keep_ends(mut entries: Vec<AccountEntry>, max: usize) -> Vec<AccountEntry> {
     entries
 }
 
-fn describe_call(call: &Call) -> AccountEntry {
+/// Names an element that one of the anomaly's first `calls` adds, if `read` has not returned it.
+fn describe_elements(read: &Call, values: &[Scalar], calls: &[&Call]) -> String {
+    let missing = calls
+        .iter()
+        .take(CALLS_MAX)
+        .find_map(|it| match &it.operation {
+            Operation::Add { key, value }
+                if read.operation.key() == Some(key) && !values.contains(value) =>
+            {
+                Some(format!(", but without {value}"))
+            }
+            _ => None,
+        });
+    counted(values.len() as u64, "element") + &missing.unwrap_or_default()
+}
+
+fn describe_call(call: &Call, calls: &[&Call]) -> AccountEntry {
     let (node, client) = (
         call.node.as_deref().unwrap_or("the system"),
         format!("p{}'s {}", call.process, call.operation),
@@ -209,7 +228,7 @@ fn describe_call(call: &Call) -> AccountEntry {
         Outcome::Ok(Answer::Done) => format!("{node} acknowledges {client}"),
         Outcome::Ok(Answer::Values(values)) => format!(
             "{node} answers {client} with {}",
-            counted(values.len() as u64, "element")
+            describe_elements(call, values, calls)
         ),
         Outcome::Ok(_) => format!("{node} answers p{}'s {call}", call.process),
         Outcome::Fail(reason) => format!("{client} fails at {node}: {}", reason.code),
