@@ -411,6 +411,13 @@ fn choose_measuring(args: &RunArgs, origin: Option<&PlanOrigin>) -> Measuring {
             if args.choose_fabric {
                 origin.stated.remove("fabric");
             }
+            let lines = args
+                .operation_line
+                .iter()
+                .filter_map(|it| it.split_once('='));
+            origin.operation_lines = lines
+                .map(|(name, line)| (name.into(), line.into()))
+                .collect();
             Measuring::OnlyBaseline(origin)
         }
         Some(origin) => Measuring::OpenSettings(origin),

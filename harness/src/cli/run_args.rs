@@ -67,6 +67,14 @@ pub(super) struct RunArgs {
     /// Treat the fabric of that baseline as open
     #[arg(long, hide = true, requires = "only_baseline")]
     pub(super) choose_fabric: bool,
+    /// Where the user's suite describes an operation of that baseline
+    #[arg(
+        long,
+        hide = true,
+        requires = "only_baseline",
+        value_name = "NAME=FILE:LINE"
+    )]
+    pub(super) operation_line: Vec<String>,
     /// The saved failure of which this run is a trial. Its suite is temporary
     #[arg(long, hide = true, value_name = "FILE")]
     trial_of: Option<String>,

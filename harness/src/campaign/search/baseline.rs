@@ -161,6 +161,9 @@ impl SearchOptions {
         let (file, mut result) = (write_suite(&self.out, plan)?, None);
         let request = TrialRequest::of_suite(&file).with(["--only-baseline"]);
         let request = request.with(plan.may_use_switch(origin).then_some("--choose-fabric"));
+        let lines = origin.operation_lines.iter();
+        let request =
+            request.with(lines.map(|(name, line)| format!("--operation-line={name}={line}")));
         let keep = |it| {
             result = Some(it);
             Flow::Continue
