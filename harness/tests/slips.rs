@@ -41,12 +41,35 @@ fn a_wrong_path_recurs_with_one_client_and_shows_no_secret() {
 }
 
 #[test]
+fn a_search_names_the_line_of_a_wrong_path() {
+    let run = Run::new();
+    let file = run.write_suite(&suite_with("/raw/", "/row/").replace("none", "[pause]"));
+    run.assert_search(&file, "1s", &["--no-shrink"], exit(1, &[":10): GET /row/"]));
+}
+
+#[test]
 fn a_request_without_its_arguments_is_refused() {
     for (variable, error) in [
         ("{{key}}", "`read` never sends `{{key}}`"),
         ("{{json:from}}", "`cas` never sends `{{from}}`"),
     ] {
         Run::new().assert_yaml(&suite_with(variable, "1"), exit(64, &[error]));
+    }
+}
+
+#[test]
+fn a_fixed_key_works_until_the_workload_needs_a_second_one() {
+    for (length, expected) in [
+        (100_000, exit(0, &[])),
+        (
+            20,
+            exit(3, &["`read` never sends `{{key}}`", "a second key"]),
+        ),
+    ] {
+        let workload = format!("{{ type: register, keys: 1, operations_per_key: {length} }}");
+        let suite = suite_with("{{key}}", "x").replace(": register", &format!(": {workload}"));
+        let run = Run::new();
+        run.assert_run(&run.write_suite(&suite), &["--fail-fast"], expected);
     }
 }
 

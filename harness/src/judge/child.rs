@@ -18,6 +18,7 @@ use tribunal_checkers::{Budget, Checker, FaultsAndLeaders, custom};
 use tribunal_results::assertion::AssertionLine;
 use tribunal_results::history::journal::Journal;
 use tribunal_results::run::RunDir;
+use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::verdict::reasons::LOST_EVIDENCE;
 use tribunal_results::{Evidence, History, NodeLog, RunRecord, Validity, Verdict};
 use tribunal_workloads::ReadBackGoal;
@@ -424,11 +425,35 @@ pub(super) fn judge_and_report(
                 let text = "the last line of the history is incomplete";
                 **verdict = Verdict::unknown(name, LOST_EVIDENCE, text);
             }
+            withdraw_if_keys_were_merged(verdict, plan, &record.history);
             fault_timeline.annotate(verdict);
         }
         report(message)?;
     }
     judge_replicas(dir, plan, record, report)
+}
+
+/// A server that is never told the key takes all registers for one, which is no bug of the server.
+fn withdraw_if_keys_were_merged(verdict: &mut Verdict, plan: &Plan, history: &History) {
+    let is_wrong = verdict.checker == "linearizable" && !verdict.anomalies.is_empty();
+    let mut calls = history.calls().iter();
+    if let Some(omission) = plan.describe_omitted_key().filter(|_| is_wrong)
+        && let Some(first) = calls.next()
+        && let Some(second) = calls.find(|it| it.operation.key() != first.operation.key())
+        && verdict
+            .anomalies
+            .iter()
+            .all(|it| it.span.1 >= second.invoked.time)
+    {
+        let remedy = "send it, or raise `operations_per_key`";
+        let text = format!("{omission}, but the workload went on to a second key; {remedy}");
+        // In a search, a pass with one key makes up for the lack of evidence, but not for this gap.
+        let gap = Gap::new(
+            GapKind::Unchecked,
+            format!("wrong answers were not judged, since {omission}"),
+        );
+        *verdict = Verdict::unknown(&verdict.checker, "insufficient", text).with_gap(gap);
+    }
 }
 
 /// Fails if the history contradicts one of its faults.

@@ -279,7 +279,9 @@ impl AssertionFollower {
 pub async fn follow(dir: &RunDir, plan: &Plan, output: &mut impl Write) -> anyhow::Result<()> {
     let path = dir.history();
     let mut growth = FileGrowthWatcher::of(&path)?;
-    let named = checkers_of(plan);
+    let mut named = checkers_of(plan);
+    // Only the final check knows whether such an anomaly comes from keys that the client has merged.
+    named.retain(|name| *name != "linearizable" || plan.describe_omitted_key().is_none());
     let checkers = named.iter().filter_map(|name| plan.parts.checker(name));
     // Another symptom of the same bug must not end the run before the expected anomaly shows.
     let can_decide = |checker: &&dyn Checker| {

@@ -1,6 +1,7 @@
 //! Turns a draft into a plan: parses each field, and checks the parts against each other and
 //! against the catalogue, so that a run that cannot give a result never starts.
 
+mod arguments;
 mod auto;
 pub(super) mod faults;
 mod gates;

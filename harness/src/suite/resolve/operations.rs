@@ -54,22 +54,6 @@ fn custom_operation_names(workload: &str) -> &'static [&'static str] {
 /// The workloads that can have deletes and large values.
 const REGISTER_WORKLOADS: [&str; 3] = ["register", "causal", "convergence"];
 
-/// Whether `register`, `set` or `counter` is sure to use more than one key.
-fn has_several_keys(plan: &Plan) -> bool {
-    let option = |name: &str| plan.workload.options[name].as_f64();
-    // The rate is only a limit, so a suite may have chosen a length that its system never reaches.
-    let outlasts_key = |default: f64| {
-        let length = option("operations_per_key").unwrap_or(default);
-        length <= default && plan.rate * plan.time.0.as_secs_f64() > 2.0 * length
-    };
-    if plan.workload.workload == "register" {
-        let groups = plan.clients as f64 / option("group").unwrap_or(5.0);
-        option("keys").unwrap_or(groups) >= 2.0 || outlasts_key(200.0)
-    } else {
-        option("objects").map_or(outlasts_key(100.0), |count| count >= 2.0)
-    }
-}
-
 impl Plan {
     /// Whether the system is the user's own, with a client that the suite describes.
     pub(crate) fn has_own_client(&self) -> bool {
@@ -161,66 +145,6 @@ impl Resolver<'_> {
             };
             let problem = SuiteProblem::new(format!("`{option}` {text}"));
             self.report_problem(problem.at(field_path("workload").key(option)));
-        }
-    }
-
-    /// Rejects a request that lacks an argument without which no server can answer correctly.
-    fn check_sent_arguments(&mut self, plan: &Plan) {
-        let ((client, path), options) = (client_options(plan), &plan.workload.options);
-        let needed: &[(&str, &str)] = match plan.workload.workload.as_str() {
-            _ if !plan.expect.is_empty() || options["eventual"] == true => return,
-            "register" => &[
-                ("read", "key"),
-                ("write", "key"),
-                ("write", "value"),
-                ("cas", "key"),
-                ("cas", "from"),
-                ("cas", "to"),
-            ],
-            "set" => &[("members", "key"), ("add", "key"), ("add", "value")],
-            "counter" => &[("count", "key"), ("increment", "key")],
-            _ => return,
-        };
-        let http = &client["http"];
-        for &(name, argument) in needed {
-            let call = &http["operations"][name];
-            let headers = [http, call]
-                .into_iter()
-                .filter_map(|it| it["headers"].as_object());
-            let texts = headers
-                .flat_map(|it| it.values())
-                .chain([&call["path"], &call["body"]]);
-            let is_sent = texts
-                .filter_map(Json::as_str)
-                .flat_map(template::variables)
-                .any(|variable| {
-                    let variable = variable.strip_prefix("json:").unwrap_or(variable).trim();
-                    // The value of a `cas` holds both `from` and `to`.
-                    variable == argument || (argument != "key" && variable.starts_with("value"))
-                });
-            let is_used = call.is_object()
-                && match name {
-                    "cas" => options["cas_share"] != 0.0,
-                    "write" => options["cas_share"] != 1.0,
-                    _ => true,
-                };
-            if is_sent || !is_used || (argument == "key" && !has_several_keys(plan)) {
-                continue;
-            }
-            let title = format!("the request of `{name}` never sends `{{{{{argument}}}}}`");
-            let help = match argument {
-                "key" => {
-                    "the workload has several keys; use the variable in `path`, `body` or `headers`"
-                }
-                _ => "use the variable in `path`, `body` or `headers`",
-            };
-            let path = path.key("http").key("operations").key(name);
-            self.report_problem(
-                SuiteProblem::new(title)
-                    .help(help)
-                    .at(path)
-                    .marking(EntryPart::Key),
-            );
         }
     }
 
