@@ -315,6 +315,24 @@ fn the_failures_of_a_renamed_suite_are_not_skipped() {
 
 #[test]
 #[ignore = "slow"]
+fn a_search_saves_each_problem_although_no_time_is_left_for_trials() {
+    let project = Project::new("none", "drops asserts-false");
+    let output = project.assert_search("1s", &["--keep-going"], &["problem 2"]);
+    assert!(!text_of(&output).contains("0 of 0"), "{}", text_of(&output));
+    let files = fs::read_dir(project.root.join("suite.failures")).unwrap();
+    let texts = Vec::from_iter(files.map(|it| fs::read_to_string(it.unwrap().path()).unwrap()));
+    assert_eq!(texts.len(), 2);
+    for anomaly in ["anomaly: lost-element", "anomaly: sets are sorted"] {
+        assert_eq!(
+            texts.iter().filter(|it| it.contains(anomaly)).count(),
+            1,
+            "{texts:?}"
+        );
+    }
+}
+
+#[test]
+#[ignore = "slow"]
 fn a_search_goes_on_and_writes_known_issues_that_match() {
     let project = Project::new("none", "drops");
     let options = ["--keep-going", "--no-shrink", "--jobs", "2"];

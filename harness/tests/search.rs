@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::common::{Run, exit, text_of, tribunal};
+use crate::common::{Run, assert_output, exit, text_of, tribunal};
 
 /// A right target, and one that reads from a replica which always lags behind.
 const SUITE: &str = "
@@ -290,4 +290,43 @@ fn a_merge_counts_the_runs_of_a_deep_shard_and_its_copies_once() {
         text.lines().any(|line| line.starts_with("1 run: ")),
         "{text}"
     );
+}
+
+#[test]
+#[ignore = "needs mount namespaces"]
+fn more_time_is_no_remedy_for_a_machine_without_fuse() {
+    for faults in ["[auto, lose-unsynced]", "[pause, lose-unsynced]"] {
+        let run = Run::new();
+        let file = run.write_suite(&format!(
+            "runs: [{{ target: quorum-register, workload: register, time: 4s, nemesis: {faults} }}]"
+        ));
+        let script = r#"mount --bind /dev/null /dev/fuse && exec "$@""#;
+        let output = std::process::Command::new("unshare")
+            .args([
+                "--user",
+                "--map-root-user",
+                "--mount",
+                "sh",
+                "-c",
+                script,
+                "sh",
+            ])
+            .args([
+                env!("CARGO_BIN_EXE_tribunal"),
+                "search",
+                &file,
+                "--for",
+                "6s",
+                "--out",
+                &run.out(),
+            ])
+            .output()
+            .unwrap();
+        assert_output(&output, 3, &["/dev/fuse"]);
+        assert!(
+            !text_of(&output).contains("more time"),
+            "{}",
+            text_of(&output)
+        );
+    }
 }

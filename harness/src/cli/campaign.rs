@@ -95,7 +95,7 @@ impl CampaignPrinter {
         let quiet = args.quiet || args.is_json();
         let total = options.total();
         if !quiet {
-            let runs = total.map_or("runs".into(), |total| format!("{total} runs"));
+            let runs = total.map_or("runs".into(), |total| counted(total, "run"));
             let faint = output::FAINT;
             let shard = options.shard;
             let part = match shard == Shard::WHOLE {

@@ -5,6 +5,7 @@
 use std::path::Path;
 
 use serde::de::DeserializeOwned;
+use serde_json::{Value as Json, json};
 
 use super::output::{Block, OutputDetail};
 use super::regression;
@@ -55,9 +56,8 @@ fn verbose() {
     insta::assert_snapshot!(render(&RunResult::of(&run, OutputDetail::Full).describe()));
 }
 
-#[test]
-fn search() {
-    let summary: SearchSummary = read("search");
+fn render_search(summary: Json) -> String {
+    let summary: SearchSummary = serde_json::from_value(summary).unwrap();
     let gaps = summary.gaps(&[&summary]);
     let (class, reason) = summary.result_with(&gaps);
     let result = SearchResult {
@@ -78,7 +78,22 @@ fn search() {
         next_step: None,
         detail: OutputDetail::Brief,
     };
-    insta::assert_snapshot!(render(&result.describe()));
+    render(&result.describe())
+}
+
+#[test]
+fn search() {
+    insta::assert_snapshot!(render_search(read("search")));
+}
+
+#[test]
+fn a_fault_of_only_undecided_runs_is_listed_once_as_untested() {
+    let mut summary: Json = read("search");
+    summary["tally"]["faults"]["lose-unsynced"] = json!({ "nodes": 3 });
+    summary["gaps"]["kv"]["of_runs"]["faults"]["lose-unsynced"] = 0.into();
+    let text = render_search(summary);
+    assert!(text.contains("faults     slow-cpu, pause\n"), "{text}");
+    assert_eq!(text.matches("lose-unsynced").count(), 1, "{text}");
 }
 
 #[test]

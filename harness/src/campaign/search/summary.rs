@@ -75,9 +75,19 @@ struct SearchedPlanGaps {
     /// If none passed, other runs must test each fault.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     has_met_fault_minimum: Option<bool>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    skip_reasons: BTreeMap<String, String>,
 }
 
 impl SearchedPlanGaps {
+    /// Says why a fault that the suite demands could not be injected.
+    fn describe_skipped_fault(&self) -> Option<String> {
+        let mut skipped = self.skip_reasons.iter();
+        let (fault, reason) = skipped.find(|it| !self.of_runs.has_tested(it.0))?;
+        (self.has_met_fault_minimum == Some(false))
+            .then(|| format!("`{fault}` was skipped: {reason}"))
+    }
+
     /// Gives the faults that this machine lacks a gap of their own, since more time would not test them.
     fn add_unavailable_faults(&mut self, plan: &Plan) {
         let Some(gap) = find_unavailable_faults(plan, |it| self.of_runs.has_tested(it)) else {
@@ -95,7 +105,10 @@ impl SearchedPlanGaps {
     fn apply_demands(&self, gap: Gap) -> Gap {
         if self.has_met_fault_minimum == Some(false) && gap.subject.as_deref() == Some(FAULT_LIST) {
             let remedy = "raise `--for`, or correct the options of these faults";
-            return gap.with_remedy(remedy).required();
+            let reason = self.describe_skipped_fault();
+            return gap
+                .with_remedy(reason.as_deref().unwrap_or(remedy))
+                .required();
         }
         let lacks_majority =
             (gap.kind, gap.subject.as_deref()) == (GapKind::InsufficientEvidence, Some("majority"));
@@ -158,6 +171,12 @@ impl SearchSummary {
         self.gaps.values().any(|it| it.of_runs.has_tested(fault))
     }
 
+    pub(crate) fn has_skipped_fault(&self) -> bool {
+        self.gaps
+            .values()
+            .any(|it| it.describe_skipped_fault().is_some())
+    }
+
     /// Whether a problem or a saved failure refers to this run, which may have been moved since.
     pub(crate) fn lists_run(&self, directory: &Path) -> bool {
         let saved = self.saved_failures.iter().flat_map(|it| &it.run);
@@ -218,6 +237,8 @@ impl SearchSummary {
             ..run.run.clone()
         };
         tally.add_run(&info, &run.verdict);
+        gaps.skip_reasons
+            .extend(run.verdict.evidence.skip_reasons.clone());
         if is_nothing && tally.has_example(&info.directory) {
             self.examples.insert(directory_name(&run.directory));
         }

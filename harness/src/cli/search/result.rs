@@ -134,7 +134,7 @@ impl SearchResult<'_> {
         self.add_gaps(&mut block);
         self.add_unusual_runs(&mut block);
         let is_unavailable = |it: &Gap| it.is_required && it.kind == GapKind::UnavailableFault;
-        if decided > 0 && !report.gaps.iter().any(is_unavailable) {
+        if decided > 0 && !report.gaps.iter().any(is_unavailable) && !summary.has_skipped_fault() {
             block.add_field("more time", self.describe_outlook());
         }
         block
