@@ -10,7 +10,7 @@ use serde::Deserialize;
 use tribunal_results::history::points::{PointCoverage, PowerOutcome};
 use tribunal_results::options::HumanDuration;
 
-use super::table::{Hit, PointTable};
+use super::table::{Hit, PointTable, TrapScope};
 use crate::rng::stream;
 
 /// The share of power failures that draw each loss at random although an outcome is due. Only they reach
@@ -75,6 +75,18 @@ impl<H> PointTable<H> {
                     && it.tries % 2 == 1
                     && !it.coverage.tried.contains(&PowerOutcome::Torn)
             })
+        })
+    }
+
+    /// The most frequent sync in the scope, if no run has struck it, and the hit at `instead_of` can wait.
+    pub(crate) fn find_untried_sync(&self, scope: &TrapScope, instead_of: &str) -> Option<String> {
+        self.with_points(scope.fault, |fault| {
+            let syncs = fault.within(scope).filter(|it| it.0.starts_with("fsync("));
+            let (point, record) = syncs.max_by_key(|it| it.1.sightings)?;
+            let can_wait = fault.points.get(instead_of)?.is_frequent();
+            // A hit counts as a strike until it is taken back.
+            let is_untried = record.coverage.strikes == u32::from(point == instead_of);
+            (can_wait && record.is_frequent() && is_untried).then(|| point.clone())
         })
     }
 

@@ -135,7 +135,10 @@ impl PointRecord {
 
 impl FaultPoints {
     /// The points at the places of the scope.
-    fn within(&self, scope: &TrapScope) -> impl Iterator<Item = (&String, &PointRecord)> {
+    pub(super) fn within(
+        &self,
+        scope: &TrapScope,
+    ) -> impl Iterator<Item = (&String, &PointRecord)> {
         let places: Vec<String> = scope.sites.iter().map(Site::place).collect();
         (self.points.iter()).filter(move |(_, record)| places.contains(&record.place))
     }
@@ -464,6 +467,30 @@ mod tests {
             "{tries:?}"
         );
         assert_eq!(table.coverage(&scope(&[]))["tried"], 3);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_busiest_sync_replaces_a_frequent_point_until_it_is_struck() {
+        let table = table_with(&[
+            (1, "write"),
+            (2, "fsync(log)"),
+            (50, "fsync(meta)"),
+            (700, "rename"),
+        ]);
+        let scope = scope(&[]);
+        let hit = table.await_point(&scope, None, DEFAULT).await.unwrap();
+        table.take_back(scope.fault, hit);
+        assert_eq!(table.find_untried_sync(&scope, "rename"), None);
+        assert_eq!(
+            table.find_untried_sync(&scope, "write").unwrap(),
+            "fsync(log)"
+        );
+        table
+            .await_point(&scope, Some("fsync(log)"), DEFAULT)
+            .await
+            .unwrap();
+        assert!(table.find_untried_sync(&scope, "fsync(log)").is_some());
+        assert_eq!(table.find_untried_sync(&scope, "write"), None);
     }
 
     #[tokio::test(start_paused = true)]

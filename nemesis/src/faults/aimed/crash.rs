@@ -15,7 +15,7 @@ use tribunal_results::{NodeId, NodeState};
 use tribunal_targets::Pending;
 
 use super::crash_options::{CrashOptions, CrashSelection};
-use super::tearing::await_tearable;
+use super::tearing::{await_tearable, choose_tear};
 use super::{aim_and_strike, check_paths, crash_at_requests, first_start};
 use crate::context::disk::PowerFailure;
 use crate::context::disk::points::HeldCall;
@@ -144,8 +144,10 @@ impl Crash {
                 ),
             })?;
         let is_torn = detail.outcomes.first() == Some(&Some(PowerOutcome::Torn));
-        let is_free = self.loses_power && settings.is_random && recorded.is_none();
-        let is_due = is_free && table.is_tear_due(self.name, &hit.point);
+        let (hit, is_due) = match self.loses_power && settings.is_random && recorded.is_none() {
+            true => choose_tear(hit, scope, context).await?,
+            false => (hit, false),
+        };
         if !(is_torn || is_due) || !occasion.is_empty() {
             return Ok((hit, occasion));
         }
@@ -409,11 +411,10 @@ impl CrashSequence {
         if let Err(reason) = crashed.await {
             return (self.injection, InjectionOutcome::Skipped(reason));
         }
-        let points: Vec<&Json> = self.crashes.iter().map(|crash| &crash["point"]).collect();
-        self.injection.detail["points"] = json!(points);
+        let field = |name: &str| self.crashes.iter().map(|it| it[name].clone()).collect();
+        self.injection.detail["points"] = field("point");
         if self.fault.loses_power {
-            let outcomes = self.crashes.iter().map(|crash| crash["outcome"].clone());
-            self.injection.detail["outcomes"] = outcomes.collect();
+            self.injection.detail["outcomes"] = field("outcome");
             self.injection.detail["is_deferred"] = self.detail.is_deferred.into();
         }
         let mut proof = json!({ "point": point, "crashes": self.crashes });
