@@ -295,7 +295,7 @@ fn a_merge_counts_the_runs_of_a_deep_shard_and_its_copies_once() {
 #[test]
 #[ignore = "needs mount namespaces"]
 fn more_time_is_no_remedy_for_a_machine_without_fuse() {
-    for faults in ["[auto, lose-unsynced]", "[pause, lose-unsynced]"] {
+    for faults in ["[auto, lose-unsynced]", "[lose-unsynced]"] {
         let run = Run::new();
         let file = run.write_suite(&format!(
             "runs: [{{ target: quorum-register, workload: register, time: 4s, nemesis: {faults} }}]"

@@ -191,8 +191,12 @@ pub(super) fn describe_saved(file: &Path, measured: &Measurement, run: &Path) ->
             NextStep::on_path("fix the bug, and prove the fix", "replay", file),
         );
     }
+    let reason = match measured.trials {
+        0 => "its failure rate was not measured".to_owned(),
+        _ => format!("it failed in {rate}"),
+    };
     block.add_line(format!(
-        "  it failed in {rate}, so it can show the bug, but cannot prove a fix yet"
+        "  {reason}, so it can show the bug, but cannot prove a fix yet"
     ));
     (
         block,

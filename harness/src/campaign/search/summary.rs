@@ -237,8 +237,11 @@ impl SearchSummary {
             ..run.run.clone()
         };
         tally.add_run(&info, &run.verdict);
-        gaps.skip_reasons
-            .extend(run.verdict.evidence.skip_reasons.clone());
+        // Other runs may also skip a fault because of the victim that the search has chosen.
+        if trial.has_fault_minimum {
+            let reasons = run.verdict.evidence.skip_reasons.clone();
+            gaps.skip_reasons.extend(reasons);
+        }
         if is_nothing && tally.has_example(&info.directory) {
             self.examples.insert(directory_name(&run.directory));
         }

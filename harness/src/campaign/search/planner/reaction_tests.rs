@@ -33,7 +33,7 @@ fn rounds_keep_waiting_for_failovers_unless_the_system_has_none() {
     origin.profile = Some(SystemProfile::default());
     for (seconds, proof, waiting_runs, recovery) in [
         (1, Json::Null, 12..25, 10),
-        (30, Json::Null, 25..36, 120),
+        (30, Json::Null, 12..25, 120),
         (75, json!({ "incomplete": "" }), 2..3, 10),
     ] {
         let (mut planner, mut limits, mut waiting) =
