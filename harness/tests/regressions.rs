@@ -322,7 +322,7 @@ fn a_search_saves_each_problem_although_no_time_is_left_for_trials() {
     let files = fs::read_dir(project.root.join("suite.failures")).unwrap();
     let texts = Vec::from_iter(files.map(|it| fs::read_to_string(it.unwrap().path()).unwrap()));
     assert_eq!(texts.len(), 2);
-    for anomaly in ["anomaly: lost-element", "anomaly: sets are sorted"] {
+    for anomaly in ["anomaly: lost-element", "checker: assertions"] {
         assert_eq!(
             texts.iter().filter(|it| it.contains(anomaly)).count(),
             1,
