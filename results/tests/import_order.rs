@@ -209,6 +209,7 @@ fn a_drain_may_log_only_the_completions_of_its_dequeues() {
     );
     let error = refusal("porcupine", &format!("{start}0 :fail :drain :exhausted"));
     assert!(error.contains("must end as :ok"), "{error}");
+    assert!(read("porcupine", start).partial);
 }
 
 #[test]

@@ -433,7 +433,7 @@ pub(super) fn judge_and_report(
     judge_replicas(dir, plan, record, report)
 }
 
-/// A server that is never told the key takes all registers for one, which is no bug of the server.
+/// A server that never receives the key takes all registers for one, which is no bug of the server.
 fn withdraw_if_keys_were_merged(verdict: &mut Verdict, plan: &Plan, history: &History) {
     let is_wrong = verdict.checker == "linearizable" && !verdict.anomalies.is_empty();
     let mut calls = history.calls().iter();
@@ -452,7 +452,8 @@ fn withdraw_if_keys_were_merged(verdict: &mut Verdict, plan: &Plan, history: &Hi
             GapKind::Unchecked,
             format!("wrong answers were not judged, since {omission}"),
         );
-        *verdict = Verdict::unknown(&verdict.checker, "insufficient", text).with_gap(gap);
+        *verdict =
+            Verdict::unknown(&verdict.checker, "insufficient", text).with_gap(gap.required());
     }
 }
 

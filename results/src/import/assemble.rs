@@ -460,6 +460,10 @@ impl HistoryAssembler {
         for (f, count) in self.consumers.unknown_operations() {
             self.skipped.count_unknown_ops(f, *count);
         }
+        if let count @ 1.. = self.drains.count_open_elements() {
+            let name = "dequeue of an unfinished drain";
+            self.skipped.count_unknown_ops(name, count);
+        }
         let mut notes = self.clients.renumbering_notes();
         notes.extend(self.times.warning_note());
         notes.extend(self.skipped.warning_notes());

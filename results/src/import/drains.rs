@@ -43,6 +43,10 @@ impl DrainTracker {
         self.elements.contains_key(client)
     }
 
+    pub(super) fn count_open_elements(&self) -> u64 {
+        self.elements.values().map(|it| it.len() as u64).sum()
+    }
+
     /// Records the completion of `call`. Returns its outcome if it is a drain with a status.
     pub(super) fn record_completion(
         &mut self,
