@@ -186,3 +186,42 @@ fn the_last_probe_of_a_lock_invokes_each_operation_of_a_holder() {
         }
     }
 }
+
+#[test]
+fn the_last_probe_tries_a_lock_that_was_busy_at_every_earlier_try() {
+    let (lock, token) = (|| Scalar::Int(1), 1);
+    let grant = Outcome::Ok(Answer::Grant(LockGrant {
+        token,
+        lease_ms: 500,
+    }));
+    let mut run = Run::new(1, |_| {});
+    run.answer(
+        Operation::Request { lock: lock() },
+        &Outcome::Ok(Answer::Ticket(1)),
+    );
+    run.answer(
+        Operation::Acquire {
+            lock: lock(),
+            ticket: Some(1),
+        },
+        &grant,
+    );
+    run.answer(Operation::TryAcquire { lock: lock() }, &fail("status-409"));
+    run.answer(
+        Operation::Release {
+            lock: lock(),
+            token,
+        },
+        &DONE,
+    );
+    run.fault();
+    let (_, text) = run.finish(&mut |_, _, _, operation| match operation.kind() {
+        OperationKind::Request => Outcome::Ok(Answer::Ticket(2)),
+        OperationKind::Release => DONE,
+        _ => grant.clone(),
+    });
+    assert!(
+        text.contains("every kind of operation was answered"),
+        "{text}"
+    );
+}

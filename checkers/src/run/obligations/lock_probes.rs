@@ -42,7 +42,9 @@ fn has_queue(tracker: &ProgressTracker) -> bool {
 pub(super) fn begin_lock_probe(lock: &Lock, tracker: &ProgressTracker) -> Operation {
     let must_queue = has_queue(tracker)
         && (is_owed(OperationKind::Request, tracker) || is_owed(OperationKind::Acquire, tracker));
-    tracker.owed.locks.probe(lock, must_queue)
+    // Under contention, every `try-acquire` so far may have been denied.
+    let may_try = tracker.owed.locks.can_try || is_owed(OperationKind::TryAcquire, tracker);
+    lock.probe(must_queue || !may_try)
 }
 
 /// The next call of a client that acquires up to `wanted` permits one by one, and then releases them.

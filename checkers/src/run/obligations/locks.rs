@@ -39,7 +39,8 @@ pub(super) struct Locks {
     indexes: BTreeMap<Scalar, usize>,
     /// The longest lease of any grant; `None` before the first.
     lease: Option<Nanos>,
-    can_try: bool,
+    /// Whether a `try-acquire` was ever granted.
+    pub(super) can_try: bool,
     /// Whether a lease has expired although its client lived, so that no library renews leases.
     has_seen_expiry: bool,
     /// How many faults began before each lock had been granted since the previous one.
@@ -102,6 +103,16 @@ impl Lock {
         format!("{noun} {}", self.key)
     }
 
+    /// The first operation of a probe. With `uses_queue`, it waits in the lock's queue.
+    pub(super) fn probe(&self, uses_queue: bool) -> Operation {
+        let key = self.key.clone();
+        match (self.is_semaphore, uses_queue) {
+            (true, _) => Operation::AcquirePermits { key, permits: 1 },
+            (false, true) => Operation::Request { lock: key },
+            (false, false) => Operation::TryAcquire { lock: key },
+        }
+    }
+
     /// Whether a request since `time` was granted, or rightly denied.
     pub(super) fn has_answered_since(&self, time: Nanos) -> bool {
         self.granted.map(|(invoked, _)| invoked).max(self.denied_at) >= Some(time)
@@ -137,16 +148,6 @@ impl Locks {
 
     fn probed_permits(&self, lock: &Lock) -> u32 {
         self.capacity(lock).min(PROBED_PERMITS_MAX)
-    }
-
-    /// The first operation of a probe. With `must_queue`, it waits in the lock's queue.
-    pub(super) fn probe(&self, lock: &Lock, must_queue: bool) -> Operation {
-        let key = lock.key.clone();
-        match (lock.is_semaphore, self.can_try && !must_queue) {
-            (true, _) => Operation::AcquirePermits { key, permits: 1 },
-            (false, true) => Operation::TryAcquire { lock: key },
-            (false, false) => Operation::Request { lock: key },
-        }
     }
 
     /// The lease, if a run waits for it.
