@@ -41,6 +41,14 @@ impl InetTables {
             },
         })
     }
+
+    /// The end of a connection that closed first stays in the table for a minute, but without an owner.
+    /// One that is not accepted yet has none either, and may be a proxy's probe of the listener.
+    fn list_closed(&self) -> ConnectionEnds {
+        let is_open =
+            |it: &InetSocket| matches!(it.state, TcpState::SynRecv | TcpState::Established);
+        list_ends(self.tcp.iter().filter(|it| it.inode == 0 && !is_open(it)))
+    }
 }
 
 type OwnedSocket<'a> = (&'a NodeId, &'a InetSocket);
@@ -156,15 +164,13 @@ impl<'a> PortInspection<'a> {
         }
     }
 
-    /// The end of a connection that closed first stays in the table for a minute, but without an owner.
     fn inspect_closed(
         &self,
         listeners: &[OwnedSocket<'_>],
         earlier: &ConnectionEnds,
         findings: &mut ChannelFindings,
     ) {
-        let closed = list_ends(self.tables.tcp.iter().filter(|it| it.inode == 0));
-        for &(client, server) in closed.difference(earlier) {
+        for &(client, server) in self.tables.list_closed().difference(earlier) {
             if let Some(node) = find_receiver(listeners, server)
                 && !(self.cluster.address(node) == Some(server)
                     && self.fabric.has_dialled_from(client.port(), node))
@@ -197,5 +203,29 @@ impl Cluster {
             Some((node.id().clone(), processes.node_members(group)))
         });
         running.collect()
+    }
+}
+
+#[cfg(test)]
+#[cfg(target_os = "linux")]
+mod tests {
+    use std::net::{TcpListener, TcpStream};
+
+    use super::*;
+
+    #[test]
+    fn a_connection_that_waits_to_be_accepted_is_not_closed() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let ends = (client.local_addr().unwrap(), client.peer_addr().unwrap());
+        let is_closed = || {
+            InetTables::read(true)
+                .unwrap()
+                .list_closed()
+                .contains(&ends)
+        };
+        assert!(!is_closed());
+        client.shutdown(std::net::Shutdown::Both).unwrap();
+        assert!(is_closed());
     }
 }
