@@ -361,6 +361,40 @@ fn an_indeterminate_lock_call_excuses_no_other_client_and_no_certain_entry() {
     }
 }
 
+#[test]
+fn a_named_client_releases_only_permits_that_it_may_hold() {
+    for (middle, code) in [
+        ("1 acquire ok {:client :b}", 0),
+        ("1 acquire info {:client :b}", 0),
+        ("1 acquire info", 0),
+        ("1 acquire ok {:client :b}; 1 release info", 0),
+        ("1 acquire fail {:client :b}", 1),
+        ("1 acquire info {:client :c}", 1),
+        ("1 acquire info; 3 release ok {:client :c}", 1),
+        ("1 acquire ok {:client :b}; 1 release ok", 1),
+    ] {
+        let grant = "0 acquire ok {:client :a}";
+        let calls = format!(
+            "{grant}; {middle}; 2 release ok {{:client :b}}; 4 acquire ok; 0 release ok; {grant}"
+        );
+        let expected = if code == 0 {
+            "semaphore"
+        } else {
+            "foreign-release"
+        };
+        assert_lock_verdict(&calls, "--assume permits=2", code, expected);
+    }
+    let handed_over =
+        "0 acquire ok {:client :a}; 1 release ok {:client :b}; 0 acquire ok; 1 acquire ok";
+    assert_lock_verdict(handed_over, "--assume permits=2", 1, "owned=false");
+    assert_lock_verdict(
+        handed_over,
+        "--assume permits=2 --assume owned=false",
+        0,
+        "semaphore",
+    );
+}
+
 /// Judges a text from standard input; exit code and all that was printed.
 fn judged(text: &str, arguments: &[&str]) -> (Option<i32>, String) {
     let mut child = Command::new(env!("CARGO_BIN_EXE_tribunal"))

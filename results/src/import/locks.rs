@@ -32,6 +32,8 @@ pub struct LockHistory {
     pub has_reentries: bool,
     /// The number of successful calls that could be checked only in part.
     pub uncertain_calls: u64,
+    /// The successful releases of permits by named clients that cannot have held one.
+    pub foreign_releases: History,
 }
 
 /// The parts of completions that operations on permits cannot store.
@@ -101,7 +103,7 @@ impl LockAnswers {
         }
         if self.has_names || !self.fences.is_empty() {
             notes.push(
-                "only the checkers mutual-exclusion, fencing and reentrancy use :fence and :client"
+                "with --model, only mutual-exclusion, fencing and reentrancy use :fence and :client"
                     .to_owned(),
             );
         }
@@ -118,6 +120,7 @@ impl LockAnswers {
             ..LockHistory::default()
         };
         let processes = self.describe_processes(history);
+        result.foreign_releases = self.find_foreign_releases(history, &processes);
         let mut locks: FxHashMap<Scalar, LockState<'_>> = FxHashMap::default();
         let mut history = history.clone();
         history.finalize_calls(true, |call| {
@@ -166,6 +169,42 @@ impl LockAnswers {
         });
         result.history = history;
         Some(result)
+    }
+
+    /// An acquire may take effect from its invocation on, and for any client if it names none.
+    fn find_foreign_releases(
+        &self,
+        history: &History,
+        processes: &FxHashMap<u64, ProcessSpan<'_>>,
+    ) -> History {
+        let events = history
+            .calls()
+            .iter()
+            .filter_map(|call| match call.operation {
+                Operation::AcquirePermits { .. } if !call.is_fail() => {
+                    Some((call.invoked.index, call))
+                }
+                Operation::ReleasePermits { .. } if call.is_ok() => Some((call.returned()?, call)),
+                _ => None,
+            });
+        let (mut held, mut foreign) = (BTreeMap::<_, u64>::new(), BTreeSet::new());
+        for call in BTreeMap::from_iter(events).into_values() {
+            let key = call.operation.key();
+            let owner = call.completed.and_then(|end| self.owners.get(&end.index));
+            let name = owner
+                .filter(|it| matches!(it, Owner::Named(_)))
+                .or_else(|| processes.get(&call.process)?.name());
+            if call.operation.kind() == OperationKind::AcquirePermits {
+                *held.entry((key, name)).or_default() += 1;
+            } else if name.is_some() {
+                let source = name.filter(|_| held.get(&(key, name)) > Some(&0));
+                match held.entry((key, source)).or_default() {
+                    0 => _ = foreign.insert(call.invoked.index),
+                    count => *count -= 1,
+                }
+            }
+        }
+        history.only(|call| foreign.contains(&call.invoked.index))
     }
 
     fn describe_processes(&self, history: &History) -> FxHashMap<u64, ProcessSpan<'_>> {

@@ -75,7 +75,8 @@ pub(super) fn check_file(args: &CheckArgs, record: &Path, file: PathBuf) -> CliR
         ..RunRecord::default()
     };
     let name = record_display_name(record);
-    let checks = locks::split_check(method, run_record, lock_history, &name);
+    let states_ownership = args.assume.iter().any(|it| it.starts_with("owned="));
+    let checks = locks::split_check(method, run_record, (lock_history, states_ownership), &name);
     let codes = checks.iter().map(|(method, part)| match &long {
         Some(long) => long::check_long_history(args, record, long, &part.assume, &progress),
         None => judge_history(args, record, method, part, has_skipped, &progress),

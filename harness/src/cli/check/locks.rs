@@ -10,7 +10,7 @@ use super::CheckMethod;
 pub(super) fn split_check(
     method: CheckMethod,
     mut record: RunRecord,
-    locks: Option<LockHistory>,
+    (locks, states_ownership): (Option<LockHistory>, bool),
     name: &str,
 ) -> Vec<(CheckMethod, RunRecord)> {
     let Some(locks) = locks else {
@@ -26,6 +26,9 @@ pub(super) fn split_check(
         }
         CheckMethod::Applicable if record.assume.permits == 1 => {
             default_methods(&mut record, &locks, name)
+        }
+        CheckMethod::Applicable if locks.has_owners && !states_ownership => {
+            return split_semaphore_check(record, locks, name);
         }
         other => (Some(other), None),
     };
@@ -50,6 +53,35 @@ pub(super) fn split_check(
     });
     let of_permits = of_permits.map(|method| (method, record));
     of_permits.into_iter().chain(of_locks).collect()
+}
+
+/// Counts the permits regardless of their owners, and reports the releases by clients that had none.
+fn split_semaphore_check(
+    record: RunRecord,
+    locks: LockHistory,
+    name: &str,
+) -> Vec<(CheckMethod, RunRecord)> {
+    let uncertain = record
+        .history
+        .calls()
+        .iter()
+        .filter(|it| it.is_info())
+        .count();
+    if uncertain > 0 {
+        note!("{name}: indeterminate calls, whose owners were checked only in part: {uncertain}");
+    }
+    if locks.foreign_releases.calls().is_empty() {
+        return vec![(CheckMethod::Applicable, record)];
+    }
+    note!("{name}: if any client may release a permit, add --assume owned=false");
+    let mut releases = RunRecord::from(locks.foreign_releases);
+    (releases.assume.owned, releases.assume.permits) = (true, record.assume.permits);
+    let checkers = tribunal_checkers::applicable(&record.history).into_iter();
+    let (semaphore, others) = checkers.partition(|it| it.name() == "semaphore");
+    vec![
+        (CheckMethod::Models(others), record),
+        (CheckMethod::Models(semaphore), releases),
+    ]
 }
 
 /// `fencing` must not see the numbers of holds, since they would prove nothing about the system.
