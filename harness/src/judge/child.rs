@@ -19,6 +19,7 @@ use tribunal_results::assertion::AssertionLine;
 use tribunal_results::history::journal::Journal;
 use tribunal_results::run::RunDir;
 use tribunal_results::verdict::gap::{Gap, GapKind};
+use tribunal_results::verdict::gap_tally::WRONG_ANSWERS;
 use tribunal_results::verdict::reasons::LOST_EVIDENCE;
 use tribunal_results::{Evidence, History, NodeLog, RunRecord, Validity, Verdict};
 use tribunal_workloads::ReadBackGoal;
@@ -445,15 +446,12 @@ fn withdraw_if_keys_were_merged(verdict: &mut Verdict, plan: &Plan, history: &Hi
             .iter()
             .all(|it| it.span.1 >= second.invoked.time)
     {
-        let remedy = "send it, or raise `operations_per_key`";
+        let remedy = "send it, or set `keys: 1` and raise `operations_per_key`";
         let text = format!("{omission}, but the workload went on to a second key; {remedy}");
-        // In a search, a pass with one key makes up for the lack of evidence, but not for this gap.
-        let gap = Gap::new(
-            GapKind::Unchecked,
-            format!("wrong answers were not judged, since {omission}"),
-        );
-        *verdict =
-            Verdict::unknown(&verdict.checker, "insufficient", text).with_gap(gap.required());
+        let unjudged = format!("wrong answers were not judged, since {omission}");
+        let gap = Gap::new(GapKind::Unchecked, unjudged).with_subject(WRONG_ANSWERS);
+        *verdict = Verdict::unknown(&verdict.checker, "insufficient", text)
+            .with_gap(gap.with_remedy(remedy).required());
     }
 }
 

@@ -19,6 +19,9 @@ const TEXTS_MAX: usize = 4;
 const RUNS_PER_MISSING_VERDICT: u64 = 20;
 /// The subject of the gaps that list the planned faults which a run did not test.
 pub const FAULT_LIST: &str = "faults";
+/// The subject of the gap of a run whose wrong answers may be the suite's fault. No pass outweighs it.
+#[doc(hidden)]
+pub const WRONG_ANSWERS: &str = "wrong answers";
 
 /// The gaps of several runs of one plan.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -200,6 +203,7 @@ impl GapTally {
     fn is_required(&self, TalliedGap { gap, runs, .. }: &TalliedGap) -> bool {
         match gap.kind {
             GapKind::NoVerdict => gap.is_required || *runs > self.runs / RUNS_PER_MISSING_VERDICT,
+            _ if gap.subject.as_deref() == Some(WRONG_ANSWERS) => gap.is_required,
             // Varied faults and loads leave some runs undecided.
             GapKind::Undecided
             | GapKind::InsufficientEvidence
@@ -350,6 +354,15 @@ mod tests {
                 "a, in 1 of 3 runs: 1 traceback: B"
             ]
         );
+    }
+
+    #[test]
+    fn no_passes_outweigh_wrong_answers_that_were_not_judged() {
+        let gap = Gap::new(GapKind::Unchecked, "")
+            .with_subject(WRONG_ANSWERS)
+            .required();
+        let gaps = tally(&[None, Some(&gap), None].map(|gap| ("kill", gap))).open_gaps("a", &[]);
+        assert_eq!(classify([], &gaps).0, ResultClass::Insufficient);
     }
 
     #[test]
