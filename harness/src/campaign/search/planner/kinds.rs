@@ -45,6 +45,8 @@ pub(super) struct FaultKind {
     pub(super) is_action: bool,
     /// The number of runs that were planned for this kind.
     pub(super) run_count: u32,
+    /// Whether a fixed round has stood in for its first run.
+    pub(super) has_had_round: bool,
     /// The number of runs in a row in which it had no effect.
     misses: i32,
     /// Whether any run in which it took effect was decided. Until one is, the search cannot pass.
@@ -135,6 +137,7 @@ impl FaultKind {
             is_listed: !first.is_from_auto(),
             is_action: is_action(first),
             run_count: 0,
+            has_had_round: false,
             misses: 0,
             is_decided: None,
             repeats: 0,
@@ -193,7 +196,9 @@ impl FaultKind {
     /// Whether no run has tried a fault of its class: one that does the same to the same part of the system.
     pub(super) fn is_overdue(&self, kinds: &[Self]) -> bool {
         let class = |kind: &Self| (kind.class, kind.scope, kind.is_aimed(), kind.requirement);
-        let is_tried = |other: &Self| class(other) == class(self) && other.run_count > 0;
+        let is_tried = |other: &Self| {
+            class(other) == class(self) && (other.run_count > 0 || other.has_had_round)
+        };
         if self.splits_replies() {
             return self.run_count == 0;
         }

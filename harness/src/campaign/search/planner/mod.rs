@@ -244,6 +244,7 @@ impl<'a> Planner<'a> {
             && space.original.may_await_reactions(&space.origin)
             && let Some(scenario) = self.reactions.draw((space, sampler), time_left)
         {
+            space.count_fixed_round(&scenario);
             return Some(Strategy::Reaction(scenario.into()));
         }
         // Until each class of faults has had a run, every second run has new ones. A slow system has too

@@ -102,3 +102,27 @@ fn a_slow_system_gets_every_class_of_fault_and_crashes_that_spare_its_leader() {
         assert_eq!(options_of(&runs, "power-failure")[0]["nodes"], "followers");
     }
 }
+
+#[test]
+fn fixed_rounds_count_for_their_classes_and_crash_a_quick_cluster_repeatedly() {
+    let (plan, mut origin) = raft(3);
+    origin.profile = Some(SystemProfile::default());
+    let mut planner = Planner::new(&plan, &origin, 1);
+    let runs = [(); 3].map(|()| {
+        planner
+            .next_run(&BehaviourCoverage::default(), Duration::MAX)
+            .0
+    });
+    let crashes = options_of(&runs, "kill");
+    assert_eq!(crashes.len(), 3);
+    for crash in crashes {
+        assert_eq!(crash["nodes"], json!(["n1", "n2", "n3"]));
+        assert_eq!(crash["await"]["system"], "serves");
+    }
+    let overdue = planner.generator.space.list_overdue_kinds();
+    let is_overdue = |fault| overdue.iter().any(|it| it.0 == fault);
+    assert_eq!(
+        ["partition", "kill", "pause"].map(is_overdue),
+        [false, false, true]
+    );
+}

@@ -144,6 +144,9 @@ impl ReactionPlanner {
             let schedule = match it.round.1 {
                 Aim::Leader => self.build_failovers(&it, (space, sampler), time_left)?,
                 Aim::Dependency => vec![step(fault, SERVICE, outage)],
+                Aim::All => (1..=count_crashes(space, time_left))
+                    .map(|number| step(fault.clone(), SERVICE * number, BRIEF_HOLD))
+                    .collect(),
                 _ => vec![step(fault, SERVICE, BRIEF_HOLD)],
             };
             *self.run_counts.entry(it.key.clone()).or_default() += 1;
@@ -224,6 +227,18 @@ impl ReactionPlanner {
         }
         Some(steps)
     }
+}
+
+/// One crash of all nodes may miss the unsynced writes. A cluster that elects a leader quickly gets several.
+fn count_crashes(space: &ScenarioSpace<'_>, time_left: Duration) -> u32 {
+    if !space.has_leader || space.is_slow() {
+        return 1;
+    }
+    let length = SERVICE + Duration::from_secs_f64(space.startup + space.warm_up);
+    let count = time_left.div_duration_f64(length) as u32;
+    count
+        .min(count_affordable_rounds(space, time_left))
+        .clamp(1, ROUNDS_MAX)
 }
 
 /// After each round, the locks of the clients that timed out stay taken until their sessions end.

@@ -212,6 +212,15 @@ impl<'a> ScenarioSpace<'a> {
         overdue.into_iter().map(FaultKind::identity).collect()
     }
 
+    /// Most drawn rounds of a system with a leader repeat these faults, so their classes are not overdue.
+    pub(super) fn count_fixed_round(&mut self, scenario: &Scenario) {
+        for kind in self.kinds.iter_mut().filter(|it| !it.is_listed) {
+            kind.has_had_round |= self.has_leader
+                && kind.is_combinable()
+                && scenario.nemesis.kinds().any(|it| it == kind.name);
+        }
+    }
+
     /// A list of faults has a pace for the sake of `run`. With `auto`, a stated pace is a limit.
     pub(super) fn is_pace_fixed(&self, field: &str) -> bool {
         self.origin.is_auto && self.is_stated(&format!("nemesis.{field}"))
