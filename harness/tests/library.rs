@@ -16,16 +16,17 @@ const NODE: &str = "SCORES_NODE";
 
 /// Not a test, but the server: a test's program cannot be anything else.
 #[test]
-fn node_of_ours() {
-    if let Ok(arguments) = std::env::var(NODE) {
-        let arguments: Vec<String> = arguments.split(' ').map(str::to_owned).collect();
-        scores::server::serve(arguments.into_iter()).unwrap();
-    }
+#[ignore = "subprocess of another test"]
+fn subprocess_node() {
+    let arguments = std::env::var(NODE).unwrap();
+    let arguments: Vec<String> = arguments.split(' ').map(str::to_owned).collect();
+    scores::server::serve(arguments.into_iter()).unwrap();
 }
 
 /// A shell passes the arguments on by a variable, as the test's program takes none of its own.
 fn ours(version: Version) -> Test {
-    let script = format!("{NODE}=\"$*\" exec \"$0\" --exact library::node_of_ours --nocapture");
+    let script =
+        format!("{NODE}=\"$*\" exec \"$0\" --ignored --exact library::subprocess_node --nocapture");
     let this = std::env::current_exe().unwrap().display().to_string();
     let arguments = vec!["-c".to_owned(), script, this];
     let board = board(version, "/bin/sh".into(), arguments);

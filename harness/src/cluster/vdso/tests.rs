@@ -15,9 +15,9 @@ struct ClockReader {
     clocks: ClockControl,
 }
 
-/// Set for the child: this test program, which then runs only the test below.
+/// Set for the child: this test program, which then runs only the function below.
 const READER_VARIABLE: &str = "TRIBUNAL_TEST_CLOCK_READER";
-const NAME: &str = "cluster::vdso::tests::a_clock_reader_ends_with_its_input";
+const NAME: &str = "cluster::vdso::tests::subprocess_clock_reader";
 
 fn nanos(clock: ClockId) -> i128 {
     let now = clock_gettime(clock).unwrap();
@@ -25,10 +25,13 @@ fn nanos(clock: ClockId) -> i128 {
 }
 
 #[test]
-fn a_clock_reader_ends_with_its_input() {
-    let questions = std::io::stdin().lock().lines();
-    let is_reader = std::env::var_os(READER_VARIABLE).is_some();
-    for _ in questions.take_while(|_| is_reader) {
+#[ignore = "subprocess of another test"]
+fn subprocess_clock_reader() {
+    assert!(
+        std::env::var_os(READER_VARIABLE).is_some(),
+        "only another test may start this"
+    );
+    for _ in std::io::stdin().lock().lines() {
         let clocks = [
             ClockId::CLOCK_REALTIME,
             ClockId::CLOCK_MONOTONIC,
@@ -54,7 +57,7 @@ fn spawn(program: &str, args: &[&str], skew: Option<&Skew>) -> (Child, ClockCont
 impl ClockReader {
     fn start() -> Self {
         let own = std::env::current_exe().unwrap();
-        let args = ["--exact", NAME, "--nocapture"];
+        let args = ["--ignored", "--exact", NAME, "--nocapture"];
         let (mut child, clocks) = spawn(own.to_str().unwrap(), &args, None);
         let answers = BufReader::new(child.stdout.take().unwrap());
         Self {
