@@ -484,6 +484,13 @@ fn files_and_functions_stay_small() {
 }
 
 #[test]
+fn workloads_have_no_unit_tests_since_none_would_run() {
+    for Source { file, text, .. } in sources_in(&root().join("workloads")) {
+        assert!(!text.contains("#[test]"), "move the tests of {file:?}");
+    }
+}
+
+#[test]
 fn the_top_level_is_fixed() {
     for entry in std::fs::read_dir(root()).unwrap() {
         let name = entry.unwrap().file_name().into_string().unwrap();

@@ -236,3 +236,11 @@ fn wrong_options_are_refused_with_their_path() {
         assert_eq!(error.path, path, "{error}");
     }
 }
+
+#[test]
+fn the_checkers_of_every_level_are_listed() {
+    let workload = find("rw-register").unwrap();
+    let judges = |level| workload.judges(&json!({ "level": level }));
+    let used = BTreeSet::from_iter(tribunal_checkers::levels().flat_map(judges));
+    assert_eq!(used, BTreeSet::from_iter(workload.checkers()));
+}

@@ -10,7 +10,7 @@ const OVERTAKEN_MIN: u32 = 4;
 /// How often clients are steered to one object. Its history must stay short enough to check.
 const RACES_PER_OBJECT_MAX: u32 = 4;
 /// How many calls may wait for one object. A crash makes all of them indeterminate.
-const OUTSTANDING_MAX: usize = 4;
+pub(super) const OUTSTANDING_MAX: usize = 4;
 const OBJECTS_MAX: usize = 256;
 const QUEUED_MAX: usize = 32;
 
@@ -127,22 +127,5 @@ impl Overtaking {
             .extend(self.writes.iter().map(|write| (oldest.object, *write)));
         // A hold may be too short for all writes, so each comes first in turn.
         self.writes.rotate_left(self.writes.len().min(1));
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_object_has_no_room_until_one_of_its_waiting_calls_returns() {
-        let mut overtaking = Overtaking::new(vec![0], vec![1]);
-        for thread in 0..OUTSTANDING_MAX {
-            overtaking.note_invocation(thread, 7);
-        }
-        assert_eq!(overtaking.room_at(7), 0);
-        assert_eq!(overtaking.room_at(8), OUTSTANDING_MAX);
-        overtaking.note_completion(2, true);
-        assert_eq!(overtaking.room_at(7), 1);
     }
 }

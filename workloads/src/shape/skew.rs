@@ -60,27 +60,3 @@ impl KeySkew {
         Some(sizes)
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::generator::Seed;
-
-    #[test]
-    fn with_a_skew_of_one_a_key_is_used_in_inverse_proportion_to_its_rank() {
-        let (mut counts, mut rng) = ([0_u32; 3], Seed::new(1).draws());
-        (0..11_000).for_each(|_| counts[KeySkew(1.0).draw_index(3, &mut rng)] += 1);
-        let mut pairs = counts.iter().zip([6_000, 3_000, 2_000]);
-        assert!(
-            pairs.all(|(count, expected)| count.abs_diff(expected) < 200),
-            "{counts:?}"
-        );
-    }
-
-    #[test]
-    fn threads_are_divided_by_weight_and_no_key_is_left_out() {
-        assert_eq!(KeySkew(1.0).divide_if_skewed(11, 3), Some(vec![6, 3, 2]));
-        assert_eq!(KeySkew(10.0).divide_if_skewed(9, 3), Some(vec![7, 1, 1]));
-        assert_eq!(KeySkew(0.0).divide_if_skewed(9, 3), None);
-    }
-}

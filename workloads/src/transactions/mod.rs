@@ -446,16 +446,3 @@ impl Generator for TransactionGenerator {
 
     fn completed(&mut self, _: &GeneratorContext<'_>, _: &Completion<'_>, _: &[u32]) {}
 }
-
-#[cfg(test)]
-mod tests {
-    use super::{IsolationLevelEntry, LEVELS};
-
-    #[test]
-    fn the_checkers_of_every_level_are_listed() {
-        for level in &LEVELS {
-            let listed = |judge| IsolationLevelEntry::ALL_CHECKERS.contains(judge);
-            assert!(level.checkers.iter().all(listed), "{level:?}");
-        }
-    }
-}
