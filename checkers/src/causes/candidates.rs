@@ -27,7 +27,7 @@ use std::collections::BTreeMap;
 
 use tribunal_results::history::points::HARMLESS_FAULTS;
 use tribunal_results::text::join;
-use tribunal_results::verdict::CANDIDATE_FAULTS;
+use tribunal_results::verdict::parts::{CandidateFault, Candidates};
 use tribunal_results::{
     Anomaly, Call, History, Nanos, NodeId, NodeState, OperationKind, Outcome, Scalar,
 };
@@ -77,22 +77,23 @@ impl Damage {
     }
 }
 
-/// Returns a heading, a line for each listed fault, and one that counts the others by kind. `node` is
-/// the victim, if the checker has named it.
-pub(super) fn describe_candidates(
+/// `node` is the victim, if the checker has named it.
+pub(super) fn find_candidates(
     faults: &[FaultInterval],
-    (anomaly, node): (&Anomaly, Option<&NodeId>),
+    anomaly: &Anomaly,
+    node: Option<&NodeId>,
     history: &History,
-) -> Vec<String> {
+) -> Candidates {
     if faults.is_empty() {
-        return vec![format!("{CANDIDATE_FAULTS}: none took effect in this run.")];
+        let period = "in this run".to_owned();
+        return Candidates::None { period };
     }
     let calls = anomaly.calls.iter().filter_map(|&at| history.call_at(at));
     let calls: Vec<&Call> = calls.collect();
     let starts = calls.iter().map(|call| call.invoked.time);
     let from = starts.fold(anomaly.span.0, Nanos::min);
     let ends = calls.iter().map(|call| completion_time(call));
-    let (until, remark) = match ends.fold(anomaly.span.1, Nanos::max) {
+    let (until, order) = match ends.fold(anomaly.span.1, Nanos::max) {
         0 => (Nanos::MAX, "latest first, as the anomaly has no time"),
         _ if anomaly.name == RULE_ANOMALY && faults.iter().all(|fault| fault.end_time() < from) => {
             (
@@ -109,10 +110,8 @@ pub(super) fn describe_candidates(
         .partition(|fault| fault.end_time() < from);
     let all = [during.as_slice(), &earlier].concat();
     if all.is_empty() {
-        let time = format_seconds(until);
-        return vec![format!(
-            "{CANDIDATE_FAULTS}: none took effect before {time}."
-        )];
+        let period = format!("before {}", format_seconds(until));
+        return Candidates::None { period };
     }
     // A held request hardly leaves an outage, which is an anomaly without calls.
     earlier.sort_by_key(|fault| {
@@ -131,12 +130,15 @@ pub(super) fn describe_candidates(
             && fault.nodes.iter().any(|node| victims.contains(&node))
     });
     promote_faults(&mut listed, &own, calls.is_empty());
-    let mut lines = vec![format!(
-        "{CANDIDATE_FAULTS} ({remark}; the bug may need none):"
-    )];
-    lines.extend(listed.iter().map(|fault| fault.describe(&calls)));
-    lines.extend(describe_unlisted(&all, &listed));
-    lines
+    let describe = |fault: &FaultInterval| CandidateFault {
+        id: fault.id,
+        line: fault.describe(&calls),
+    };
+    Candidates::Ranked {
+        order,
+        unlisted: describe_unlisted(&all, &listed),
+        listed: listed.into_iter().map(describe).collect(),
+    }
 }
 
 /// The node that answered the last call, or without calls those that were not ready at the end.
@@ -334,11 +336,11 @@ mod tests {
             span,
             ..Anomaly::default()
         };
-        describe_candidates(
-            &FaultInterval::from_history(&history),
-            (&anomaly, None),
-            &history,
-        )
+        let faults = FaultInterval::from_history(&history);
+        let candidates = find_candidates(&faults, &anomaly, None, &history);
+        let mut verdict = tribunal_results::Verdict::invalid("some", vec![anomaly], 1);
+        verdict.add_candidates(vec![candidates]);
+        verdict.anomalies.remove(0).facts
     }
 
     /// The lines below the heading, without times and positions.

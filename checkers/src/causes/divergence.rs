@@ -7,7 +7,7 @@ use tribunal_results::{Anomaly, Call, History, Nanos, OperationKind, Verdict};
 use crate::consistency::replicas::agree::describe_difference;
 use crate::consistency::replicas::settle::settle_time;
 use crate::consistency::replicas::{ReplicaObservation, ReplicatedObject, group_by_object};
-use crate::findings::explain::{elide_middle, end_time, format_seconds, insert_leading_fact};
+use crate::findings::explain::{elide_middle, end_time, format_seconds};
 use crate::history::disturbances::Disturbances;
 
 /// A disagreement that lasts less than this without a fault may be ordinary replication lag.
@@ -49,7 +49,7 @@ pub(super) fn lead_with_divergence(history: &History, verdict: &mut Verdict) {
             verdict.summary.clone_from(&sentence);
         }
         anomaly.sentence = sentence;
-        insert_leading_fact(anomaly, fact.clone());
+        anomaly.edit_explanation(|facts| facts.insert(0, fact.clone()));
     }
 }
 

@@ -7,15 +7,14 @@ use tribunal_results::{
     Call, FaultPhase, FaultSpan, History, Nanos, NodeId, Operation, OperationKind, Outcome,
 };
 
-use crate::findings::explain::{
-    call_with_result, client_name, end_time, format_seconds, pluralize,
-};
+use crate::findings::explain::{call_with_result, client_name, end_time, format_seconds};
 
 /// The maximum length, in characters, of the text that names a call in a sentence. A call whose
 /// text would be longer is identified by its time instead.
 const CALL_NAME_CHARS_MAX: usize = 60;
 
 pub(super) struct FaultInterval {
+    pub(super) id: u64,
     /// The fault's name, as in suites.
     pub(super) name: String,
     pub(super) nodes: Vec<NodeId>,
@@ -60,7 +59,8 @@ impl FaultInterval {
                     true => "messages between nodes are held, but none is overtaken".to_owned(),
                     false => span.description().to_owned(),
                 },
-                losses: describe_losses(&span),
+                losses: span.describe_losses(),
+                id: span.id,
                 name: span.fault,
                 nodes: span.nodes,
             }
@@ -162,35 +162,6 @@ impl FaultInterval {
                 IntervalPosition::describe_end(ended, last, name_again)
             ),
         }
-    }
-}
-
-/// Describes what a power failure destroyed. Of a long series, it describes the first failure with
-/// losses, which hit the running node, and the last two, which left the files of the final restart.
-fn describe_losses(span: &FaultSpan) -> String {
-    let series = span
-        .proof
-        .iter()
-        .filter_map(|proof| proof["crashes"].as_array());
-    let mut sentences = Vec::new();
-    for (restarts, crash) in series.flatten().enumerate() {
-        let losses = crash["losses"].as_array().into_iter().flatten();
-        let losses: Vec<&str> = losses.filter_map(|loss| loss.as_str()).collect();
-        match restarts {
-            _ if losses.is_empty() => {}
-            0 => sentences.push(format!(" Losses: {}.", losses.join("; "))),
-            _ => sentences.push(format!(
-                " Losses after restart {restarts}: {}.",
-                losses.join("; ")
-            )),
-        }
-    }
-    match sentences.as_slice() {
-        [first, omitted @ .., previous, last] if !omitted.is_empty() => {
-            let omitted = pluralize(omitted.len(), "more power failure");
-            format!("{first} {omitted} had losses.{previous}{last}")
-        }
-        all => all.concat(),
     }
 }
 
@@ -342,7 +313,6 @@ fn shortest_name(call: &Call, calls: &[&Call]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
     use std::fmt::Write as _;
     use tribunal_results::history::journal;
 
@@ -435,27 +405,6 @@ mod tests {
             let expected = "was being injected when the read returned.";
             assert_eq!(position_text(moments).as_deref(), Some(expected));
         }
-    }
-
-    #[test]
-    fn the_losses_of_a_series_of_power_failures_are_bounded() {
-        let describe = |series: &[&[&str]]| {
-            let crashes = series.iter().map(|losses| json!({ "losses": losses }));
-            let crashes: Vec<_> = crashes.collect();
-            describe_losses(&FaultSpan {
-                proof: vec![json!({ "crashes": crashes })],
-                ..FaultSpan::default()
-            })
-        };
-        assert_eq!(
-            describe(&[&[], &["a", "b"]]),
-            " Losses after restart 1: a; b."
-        );
-        assert_eq!(
-            describe(&[&["a"], &["b"], &["c"], &["d"], &["e"]]),
-            " Losses: a. 2 more power failures had losses. Losses after restart 3: d. \
-             Losses after restart 4: e."
-        );
     }
 
     #[test]

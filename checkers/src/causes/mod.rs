@@ -15,11 +15,11 @@ mod lost_setup;
 use tribunal_results::verdict::symptom::SymptomDetail;
 use tribunal_results::{Anomaly, History, Nanos, NodeId, Verdict};
 
-use self::candidates::describe_candidates;
+use self::candidates::find_candidates;
 use self::divergence::lead_with_divergence;
 use self::faults::FaultInterval;
 use self::lost_setup::describe_lost_setup;
-use crate::findings::explain::{format_seconds, insert_leading_fact};
+use crate::findings::explain::format_seconds;
 
 /// The timeline of faults and leaders in a history.
 pub struct FaultsAndLeaders<'a> {
@@ -59,18 +59,19 @@ impl<'a> FaultsAndLeaders<'a> {
             .iter()
             .map(|it| verdict.symptom_detail(it));
         let details = Vec::from_iter(details);
+        let mut candidates = Vec::new();
         for (anomaly, detail) in verdict.anomalies.iter_mut().zip(details) {
             let rivals = self.describe_rival_leaders(anomaly);
             anomaly.facts.extend(rivals);
             if matches!(verdict.checker.as_str(), "crash-log" | "recovery")
                 && let Some(hint) = describe_lost_setup(self.history, anomaly)
             {
-                insert_leading_fact(anomaly, hint);
+                anomaly.edit_explanation(|facts| facts.insert(0, hint));
             }
             let node = detail.as_ref().and_then(SymptomDetail::node);
-            let candidates = describe_candidates(&self.faults, (anomaly, node), self.history);
-            anomaly.facts.extend(candidates);
+            candidates.push(find_candidates(&self.faults, anomaly, node, self.history));
         }
+        verdict.add_candidates(candidates);
     }
 
     /// Describes the largest group of simultaneous leaders during the anomaly, if there were several.
@@ -139,7 +140,7 @@ mod tests {
         let anomaly = annotate(stale_read(2_600_000_000, 2_700_000_000));
         assert_eq!(anomaly.sentence, "p0 read an old value");
         assert_eq!(anomaly.own_facts(), [own, rivals]);
-        assert_eq!(anomaly.candidate_faults(), [heading, pause]);
+        assert_eq!(anomaly.candidate_text().lines, [pause]);
         let later = annotate(stale_read(3_100_000_000, 3_200_000_000));
         assert_eq!(later.facts, [own, heading, pause]);
     }

@@ -8,9 +8,7 @@ use tribunal_results::{
     Anomaly, Answer, Call, History, LockGrant, Nanos, Operation, Outcome, Verdict,
 };
 
-use crate::findings::explain::{
-    describe_ack, describe_invoke, end_time, format_seconds, insert_leading_fact,
-};
+use crate::findings::explain::{describe_ack, describe_invoke, end_time, format_seconds};
 
 /// The anomalies that follow if a hold ends without its holder's knowledge.
 const ANOMALIES: [&str; 3] = ["double-hold", "over-grant", "lease-cut-short"];
@@ -38,10 +36,8 @@ pub(super) fn add_late_releases(history: &History, mut verdict: Verdict) -> Verd
         } else {
             format!("{} and got no definite answer", describe_invoke(release))
         };
-        insert_leading_fact(
-            anomaly,
-            format!("{event}; {reason}, so this may have ended another hold."),
-        );
+        let fact = format!("{event}; {reason}, so this may have ended another hold.");
+        anomaly.edit_explanation(|facts| facts.insert(0, fact));
         // Reports find the curve of held permits by the call that completes last.
         if anomaly.name != "over-grant" || end_time(release) < window.1 {
             anomaly.calls.push(release.event());

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tribunal_results::{Anomaly, Answer, Call, History, Operation, Outcome, Scalar, Verdict};
 
-use crate::findings::explain::{call_name, end_time, format_seconds, insert_leading_fact};
+use crate::findings::explain::{call_name, end_time, format_seconds};
 
 /// How many of an anomaly's values are examined. Each takes a few passes over the calls of its key.
 const VALUES_MAX: usize = 64;
@@ -13,7 +13,7 @@ pub(super) fn add_repeated_writes(history: &History, mut verdict: Verdict) -> Ve
     if verdict.checker == "linearizable" {
         for anomaly in &mut verdict.anomalies {
             if let Some(hint) = describe_repeated_write(history, anomaly) {
-                insert_leading_fact(anomaly, hint);
+                anomaly.edit_explanation(|facts| facts.insert(0, hint));
             }
         }
     }

@@ -39,9 +39,7 @@ pub(super) fn add_type_mismatch_hints(record: &RunRecord, mut verdict: Verdict) 
                 if verdict.summary == anomaly.sentence {
                     verdict.summary.clone_from(&sentence);
                 }
-                let label_lines = usize::from(anomaly.is_unconfirmed());
-                anomaly.facts.truncate(label_lines);
-                anomaly.facts.extend(facts);
+                anomaly.edit_explanation(|explanation| *explanation = facts);
                 anomaly.sentence = sentence;
             } else {
                 anomaly.facts.push(format!("{sentence}."));

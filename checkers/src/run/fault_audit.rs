@@ -3,7 +3,7 @@
 //!
 //! It goes by the traffic that the fabric saw, since a client may talk to other nodes than its own.
 
-use tribunal_results::history::fault::{ObservedTraffic, UNTRACKED};
+use tribunal_results::history::fault::{ObservedTraffic, UntrackedExit};
 use tribunal_results::{FaultEvent, FaultPhase, History, Nanos, NodeId, NodeState};
 
 use crate::findings::explain::{format_seconds, pluralize};
@@ -13,18 +13,11 @@ const DELIVERIES_IN_PROGRESS_MAX: u64 = 2;
 
 /// Describes where the record of faults and nodes is wrong. No verdict on such a history can be trusted.
 pub fn find_contradiction(history: &History) -> Option<String> {
-    let mut events = history.node_events().iter();
-    let untracked =
-        events.find(|(_, it)| it.state == NodeState::Killed && it.detail.starts_with(UNTRACKED));
-    match untracked {
-        Some((time, event)) => Some(format!(
-            "{} ended at {}, but {}",
-            event.node,
-            format_seconds(*time),
-            event.detail
-        )),
-        None => find_contradicted_fault(history),
-    }
+    let untracked = history.node_events().iter().find_map(|(time, event)| {
+        let (exit, time) = (UntrackedExit::of(event)?, format_seconds(*time));
+        Some(format!("{} ended at {time}, but {exit}", event.node))
+    });
+    untracked.or_else(|| find_contradicted_fault(history))
 }
 
 fn find_contradicted_fault(history: &History) -> Option<String> {

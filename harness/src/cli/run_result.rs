@@ -176,7 +176,7 @@ impl<'a> RunResult<'a> {
         if is_full || !account.has(EntryKind::Fault) {
             self.add_candidates(block, anomaly);
         }
-        if let Some(entry) = entry.filter(|_| anomaly.candidate_faults().len() <= 1) {
+        if let Some(entry) = entry.filter(|_| anomaly.candidate_text().lines.is_empty()) {
             let causes = clip_at_word(entry.cause, self.detail.limit(LINE_CHARS_MAX));
             block.add_field("look for", causes);
         }
@@ -225,15 +225,16 @@ impl<'a> RunResult<'a> {
     }
 
     fn add_candidates(&self, block: &mut Block, anomaly: &Anomaly) {
-        let Some((heading, faults)) = anomaly.candidate_faults().split_first() else {
+        let candidates = anomaly.candidate_text();
+        let Some(heading) = candidates.heading else {
             return;
         };
         block.add_line(format!("  {}", visible(heading)));
         let max = self.detail.limit(CANDIDATES_MAX);
-        for fault in faults.iter().take(max) {
+        for fault in candidates.lines.iter().take(max) {
             block.add_line(format!("  · {}", visible(fault)));
         }
-        if faults.len() > max {
+        if candidates.lines.len() > max {
             block.add_line("  · more in the report");
         }
     }

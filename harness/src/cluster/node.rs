@@ -16,7 +16,7 @@ use tribunal_nemesis::FaultRequirement;
 use tribunal_nemesis::context::clocks::{ClockCoverage, ClockReading, Skew};
 use tribunal_nemesis::context::disk::{Disk, DiskCounters};
 use tribunal_nemesis::fabric::Fabric;
-use tribunal_results::history::fault::{HOLDS_CLIENT_LOCKS, UNTRACKED};
+use tribunal_results::history::fault::{HOLDS_CLIENT_LOCKS, UntrackedExit};
 use tribunal_results::{NodeEvent, NodeId, NodeState};
 use tribunal_targets::custom::embedded::holds_client_locks;
 use tribunal_targets::node::service::lifecycle::{Lifecycle, RestartPolicy};
@@ -322,7 +322,8 @@ impl ClusterNode {
                 Err(error) => {
                     // This is no crash of the system. The audit makes it a harness error.
                     status.state = NodeState::Killed;
-                    status.exit = format!("{UNTRACKED}: {error}");
+                    let error = &error.to_string();
+                    status.exit = UntrackedExit { error }.to_string();
                 }
             }
             if status.state == NodeState::Died {

@@ -76,7 +76,8 @@ impl ClientDiagnosis {
                     tracing::warn!("cannot try one client: {error:#}");
                     None
                 });
-            is_in_claim = repeated.is_some() || found.anomalies[0].candidate_faults().len() <= 1;
+            is_in_claim =
+                repeated.is_some() || found.anomalies[0].candidate_text().lines.is_empty();
             let lines = match repeated {
                 Some(lines) => [lines, vec![format!("with all clients: {}", verdict.claim)]],
                 None => [
@@ -90,8 +91,8 @@ impl ClientDiagnosis {
         }
         let anomalies = verdict.verdicts.iter_mut().flat_map(|it| &mut it.anomalies);
         for anomaly in anomalies.skip(usize::from(is_in_claim)) {
-            let (end, lines) = (anomaly.own_facts().len(), quoter.quote_anomaly(anomaly));
-            anomaly.facts.splice(end..end, lines);
+            let lines = quoter.quote_anomaly(anomaly);
+            anomaly.edit_explanation(|facts| facts.extend(lines));
         }
     }
 

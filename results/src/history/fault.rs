@@ -158,10 +158,28 @@ pub struct NodeEvent {
 #[doc(hidden)]
 pub const HOLDS_CLIENT_LOCKS: &str = "its clients' locks end with this process";
 
-/// The detail of a [`NodeState::Killed`] event begins with this if the controller has lost track of the
-/// node's processes.
+/// An exit at which the controller lost track of the node's processes. It is recorded as
+/// [`NodeState::Killed`] with its text as the detail, so that earlier releases can read the history.
 #[doc(hidden)]
-pub const UNTRACKED: &str = "some of its processes may have survived";
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct UntrackedExit<'a> {
+    pub error: &'a str,
+}
+
+impl<'a> UntrackedExit<'a> {
+    const PREFIX: &'static str = "some of its processes may have survived: ";
+
+    pub fn of(event: &'a NodeEvent) -> Option<Self> {
+        let error = event.detail.strip_prefix(Self::PREFIX)?;
+        (event.state == NodeState::Killed).then_some(Self { error })
+    }
+}
+
+impl fmt::Display for UntrackedExit<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}", Self::PREFIX, self.error)
+    }
+}
 
 /// An exit of a Compose service that its settings allow. It is recorded as [`NodeState::Stopped`]
 /// with a prefix in the detail, so that earlier releases can read the history.
@@ -308,6 +326,30 @@ impl FaultSpan {
         self.proof.iter().find_map(|it| it[INCOMPLETE].as_str())
     }
 
+    /// Describes what a power failure destroyed, with a space before each sentence. Of a long series,
+    /// it describes the first failure with losses, which hit the running node, and the last two,
+    /// which left the files of the final restart.
+    #[doc(hidden)]
+    pub fn describe_losses(&self) -> String {
+        let series = self.proof.iter().filter_map(|it| it["crashes"].as_array());
+        let mut sentences = Vec::new();
+        for (restarts, crash) in series.flatten().enumerate() {
+            let losses = crash["losses"].as_array().into_iter().flatten();
+            let losses = crate::text::join(losses.filter_map(Json::as_str), "; ");
+            match restarts {
+                _ if losses.is_empty() => {}
+                0 => sentences.push(format!(" Losses: {losses}.")),
+                _ => sentences.push(format!(" Losses after restart {restarts}: {losses}.")),
+            }
+        }
+        if let omitted @ 1.. = sentences.len().saturating_sub(3) {
+            let plural = if omitted == 1 { "" } else { "s" };
+            let count = format!(" {omitted} more power failure{plural} had losses.");
+            sentences.splice(1..=omitted, [count]);
+        }
+        sentences.concat()
+    }
+
     /// See [`ABANDONED`].
     #[doc(hidden)]
     pub fn is_abandoned(&self) -> bool {
@@ -322,7 +364,9 @@ impl FaultSpan {
 
 #[cfg(test)]
 mod tests {
-    use super::covered;
+    use serde_json::json;
+
+    use super::*;
 
     #[test]
     fn covered_counts_overlaps_once_and_clips_to_the_interval() {
@@ -331,5 +375,48 @@ mod tests {
         assert_eq!(covered(spans(), 15, 55), 5 + 15);
         assert_eq!(covered(spans(), 60, 90), 0);
         assert_eq!(covered(Vec::new(), 0, 100), 0);
+    }
+
+    #[test]
+    fn the_losses_of_a_series_of_power_failures_are_bounded() {
+        let describe = |series: &[&[&str]]| {
+            let crashes = series.iter().map(|losses| json!({ "losses": losses }));
+            let crashes: Vec<_> = crashes.collect();
+            FaultSpan::describe_losses(&FaultSpan {
+                proof: vec![json!({ "crashes": crashes })],
+                ..FaultSpan::default()
+            })
+        };
+        assert_eq!(
+            describe(&[&[], &["a", "b"]]),
+            " Losses after restart 1: a; b."
+        );
+        assert_eq!(
+            describe(&[&["a"], &["b"], &["c"], &["d"], &["e"]]),
+            " Losses: a. 2 more power failures had losses. Losses after restart 3: d. \
+             Losses after restart 4: e."
+        );
+    }
+
+    #[test]
+    fn an_untracked_exit_is_read_from_its_event() {
+        let exit = UntrackedExit { error: "no reaper" };
+        let event = |state, detail: &str| NodeEvent {
+            node: "n1".into(),
+            state,
+            pid: None,
+            detail: detail.into(),
+            had: None,
+        };
+        let detail = exit.to_string();
+        assert_eq!(
+            UntrackedExit::of(&event(NodeState::Killed, &detail)),
+            Some(exit)
+        );
+        assert_eq!(UntrackedExit::of(&event(NodeState::Died, &detail)), None);
+        assert_eq!(
+            UntrackedExit::of(&event(NodeState::Killed, "signal 9")),
+            None
+        );
     }
 }

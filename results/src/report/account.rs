@@ -11,7 +11,7 @@ use super::TEXT_MAX;
 use super::text::{clip, counted, instant, visible};
 use crate::{
     Anomaly, Answer, Call, FaultSpan, History, Nanos, NodeState, Operation, Outcome, RunVerdict,
-    Scalar,
+    Scalar, Verdict,
 };
 
 /// The most calls, faults, and changes of nodes in an account.
@@ -83,8 +83,9 @@ pub struct Account {
 
 impl Account {
     /// The account of the first anomaly, without log lines.
-    pub fn new(verdict: &RunVerdict, history: &History) -> Self {
-        let Some(anomaly) = verdict.headline() else {
+    pub fn new(run: &RunVerdict, history: &History) -> Self {
+        let verdict = run.verdicts.iter().find(|it| !it.anomalies.is_empty());
+        let Some((verdict, anomaly)) = verdict.zip(run.headline()) else {
             return Self::default();
         };
         let calls = anomaly
@@ -95,19 +96,13 @@ impl Account {
         let calls = Vec::from_iter(calls);
         let entries = calls.iter().map(|it| describe_call(it, &calls));
         let mut entries = keep_ends(entries.collect(), CALLS_MAX);
-        let to = match entries
-            .iter()
-            .map(|it| it.time)
-            .fold(anomaly.span.1, Nanos::max)
-        {
+        let times = entries.iter().map(|it| it.time);
+        let to = match times.fold(anomaly.span.1, Nanos::max) {
             0 => history.end().map_or(0, |it| it.time),
             end => end,
         };
-        entries.extend(
-            describe_candidates(anomaly, history)
-                .into_iter()
-                .filter(|it| it.time <= to),
-        );
+        let candidates = describe_candidates(verdict, anomaly, history);
+        entries.extend(candidates.into_iter().filter(|it| it.time <= to));
         let from = entries
             .iter()
             .map(|it| it.time)
@@ -257,47 +252,27 @@ fn describe_fault(fault: &FaultSpan, remark: &str) -> Vec<AccountEntry> {
         .first()
         .filter(|_| fault.nodes.len() == 1)
         .map(|it| &**it);
-    let start = AccountEntry::new(
-        fault.from,
-        EntryKind::Fault,
-        node,
-        &format!("{}{remark}", fault.description()),
-    );
-    let text = format!("{} ends (began at {})", fault.fault, instant(fault.from));
-    std::iter::once(start)
-        .chain(
-            fault
-                .to
-                .map(|time| AccountEntry::new(time, EntryKind::Fault, node, &text)),
-        )
-        .collect()
+    let entry = |time, text: &str| AccountEntry::new(time, EntryKind::Fault, node, text);
+    let start = format!("{}{remark}", fault.description());
+    let end = format!("{} ends (began at {})", fault.fault, instant(fault.from));
+    let mut entries = vec![entry(fault.from, &start)];
+    entries.extend(fault.to.map(|time| entry(time, &end)));
+    entries
 }
 
-/// A verdict has its candidates as text: a time, a description, and then sentences about lost data.
-fn describe_candidates(anomaly: &Anomaly, history: &History) -> Vec<AccountEntry> {
+/// The most relevant candidate faults of an anomaly, with the data that they destroyed.
+fn describe_candidates(
+    verdict: &Verdict,
+    anomaly: &Anomaly,
+    history: &History,
+) -> Vec<AccountEntry> {
     let faults = history.fault_spans();
-    let describe = |line: &String| {
-        let seconds: f64 = line.split(' ').find_map(|it| it.parse().ok())?;
-        let mut same_time = faults
-            .iter()
-            .filter(|it| (it.from as f64 / 1e9 - seconds).abs() < 0.002);
-        let fault = same_time
-            .clone()
-            .find(|it| line.contains(it.description()))
-            .or_else(|| same_time.next())?;
-        Some(describe_fault(
-            fault,
-            line.find(". ").map_or("", |start| &line[start..]),
-        ))
+    let describe = |fault: &FaultSpan| match fault.describe_losses().as_str() {
+        "" => describe_fault(fault, ""),
+        losses => describe_fault(fault, &format!(".{losses}")),
     };
-    anomaly
-        .candidate_faults()
-        .iter()
-        .skip(1)
-        .take(FAULTS_MAX)
-        .filter_map(describe)
-        .flatten()
-        .collect()
+    let candidates = verdict.candidates(anomaly, &faults).into_iter();
+    candidates.take(FAULTS_MAX).flat_map(describe).collect()
 }
 
 /// The latest promotion before `time` whose node still claims to lead.
@@ -352,8 +327,7 @@ fn list_changes(history: &History, states: &[NodeState]) -> Vec<AccountEntry> {
 }
 
 /// Says how many elements the first anomaly's checker has found lost, and who had acknowledged them.
-fn summarize_losses(run: &RunVerdict, history: &History) -> Option<(String, u64)> {
-    let verdict = run.verdicts.iter().find(|it| !it.anomalies.is_empty())?;
+fn summarize_losses(verdict: &Verdict, history: &History) -> Option<(String, u64)> {
     let count = verdict.figures.get("lost-count")?.as_u64()?;
     if count < 2 || !verdict.anomalies.first()?.name.starts_with("lost-") {
         return None;

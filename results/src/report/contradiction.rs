@@ -74,7 +74,7 @@ pub(super) struct AnomalyView<'a> {
     pub name: &'a str,
     pub is_unconfirmed: bool,
     pub sentence: String,
-    /// A heading, and a line for each fault.
+    pub candidate_heading: Option<String>,
     pub candidate_faults: Vec<String>,
     pub facts: Vec<String>,
     pub facts_left_out: usize,
@@ -177,8 +177,8 @@ pub(super) fn anomaly_views<'a>(
             let object =
                 object.and_then(|key| draw_object_history(report, spans, (verdict, anomaly), key));
             let facts = anomaly.own_facts().iter().take(FACTS_MAX);
-            let faults = anomaly.candidate_faults().iter();
-            let faults = faults.map(|line| clip(line, SENTENCE_MAX).into_owned());
+            let candidates = anomaly.candidate_text();
+            let shorten = |line: &String| clip(line, SENTENCE_MAX).into_owned();
             let holds = AnomalyHolds::new(verdict, &calls);
             let orders = orders::describe_orders(report.history, &verdict.refuted_orders(position));
             let culprit = orders.as_ref().and_then(|orders| orders.culprit);
@@ -190,9 +190,10 @@ pub(super) fn anomaly_views<'a>(
                 checker: &verdict.checker,
                 name: &anomaly.name,
                 is_unconfirmed: anomaly.is_unconfirmed(),
-                sentence: clip(&anomaly.sentence, SENTENCE_MAX).into_owned(),
-                candidate_faults: faults.collect(),
-                facts: facts.map(|f| clip(f, SENTENCE_MAX).into_owned()).collect(),
+                sentence: shorten(&anomaly.sentence),
+                candidate_heading: candidates.heading.map(shorten),
+                candidate_faults: candidates.lines.iter().map(shorten).collect(),
+                facts: facts.map(shorten).collect(),
                 facts_left_out: anomaly.own_facts().len().saturating_sub(FACTS_MAX),
                 calls_left_out: anomaly.calls.len().saturating_sub(CALLS_MAX),
                 cycle: cycle::draw_cycle(report.history, &verdict.cycle(anomaly)),

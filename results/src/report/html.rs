@@ -21,7 +21,7 @@ use crate::history::request::RequestLog;
 use crate::verdict::gap::{self, Gap};
 use crate::verdict::once::DeduplicatedVerdict;
 use crate::verdict::outages::{self, Outage, Outages};
-use crate::verdict::{cycle, held, refuted, symptom};
+use crate::verdict::{cycle, held, parts, refuted, symptom};
 use crate::{FaultSpan, Validity, Verdict};
 
 const ROWS_MAX: usize = 500;
@@ -481,6 +481,7 @@ fn table_figures(verdict: &Verdict) -> impl Iterator<Item = (String, String)> {
         cycle::FIGURE,
         gap::FIGURE,
         outages::FIGURE,
+        parts::FIGURE,
         gap::CAVEAT,
         symptom::FIGURE,
         symptom::CHECKS,

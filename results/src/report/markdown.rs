@@ -156,9 +156,10 @@ impl fmt::Display for FailedRunSection<'_> {
                 ""
             };
             writeln!(f, "- **{name}**{label}: {sentence}")?;
-            if let Some((heading, faults)) = anomaly.candidate_faults().split_first() {
+            let candidates = anomaly.candidate_text();
+            if let Some(heading) = candidates.heading {
                 writeln!(f, "  - {}", cell(heading))?;
-                for fault in faults {
+                for fault in candidates.lines {
                     writeln!(f, "    - {}", cell(fault))?;
                 }
             }

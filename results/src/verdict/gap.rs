@@ -278,12 +278,17 @@ impl Verdict {
     }
 
     /// The gaps that the checker reported. The caveat of an earlier release counts as one.
+    /// Unparsable gaps become one required gap, since any of them may have been required.
     pub fn gaps(&self) -> Vec<Gap> {
-        let stored = self.figures.get(FIGURE);
-        let stored = stored.and_then(|gaps| Vec::<Gap>::deserialize(gaps).ok());
-        stored.unwrap_or_else(|| {
+        // A number is a statistic of a user's checker, such as the gaps in a sequence.
+        let Some(stored) = self.figures.get(FIGURE).filter(|it| !it.is_number()) else {
             let caveat = self.figures.get(CAVEAT).and_then(Json::as_str);
-            Vec::from_iter(caveat.map(|text| Gap::new(GapKind::Other, text)))
+            return Vec::from_iter(caveat.map(|text| Gap::new(GapKind::Other, text)));
+        };
+        Vec::deserialize(stored).unwrap_or_else(|error| {
+            let checker = &self.checker;
+            let text = format!("{checker}: cannot parse the reserved figure `{FIGURE}`: {error}");
+            vec![Gap::new(GapKind::Undecided, text).required()]
         })
     }
 }
@@ -335,5 +340,18 @@ mod tests {
             assert_eq!(stored["figures"], serde_json::json!({ "caveat": "a (b)" }));
             assert_eq!(Verdict::deserialize(stored).unwrap(), verdict);
         }
+    }
+
+    #[test]
+    fn unparsable_gaps_prevent_a_pass() {
+        let class = |verdict: &Verdict| classify([], &verdict.all_gaps()).0;
+        let valid = || Verdict::valid("c", "");
+        let broken = valid().figure(FIGURE, serde_json::json!([{ "required": true }]));
+        let stored = Verdict::deserialize(serde_json::json!(broken)).unwrap();
+        let edited = broken.clone().with_gap(Gap::new(GapKind::Errors, "a"));
+        for verdict in [broken, stored, edited] {
+            assert_eq!(class(&verdict), ResultClass::Inconclusive);
+        }
+        assert_eq!(class(&valid().figure(FIGURE, 3)), ResultClass::Pass);
     }
 }

@@ -9,6 +9,8 @@ pub mod held;
 pub mod once;
 #[doc(hidden)]
 pub mod outages;
+#[doc(hidden)]
+pub mod parts;
 pub mod proof;
 pub mod reasons;
 pub mod refuted;
@@ -19,6 +21,7 @@ pub mod symptom;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
@@ -34,15 +37,6 @@ pub const ANOMALIES_LISTED_MAX: usize = 16;
 /// The key in a verdict's `figures` that holds the names of all anomalies. It is present only if
 /// more anomalies were found than are listed.
 const NAMES: &str = "names";
-/// The prefix of the first entry in an anomaly's `facts` if the verifier could not check the
-/// anomaly. Do not change it: stored verdicts are recognized by this text.
-const UNCONFIRMED: &str = "Unconfirmed:";
-/// The prefix of the entry in an anomaly's `facts` with which its candidate faults begin. Do not
-/// change it: stored verdicts are recognized by this text.
-#[doc(hidden)]
-pub const CANDIDATE_FAULTS: &str = "Candidate faults";
-/// The most lines about candidate faults that are shown, whatever a stored verdict holds.
-const CANDIDATE_LINES_MAX: usize = 8;
 
 /// A checker's result. Values are ordered from best to worst, so results combine by their maximum.
 #[derive(
@@ -87,51 +81,6 @@ pub struct Anomaly {
     /// The relevant time span, in nanoseconds since the run's origin.
     #[serde(default)]
     pub span: (Nanos, Nanos),
-}
-
-impl Anomaly {
-    /// Marks the anomaly as neither confirmed nor refuted by the verifier. The mark is inserted as
-    /// the first entry of `facts`, so that every output that lists the facts shows it.
-    pub fn mark_unconfirmed(&mut self, reason: &str) {
-        if !self.is_unconfirmed() {
-            let label =
-                format!("{UNCONFIRMED} the verifier could not check this anomaly ({reason}).");
-            self.facts.insert(0, label);
-        }
-    }
-
-    /// Whether the verifier could neither confirm nor refute this anomaly.
-    pub fn is_unconfirmed(&self) -> bool {
-        let first = self.facts.first();
-        first.is_some_and(|fact| fact.starts_with(UNCONFIRMED))
-    }
-
-    /// The facts before the [candidate faults](Self::candidate_faults).
-    #[doc(hidden)]
-    pub fn own_facts(&self) -> &[String] {
-        let heading = self
-            .facts
-            .iter()
-            .rposition(|fact| fact.starts_with(CANDIDATE_FAULTS));
-        &self.facts[..heading.unwrap_or(self.facts.len())]
-    }
-
-    /// The lines about faults that may have caused the anomaly, of which the first is a heading.
-    /// Empty if the verdict is not that of a run.
-    #[doc(hidden)]
-    pub fn candidate_faults(&self) -> &[String] {
-        let lines = &self.facts[self.own_facts().len()..];
-        &lines[..lines.len().min(CANDIDATE_LINES_MAX)]
-    }
-
-    /// At most `max` of the anomaly's own facts, followed by the candidate faults.
-    #[doc(hidden)]
-    pub fn abridged_facts(&self, max: usize) -> impl Iterator<Item = &String> {
-        self.own_facts()
-            .iter()
-            .take(max)
-            .chain(self.candidate_faults())
-    }
 }
 
 /// The verdict of one checker.
@@ -248,6 +197,13 @@ impl Verdict {
     pub fn proof(&self, anomaly: &Anomaly) -> Option<&Proof> {
         let position = self.anomalies.iter().position(|listed| listed == anomaly)?;
         self.proofs.get(position)?.as_ref()
+    }
+
+    /// A listed anomaly's entry in a figure that has, for each name, a list in the order of its anomalies.
+    fn anomaly_figure<T: DeserializeOwned>(&self, figure: &str, anomaly: &Anomaly) -> Option<T> {
+        let mut of_name = self.anomalies.iter().filter(|it| it.name == anomaly.name);
+        let entries = &self.figures.get(figure)?[&anomaly.name];
+        T::deserialize(&entries[of_name.position(|it| it == anomaly)?]).ok()
     }
 
     fn new(checker: &str, validity: Validity, summary: String) -> Self {
@@ -550,8 +506,7 @@ impl RunVerdict {
     /// The worst result among the checkers whose names `is_included` accepts; `Unknown` if none of
     /// them ran.
     fn worst_validity(&self, is_included: impl Fn(&str) -> bool) -> Validity {
-        let validities: Vec<Validity> = self
-            .verdicts
+        self.verdicts
             .iter()
             .filter(|verdict| is_included(&verdict.checker))
             .map(|verdict| match verdict.validity {
@@ -560,14 +515,8 @@ impl RunVerdict {
                 }
                 validity => validity,
             })
-            .collect();
-        let has = |validity: Validity| validities.contains(&validity);
-        match (has(Validity::Invalid), has(Validity::Unknown)) {
-            (true, _) => Validity::Invalid,
-            (false, true) => Validity::Unknown,
-            _ if validities.is_empty() => Validity::Unknown,
-            _ => Validity::Valid,
-        }
+            .max()
+            .unwrap_or(Validity::Unknown)
     }
 
     /// The anomaly to show first: the first one of the first checker that found any.

@@ -83,9 +83,7 @@ impl Verdict {
     /// The detail of a listed anomaly, if it has one.
     #[doc(hidden)]
     pub fn symptom_detail(&self, anomaly: &Anomaly) -> Option<SymptomDetail> {
-        let mut of_name = self.anomalies.iter().filter(|it| it.name == anomaly.name);
-        let details = &self.figures.get(FIGURE)?[&anomaly.name];
-        SymptomDetail::deserialize(&details[of_name.position(|it| it == anomaly)?]).ok()
+        self.anomaly_figure(FIGURE, anomaly)
     }
 
     /// The checks that depend on what a system offers, and that were made: each with its operation.

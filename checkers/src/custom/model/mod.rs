@@ -116,7 +116,7 @@ fn mention_keyless(mut verdict: Verdict, spec: &CustomSpec) -> Verdict {
     let text = format!("the model did not judge {names} (no argument {key})");
     for anomaly in &mut verdict.anomalies {
         let fact = format!("This assumes that no call of {names} changes an object: {text}.");
-        anomaly.facts.insert(0, fact);
+        anomaly.edit_explanation(|facts| facts.insert(0, fact));
     }
     verdict.with_gap(Gap::new(GapKind::Unchecked, text))
 }

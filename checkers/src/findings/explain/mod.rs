@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::ops::Range;
 
 use tribunal_results::history::EventPosition;
-use tribunal_results::{Anomaly, Call, EventStamp, Nanos, OperationKind, Outcome};
+use tribunal_results::{Call, EventStamp, Nanos, OperationKind, Outcome};
 
 /// When a long answer is shortened, this many characters are kept at its start, and as many at its
 /// end.
@@ -265,12 +265,6 @@ pub(crate) fn events_and_span(calls: &[&Call]) -> (Vec<u64>, (Nanos, Nanos)) {
     let to = recorded().map(|call| time(call, call.completed.unwrap_or(call.invoked)));
     let to = to.max();
     (events, (from.unwrap_or_default(), to.unwrap_or_default()))
-}
-
-/// Puts a fact before the others. Only the mark of an unconfirmed anomaly must remain first.
-pub(crate) fn insert_leading_fact(anomaly: &mut Anomaly, fact: String) {
-    let position = usize::from(anomaly.is_unconfirmed());
-    anomaly.facts.insert(position, fact);
 }
 
 #[cfg(test)]
