@@ -6,6 +6,7 @@
 //! A late release does visible harm only if another client holds the lock, and a third then requests
 //! it. Critical sections are too short to leave that to chance, so a `Takeover` arranges it.
 
+mod holder_control;
 mod strikes;
 
 use std::collections::BTreeMap;
@@ -19,7 +20,7 @@ use tribunal_results::history::holds::HeldUntil;
 use tribunal_results::{Answer, LockGrant, Nanos, NodeId, Operation, OperationKind, Outcome};
 use tribunal_targets::target::LockClients;
 
-use self::strikes::ActiveStrike;
+use self::holder_control::ActiveStrike;
 use crate::program::clock::RunClock;
 use crate::program::lock;
 
@@ -123,6 +124,14 @@ impl CriticalSectionState {
         leases.reduce(|a, b| (a.0.max(b.0), a.1.max(b.1)))
     }
 
+    /// Looks for a successor of the clients that are paused under `token`, if there are any.
+    fn begin_takeover(&mut self, token: u64) {
+        let expired = self.holders_paused_by(token);
+        if !expired.is_empty() {
+            self.takeovers.entry(token).or_default().expired = expired;
+        }
+    }
+
     /// Pauses a client that is about to release a lock which a takeover waits for, and resumes the
     /// expired holders. Returns whether it did.
     fn pause_successor(&mut self, process: u64, operation: &Operation, now: Nanos) -> bool {
@@ -137,7 +146,7 @@ impl CriticalSectionState {
             return false;
         };
         if let Some(strike) = self.strike.as_mut().filter(|it| it.token == token) {
-            takeover.successor = strike.accept_successor(process).then_some(holder);
+            takeover.successor = strike.holder.accept_successor(process).then_some(holder);
             return takeover.successor.is_some();
         }
         takeover.successor = Some(holder);
@@ -249,7 +258,8 @@ impl CriticalSections {
     ) {
         let mut state = lock(&self.state);
         if let Some(strike) = &mut state.strike {
-            strike.observe(process, (operation, outcome), self.clock.now());
+            let now = self.clock.now();
+            strike.holder.completed(process, operation, outcome, now);
         }
         if state.advance_takeovers(process, operation) || state.strike.is_some() {
             self.notify_change();
@@ -416,15 +426,7 @@ impl Clients for CriticalSections {
 
     fn resume_during_next_hold(&self, token: u64, lease: Duration) -> Pending<'_, bool> {
         Box::pin(async move {
-            let expired = lock(&self.state).holders_paused_by(token);
-            if expired.is_empty() {
-                return false;
-            }
-            let takeover = Takeover {
-                expired,
-                ..Takeover::default()
-            };
-            lock(&self.state).takeovers.insert(token, takeover);
+            lock(&self.state).begin_takeover(token);
             let limit = lease.clamp(TAKEOVER_WAIT_MIN, TAKEOVER_WAIT_MAX);
             self.wait_for_takeover(token, limit, |it| it.successor.is_some())
                 .await;

@@ -1,311 +1,324 @@
-//! Freezes, kills or cuts off the adapter of a client that is paused inside its critical section.
-//!
-//! ```text
-//! strike → another client gets the lock, and waits before its release → restore → the holder continues
-//! ```
+//! The course of a fault that strikes a lock's holder, as a state machine without I/O or a clock.
 //!
 //! A frozen holder continues at once, before its library can know of the loss. A holder that is cut off is
 //! asked with `renew` whether it has the lock, and continues once it has noticed, or should have.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use nix::sys::signal::Signal;
-use tribunal_nemesis::context::{HolderAction, HolderControl};
-use tribunal_nemesis::fabric::Fabric;
-use tribunal_nemesis::schedule::REACTION_MAX;
-use tribunal_nemesis::{FaultContext, Pending};
-use tribunal_results::history::holds::{HeldUntil, HolderStrike, LOCK_LOST};
+use tribunal_nemesis::context::HolderAction;
+use tribunal_results::history::holds::{HolderStrike, LOCK_LOST};
 use tribunal_results::{Nanos, Operation, Outcome};
-use tribunal_targets::target::{AdapterState, LockClients};
 
-use super::{CriticalSections, TAKEOVER_WAIT_MAX, Takeover, is_acquisition, lock_name};
-use crate::cluster::ClientProcesses;
+use super::{TAKEOVER_WAIT_MAX, TAKEOVER_WAIT_MIN, is_acquisition, lock_name};
 use crate::program::clock::nanos;
-use crate::program::lock;
 
 /// How often a holder that is cut off is asked, which is the resolution of the measured overlap.
 const QUESTION_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Dropping this undoes the fault.
-#[derive(Debug)]
-enum Impairment {
-    Frozen(ClientProcesses),
-    CutOff(Arc<Fabric>, Arc<LockClients>, u64),
+/// A strike passes through these in order, and skips those in which it has nothing to wait for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum StrikePhase {
+    /// Until another client has the lock and, unless the holder is dead, waits before its release.
+    AwaitingSuccessor,
+    /// Shows whether a holder that is cut off notices the loss without its server.
+    Isolated,
+    AwaitingHeal,
+    /// Shows whether it notices the loss with its server.
+    Reconnected,
+    /// Until the holder's next call is in the pipe of its adapter. A frozen adapter must find the
+    /// call when it wakes, or its library would usually learn of the loss first, and hide a bug.
+    Resuming,
+    Ended,
 }
 
-impl Drop for Impairment {
-    fn drop(&mut self) {
-        match self {
-            Self::Frozen(processes) => processes.send(Signal::SIGCONT),
-            Self::CutOff(fabric, clients, process) => {
-                fabric.isolate_client(None);
-                clients.set_state(*process, None);
-            }
-        }
-    }
-}
-
-#[derive(Debug)]
-pub(super) struct ActiveStrike {
-    pub(super) token: u64,
-    action: HolderAction,
-    record: HolderStrike,
-    impairment: Option<Impairment>,
-    overlap_max: Option<Duration>,
-    lease: Option<Duration>,
+#[derive(Clone, Copy, Debug)]
+pub(super) struct StrikeTerms {
+    pub(super) action: HolderAction,
     /// The limit of the waits for a successor, and for the holder to notice.
-    patience: Duration,
+    pub(super) patience: Duration,
+    pub(super) overlap_max: Option<Duration>,
+}
+
+#[derive(Debug)]
+pub(super) struct StruckHolder {
+    terms: StrikeTerms,
+    phase: StrikePhase,
+    record: HolderStrike,
     /// The latest grant of the lock to another client.
     last_grant: Option<(u64, Nanos)>,
-    question: Option<Operation>,
     asked_at: Nanos,
     /// Whether the holder has noticed its loss, has ended, or has claimed the lock too late.
     is_decided: bool,
-    is_cancelled: bool,
 }
 
-impl ActiveStrike {
-    /// Undoes the fault, and ends its waits.
-    pub(super) fn cancel(&mut self) {
-        (self.impairment, self.question, self.is_cancelled) = (None, None, true);
+impl StruckHolder {
+    pub(super) const fn new(terms: StrikeTerms, record: HolderStrike) -> Self {
+        Self {
+            terms,
+            phase: StrikePhase::AwaitingSuccessor,
+            last_grant: None,
+            asked_at: record.at,
+            is_decided: false,
+            record,
+        }
+    }
+
+    pub(super) const fn record(&self) -> &HolderStrike {
+        &self.record
+    }
+
+    /// How long to wait from `now` for the end of `phase`; `None` if there is no such wait now.
+    pub(super) fn time_limit(&self, phase: StrikePhase, now: Nanos) -> Option<Duration> {
+        let notice_time = match phase {
+            _ if phase != self.phase => return None,
+            StrikePhase::AwaitingHeal | StrikePhase::Ended => return None,
+            StrikePhase::AwaitingSuccessor => return Some(self.terms.patience),
+            StrikePhase::Resuming => return Some(TAKEOVER_WAIT_MIN),
+            StrikePhase::Isolated => self.terms.overlap_max.unwrap_or_default(),
+            StrikePhase::Reconnected => {
+                let left = Duration::from_nanos(self.record.notice_due?.saturating_sub(now));
+                // A holder that is unsure now may claim the lock again when it has reconnected.
+                left.max(self.terms.patience * u32::from(self.record.is_asked))
+            }
+        };
+        Some(notice_time.saturating_add(TAKEOVER_WAIT_MAX))
+    }
+
+    /// Ends `phase` and all before it. The strike never goes back, so a late timeout is harmless.
+    pub(super) fn end_phase(&mut self, phase: StrikePhase) {
+        self.phase = self.phase.max(match phase {
+            StrikePhase::AwaitingSuccessor => StrikePhase::Isolated,
+            StrikePhase::Isolated => StrikePhase::AwaitingHeal,
+            StrikePhase::AwaitingHeal => StrikePhase::Reconnected,
+            StrikePhase::Reconnected => StrikePhase::Resuming,
+            StrikePhase::Resuming | StrikePhase::Ended => StrikePhase::Ended,
+        });
+        self.advance();
+    }
+
+    fn advance(&mut self) {
+        let is_dead = self.terms.action == HolderAction::Kill;
+        let is_complete = match self.phase {
+            StrikePhase::AwaitingSuccessor if is_dead => self.record.taken_at.is_some(),
+            StrikePhase::AwaitingSuccessor => self.record.successor.is_some(),
+            StrikePhase::Isolated => self.is_decided || !self.record.is_asked,
+            StrikePhase::Reconnected => self.is_decided || self.record.notice_due.is_none(),
+            StrikePhase::AwaitingHeal | StrikePhase::Resuming | StrikePhase::Ended => false,
+        };
+        if is_complete {
+            self.end_phase(self.phase);
+        }
     }
 
     /// Makes the client the successor, if it has got the lock last.
     pub(super) fn accept_successor(&mut self, process: u64) -> bool {
-        self.record.successor = self.last_grant.filter(|it| it.0 == process);
+        self.record.successor = self.last_grant.filter(|&(owner, _)| owner == process);
+        self.advance();
         self.record.successor.is_some()
     }
 
-    pub(super) fn observe(
+    /// Whether to ask this client now if it still has its lock.
+    pub(super) fn take_question(&mut self, process: u64, now: Nanos) -> bool {
+        let is_open =
+            self.record.is_asked && !self.is_decided && self.phase < StrikePhase::Resuming;
+        let is_due = is_open
+            && process == self.record.process
+            && now >= self.asked_at + nanos(QUESTION_INTERVAL);
+        if is_due {
+            self.asked_at = now;
+        }
+        is_due
+    }
+
+    pub(super) fn sent(&mut self, process: u64) {
+        if process == self.record.process && self.phase == StrikePhase::Resuming {
+            self.end_phase(self.phase);
+        }
+    }
+
+    pub(super) fn completed(
         &mut self,
         process: u64,
-        (operation, outcome): (&Operation, &Outcome),
+        operation: &Operation,
+        outcome: &Outcome,
         now: Nanos,
     ) {
-        if process == self.record.process {
+        let record = &mut self.record;
+        let is_grant = is_acquisition(operation) && outcome.reason().is_none();
+        if process == record.process {
             self.is_decided |= match outcome {
-                Outcome::Ok(_) => self
-                    .record
-                    .notice_due
-                    .is_some_and(|due| self.asked_at > due),
-                Outcome::Fail(reason) => {
-                    [LOCK_LOST, "precondition-failed"].contains(&&*reason.code)
-                }
+                Outcome::Ok(_) => record.notice_due.is_some_and(|due| self.asked_at > due),
+                Outcome::Fail(reason) => matches!(&*reason.code, LOCK_LOST | "precondition-failed"),
                 Outcome::Info(_) => true,
             };
-        } else if is_acquisition(operation)
-            && outcome.reason().is_none()
-            && lock_name(operation) == self.record.lock
-        {
+        } else if is_grant && lock_name(operation) == record.lock {
             self.last_grant = Some((process, now));
-            self.record.taken_at.get_or_insert(now);
-            let limit = self.overlap_max.map(|it| now.saturating_add(nanos(it)));
-            self.record.notice_due = self.record.notice_due.or(limit);
+            record.taken_at.get_or_insert(now);
+            if let Some(overlap) = self.terms.overlap_max.map(nanos) {
+                record.notice_due.get_or_insert(now.saturating_add(overlap));
+            }
         }
+        self.advance();
+    }
+
+    pub(super) fn heal(&mut self, now: Nanos) {
+        if self.terms.action == HolderAction::Partition && self.record.taken_at.is_some() {
+            let due = now.saturating_add(nanos(self.terms.patience));
+            self.record.notice_due.get_or_insert(due);
+        }
+        self.end_phase(StrikePhase::AwaitingHeal);
     }
 }
 
-impl CriticalSections {
-    /// The operation that asks a paused client whether it still has its lock, if one is due.
-    pub(in crate::run) fn take_question(&self, process: u64) -> Option<Operation> {
-        let (now, mut state) = (self.clock.now(), lock(&self.state));
-        let strike = state.strike.as_mut().filter(|it| {
-            it.record.process == process
-                && !it.is_decided
-                && now >= it.asked_at + nanos(QUESTION_INTERVAL)
-        })?;
-        strike.asked_at = now;
-        strike.question.clone()
-    }
+#[cfg(test)]
+mod tests {
+    use tribunal_results::{Answer, Reason};
 
-    fn with_strike<T>(&self, token: u64, action: impl FnOnce(&mut ActiveStrike) -> T) -> Option<T> {
-        lock(&self.state)
-            .strike
-            .as_mut()
-            .filter(|it| it.token == token)
-            .map(action)
-    }
+    use super::StrikePhase::*;
+    use super::*;
 
-    async fn wait_for_strike(
-        &self,
-        token: u64,
-        limit: Duration,
-        is_ready: fn(&ActiveStrike) -> bool,
-    ) {
-        let is_over =
-            || self.with_strike(token, |it| it.is_cancelled || is_ready(it)) != Some(false);
-        self.wait_until(limit, is_over).await;
-    }
+    const HOLDER: u64 = 1;
+    const SECOND: Nanos = 1_000_000_000;
+    const PATIENCE: Duration = Duration::from_secs(6);
+    const OK: Outcome = Outcome::Ok(Answer::Done);
 
-    /// How long the lock of a struck holder may stay taken. Fails if it need not be freed.
-    fn find_patience(
-        &self,
-        action: HolderAction,
-        lease: Option<Duration>,
-        recovery: Duration,
-    ) -> Result<Duration, &'static str> {
-        match (self.clients.held_until, lease) {
-            (HeldUntil::Session, _) => Ok(recovery),
-            _ if action == HolderAction::Partition => {
-                Err("it needs `held_until: session` in the workload")
-            }
-            (_, Some(lease)) if lease <= REACTION_MAX => Ok(2 * (lease + TAKEOVER_WAIT_MAX)),
-            (_, Some(_)) => Err("the lease is too long to wait for"),
-            (_, None) => Err(
-                "the lock has no lease; if it ends with a session, give the workload `held_until: session`",
-            ),
-        }
-    }
-
-    fn impair(
-        &self,
-        action: HolderAction,
-        process: u64,
-        fabric: &Arc<Fabric>,
-    ) -> Result<Option<Impairment>, &'static str> {
-        let Some(AdapterState::Running(pid)) = self.clients.state(process) else {
-            return Err("the client is not an adapter");
+    fn strike(action: HolderAction) -> StruckHolder {
+        let terms = StrikeTerms {
+            action,
+            patience: PATIENCE,
+            overlap_max: None,
         };
-        let processes = ClientProcesses::find(pid);
-        Ok(match action {
-            HolderAction::Pause => {
-                processes.send(Signal::SIGSTOP);
-                Some(Impairment::Frozen(processes))
-            }
-            HolderAction::Kill => {
-                self.clients.set_state(process, Some(AdapterState::Killed));
-                processes.send(Signal::SIGKILL);
-                None
-            }
-            HolderAction::Partition => {
-                self.clients.set_state(process, Some(AdapterState::CutOff));
-                fabric.isolate_client(Some(Arc::new(processes)));
-                Some(Impairment::CutOff(
-                    Arc::clone(fabric),
-                    Arc::clone(&self.clients),
-                    process,
-                ))
-            }
-        })
-    }
-}
-
-impl HolderControl for CriticalSections {
-    fn strike(
-        &self,
-        token: u64,
-        action: HolderAction,
-        overlap_max: Option<Duration>,
-        context: &FaultContext,
-    ) -> Result<HolderStrike, String> {
-        let (state, at) = (&mut *lock(&self.state), self.clock.now());
-        if state.strike.is_some() {
-            return Err("another holder is being struck".into());
-        }
-        let victim = state
-            .paused
-            .iter()
-            .find(|it| it.token == token)
-            .ok_or("the workload has ended")?;
-        let renewal = victim
-            .renewal
-            .clone()
-            .ok_or("it does not support semaphores")?;
-        let (holder, lease) = (victim.inside.clone(), victim.lease);
-        let is_asked = self.can_renew && action == HolderAction::Partition;
         let record = HolderStrike {
-            is_asked,
-            process: holder.process,
-            lock: holder.lock.clone(),
-            at,
+            process: HOLDER,
+            lock: "a".into(),
+            is_asked: action == HolderAction::Partition,
             ..HolderStrike::default()
         };
-        state.strike = Some(ActiveStrike {
-            token,
-            action,
-            record: record.clone(),
-            patience: self.find_patience(action, lease, context.recovery)?,
-            impairment: self.impair(action, holder.process, &context.fabric)?,
-            overlap_max,
-            lease,
-            last_grant: None,
-            question: is_asked.then_some(renewal),
-            asked_at: at,
-            is_decided: false,
-            is_cancelled: false,
-        });
-        if action == HolderAction::Kill {
-            // Its thread goes on as a new client.
-            state.end_pauses(at, |owner| owner == token);
-            self.notify_change();
-        } else {
-            state.takeovers.insert(
-                token,
-                Takeover {
-                    expired: vec![holder],
-                    ..Takeover::default()
-                },
+        StruckHolder::new(terms, record)
+    }
+
+    fn grant(holder: &mut StruckHolder, process: u64, lock: &str, now: Nanos) {
+        holder.completed(
+            process,
+            &Operation::TryAcquire { lock: lock.into() },
+            &OK,
+            now,
+        );
+    }
+
+    fn take_over(holder: &mut StruckHolder) {
+        grant(holder, 2, "a", SECOND);
+        assert!(holder.accept_successor(2));
+    }
+
+    /// Asks the holder, which answers a second later.
+    fn ask(holder: &mut StruckHolder, now: Nanos, outcome: &Outcome) {
+        assert!(holder.take_question(HOLDER, now));
+        holder.sent(HOLDER);
+        let renewal = Operation::Renew {
+            lock: "a".into(),
+            token: 1,
+        };
+        holder.completed(HOLDER, &renewal, outcome, now + SECOND);
+    }
+
+    #[test]
+    fn a_frozen_holder_wakes_only_after_its_own_call_is_sent() {
+        let mut holder = strike(HolderAction::Pause);
+        take_over(&mut holder);
+        assert_eq!(holder.phase, AwaitingHeal);
+        assert!(!holder.take_question(HOLDER, SECOND));
+        holder.heal(2 * SECOND);
+        holder.sent(3);
+        assert_eq!(holder.phase, Resuming);
+        holder.sent(HOLDER);
+        assert_eq!((holder.phase, holder.record.notice_due), (Ended, None));
+    }
+
+    #[test]
+    fn a_dead_holder_needs_only_a_grant_of_its_lock() {
+        let mut holder = strike(HolderAction::Kill);
+        grant(&mut holder, 2, "b", 1);
+        assert_eq!(holder.time_limit(AwaitingSuccessor, 1), Some(PATIENCE));
+        grant(&mut holder, 2, "a", 2);
+        assert_eq!(holder.time_limit(AwaitingSuccessor, 2), None);
+    }
+
+    #[test]
+    fn the_successor_is_the_client_with_the_latest_grant() {
+        let mut holder = strike(HolderAction::Pause);
+        grant(&mut holder, 2, "a", 10);
+        grant(&mut holder, 3, "a", 20);
+        assert!(!holder.accept_successor(2));
+        assert_eq!(holder.phase, AwaitingSuccessor);
+        assert!(holder.accept_successor(3));
+        assert_eq!(holder.record.taken_at, Some(10));
+        assert_eq!(holder.record.successor, Some((3, 20)));
+    }
+
+    #[test]
+    fn a_holder_is_asked_at_intervals_until_it_notices_or_ends() {
+        let lost = Outcome::Fail(Reason::new(LOCK_LOST, ""));
+        for last in [lost, Outcome::Info(Reason::new("timeout", ""))] {
+            let mut holder = strike(HolderAction::Partition);
+            take_over(&mut holder);
+            ask(
+                &mut holder,
+                SECOND,
+                &Outcome::Fail(Reason::new("unavailable", "")),
             );
+            assert!(!holder.take_question(HOLDER, SECOND + 1));
+            assert!(!holder.take_question(2, 2 * SECOND));
+            assert_eq!(holder.phase, Isolated);
+            ask(&mut holder, 2 * SECOND, &last);
+            assert!(!holder.take_question(HOLDER, 4 * SECOND));
+            holder.heal(4 * SECOND);
+            assert_eq!(holder.phase, Resuming);
         }
-        Ok(record)
     }
 
-    fn wait_for_successor(&self, token: u64) -> Pending<'_, ()> {
-        Box::pin(async move {
-            let limits = self.with_strike(token, |it| {
-                (it.patience, it.overlap_max.unwrap_or_default())
-            });
-            let (patience, overlap_max) = limits.unwrap_or_default();
-            self.wait_for_strike(token, patience, |it| match it.action {
-                HolderAction::Kill => it.record.taken_at.is_some(),
-                _ => it.record.successor.is_some(),
-            })
-            .await;
-            // This shows whether the holder notices the loss without its server.
-            let limit = overlap_max.saturating_add(TAKEOVER_WAIT_MAX);
-            self.wait_for_strike(token, limit, |it| it.is_decided || it.question.is_none())
-                .await;
-        })
+    #[test]
+    fn a_claim_is_late_only_if_its_question_was() {
+        let mut holder = strike(HolderAction::Partition);
+        take_over(&mut holder);
+        holder.heal(3 * SECOND);
+        assert_eq!(holder.record.notice_due, Some(9 * SECOND));
+        ask(&mut holder, 9 * SECOND, &OK);
+        assert_eq!(holder.phase, Reconnected);
+        ask(&mut holder, 10 * SECOND, &OK);
+        assert_eq!(holder.phase, Resuming);
     }
 
-    fn restore(&self, token: u64) -> Pending<'_, Option<(HolderStrike, Duration)>> {
-        Box::pin(async move {
-            let now = self.clock.now();
-            let (notice_time, lease) = self.with_strike(token, |it| {
-                let must_notice =
-                    it.action == HolderAction::Partition && it.record.taken_at.is_some();
-                if must_notice {
-                    it.record
-                        .notice_due
-                        .get_or_insert(now.saturating_add(nanos(it.patience)));
-                }
-                it.impairment
-                    .take_if(|it| matches!(it, Impairment::CutOff(..)));
-                let left = it
-                    .record
-                    .notice_due
-                    .map(|due| Duration::from_nanos(due.saturating_sub(now)));
-                // A holder that is unsure now may claim the lock again when it has reconnected.
-                (
-                    left.map(|time| time.max(it.patience * u32::from(it.record.is_asked))),
-                    it.lease,
-                )
-            })?;
-            if let Some(time) = notice_time {
-                self.wait_for_strike(token, time + TAKEOVER_WAIT_MAX, |it| it.is_decided)
-                    .await;
-            }
-            lock(&self.state).end_pauses(self.clock.now(), |owner| owner == token);
-            self.notify_change();
-            // The next call of a frozen holder then waits in its pipe, and races with the notice of the loss.
-            tokio::time::sleep(QUESTION_INTERVAL / 10).await;
-            self.with_strike(token, ActiveStrike::cancel);
-            self.wait_for_late_release(token, lease.unwrap_or(Duration::MAX))
-                .await;
-            self.with_strike(token, |it| {
-                (it.record.clone(), Duration::from_nanos(now - it.record.at))
-            })
-        })
+    #[test]
+    fn an_overlap_counts_from_the_first_grant() {
+        for (is_asked, notice_time) in [(true, PATIENCE), (false, Duration::from_secs(1))] {
+            let mut holder = strike(HolderAction::Partition);
+            holder.record.is_asked = is_asked;
+            holder.terms.overlap_max = Some(Duration::from_secs(3));
+            take_over(&mut holder);
+            grant(&mut holder, 3, "a", 2 * SECOND);
+            holder.heal(3 * SECOND);
+            assert_eq!(holder.record.notice_due, Some(4 * SECOND));
+            let limit = holder.time_limit(Reconnected, 3 * SECOND);
+            assert_eq!(limit, Some(notice_time + TAKEOVER_WAIT_MAX));
+        }
+    }
+
+    #[test]
+    fn a_holder_that_kept_its_lock_has_nothing_to_notice() {
+        let mut holder = strike(HolderAction::Partition);
+        holder.end_phase(AwaitingSuccessor);
+        holder.heal(SECOND);
+        assert_eq!((holder.phase, holder.record.notice_due), (Resuming, None));
+    }
+
+    #[test]
+    fn an_ended_strike_stays_ended() {
+        let mut holder = strike(HolderAction::Partition);
+        holder.end_phase(Resuming);
+        holder.end_phase(AwaitingSuccessor);
+        holder.heal(SECOND);
+        assert_eq!(holder.phase, Ended);
+        assert!(!holder.take_question(HOLDER, SECOND));
     }
 }

@@ -543,12 +543,17 @@ impl ClientDriver {
         thread: usize,
         connect_errors: Option<mpsc::Sender<Reason>>,
     ) -> mpsc::Sender<WorkerRequest> {
-        let identity = (
-            thread,
-            self.threads.process(thread),
-            self.routing.home(thread),
-        );
+        let (process, node) = (self.threads.process(thread), self.routing.home(thread));
         let (open, report) = (Arc::clone(&self.open), self.report.clone());
-        worker::spawn_worker(identity, open, report, connect_errors)
+        let sections = Arc::clone(&self.sections);
+        worker::spawn_worker(
+            thread,
+            process,
+            node,
+            open,
+            sections,
+            report,
+            connect_errors,
+        )
     }
 }

@@ -8,6 +8,7 @@ use tribunal_targets::target::{LoginState, Session};
 
 use super::steering::Steering;
 use crate::program::secrets;
+use crate::run::critical_sections::CriticalSections;
 
 /// The reason codes that mean that a client's adapter program is not running.
 const ADAPTER_DOWN_CODES: [&str; 2] = ["no-adapter", "adapter-ended"];
@@ -27,8 +28,11 @@ pub type SessionFactory = Arc<dyn Fn(usize, u64) -> Session + Send + Sync>;
 /// Starts the worker task of a thread, as this process at this node. If `connect_errors` is given, the
 /// worker connects immediately and sends any failure there. Otherwise it connects on its first operation.
 pub(super) fn spawn_worker(
-    (thread, process, mut current_node): (usize, u64, usize),
+    thread: usize,
+    process: u64,
+    mut current_node: usize,
     open: SessionFactory,
+    sections: Arc<CriticalSections>,
     report: mpsc::Sender<WorkerReport>,
     connect_errors: Option<mpsc::Sender<Reason>>,
 ) -> mpsc::Sender<WorkerRequest> {
@@ -60,7 +64,10 @@ pub(super) fn spawn_worker(
             let deadline = steering
                 .as_ref()
                 .and_then(|steering| steering.deadline_of_call(&operation));
-            reply.outcome = Some(session.perform_until(&operation, deadline).await);
+            // The first poll writes the request to a connected adapter, since its pipe is empty.
+            let call = session.perform_until(&operation, deadline);
+            let (outcome, ()) = tokio::join!(biased; call, async { sections.sent(process) });
+            reply.outcome = Some(outcome);
             register_credentials(&mut session);
         }
     });

@@ -2,8 +2,6 @@
 //!
 //! Unlike `hold`, this also stops the threads with which a library renews a session or a lease.
 
-use std::time::Duration;
-
 use rand::RngExt as _;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -107,15 +105,11 @@ impl Fault for HolderFault {
     }
 
     fn configured(&self, options: &Json) -> Option<Result<InjectionChooser, OptionError>> {
-        let (name, parsed) = (
-            self.name(),
-            match self.action {
-                HolderAction::Partition => {
-                    decode::<PartitionOptions>(options).map(|it| it.overlap_max)
-                }
-                _ => decode::<NoOptions>(options).map(|_| None),
-            },
-        );
+        let name = self.name;
+        let parsed = match self.action {
+            HolderAction::Partition => decode::<PartitionOptions>(options).map(|it| it.overlap_max),
+            _ => decode::<NoOptions>(options).map(|_| None),
+        };
         build_chooser(parsed, move |overlap_max, _, rng| {
             Ok(Injection {
                 fault: name.to_owned(),
@@ -180,7 +174,7 @@ impl Fault for HolderFault {
                 None => None,
             };
             context.clients.release(token);
-            let Some((strike, waited)): Option<(_, Duration)> = restored else {
+            let Some((strike, waited)) = restored else {
                 return HealOutcome::default();
             };
             let mut proof = json!({ HOLDER: strike });
