@@ -25,7 +25,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use tribunal_results::history::points::HARMLESS_FAULTS;
+use tribunal_results::history::fault_type::{FaultEffect, FaultType};
 use tribunal_results::text::join;
 use tribunal_results::verdict::parts::{CandidateFault, Candidates};
 use tribunal_results::{
@@ -65,13 +65,12 @@ enum Damage {
 
 impl Damage {
     fn of(fault: &FaultInterval) -> Self {
-        match fault.name.as_str() {
-            "power-failure" | "lose-unsynced" | "wipe" | "tear" | "truncate" | "bit-flip"
-            | "disk-error" | "disk-full" | "corruption" | "packet-corruption" => Self::Data,
-            "kill" | "kill-starting" | "crash-point" | "terminate" | "restart" | "upgrade"
-            | "remove-node" | "replace-node" => Self::Process,
-            "pause" | "slow-cpu" | "slow-fsync" | "delay" | "throttle" | "stall" | "hold"
-            | "hold-request" | "hold-file-call" => Self::Nothing,
+        match FaultType::of(&fault.name) {
+            it if it.has(FaultEffect::LosesData) || it.has(FaultEffect::CorruptsMessages) => {
+                Self::Data
+            }
+            it if it.has(FaultEffect::EndsProcesses) => Self::Process,
+            it if it.has(FaultEffect::OnlyDelays) => Self::Nothing,
             _ => Self::Other,
         }
     }
@@ -116,7 +115,7 @@ pub(super) fn find_candidates(
     // A held request hardly leaves an outage, which is an anomaly without calls.
     earlier.sort_by_key(|fault| {
         (
-            calls.is_empty() && HARMLESS_FAULTS.contains(&&*fault.name),
+            calls.is_empty() && FaultType::of(&fault.name).has(FaultEffect::HoldsCalls),
             Reverse(fault.end_time()),
         )
     });
@@ -263,7 +262,7 @@ fn rank_faults<'a>(
     // Requests are held all the time. Of those that touch no call, only the nearest gets a line.
     let mut distant_holds = 0_usize;
     faults.retain(|fault| {
-        let is_distant_hold = HARMLESS_FAULTS.contains(&&*fault.name)
+        let is_distant_hold = FaultType::of(&fault.name).has(FaultEffect::HoldsCalls)
             && calls.iter().all(|call| fault.distance_to(call) > 0)
             && key.as_ref().is_none_or(|key| !fault.has_key(key));
         distant_holds += usize::from(is_distant_hold);

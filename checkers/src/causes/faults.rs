@@ -3,6 +3,7 @@
 
 use std::collections::HashMap;
 
+use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::{
     Call, FaultPhase, FaultSpan, History, Nanos, NodeId, Operation, OperationKind, Outcome,
 };
@@ -31,7 +32,7 @@ pub(super) struct FaultInterval {
 /// An `overtake` that misses its goal counts as no test of that fault, but its outages still cause elections.
 fn has_only_held_messages(span: &FaultSpan) -> bool {
     let has_outages = span.proof.iter().any(|it| it["outages"].as_u64() > Some(0));
-    span.fault == "overtake" && span.bit == Some(false) && has_outages
+    span.fault_type() == FaultType::Overtake && span.bit == Some(false) && has_outages
 }
 
 impl FaultInterval {

@@ -1,6 +1,7 @@
 //! Finds what a history left untested about its locks or semaphores.
 
 use rustc_hash::FxHashMap;
+use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::history::holds::{HeldUntil, HoldLimits, are_locks_hosted, is_loss};
 use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::{
@@ -112,7 +113,9 @@ fn find_untested_notice(history: &History) -> Option<Gap> {
 /// A gap unless the fault `hold` made a client release a lock that had passed to another.
 fn find_short_holds(record: &RunRecord) -> Option<Gap> {
     let faults = record.history.fault_spans();
-    let holds = faults.iter().filter(|fault| fault.fault == "hold");
+    let holds = faults
+        .iter()
+        .filter(|fault| fault.fault_type() == FaultType::Hold);
     let proofs = holds.flat_map(|fault| &fault.proof);
     let lease_ms = proofs
         .clone()

@@ -2,6 +2,7 @@
 
 use tribunal_results::assertion::AssertionLine;
 use tribunal_results::history::fault::SelfExit;
+use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::record::LogGap;
 use tribunal_results::text::{LOGGED_ERROR, clip, join};
 use tribunal_results::verdict::gap::{Gap, GapKind};
@@ -35,12 +36,15 @@ const CONTEXT_LINES: usize = 20;
 const EXCEPTIONS_MAX: usize = 2;
 
 /// Maps each disk fault to the error messages that programs typically log when it affects them.
-const DISK_ERRORS: [(&str, &[&str]); 2] = [
+const DISK_ERRORS: [(FaultType, &[&str]); 2] = [
     (
-        "disk-full",
+        FaultType::DiskFull,
         &["No space left", "no space left", "error 28", "code: 28"],
     ),
-    ("disk-error", &["nput/output error", "error 5", "code: 5"]),
+    (
+        FaultType::DiskError,
+        &["nput/output error", "error 5", "code: 5"],
+    ),
 ];
 /// Log fragments that only say that a process aborted. The reason for the abort is on an earlier
 /// line.
@@ -407,7 +411,7 @@ fn mentions_disk_fault(lines: &[String], at: usize, faults: &[String]) -> bool {
     let near = &lines[at.saturating_sub(1)..lines.len().min(at + 2)];
     let injected = DISK_ERRORS
         .iter()
-        .filter(|(fault, _)| faults.iter().any(|it| it == fault));
+        .filter(|(fault, _)| faults.iter().any(|it| FaultType::of(it) == *fault));
     let mut messages = injected.flat_map(|(_, messages)| *messages);
     messages.any(|message| {
         near.iter().any(|line| {
@@ -461,7 +465,12 @@ fn find_pattern<'a>(line: &str, patterns: impl IntoIterator<Item = &'a str>) -> 
 
 /// Describes a crash or an exit for lack of disk space, unless a fault may have filled the disk.
 fn find_full_host_disk(anomalies: &[Anomaly], record: &RunRecord) -> Option<String> {
-    if anomalies.is_empty() || record.faults.iter().any(|fault| fault == "disk-full") {
+    if anomalies.is_empty()
+        || record
+            .faults
+            .iter()
+            .any(|it| FaultType::of(it) == FaultType::DiskFull)
+    {
         return None;
     }
     let is_symptom = |text: &&String| text.to_lowercase().contains("no space left on device");

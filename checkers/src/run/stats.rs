@@ -31,18 +31,6 @@ const BAD_ANSWER: &str = "bad-answer";
 const ADAPTER_PROTOCOL: &str = "adapter-protocol";
 /// The error code for operations that the client does not support.
 const UNSUPPORTED: &str = "not-supported";
-/// The faults that only delay answers or shift clocks, and so cannot explain a damaged answer.
-const FAULTS_WITHOUT_DAMAGE: [&str; 9] = [
-    "pause",
-    "hold-file-call",
-    "slow-cpu",
-    "slow-fsync",
-    "delay",
-    "throttle",
-    "clock-jump",
-    "clock-drift",
-    "clock-strobe",
-];
 
 fn check_record(record: &RunRecord, _: Budget) -> Verdict {
     let counts = counts(&record.history);
@@ -172,9 +160,9 @@ fn describe_unparsable_answers(record: &RunRecord) -> Option<String> {
     let faults = record.history.fault_spans();
     let overlaps_fault = |call: &Call| {
         let end = call.completed.map_or(Nanos::MAX, |stamp| stamp.time);
-        let mut injected = faults.iter().filter(|span| {
-            span.skipped.is_none() && !FAULTS_WITHOUT_DAMAGE.contains(&span.fault.as_str())
-        });
+        let mut injected = faults
+            .iter()
+            .filter(|span| span.skipped.is_none() && span.fault_type().can_damage_answers());
         injected.any(|span| span.from <= end && span.to.is_none_or(|to| call.invoked.time <= to))
     };
     let mut unexplained = record.history.calls().iter().filter_map(|call| {

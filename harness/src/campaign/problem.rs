@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 use tribunal_nemesis::profile::{FaultClass, FaultProfile, FaultScope};
 use tribunal_nemesis::schedule::{ScheduleStep, StepAction};
+use tribunal_results::history::fault_type::{FaultEffect, FaultType};
 use tribunal_results::run::RunDir;
 use tribunal_results::text::summarize_output;
 use tribunal_results::verdict::is_liveness_checker;
@@ -44,21 +45,26 @@ impl Trigger {
         use FaultClass::{ClientPause, Crash, Outage, Slowdown};
         let profile =
             tribunal_nemesis::find(fault).map_or(FaultProfile::UNKNOWN, |it| it.profile());
+        let fault_type = FaultType::of(fault);
         let by_name = format!("the fault {fault}");
         let (severity, text) = match (profile.class, profile.scope) {
-            (ClientPause, _) if fault != "hold" => (Severity::Outage, "the loss of a holder"),
+            (ClientPause, _) if fault_type != FaultType::Hold => {
+                (Severity::Outage, "the loss of a holder")
+            }
             (ClientPause, _) => (Severity::Delay, "a stalled client"),
             (Slowdown, FaultScope::Links) => (Severity::Delay, "a slow or unreliable link"),
             (Slowdown, FaultScope::Cluster) => (Severity::Delay, "a late request"),
             (Slowdown, FaultScope::Disks) => (Severity::Delay, "a slow disk"),
-            (Slowdown, FaultScope::Nodes) if !fault.starts_with("clock") => {
+            (Slowdown, FaultScope::Nodes) if !fault_type.has(FaultEffect::SkewsClocks) => {
                 (Severity::Delay, "a slow process")
             }
-            (Outage, FaultScope::Nodes) if fault == "pause" => (Severity::Outage, "a pause"),
+            (Outage, FaultScope::Nodes) if fault_type == FaultType::Pause => {
+                (Severity::Outage, "a pause")
+            }
             (Outage, FaultScope::Cut) => (Severity::Outage, "a partition"),
             (Outage, FaultScope::Links) => (Severity::Outage, "a broken connection"),
             (Outage, FaultScope::Messages) => (Severity::Outage, "an overtaken message"),
-            (Outage, _) if fault == "lose-reply" => (Severity::Outage, "a lost reply"),
+            (Outage, _) if fault_type == FaultType::LoseReply => (Severity::Outage, "a lost reply"),
             (Crash, FaultScope::Disks) => (Severity::PowerFailure, "a power failure"),
             (Crash, _) => (Severity::Crash, "a crash"),
             _ => (Severity::Other, &*by_name),

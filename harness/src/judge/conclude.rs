@@ -4,6 +4,7 @@
 use serde::{Deserialize, Serialize};
 use tribunal_checkers::consistency::convergence::UNREAD_FOLLOWERS;
 use tribunal_checkers::custom::RULES;
+use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::text::join;
 use tribunal_results::verdict::gap::{BROKEN_SETUP, Gap, GapKind, classify};
 use tribunal_results::verdict::gates::{self, GateOutcome};
@@ -105,7 +106,7 @@ fn withdraw_effects_of_full_disk(
 ) {
     const DISK_FULL: &str = "disk-full";
     // An error may quote the log of a node whose disk a fault has filled.
-    let has_fault = plan.nemesis.kinds().any(|fault| fault == DISK_FULL);
+    let has_fault = plan.nemesis.has_fault(FaultType::DiskFull);
     let own_error = execution.error.as_ref().filter(|error| {
         error.contains("No space left on device")
             && (!has_fault || error.contains("cannot write the history"))

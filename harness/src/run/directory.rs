@@ -7,6 +7,7 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use nix::sys::resource::{Resource, getrlimit};
+use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::report::text::listed;
 use tribunal_results::run::{RunDir, RunInfo};
 use tribunal_results::text::{byte_prefix, is_name_character};
@@ -158,10 +159,7 @@ pub fn version() -> String {
 fn machine_facts(plan: &Plan) -> BTreeMap<String, String> {
     let mut facts = BTreeMap::new();
     let mut insert = |name: &str, value: String| facts.insert(name.to_owned(), value);
-    let has_upgrade = plan
-        .faults_including_forks()
-        .kinds()
-        .any(|fault| fault == "upgrade");
+    let has_upgrade = plan.faults_including_forks().has_fault(FaultType::Upgrade);
     let versions = plan.reported_versions().ok().flatten();
     let versions = versions.filter(|[(_, old), (_, new)]| has_upgrade && old != new);
     let versions = versions.map(|[(_, old), (_, new)]| format!("{old} → {new}"));

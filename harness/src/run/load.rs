@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tribunal_nemesis::FaultContext;
 use tribunal_nemesis::schedule::StepTriggers;
+use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::{InitialState, NodeId};
 use tribunal_targets::target::Session;
 use tribunal_targets::{ClientSpec, Router as _, System};
@@ -121,8 +122,8 @@ fn planned_facts(plan: &Plan, names: ObjectNames) -> SystemFacts {
     let mut facts = SystemFacts::new(knows_holders.unwrap_or(true), names);
     facts.nodes = node_names(plan).into_iter().map(NodeId::from).collect();
     facts.client_nodes = client_nodes(plan);
-    facts.holds_requests = plan.nemesis.kinds().any(|fault| fault == "hold-request");
-    facts.loses_replies = plan.nemesis.kinds().any(|fault| fault == "lose-reply");
+    facts.holds_requests = plan.nemesis.has_fault(FaultType::HoldRequest);
+    facts.loses_replies = plan.nemesis.has_fault(FaultType::LoseReply);
     facts.has_delete = plan.register_encoding().has_delete;
     facts.clients_may_renew = plan.has_client_library();
     facts

@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde_json::json;
 use tribunal_nemesis::schedule::{FaultPlan, REACTION_MAX};
 use tribunal_results::OperationKind;
+use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::history::holds::HeldUntil;
 use tribunal_results::options::HumanDuration;
 
@@ -114,7 +115,7 @@ fn allows_clients(plan: &Plan, clients: usize) -> bool {
 fn entries_without_startup(plan: &mut Plan) -> impl Iterator<Item = &mut FaultPlan> {
     let entries = plan.nemesis.entries_mut();
     entries.filter(|entry| {
-        entry.fault == "kill-starting"
+        entry.fault_type() == FaultType::KillStarting
             && entry.options["after"].is_null()
             && entry.options["startup"].is_null()
     })

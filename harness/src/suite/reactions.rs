@@ -7,6 +7,7 @@ use tribunal_nemesis::schedule::{
     AWAIT, DisruptionBudget, FaultPlan, REACTION_MAX, ScheduleStep, StepAction, StepStart, UNTIL,
 };
 use tribunal_nemesis::{Fault, faults::find};
+use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::history::holds::HeldUntil;
 use tribunal_results::options::HumanDuration;
 use tribunal_results::verdict::gap::GapKind;
@@ -133,7 +134,8 @@ impl Plan {
 
     fn build_failover(&self, origin: &PlanOrigin) -> Option<ScheduleStep> {
         let mut faults = self.nemesis.faults.iter();
-        let partition = faults.find(|it| it.fault == "partition" && it.is_from_auto())?;
+        let partition =
+            faults.find(|it| it.fault_type() == FaultType::Partition && it.is_from_auto())?;
         let mut nodes = node_names(self);
         if let Some(profile) = &origin.profile {
             nodes = profile.find_talkers(&nodes);

@@ -10,6 +10,7 @@ mod operations;
 use serde_json::Value as Json;
 use tribunal_nemesis::fabric;
 use tribunal_nemesis::schedule::{FaultPlan, OwnFaults, StepAction};
+use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::text::join;
 use tribunal_results::{NodeId, OperationKind, options};
 use tribunal_targets::custom::command::template::stray_variable;
@@ -348,10 +349,7 @@ impl<'a> Resolver<'a> {
                 "target" => {
                     ["command", "compose", "embedded", "running"].contains(&target) || is_own_target
                 }
-                "nemesis" => plan
-                    .faults_including_forks()
-                    .kinds()
-                    .any(|fault| fault == "command"),
+                "nemesis" => plan.faults_including_forks().has_fault(FaultType::Command),
                 "workload" => is_own_workload,
                 _ => false,
             };

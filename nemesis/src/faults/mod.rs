@@ -1,7 +1,8 @@
 //! All built-in faults, grouped by what they break.
 //!
 //! To add a fault, put a file in the folder of its kind, declare its `mod` there, and add a row to
-//! [`ALL`] and to `docs/reference/faults.md`. Implement `options_schema`, from which the suite
+//! [`ALL`], to `results/src/history/fault_type.rs` and to `docs/reference/faults.md`.
+//! Implement `options_schema`, from which the suite
 //! schema and the reference are generated. Give the fault's type a doc comment of the form
 //! ``/// The fault `NAME`.``: a test searches for these comments to find unregistered faults.
 //! `harness/tests/faults.rs` runs every fault on real nodes. Its `FaultProfile` says whether
@@ -205,10 +206,12 @@ pub(crate) mod tests {
     use std::path::Path;
 
     use serde_json::json;
+    use tribunal_results::history::fault_type::{FaultEffect, FaultReach, FaultType};
 
     use super::*;
     use crate::context::fake::fake_context;
     use crate::fault::{HealOutcome, Injection, InjectionOutcome};
+    use crate::profile::FaultClass;
     use crate::rng::stream;
 
     /// Resolves a fault with a fixed seed.
@@ -254,32 +257,67 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn every_fault_that_has_a_file_has_its_row() {
-        let faults = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/faults");
-        let entries = |folder: &Path| {
-            std::fs::read_dir(folder)
-                .unwrap()
-                .map(|e| e.unwrap().path())
-        };
-        let folders = entries(&faults).filter(|path| path.is_dir());
-        let mut found = 0;
-        for file in folders.flat_map(|folder| entries(&folder).collect::<Vec<_>>()) {
-            let text = std::fs::read_to_string(&file).unwrap();
+    fn every_fault_is_registered_and_described() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+        let manual = std::fs::read_to_string(root.join("../docs/reference/faults.md")).unwrap();
+        let (mut found, mut missing) = (0, Vec::new());
+        for file in walkdir::WalkDir::new(root.join("src/faults")).min_depth(2) {
+            let text = std::fs::read_to_string(file.unwrap().path()).unwrap_or_default();
             for rest in text.split("/// The fault `").skip(1) {
                 let name = rest.split('`').next().unwrap();
-                let file = file.display();
-                assert!(
-                    find(name).is_some(),
-                    "{file}: add its `mod` line, and its row in ALL"
-                );
+                for (is_there, place) in [
+                    (find(name).is_some(), "`ALL` in nemesis/src/faults/mod.rs"),
+                    (
+                        FaultType::of(name) != FaultType::Unknown,
+                        "results/src/history/fault_type.rs",
+                    ),
+                    (
+                        manual.contains(&format!("`{name}`")),
+                        "docs/reference/faults.md; then run the tests with UPDATE_SCHEMAS=1",
+                    ),
+                ] {
+                    missing.extend((!is_there).then(|| format!("add `{name}` to {place}")));
+                }
                 found += 1;
             }
         }
+        assert!(missing.is_empty(), "{missing:#?}");
         assert_eq!(
             found,
             ALL.len(),
             "each file begins its type with /// The fault `NAME`"
         );
+        assert_eq!(found, FaultType::ALL.len(), "a type has no fault");
+    }
+
+    #[test]
+    fn the_profile_of_a_fault_agrees_with_its_effects() {
+        for fault in ALL {
+            let (name, profile) = (fault.name(), fault.profile());
+            let it = FaultType::of(name);
+            assert!(
+                !profile.strikes_nodes() || it.reach() == FaultReach::Nodes,
+                "{name}"
+            );
+            assert!(
+                !profile.strikes_links() || it.reach() == FaultReach::Links,
+                "{name}"
+            );
+            assert_eq!(
+                profile.class == FaultClass::ClientPause,
+                it.reach() == FaultReach::Holders,
+                "{name}"
+            );
+            assert!(
+                profile.class != FaultClass::Crash || it.has(FaultEffect::EndsProcesses),
+                "{name}"
+            );
+            assert_eq!(
+                fault.needs() == Some(crate::FaultRequirement::Clocks),
+                it.has(FaultEffect::SkewsClocks),
+                "{name}"
+            );
+        }
     }
 
     #[test]

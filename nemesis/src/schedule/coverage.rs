@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::history::points::coverage_label;
 use tribunal_results::options::decode;
 
@@ -27,7 +28,8 @@ impl NemesisPlan {
     pub fn coverage_goal(&self, entry: &FaultPlan) -> Option<CoverageGoal> {
         self.fault(&entry.fault)?.as_aimed()?;
         let options: CoverageOptions = decode(&entry.options["coverage"]).ok()?;
-        let is_at_requests = entry.fault == "crash-point" && !entry.options["requests"].is_null();
+        let is_at_requests =
+            entry.fault_type() == FaultType::CrashPoint && !entry.options["requests"].is_null();
         Some(CoverageGoal {
             fault: entry.fault.clone(),
             label: coverage_label(&entry.fault, is_at_requests.then_some("requests")),

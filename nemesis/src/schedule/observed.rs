@@ -5,11 +5,10 @@ use std::collections::BTreeMap;
 use serde_json::json;
 use tokio::sync::mpsc::Sender;
 use tribunal_results::history::fault::ObservedTraffic;
+use tribunal_results::history::fault_type::FaultEffect;
 use tribunal_results::{FaultEvent, FaultPhase};
 
 use crate::fabric::Fabric;
-use crate::fault::Fault as _;
-use crate::faults::network::partition::Partition;
 
 /// The fabric's counters at the beginning of a fault.
 pub(super) struct TrafficObserver<'a> {
@@ -38,7 +37,7 @@ impl<'a> TrafficObserver<'a> {
     /// Also observes the links that are cut from now on. It goes by the record, not by the links' rules.
     pub(super) fn begin_hold(&mut self, event: &FaultEvent) {
         self.held = Some(event.clone());
-        if event.fault == Partition.name() {
+        if event.fault_type().has(FaultEffect::CutsLinks) {
             self.start.deliveries_while_cut = self.fabric.deliveries(&event.links);
         }
     }

@@ -7,6 +7,7 @@ use schemars::JsonSchema;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value as Json};
+use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::options::forms::{As, DurationRangeFormat, IntegerFormat, ShareFormat};
 use tribunal_results::options::{DurationRange, OptionError};
 
@@ -242,6 +243,11 @@ impl NemesisPlan {
             AUTO.clone_into(&mut fault.fault);
         }
         listed.kinds().map(str::to_owned).collect()
+    }
+
+    #[doc(hidden)]
+    pub fn has_fault(&self, fault: FaultType) -> bool {
+        self.kinds().any(|name| FaultType::of(name) == fault)
     }
 
     /// The distinct names of the plan's faults, in order.

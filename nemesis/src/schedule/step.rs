@@ -6,6 +6,7 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value as Json, json};
 use tribunal_results::OperationKind;
+use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::options::forms::{As, DurationFormat, PositiveDurationFormat};
 use tribunal_results::options::{HumanDuration, OptionError, OptionsSchema};
 
@@ -34,6 +35,11 @@ const CHOSEN_BY: &str = "chosen_by";
 pub const AUTO_LACKS: &str = "auto_lacks";
 
 impl FaultPlan {
+    #[doc(hidden)]
+    pub fn fault_type(&self) -> FaultType {
+        FaultType::of(&self.fault)
+    }
+
     /// Describes the marks of `auto`, which every fault may have.
     #[doc(hidden)]
     pub fn marks_schema() -> OptionsSchema {

@@ -6,6 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
+use super::fault_type::FaultType;
 use crate::{Nanos, NodeId};
 
 earlier_names!(history::fault);
@@ -70,6 +71,11 @@ pub struct FaultEvent {
 }
 
 impl FaultEvent {
+    #[doc(hidden)]
+    pub fn fault_type(&self) -> FaultType {
+        FaultType::of(&self.fault)
+    }
+
     /// The description, or the fault's name if there is none.
     pub fn description(&self) -> &str {
         description_or_name(&self.what, &self.fault)
@@ -320,6 +326,11 @@ pub const ABANDONED: &str = "abandoned";
 pub const LOST_SETUP: &str = "lost_setup";
 
 impl FaultSpan {
+    #[doc(hidden)]
+    pub fn fault_type(&self) -> FaultType {
+        FaultType::of(&self.fault)
+    }
+
     /// See [`INCOMPLETE`].
     #[doc(hidden)]
     pub fn shortfall(&self) -> Option<&str> {

@@ -13,6 +13,8 @@ mod builder;
 pub mod event;
 pub mod fault;
 #[doc(hidden)]
+pub mod fault_type;
+#[doc(hidden)]
 pub mod holds;
 pub(crate) mod ignored;
 pub mod journal;

@@ -7,14 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::fault_type::FaultEffect;
 use crate::{EventBody, FaultEvent, FaultPhase, History, HistoryEvent, Nanos, Outcome, Process};
 
 /// A point is covered after this many strikes, even if an outcome is missing. It may have had unsynced
 /// data only once, from another thread.
 const STRIKES_MAX: u32 = 8;
-/// These faults repeat without pauses, and destroy no evidence of the previous one.
-#[doc(hidden)]
-pub const HARMLESS_FAULTS: [&str; 2] = ["hold-request", "hold-file-call"];
 
 /// What a power failure does to unsynced changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -158,7 +156,8 @@ impl CoverageTracker {
     }
 
     fn observe_fault(&mut self, time: Nanos, event: &FaultEvent) {
-        if event.phase == FaultPhase::Inject && !HARMLESS_FAULTS.contains(&&*event.fault) {
+        // A held call destroys no evidence of the previous fault.
+        if event.phase == FaultPhase::Inject && !event.fault_type().has(FaultEffect::HoldsCalls) {
             self.unobserved.clear();
         }
         if event.phase != FaultPhase::Healed {

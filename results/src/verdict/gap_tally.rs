@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::gap::{Gap, GapKind, sort_gaps};
 use super::outages::{Outage, Outages};
 use super::{ResultClass, RunVerdict};
+use crate::history::fault_type::FaultType;
 use crate::run::RunInfo;
 use crate::text::{join, summarize_output};
 
@@ -113,7 +114,7 @@ impl GapTally {
             .filter(|_| is_pass || has_anomaly)
         {
             *self.faults.entry(fault.clone()).or_default() += 1;
-            self.long_holds += u64::from(fault == "hold" && is_hold_long);
+            self.long_holds += u64::from(FaultType::of(fault) == FaultType::Hold && is_hold_long);
         }
         for verdict in &run.verdicts {
             // An anomaly may end a run early, which leaves the other checkers with too little.

@@ -5,6 +5,7 @@
 //! disturbance counts, less the stalls of the machine.
 
 use rustc_hash::{FxHashMap, FxHashSet};
+use tribunal_results::history::fault_type::FaultEffect;
 use tribunal_results::operation::watch::{Delivery, EventOrder, Notice, Subscription};
 use tribunal_results::{Call, FaultSpan, History, Nanos};
 
@@ -15,15 +16,6 @@ use crate::findings::contradiction::ProvenFinding;
 use crate::findings::explain::{end_time, format_seconds, node_suffix};
 use crate::history::disturbances::Disturbances;
 
-/// On a client's link, these faults can leave a connection dead or in TCP's back-off after they are
-/// healed. The system cannot repair that.
-const SEVERING_FAULTS: [&str; 5] = [
-    "half-open",
-    "slow-close",
-    "partition",
-    "packet-loss",
-    "packet-corruption",
-];
 /// How late a stall may be recorded. A history that is checked during its run may still lack one.
 const STALL_RECORDING_DELAY: Nanos = 500_000_000;
 
@@ -138,7 +130,8 @@ impl<'a> SilenceCheck<'a> {
         faults.retain(|fault| fault.skipped.is_none());
         let severing = faults.iter().filter(|fault| {
             let mut ends = fault.links.iter().flat_map(|(from, to)| [from, to]);
-            SEVERING_FAULTS.contains(&&*fault.fault) && ends.any(|end| &**end == "clients")
+            fault.fault_type().has(FaultEffect::StrandsConnections)
+                && ends.any(|end| &**end == "clients")
         });
         let severing = severing.map(|fault| (fault.from, fault.to.unwrap_or(Nanos::MAX)));
         Self {

@@ -6,10 +6,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tribunal_results::history::fault_type::FaultEffect;
 use tribunal_results::verdict::Availability;
 use tribunal_results::{Call, FaultSpan, History, Nanos, NodeId, Outcome, Reason};
 
-const PARTITION: &str = "partition";
 /// An operation that was still pending when the partition was healed counts as unanswered if it had
 /// been waiting for at least this long. Otherwise it is not counted.
 const UNANSWERED_AFTER: Nanos = 250_000_000;
@@ -28,7 +28,7 @@ const DATA_DEPENDENT_ERRORS: [&str; 6] = [
 pub(super) fn measure_availability(history: &History, spans: &[FaultSpan]) -> Option<Availability> {
     let partitions: Vec<&FaultSpan> = spans
         .iter()
-        .filter(|span| span.fault == PARTITION && span.bit == Some(true))
+        .filter(|span| span.fault_type().has(FaultEffect::CutsLinks) && span.bit == Some(true))
         .collect();
     if partitions.is_empty() {
         return None;
@@ -122,7 +122,7 @@ mod tests {
 
     fn span(links: &[(&str, &str)]) -> FaultSpan {
         FaultSpan {
-            fault: PARTITION.into(),
+            fault: "partition".into(),
             from: CUT,
             to: Some(HEAL),
             links: links

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
+use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::history::points::{
     CoverageTracker, FaultCoverage, coverage_label, uncovered_figure,
 };
@@ -109,7 +110,7 @@ fn describe_coverage(spans: &[FaultSpan], faults: &FaultCoverage) -> Option<Stri
             "{fault}: {}",
             coverage.describe(
                 &[covered, first_start.unwrap_or_default()].concat(),
-                fault == "hold-request"
+                FaultType::of(fault) == FaultType::HoldRequest
             )
         ))
     };
@@ -121,7 +122,7 @@ fn describe_coverage(spans: &[FaultSpan], faults: &FaultCoverage) -> Option<Stri
 fn describe_unused_full_disk(spans: &[FaultSpan]) -> Option<String> {
     let proofs = spans
         .iter()
-        .filter(|span| span.fault == "disk-full")
+        .filter(|span| span.fault_type() == FaultType::DiskFull)
         .flat_map(|span| &span.proof);
     let nodes = proofs.filter_map(|proof| proof.as_object()).flatten();
     let refused = nodes

@@ -5,21 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tribunal_results::history::fault::SelfExit;
+use tribunal_results::history::fault_type::FaultEffect::{
+    ChangesVoters, CutsLinks, KeepsNodesDown,
+};
 use tribunal_results::{FaultEvent, FaultPhase, NodeEvent, NodeId, NodeState};
-
-/// The faults that only stop nodes. The states of the nodes show where they took effect.
-const STOPPING_FAULTS: [&str; 3] = ["kill", "terminate", "pause"];
-const PARTITION: &str = "partition";
-/// The faults after whose heal a running node may have no vote.
-const LASTING_FAULTS: [&str; 7] = [
-    "add-node",
-    "remove-node",
-    "replace-node",
-    "wipe",
-    "tear",
-    "truncate",
-    "bit-flip",
-];
 
 /// The state of nodes and links, after the events so far.
 #[derive(Debug)]
@@ -54,7 +43,7 @@ impl Connectivity {
         if event.phase == FaultPhase::Healed {
             self.faults.remove(&event.id);
         } else if !is_empty || is_injected(event) || self.faults.contains_key(&event.id) {
-            self.has_lasting_damage |= LASTING_FAULTS.contains(&&*event.fault);
+            self.has_lasting_damage |= event.fault_type().has(ChangesVoters);
             self.faults.insert(event.id, event.clone());
         }
     }
@@ -71,7 +60,7 @@ impl Connectivity {
     /// Whether the events so far show the injection of this fault, and the nodes that it stopped.
     pub(super) fn has_observed(&self, id: u64) -> bool {
         self.faults.get(&id).is_some_and(|fault| {
-            let is_stopping = STOPPING_FAULTS.contains(&&*fault.fault);
+            let is_stopping = fault.fault_type().has(KeepsNodesDown);
             is_injected(fault) && !(is_stopping && fault.nodes.iter().any(|it| self.is_ready(it)))
         })
     }
@@ -88,7 +77,7 @@ impl Connectivity {
     pub(super) fn find_majority(&self) -> Option<BTreeSet<NodeId>> {
         let is_understood = |fault: &FaultEvent| {
             is_injected(fault)
-                && (fault.fault == PARTITION || STOPPING_FAULTS.contains(&&*fault.fault))
+                && (fault.fault_type().has(CutsLinks) || fault.fault_type().has(KeepsNodesDown))
         };
         if self.has_lasting_damage
             || self.faults.is_empty()
@@ -96,7 +85,10 @@ impl Connectivity {
         {
             return None;
         }
-        let partitions = self.faults.values().filter(|it| it.fault == PARTITION);
+        let partitions = self
+            .faults
+            .values()
+            .filter(|it| it.fault_type().has(CutsLinks));
         let cut: BTreeSet<_> = partitions
             .flat_map(|fault| &fault.links)
             .map(|(from, to)| (from, to))

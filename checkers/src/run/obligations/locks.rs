@@ -8,6 +8,7 @@ mod gaps;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use tribunal_results::history::fault_type::FaultEffect;
 use tribunal_results::history::holds::{HeldUntil, is_loss};
 use tribunal_results::{
     Answer, FaultEvent, FaultPhase, Nanos, NodeEvent, NodeState, Operation, OperationKind, Outcome,
@@ -377,7 +378,7 @@ impl Locks {
 
 impl Obligations for Locks {
     fn observe_fault(&mut self, event: &FaultEvent, since: Nanos) {
-        if event.phase == FaultPhase::Healed && event.fault.starts_with("clock") {
+        if event.phase == FaultPhase::Healed && event.fault_type().has(FaultEffect::SkewsClocks) {
             let lease = self.lease();
             for lock in &mut self.all {
                 lock.claims.distrust_leases(since, lease);

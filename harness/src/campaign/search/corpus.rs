@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 use tribunal_nemesis::schedule::{AUTO_LACKS, NemesisPlan, check};
+use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::history::points::FaultCoverage;
 
 use crate::campaign::scenario::{Scenario, remove_coverage_options};
@@ -67,19 +68,19 @@ fn run_name(plan: &Plan) -> String {
 
 /// The faults that `auto` has chosen only since the format was released, the newest first. An entry
 /// from before then still fits.
-const LATER_AUTO_FAULTS: [&str; 5] = [
-    "kill-holder",
-    "pause-holder",
-    "overtake",
-    "hold-file-call",
-    "hold",
+const LATER_AUTO_FAULTS: [FaultType; 5] = [
+    FaultType::KillHolder,
+    FaultType::PauseHolder,
+    FaultType::Overtake,
+    FaultType::HoldFileCall,
+    FaultType::Hold,
 ];
 
-fn setting_of(plan: &Plan, omitted: &[&str]) -> String {
+fn setting_of(plan: &Plan, omitted: &[FaultType]) -> String {
     let mut nemesis = storable_part(plan.nemesis.clone());
     nemesis
         .faults
-        .retain(|entry| !(entry.is_from_auto() && omitted.contains(&entry.fault.as_str())));
+        .retain(|entry| !(entry.is_from_auto() && omitted.contains(&entry.fault_type())));
     // Tribunal adds these by itself, depending on the release and the machine.
     for options in nemesis
         .entries_mut()
@@ -98,13 +99,15 @@ fn setting_of(plan: &Plan, omitted: &[&str]) -> String {
     short_hash(setting.to_string().as_bytes())
 }
 
-/// This fault is never stored or loaded: it may hold secrets, and a corpus must not supply commands.
-const COMMAND: &str = "command";
+/// A command is never stored or loaded: it may hold secrets, and a corpus must not supply any.
+fn is_storable(fault: &str) -> bool {
+    FaultType::of(fault) != FaultType::Command
+}
 
 fn storable_part(mut nemesis: NemesisPlan) -> NemesisPlan {
     remove_coverage_options(&mut nemesis);
-    nemesis.faults.retain(|it| it.fault != COMMAND);
-    nemesis.schedule.retain(|it| it.act.fault() != COMMAND);
+    nemesis.faults.retain(|it| is_storable(&it.fault));
+    nemesis.schedule.retain(|it| is_storable(it.act.fault()));
     nemesis
 }
 
@@ -123,7 +126,7 @@ impl CorpusEntry {
 
     fn fits(&self, plan: &Plan) -> bool {
         let is_listed =
-            |fault: &str| fault != COMMAND && plan.nemesis.kinds().any(|it| it == fault);
+            |fault: &str| is_storable(fault) && plan.nemesis.kinds().any(|it| it == fault);
         (0..=LATER_AUTO_FAULTS.len())
             .any(|count| self.setting == setting_of(plan, &LATER_AUTO_FAULTS[..count]))
             && self.scenario.nemesis.kinds().all(is_listed)

@@ -19,10 +19,11 @@ use tribunal_nemesis::fabric::FabricKind;
 use tribunal_nemesis::faults::aim::NodeSelector;
 use tribunal_nemesis::faults::find;
 use tribunal_nemesis::schedule::{AUTO, AUTO_LACKS, FaultPlan};
+use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::options::{HumanDuration, decode};
 use tribunal_targets::custom::command::groups::group_of;
 
-use self::candidates::{FaultCandidate, HOLD_FILE_CALL, list_candidates, strikes_nodes};
+use self::candidates::{FaultCandidate, list_candidates, strikes_nodes};
 use self::support::FaultSupport;
 use super::{Resolver, entry_names, fault_path};
 use crate::suite::catalogue::WorkloadEntry;
@@ -35,14 +36,14 @@ pub(super) const DEFAULT_TIME: HumanDuration = HumanDuration::millis(30_000);
 pub(in crate::suite) const DEFAULT_READY: HumanDuration = HumanDuration::millis(60_000);
 
 /// Faults that a suite excludes with another, of which they are a form. They are newer than many suites.
-const IMPLIED_EXCLUSIONS: [(&str, &str); 7] = [
-    ("pause-holder", "hold"),
-    ("kill-holder", "hold"),
-    ("partition-holder", "hold"),
-    (HOLD_FILE_CALL, "pause"),
-    (HOLD_FILE_CALL, "slow-fsync"),
-    ("overtake", "partition"),
-    ("overtake", "delay"),
+const IMPLIED_EXCLUSIONS: [(FaultType, FaultType); 7] = [
+    (FaultType::PauseHolder, FaultType::Hold),
+    (FaultType::KillHolder, FaultType::Hold),
+    (FaultType::PartitionHolder, FaultType::Hold),
+    (FaultType::HoldFileCall, FaultType::Pause),
+    (FaultType::HoldFileCall, FaultType::SlowFsync),
+    (FaultType::Overtake, FaultType::Partition),
+    (FaultType::Overtake, FaultType::Delay),
 ];
 
 #[derive(Default, Deserialize, JsonSchema)]
@@ -55,7 +56,8 @@ pub(crate) struct AutoOptions {
 
 impl AutoOptions {
     fn is_excluded(&self, name: &str) -> bool {
-        let aliases = IMPLIED_EXCLUSIONS.map(|(fault, alias)| name.replace(fault, alias));
+        let aliases =
+            IMPLIED_EXCLUSIONS.map(|(fault, alias)| name.replace(fault.name(), alias.name()));
         self.except
             .iter()
             .any(|excluded| excluded == name || aliases.contains(excluded))
@@ -130,7 +132,9 @@ impl AutoSelection {
         let checked = if options.is_excluded(name) {
             Err(EXCLUDED.to_owned())
         } else {
-            support.check_fault(candidate, &mut entry, |fault| options.is_excluded(fault))
+            support.check_fault(candidate, &mut entry, |fault| {
+                options.is_excluded(fault.name())
+            })
         };
         let checked = checked.and_then(|()| {
             support

@@ -7,6 +7,7 @@ use tribunal_nemesis::schedule::{
     self, AWAIT, CUES, Conditions, FaultPlan, StepAction, StepStart, UNTIL, WHEN,
 };
 use tribunal_results::NodeId;
+use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::options::DurationRange;
 use tribunal_targets::custom::command::groups::group_of;
 use tribunal_targets::custom::embedded::shares_directory;
@@ -92,7 +93,8 @@ impl Resolver<'_> {
     /// Sets `outlast_lease` for each fault `hold` to which the suite gives no duration.
     pub(super) fn let_holds_outlast_leases(&self, plan: &mut Plan) {
         let nemesis = &mut plan.nemesis;
-        if nemesis.own.0.iter().any(|fault| fault.name() == "hold") {
+        let mut own = nemesis.own.0.iter();
+        if own.any(|it| FaultType::of(it.name()) == FaultType::Hold) {
             return;
         }
         let written = self.draft.fields.get("nemesis");
@@ -105,7 +107,7 @@ impl Resolver<'_> {
             _ => None,
         });
         for entry in random.chain(scheduled) {
-            if entry.fault == "hold" && entry.options["outlast_lease"].is_null() {
+            if entry.fault_type() == FaultType::Hold && entry.options["outlast_lease"].is_null() {
                 entry.options["outlast_lease"] = true.into();
             }
         }

@@ -22,7 +22,7 @@ use super::index::{
 };
 use super::outages::{self, LAST_REQUESTS_MAX, NodeCrash, SAMPLE_SIZE};
 use super::rows::{RequestRow, build_rows};
-use crate::history::points::HARMLESS_FAULTS;
+use crate::history::fault_type::FaultEffect;
 use crate::history::request::text_values;
 use crate::{Anomaly, FaultPhase, Nanos};
 
@@ -404,7 +404,7 @@ impl<'a, 'b> RequestSelection<'a, 'b> {
             let injections = index.history.fault_events().filter(|(time, event)| {
                 *time <= end
                     && event.phase == FaultPhase::Inject
-                    && !HARMLESS_FAULTS.contains(&&*event.fault)
+                    && !event.fault_type().has(FaultEffect::HoldsCalls)
             });
             let injected = injections.map(|(time, _)| time).max().unwrap_or(0);
             let crash = crashes.last().filter(|crash| crash.until >= injected);

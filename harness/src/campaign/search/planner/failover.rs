@@ -5,11 +5,16 @@ use std::time::Duration;
 
 use tribunal_nemesis::profile::{FaultClass, FaultScope};
 use tribunal_results::History;
+use tribunal_results::history::fault_type::FaultType;
 
 /// In seconds. A leader that hands over as it exits is replaced sooner than faults can follow each other.
 const FAILOVER_MIN: f64 = 0.05;
 
-pub(super) type FaultAtGroup = (String, String);
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct FaultAtGroup {
+    pub(super) fault: FaultType,
+    pub(super) group: String,
+}
 
 #[derive(Clone, Default)]
 pub(super) struct FailoverTimes {
@@ -33,17 +38,17 @@ impl FailoverTimes {
     }
 
     /// Kills and silence have different timers.
-    pub(super) fn expect_reaction(&self, fault: &str) -> Option<Duration> {
-        let find = |name: &str| {
+    pub(super) fn expect_reaction(&self, fault: FaultType) -> Option<Duration> {
+        let find = |fault: FaultType| {
             self.reactions
                 .keys()
-                .filter(|it| it.0 == name)
+                .filter(|it| it.fault == fault)
                 .filter_map(|it| self.reaction_to(it))
                 .max()
         };
         find(fault).or_else(|| match fault {
-            "lose-unsynced" => find("kill"),
-            "pause" => find("partition"),
+            FaultType::LoseUnsynced => find(FaultType::Kill),
+            FaultType::Pause => find(FaultType::Partition),
             _ => None,
         })
     }

@@ -5,6 +5,7 @@ use tribunal_nemesis::FaultRequirement;
 use tribunal_nemesis::faults::network::CLIENTS;
 use tribunal_nemesis::profile::{FaultClass, FaultPriority, FaultProfile, FaultScope};
 use tribunal_nemesis::schedule::{FaultPlan, REACTION_MAX};
+use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::history::holds::HeldUntil;
 use tribunal_results::{ResultClass, RunVerdict};
 use tribunal_targets::custom::command::groups::group_of;
@@ -302,9 +303,11 @@ fn is_on_client_link(entry: &FaultPlan) -> bool {
 
 /// Aimed faults already delay the requests of clients, and lose their replies. But none splits them.
 fn rank_on_client_link(entry: &FaultPlan, plan: &Plan) -> FaultPriority {
-    match entry.fault.as_str() {
-        "stall" if plan.target.options["client"]["adapter"].is_null() => FaultPriority::Medium,
-        "stall" => FaultPriority::High,
+    match entry.fault_type() {
+        FaultType::Stall if plan.target.options["client"]["adapter"].is_null() => {
+            FaultPriority::Medium
+        }
+        FaultType::Stall => FaultPriority::High,
         _ => FaultPriority::Low,
     }
 }

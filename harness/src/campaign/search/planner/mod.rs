@@ -242,7 +242,7 @@ impl<'a> Planner<'a> {
         };
         if is_reaction_due
             && space.original.may_await_reactions(&space.origin)
-            && let Some(scenario) = self.reactions.draw((space, sampler), time_left)
+            && let Some(scenario) = self.reactions.draw(space, sampler, time_left)
         {
             space.count_fixed_round(&scenario);
             return Some(Strategy::Reaction(scenario.into()));

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde_json::json;
 use tribunal_nemesis::schedule::{NemesisPlan, REACTION_MAX, ScheduleStep};
+use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::history::holds::HeldUntil;
 use tribunal_results::options::HumanDuration;
 use tribunal_results::verdict::outages::Outages;
@@ -39,8 +40,12 @@ struct RoundAtGroup<'a> {
     is_basic: bool,
 }
 
-/// The index in [`FIXED_ROUNDS`], and what is struck.
-type RoundKey = (usize, FaultAtGroup);
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct RoundKey {
+    /// In [`FIXED_ROUNDS`].
+    index: usize,
+    strike: FaultAtGroup,
+}
 
 #[derive(Default)]
 pub(super) struct ReactionPlanner {
@@ -84,7 +89,7 @@ impl ReactionPlanner {
             .iter()
             .position(|it| it.1 == plan.nemesis.schedule);
         let key = index.map(|index| self.running.swap_remove(index).0);
-        let plain = key.filter(|it| is_plain_failover(FIXED_ROUNDS[it.0]));
+        let plain = key.filter(|it| FIXED_ROUNDS[it.index].is_plain_failover());
         // Of several replicas, only one may have had to be replaced.
         let reaction = list_reactions(&plan.nemesis.schedule, history)
             .into_iter()
@@ -93,10 +98,10 @@ impl ReactionPlanner {
         let is_plain = plain.is_some();
         // Without a leader, only the first run strikes them all.
         let has_leader = space.has_leader || space.has_primary();
-        if let Some(((_, fault), time)) = plain.zip(reaction.filter(|it| !it.is_zero()))
-            && (has_leader || space.failovers.reaction_to(&fault).is_none())
+        if let Some((key, time)) = plain.zip(reaction.filter(|it| !it.is_zero()))
+            && (has_leader || space.failovers.reaction_to(&key.strike).is_none())
         {
-            space.failovers.add_reaction(fault, time);
+            space.failovers.add_reaction(key.strike, time);
         }
         if plan.nemesis.schedule.is_empty() || (is_plain && !space.reacts_slowly()) {
             space.failovers.add_run(history);
@@ -109,8 +114,8 @@ impl ReactionPlanner {
         let is_open = |it: &RoundAtGroup<'_>| {
             let (begun, running) = self.count_runs(&it.key);
             it.is_basic
-                && it.round.3 == Turn::First
-                && it.round.1 != Aim::Dependency
+                && it.round.turn == Turn::First
+                && it.round.aim != Aim::Dependency
                 && begun == running
         };
         let is_unknown = match space.original.may_await_reactions(&space.origin) {
@@ -126,23 +131,24 @@ impl ReactionPlanner {
     /// Draws the round with the fewest runs that applies to the system and fits into the time.
     pub(super) fn draw(
         &mut self,
-        (space, sampler): (&ScenarioSpace<'_>, &mut Sampler),
+        space: &ScenarioSpace<'_>,
+        sampler: &mut Sampler,
         time_left: Duration,
     ) -> Option<Scenario> {
         let mut rounds = list_rounds(space);
         rounds
             .retain(|it| space.reacts_slowly() || (it.is_basic && self.count_runs(&it.key).0 == 0));
         // Only a failover is worth another slow start.
-        rounds.retain(|it| it.round.1 == Aim::Leader || self.count_runs(&it.key).0 == 0);
+        rounds.retain(|it| it.round.aim == Aim::Leader || self.count_runs(&it.key).0 == 0);
         rounds.sort_by_key(|it| self.count_runs(&it.key).0);
         rounds.into_iter().find_map(|it| {
             let mut fault = aim_at_server(&it.choice.entry, "");
-            if it.round.1 != Aim::Holder {
+            if it.round.aim != Aim::Holder {
                 fault.options["nodes"] = json!(it.nodes);
             }
             let outage = time_left.clamp(2 * SERVICE, REACTION_MAX) / 2;
-            let schedule = match it.round.1 {
-                Aim::Leader => self.build_failovers(&it, (space, sampler), time_left)?,
+            let schedule = match it.round.aim {
+                Aim::Leader => self.build_failovers(&it, space, sampler, time_left)?,
                 Aim::Dependency => vec![step(fault, SERVICE, outage)],
                 Aim::All => (1..=count_crashes(space, time_left))
                     .map(|number| step(fault.clone(), SERVICE * number, BRIEF_HOLD))
@@ -175,21 +181,22 @@ impl ReactionPlanner {
             nodes,
             ..
         }: &RoundAtGroup<'_>,
-        (space, sampler): (&ScenarioSpace<'_>, &mut Sampler),
+        space: &ScenarioSpace<'_>,
+        sampler: &mut Sampler,
         time_left: Duration,
     ) -> Option<Vec<ScheduleStep>> {
         let (has_leader, startup) = (
             space.has_leader || space.has_primary(),
             Duration::from_secs_f64(space.startup),
         );
-        let reaction = space.failovers.reaction_to(&key.1);
+        let reaction = space.failovers.reaction_to(&key.strike);
         let count = match reaction {
             Some(reaction) => {
                 let length = 2 * (reaction + SERVICE);
                 (time_left.saturating_sub(startup).div_duration_f64(length) as u32).min(ROUNDS_MAX)
             }
             // A system may never fail over by design. It gets a second try only if another fault took long.
-            None if !is_plain_failover(*round) || !matches!(self.count_runs(key), (0 | 1, 0)) => {
+            None if !round.is_plain_failover() || !matches!(self.count_runs(key), (0 | 1, 0)) => {
                 return None;
             }
             None if has_leader => 1,
@@ -197,7 +204,7 @@ impl ReactionPlanner {
         };
         let count = count.min(count_affordable_rounds(space, time_left));
         let within = time_left.checked_div(count)?.clamp(SERVICE, REACTION_MAX);
-        let mut kills = find_victims(&["kill"], Aim::Leader, space).into_iter();
+        let mut kills = find_victims(&[FaultType::Kill], Aim::Leader, space).into_iter();
         let kill = kills.find(|it| !it.0.is_exclusive && it.1 == *nodes);
         // A system that is slow to start may serve before any standby can take over.
         let first = (2 * startup).min(within / 3).max(SERVICE);
@@ -212,11 +219,14 @@ impl ReactionPlanner {
                 &choice.entry,
                 if has_leader { group_name(node) } else { node },
             );
-            let precise = round.2.zip(kill.as_ref()).and_then(|(trigger, (kill, _))| {
-                let victim = (Some(&coarse), &Victim::Nodes(nodes.to_vec()));
-                let fault = trigger.attach_to((kill.entry.clone(), kill), victim, sampler)?;
-                Some((trigger, fault, BRIEF_HOLD))
-            });
+            let precise = round
+                .trigger
+                .zip(kill.as_ref())
+                .and_then(|(trigger, (kill, _))| {
+                    let victim = (Some(&coarse), &Victim::Nodes(nodes.to_vec()));
+                    let fault = trigger.attach_to((kill.entry.clone(), kill), victim, sampler)?;
+                    Some((trigger, fault, BRIEF_HOLD))
+                });
             let round = Round {
                 coarse: Some(coarse),
                 patience: Some(within),
@@ -250,7 +260,7 @@ fn count_affordable_rounds(space: &ScenarioSpace<'_>, time_left: Duration) -> u3
 }
 
 fn build_scenario(
-    (_, aim, _, turn): FixedRound,
+    FixedRound { aim, turn, .. }: FixedRound,
     schedule: Vec<ScheduleStep>,
     space: &ScenarioSpace<'_>,
 ) -> Option<Scenario> {
@@ -278,26 +288,25 @@ fn build_scenario(
     })
 }
 
-const fn is_plain_failover(round: FixedRound) -> bool {
-    matches!(round, (_, Aim::Leader, None, Turn::First | Turn::IfSlow))
-}
-
 /// The rounds that apply to the system, those of its main group first. Each group of replicas has timers
 /// of its own.
 fn list_rounds<'a>(space: &'a ScenarioSpace<'_>) -> Vec<RoundAtGroup<'a>> {
     let mut ranked = Vec::new();
-    for (index, round @ (faults, aim, _, turn)) in FIXED_ROUNDS.into_iter().enumerate() {
-        for (rank, (choice, nodes)) in find_victims(faults, aim, space).into_iter().enumerate() {
-            let key = (
-                index,
-                (choice.entry.fault.clone(), group_name(&nodes[0]).to_owned()),
-            );
-            let is_basic = turn != Turn::IfSlow && (rank == 0 || is_plain_failover(round));
+    for (index, round) in FIXED_ROUNDS.into_iter().enumerate() {
+        for (rank, (choice, nodes)) in find_victims(round.faults, round.aim, space)
+            .into_iter()
+            .enumerate()
+        {
+            let strike = FaultAtGroup {
+                fault: choice.entry.fault_type(),
+                group: group_name(&nodes[0]).to_owned(),
+            };
+            let is_basic = round.turn != Turn::IfSlow && (rank == 0 || round.is_plain_failover());
             ranked.push((
                 rank,
                 RoundAtGroup {
                     round,
-                    key,
+                    key: RoundKey { index, strike },
                     choice,
                     nodes,
                     is_basic,
@@ -311,7 +320,7 @@ fn list_rounds<'a>(space: &'a ScenarioSpace<'_>) -> Vec<RoundAtGroup<'a>> {
 
 /// The entries of the first of the `faults` that applies, each with the nodes of a group that it may strike.
 fn find_victims<'a>(
-    faults: &[&str],
+    faults: &[FaultType],
     aim: Aim,
     space: &'a ScenarioSpace<'_>,
 ) -> Vec<(&'a FaultChoice, &'a [String])> {
@@ -320,10 +329,10 @@ fn find_victims<'a>(
         Aim::Dependency => space.original.is_dependency(group_name(node)),
         _ => true,
     };
-    let found = faults.iter().find_map(|name| {
+    let found = faults.iter().find_map(|fault| {
         let choices = space.kinds.iter().flat_map(|kind| &kind.choices);
         let mut groups = Vec::new();
-        for choice in choices.filter(|it| it.entry.fault == *name) {
+        for choice in choices.filter(|it| it.entry.fault_type() == *fault) {
             let own = choice
                 .victims
                 .chunk_by(|a, b| group_name(a) == group_name(b));

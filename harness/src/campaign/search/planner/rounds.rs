@@ -11,6 +11,9 @@ use std::time::Duration;
 
 use serde_json::json;
 use tribunal_nemesis::schedule::{FaultPlan, ScheduleStep, StepAction, StepStart, UNTIL};
+use tribunal_results::history::fault_type::FaultType::{
+    self, Kill, KillHolder, LoseUnsynced, Partition, PartitionHolder, Pause, PauseHolder,
+};
 use tribunal_results::options::HumanDuration;
 
 use self::Aim::{All, Anywhere, Connections, Dependency, Holder, Leader, OneNode};
@@ -89,22 +92,49 @@ pub(super) enum Turn {
     IfSlow,
 }
 
-/// The first of the faults that the suite allows is used. The precise fault is a kill.
-pub(super) type FixedRound = (&'static [&'static str], Aim, Option<Trigger>, Turn);
+#[derive(Clone, Copy)]
+pub(super) struct FixedRound {
+    /// The first of these that the suite allows is the coarse fault.
+    pub(super) faults: &'static [FaultType],
+    pub(super) aim: Aim,
+    /// When a kill follows, if one does.
+    pub(super) trigger: Option<Trigger>,
+    pub(super) turn: Turn,
+}
+
+impl FixedRound {
+    const fn new(
+        faults: &'static [FaultType],
+        aim: Aim,
+        trigger: Option<Trigger>,
+        turn: Turn,
+    ) -> Self {
+        Self {
+            faults,
+            aim,
+            trigger,
+            turn,
+        }
+    }
+
+    pub(super) fn is_plain_failover(self) -> bool {
+        self.aim == Leader && self.trigger.is_none() && self.turn != Turn::LongCalls
+    }
+}
 
 /// The rounds that measure the timers of a system.
 pub(super) const FIXED_ROUNDS: [FixedRound; 11] = [
-    (&["partition-holder"], Holder, None, Turn::First),
-    (&["pause-holder"], Holder, None, Turn::First),
-    (&["kill-holder"], Holder, None, Turn::First),
-    (&["partition"], Leader, None, Turn::First),
-    (&["lose-unsynced", "kill"], All, None, Turn::First),
-    (&["kill", "pause"], Dependency, None, Turn::First),
-    (&["kill"], Leader, None, Turn::First),
-    (&["partition"], Leader, None, Turn::LongCalls),
-    (&["pause"], Leader, None, Turn::IfSlow),
-    (&["partition"], Leader, Some(Replaced), Turn::IfSlow),
-    (&["partition"], Leader, Some(Returned), Turn::IfSlow),
+    FixedRound::new(&[PartitionHolder], Holder, None, Turn::First),
+    FixedRound::new(&[PauseHolder], Holder, None, Turn::First),
+    FixedRound::new(&[KillHolder], Holder, None, Turn::First),
+    FixedRound::new(&[Partition], Leader, None, Turn::First),
+    FixedRound::new(&[LoseUnsynced, Kill], All, None, Turn::First),
+    FixedRound::new(&[Kill, Pause], Dependency, None, Turn::First),
+    FixedRound::new(&[Kill], Leader, None, Turn::First),
+    FixedRound::new(&[Partition], Leader, None, Turn::LongCalls),
+    FixedRound::new(&[Pause], Leader, None, Turn::IfSlow),
+    FixedRound::new(&[Partition], Leader, Some(Replaced), Turn::IfSlow),
+    FixedRound::new(&[Partition], Leader, Some(Returned), Turn::IfSlow),
 ];
 
 /// A round with its faults.

@@ -242,7 +242,7 @@ impl<'a> ScheduleGenerator<'a> {
             let reaction = (coarse
                 .as_ref()
                 .filter(|it| row.aim == Aim::Leader && strikes_leader(it)))
-            .and_then(|it| self.space.failovers.expect_reaction(&it.fault))
+            .and_then(|it| self.space.failovers.expect_reaction(it.fault_type()))
             .filter(|time| at + *time < end);
             let [length, rest] = self.draw_times(&row, (usual, reaction.unwrap_or(self.failover)));
             let (length, wait) = (length.min(end - at), reaction.unwrap_or_default());

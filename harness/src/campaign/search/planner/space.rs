@@ -7,6 +7,7 @@ use serde_json::Value as Json;
 use tribunal_nemesis::Requirement;
 use tribunal_nemesis::profile::{FaultClass, FaultPriority, FaultScope};
 use tribunal_nemesis::schedule::{DisruptionBudget, STEPS_MAX};
+use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::options::HumanDuration;
 use tribunal_targets::custom::command::groups::group_of;
 use tribunal_workloads::workload::{Variation, VariationContext, Workload};
@@ -191,7 +192,9 @@ impl<'a> ScenarioSpace<'a> {
 
     /// The fault that breaks the connections between nodes.
     pub(super) fn find_reset(&self) -> Option<&FaultKind> {
-        let is_reset = |kind: &&FaultKind| kind.scope == FaultScope::Links && kind.name == "reset";
+        let is_reset = |kind: &&FaultKind| {
+            kind.scope == FaultScope::Links && FaultType::of(&kind.name) == FaultType::Reset
+        };
         self.kinds.iter().find(is_reset)
     }
 

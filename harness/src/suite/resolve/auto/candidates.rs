@@ -3,8 +3,7 @@
 use tribunal_nemesis::profile::FaultTolerance;
 use tribunal_nemesis::schedule::FaultPlan;
 use tribunal_nemesis::{ALL, find};
-
-pub(super) const HOLD_FILE_CALL: &str = "hold-file-call";
+use tribunal_results::history::fault_type::FaultType;
 
 pub(super) struct FaultCandidate {
     pub(super) name: &'static str,
@@ -15,8 +14,8 @@ pub(super) struct FaultCandidate {
 
 pub(super) fn list_candidates() -> impl Iterator<Item = FaultCandidate> {
     ALL.iter().flat_map(|fault| {
-        let variants =
-            std::iter::once(false).chain((fault.name() == "crash-point").then_some(true));
+        let has_variant = FaultType::of(fault.name()) == FaultType::CrashPoint;
+        let variants = std::iter::once(false).chain(has_variant.then_some(true));
         variants.map(|is_crash_at_requests| FaultCandidate {
             name: fault.name(),
             tolerance: fault.profile().tolerance,
@@ -50,7 +49,7 @@ impl FaultCandidate {
 
     pub(super) fn is_replaced_by(&self, listed: &FaultPlan) -> bool {
         let is_crash_at_requests =
-            listed.fault == "crash-point" && !listed.options["requests"].is_null();
+            listed.fault_type() == FaultType::CrashPoint && !listed.options["requests"].is_null();
         listed.fault == self.name && is_crash_at_requests == self.is_crash_at_requests
     }
 }

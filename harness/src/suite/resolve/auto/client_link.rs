@@ -5,6 +5,7 @@ use tribunal_nemesis::faults::network::CLIENTS;
 use tribunal_nemesis::profile::{FaultClass, FaultScope};
 use tribunal_nemesis::schedule::FaultPlan;
 use tribunal_results::NodeId;
+use tribunal_results::history::fault_type::FaultType;
 
 use crate::suite::plan::Plan;
 
@@ -35,7 +36,7 @@ impl ClientLink {
     pub(super) fn aim(
         &self,
         entry: &mut FaultPlan,
-        is_excluded: impl Fn(&str) -> bool,
+        is_excluded: impl Fn(FaultType) -> bool,
     ) -> Result<(), &'static str> {
         let profile = tribunal_nemesis::find(&entry.fault).map(|fault| fault.profile());
         let Some(profile) =
@@ -43,25 +44,25 @@ impl ClientLink {
         else {
             return Ok(());
         };
-        let (name, is_outage) = (entry.fault.as_str(), profile.class == FaultClass::Outage);
+        let (fault, is_outage) = (entry.fault_type(), profile.class == FaultClass::Outage);
         // A stall also splits the requests that the server reads, and loses no byte.
-        if !self.has_adapter && name != "stall" {
+        if !self.has_adapter && fault != FaultType::Stall {
             return Err("it would mainly test Tribunal's own HTTP client");
         }
-        if name == "slow-close" {
+        if fault == FaultType::SlowClose {
             return Err("a client may be unable to tell a reply that it cuts from a whole one");
         }
         if is_outage && self.takes_locks {
             return Err("a lock may rightly end with its client's connection");
         }
-        if is_excluded("hold-request") || (is_outage && is_excluded("lose-reply")) {
+        if is_excluded(FaultType::HoldRequest) || (is_outage && is_excluded(FaultType::LoseReply)) {
             return Err("`except` names a fault with the same effect on clients");
         }
         if self.is_strict {
             return Err("the suite forbids gaps that it may leave on the link to clients");
         }
         entry.options["between"] = json!([self.server, CLIENTS]);
-        if name == "stall" {
+        if fault == FaultType::Stall {
             entry.options["direction"] = "both".into();
         }
         Ok(())

@@ -9,12 +9,13 @@ use tribunal_nemesis::profile::FaultTolerance;
 use tribunal_nemesis::schedule::{Conditions, FaultPlan};
 use tribunal_nemesis::{FaultRequirement, Requirement};
 use tribunal_results::NodeId;
+use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::history::holds::HeldUntil;
 use tribunal_results::verdict::gap::GapKind;
 use tribunal_targets::System;
 use tribunal_targets::node::service::lifecycle::StartCondition;
 
-use super::candidates::{FaultCandidate, HOLD_FILE_CALL};
+use super::candidates::FaultCandidate;
 use super::client_link::ClientLink;
 use crate::suite::catalogue::WorkloadEntry;
 use crate::suite::overrides::LoadSettings;
@@ -23,14 +24,14 @@ use crate::suite::resolve::faults::check_sharing;
 
 /// The faults for nodes that were written for Maelstrom. Those may keep all state in memory, and
 /// have no connections.
-const MAELSTROM_FAULTS: [&str; 7] = [
-    "pause",
-    "slow-cpu",
-    "partition",
-    "delay",
-    "throttle",
-    "omission",
-    "reordering",
+const MAELSTROM_FAULTS: [FaultType; 7] = [
+    FaultType::Pause,
+    FaultType::SlowCpu,
+    FaultType::Partition,
+    FaultType::Delay,
+    FaultType::Throttle,
+    FaultType::Omission,
+    FaultType::Reordering,
 ];
 
 /// The facts about a run that decide which faults apply.
@@ -79,7 +80,7 @@ impl<'a> FaultSupport<'a> {
         &self,
         candidate: &FaultCandidate,
         entry: &mut FaultPlan,
-        is_excluded: impl Fn(&str) -> bool,
+        is_excluded: impl Fn(FaultType) -> bool,
     ) -> Result<(), String> {
         let (plan, name) = (self.plan, candidate.name);
         let fault = plan.nemesis.fault(name).ok_or("it is unknown")?;
@@ -102,14 +103,14 @@ impl<'a> FaultSupport<'a> {
         if candidate.is_crash_at_requests && plan.target.target == "embedded" {
             return Err("the nodes send no requests".into());
         }
-        if name == HOLD_FILE_CALL && !plan.container_images().is_empty() {
+        if entry.fault_type() == FaultType::HoldFileCall && !plan.container_images().is_empty() {
             return Err("it cannot hold processes in containers".into());
         }
         if !fault.works_on(plan.fabric) {
             return Err(format!("`fabric: {}` does not support it", plan.fabric));
         }
         let liveness = plan.workload.common_options().liveness;
-        if liveness.calls_return && name == "half-open" {
+        if liveness.calls_return && entry.fault_type() == FaultType::HalfOpen {
             return Err("it swallows replies, and the workload has `calls_return`".into());
         }
         if let Some(link) = &self.client_link {
@@ -119,12 +120,12 @@ impl<'a> FaultSupport<'a> {
             return Err(reason.replacen(&format!("`{name}` cannot happen: "), "", 1));
         }
         if fault.waits_for_effect() {
-            self.check_holder_fault(name)?;
+            self.check_holder_fault(entry.fault_type())?;
         }
         Ok(())
     }
 
-    fn check_holder_fault(&self, name: &str) -> Result<(), &'static str> {
+    fn check_holder_fault(&self, fault: FaultType) -> Result<(), &'static str> {
         match self.plan.held_until() {
             _ if self.plan.target.options["client"]["adapter"].is_null() => {
                 Err("the clients are not adapters")
@@ -135,7 +136,7 @@ impl<'a> FaultSupport<'a> {
             HeldUntil::Session => Ok(()),
             // The checker `leases` would demand that a library refuses the late release.
             HeldUntil::Lease
-                if name != "partition-holder"
+                if fault != FaultType::PartitionHolder
                     && !self.is_strict
                     && !self.plan.is_judged_by("leases") =>
             {
@@ -182,7 +183,7 @@ impl<'a> FaultSupport<'a> {
             {
                 Err("the target does not declare that it tolerates it")
             }
-            _ if is_maelstrom && !MAELSTROM_FAULTS.contains(&candidate.name) => {
+            _ if is_maelstrom && !MAELSTROM_FAULTS.contains(&FaultType::of(candidate.name)) => {
                 Err("nodes for Maelstrom need only tolerate pauses, and late or lost messages")
             }
             FaultTolerance::Expected(_) => Ok(()),
@@ -196,8 +197,8 @@ impl<'a> FaultSupport<'a> {
         let has_plain_client = self.system.reference().is_some()
             || target.target == "embedded"
             || !target.options["client"]["http"].is_null();
-        match candidate.name {
-            "hold-request" | "lose-reply" => !has_plain_client,
+        match FaultType::of(candidate.name) {
+            FaultType::HoldRequest | FaultType::LoseReply => !has_plain_client,
             _ => !candidate.is_crash_at_requests,
         }
     }
