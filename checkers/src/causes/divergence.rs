@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use tribunal_results::history::times::DISAGREEMENT_MIN;
 use tribunal_results::{Anomaly, Call, History, Nanos, OperationKind, Verdict};
 
 use crate::consistency::replicas::agree::describe_difference;
@@ -9,9 +10,6 @@ use crate::consistency::replicas::settle::settle_time;
 use crate::consistency::replicas::{ReplicaObservation, ReplicatedObject, group_by_object};
 use crate::findings::explain::{elide_middle, end_time, format_seconds};
 use crate::history::disturbances::Disturbances;
-
-/// A disagreement that lasts less than this without a fault may be ordinary replication lag.
-const DISAGREEMENT_MIN: Nanos = 1_000_000_000;
 
 /// The last reads of an object at one node, which all returned the same state.
 struct ReadStreak<'a> {

@@ -12,8 +12,9 @@ mod divergence;
 mod faults;
 mod lost_setup;
 
+use tribunal_results::history::timeline::LeaderClaims;
 use tribunal_results::verdict::symptom::SymptomDetail;
-use tribunal_results::{Anomaly, History, Nanos, NodeId, Verdict};
+use tribunal_results::{Anomaly, History, Verdict};
 
 use self::candidates::find_candidates;
 use self::divergence::lead_with_divergence;
@@ -25,28 +26,16 @@ use crate::findings::explain::format_seconds;
 pub struct FaultsAndLeaders<'a> {
     history: &'a History,
     faults: Vec<FaultInterval>,
-    /// Each change of leadership: its time, and the nodes that claimed to lead from then on.
-    leaders: Vec<(Nanos, Vec<NodeId>)>,
+    claims: LeaderClaims,
 }
 
 impl<'a> FaultsAndLeaders<'a> {
     /// Extracts the timeline from a history.
     pub fn of(history: &'a History) -> Self {
-        let mut leaders: Vec<(Nanos, Vec<NodeId>)> = Vec::new();
-        for (time, event) in history.leader_events() {
-            let mut current = leaders
-                .last()
-                .map_or(Vec::new(), |(_, nodes)| nodes.clone());
-            current.retain(|node| *node != event.node);
-            if event.leads {
-                current.push(event.node.clone());
-            }
-            leaders.push((*time, current));
-        }
         Self {
             history,
             faults: FaultInterval::from_history(history),
-            leaders,
+            claims: LeaderClaims::of(history),
         }
     }
 
@@ -77,21 +66,15 @@ impl<'a> FaultsAndLeaders<'a> {
     /// Describes the largest group of simultaneous leaders during the anomaly, if there were several.
     fn describe_rival_leaders(&self, anomaly: &Anomaly) -> Option<String> {
         let (from, to) = anomaly.span;
-        let first = self.leaders.partition_point(|(time, _)| *time <= from);
-        let before = first.saturating_sub(1);
-        let during = self.leaders.iter().enumerate().skip(before);
-        let during = during.take_while(|(_, (time, _))| *time <= to);
-        let (at, (since, nodes)) = during.max_by_key(|(_, (_, nodes))| nodes.len())?;
-        if nodes.len() < 2 {
-            return None;
-        }
-        let are_all_in = |current: &Vec<NodeId>| nodes.iter().all(|node| current.contains(node));
-        let mut later = self.leaders.iter().skip(at + 1);
-        let until = later.find(|(_, current)| !are_all_in(current));
-        let until = until.map_or("the end".into(), |(time, _)| format_seconds(*time));
-        let both = if nodes.len() == 2 { "both" } else { "all" };
-        let names: Vec<&str> = nodes.iter().map(AsRef::as_ref).collect();
-        let (names, since) = (names.join(" and "), format_seconds(*since));
+        let starts = self.claims.terms.iter().map(|term| term.from);
+        let times = std::iter::once(from).chain(starts.filter(|it| (from..=to).contains(it)));
+        let groups = times.map(|time| Vec::from_iter(self.claims.at(time)));
+        let terms = groups.max_by_key(Vec::len).filter(|it| it.len() > 1)?;
+        let since = format_seconds(terms.last()?.from);
+        let until = terms.iter().filter_map(|term| term.to).min();
+        let until = until.map_or("the end".into(), format_seconds);
+        let both = if terms.len() == 2 { "both" } else { "all" };
+        let names = Vec::from_iter(terms.iter().map(|term| &*term.node)).join(" and ");
         Some(format!(
             "{names} {both} claimed to lead from {since} to {until}."
         ))
@@ -100,6 +83,8 @@ impl<'a> FaultsAndLeaders<'a> {
 
 #[cfg(test)]
 mod tests {
+    use tribunal_results::Nanos;
+
     use super::*;
     use tribunal_results::history::journal;
 

@@ -3,15 +3,13 @@
 
 use std::collections::BTreeMap;
 
+use tribunal_results::history::times::REQUEST_LINGER_TIME;
 use tribunal_results::{
     Answer, Call, History, Nanos, NodeState, OperationKind, Outcome, RunRecord,
 };
 
 use crate::findings::explain::end_time;
 use crate::history::disturbances::Disturbances;
-
-/// How long a request may plausibly be under way after its client has given up and faults are healed.
-const LINGER_TIME: Nanos = 1_000_000_000;
 
 pub(super) struct QueueEvidence<'a> {
     record: &'a RunRecord,
@@ -103,7 +101,7 @@ impl<'a> QueueEvidence<'a> {
         let end = calls.last().map_or(0, |call| end_time(call));
         let empty_since = polls.last().map(|call| end_time(call));
         let empty_since = empty_since
-            .filter(|since| end.saturating_sub(*since) >= LINGER_TIME)
+            .filter(|since| end.saturating_sub(*since) >= REQUEST_LINGER_TIME)
             .unwrap_or(Nanos::MAX);
         let latest_effect = |dequeue: &&Call| {
             let (start, end) = (
@@ -114,7 +112,7 @@ impl<'a> QueueEvidence<'a> {
             let is_plausible = start <= empty_since && self.outages.calm_since(start) <= end;
             is_plausible.then(|| {
                 end.max(self.disturbances.calm_since(end))
-                    .saturating_add(LINGER_TIME)
+                    .saturating_add(REQUEST_LINGER_TIME)
             })
         };
         let mut limits: Vec<Nanos> = dequeues.iter().filter_map(latest_effect).collect();

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use tribunal_results::history::endpoint::group_of;
 use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::verdict::proof::ProvenAnomaly;
 use tribunal_results::{Assumptions, History, Nanos, RunRecord, Validity, Verdict};
@@ -114,20 +115,17 @@ fn count_agreeing_replicas(
 /// nodes form groups (such as `api.n1` and `store.n1`), only the groups to which clients send
 /// requests are considered.
 fn has_single_node(history: &History) -> bool {
-    fn group(node: &str) -> Option<&str> {
-        node.rsplit_once('.').map(|(group, _)| group)
-    }
     let used = history
         .calls()
         .iter()
         .filter_map(|call| call.node.as_deref());
-    let used: BTreeSet<Option<&str>> = used.map(group).collect();
+    let used: BTreeSet<Option<&str>> = used.map(group_of).collect();
     // Without node names, the number of nodes is unknown.
     if used.is_empty() {
         return true;
     }
     let nodes = history.node_events().iter().map(|(_, event)| &event.node);
-    let mut nodes = nodes.filter(|node| used.contains(&group(node)));
+    let mut nodes = nodes.filter(|node| used.contains(&group_of(node)));
     let first = nodes.next();
     first.is_some() && nodes.all(|node| Some(node) == first)
 }

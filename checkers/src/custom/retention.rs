@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rustc_hash::{FxHashMap, FxHashSet};
 use serde_json::{Map, Value as Json};
+use tribunal_results::history::timeline::FaultLog;
 use tribunal_results::text::join;
 use tribunal_results::verdict::ANOMALIES_LISTED_MAX;
 use tribunal_results::verdict::gap::{Gap, GapKind};
@@ -380,15 +381,7 @@ pub fn check_retention(
     spec: &CustomSpec,
     reads: Option<&dyn ObjectReads>,
 ) -> Verdict {
-    let spans = history
-        .fault_spans()
-        .into_iter()
-        .filter(|span| span.skipped.is_none());
-    let faults = FaultPeriods(
-        spans
-            .map(|span| (span.from, span.to.unwrap_or(Nanos::MAX)))
-            .collect(),
-    );
+    let faults = FaultPeriods(FaultLog::of(history).periods().collect());
     let objects = reads
         .map(|reads| group_by_object(history, reads))
         .unwrap_or_default();

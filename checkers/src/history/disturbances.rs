@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use tribunal_results::history::timeline::FaultLog;
 use tribunal_results::{History, Nanos, NodeState};
 
 /// The start of each period, in order, with the latest end among the periods up to it.
@@ -9,11 +10,7 @@ pub(crate) struct Disturbances(Vec<(Nanos, Nanos)>);
 
 impl Disturbances {
     pub(crate) fn new(history: &History) -> Self {
-        let faults = history.fault_spans();
-        let faults = faults.iter().filter(|fault| fault.skipped.is_none());
-        let mut periods: Vec<_> = faults
-            .map(|fault| (fault.from, fault.to.unwrap_or(Nanos::MAX)))
-            .collect();
+        let mut periods = Vec::from_iter(FaultLog::of(history).periods());
         let mut starting = BTreeMap::new();
         for (time, event) in history.node_events() {
             periods.extend(starting.remove(&event.node).map(|since| (since, *time)));

@@ -5,6 +5,7 @@
 //! under way. But that takes a long delay, so a run does not pass if no fault explains one.
 
 use rustc_hash::FxHashMap;
+use tribunal_results::history::times::GRANT_DELAY_MIN;
 use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::{Call, Nanos, Operation, OperationKind, RunRecord, Scalar};
 
@@ -12,10 +13,6 @@ use super::holds::{LeaseClockDrift, call_by_index, token_and_lease};
 use crate::findings::explain::{end_time, format_seconds, pluralize};
 use crate::history::disturbances::Disturbances;
 use crate::history::stream::{CallEvent, moments};
-
-/// An answer is assumed to be under way for half of its lease, and at least this long. Otherwise,
-/// ordinary latency would make consecutive holds seem to overlap.
-const DELAY_MIN: Nanos = 100_000_000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum GrantKind {
@@ -122,7 +119,7 @@ impl<'a> LateGrants<'a> {
         let (late_answers, until) = if is_late {
             self.count += 1;
             let lease = lease_ms.saturating_mul(1_000_000);
-            let rest = lease.saturating_sub((lease / 2).max(DELAY_MIN));
+            let rest = lease.saturating_sub((lease / 2).max(GRANT_DELAY_MIN));
             (late_answers + 1, now.saturating_add(rest))
         } else {
             self.count -= late_answers;

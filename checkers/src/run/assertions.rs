@@ -1,11 +1,12 @@
 //! `assertions`: none of the system's own assertions was violated.
 
 use tribunal_results::assertion::{Assertion, AssertionLine, AssertionTally, OUTPUT_VARIABLE};
+use tribunal_results::history::times::LOG_DELAY_MAX;
 use tribunal_results::verdict::ANOMALIES_LISTED_MAX;
 use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::verdict::reasons::LOST_EVIDENCE;
 use tribunal_results::verdict::symptom::SymptomDetail;
-use tribunal_results::{Anomaly, Nanos, NodeLog, NodeState, RunRecord, Scalar, Verdict};
+use tribunal_results::{Anomaly, NodeLog, NodeState, RunRecord, Scalar, Verdict};
 
 use crate::checker::{Budget, define_checker};
 use crate::findings::explain;
@@ -19,8 +20,6 @@ define_checker! {
     check: check_record,
 }
 
-/// The maximum delay between a node printing a line and Tribunal recording it, in nanoseconds.
-const LOG_DELAY_MAX: Nanos = 50_000_000;
 /// The maximum length of an assertion's quoted details, in characters.
 const QUOTED_MAX: usize = 300;
 

@@ -4,6 +4,8 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use tribunal_results::history::timeline::FaultLog;
+use tribunal_results::history::times::DEFAULT_RECOVERY;
 use tribunal_results::operation::test_command::TestCommand;
 use tribunal_results::text::{clip, join, list_first};
 use tribunal_results::verdict::gap::{Gap, GapKind};
@@ -21,8 +23,6 @@ define_checker! {
 }
 
 const UNEXPECTED_ERROR: &str = "unexpected-error";
-/// How long a fault explains errors if the record has no recovery time.
-const DEFAULT_RECOVERY: Nanos = 10_000_000_000;
 const CODES_LISTED_MAX: usize = 3;
 /// The maximum length of a quoted error, in characters.
 const QUOTED_MAX: usize = 160;
@@ -114,17 +114,14 @@ fn classify_error(call: &Call, reason: &Reason) -> Option<ErrorClass> {
 /// that ended before the first call, at `start`, are left out.
 fn disturbed_periods(record: &RunRecord, start: Nanos, recovery: Nanos) -> Vec<(Nanos, Nanos)> {
     let history = &record.history;
-    let faults = history
-        .fault_spans()
-        .into_iter()
-        .filter(|span| span.skipped.is_none());
-    let faults = faults.map(|span| (span.from, span.to.unwrap_or(Nanos::MAX)));
+    let faults = FaultLog::of(history);
     let nodes = history.node_events().iter().map(|(time, _)| (*time, *time));
     let extend = |(from, to): (Nanos, Nanos)| {
         let end = to.saturating_add(recovery);
         (from, end.saturating_add(history.stood_still(to, end)))
     };
     faults
+        .periods()
         .chain(nodes)
         .filter(|(_, to)| *to > start)
         .map(extend)

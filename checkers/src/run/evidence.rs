@@ -1,13 +1,12 @@
 //! `evidence`: the run exercised the system enough for a pass to be meaningful.
 
-pub(crate) mod availability;
+mod availability;
 mod coverage;
 mod incomplete;
 mod latency;
 mod moot;
 mod recovery;
-#[doc(hidden)]
-pub mod service;
+mod service;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tribunal_results::history::replica::{ReplicaRound, replica_group};
+use tribunal_results::history::endpoint::group_name;
+use tribunal_results::history::replica::ReplicaRound;
 use tribunal_results::text::join;
 use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::{Anomaly, Nanos, NodeId, RunRecord, Verdict};
@@ -92,7 +93,7 @@ fn collect_samples(rounds: &[ReplicaRound]) -> ComparableSamples<'_> {
             if let Some(report) = report
                 && let (Some(applied), Some(hash)) = (report.applied, report.hash.as_deref())
             {
-                let (key, time) = ((replica_group(node), applied, report.compacted), round.to);
+                let (key, time) = ((group_name(node), applied, report.compacted), round.to);
                 positions
                     .entry(key)
                     .or_default()

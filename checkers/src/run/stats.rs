@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use tribunal_results::history::endpoint::CLIENTS;
+use tribunal_results::history::timeline::FaultLog;
 use tribunal_results::record::REFUSALS;
 use tribunal_results::verdict::OutcomeCounts;
 use tribunal_results::verdict::gap::{Gap, GapKind};
@@ -157,13 +159,11 @@ fn add_outcome_figures(
 /// Describes the unparsable answers that may hide a violation; `None` if there are none. While a
 /// fault can truncate or corrupt answers, they say no more than a timeout does.
 fn describe_unparsable_answers(record: &RunRecord) -> Option<String> {
-    let faults = record.history.fault_spans();
+    let faults = FaultLog::of(&record.history);
     let overlaps_fault = |call: &Call| {
         let end = call.completed.map_or(Nanos::MAX, |stamp| stamp.time);
-        let mut injected = faults
-            .iter()
-            .filter(|span| span.skipped.is_none() && span.fault_type().can_damage_answers());
-        injected.any(|span| span.from <= end && span.to.is_none_or(|to| call.invoked.time <= to))
+        let mut reaching = faults.reaching(CLIENTS, call.invoked.time..=end);
+        reaching.any(|span| span.fault_type().can_damage_answers())
     };
     let mut unexplained = record.history.calls().iter().filter_map(|call| {
         let (Outcome::Fail(reason) | Outcome::Info(reason)) = &call.outcome else {
@@ -289,6 +289,32 @@ mod tests {
             ),
             "{summary}"
         );
+    }
+
+    #[test]
+    fn only_a_fault_that_can_damage_answers_explains_a_garbled_one() {
+        let delays = [
+            "hold",
+            "hold-request",
+            "stall",
+            "pause-holder",
+            "pause",
+            "clock-jump",
+        ];
+        for fault in delays
+            .into_iter()
+            .chain(["kill", "reset", "command", "ours"])
+        {
+            let text = r#"{"format":"tribunal-history","version":2,"nodes":["n1"]}
+{"index":0,"time":0,"process":"nemesis","type":"invoke","f":"FAULT","value":{"id":0,"phase":"inject"}}
+{"index":1,"time":1,"process":0,"type":"invoke","f":"read","key":"k"}
+{"index":2,"time":2,"process":0,"type":"info","f":"read","key":"k","error":{"code":"bad-answer","text":"?"}}
+"#;
+            let journal =
+                tribunal_results::history::journal::read(text.replace("FAULT", fault).as_bytes());
+            let unexplained = describe_unparsable_answers(&journal.unwrap().history.into());
+            assert_eq!(unexplained.is_some(), delays.contains(&fault), "{fault}");
+        }
     }
 
     #[test]

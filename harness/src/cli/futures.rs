@@ -132,7 +132,9 @@ fn events_in_interval(
         )
     }));
     let leaders = history.leader_events().iter();
-    events.extend(leaders.map(|(time, event)| (*time, format!("{} leads", event.node))));
+    events.extend(
+        leaders.map(|(time, event)| (*time, format!("{} {}", event.node, event.describe()))),
+    );
     for call in anomaly
         .calls
         .iter()

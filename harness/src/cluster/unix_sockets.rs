@@ -11,11 +11,11 @@ use nix::sys::statvfs::{FsFlags, statvfs};
 use tribunal_nemesis::fabric::Fabric;
 use tribunal_nemesis::fabric::switch::NodeNetwork;
 use tribunal_results::NodeId;
+use tribunal_results::history::endpoint::group_name;
 
 use super::channels::{ChannelFindings, OpenChannels, Suspicion};
 use super::socket_query::SocketQuery;
 use super::socket_tables::{self, OWN_NETWORK, UnixRole, UnixSocket, in_network};
-use crate::suite::system_profile::group_name;
 
 /// How often the connections are listed in a row, if the listener of a replica is in use. A connection may
 /// last for only one message, and leaves no trace.

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use tribunal_nemesis::fabric::UsedLink;
+use tribunal_results::history::endpoint::group_name;
 use tribunal_results::history::request::ObservedRequest;
 use tribunal_results::options::HumanDuration;
 use tribunal_results::run::RunDir;
@@ -23,7 +24,7 @@ use crate::program::clock::nanos;
 use crate::record;
 use crate::record::logs::UsualPatterns;
 use crate::suite::plan::{Plan, client_nodes, node_names};
-use crate::suite::system_profile::{OperationProfile, SystemProfile, group_name};
+use crate::suite::system_profile::{OperationProfile, SystemProfile};
 
 /// The load lasts for the first time, and up to the second until it has this many answers.
 const TIME: [Duration; 2] = [Duration::from_millis(700), Duration::from_secs(3)];

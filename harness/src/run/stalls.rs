@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use tokio::task::AbortHandle;
 use tribunal_results::history::fault::covered;
+use tribunal_results::history::times::STALL_MIN;
 use tribunal_results::run::RunDir;
 use tribunal_results::{EventBody, MachineStall, Nanos, Process};
 
@@ -22,9 +23,6 @@ use crate::run::recorder::Recorder;
 
 /// How often timer and disk are probed.
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
-/// The shortest delay that counts as a stall. Shorter delays are normal for a loaded machine or a
-/// slow disk.
-const STALL_MIN: Duration = Duration::from_millis(500);
 /// The shortest pause between two measurements of starvation.
 const MEASURE_INTERVAL: Duration = Duration::from_millis(500);
 /// Stalls can extend a time limit to at most this multiple of its original length.

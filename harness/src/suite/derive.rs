@@ -5,10 +5,11 @@
 use std::time::Duration;
 
 use serde_json::json;
-use tribunal_nemesis::schedule::{FaultPlan, REACTION_MAX};
+use tribunal_nemesis::schedule::FaultPlan;
 use tribunal_results::OperationKind;
 use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::history::holds::HeldUntil;
+use tribunal_results::history::times::REACTION_MAX;
 use tribunal_results::options::HumanDuration;
 
 use super::origin::PlanOrigin;

@@ -4,10 +4,10 @@ use serde_json::Value as Json;
 use tribunal_nemesis::fabric::FabricKind;
 use tribunal_nemesis::schedule::EventSource;
 use tribunal_results::NodeId;
+use tribunal_results::history::endpoint::group_name;
 
 use super::origin::PlanOrigin;
 use super::plan::{Plan, node_names};
-use super::system_profile::group_name;
 
 impl Plan {
     fn works_on_switch(&self, fault: &str) -> bool {

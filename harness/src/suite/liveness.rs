@@ -9,6 +9,7 @@ use tribunal_checkers::run::recovery::RecoveryPolicy;
 use tribunal_nemesis::FaultRequirement;
 use tribunal_results::NodeId;
 use tribunal_results::history::holds::HeldUntil;
+use tribunal_results::history::times::DEADLINE_MARGIN;
 use tribunal_results::verdict::gap::GapKind;
 use tribunal_targets::TopologyShape;
 use tribunal_targets::custom::embedded::holds_client_locks;
@@ -115,7 +116,7 @@ impl Plan {
     /// The longest wait for recovery, however long this machine stalls.
     pub(crate) fn recovery_wait_max(&self) -> Duration {
         let limit = self.recovery_policy().lag_limit();
-        (Duration::from_nanos(limit) + Duration::from_secs(1))
+        Duration::from_nanos(limit.saturating_add(DEADLINE_MARGIN))
             .saturating_add(self.timeout.0)
             .saturating_mul(4)
     }

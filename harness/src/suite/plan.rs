@@ -2,6 +2,7 @@
 //! derive its parser, its writer and its schema from that.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::anyhow;
 use schemars::{JsonSchema, Schema};
@@ -10,6 +11,7 @@ use serde_json::{Map, Value as Json};
 use tribunal_nemesis::Requirement;
 use tribunal_nemesis::fabric::FabricKind;
 use tribunal_nemesis::schedule::NemesisPlan;
+use tribunal_results::history::times::DEFAULT_RECOVERY;
 use tribunal_results::options::forms::{As, IntegerFormat, PositiveDurationFormat, RateFormat};
 use tribunal_results::options::{HumanDuration, decode};
 use tribunal_results::verdict::EvidenceFloor;
@@ -126,7 +128,7 @@ impl Default for Plan {
             time: HumanDuration::millis(6_000),
             timeout: HumanDuration::millis(800),
             ready: HumanDuration::millis(10_000),
-            recovery: HumanDuration::millis(10_000),
+            recovery: HumanDuration(Duration::from_nanos(DEFAULT_RECOVERY)),
             expect: Vec::new(),
             evidence: EvidenceFloor::default(),
             judge: JudgePlan::default(),

@@ -4,18 +4,19 @@ use std::time::Duration;
 
 use serde_json::json;
 use tribunal_nemesis::schedule::{
-    AWAIT, DisruptionBudget, FaultPlan, REACTION_MAX, ScheduleStep, StepAction, StepStart, UNTIL,
+    AWAIT, DisruptionBudget, FaultPlan, ScheduleStep, StepAction, StepStart, UNTIL,
 };
 use tribunal_nemesis::{Fault, faults::find};
+use tribunal_results::history::endpoint::group_name;
 use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::history::holds::HeldUntil;
+use tribunal_results::history::times::REACTION_MAX;
 use tribunal_results::options::HumanDuration;
 use tribunal_results::verdict::gap::GapKind;
 
 use super::compose::resolved_project;
 use super::origin::PlanOrigin;
 use super::plan::{Plan, client_nodes, node_names};
-use super::system_profile::group_name;
 
 /// How long clients use the system after a reaction, and after a heal.
 pub(crate) const SERVICE: Duration = Duration::from_secs(2);

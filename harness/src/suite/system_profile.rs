@@ -7,19 +7,14 @@ use serde::{Deserialize, Serialize};
 use tribunal_nemesis::fabric::UsedLink;
 use tribunal_nemesis::faults::network::CLIENTS;
 use tribunal_results::NodeId;
+use tribunal_results::history::endpoint::group_name;
 use tribunal_results::options::HumanDuration;
-use tribunal_targets::custom::command::groups::group_of;
 
 /// Fewer operations per second would leave a run without evidence.
 const RATE_MIN: f64 = 15.0;
 
 pub(crate) fn is_peer_link(link: &UsedLink) -> bool {
     ![&*link.from, &*link.to].contains(&CLIENTS)
-}
-
-/// The group of a node, or "" if it has none.
-pub(crate) fn group_name(node: &str) -> &str {
-    group_of(node).unwrap_or_default()
 }
 
 /// The measurements, as stored in a run's `measured.json`.

@@ -31,9 +31,6 @@ pub const AWAIT: &str = "await";
 /// The key of a step that holds the events until which its fault lasts.
 #[doc(hidden)]
 pub const UNTIL: &str = "until";
-/// The default timers of common replicated systems expire within this time.
-#[doc(hidden)]
-pub const REACTION_MAX: Duration = Duration::from_secs(75);
 /// The pattern for the messages and file calls that did not occur before the first fault.
 const RARE: &str = "rare";
 /// How long the last event stays held. A signal or a rule for links takes effect much sooner, and a pause

@@ -35,7 +35,7 @@ use crate::faults::process::add_shortfall;
 use crate::points::{AimSettings, SERVING_TIME_MAX};
 
 /// A fault that is held for less than this counts as healed at once.
-const BRIEF_HOLD: Duration = Duration::from_millis(50);
+const INSTANT_HOLD_MAX: Duration = Duration::from_millis(50);
 
 /// Injects and heals faults until `stop` is true or its sender is dropped. A plan without random
 /// faults ends after its last step. Active faults are healed and reported before this returns.
@@ -234,7 +234,9 @@ impl NemesisRunner {
                 match find_effective_stream(fault, &self.context, &turn.rng) {
                     Some(rng) => turn.rng = rng,
                     // It gets another turn in the next round. A pace without quiet times must not spin.
-                    None if run_unless_stopped(&mut stop, sleep(BRIEF_HOLD)).await => continue,
+                    None if run_unless_stopped(&mut stop, sleep(INSTANT_HOLD_MAX)).await => {
+                        continue;
+                    }
                     None => return,
                 }
             }
@@ -296,7 +298,7 @@ impl NemesisRunner {
             seed: source.draw_seed().unwrap_or(self.seed),
             recovery,
             is_random: step.is_none(),
-            is_healed_at_once: hold < BRIEF_HOLD,
+            is_healed_at_once: hold < INSTANT_HOLD_MAX,
             is_cheap: fault.as_aimed().and_then(AimedFault::burst).is_some(),
         };
         let (resolved, id, permit) = self.choose_and_admit(fault, source, id, stop).await?;

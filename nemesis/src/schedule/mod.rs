@@ -48,7 +48,7 @@ mod waiters;
 pub use crate::faults::heal_all;
 pub use admission::DisruptionBudget;
 #[doc(hidden)]
-pub use awaited::{AWAIT, REACTION_MAX, SystemState, UNTIL, WHEN};
+pub use awaited::{AWAIT, SystemState, UNTIL, WHEN};
 pub use conduct::conduct;
 #[doc(hidden)]
 pub use coverage::CoverageGoal;

@@ -7,10 +7,11 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value as Json, json};
 use tribunal_results::OperationKind;
 use tribunal_results::history::fault_type::FaultType;
+use tribunal_results::history::times::REACTION_MAX;
 use tribunal_results::options::forms::{As, DurationFormat, PositiveDurationFormat};
 use tribunal_results::options::{HumanDuration, OptionError, OptionsSchema};
 
-use super::awaited::{AWAIT, AwaitFormat, AwaitedEvent, AwaitedEvents, REACTION_MAX, UNTIL, WHEN};
+use super::awaited::{AWAIT, AwaitFormat, AwaitedEvent, AwaitedEvents, UNTIL, WHEN};
 use super::waiters::EventSource;
 use crate::fault::Injection;
 

@@ -11,6 +11,7 @@ use std::io::Write;
 use serde_json::{Value as Json, json};
 
 use super::{ExportError, ExportFormat, ExportedHistory};
+use crate::history::timeline::LeaderClaims;
 use crate::text::clip;
 use crate::{Call, FaultSpan, Nanos, Outcome};
 
@@ -147,13 +148,9 @@ fn write_node_states(
         let states = rows.entry(&event.node).or_default();
         states.push((*time, event.state.to_string(), &event.detail));
     }
-    let mut leads: BTreeMap<&str, Vec<(Nanos, bool)>> = BTreeMap::new();
-    for (time, event) in exported.history.leader_events() {
-        rows.entry(&event.node).or_default();
-        leads
-            .entry(&event.node)
-            .or_default()
-            .push((*time, event.leads));
+    let claims = LeaderClaims::of(exported.history);
+    for term in &claims.terms {
+        rows.entry(&term.node).or_default();
     }
     let end = history_end_time(exported);
     for (node_index, (node, states)) in rows.iter().enumerate() {
@@ -164,13 +161,14 @@ fn write_node_states(
             let to = states.get(i + 1).map_or(end, |next| next.0);
             writer.write_event(&node_slice_json(NODES, tid, state, (*from, to), detail))?;
         }
-        let Some(leads) = leads.get(node) else {
+        let terms = claims.terms_of(node);
+        if terms.is_empty() {
             continue;
-        };
+        }
         writer.write_track_name(NODES, Some(tid + 1), &format!("{node} leads"))?;
-        for (i, (from, _)) in leads.iter().enumerate().filter(|(_, lead)| lead.1) {
-            let to = leads.get(i + 1).map_or(end, |next| next.0);
-            writer.write_event(&node_slice_json(NODES, tid + 1, "leader", (*from, to), ""))?;
+        for term in terms {
+            let period = (term.from, term.to.unwrap_or(end));
+            writer.write_event(&node_slice_json(NODES, tid + 1, "leader", period, ""))?;
         }
     }
     Ok(())

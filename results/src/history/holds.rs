@@ -20,6 +20,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::fault::{FaultSpan, HOLDS_CLIENT_LOCKS, NodeState};
+use super::times::SESSION_MIN;
 use super::{Call, EventStamp, History};
 use crate::{Nanos, Operation, OperationKind, Outcome, Scalar};
 
@@ -27,9 +28,6 @@ use crate::{Nanos, Operation, OperationKind, Outcome, Scalar};
 pub const LOCK_LOST: &str = "lock-lost";
 /// The key of a [`HolderStrike`] in the proof of a fault.
 pub const HOLDER: &str = "holder";
-
-/// A shorter stall of the machine ends no session.
-const SESSION_MIN: Nanos = 1_000_000_000;
 
 /// What ends a hold besides its release.
 #[derive(

@@ -10,6 +10,8 @@
 
 pub mod assumptions;
 mod builder;
+#[doc(hidden)]
+pub mod endpoint;
 pub mod event;
 pub mod fault;
 #[doc(hidden)]
@@ -26,14 +28,16 @@ pub mod points;
 pub mod replica;
 #[doc(hidden)]
 pub mod request;
+#[doc(hidden)]
+pub mod timeline;
+#[doc(hidden)]
+pub mod times;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use crate::history::event::HistoryEvent;
-use crate::history::fault::{
-    FaultEvent, FaultPhase, FaultSpan, LeaderEvent, MachineStall, NodeEvent, covered,
-};
+use crate::history::fault::{FaultEvent, FaultSpan, LeaderEvent, MachineStall, NodeEvent, covered};
 use crate::operation::{Answer, Operation, Outcome};
 use crate::{Nanos, NodeId, Scalar};
 pub use builder::HistoryBuilder;
@@ -408,49 +412,6 @@ impl History {
 
     /// All faults from their injection to their healing, in the order of injection.
     pub fn fault_spans(&self) -> Vec<FaultSpan> {
-        let mut spans: Vec<FaultSpan> = Vec::new();
-        let mut by_id: HashMap<u64, usize> = HashMap::new();
-        for (time, event) in self.fault_events() {
-            let position = *by_id.entry(event.id).or_insert_with(|| {
-                spans.push(FaultSpan {
-                    fault: event.fault.clone(),
-                    id: event.id,
-                    from: time,
-                    ..FaultSpan::default()
-                });
-                spans.len() - 1
-            });
-            if let Some(span) = spans.get_mut(position) {
-                merge_into_span(span, time, event);
-            }
-        }
-        spans
-    }
-}
-
-/// Updates the span of a fault with one of that fault's events. All faults are healed once more at
-/// the end of a run, so only a fault's first healing is recorded.
-fn merge_into_span(span: &mut FaultSpan, time: Nanos, event: &FaultEvent) {
-    if span.to.is_some() {
-        return;
-    }
-    if !event.nodes.is_empty() {
-        span.nodes.clone_from(&event.nodes);
-    }
-    if !event.links.is_empty() {
-        span.links.clone_from(&event.links);
-    }
-    if !event.what.is_empty() {
-        span.what.clone_from(&event.what);
-    }
-    if event.skipped.is_some() {
-        span.skipped.clone_from(&event.skipped);
-    }
-    if !event.proof.is_null() {
-        span.proof.push(event.proof.clone());
-    }
-    span.bit = event.bit.or(span.bit);
-    if event.phase == FaultPhase::Healed {
-        span.to = Some(time);
+        timeline::FaultLog::of(self).into_spans()
     }
 }

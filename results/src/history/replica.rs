@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
+use crate::history::endpoint::group_name;
 use crate::text::unquoted;
 use crate::{Nanos, NodeId};
 
@@ -82,11 +83,6 @@ pub struct ReplicaRound {
     pub nodes: BTreeMap<NodeId, Option<ReplicaReport>>,
 }
 
-/// The group of a node, such as `store` for `store.n1`; empty if the system has no groups.
-pub fn replica_group(node: &str) -> &str {
-    node.rsplit_once('.').map_or("", |(group, _)| group)
-}
-
 impl ReplicaRound {
     /// For each group, the members that reported a position or did not answer.
     pub fn members_by_group(&self) -> Vec<Vec<(&NodeId, Option<&ReplicaReport>)>> {
@@ -95,7 +91,7 @@ impl ReplicaRound {
             let report = report.as_ref();
             if report.is_none_or(|report| report.applied.is_some()) {
                 groups
-                    .entry(replica_group(node))
+                    .entry(group_name(node))
                     .or_default()
                     .push((node, report));
             }

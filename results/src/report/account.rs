@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::TEXT_MAX;
 use super::text::{clip, counted, instant, visible};
+use crate::history::timeline::LeaderClaims;
 use crate::{
     Anomaly, Answer, Call, FaultSpan, History, Nanos, NodeState, Operation, Outcome, RunVerdict,
     Scalar, Verdict,
@@ -277,34 +278,21 @@ fn describe_candidates(
 
 /// The latest promotion before `time` whose node still claims to lead.
 fn describe_leader_before(history: &History, time: Nanos) -> Option<AccountEntry> {
-    let mut seen = HashSet::new();
-    for (since, event) in history.leader_events().iter().rev() {
-        if *since < time && seen.insert(&event.node) && event.leads {
-            let text = format!("{} becomes leader", event.node);
-            return Some(AccountEntry::new(
-                *since,
-                EntryKind::Node,
-                Some(&*event.node),
-                &text,
-            ));
-        }
-    }
-    None
+    let claims = LeaderClaims::of(history);
+    let term = claims.at(time.checked_sub(1)?).last()?;
+    let text = format!("{} becomes leader", term.node);
+    Some(AccountEntry::new(
+        term.from,
+        EntryKind::Node,
+        Some(&*term.node),
+        &text,
+    ))
 }
 
 /// The changes of leaders, and of nodes into these states.
 fn list_changes(history: &History, states: &[NodeState]) -> Vec<AccountEntry> {
-    let roles = history.leader_events().iter().map(|(time, it)| {
-        (
-            *time,
-            &it.node,
-            if it.leads {
-                "becomes leader"
-            } else {
-                "no longer claims to lead"
-            },
-        )
-    });
+    let roles = history.leader_events().iter();
+    let roles = roles.map(|(time, it)| (*time, &it.node, it.describe()));
     let events = history
         .node_events()
         .iter()

@@ -5,6 +5,7 @@ use super::contradiction::anomaly_span;
 use super::logs::{self, LogLine};
 use super::text::{clip, instant};
 use crate::history::fault::SelfExit;
+use crate::history::timeline::{LeaderClaims, Term};
 use crate::{Nanos, NodeState};
 
 const NODES_MAX: usize = 500;
@@ -70,17 +71,13 @@ pub(super) fn node_views<'a>(report: &RunReport<'a>) -> Vec<NodeView<'a>> {
 
 /// Describes when a node claimed to be leader: `, led 3 times, last from 1.204 s to 4.310 s`.
 fn describe_leadership(report: &RunReport<'_>, node: &str) -> String {
-    let events = report.history.leader_events().iter();
-    let node_events: Vec<_> = events.filter(|(_, event)| &*event.node == node).collect();
-    let terms = node_events.iter().filter(|(_, event)| event.leads).count();
-    let Some((from, _)) = node_events.iter().rev().find(|(_, event)| event.leads) else {
+    let claims = LeaderClaims::of(report.history);
+    let terms = claims.terms_of(node);
+    let Some(Term { from, to, .. }) = terms.last() else {
         return String::new();
     };
-    let to = match node_events.last() {
-        Some((time, event)) if !event.leads => format!("to {}", instant(*time)),
-        _ => "to the end".into(),
-    };
-    match terms {
+    let to = to.map_or("to the end".into(), |time| format!("to {}", instant(time)));
+    match terms.len() {
         1 => format!(", led from {} {to}", instant(*from)),
         n => format!(", led {n} times, last from {} {to}", instant(*from)),
     }

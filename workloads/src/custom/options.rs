@@ -10,7 +10,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::{Value as Json, json};
 use tribunal_checkers::custom::CustomSpec;
 use tribunal_checkers::run::obligations::ObjectReads;
-use tribunal_results::history::replica::replica_group;
+use tribunal_results::history::endpoint::group_name;
 use tribunal_results::operation::test_command::TestCommand;
 use tribunal_results::options::OptionError;
 use tribunal_results::{History, Nanos, NodeId, Operation};
@@ -158,7 +158,7 @@ impl CustomOptions {
             spec.nodes = match spec.group.as_deref() {
                 Some(group) => nodes
                     .iter()
-                    .filter(|node| replica_group(node) == group)
+                    .filter(|node| group_name(node) == group)
                     .cloned()
                     .collect(),
                 None => client_nodes.to_vec(),

@@ -21,7 +21,8 @@ mod values;
 
 use tribunal_results::history::journal::{self, ReadError};
 use tribunal_results::history::message;
-use tribunal_results::{Nanos, NodeLog, RunRecord};
+use tribunal_results::history::times::DEFAULT_RECOVERY;
+use tribunal_results::{NodeLog, RunRecord};
 
 use crate::catalogue::ALL;
 use crate::checker::Checker;
@@ -73,7 +74,7 @@ impl AnomalyExample {
             assume: journal.header.assume,
             messages: messages.transpose()?.unwrap_or_default(),
             logs: self.log.map(log).into_iter().collect(),
-            recovery: Some(RECOVERY_TIMEOUT),
+            recovery: Some(DEFAULT_RECOVERY),
             is_run: true,
             ..RunRecord::default()
         })
@@ -148,10 +149,6 @@ pub fn entries() -> impl Iterator<Item = &'static AnomalyEntry> {
     ];
     groups.into_iter().flatten()
 }
-
-/// The recovery time limit that is assumed for the examples: how long a system may take to recover
-/// after all faults are healed.
-const RECOVERY_TIMEOUT: Nanos = 10_000_000_000;
 
 /// Maps anomaly names from the literature (Berenson et al. 1995; Bailis et al. 2013) to the names
 /// that Tribunal uses.

@@ -2,6 +2,7 @@
 
 use rustc_hash::FxHashSet;
 use tribunal_results::Nanos;
+use tribunal_results::history::times::RESUBSCRIBE_TIME;
 use tribunal_results::operation::watch::{Delivery, Notice, returned_position};
 
 use super::parse::{Feed, has_start};
@@ -11,9 +12,6 @@ use crate::history::disturbances::Disturbances;
 
 /// A kind of operation counts as broken if it never worked in this many attempts.
 const ATTEMPTS_MIN: usize = 5;
-/// How long before and after a fault a write may be missed because the fault ended the subscriptions.
-/// Subscribers stall for up to two seconds on purpose, and then need time to reconnect.
-const FAULT_REACH: Nanos = 2_500_000_000;
 
 pub(super) fn describe_untested(feed: &Feed<'_>, is_numbered: bool) -> Option<String> {
     let events = || feed.notices().filter_map(Notice::content);
@@ -131,8 +129,8 @@ pub(super) fn count_unseen(
             let has_cause = feed.starts_at_position == 0
                 || (feed.compacted.is_some() && due.position <= feed.compacted)
                 || !disturbances.is_calm(
-                    time.saturating_sub(FAULT_REACH),
-                    time.saturating_add(FAULT_REACH),
+                    time.saturating_sub(RESUBSCRIBE_TIME),
+                    time.saturating_add(RESUBSCRIBE_TIME),
                 );
             has_cause
                 && is_followed(due)

@@ -5,7 +5,9 @@
 //! disturbance counts, less the stalls of the machine.
 
 use rustc_hash::{FxHashMap, FxHashSet};
+use tribunal_results::history::endpoint::CLIENTS;
 use tribunal_results::history::fault_type::FaultEffect;
+use tribunal_results::history::times::STALL_RECORDING_DELAY;
 use tribunal_results::operation::watch::{Delivery, EventOrder, Notice, Subscription};
 use tribunal_results::{Call, FaultSpan, History, Nanos};
 
@@ -15,9 +17,6 @@ use super::writes::{DueWrite, WriteIndex, happened_by};
 use crate::findings::contradiction::ProvenFinding;
 use crate::findings::explain::{end_time, format_seconds, node_suffix};
 use crate::history::disturbances::Disturbances;
-
-/// How late a stall may be recorded. A history that is checked during its run may still lack one.
-const STALL_RECORDING_DELAY: Nanos = 500_000_000;
 
 /// What a session has received, and the oldest write that it lacks.
 struct Backlog<'c, 'f, 'a> {
@@ -129,11 +128,9 @@ impl<'a> SilenceCheck<'a> {
         let mut faults = history.fault_spans();
         faults.retain(|fault| fault.skipped.is_none());
         let severing = faults.iter().filter(|fault| {
-            let mut ends = fault.links.iter().flat_map(|(from, to)| [from, to]);
-            fault.fault_type().has(FaultEffect::StrandsConnections)
-                && ends.any(|end| &**end == "clients")
+            fault.fault_type().has(FaultEffect::StrandsConnections) && fault.strikes(CLIENTS)
         });
-        let severing = severing.map(|fault| (fault.from, fault.to.unwrap_or(Nanos::MAX)));
+        let severing = severing.map(FaultSpan::period);
         Self {
             history,
             disturbances: Disturbances::new(history),

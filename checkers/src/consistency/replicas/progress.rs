@@ -7,6 +7,7 @@
 use std::hash::{BuildHasher as _, Hash};
 
 use rustc_hash::{FxBuildHasher, FxHashMap, FxHashSet};
+use tribunal_results::history::times::USUAL_LAG;
 use tribunal_results::{Nanos, Operation, RunRecord, Verdict};
 
 use super::{
@@ -15,8 +16,6 @@ use super::{
 };
 use crate::findings::explain::{end_time, format_seconds};
 
-/// Changes that come this soon after an update are the usual lag under load.
-const USUAL_LAG: Nanos = 500_000_000;
 const PAUSE_FACTOR: u64 = 3;
 /// A run waits for advancing replicas up to this many times the time limit.
 pub const CATCH_UP_FACTOR: u64 = 10;

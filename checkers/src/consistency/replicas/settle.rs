@@ -16,6 +16,7 @@
 
 use std::collections::BTreeMap;
 
+use tribunal_results::history::timeline::FaultLog;
 use tribunal_results::{Call, History, Nanos};
 
 use super::{ReplicaObservation, ReplicatedObject, replica_name};
@@ -51,17 +52,9 @@ pub(crate) fn allowed_loss_intervals(
     let Some(ms) = may_lose_ms else {
         return Vec::new();
     };
-    let spans = history.fault_spans().into_iter();
-    let spans = spans.filter(|span| span.skipped.is_none());
-    let before = ms.saturating_mul(1_000_000);
-    spans
-        .map(|span| {
-            (
-                span.from.saturating_sub(before),
-                span.to.unwrap_or(Nanos::MAX),
-            )
-        })
-        .collect()
+    let extend =
+        |(from, to): (Nanos, Nanos)| (from.saturating_sub(ms.saturating_mul(1_000_000)), to);
+    FaultLog::of(history).periods().map(extend).collect()
 }
 
 /// The time from which reads of the object are final: `settle` nanoseconds after both the last heal

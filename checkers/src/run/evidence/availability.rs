@@ -7,22 +7,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tribunal_results::history::fault_type::FaultEffect;
+use tribunal_results::history::timeline::is_served;
+use tribunal_results::history::times::UNANSWERED_AFTER;
 use tribunal_results::verdict::Availability;
-use tribunal_results::{Call, FaultSpan, History, Nanos, NodeId, Outcome, Reason};
-
-/// An operation that was still pending when the partition was healed counts as unanswered if it had
-/// been waiting for at least this long. Otherwise it is not counted.
-const UNANSWERED_AFTER: Nanos = 250_000_000;
-/// The codes of errors that result from the stored data and not from an outage. An operation that
-/// fails with one of them counts as answered.
-const DATA_DEPENDENT_ERRORS: [&str; 6] = [
-    Reason::REFUSAL,
-    crate::locks::losses::LOCK_LOST,
-    "precondition-failed",
-    "key-does-not-exist",
-    "key-already-exists",
-    "txn-conflict",
-];
+use tribunal_results::{Call, FaultSpan, History, Nanos, NodeId};
 
 /// Counts the operations during partitions, and how many were answered; `None` without a partition.
 pub(super) fn measure_availability(history: &History, spans: &[FaultSpan]) -> Option<Availability> {
@@ -74,15 +62,6 @@ fn was_answered_during(call: &Call, span: &FaultSpan) -> Option<bool> {
     }
 }
 
-/// Whether the system served the operation: it succeeded, or failed because of the data.
-pub(crate) fn is_served(outcome: &Outcome) -> bool {
-    match outcome {
-        Outcome::Ok(_) => true,
-        Outcome::Fail(reason) => DATA_DEPENDENT_ERRORS.contains(&&*reason.code),
-        Outcome::Info(_) => false,
-    }
-}
-
 /// The nodes on the side of a partition that has a majority; empty if no side has one.
 /// `blocked_links` are the links that the partition blocks.
 fn majority_side(
@@ -113,6 +92,8 @@ fn majority_side(
 
 #[cfg(test)]
 mod tests {
+    use tribunal_results::Outcome;
+
     use tribunal_results::{Answer, EventStamp, Operation, Reason};
 
     use super::*;

@@ -1,11 +1,10 @@
 //! The latency of operations, and the fraction of operations that were answered while no fault was
 //! active.
 
+use tribunal_results::history::timeline::is_served;
 use tribunal_results::statistics::percentile;
 use tribunal_results::verdict::{AnswerCounts, LatencySummary};
 use tribunal_results::{Call, History, Nanos};
-
-use super::availability::is_served;
 
 /// The latency of the successful operations; `None` if there were none.
 pub(super) fn summarize_latency(history: &History) -> Option<LatencySummary> {

@@ -7,15 +7,10 @@
 
 use std::collections::BTreeMap;
 
+use tribunal_results::history::timeline::NodeRecovery;
 use tribunal_results::statistics::percentile;
 use tribunal_results::verdict::RecoveryTimes;
-use tribunal_results::{Call, FaultSpan, History, Nanos, NodeId, NodeState};
-
-use super::availability::is_served;
-
-/// The placeholder that appears instead of a node name when a fault affects the link between a node
-/// and the clients.
-const CLIENTS: &str = "clients";
+use tribunal_results::{FaultSpan, History, Nanos};
 
 /// The recovery times after the faults that took effect, by fault name.
 pub(super) fn measure_recovery_times(
@@ -24,18 +19,18 @@ pub(super) fn measure_recovery_times(
 ) -> BTreeMap<String, RecoveryTimes> {
     let mut recoveries: BTreeMap<String, Vec<Option<Nanos>>> = BTreeMap::new();
     for span in spans.iter().filter(|span| span.bit == Some(true)) {
-        let Some(healed) = span.to else { continue };
-        let affected = affected_nodes(span);
-        let ready = ready_time(history, &affected, healed);
-        let from = first_pending_call_time(history, &affected, ready).unwrap_or(ready);
+        let Some(recovery) = NodeRecovery::after(span, history) else {
+            continue;
+        };
         let next = spans.iter().filter(|other| other.skipped.is_none());
         let next = next
             .map(|other| other.from)
-            .filter(|at| *at >= healed)
+            .filter(|at| *at >= span.end())
             .min();
-        let duration = first_answer_time(history, &affected, from)
+        let duration = recovery
+            .answered
             .filter(|at| next.is_none_or(|next| *at <= next))
-            .map(|at| at - from);
+            .map(|at| at - recovery.requested.unwrap_or(recovery.ready));
         recoveries
             .entry(span.fault.clone())
             .or_default()
@@ -57,59 +52,6 @@ fn summarize_recoveries(samples: &[Option<Nanos>]) -> RecoveryTimes {
         p99: percentile(&durations, 99).unwrap_or(0),
         slowest: durations.last().copied().unwrap_or(0),
     }
-}
-
-/// The nodes that a fault affected: its targets, and the ends of its links.
-fn affected_nodes(span: &FaultSpan) -> Vec<&NodeId> {
-    let ends = span.links.iter().flat_map(|(from, to)| [from, to]);
-    let mut nodes: Vec<&NodeId> = span.nodes.iter().chain(ends).collect();
-    nodes.retain(|node| &***node != CLIENTS);
-    nodes.sort_unstable();
-    nodes.dedup();
-    nodes
-}
-
-/// The time at which all `affected` nodes were ready again after a fault that was healed at the
-/// time `healed`. If none of them was still starting at that time, the result is `healed`.
-fn ready_time(history: &History, affected: &[&NodeId], healed: Nanos) -> Nanos {
-    let mut ready = healed;
-    for node in affected {
-        let events = history.node_events().iter();
-        let own: Vec<_> = events.filter(|(_, event)| event.node == **node).collect();
-        let split = own.partition_point(|(time, _)| *time <= healed);
-        let before = split.checked_sub(1).and_then(|at| own.get(at));
-        let waited_for = before.is_some_and(|(_, event)| event.state == NodeState::Starting);
-        let next = own
-            .get(split)
-            .filter(|(_, event)| event.state == NodeState::Ready);
-        if let (true, Some((time, _))) = (waited_for, next) {
-            ready = ready.max(*time);
-        }
-    }
-    ready
-}
-
-/// The calls that clients sent to these nodes.
-fn calls_to_nodes<'a>(
-    history: &'a History,
-    nodes: &'a [&NodeId],
-) -> impl Iterator<Item = &'a Call> {
-    let is_to_nodes = move |call: &&Call| call.node.as_ref().is_some_and(|n| nodes.contains(&n));
-    history.calls().iter().filter(is_to_nodes)
-}
-
-/// The earliest time at or after `from` at which a client waited for one of these nodes.
-fn first_pending_call_time(history: &History, nodes: &[&NodeId], from: Nanos) -> Option<Nanos> {
-    let is_open = |call: &&Call| call.completed.is_none_or(|end| end.time >= from);
-    let unanswered = calls_to_nodes(history, nodes).filter(is_open);
-    unanswered.map(|call| call.invoked.time.max(from)).min()
-}
-
-/// The time of the first answer from one of these nodes at or after `from`.
-fn first_answer_time(history: &History, nodes: &[&NodeId], from: Nanos) -> Option<Nanos> {
-    let answers = calls_to_nodes(history, nodes).filter(|call| is_served(&call.outcome));
-    let times = answers.filter_map(|call| Some(call.completed?.time));
-    times.filter(|time| *time >= from).min()
 }
 
 #[cfg(test)]

@@ -1,10 +1,11 @@
 //! What a run asks of its workload so that each kind of operation can be judged: which kinds to invoke,
 //! at which node, and for which key.
 
+use tribunal_results::history::times::OFFER_TIME;
 use tribunal_results::{Nanos, NodeId, Operation, OperationKind};
 
 use super::attempt::{is_tied_to_session, kind_name};
-use super::obligation::{MILLISECOND, OFFER_TIME, Wait};
+use super::obligation::{MILLISECOND, Wait};
 use super::tracker::ProgressTracker;
 
 /// How long the workload has to invoke each kind by itself, once a quiet period has begun.

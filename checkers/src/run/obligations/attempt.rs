@@ -1,8 +1,7 @@
 //! What one call says about the health of the system.
 
+use tribunal_results::history::timeline::is_served;
 use tribunal_results::{Operation, OperationKind, Outcome, Reason};
-
-use crate::run::evidence::availability::is_served;
 
 /// The codes of failures in the client, which did not send the operation.
 const NOT_SENT: [&str; 2] = ["no-adapter", "no-worker"];

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value as Json;
+use tribunal_results::history::times::WORKER_SILENCE_MIN;
 use tribunal_results::operation::watch::Notice;
 use tribunal_results::{Answer, Nanos, NodeId, Operation, Outcome, Scalar};
 
@@ -15,9 +16,6 @@ use super::obligation::{CompletedCall, Obligations, Wait, Waiter};
 use super::outage::{Outage, Subject};
 use super::periods::QuietPeriod;
 
-/// Work counts as stuck again if none was done for this long, and for twice its longest delay so far.
-/// A worker may finish its current job after a fault, and never fetch another.
-const SILENCE_MIN: Nanos = 500_000_000;
 /// After the last fault, it is enough to see work done this often, or to have this much accepted.
 const DONE_MIN: u64 = 3;
 const ACCEPTED_MIN: u64 = 10;
@@ -319,7 +317,7 @@ impl BackgroundWork {
     /// Whether the workload must submit more work before it ends. Its final reads notice a worker that
     /// died in the last fault only if more is missing than indeterminate calls can explain.
     fn needs_more_work(&self, since: Nanos, now: Nanos) -> bool {
-        let is_submitting = now < since.max(self.last_accepted) + SILENCE_MIN;
+        let is_submitting = now < since.max(self.last_accepted) + WORKER_SILENCE_MIN;
         is_submitting
             && self.done < DONE_MIN
             && self.accepted < ACCEPTED_MIN + 2 * self.indeterminate
@@ -329,7 +327,7 @@ impl BackgroundWork {
     fn stuck_since(&self, now: Nanos) -> Option<Nanos> {
         let is_working = self
             .last_done
-            .is_some_and(|time| now < time + SILENCE_MIN.max(2 * self.longest_delay));
+            .is_some_and(|time| now < time + WORKER_SILENCE_MIN.max(2 * self.longest_delay));
         // Each queue must deliver. A single counter may wait for the job of a crashed worker.
         let stuck_queues = self.backlogs.iter().filter(|(output, backlog)| {
             matches!(output, Output::Queue(_))

@@ -7,18 +7,16 @@
 use std::collections::BTreeMap;
 
 use rustc_hash::FxHashMap;
+use tribunal_results::history::times::CLIENT_FAILING_MIN;
 use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::{Nanos, NodeId, Operation, Outcome};
 
 use super::attempt::{Attempt, is_acquisition, is_tied_to_session, is_unsent, kind_name};
-use super::obligation::{CompletedCall, MILLISECOND, Obligations};
+use super::obligation::{CompletedCall, Obligations};
 use super::outage::{Outage, describe_last_error};
 use super::periods::QuietPeriod;
 use super::streak::Streak;
 use crate::findings::explain::format_seconds;
-
-/// The shortest time for which a client fails before it is replaced.
-const FAILING_MIN: Nanos = 250 * MILLISECOND;
 
 #[derive(Debug, Default)]
 pub(super) struct Clients {
@@ -88,7 +86,7 @@ impl Clients {
                 let patience = self
                     .limit
                     .abs_diff(end.saturating_sub(failing.outage_start));
-                end.saturating_sub(start) >= patience.max(FAILING_MIN.min(self.limit / 2))
+                end.saturating_sub(start) >= patience.max(CLIENT_FAILING_MIN.min(self.limit / 2))
             })
     }
 

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tribunal_results::history::endpoint::group_of;
 use tribunal_results::history::fault::SelfExit;
 use tribunal_results::history::fault_type::FaultEffect::{
     ChangesVoters, CutsLinks, KeepsNodesDown,
@@ -17,10 +18,6 @@ pub(super) struct Connectivity {
     /// The last event of each fault that is not healed.
     faults: BTreeMap<u64, FaultEvent>,
     has_lasting_damage: bool,
-}
-
-fn group_of(node: &str) -> Option<&str> {
-    node.rsplit_once('.').map(|(group, _)| group)
 }
 
 fn is_injected(fault: &FaultEvent) -> bool {

@@ -10,6 +10,8 @@ use std::sync::Arc;
 
 use tribunal_results::history::fault_type::FaultEffect;
 use tribunal_results::history::holds::{HeldUntil, is_loss};
+use tribunal_results::history::timeline::is_served;
+use tribunal_results::history::times::REPORTED_OUTAGE_MIN;
 use tribunal_results::{
     Answer, FaultEvent, FaultPhase, Nanos, NodeEvent, NodeState, Operation, OperationKind, Outcome,
     Reason, Scalar,
@@ -21,12 +23,11 @@ use super::ledger::UNREACHED;
 use super::obligation::{
     CompletedCall, Invocation, MILLISECOND, Obligations, SECOND, Wait, Waiter,
 };
-use super::outage::{Outage, REPORTED_MIN, Subject};
+use super::outage::{Outage, Subject};
 use super::periods::QuietPeriod;
 use super::policy::RecoveryPolicy;
 use super::streak::Streak;
 use crate::findings::explain::format_seconds;
-use crate::run::evidence::availability::is_served;
 
 /// The most permits of one semaphore that a probe acquires.
 const PROBED_PERMITS_MAX: u32 = 32;
@@ -318,7 +319,7 @@ impl Locks {
                 .take_if(|it| ends_session && is_timeout(reason) && !is_timeout(&it.last_error));
             Streak::record(&mut lock.failures, call, call.completed);
             let time = lock.failures.as_ref().map_or(0, Streak::duration);
-            if time >= REPORTED_MIN
+            if time >= REPORTED_OUTAGE_MIN
                 && call.last_heal.is_none()
                 && self.lease.is_some()
                 && !is_error(call.outcome)
@@ -346,7 +347,7 @@ impl Locks {
     }
 
     fn find_outage(&self, lock: &Lock, period: &QuietPeriod) -> Option<Outage> {
-        let duration_min = REPORTED_MIN.min(self.policy.limit);
+        let duration_min = REPORTED_OUTAGE_MIN.min(self.policy.limit);
         let streak = lock
             .failures
             .as_ref()

@@ -7,6 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use tribunal_results::history::timeline::is_served;
+use tribunal_results::history::times::DEADLINE_MARGIN;
 use tribunal_results::text::join;
 use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::{
@@ -15,13 +17,12 @@ use tribunal_results::{
 
 use super::attempt::{Attempt, is_tied_to_session, is_unsent};
 use super::connectivity::Connectivity;
-use super::obligation::{CompletedCall, Invocation, MARGIN, MILLISECOND, Obligations};
+use super::obligation::{CompletedCall, Invocation, MILLISECOND, Obligations};
 use super::outage::{Outage, Subject};
 use super::periods::{QuietPeriod, Stalls};
 use super::policy::RecoveryPolicy;
 use super::streak::Streak;
 use crate::findings::explain::format_seconds;
-use crate::run::evidence::availability::is_served;
 
 /// Fewer failures at a node can be bad luck.
 const FAILURES_MIN: u32 = 3;
@@ -219,11 +220,11 @@ impl Majority {
         // The proof may begin late, and its last calls must time out before the heal.
         let wait_max = (self.limit().saturating_add(self.policy.timeout))
             .saturating_mul(2)
-            .saturating_add(MARGIN);
+            .saturating_add(DEADLINE_MARGIN);
         self.window.as_ref().is_some_and(|window| {
             let waiting_since = window.met_at.unwrap_or(window.start);
             // The events of a short fault are recorded after it was due to end.
-            window.start <= since.saturating_add(MARGIN)
+            window.start <= since.saturating_add(DEADLINE_MARGIN)
                 && window.met_at < Some(since)
                 && stalls.running_time((waiting_since, now)) < wait_max
         })
@@ -350,7 +351,7 @@ impl Obligations for Majority {
 
     fn is_violated(&self, stalls: &Stalls) -> bool {
         let proven = self.window.as_ref().and_then(Window::proven_span);
-        let limit = self.limit().saturating_add(MARGIN);
+        let limit = self.limit().saturating_add(DEADLINE_MARGIN);
         self.has_worked && proven.is_some_and(|span| stalls.running_time(span) >= limit)
     }
 }

@@ -5,21 +5,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
+use tribunal_results::history::times::{HIDDEN_UPDATE_TIME, REPORTED_OUTAGE_MIN};
 use tribunal_results::{Answer, Nanos, NodeId, Operation, Outcome, Reason};
 
 use super::attempt::{is_outage, is_throttled, is_unparsable};
 use super::ledger::{ReadAttempt, ReadBackGoal, WriteLedger, WrittenObject};
-use super::obligation::{CompletedCall, MILLISECOND, Obligations, SECOND};
-use super::outage::{Outage, REPORTED_MIN, Subject};
+use super::obligation::{CompletedCall, Obligations, SECOND};
+use super::outage::{Outage, Subject};
 use super::periods::QuietPeriod;
 use super::policy::RecoveryPolicy;
 use super::streak::Streak;
 use crate::consistency::replicas::progress::ReplicaProgress;
 use crate::findings::explain::elide_middle;
-
-/// The time that a replica gets for each update of a register that may change nothing, because the
-/// register holds a later one.
-const HIDDEN_UPDATE_TIME: Nanos = 100 * MILLISECOND;
 
 #[derive(Debug)]
 pub(super) struct Objects {
@@ -452,7 +449,8 @@ impl Obligations for Objects {
         let is_judged = self.policy.judges(period);
         outages.retain(|outage| {
             is_judged
-                && (period.end.is_none() || outage.duration() >= REPORTED_MIN.min(outage.limit))
+                && (period.end.is_none()
+                    || outage.duration() >= REPORTED_OUTAGE_MIN.min(outage.limit))
         });
         outages
     }

@@ -1,6 +1,7 @@
 //! The interface of a family of obligations.
 
 use tribunal_results::history::replica::ReplicaRound;
+use tribunal_results::history::times::{DEADLINE_MARGIN, OFFER_TIME};
 use tribunal_results::{FaultEvent, Nanos, NodeEvent, NodeId, Operation, Outcome};
 
 use super::attempt::Attempt;
@@ -9,12 +10,6 @@ use super::periods::{QuietPeriod, Stalls};
 
 pub(super) const MILLISECOND: Nanos = 1_000_000;
 pub(super) const SECOND: Nanos = 1_000 * MILLISECOND;
-/// How much longer than a deadline a run waits. Stalls do not count towards deadlines, and they are
-/// recorded up to half a second late.
-pub(super) const MARGIN: Nanos = SECOND;
-/// How long a run waits for the next attempt of an operation that it asks for. The workload may be
-/// unable to make one.
-pub(super) const OFFER_TIME: Nanos = SECOND;
 
 /// The obligations of one kind of subject.
 pub(super) trait Obligations {
@@ -117,6 +112,6 @@ impl Wait<'_> {
 
     /// Whether an outage that began at `start` is not yet certain to exceed `limit`.
     pub(super) fn is_before_deadline(&self, start: Nanos, limit: Nanos) -> bool {
-        self.stalls.running_time((start, self.now)) < limit.saturating_add(MARGIN)
+        self.stalls.running_time((start, self.now)) < limit.saturating_add(DEADLINE_MARGIN)
     }
 }

@@ -7,13 +7,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use tribunal_results::history::times::{DEADLINE_MARGIN, OFFER_TIME, REPORTED_OUTAGE_MIN};
 use tribunal_results::{Nanos, NodeId, Operation, Outcome};
 
 use super::attempt::{Attempt, is_tied_to_session, kind_name, may_block};
-use super::obligation::{
-    CompletedCall, Invocation, MARGIN, MILLISECOND, OFFER_TIME, Obligations, Wait, Waiter,
-};
-use super::outage::{Outage, REPORTED_MIN, Subject};
+use super::obligation::{CompletedCall, Invocation, MILLISECOND, Obligations, Wait, Waiter};
+use super::outage::{Outage, Subject};
 use super::parts::{FailingParts, Part, SUSPECT_FAILURES, is_proven};
 use super::periods::{QuietPeriod, Stalls};
 use super::policy::RecoveryPolicy;
@@ -153,7 +152,7 @@ impl Obligations for Operations {
     }
 
     fn is_violated(&self, stalls: &Stalls) -> bool {
-        let limit = self.policy.limit.saturating_add(MARGIN);
+        let limit = self.policy.limit.saturating_add(DEADLINE_MARGIN);
         self.policy.demands_progress
             && self
                 .kinds
@@ -297,7 +296,7 @@ impl OperationProgress {
 
     /// Returns the outages that last until the end of the period.
     fn end_period(&mut self, period: &QuietPeriod) -> Vec<Outage> {
-        let duration_min = REPORTED_MIN.min(self.limit);
+        let duration_min = REPORTED_OUTAGE_MIN.min(self.limit);
         // An outage at all nodes makes those at single nodes redundant.
         let mut outages = match self.find_outage(None, &self.overall, period, self.limit) {
             Some(outage) => vec![outage],

@@ -2,14 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tribunal_results::history::timeline::is_served;
 use tribunal_results::{Anomaly, Call, History, Nanos, Reason, Scalar};
 
 use super::periods::{QuietPeriod, Stalls};
 use crate::findings::explain::{ERROR_LENGTH_MAX, describe_ack, end_time, format_seconds};
-use crate::run::evidence::availability::is_served;
-
-/// Failures up to the end of a period are reported if they have lasted this long.
-pub(super) const REPORTED_MIN: Nanos = 1_000_000_000;
 
 pub(super) const NOT_SERVING: &str = "not-serving";
 /// The anomaly of a replica that stands still.

@@ -4,10 +4,11 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use tribunal_results::history::times::OFFER_TIME;
 use tribunal_results::{Nanos, Operation, Scalar};
 
 use super::attempt::Attempt;
-use super::obligation::{Invocation, OFFER_TIME, Wait};
+use super::obligation::{Invocation, Wait};
 use super::streak::Streak;
 
 /// How often a failing key is written again, if the workload has moved on to other keys.

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use tribunal_results::history::times::DEADLINE_MARGIN;
 use tribunal_results::{Nanos, NodeId, Operation, Outcome};
 
 use super::attempt::is_timeout;
@@ -10,7 +11,7 @@ use super::lock_probes::{
     begin_lock_probe, continue_lock_probe, has_owed_operations, with_unique_value,
 };
 use super::objects::{NodeView, Object};
-use super::obligation::{CompletedCall, MARGIN, MILLISECOND};
+use super::obligation::{CompletedCall, MILLISECOND};
 use super::tracker::ProgressTracker;
 use crate::consistency::replicas::progress::CATCH_UP_FACTOR;
 
@@ -145,7 +146,7 @@ impl ProbeRound {
             last_failure: None,
             watches_progress: false,
             progress_at: since,
-            margin: MARGIN,
+            margin: DEADLINE_MARGIN,
             overdue_since: None,
         }
     }

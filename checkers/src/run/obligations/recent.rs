@@ -3,14 +3,13 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use tribunal_results::history::times::RECONNECT_TIME;
 use tribunal_results::{Answer, Nanos, NodeEvent, NodeId, NodeState, Operation, Outcome};
 
-use super::obligation::{CompletedCall, MILLISECOND};
+use super::obligation::CompletedCall;
 use super::policy::{ProbeOptions, RecoveryPolicy};
 
 const OBJECTS_MAX: usize = 64;
-/// How long clients may need to notice that a node has gone or returned.
-const RECONNECT_TIME: Nanos = 250 * MILLISECOND;
 
 #[derive(Debug)]
 struct RecentObject {

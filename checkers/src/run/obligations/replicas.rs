@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use tribunal_results::history::replica::ReplicaRound;
+use tribunal_results::history::times::DEADLINE_MARGIN;
 use tribunal_results::{Nanos, NodeId};
 
-use super::obligation::{MARGIN, Obligations};
+use super::obligation::Obligations;
 use super::outage::{Outage, Subject};
 use super::periods::{QuietPeriod, Stalls};
 
@@ -57,7 +58,7 @@ impl Replicas {
             ReplicaCatchUp::Complete => false,
             ReplicaCatchUp::Behind(_) => true,
             ReplicaCatchUp::Unsampled | ReplicaCatchUp::Silent(_) => {
-                stalls.running_time((since, now)) < self.limit.saturating_add(MARGIN)
+                stalls.running_time((since, now)) < self.limit.saturating_add(DEADLINE_MARGIN)
             }
         };
         is_waiting.then_some(since)
@@ -114,7 +115,7 @@ impl Obligations for Replicas {
                         "{ahead} reached position {highest}, but {node} stayed at {applied}"
                     );
                     self.is_overdue |=
-                        stalls.running_time(span) >= self.limit.saturating_add(MARGIN);
+                        stalls.running_time(span) >= self.limit.saturating_add(DEADLINE_MARGIN);
                     self.stuck.insert(
                         node.clone(),
                         Outage::new(Subject::Replica, symptom, span, self.limit, period),

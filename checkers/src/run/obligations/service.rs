@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use tribunal_results::history::timeline::is_served;
 use tribunal_results::{Nanos, OperationKind, Outcome, Reason};
 
 use super::attempt::{is_acquisition, is_unsent};
@@ -12,7 +13,6 @@ use super::periods::QuietPeriod;
 use super::policy::RecoveryPolicy;
 use super::streak::Streak;
 use crate::findings::explain::{format_seconds, pluralize};
-use crate::run::evidence::availability::is_served;
 
 #[derive(Debug)]
 pub(super) struct Service {

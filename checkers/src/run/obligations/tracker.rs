@@ -6,6 +6,7 @@ use std::sync::Arc;
 use rustc_hash::FxHashMap;
 use tribunal_results::history::holds::{HeldUntil, are_locks_hosted};
 use tribunal_results::history::replica::ReplicaRound;
+use tribunal_results::history::times::DEADLINE_MARGIN;
 use tribunal_results::{
     Call, EventBody, FaultEvent, History, HistoryEvent, Nanos, NodeEvent, NodeId, Operation,
     Outcome, Process, RunRecord,
@@ -13,7 +14,7 @@ use tribunal_results::{
 
 use super::all::AllObligations;
 use super::attempt::{Attempt, is_probe};
-use super::obligation::{CompletedCall, Invocation, MARGIN, Wait, Waiter};
+use super::obligation::{CompletedCall, Invocation, Wait, Waiter};
 use super::outage::Outage;
 use super::periods::{Disruptions, QuietPeriod, Stalls};
 use super::policy::RecoveryPolicy;
@@ -322,7 +323,7 @@ impl ProgressTracker {
     }
 
     fn limit_with_margin(&self) -> Nanos {
-        self.policy.limit.saturating_add(MARGIN)
+        self.policy.limit.saturating_add(DEADLINE_MARGIN)
     }
 
     pub(super) fn has_violation(&self) -> bool {
@@ -347,7 +348,7 @@ impl ProgressTracker {
         let nodes = nodes.map(|(node, since)| (node, self.stalls.running_time((since, now))));
         nodes
             .filter(|(_, time)| {
-                self.policy.demands_progress && *time >= limit.saturating_add(MARGIN)
+                self.policy.demands_progress && *time >= limit.saturating_add(DEADLINE_MARGIN)
             })
             .collect()
     }

@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 
-use tribunal_results::history::fault::{LeaderEvent, NodeEvent};
+use tribunal_results::history::fault::NodeEvent;
+use tribunal_results::history::timeline::{LeaderClaims, Term};
 use tribunal_results::run::RunDir;
 use tribunal_results::{Call, History, Nanos, NodeId, NodeState, Outcome};
 
@@ -36,15 +37,15 @@ const KEPT_RUNS_MAX: usize = 10;
 type LogCounts = BTreeMap<String, u64>;
 
 enum BehaviourEvent<'a> {
-    Leader(&'a LeaderEvent),
+    /// With whether another node still leads.
+    Election(&'a Term, bool),
+    Resignation,
     Node(&'a NodeEvent),
     Done(&'a Call),
 }
 
 #[derive(Default)]
 struct BehaviourTracker<'a> {
-    /// The nodes that currently claim to be the leader.
-    leaders: BTreeSet<&'a NodeId>,
     former_leaders: BTreeSet<&'a NodeId>,
     starts: BTreeMap<&'a NodeId, Nanos>,
     seen: Behaviours,
@@ -54,8 +55,9 @@ struct BehaviourTracker<'a> {
 pub(super) type Behaviours = BTreeMap<String, Option<Nanos>>;
 
 pub(super) fn read_behaviours(dir: &RunDir, history: &History, lines: &LogCounts) -> Behaviours {
+    let claims = LeaderClaims::of(history);
     let mut tracker = BehaviourTracker::default();
-    for (time, event) in sorted_events(history) {
+    for (time, event) in sorted_events(history, &claims) {
         tracker.observe_event(time, &event);
     }
     let mut seen = tracker.seen;
@@ -69,10 +71,16 @@ pub(super) fn read_behaviours(dir: &RunDir, history: &History, lines: &LogCounts
     seen
 }
 
-fn sorted_events(history: &History) -> Vec<(Nanos, BehaviourEvent<'_>)> {
+fn sorted_events<'a>(
+    history: &'a History,
+    claims: &'a LeaderClaims,
+) -> Vec<(Nanos, BehaviourEvent<'a>)> {
     let mut events = Vec::new();
-    let leaders = history.leader_events().iter();
-    events.extend(leaders.map(|(at, event)| (*at, BehaviourEvent::Leader(event))));
+    for term in &claims.terms {
+        let has_rival = claims.at(term.from).next() != Some(term);
+        events.push((term.from, BehaviourEvent::Election(term, has_rival)));
+        events.extend(term.to.map(|to| (to, BehaviourEvent::Resignation)));
+    }
     let nodes = history.node_events().iter();
     events.extend(nodes.map(|(at, event)| (*at, BehaviourEvent::Node(event))));
     let ends = history.calls().iter();
@@ -86,7 +94,17 @@ fn sorted_events(history: &History) -> Vec<(Nanos, BehaviourEvent<'_>)> {
 impl<'a> BehaviourTracker<'a> {
     fn observe_event(&mut self, time: Nanos, moment: &BehaviourEvent<'a>) {
         let behaviour = match moment {
-            BehaviourEvent::Leader(event) => self.observe_leader(event),
+            BehaviourEvent::Election(term, has_rival) => {
+                let is_new = self.former_leaders.insert(&term.node);
+                let role = if is_new { "a node" } else { "a former leader" };
+                let beside = if *has_rival {
+                    " while another leads"
+                } else {
+                    ""
+                };
+                Some(format!("{role} becomes leader{beside}"))
+            }
+            BehaviourEvent::Resignation => Some("a leader steps down".into()),
             BehaviourEvent::Node(event) => self.observe_node(time, event),
             BehaviourEvent::Done(call) => {
                 let kind = call.operation.kind().name();
@@ -101,19 +119,6 @@ impl<'a> BehaviourTracker<'a> {
         if let Some(behaviour) = behaviour {
             self.seen.entry(behaviour).or_insert(Some(time));
         }
-    }
-
-    fn observe_leader(&mut self, event: &'a LeaderEvent) -> Option<String> {
-        if !event.leads {
-            self.leaders.remove(&event.node);
-            return Some("a leader steps down".into());
-        }
-        let again = !self.former_leaders.insert(&event.node);
-        let others = !self.leaders.is_empty();
-        self.leaders.insert(&event.node);
-        let role = if again { "a former leader" } else { "a node" };
-        let beside = if others { " while another leads" } else { "" };
-        Some(format!("{role} becomes leader{beside}"))
     }
 
     fn observe_node(&mut self, time: Nanos, event: &'a NodeEvent) -> Option<String> {

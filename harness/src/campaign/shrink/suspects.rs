@@ -5,6 +5,7 @@ use std::time::Duration;
 use tribunal_nemesis::faults::network::cut_off;
 use tribunal_nemesis::profile::FaultScope;
 use tribunal_nemesis::schedule::{FaultPlan, ScheduleStep, StepAction, StepStart};
+use tribunal_results::history::timeline::LeaderClaims;
 use tribunal_results::options::HumanDuration;
 use tribunal_results::{History, Nanos, NodeId};
 
@@ -199,19 +200,6 @@ pub(crate) fn steps_in_roles(case: &ReplayCase) -> anyhow::Result<Vec<ScheduleSt
         .collect())
 }
 
-fn leaders_at(history: &History, time: Nanos) -> Vec<NodeId> {
-    let mut leaders: Vec<NodeId> = Vec::new();
-    for (_, event) in history
-        .leader_events()
-        .iter()
-        .take_while(|(at, _)| *at <= time)
-    {
-        leaders.retain(|node| *node != event.node);
-        leaders.extend(event.leads.then(|| event.node.clone()));
-    }
-    leaders
-}
-
 /// Returns the fault without the options that choose its nodes.
 fn without_victims(fault: &FaultPlan) -> FaultPlan {
     let mut fault = fault.clone();
@@ -223,7 +211,8 @@ fn without_victims(fault: &FaultPlan) -> FaultPlan {
 
 /// Another node may lead in a trial, so a fault that hit the leader is aimed at that role.
 fn in_its_role(index: usize, step: &ScheduleStep, case: &ReplayCase, history: &History) -> Suspect {
-    let leaders = leaders_at(history, case.load_start + nanos(start_time(step)));
+    let claims = LeaderClaims::of(history);
+    let mut leaders = claims.at(case.load_start + nanos(start_time(step)));
     let (mut step, mut label) = (step.clone(), step.act.fault().to_owned());
     if let StepAction::Given { injection } = &step.act {
         label.clone_from(&injection.what);
@@ -237,7 +226,7 @@ fn in_its_role(index: usize, step: &ScheduleStep, case: &ReplayCase, history: &H
         } else {
             &isolated
         };
-        let hits_leader = victims.iter().any(|victim| leaders.contains(victim))
+        let hits_leader = leaders.any(|term| victims.contains(&term.node))
             && (victims.len() == 1 || !isolated.is_empty());
         let listed = case
             .plan

@@ -8,10 +8,10 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use tribunal_nemesis::context::{Clients as _, HolderAction, HolderControl};
 use tribunal_nemesis::fabric::Fabric;
-use tribunal_nemesis::schedule::REACTION_MAX;
 use tribunal_nemesis::{FaultContext, Pending};
 use tribunal_results::Operation;
 use tribunal_results::history::holds::{HeldUntil, HolderStrike};
+use tribunal_results::history::times::REACTION_MAX;
 use tribunal_targets::target::{AdapterState, LockClients};
 
 use super::strikes::{StrikePhase, StrikeTerms, StruckHolder};

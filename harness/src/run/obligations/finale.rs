@@ -12,6 +12,7 @@ use tribunal_checkers::run::obligations::{CATCH_UP_FACTOR, ProbeScope};
 use tribunal_checkers::run::recovery::Waiter;
 use tribunal_checkers::with_initial;
 use tribunal_nemesis::Processes as _;
+use tribunal_results::history::times::DEADLINE_MARGIN;
 use tribunal_results::{Nanos, NodeId, NodeState, RunRecord};
 use tribunal_workloads::SystemFacts;
 use tribunal_workloads::generator::Generator;
@@ -30,9 +31,6 @@ use crate::suite::plan::{Plan, client_nodes};
 const FINALE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause before the final operations are retried, if none of them succeeded.
 const FINALE_PAUSE: Duration = Duration::from_millis(100);
-/// How much longer than the recovery time the final operations are retried. Stalls of this machine do
-/// not count towards that time, and are recorded up to half a second late.
-const RECOVERY_MARGIN: Duration = Duration::from_secs(1);
 /// The pause between the two reads of all objects. Timers for expiry, eviction or compaction
 /// restart with a node, so the first read may come too early to see their effect.
 const IDLE_TIME: Duration = Duration::from_millis(1500);
@@ -129,7 +127,7 @@ fn patience(plan: &Plan, system: &RunningSystem<'_>) -> Duration {
     } else if system.cluster.ids().iter().any(has_exited) {
         plan.recovery.min(Plan::default().recovery).0
     } else {
-        plan.recovery.0 + RECOVERY_MARGIN
+        plan.recovery.0 + Duration::from_nanos(DEADLINE_MARGIN)
     }
 }
 

@@ -10,10 +10,10 @@ use std::task::Poll;
 use std::time::Duration;
 
 use tokio::time::sleep;
-use tribunal_checkers::run::evidence::service::ServiceTracker;
 use tribunal_checkers::run::recovery::Waiter;
 use tribunal_nemesis::schedule::{CoverageGoal, ProgressSource, SystemState};
 use tribunal_results::history::points::CoverageTracker;
+use tribunal_results::history::timeline::Timeline;
 use tribunal_results::{HistoryEvent, Nanos, NodeId};
 
 use super::evidence::EvidenceTracker;
@@ -38,7 +38,7 @@ pub(in crate::run) struct ObligationMonitor {
     coverage_goals: Vec<CoverageGoal>,
     evidence: Mutex<EvidenceTracker>,
     /// Only if a step may wait for it.
-    service: Option<Mutex<ServiceTracker>>,
+    timeline: Option<Mutex<Timeline>>,
     longest_failover: Mutex<Duration>,
     pub(super) clock: RunClock,
     pub(super) wait_max: Duration,
@@ -53,7 +53,7 @@ impl ObligationMonitor {
             coverage: Mutex::default(),
             coverage_goals: plan.nemesis.coverage_goals(),
             evidence: Mutex::new(EvidenceTracker::new(plan)),
-            service: (plan.nemesis.schedule.iter().any(|it| it.stops_schedule()))
+            timeline: (plan.nemesis.schedule.iter().any(|it| it.stops_schedule()))
                 .then(Mutex::default),
             longest_failover: Mutex::default(),
             clock,
@@ -97,7 +97,10 @@ impl ObligationMonitor {
     /// A deposed leader may lose its writes only when it steps down, so the final reads must come later. It
     /// gets as long as its peers took to replace it.
     pub(in crate::run) fn step_down_overtime(&self) -> Duration {
-        let is_open = self.service.iter().any(|it| !lock(it).has_single_leader());
+        let is_open = self
+            .timeline
+            .iter()
+            .any(|it| !lock(it).leaders.has_single_leader());
         *lock(&self.longest_failover) * u32::from(is_open)
     }
 
@@ -165,7 +168,7 @@ impl HistoryObserver for ObligationMonitor {
         self.steering.prober().observe(event);
         lock(&self.coverage).observe(event);
         lock(&self.evidence).observe(event);
-        self.service.iter().for_each(|it| lock(it).observe(event));
+        self.timeline.iter().for_each(|it| lock(it).observe(event));
     }
 }
 
@@ -193,13 +196,13 @@ impl ProgressSource for ObligationMonitor {
         waited: Duration,
     ) -> Poll<Option<NodeId>> {
         let is_decided = self.steering.prober().is_decided();
-        let Some(service) = self.service.as_ref().filter(|_| !is_decided) else {
+        let Some(timeline) = self.timeline.as_ref().filter(|_| !is_decided) else {
             return Poll::Ready(None);
         };
         let since = self.clock.now().saturating_sub(nanos(waited));
         let node = match state {
-            SystemState::Serves => lock(service).find_server(nodes, since),
-            SystemState::FailsOver => lock(service).find_successor(nodes, since),
+            SystemState::Serves => lock(timeline).find_server(nodes, since),
+            SystemState::FailsOver => lock(timeline).find_successor(nodes, since),
         };
         if state == SystemState::FailsOver && node.is_some() {
             let mut longest = lock(&self.longest_failover);

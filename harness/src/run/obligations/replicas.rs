@@ -19,7 +19,8 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tribunal_nemesis::Processes as _;
-use tribunal_results::history::replica::{ReplicaRound, replica_group};
+use tribunal_results::history::endpoint::group_name;
+use tribunal_results::history::replica::ReplicaRound;
 use tribunal_results::{Nanos, NodeId, NodeState};
 use tribunal_targets::System;
 
@@ -149,7 +150,7 @@ impl ReplicaSampler {
     /// Whether the node's group has several nodes, one of which reports its state.
     fn is_replica(&self, node: &str) -> bool {
         let nodes = self.cluster.ids().iter();
-        let mut group = nodes.filter(|other| replica_group(other) == replica_group(node));
+        let mut group = nodes.filter(|other| group_name(other) == group_name(node));
         group.clone().count() > 1 && group.any(|other| self.target.has_replica_report(other))
     }
 

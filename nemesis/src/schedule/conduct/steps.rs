@@ -7,6 +7,7 @@ use rand_pcg::Pcg64Mcg;
 use tokio::sync::{OwnedRwLockWriteGuard, watch};
 use tokio::time::{Instant, timeout};
 use tribunal_results::NodeId;
+use tribunal_results::history::times::REACTION_MAX;
 use tribunal_results::options::OptionError;
 use tribunal_targets::Pending;
 
@@ -15,7 +16,7 @@ use crate::fault::{Fault, Injection, InjectionChooser};
 use crate::faults::process::refreshed;
 use crate::rng::stream;
 use crate::schedule::awaited::{
-    AWAIT, AwaitedEvents, AwaitedState, REACTION_MAX, SystemState, UNTIL, WHEN, aim_at_node,
+    AWAIT, AwaitedEvents, AwaitedState, SystemState, UNTIL, WHEN, aim_at_node,
 };
 use crate::schedule::reach::find_effective_stream;
 use crate::schedule::step::{ScheduleStep, StepAction, StepStart};

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tribunal_nemesis::profile::{FaultClass, FaultScope};
 use tribunal_results::History;
 use tribunal_results::history::fault_type::FaultType;
+use tribunal_results::history::timeline::LeaderClaims;
 
 /// In seconds. A leader that hands over as it exits is replaced sooner than faults can follow each other.
 const FAILOVER_MIN: f64 = 0.05;
@@ -62,6 +63,7 @@ impl FailoverTimes {
 
     /// The faults of `history` must not overlap, or a failover could have begun before its fault.
     pub(super) fn add_run(&mut self, history: &History) {
+        let terms = LeaderClaims::of(history).terms;
         for span in history.fault_spans() {
             let may_depose = tribunal_nemesis::find(&span.fault)
                 .map(|fault| fault.profile())
@@ -70,14 +72,11 @@ impl FailoverTimes {
                         && profile.scope != FaultScope::External
                 });
             let during = span.from..span.to.unwrap_or(span.from);
-            let election = history
-                .leader_events()
-                .iter()
-                .find(|(time, event)| event.leads && during.contains(time));
+            let election = terms.iter().find(|term| during.contains(&term.from));
             self.elections.extend(
                 election
                     .filter(|_| may_depose)
-                    .map(|(time, _)| (time - span.from) as f64 / 1e9),
+                    .map(|term| (term.from - span.from) as f64 / 1e9),
             );
         }
         self.elections.sort_by(f64::total_cmp);

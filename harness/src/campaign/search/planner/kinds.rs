@@ -4,9 +4,11 @@ use serde_json::{Value as Json, json};
 use tribunal_nemesis::FaultRequirement;
 use tribunal_nemesis::faults::network::CLIENTS;
 use tribunal_nemesis::profile::{FaultClass, FaultPriority, FaultProfile, FaultScope};
-use tribunal_nemesis::schedule::{FaultPlan, REACTION_MAX};
+use tribunal_nemesis::schedule::FaultPlan;
+use tribunal_results::history::endpoint::group_name;
 use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::history::holds::HeldUntil;
+use tribunal_results::history::times::REACTION_MAX;
 use tribunal_results::{ResultClass, RunVerdict};
 use tribunal_targets::custom::command::groups::group_of;
 use tribunal_targets::custom::embedded::shares_directory;
@@ -14,7 +16,6 @@ use tribunal_targets::custom::embedded::shares_directory;
 use crate::campaign::scenario::fault_name;
 use crate::suite::PlanOrigin;
 use crate::suite::plan::{Plan, node_names};
-use crate::suite::system_profile::group_name;
 
 /// One entry of the plan's faults.
 #[derive(Clone)]

@@ -2,11 +2,12 @@
 
 use serde_json::{Value as Json, json};
 use tribunal_nemesis::schedule::check;
+use tribunal_results::history::endpoint::group_name;
 use tribunal_results::options::HumanDuration;
 
 use super::tests::{SECOND, auto_plan, draw_runs, options_of, raft};
 use super::*;
-use crate::suite::system_profile::{SystemProfile, group_name};
+use crate::suite::system_profile::SystemProfile;
 
 /// A run in which the first step waits this long, and then ends with this proof.
 fn history_of_wait(run: &Plan, seconds: u64, proof: &Json) -> History {

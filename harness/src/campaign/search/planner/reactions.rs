@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde_json::json;
-use tribunal_nemesis::schedule::{NemesisPlan, REACTION_MAX, ScheduleStep};
+use tribunal_nemesis::schedule::{NemesisPlan, ScheduleStep};
+use tribunal_results::history::endpoint::group_name;
 use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::history::holds::HeldUntil;
+use tribunal_results::history::times::REACTION_MAX;
 use tribunal_results::options::HumanDuration;
 use tribunal_results::verdict::outages::Outages;
 use tribunal_results::{History, ResultClass, RunVerdict};
@@ -23,7 +25,6 @@ use crate::campaign::shrink::start_time;
 use crate::suite::HEADROOM;
 use crate::suite::plan::Plan;
 use crate::suite::reactions::{SERVICE, aim_at_server};
-use crate::suite::system_profile::group_name;
 
 /// A failure must be repeated many times to prove its fix, so a run should stay short.
 const ROUNDS_MAX: u32 = 3;

@@ -17,7 +17,8 @@ use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use serde_json::json;
 use tribunal_nemesis::profile::FaultClass::{self, Crash, Outage, Slowdown};
 use tribunal_nemesis::profile::FaultScope;
-use tribunal_nemesis::schedule::{AWAIT, FaultPlan, REACTION_MAX, ScheduleStep};
+use tribunal_nemesis::schedule::{AWAIT, FaultPlan, ScheduleStep};
+use tribunal_results::history::times::REACTION_MAX;
 
 use super::aim::{Intensity, Victim};
 use super::kinds::{FaultChoice, FaultKind};
