@@ -111,16 +111,8 @@ impl Scenario {
 /// Removes the option `coverage` from the random faults.
 pub(crate) fn remove_coverage_options(nemesis: &mut NemesisPlan) {
     for entry in &mut nemesis.faults {
-        if let Some(options) = entry.options.as_object_mut() {
-            // `remove` may reorder the others, and a corpus hashes their text.
-            options.retain(|name, _| name != "coverage");
-        }
+        entry.remove_coverage();
     }
-}
-
-/// The name that the suite gave to a command, or else the fault's type.
-pub(crate) fn fault_name(fault: &FaultPlan) -> &str {
-    fault.options["name"].as_str().unwrap_or(&fault.fault)
 }
 
 pub(super) fn describe_faults(nemesis: &NemesisPlan) -> String {
@@ -129,7 +121,7 @@ pub(super) fn describe_faults(nemesis: &NemesisPlan) -> String {
         names.dedup();
         (!names.is_empty()).then(|| names.join(", "))
     };
-    let random = list(nemesis.faults.iter().map(fault_name).collect());
+    let random = list(nemesis.faults.iter().map(FaultPlan::label).collect());
     let scheduled = list(
         nemesis
             .schedule

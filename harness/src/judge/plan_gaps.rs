@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value as Json;
 use tribunal_nemesis::FaultRequirement;
-use tribunal_nemesis::schedule::{AUTO_LACKS, FaultPlan};
+use tribunal_nemesis::schedule::FaultPlan;
 use tribunal_results::history::points::uncovered_figure;
 use tribunal_results::text::join;
 use tribunal_results::verdict::gap::{Gap, GapKind};
@@ -89,7 +89,7 @@ fn demands_steps(plan: &Plan) -> bool {
 /// Another fault of the same type must not stand in for a step whose event never occurred.
 fn find_skipped_steps(plan: &Plan, evidence: &Evidence) -> Vec<Gap> {
     let steps = plan.nemesis.schedule.iter();
-    let awaiting = steps.filter(|step| !step.awaited().is_null());
+    let awaiting = steps.filter(|step| step.has_await());
     let faults = BTreeSet::from_iter(awaiting.map(|step| step.act.fault()));
     let to_gap = |fault| {
         let text = format!(
@@ -136,8 +136,7 @@ pub(crate) fn find_unavailable_faults(
         .nemesis
         .faults
         .iter()
-        .find_map(|entry| entry.options[AUTO_LACKS].as_array())?;
-    let lacking = lacking.iter().filter_map(Json::as_str);
+        .find_map(FaultPlan::unavailable_faults)?;
     if plan.deterministic.is_some() {
         let text = format!(
             "`auto` injects no disk faults in the deterministic machine: {}",

@@ -5,9 +5,8 @@
 use std::time::Duration;
 
 use serde_json::json;
-use tribunal_nemesis::schedule::FaultPlan;
+use tribunal_nemesis::schedule::FaultSetting;
 use tribunal_results::OperationKind;
-use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::history::holds::HeldUntil;
 use tribunal_results::history::times::REACTION_MAX;
 use tribunal_results::options::HumanDuration;
@@ -75,7 +74,7 @@ impl SystemProfile {
                 *limit = round_up(needed);
             }
         };
-        let startup = self.startup_of("all");
+        let startup = self.startup_of(None);
         let timeout = (self.latency() * HEADROOM).max(self.slowest_call.0 * 3 / 2);
         raise("timeout", &mut plan.timeout, timeout);
         raise("ready", &mut plan.ready, startup * HEADROOM);
@@ -90,10 +89,10 @@ impl SystemProfile {
             (startup.max(self.warm_up.0).max(timeout) * HEADROOM)
                 .max(for_lease.unwrap_or_default()),
         );
-        for entry in entries_without_startup(plan) {
-            entry.options["startup"] = json!(round_up(
-                self.startup_of(entry.options["nodes"].as_str().unwrap_or("all"))
-            ));
+        let entries = plan.nemesis.entries_mut();
+        for entry in entries.filter(|it| it.needs_startup_time()) {
+            let startup = self.startup_of(entry.victims().group());
+            entry.set_default(FaultSetting::Startup(round_up(startup)));
         }
     }
 }
@@ -109,16 +108,6 @@ fn allows_clients(plan: &Plan, clients: usize) -> bool {
         workload
             .program(&plan.workload.own_options(), &context)
             .is_ok()
-    })
-}
-
-/// The entries of `kill-starting` that do not say when to kill.
-fn entries_without_startup(plan: &mut Plan) -> impl Iterator<Item = &mut FaultPlan> {
-    let entries = plan.nemesis.entries_mut();
-    entries.filter(|entry| {
-        entry.fault_type() == FaultType::KillStarting
-            && entry.options["after"].is_null()
-            && entry.options["startup"].is_null()
     })
 }
 
@@ -149,7 +138,7 @@ impl Plan {
             || origin.is_auto
             || (self.may_use_switch(origin) && self.breaks_peer_links())
             || (!origin.stated.contains("ready")
-                && entries_without_startup(&mut plan).next().is_some());
+                && plan.nemesis.entries_mut().any(|it| it.needs_startup_time()));
         // Gates and the deterministic machine need the same load each time.
         let is_allowed = ["command", "compose", "embedded"].contains(&self.target.target.as_str())
             && self.deterministic.is_none()

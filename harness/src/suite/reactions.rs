@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use serde_json::json;
 use tribunal_nemesis::schedule::{
-    AWAIT, DisruptionBudget, FaultPlan, ScheduleStep, StepAction, StepStart, UNTIL,
+    DisruptionBudget, EventRole, FaultPlan, ScheduleStep, StepAction, StepEvent, StepStart,
+    SystemState, Victims,
 };
 use tribunal_nemesis::{Fault, faults::find};
 use tribunal_results::history::endpoint::group_name;
@@ -23,20 +23,15 @@ pub(crate) const SERVICE: Duration = Duration::from_secs(2);
 
 /// The fault, aimed at the node that serves among the `watched`: a node, a group, or all if empty.
 pub(crate) fn aim_at_server(fault: &FaultPlan, watched: &str) -> FaultPlan {
-    let mut event = json!({ "system": "serves" });
-    if !watched.is_empty() {
-        event["node"] = watched.into();
-    }
-    aim_at_events(fault, event)
+    let mut event = StepEvent::reaching(SystemState::Serves, None);
+    event.node = (!watched.is_empty()).then(|| watched.to_owned());
+    aim_at_event(fault, &event)
 }
 
-/// The fault, aimed at the node of the events.
-pub(crate) fn aim_at_events(fault: &FaultPlan, events: serde_json::Value) -> FaultPlan {
-    let mut fault = fault.clone();
-    if let Some(options) = fault.options.as_object_mut() {
-        options.retain(|name, _| name != "nodes");
-    }
-    fault.options[AWAIT] = events;
+/// The fault, aimed at the node of the event.
+pub(crate) fn aim_at_event(fault: &FaultPlan, event: &StepEvent) -> FaultPlan {
+    let mut fault = fault.aimed_at(&Victims::Any);
+    fault.set_event(EventRole::Await, event);
     fault
 }
 
@@ -144,7 +139,8 @@ impl Plan {
         let replicas = nodes.iter().filter(|it| self.is_replica(it, origin));
         let node = replicas.min_by_key(|node| self.rank_for_failover(node))?;
         let mut fault = aim_at_server(partition, group_name(node));
-        fault.options[UNTIL] = json!({ "system": "fails-over" });
+        let failover = StepEvent::reaching(SystemState::FailsOver, None);
+        fault.set_event(EventRole::Until, &failover);
         Some(ScheduleStep {
             start: StepStart::At(HumanDuration(self.time.0.saturating_sub(2 * SERVICE))),
             hold: HumanDuration(SERVICE),

@@ -128,16 +128,11 @@ impl SystemProfile {
         client_links.count() > 1 && self.operations.values().any(|it| it.servers.len() == 1)
     }
 
-    /// The longest start in the group that a selector such as `one of db` names, or else of any node.
-    pub(crate) fn startup_of(&self, selector: &str) -> Duration {
-        let group = selector
-            .rsplit(' ')
-            .next()
-            .and_then(|group| self.startup.get(group));
-        group
-            .map(|time| time.0)
-            .or_else(|| self.startup.values().map(|time| time.0).max())
-            .unwrap_or_default()
+    /// The longest start in this group, or else of any node.
+    pub(crate) fn startup_of(&self, group: Option<&str>) -> Duration {
+        let own = group.and_then(|group| self.startup.get(group));
+        let longest = own.or(self.startup.values().max());
+        longest.map(|time| time.0).unwrap_or_default()
     }
 
     /// How many busy clients keep the latency within `limit`, if the system serves one call at a time.

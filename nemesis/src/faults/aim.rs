@@ -8,6 +8,7 @@ use rand_pcg::Pcg64Mcg;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::{Error as _, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
+use serde_json::{Value as Json, json};
 use tribunal_results::{NodeId, NodeState};
 use tribunal_targets::custom::command::groups::group_of;
 
@@ -95,6 +96,17 @@ impl NodeSelector {
         NAMED
             .iter()
             .find_map(|(name, selector)| (selector == self).then_some(*name))
+    }
+
+    /// Its shortest form in a suite.
+    pub(crate) fn to_json(&self) -> Json {
+        let is_keyword = |name: &str| NAMED.iter().any(|(it, _)| *it == name);
+        match self {
+            Self::Given(names) => json!(names),
+            Self::Of(it, group) if **it == Self::Random && !is_keyword(group) => json!(group),
+            Self::Of(it, group) => json!(it.keyword().map(|name| format!("{name} of {group}"))),
+            named => json!(named.keyword()),
+        }
     }
 
     /// Chooses nodes among `candidates`, and returns them in cluster order. The result is empty if

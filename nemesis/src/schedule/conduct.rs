@@ -17,7 +17,6 @@ use tribunal_results::{FaultEvent, FaultPhase};
 use self::steps::{RunningStep, StepProgress};
 use super::NemesisPlan;
 use super::admission::{AdmissionOutcome, FaultAdmission, FaultClaim, RecoveringNodes};
-use super::awaited::{AWAIT, UNTIL, WHEN};
 use super::draw::{FaultMix, FaultTurn};
 use super::events::{event_after_inject, event_before_inject};
 use super::observed::TrafficObserver;
@@ -92,9 +91,7 @@ fn observe_points(plan: &NemesisPlan, context: &FaultContext) {
     let faults = plan.kinds().filter_map(|name| plan.fault(name));
     faults.for_each(|fault| fault.observe(context));
     for step in &plan.schedule {
-        for key in [WHEN, AWAIT, UNTIL] {
-            step.events(key).observe(context);
-        }
+        step.valid_events().observe(context);
     }
 }
 

@@ -2,13 +2,11 @@
 
 use std::time::Duration;
 
-use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::history::points::coverage_label;
-use tribunal_results::options::decode;
 
+use super::fault_plan::FaultPlan;
 use super::plan::NemesisPlan;
-use super::step::{FaultPlan, StepAction};
-use crate::points::CoverageOptions;
+use super::step::StepAction;
 
 /// The option `coverage` of one aimed fault.
 #[doc(hidden)]
@@ -27,9 +25,7 @@ impl NemesisPlan {
     #[doc(hidden)]
     pub fn coverage_goal(&self, entry: &FaultPlan) -> Option<CoverageGoal> {
         self.fault(&entry.fault)?.as_aimed()?;
-        let options: CoverageOptions = decode(&entry.options["coverage"]).ok()?;
-        let is_at_requests =
-            entry.fault_type() == FaultType::CrashPoint && !entry.options["requests"].is_null();
+        let (options, is_at_requests) = (entry.coverage()?, entry.is_crash_at_requests());
         Some(CoverageGoal {
             fault: entry.fault.clone(),
             label: coverage_label(&entry.fault, is_at_requests.then_some("requests")),

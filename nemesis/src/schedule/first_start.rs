@@ -8,8 +8,9 @@ use tokio::time::{Instant, timeout};
 use tribunal_results::FaultEvent;
 
 use super::conduct::{InjectionSource, NemesisRunner};
+use super::fault_plan::FaultPlan;
 use super::plan::NemesisPlan;
-use super::step::{FaultPlan, StepAction};
+use super::step::StepAction;
 use crate::context::FaultContext;
 use crate::fault::Injection;
 use crate::rng::stream;

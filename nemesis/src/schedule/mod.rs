@@ -20,7 +20,8 @@
 //! | `events` | the events that report an injection |
 //! | `observed` | the traffic that a fault should have prevented |
 //! | `step` | steps and their triggers, as data |
-//! | `awaited` | the messages, file calls and other events at which a step strikes or ends |
+//! | `fault_plan` | a fault as plans store it; its victims and settings as types |
+//! | `step_event`, `awaited` | the events at which a step strikes or ends; waits for them |
 //! | `waiters` | matches reported events with the steps that wait for them |
 //! | `time_limits` | keeps a fault that hangs or panics from ending the run |
 //! | `timeline` | postpones steps while an earlier one waits for its point or for the system |
@@ -34,12 +35,14 @@ mod conduct;
 mod coverage;
 mod draw;
 mod events;
+mod fault_plan;
 mod first_start;
 mod observed;
 mod plan;
 mod reach;
 mod rehearse;
 mod step;
+mod step_event;
 mod time_limits;
 mod timeline;
 mod triggers;
@@ -47,18 +50,16 @@ mod waiters;
 
 pub use crate::faults::heal_all;
 pub use admission::DisruptionBudget;
-#[doc(hidden)]
-pub use awaited::{AWAIT, SystemState, UNTIL, WHEN};
 pub use conduct::conduct;
 #[doc(hidden)]
 pub use coverage::CoverageGoal;
+pub use fault_plan::{AUTO, FaultPlan, FaultSetting, Victims};
 pub use first_start::strike_first_start;
 pub use plan::{NemesisPlan, OVERLAP_MAX, OwnFaults, STEPS_MAX, check, check_step};
 pub use rehearse::Conditions;
-pub use step::{
-    AUTO, AUTO_LACKS, CUES, FaultPlan, ScheduleStep, StepAction, StepStart, StepTrigger,
-    TriggerEvent,
-};
+pub use step::{CUES, ScheduleStep, StepAction, StepStart, StepTrigger, TriggerEvent};
+#[doc(hidden)]
+pub use step_event::{AwaitedEvents, EventRole, RARE, StepEvent, SystemState};
 pub use triggers::{NemesisChange, ProgressSource, StepTriggers};
 #[doc(hidden)]
 pub use waiters::EventSource;

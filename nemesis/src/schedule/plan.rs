@@ -12,8 +12,8 @@ use tribunal_results::options::forms::{As, DurationRangeFormat, IntegerFormat, S
 use tribunal_results::options::{DurationRange, OptionError};
 
 use super::admission::DisruptionBudget;
-use super::awaited::{AWAIT, UNTIL, WHEN};
-use super::step::{AUTO, FaultPlan, ScheduleStep, StepAction, StepStart};
+use super::fault_plan::{AUTO, FaultPlan};
+use super::step::{ScheduleStep, StepAction, StepStart};
 use super::waiters::EventSource;
 use crate::fault::{Fault, FaultRequirement, InjectionChooser};
 use crate::faults::aim::NodeSelector;
@@ -130,7 +130,7 @@ impl NemesisPlan {
     /// Whether any step awaits an event from this source.
     #[doc(hidden)]
     pub fn awaits(&self, source: EventSource) -> bool {
-        (self.schedule.iter()).any(|step| step.event_sources().contains(&source))
+        (self.schedule.iter()).any(|step| step.valid_events().sources().any(|it| it == source))
     }
 
     /// Returns a canonical plan that requires the same node setup (clock control, disk layer) as
@@ -212,9 +212,7 @@ impl NemesisPlan {
             let checked = trigger.check();
             checked.map_err(|message| OptionError::new("when", message))?;
         }
-        step.check_events(WHEN)?;
-        step.check_events(AWAIT)?;
-        step.check_events(UNTIL)?;
+        step.parse_events()?;
         match step.drawn_fault() {
             Some(entry) => self.configure_fault(&entry).map(drop),
             None => self

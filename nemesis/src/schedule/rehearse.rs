@@ -6,8 +6,8 @@ use std::time::Duration;
 use tribunal_results::NodeId;
 
 use super::admission::DisruptionBudget;
+use super::fault_plan::FaultPlan;
 use super::plan::NemesisPlan;
-use super::step::FaultPlan;
 use crate::context::fake::{FakeClients, FakeProcesses};
 use crate::context::{ClusterRoles, FaultContext, FaultTasks};
 use crate::fabric::{Fabric, FabricOptions};

@@ -6,86 +6,13 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value as Json, json};
 use tribunal_results::OperationKind;
-use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::history::times::REACTION_MAX;
 use tribunal_results::options::forms::{As, DurationFormat, PositiveDurationFormat};
 use tribunal_results::options::{HumanDuration, OptionError, OptionsSchema};
 
-use super::awaited::{AWAIT, AwaitFormat, AwaitedEvent, AwaitedEvents, UNTIL, WHEN};
-use super::waiters::EventSource;
+use super::fault_plan::FaultPlan;
+use super::step_event::{AwaitFormat, AwaitedEvent, AwaitedEvents, EventRole, StepEvent};
 use crate::fault::Injection;
-
-/// A fault type and its options, as written in a plan.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct FaultPlan {
-    /// The fault's name.
-    #[serde(rename = "type")]
-    pub fault: String,
-    /// The fault's options, as a JSON object.
-    #[serde(flatten)]
-    pub options: Json,
-}
-
-/// The entry of a suite that stands for all applicable faults.
-#[doc(hidden)]
-pub const AUTO: &str = "auto";
-/// The option that marks the faults which [`AUTO`] chose, also in a stored plan.
-const CHOSEN_BY: &str = "chosen_by";
-/// The option in which the first fault of a plan lists those that [`AUTO`] could not use on this machine.
-#[doc(hidden)]
-pub const AUTO_LACKS: &str = "auto_lacks";
-
-impl FaultPlan {
-    #[doc(hidden)]
-    pub fn fault_type(&self) -> FaultType {
-        FaultType::of(&self.fault)
-    }
-
-    /// Describes the marks of `auto`, which every fault may have.
-    #[doc(hidden)]
-    pub fn marks_schema() -> OptionsSchema {
-        let chosen_by = json!({
-            "enum": [AUTO],
-            "description": "Marks a fault that `auto` chose. Tribunal writes this in stored plans.",
-        });
-        let lacks = json!({
-            "description": "The faults that `auto` could not use on the machine. Tribunal writes this in stored plans.",
-        });
-        let mut schema = OptionsSchema::default();
-        schema
-            .properties
-            .extend([(CHOSEN_BY.into(), chosen_by), (AUTO_LACKS.into(), lacks)]);
-        schema
-    }
-
-    /// A fault with its default options, marked as chosen by `auto`.
-    #[doc(hidden)]
-    pub fn from_auto(fault: &str) -> Self {
-        Self {
-            fault: fault.to_owned(),
-            options: json!({ CHOSEN_BY: AUTO }),
-        }
-    }
-
-    /// Whether `auto` chose this fault.
-    #[doc(hidden)]
-    pub fn is_from_auto(&self) -> bool {
-        self.options[CHOSEN_BY] == AUTO
-    }
-
-    /// The options that the fault itself parses: all but the marks of `auto`.
-    #[doc(hidden)]
-    pub fn own_options(&self) -> Json {
-        let mut options = self.options.clone();
-        if let Some(options) = options.as_object_mut().filter(|_| self.is_from_auto()) {
-            options.remove(CHOSEN_BY);
-        }
-        if let Some(options) = options.as_object_mut() {
-            options.remove(AUTO_LACKS);
-        }
-        options
-    }
-}
 
 /// One fault of a schedule: `{at: 1.5s, hold: 500ms, type: kill, nodes: [n1]}`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -171,91 +98,88 @@ const fn default_hold() -> HumanDuration {
     HumanDuration::millis(500)
 }
 
+pub(super) struct StepEvents {
+    pub(super) when: AwaitedEvents,
+    pub(super) strike_at: AwaitedEvents,
+    pub(super) until: AwaitedEvents,
+}
+
 impl ScheduleStep {
-    /// The value of `await` or `until`, or null. These are kept among the options of the step's fault,
-    /// since a new field would break users' struct literals.
-    fn event_option(&self, key: &str) -> &Json {
+    fn written_events(&self, role: EventRole) -> &[Json] {
         match &self.act {
-            StepAction::Drawn(entry) => &entry.options[key],
-            StepAction::Given { .. } => &Json::Null,
+            StepAction::Drawn(entry) => entry.written_events(role),
+            StepAction::Given { .. } => &[],
         }
     }
 
-    /// The value of the key `await`; null if the step has none.
+    /// # Errors
+    /// Describes the first invalid event.
     #[doc(hidden)]
-    pub fn awaited(&self) -> &Json {
-        self.event_option(AWAIT)
+    pub fn events(&self, role: EventRole) -> Result<AwaitedEvents, OptionError> {
+        AwaitedEvents::parse(role, self.written_events(role))
+    }
+
+    pub(super) fn parse_events(&self) -> Result<StepEvents, OptionError> {
+        Ok(StepEvents {
+            when: self.events(EventRole::When)?,
+            strike_at: self.events(EventRole::Await)?,
+            until: self.events(EventRole::Until)?,
+        })
+    }
+
+    /// The events to prepare for. A step with an invalid one is never run.
+    pub(super) fn valid_events(&self) -> AwaitedEvents {
+        let lists = EventRole::ALL.into_iter().flat_map(|it| self.events(it));
+        AwaitedEvents(lists.flat_map(|list| list.0).collect())
     }
 
     /// Whether it waits for events besides its `start`.
     #[doc(hidden)]
     pub fn has_events(&self) -> bool {
-        [WHEN, AWAIT, UNTIL]
-            .iter()
-            .any(|key| !self.event_option(key).is_null())
+        self.has_await() || self.has_until() || !self.written_events(EventRole::When).is_empty()
     }
 
-    /// A type of fault whose victim it names, although none of the `earlier` steps has that type.
+    /// Whether its fault strikes at an event.
     #[doc(hidden)]
-    pub fn find_dangling_reference(&self, earlier: &[Self]) -> Option<String> {
-        let lists = [WHEN, AWAIT, UNTIL].map(|key| self.events(key));
-        let mut faults = lists
-            .iter()
-            .flat_map(AwaitedEvents::references)
-            .map(|it| it.1);
-        faults
-            .find(|name| earlier.iter().all(|it| it.act.fault() != *name))
-            .map(str::to_owned)
+    pub fn has_await(&self) -> bool {
+        !self.written_events(EventRole::Await).is_empty()
     }
 
     /// Whether its fault lasts until an event.
     #[doc(hidden)]
     pub fn has_until(&self) -> bool {
-        !self.events(UNTIL).is_empty()
+        !self.written_events(EventRole::Until).is_empty()
+    }
+
+    /// A type of fault whose victim it names, although none of the `earlier` steps has that type.
+    #[doc(hidden)]
+    pub fn find_dangling_reference(&self, earlier: &[Self]) -> Option<String> {
+        let events = self.valid_events();
+        let mut faults = events.references().map(|(_, fault)| fault.to_owned());
+        faults.find(|name| earlier.iter().all(|it| it.act.fault() != name))
     }
 
     /// Whether the schedule is paused while this step waits.
     #[doc(hidden)]
     pub fn stops_schedule(&self) -> bool {
-        self.has_until() || self.events(AWAIT).has_state()
+        self.has_until() || self.valid_events().has_state()
     }
 
     /// How long its fault may last before `hold` begins.
     #[doc(hidden)]
     pub fn until_limit(&self) -> std::time::Duration {
-        self.events(UNTIL).time_limit().unwrap_or(REACTION_MAX) * u32::from(self.has_until())
-    }
-
-    /// Invalid events, which are reported before a run, count as none.
-    pub(super) fn events(&self, key: &str) -> AwaitedEvents {
-        AwaitedEvents::parse(key, self.event_option(key)).unwrap_or_default()
-    }
-
-    pub(super) fn event_sources(&self) -> Vec<EventSource> {
-        let lists = [WHEN, AWAIT, UNTIL].map(|key| self.events(key));
-        lists.iter().flat_map(AwaitedEvents::sources).collect()
+        let events = self.events(EventRole::Until).ok();
+        let stated = events.and_then(|it| it.time_limit());
+        stated.unwrap_or(REACTION_MAX) * u32::from(self.has_until())
     }
 
     /// The fault without its events, unless it is a recorded injection.
     #[doc(hidden)]
     pub fn drawn_fault(&self) -> Option<FaultPlan> {
-        let StepAction::Drawn(entry) = &self.act else {
-            return None;
-        };
-        let mut entry = entry.clone();
-        if let Some(options) = entry.options.as_object_mut() {
-            options.retain(|name, _| ![WHEN, AWAIT, UNTIL].contains(&name.as_str()));
+        match &self.act {
+            StepAction::Drawn(entry) => Some(entry.without_events()),
+            StepAction::Given { .. } => None,
         }
-        Some(entry)
-    }
-
-    /// Checks the key `await` or `until`, and returns the nodes and groups that it names.
-    ///
-    /// # Errors
-    /// Describes the first invalid event.
-    #[doc(hidden)]
-    pub fn check_events(&self, key: &str) -> Result<Vec<String>, OptionError> {
-        AwaitedEvents::parse(key, self.event_option(key)).map(AwaitedEvents::into_node_names)
     }
 
     /// Describes the keys of a step, besides the type and the options of its fault.
@@ -278,7 +202,7 @@ impl TryFrom<StepFields> for ScheduleStep {
             (None, _, Some(trigger)) => StepStart::When(trigger),
             // That public type cannot get further variants.
             (at, Some(event), None) => {
-                fields.fault.insert(WHEN.into(), event);
+                fields.fault.insert(EventRole::When.key().into(), event);
                 StepStart::At(at.unwrap_or_default())
             }
             _ => {
@@ -288,10 +212,16 @@ impl TryFrom<StepFields> for ScheduleStep {
                 );
             }
         };
-        fields
-            .fault
-            .extend(fields.events.map(|events| (AWAIT.into(), events)));
-        (fields.fault).extend(fields.until.map(|events| (UNTIL.into(), events)));
+        fields.fault.extend(
+            fields
+                .events
+                .map(|events| (EventRole::Await.key().into(), events)),
+        );
+        (fields.fault).extend(
+            fields
+                .until
+                .map(|events| (EventRole::Until.key().into(), events)),
+        );
         let act = match fields.injection {
             Some(injection) if fields.fault.is_empty() => StepAction::Given { injection },
             Some(_) => {
@@ -365,7 +295,7 @@ fn deserialize_trigger<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Json>, 
             .filter(|_| value.is_object());
         let checked = event.map_or_else(
             || Err(format!("must be one event, such as {CUES}")),
-            |it| it.check(WHEN),
+            |it| it.parse(EventRole::When),
         );
         checked.map_err(D::Error::custom)?;
     }
@@ -400,14 +330,13 @@ impl StepTrigger {
     /// # Errors
     /// Describes the problem with the trigger.
     pub fn check(&self) -> Result<(), String> {
-        self.to_event()
-            .ok_or("`count` must be at least 1")?
-            .check(WHEN)
+        self.to_event().map(drop)
     }
 
     /// Every trigger is written like the event that it stands for.
-    pub(super) fn to_event(&self) -> Option<AwaitedEvent> {
-        AwaitedEvent::deserialize(json!(self)).ok()
+    pub(super) fn to_event(&self) -> Result<StepEvent, String> {
+        let written = AwaitedEvent::deserialize(json!(self)).or(Err("`count` must be at least 1"));
+        written?.parse(EventRole::When)
     }
 }
 
@@ -448,6 +377,13 @@ mod tests {
         let no_time = json!({"at": "1s", "hold": "0s", "type": "kill"});
         let error = serde_json::from_value::<ScheduleStep>(no_time).unwrap_err();
         assert_eq!(error.to_string(), "must be greater than zero");
+    }
+
+    #[test]
+    fn an_invalid_event_does_not_count_as_none() {
+        let step = json!({"at": "1s", "type": "kill", "until": {"sistem": "serves"}});
+        let step: ScheduleStep = serde_json::from_value(step).unwrap();
+        assert!(step.has_until() && step.stops_schedule() && step.parse_events().is_err());
     }
 
     #[test]

@@ -9,9 +9,9 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 use tribunal_results::NodeId;
 
-use super::awaited::SystemState;
 use super::plan::NemesisPlan;
 use super::step::{StepStart, TriggerEvent};
+use super::step_event::SystemState;
 use super::timeline::Timeline;
 use super::waiters::{EventReceiver, EventSource, EventWaiters};
 
@@ -104,13 +104,13 @@ impl StepTriggers {
         for step in &plan.schedule {
             let waiter = match &step.start {
                 StepStart::At(_) => None,
-                StepStart::When(trigger) => trigger.to_event().and_then(|it| it.to_waiter()),
+                StepStart::When(trigger) => trigger.to_event().ok().and_then(|it| it.to_waiter()),
             };
             triggers.sources.extend(
                 waiter
                     .iter()
                     .map(|it| it.source)
-                    .chain(step.event_sources()),
+                    .chain(step.valid_events().sources()),
             );
             triggers
                 .armed

@@ -3,6 +3,7 @@
 
 use std::sync::Mutex;
 
+use serde::Serialize;
 use tokio::sync::watch;
 use tribunal_results::NodeId;
 use wildmatch::{WildMatch, WildMatchPattern};
@@ -11,7 +12,8 @@ use crate::lock_mutex;
 
 /// Where an event comes from.
 #[doc(hidden)]
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
 pub enum EventSource {
     Sends,
     Receives,

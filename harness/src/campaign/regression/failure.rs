@@ -6,7 +6,8 @@ use std::time::Duration;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value as Json, json};
 use tribunal_nemesis::fabric::FabricKind;
-use tribunal_nemesis::schedule::{FaultPlan, NemesisPlan, ScheduleStep, StepAction};
+use tribunal_nemesis::faults::aim::NodeSelector;
+use tribunal_nemesis::schedule::{FaultPlan, NemesisPlan, ScheduleStep, StepAction, Victims};
 use tribunal_results::history::points::PointCoverage;
 use tribunal_results::history::times::REACTION_MAX;
 use tribunal_results::options::{DurationRange, HumanDuration};
@@ -353,12 +354,8 @@ impl SavedFailure {
         });
         for mut entry in self.fallback.iter().cloned() {
             let label = plan.nemesis.coverage_goal(&entry).map(|goal| goal.label);
-            // The plan is read again as a suite, where braces would be a variable.
-            let own = covered
-                .iter()
-                .filter(|((of, name), _)| Some(of) == label.as_ref() && !name.contains("{{"));
-            let earlier = Vec::from_iter(own.map(|((_, name), point)| (name, point)));
-            entry.options["coverage"] = json!({ "earlier": earlier });
+            let own = (covered.iter()).filter(|((of, _), _)| Some(of) == label.as_ref());
+            entry.set_earlier_points(own.map(|((_, name), point)| (name, point)));
             plan.nemesis.faults.push(entry);
         }
     }
@@ -377,20 +374,21 @@ fn find_fallback(step: &ScheduleStep, recorded: &mut NemesisPlan) -> Option<Faul
         entry.fault == injection.fault
             && fault.needs_with(&entry.options) == fault.needs_with(given)
     };
-    let mut options = recorded
+    let options = recorded
         .entries_mut()
         .find(is_source)
         .map_or_else(|| given.clone(), |entry| entry.own_options());
-    if fault.profile().strikes_nodes() {
-        options["nodes"] = json!(injection.nodes);
-    }
-    let mut options = options.as_object().cloned().unwrap_or_default();
-    // A filter may name the very files that are gone.
-    options.remove("paths");
-    Some(FaultPlan {
+    let mut entry = FaultPlan {
         fault: injection.fault.clone(),
-        options: options.into(),
-    })
+        options: options.as_object().cloned().unwrap_or_default().into(),
+    };
+    if fault.profile().strikes_nodes() {
+        let nodes = injection.nodes.iter().map(ToString::to_string).collect();
+        entry = entry.aimed_at(&Victims::Nodes(NodeSelector::Given(nodes)));
+    }
+    // A filter may name the very files that are gone.
+    entry.remove_path_filter();
+    Some(entry)
 }
 
 #[cfg(test)]

@@ -172,7 +172,7 @@ impl TrialPolicy for Verification<'_> {
 /// An awaited event does not occur every time, even with the bug. So a trial may miss some repetitions of
 /// a step that awaits one. A trial with the bug may have missed many only because the bug ended it.
 fn has_missed_steps(measured: &Measurement, steps: &[ScheduleStep], history: &History) -> bool {
-    let awaiting = steps.iter().filter(|it| !it.awaited().is_null()).count();
+    let awaiting = steps.iter().filter(|it| it.has_await()).count();
     let tolerated = measured.missed_steps.map_or(0, usize::from);
     // The id of a scheduled fault is the index of its step.
     let events = history.fault_events().map(|(_, event)| event);
@@ -180,9 +180,7 @@ fn has_missed_steps(measured: &Measurement, steps: &[ScheduleStep], history: &Hi
     let done: BTreeSet<usize> = injected.map(|event| event.id as usize).collect();
     let is_covered = |(index, step): (usize, &ScheduleStep)| {
         let mut others = done.iter().filter_map(|other| steps.get(*other));
-        done.contains(&index)
-            || (!step.awaited().is_null()
-                && others.any(|other| other.awaited() == step.awaited() && other.act == step.act))
+        done.contains(&index) || (step.has_await() && others.any(|other| other.act == step.act))
     };
     count_missed_steps(steps, history) > tolerated.min(awaiting / 2)
         || list_reactions(steps, history).len() < measured.reactions.map_or(0, usize::from)

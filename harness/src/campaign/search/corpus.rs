@@ -12,7 +12,7 @@ use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
-use tribunal_nemesis::schedule::{AUTO_LACKS, NemesisPlan, check};
+use tribunal_nemesis::schedule::{NemesisPlan, check};
 use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::history::points::FaultCoverage;
 
@@ -81,14 +81,8 @@ fn setting_of(plan: &Plan, omitted: &[FaultType]) -> String {
     nemesis
         .faults
         .retain(|entry| !(entry.is_from_auto() && omitted.contains(&entry.fault_type())));
-    // Tribunal adds these by itself, depending on the release and the machine.
-    for options in nemesis
-        .entries_mut()
-        .map(|entry| &mut entry.options)
-        .filter_map(|options| options.as_object_mut())
-    {
-        options
-            .retain(|name, _| !["startup", "outlast_lease", AUTO_LACKS].contains(&name.as_str()));
+    for entry in nemesis.entries_mut() {
+        entry.remove_derived_settings();
     }
     let setting = json!([
         plan.target.target,

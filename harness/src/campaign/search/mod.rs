@@ -29,7 +29,6 @@ use self::tally::SearchTally;
 use super::engine::{
     Flow, RunOutput, TrialOutcome, TrialPolicy, TrialRequest, TrialResult, write_plan,
 };
-use super::scenario::fault_name;
 use crate::program::clock::RunClock;
 use crate::record::logs::UsualPatterns;
 use crate::suite::plan::Plan;
@@ -225,13 +224,10 @@ fn demands_each_fault(plan: &Plan) -> bool {
 }
 
 fn find_only_listed_fault(plan: &Plan) -> Option<String> {
-    let (faults, name) = (
-        &plan.nemesis.faults,
-        fault_name(plan.nemesis.faults.first()?),
-    );
+    let (faults, name) = (&plan.nemesis.faults, plan.nemesis.faults.first()?.label());
     let is_alone = faults
         .iter()
-        .all(|fault| !fault.is_from_auto() && fault_name(fault) == name);
+        .all(|fault| !fault.is_from_auto() && fault.label() == name);
     (is_alone && plan.nemesis.schedule.is_empty()).then(|| name.to_owned())
 }
 

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::json;
 use tribunal_results::History;
 use tribunal_results::history::points::{CoverageTracker, FaultCoverage, PointCoverage};
 use tribunal_results::report::text::counted;
@@ -79,11 +78,7 @@ impl SearchPoints {
         for (entry, goal) in nemesis.faults.iter_mut().zip(goals) {
             let goal = goal.filter(|goal| self.uncovered_count(&plan.name, &goal.label) > 0);
             if let Some(points) = goal.and_then(|goal| self.0.get(&plan.name)?.get(&goal.label)) {
-                // The plan is read again as a suite, where braces would be a variable.
-                let struck = points
-                    .iter()
-                    .filter(|(name, point)| point.strikes > 0 && !name.contains("{{"));
-                entry.options["coverage"] = json!({ "earlier": Vec::from_iter(struck) });
+                entry.set_earlier_points(points.iter().filter(|(_, point)| point.strikes > 0));
             }
         }
     }
@@ -164,6 +159,8 @@ impl SearchPoints {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     fn run_that_strikes(struck: &str) -> FaultCoverage {

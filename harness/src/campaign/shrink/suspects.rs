@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use tribunal_nemesis::faults::aim::NodeSelector;
 use tribunal_nemesis::faults::network::cut_off;
-use tribunal_nemesis::profile::FaultScope;
-use tribunal_nemesis::schedule::{FaultPlan, ScheduleStep, StepAction, StepStart};
+use tribunal_nemesis::schedule::{FaultPlan, ScheduleStep, StepAction, StepStart, Victims};
 use tribunal_results::history::timeline::LeaderClaims;
 use tribunal_results::options::HumanDuration;
 use tribunal_results::{History, Nanos, NodeId};
@@ -200,15 +200,6 @@ pub(crate) fn steps_in_roles(case: &ReplayCase) -> anyhow::Result<Vec<ScheduleSt
         .collect())
 }
 
-/// Returns the fault without the options that choose its nodes.
-fn without_victims(fault: &FaultPlan) -> FaultPlan {
-    let mut fault = fault.clone();
-    if let Some(options) = fault.options.as_object_mut() {
-        options.retain(|name, _| !["nodes", "shape"].contains(&name.as_str()));
-    }
-    fault
-}
-
 /// Another node may lead in a trial, so a fault that hit the leader is aimed at that role.
 fn in_its_role(index: usize, step: &ScheduleStep, case: &ReplayCase, history: &History) -> Suspect {
     let claims = LeaderClaims::of(history);
@@ -240,7 +231,7 @@ fn in_its_role(index: usize, step: &ScheduleStep, case: &ReplayCase, history: &H
             .any(|field| injection.detail.get(field).is_some());
         if let Some(fault) = listed
             .filter(|_| hits_leader && !has_point)
-            .and_then(|spec| aim_at_leader(without_victims(spec)))
+            .and_then(aim_at_leader)
         {
             label = format!("{} of the leader", fault.fault);
             step.act = StepAction::Drawn(fault);
@@ -250,12 +241,7 @@ fn in_its_role(index: usize, step: &ScheduleStep, case: &ReplayCase, history: &H
 }
 
 /// `None` if the fault cannot be aimed.
-fn aim_at_leader(mut entry: FaultPlan) -> Option<FaultPlan> {
-    let (option, leader) = match tribunal_nemesis::find(&entry.fault)?.profile().scope {
-        FaultScope::Nodes | FaultScope::Disks | FaultScope::Links => ("nodes", "leader"),
-        FaultScope::Cut => ("shape", "primaries"),
-        FaultScope::Messages | FaultScope::Cluster | FaultScope::External => return None,
-    };
-    entry.options[option] = leader.into();
-    Some(entry)
+fn aim_at_leader(entry: &FaultPlan) -> Option<FaultPlan> {
+    let scope = tribunal_nemesis::find(&entry.fault)?.profile().scope;
+    Some(entry.aimed_at(&Victims::for_scope(scope, NodeSelector::Leader)?))
 }

@@ -13,12 +13,12 @@ mod support;
 
 use schemars::JsonSchema;
 use serde::Deserialize;
-use serde_json::{Value as Json, json};
+use serde_json::Value as Json;
 use tribunal_nemesis::FaultRequirement;
 use tribunal_nemesis::fabric::FabricKind;
 use tribunal_nemesis::faults::aim::NodeSelector;
 use tribunal_nemesis::faults::find;
-use tribunal_nemesis::schedule::{AUTO, AUTO_LACKS, FaultPlan};
+use tribunal_nemesis::schedule::{AUTO, FaultPlan, FaultSetting, Victims};
 use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::options::{HumanDuration, decode};
 use tribunal_targets::custom::command::groups::group_of;
@@ -71,7 +71,7 @@ impl AutoOptions {
     fn spare_groups(&self, listed: &FaultPlan, groups: &[&str]) -> Vec<FaultPlan> {
         let mut allowed = groups.to_vec();
         allowed.retain(|group| !self.is_spared(group, &listed.fault));
-        let may_strike_any = strikes_nodes(&listed.fault) && listed.options["nodes"].is_null();
+        let may_strike_any = strikes_nodes(&listed.fault) && listed.victims() == Victims::Any;
         if !may_strike_any || allowed.len() == groups.len() {
             return vec![listed.clone()];
         }
@@ -83,13 +83,8 @@ impl AutoOptions {
 }
 
 fn aim_at_group(fault: &FaultPlan, group: &str) -> FaultPlan {
-    let mut fault = fault.clone();
-    fault.options["nodes"] = match NodeSelector::deserialize(&json!(group)) {
-        Ok(NodeSelector::Of(..)) => json!(group),
-        // The group has the name of a selector, such as `leader`.
-        _ => json!(format!("random of {group}")),
-    };
-    fault
+    let selector = NodeSelector::Of(NodeSelector::Random.into(), group.to_owned());
+    fault.aimed_at(&Victims::Nodes(selector))
 }
 
 /// The faults that `auto` stands for in one plan.
@@ -235,7 +230,7 @@ impl Resolver<'_> {
         if let Some(first) = plan.nemesis.faults.first_mut()
             && !selection.unavailable.is_empty()
         {
-            first.options[AUTO_LACKS] = json!(selection.unavailable);
+            first.set_default(FaultSetting::AutoLacks(selection.unavailable));
         }
         if plan.nemesis.kinds().next().is_none() {
             let problem = SuiteProblem::new("`auto` finds no fault for this run")

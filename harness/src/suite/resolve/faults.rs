@@ -4,7 +4,8 @@
 use tribunal_nemesis::Requirement;
 use tribunal_nemesis::profile::FaultScope;
 use tribunal_nemesis::schedule::{
-    self, AWAIT, CUES, Conditions, FaultPlan, StepAction, StepStart, UNTIL, WHEN,
+    self, AwaitedEvents, CUES, Conditions, EventRole, FaultPlan, FaultSetting, StepAction,
+    StepEvent, StepStart,
 };
 use tribunal_results::NodeId;
 use tribunal_results::history::fault_type::FaultType;
@@ -36,11 +37,8 @@ pub(super) fn run_until_covered(plan: &mut Plan) {
     );
     let are_all_aimed = goals.iter().all(Option::is_some);
     for (entry, goal) in nemesis.faults.iter_mut().zip(goals) {
-        // Serde also accepts a list for a struct.
-        if goal.is_some_and(|goal| goal.within.is_none() && (are_all_aimed || goal.is_required))
-            && !entry.options["coverage"].is_array()
-        {
-            entry.options["coverage"]["within"] = COVERAGE_TIME.into();
+        if goal.is_some_and(|goal| goal.within.is_none() && (are_all_aimed || goal.is_required)) {
+            entry.cover_within(COVERAGE_TIME);
         }
     }
 }
@@ -107,8 +105,8 @@ impl Resolver<'_> {
             _ => None,
         });
         for entry in random.chain(scheduled) {
-            if entry.fault_type() == FaultType::Hold && entry.options["outlast_lease"].is_null() {
-                entry.options["outlast_lease"] = true.into();
+            if entry.fault_type() == FaultType::Hold {
+                entry.set_default(FaultSetting::OutlastLease(true));
             }
         }
     }
@@ -191,17 +189,18 @@ impl Resolver<'_> {
                 let help = "`struck` and `healed` name the `type` of a step above this one";
                 self.report_problem(problem.help(help).at(step_path(i)));
             }
-            let watched = [WHEN, AWAIT, UNTIL].map(|key| {
-                let names = step.check_events(key).unwrap_or_else(|error| {
+            let watched = EventRole::ALL.map(|role| {
+                let events = step.events(role).unwrap_or_else(|error| {
                     self.report_problem(SuiteProblem::from(error).nested_under(&step_path(i)));
-                    Vec::new()
+                    AwaitedEvents::default()
                 });
-                (key, names)
+                (role.key(), events)
             });
             let is_group = |name: &str| known.iter().any(|node| group_of(node) == Some(name));
-            for (key, names) in &watched {
-                let names = names.iter().filter(|name| !is_group(name));
-                named.extend(names.map(|name| (step_path(i).key(*key), &**name)));
+            for (key, events) in &watched {
+                let names = events.0.iter().flat_map(StepEvent::watched);
+                let names = names.filter(|name| !is_group(name));
+                named.extend(names.map(|name| (step_path(i).key(*key), name)));
             }
             if let StepAction::Given { injection } = &step.act {
                 let nodes = injection.nodes.iter().enumerate();

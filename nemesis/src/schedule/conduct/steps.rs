@@ -13,13 +13,14 @@ use tribunal_targets::Pending;
 
 use super::{InjectionSource, NemesisChanges, NemesisRunner};
 use crate::fault::{Fault, Injection, InjectionChooser};
+use crate::faults::aim::NodeSelector;
 use crate::faults::process::refreshed;
 use crate::rng::stream;
-use crate::schedule::awaited::{
-    AWAIT, AwaitedEvents, AwaitedState, SystemState, UNTIL, WHEN, aim_at_node,
-};
+use crate::schedule::awaited::AwaitedState;
+use crate::schedule::fault_plan::Victims;
 use crate::schedule::reach::find_effective_stream;
-use crate::schedule::step::{ScheduleStep, StepAction, StepStart};
+use crate::schedule::step::{StepAction, StepStart};
+use crate::schedule::step_event::{AwaitedEvents, EventRole, SystemState};
 use crate::schedule::time_limits::run_unless_stopped;
 use crate::schedule::timeline::{PendingStrike, StoppedClock};
 use crate::schedule::triggers::NemesisChange;
@@ -61,21 +62,31 @@ impl NemesisRunner {
     pub(super) async fn run_step(
         self: Arc<Self>,
         number: usize,
+        changes: NemesisChanges,
+        stop: watch::Receiver<bool>,
+    ) {
+        if let Err(e) = self.try_step(number, changes, stop).await {
+            tracing::error!("step {number} of the schedule is skipped because it is invalid: {e}");
+            self.progress[number].send_modify(|it| it.has_ended = true);
+        }
+    }
+
+    async fn try_step(
+        &self,
+        number: usize,
         mut changes: NemesisChanges,
         mut stop: watch::Receiver<bool>,
-    ) {
-        let Some(step) = self.plan.schedule.get(number) else {
-            return;
-        };
+    ) -> Result<(), OptionError> {
+        let (step, id) = (&self.plan.schedule[number], number as u64);
         let pending = self.triggers.timeline.track_step(number);
+        let events = step.parse_events()?;
         let begins = async {
             match &step.start {
                 StepStart::At(time) => self.triggers.timeline.wait_until(time.0).await,
                 StepStart::When(_) => self.triggers.wait_for_trigger(number).await,
             }
-            let events = step.events(WHEN);
-            let wait = self.wait_for_events((WHEN, &events), Duration::MAX, (number as u64, &[]));
-            if !events.is_empty() && wait.await.is_none() {
+            let wait = self.wait_for_events(id, EventRole::When, &events.when, &[]);
+            if !events.when.is_empty() && wait.await.is_none() {
                 std::future::pending().await
             }
         };
@@ -87,46 +98,34 @@ impl NemesisRunner {
         };
         tokio::select! {
             biased;
-            _ = stop.wait_for(|stopped| *stopped) => return,
-            Ok(_) = changes.wait_for(has_other_faults) => return,
+            _ = stop.wait_for(|stopped| *stopped) => return Ok(()),
+            Ok(_) = changes.wait_for(has_other_faults) => return Ok(()),
             () = begins => {}
         }
         if matches!(&step.act, StepAction::Given { injection } if injection.is_at_first_start()) {
-            return;
+            return Ok(());
         }
         let seed = (changes.borrow().as_ref()).map_or(self.seed, |change| change.seed);
         let rng = stream(seed, &["schedule", &number.to_string()]);
         let mut running = RunningStep {
-            id: number as u64,
+            id,
             pending: Some(pending),
             clock: None,
             turn: None,
             victim: None,
-            until: step.events(UNTIL),
+            until: events.until,
             waiting_since: None,
         };
-        match self
-            .prepare_step((step, &mut running), rng, &mut stop)
-            .await
-        {
-            Ok((fault, source)) => {
-                if step.has_until() {
-                    self.pause_others(&mut running, &mut stop).await;
-                }
-                self.run_fault(
-                    fault,
-                    source,
-                    (Duration::ZERO, step.hold.0),
-                    Some(running),
-                    &mut stop,
-                )
-                .await;
-            }
-            Err(e) => tracing::error!(
-                "step {number} of the schedule is skipped because it is invalid: {e}"
-            ),
+        let prepared = self.prepare_step(&events.strike_at, &mut running, rng, &mut stop);
+        let (fault, source) = prepared.await?;
+        if step.has_until() {
+            self.pause_others(&mut running, &mut stop).await;
         }
+        let times = (Duration::ZERO, step.hold.0);
+        self.run_fault(fault, source, times, Some(running), &mut stop)
+            .await;
         self.progress[number].send_modify(|it| it.has_ended = true);
+        Ok(())
     }
 
     async fn pause_others<'a>(
@@ -163,19 +162,19 @@ impl NemesisRunner {
     /// Finds the fault of a step that has begun, and waits for the step's events.
     async fn prepare_step<'a>(
         &'a self,
-        (step, running): (&ScheduleStep, &mut RunningStep<'a>),
+        events: &AwaitedEvents,
+        running: &mut RunningStep<'a>,
         mut rng: Pcg64Mcg,
         stop: &mut watch::Receiver<bool>,
     ) -> Result<(&'static dyn Fault, InjectionSource), OptionError> {
-        let context = &self.context;
+        let (step, context) = (&self.plan.schedule[running.id as usize], &self.context);
         let fault = self.plan.require_fault(step.act.fault(), "type")?;
-        let mut entry = match (&step.act, step.drawn_fault()) {
-            (StepAction::Given { injection }, _) => {
+        let entry = match &step.act {
+            StepAction::Given { injection } => {
                 return Ok((fault, InjectionSource::Given(refreshed(injection, context))));
             }
-            (StepAction::Drawn(entry), drawn) => drawn.unwrap_or_else(|| entry.clone()),
+            StepAction::Drawn(entry) => entry.without_events(),
         };
-        let events = step.events(AWAIT);
         if events.is_empty() {
             let (_, choose) = self.plan.configure_fault(&entry)?;
             let find = || find_effective_stream((fault, &choose), context, &rng);
@@ -197,13 +196,10 @@ impl NemesisRunner {
             })
             .await;
         }
-        let limit = if events.has_state() {
+        if events.has_state() {
             self.pause_others(running, stop).await;
-            REACTION_MAX
-        } else {
-            context.recovery
-        };
-        let wait = self.wait_for_events((AWAIT, &events), limit, (running.id, &[]));
+        }
+        let wait = self.wait_for_events(running.id, EventRole::Await, events, &[]);
         run_unless_stopped(stop, async { event = wait.await }).await;
         let Some((node, text)) = event else {
             let reason = format!(
@@ -213,7 +209,11 @@ impl NemesisRunner {
             let choose = Arc::new(move |_: &_, _: &mut _| Err(reason.clone()));
             return Ok((fault, InjectionSource::Drawn(choose, rng)));
         };
-        let is_aimed = aim_at_node(&mut entry.options, fault.profile().scope, &node);
+        let selector = NodeSelector::Given(vec![node.to_string()]);
+        let victims = Victims::for_scope(fault.profile().scope, selector)
+            .filter(|_| entry.victims() == Victims::Any);
+        let is_aimed = victims.is_some();
+        let entry = victims.map(|it| entry.aimed_at(&it)).unwrap_or(entry);
         running.victim = is_aimed.then(|| node.clone());
         let (_, choose) = self.plan.configure_fault(&entry)?;
         let choose: InjectionChooser = Arc::new(move |context, rng| {
@@ -246,21 +246,24 @@ impl NemesisRunner {
             return;
         }
         step.waiting_since = Some(Instant::now());
-        if (self
-            .wait_for_events((UNTIL, &step.until), REACTION_MAX, (step.id, &victims))
-            .await)
-            .is_some()
-        {
+        let wait = self.wait_for_events(step.id, EventRole::Until, &step.until, &victims);
+        if wait.await.is_some() {
             step.waiting_since = None;
         }
     }
 
     async fn wait_for_events(
         &self,
-        (key, events): (&str, &AwaitedEvents),
-        default_limit: Duration,
-        (id, victims): (u64, &[NodeId]),
+        id: u64,
+        role: EventRole,
+        events: &AwaitedEvents,
+        victims: &[NodeId],
     ) -> Option<(NodeId, String)> {
+        let default_limit = match role {
+            EventRole::When => Duration::MAX,
+            EventRole::Await if !events.has_state() => self.context.recovery,
+            EventRole::Await | EventRole::Until => REACTION_MAX,
+        };
         let wait_for_state = |state| -> Pending<'_, _> {
             Box::pin(async move {
                 match state {
@@ -278,7 +281,7 @@ impl NemesisRunner {
                 }
             })
         };
-        let wait = events.wait(key, &self.context, &self.triggers.waiters, &wait_for_state);
+        let wait = events.wait(role, &self.context, &self.triggers.waiters, &wait_for_state);
         timeout(events.time_limit().unwrap_or(default_limit), wait)
             .await
             .ok()?

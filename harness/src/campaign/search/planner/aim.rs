@@ -1,8 +1,10 @@
 //! Draws the victims and the parameters of a fault.
 
 use serde_json::{Value as Json, json};
+use tribunal_nemesis::faults::aim::NodeSelector;
+use tribunal_nemesis::faults::network::Direction;
 use tribunal_nemesis::profile::{FaultParameter, FaultScope};
-use tribunal_nemesis::schedule::FaultPlan;
+use tribunal_nemesis::schedule::{FaultPlan, FaultSetting, Victims};
 
 use super::kinds::FaultChoice;
 use super::sampler::Sampler;
@@ -31,68 +33,60 @@ pub(super) struct Intensity {
 }
 
 impl FaultChoice {
-    /// The options that select `victim`; `None` if the fault cannot or must not strike it.
-    fn select(&self, victim: &Victim, direction: &str) -> Option<Json> {
+    /// `None` if the fault cannot or must not strike `victim`.
+    fn select(&self, victim: &Victim) -> Option<Victims> {
         // A role may be held outside of the entry's group.
-        let has_roles = self.entry.options["nodes"].is_null() && self.confinement.is_none();
+        let has_roles = self.entry.victims() == Victims::Any && self.confinement.is_none();
+        let scope = self.profile.scope;
         let nodes = match victim {
             _ if self.victims.is_empty() => return None,
-            Victim::Leader if has_roles => json!("leader"),
-            Victim::Followers if has_roles => json!("followers"),
-            Victim::Nodes(nodes)
-                if !nodes.is_empty() && nodes.iter().all(|node| self.victims.contains(node)) =>
-            {
-                json!(nodes)
+            Victim::Leader if has_roles => return Victims::for_scope(scope, NodeSelector::Leader),
+            Victim::Followers if has_roles => {
+                return Victims::for_scope(scope, NodeSelector::Followers);
             }
-            Victim::Link(from, _) if self.victims.contains(from) => json!([from]),
-            Victim::All => json!(self.victims),
+            Victim::Nodes(nodes) if nodes.iter().all(|it| self.victims.contains(it)) => nodes,
+            Victim::Link(from, _) if self.victims.contains(from) => std::slice::from_ref(from),
+            Victim::All => &self.victims,
             _ => return None,
         };
-        if let (Some(group), false, Victim::Nodes(_) | Victim::All) =
-            (&self.confinement, self.profile.strikes_nodes(), victim)
-        {
-            return Some(json!({ "between": [nodes[0], group], "direction": direction }));
+        let first = nodes.first()?.clone();
+        match (scope, victim, &self.confinement) {
+            (_, Victim::Nodes(_) | Victim::All, Some(group)) if !self.profile.strikes_nodes() => {
+                Some(Victims::Between(first, group.clone()))
+            }
+            (FaultScope::Links, Victim::Link(_, to), _) => Some(Victims::Link(first, to.clone())),
+            (FaultScope::Cut, Victim::Link(_, to), _) => Some(Victims::Between(first, to.clone())),
+            (FaultScope::Cut, Victim::All, _) => None,
+            _ => Victims::for_scope(scope, NodeSelector::Given(nodes.to_vec())),
         }
-        Some(match (self.profile.scope, victim) {
-            (FaultScope::Nodes | FaultScope::Disks, _) => json!({ "nodes": nodes }),
-            (FaultScope::Links, Victim::Link(from, to)) => json!({ "links": [[from, to]] }),
-            (FaultScope::Links, _) => json!({ "nodes": nodes, "direction": direction }),
-            (FaultScope::Cut, Victim::Leader) => {
-                json!({ "shape": "primaries", "direction": direction })
-            }
-            (FaultScope::Cut, Victim::Link(from, to)) => {
-                json!({ "between": [from, to], "direction": direction })
-            }
-            (FaultScope::Cut, Victim::Nodes(_)) => {
-                json!({ "shape": [nodes], "direction": direction })
-            }
-            _ => return None,
-        })
     }
 
     /// The entry, aimed at `victim` if possible, with the parameters that the suite leaves open.
     pub(super) fn draw(
         &self,
-        (victim, direction): (&Victim, &str),
+        victim: &Victim,
+        direction: Direction,
         intensity: Intensity,
         sampler: &mut Sampler,
     ) -> FaultPlan {
         let mut entry = self.entry.clone();
-        let selector = self.select(victim, direction).or_else(|| {
+        let victims = self.select(victim).or_else(|| {
             let node = sampler.one_of(self.confinement.as_ref()?, &self.victims)?;
-            self.select(&Victim::Nodes(vec![node.clone()]), direction)
+            self.select(&Victim::Nodes(vec![node.clone()]))
         });
-        if let Some(Json::Object(selector)) = selector {
-            for (name, value) in selector {
-                entry.options[name] = value;
+        if let Some(victims) = victims {
+            entry = entry.aimed_at(&victims);
+            if !self.profile.strikes_nodes() && !matches!(victims, Victims::Link(..)) {
+                entry.set_default(FaultSetting::Direction(direction));
             }
         }
         for (name, parameter) in self.profile.parameters {
             // Another mode of a listed fault may be one that the system does not tolerate.
-            let may_vary = entry.is_from_auto() || !matches!(parameter, FaultParameter::OneOf(_));
-            if may_vary && entry.options[name].is_null() {
+            if entry.is_from_auto() || !matches!(parameter, FaultParameter::OneOf(_)) {
                 let topic = format!("{}.{name}", entry.fault);
-                entry.options[name] = draw_parameter(*parameter, &topic, intensity, sampler);
+                entry.fill_parameter(name, || {
+                    draw_parameter(*parameter, &topic, intensity, sampler)
+                });
             }
         }
         entry

@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use serde_json::{Map, Value as Json, json};
+use tribunal_nemesis::faults::network::Direction;
 use tribunal_nemesis::profile::{FaultClass, FaultPriority, FaultScope};
 use tribunal_nemesis::schedule::{DisruptionBudget, NemesisPlan, ScheduleStep};
 use tribunal_results::options::DurationRange;
@@ -195,7 +196,7 @@ impl ScenarioGenerator<'_> {
                 if !self.space.origin.is_auto && theme == Theme::Strikes {
                     nemesis.budget = DisruptionBudget::Minority;
                 }
-                self.complete_schedule(nemesis, steps, (time, horizon))
+                self.complete_schedule(nemesis, steps, time, horizon)
             }
         }
     }
@@ -221,7 +222,8 @@ impl ScenarioGenerator<'_> {
         &mut self,
         mut nemesis: NemesisPlan,
         mut steps: Vec<ScheduleStep>,
-        (mut time, horizon): (f64, f64),
+        mut time: f64,
+        horizon: f64,
     ) -> Scenario {
         // A restart also cures some stalls, so most runs end without one.
         if self.space.may_strike_anywhere()
@@ -395,7 +397,8 @@ impl ScenarioGenerator<'_> {
         for choice in kinds.iter().flat_map(|kind| &kind.choices) {
             for victim in &draw_victims(choice, first, space, sampler) {
                 nemesis.faults.push(choice.draw(
-                    (victim, "random"),
+                    victim,
+                    Direction::Random,
                     Intensity {
                         latency: longest / 4.0,
                         timeout: longest,

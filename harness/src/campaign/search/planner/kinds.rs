@@ -1,10 +1,10 @@
 //! The faults of a plan, grouped into the kinds among which a search chooses.
 
-use serde_json::{Value as Json, json};
+use serde_json::Value as Json;
 use tribunal_nemesis::FaultRequirement;
 use tribunal_nemesis::faults::network::CLIENTS;
 use tribunal_nemesis::profile::{FaultClass, FaultPriority, FaultProfile, FaultScope};
-use tribunal_nemesis::schedule::FaultPlan;
+use tribunal_nemesis::schedule::{FaultPlan, Victims};
 use tribunal_results::history::endpoint::group_name;
 use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::history::holds::HeldUntil;
@@ -13,7 +13,6 @@ use tribunal_results::{ResultClass, RunVerdict};
 use tribunal_targets::custom::command::groups::group_of;
 use tribunal_targets::custom::embedded::shares_directory;
 
-use crate::campaign::scenario::fault_name;
 use crate::suite::PlanOrigin;
 use crate::suite::plan::{Plan, node_names};
 
@@ -59,13 +58,10 @@ pub(super) struct FaultKind {
 
 impl FaultKind {
     pub(super) fn list(plan: &Plan, origin: &PlanOrigin) -> Vec<Self> {
-        let is_same_kind = |a: &FaultPlan, b: &FaultPlan| {
-            fault_name(a) == fault_name(b) && a.options["requests"] == b.options["requests"]
-        };
         let mut kinds = Vec::from_iter(
             plan.nemesis
                 .faults
-                .chunk_by(is_same_kind)
+                .chunk_by(FaultPlan::is_same_kind)
                 .filter_map(|entries| Self::new(entries, plan, origin)),
         );
         // A power failure, which `auto` lists later, is also a crash at a file call.
@@ -121,7 +117,7 @@ impl FaultKind {
         let choices = Vec::from_iter(entries.iter().filter_map(to_choice));
         (!choices.is_empty()).then(|| Self {
             choices,
-            name: fault_name(first).to_owned(),
+            name: first.label().to_owned(),
             class: profile.class,
             scope: profile.scope,
             priority: if !first.is_from_auto() || shares_files {
@@ -137,7 +133,7 @@ impl FaultKind {
             coverage_label: plan.nemesis.coverage_goal(first).map(|goal| goal.label),
             uncovered_points: 0,
             is_listed: !first.is_from_auto(),
-            is_action: is_action(first),
+            is_action: first.is_action(),
             run_count: 0,
             has_had_round: false,
             misses: 0,
@@ -293,13 +289,8 @@ fn may_lose_locks(plan: &Plan, origin: &PlanOrigin) -> bool {
         || leases.all(|lease| lease.is_some_and(|it| it.0 <= REACTION_MAX))
 }
 
-fn is_action(entry: &FaultPlan) -> bool {
-    let heal = &entry.options["heal"];
-    !entry.options["inject"].is_null() && (heal.is_null() || *heal == json!(["true"]))
-}
-
 fn is_on_client_link(entry: &FaultPlan) -> bool {
-    entry.is_from_auto() && entry.options["between"][1] == CLIENTS
+    entry.is_from_auto() && matches!(entry.victims(), Victims::Between(_, end) if end == CLIENTS)
 }
 
 /// Aimed faults already delay the requests of clients, and lose their replies. But none splits them.
@@ -314,14 +305,9 @@ fn rank_on_client_link(entry: &FaultPlan, plan: &Plan) -> FaultPriority {
 }
 
 fn find_victims(entry: &FaultPlan, plan: &Plan) -> Vec<String> {
-    let is_open = ["nodes", "shape", "links", "between", "direction"]
-        .iter()
-        .all(|option| entry.options[option].is_null());
-    // `auto` writes `GROUP` or `random of GROUP`.
-    let group = entry.options["nodes"]
-        .as_str()
-        .filter(|_| entry.is_from_auto())
-        .and_then(|selector| selector.rsplit(' ').next());
+    let victims = entry.victims();
+    let is_open = victims == Victims::Any && !entry.has_direction();
+    let group = victims.group().filter(|_| entry.is_from_auto());
     let mut nodes = node_names(plan);
     nodes.retain(|node| is_open || (group.is_some() && group_of(node) == group));
     nodes

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use serde_json::json;
-use tribunal_nemesis::schedule::{NemesisPlan, ScheduleStep};
+use tribunal_nemesis::faults::aim::NodeSelector;
+use tribunal_nemesis::schedule::{NemesisPlan, ScheduleStep, Victims};
 use tribunal_results::history::endpoint::group_name;
 use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::history::holds::HeldUntil;
@@ -145,7 +145,7 @@ impl ReactionPlanner {
         rounds.into_iter().find_map(|it| {
             let mut fault = aim_at_server(&it.choice.entry, "");
             if it.round.aim != Aim::Holder {
-                fault.options["nodes"] = json!(it.nodes);
+                fault = fault.aimed_at(&Victims::Nodes(NodeSelector::Given(it.nodes.to_vec())));
             }
             let outage = time_left.clamp(2 * SERVICE, REACTION_MAX) / 2;
             let schedule = match it.round.aim {
@@ -224,8 +224,9 @@ impl ReactionPlanner {
                 .trigger
                 .zip(kill.as_ref())
                 .and_then(|(trigger, (kill, _))| {
-                    let victim = (Some(&coarse), &Victim::Nodes(nodes.to_vec()));
-                    let fault = trigger.attach_to((kill.entry.clone(), kill), victim, sampler)?;
+                    let victim = Victim::Nodes(nodes.to_vec());
+                    let fault =
+                        trigger.attach_to(&kill.entry, kill, Some(&coarse), &victim, sampler)?;
                     Some((trigger, fault, BRIEF_HOLD))
                 });
             let round = Round {

@@ -9,8 +9,10 @@
 
 use std::time::Duration;
 
-use serde_json::json;
-use tribunal_nemesis::schedule::{FaultPlan, ScheduleStep, StepAction, StepStart, UNTIL};
+use tribunal_nemesis::schedule::EventSource::{FileCall, Operation, Receives, Sends};
+use tribunal_nemesis::schedule::{
+    EventRole, FaultPlan, ScheduleStep, StepAction, StepEvent, StepStart, SystemState,
+};
 use tribunal_results::history::fault_type::FaultType::{
     self, Kill, KillHolder, LoseUnsynced, Partition, PartitionHolder, Pause, PauseHolder,
 };
@@ -64,18 +66,18 @@ pub(super) enum Theme {
 pub(super) const DRAWN_ROUNDS: [(Theme, Aim, Option<Trigger>, [u8; 2]); 18] = [
     (Strikes, Anywhere, Some(Clock), [3, 3]),
     (Strikes, Leader, Some(CutOff), [0, 1]),
-    (Strikes, Anywhere, Some(Work("operation")), [1, 1]),
-    (Strikes, Anywhere, Some(Work("file_call")), [1, 1]),
+    (Strikes, Anywhere, Some(Work(Operation)), [1, 1]),
+    (Strikes, Anywhere, Some(Work(FileCall)), [1, 1]),
     (Strikes, Anywhere, Some(Restart), [1, 1]),
-    (Strikes, OneNode, Some(CatchUp("receives")), [1, 2]),
-    (Strikes, OneNode, Some(CatchUp("file_call")), [1, 2]),
-    (Strikes, Leader, Some(RareMessage("sends")), [0, 1]),
-    (Strikes, Leader, Some(RareMessage("receives")), [0, 1]),
+    (Strikes, OneNode, Some(CatchUp(Receives)), [1, 2]),
+    (Strikes, OneNode, Some(CatchUp(FileCall)), [1, 2]),
+    (Strikes, Leader, Some(RareMessage(Sends)), [0, 1]),
+    (Strikes, Leader, Some(RareMessage(Receives)), [0, 1]),
     (Strikes, Leader, Some(RareUpdate), [0, 1]),
     (Strikes, Leader, Some(NewLeader(false)), [0, 1]),
     (Strikes, Leader, Some(NewLeader(true)), [0, 1]),
-    (CatchUps, OneNode, Some(CatchUp("receives")), [1, 1]),
-    (CatchUps, OneNode, Some(CatchUp("file_call")), [1, 1]),
+    (CatchUps, OneNode, Some(CatchUp(Receives)), [1, 1]),
+    (CatchUps, OneNode, Some(CatchUp(FileCall)), [1, 1]),
     (CatchUps, OneNode, Some(CaughtUp), [2, 2]),
     (Failovers, Leader, None, [1, 1]),
     (Retries, Connections, None, [1, 1]),
@@ -152,7 +154,8 @@ pub(super) struct Round {
 impl Round {
     pub(super) fn into_steps(mut self, at: Duration) -> impl Iterator<Item = ScheduleStep> {
         if let Some((fault, limit)) = self.coarse.as_mut().zip(self.patience) {
-            fault.options[UNTIL] = json!({ "system": "fails-over", "within": in_millis(limit) });
+            let failover = StepEvent::reaching(SystemState::FailsOver, Some(in_millis(limit)));
+            fault.set_event(EventRole::Until, &failover);
         }
         let precise = (self.precise)
             .map(|(trigger, fault, hold)| step(fault, trigger.start_time(at, self.hold), hold));

@@ -14,10 +14,13 @@ use std::time::Duration;
 
 use rand::RngExt as _;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
-use serde_json::json;
+use tribunal_nemesis::faults::aim::NodeSelector;
+use tribunal_nemesis::faults::network::Direction::{self, Both, In, Out};
 use tribunal_nemesis::profile::FaultClass::{self, Crash, Outage, Slowdown};
 use tribunal_nemesis::profile::FaultScope;
-use tribunal_nemesis::schedule::{AWAIT, FaultPlan, ScheduleStep};
+use tribunal_nemesis::schedule::{
+    EventRole, FaultPlan, FaultSetting, ScheduleStep, StepEvent, SystemState, Victims,
+};
 use tribunal_results::history::times::REACTION_MAX;
 
 use super::aim::{Intensity, Victim};
@@ -66,7 +69,7 @@ struct Focus {
     link: Victim,
     /// The direction of the node's links that is slow, and the one that is cut. Cutting only the slow
     /// direction would hide its late messages.
-    directions: [&'static str; 2],
+    directions: [Direction; 2],
 }
 
 impl<'a> ScheduleGenerator<'a> {
@@ -103,7 +106,7 @@ impl<'a> ScheduleGenerator<'a> {
         };
         let kinds = self.draw_kinds(classes);
         let length = self.draw_duration(&format!("length of {theme:?}"), lengths);
-        steps.extend(self.draw_rounds((theme, length.max(BRIEF_HOLD)), [&kinds, &slowdowns], end));
+        steps.extend(self.draw_rounds(theme, length.max(BRIEF_HOLD), &kinds, &slowdowns, end));
         steps.retain(|step| start_time(step) <= self.start + self.time);
         steps
     }
@@ -118,7 +121,7 @@ impl<'a> ScheduleGenerator<'a> {
         let kinds = self.space.kinds.iter();
         let kinds = kinds.filter(|kind| (kind.class, kind.scope) == (Slowdown, FaultScope::Links));
         let kind = kinds.max_by_key(|kind| kind.priority)?;
-        self.draw_step(kind, (&Victim::All, "both"), (WARM_UP, self.time))
+        self.draw_step(kind, &Victim::All, Both, (WARM_UP, self.time))
     }
 
     /// Schedules faults that provoke their own events one after another, each for `length`.
@@ -151,7 +154,7 @@ impl<'a> ScheduleGenerator<'a> {
             .chain(depositions)
         {
             if let Some(kind) = self.draw_kind(class) {
-                steps.extend(self.draw_step(kind, (&victim, "both"), (start, start + hold)));
+                steps.extend(self.draw_step(kind, &victim, Both, (start, start + hold)));
                 start += hold + self.failover + self.restart_time([kind]);
             }
         }
@@ -207,7 +210,8 @@ impl<'a> ScheduleGenerator<'a> {
     fn draw_times(
         &mut self,
         row: &RoundKinds<'a>,
-        (length, failover): (Duration, Duration),
+        length: Duration,
+        failover: Duration,
     ) -> [Duration; 2] {
         let (length, terms) = match (row.aim, row.precise) {
             // The node catches up, is struck, and catches up again under the same leader.
@@ -229,8 +233,10 @@ impl<'a> ScheduleGenerator<'a> {
     /// The last round may leave no time for recovery.
     fn draw_rounds(
         &mut self,
-        (theme, usual): (Theme, Duration),
-        [kinds, slowdowns]: [&[&'a FaultKind]; 2],
+        theme: Theme,
+        usual: Duration,
+        kinds: &[&'a FaultKind],
+        slowdowns: &[&'a FaultKind],
         mut end: Duration,
     ) -> Vec<ScheduleStep> {
         let (mut steps, mut at, mut has_rested) = (Vec::new(), 2 * WARM_UP, true);
@@ -245,10 +251,10 @@ impl<'a> ScheduleGenerator<'a> {
                 .filter(|it| row.aim == Aim::Leader && strikes_leader(it)))
             .and_then(|it| self.space.failovers.expect_reaction(it.fault_type()))
             .filter(|time| at + *time < end);
-            let [length, rest] = self.draw_times(&row, (usual, reaction.unwrap_or(self.failover)));
+            let [length, rest] = self.draw_times(&row, usual, reaction.unwrap_or(self.failover));
             let (length, wait) = (length.min(end - at), reaction.unwrap_or_default());
             let mut round = Round {
-                precise: self.draw_precise(&row, (coarse.as_ref(), &focus), length),
+                precise: self.draw_precise(&row, coarse.as_ref(), &focus, length),
                 patience: reaction.map(|time| (time * HEADROOM).min(REACTION_MAX)),
                 hold: match (row.aim, row.coarse) {
                     (Aim::Anywhere, Some(kind)) => self.draw_hold(kind, length),
@@ -260,8 +266,11 @@ impl<'a> ScheduleGenerator<'a> {
             if let Some((fault, limit)) = round.coarse.as_mut().zip(round.patience)
                 && (has_rested || self.space.reacts_slowly())
             {
-                fault.options[AWAIT] =
-                    json!({ "system": "serves", "within": in_millis(limit + 2 * WARM_UP) });
+                let within = Some(in_millis(limit + 2 * WARM_UP));
+                fault.set_event(
+                    EventRole::Await,
+                    &StepEvent::reaching(SystemState::Serves, within),
+                );
             }
             steps.extend(round.into_steps(self.start + at));
             // Queues build up before the faults strike.
@@ -282,7 +291,8 @@ impl<'a> ScheduleGenerator<'a> {
     fn draw_precise(
         &mut self,
         row: &RoundKinds<'a>,
-        (coarse, focus): (Option<&FaultPlan>, &Focus),
+        coarse: Option<&FaultPlan>,
+        focus: &Focus,
         length: Duration,
     ) -> Option<(Trigger, FaultPlan, Duration)> {
         let (trigger, kind) = row.precise?;
@@ -290,8 +300,8 @@ impl<'a> ScheduleGenerator<'a> {
             self.draw_strike(kind, focus, row.aim)?
         } else {
             let choice = self.draw_choice(kind)?;
-            let fault = self.draw_fault(choice, (&Victim::Any, focus.directions[1]));
-            trigger.attach_to((fault, choice), (coarse, &focus.node), self.sampler)?
+            let fault = self.draw_fault(choice, &Victim::Any, focus.directions[1]);
+            trigger.attach_to(&fault, choice, coarse, &focus.node, self.sampler)?
         };
         let longest = match (trigger, row.aim) {
             // The leader is back before its links are.
@@ -363,7 +373,7 @@ impl<'a> ScheduleGenerator<'a> {
         // A fault ends an earlier one of its type.
         kinds.dedup_by(|a, b| a.name == b.name);
         if let Some(kind) = kinds.pop_if(|_| self.sampler.one_in("background", 2)) {
-            steps.extend(self.draw_step(kind, (&Victim::All, "both"), (WARM_UP, end)));
+            steps.extend(self.draw_step(kind, &Victim::All, Both, (WARM_UP, end)));
         }
         kinds
     }
@@ -383,18 +393,14 @@ impl<'a> ScheduleGenerator<'a> {
                 (&Victim::All, 1.0),
             ],
         );
-        self.draw_step(kind, (victim, focus.directions[0]), span)
+        self.draw_step(kind, victim, focus.directions[0], span)
     }
 
     fn draw_focus(&mut self, aim: Aim) -> Focus {
         let one_way = f64::from(aim == Aim::Anywhere);
         let directions = self.sampler.pick(
             "direction",
-            [
-                (["both"; 2], 2.0),
-                (["in", "out"], one_way),
-                (["out", "in"], one_way),
-            ],
+            [([Both; 2], 2.0), ([In, Out], one_way), ([Out, In], one_way)],
         );
         let is_leader = self.space.has_leader
             && match aim {
@@ -444,31 +450,35 @@ impl<'a> ScheduleGenerator<'a> {
         } else {
             &focus.node
         };
-        Some(self.draw_fault(choice, (victim, focus.directions[1])))
+        Some(self.draw_fault(choice, victim, focus.directions[1]))
     }
 
-    fn draw_fault(&mut self, choice: &FaultChoice, aim: (&Victim, &str)) -> FaultPlan {
+    fn draw_fault(
+        &mut self,
+        choice: &FaultChoice,
+        victim: &Victim,
+        direction: Direction,
+    ) -> FaultPlan {
         // If all nodes are slow, operations and elections of several round trips must still succeed.
-        let limit = self.timeout.as_secs_f64() / if *aim.0 == Victim::All { 8.0 } else { 1.5 };
+        let limit = self.timeout.as_secs_f64() / if *victim == Victim::All { 8.0 } else { 1.5 };
         let latency = self.sampler.log_uniform(
             "latency",
             (
-                limit / if *aim.0 == Victim::All { 5.0 } else { 12.0 },
+                limit / if *victim == Victim::All { 5.0 } else { 12.0 },
                 limit,
             ),
         );
         let mut fault = choice.draw(
-            aim,
+            victim,
+            direction,
             Intensity {
                 latency,
                 timeout: self.horizon.as_secs_f64(),
             },
             self.sampler,
         );
-        if (choice.profile.class, choice.profile.scope) == (Slowdown, FaultScope::Links)
-            && fault.options["shared"].is_null()
-        {
-            fault.options["shared"] = true.into();
+        if (choice.profile.class, choice.profile.scope) == (Slowdown, FaultScope::Links) {
+            fault.set_default(FaultSetting::Shared(true));
         }
         fault
     }
@@ -503,11 +513,12 @@ impl<'a> ScheduleGenerator<'a> {
     fn draw_step(
         &mut self,
         kind: &'a FaultKind,
-        aim: (&Victim, &str),
+        victim: &Victim,
+        direction: Direction,
         span: (Duration, Duration),
     ) -> Option<ScheduleStep> {
         let choice = self.draw_choice(kind)?;
-        let fault = self.draw_fault(choice, aim);
+        let fault = self.draw_fault(choice, victim, direction);
         Some(self.step(fault, span))
     }
 
@@ -518,5 +529,9 @@ impl<'a> ScheduleGenerator<'a> {
 }
 
 fn strikes_leader(fault: &FaultPlan) -> bool {
-    fault.options["nodes"] == "leader" || fault.options["shape"] == "primaries"
+    [
+        Victims::Nodes(NodeSelector::Leader),
+        Victims::IsolatedLeaders,
+    ]
+    .contains(&fault.victims())
 }

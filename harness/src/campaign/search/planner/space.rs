@@ -62,7 +62,7 @@ impl<'a> ScenarioSpace<'a> {
                 .and_then(|profile| profile.lease)
                 .map(|lease| lease.0),
             warm_up: profile.map_or(0.0, |profile| profile.warm_up.0.as_secs_f64()),
-            startup: profile.map_or(0.0, |profile| profile.startup_of("all").as_secs_f64()),
+            startup: profile.map_or(0.0, |profile| profile.startup_of(None).as_secs_f64()),
         }
     }
 

@@ -131,7 +131,7 @@ fn a_majority_is_spared_under_a_budget_or_a_list_of_faults() {
         .iter()
         .chain(&listed)
         .flat_map(|run| &run.nemesis.schedule);
-    assert!(steps.all(|step| step.awaited().is_null()));
+    assert!(steps.all(|step| !step.has_await()));
     assert!(listed.iter().all(|run| {
         run.nemesis
             .schedule
@@ -320,7 +320,10 @@ fn a_coarse_fault_recurs_and_any_other_strikes_at_each_kind_of_event() {
     let runs = draw_runs(&raft(3));
     let awaits = |run: &Plan| {
         json!(Vec::from_iter(
-            run.nemesis.schedule.iter().map(|it| it.awaited())
+            run.nemesis
+                .schedule
+                .iter()
+                .map(|it| json!(it)["await"].take())
         ))
         .to_string()
     };
@@ -414,7 +417,7 @@ fn a_round_has_at_most_one_change_of_members_and_awaits_no_restart_without_a_cra
     runs.retain(|run| !run.nemesis.schedule.is_empty());
     assert!(!runs.is_empty());
     let mut steps = runs.iter().flat_map(|run| &run.nemesis.schedule);
-    assert!(steps.all(|step| step.awaited().is_null()));
+    assert!(steps.all(|step| !step.has_await()));
 
     suite.0.nemesis.faults = ["pause", "partition"].map(FaultPlan::from_auto).into();
     let schedules = json!(Vec::from_iter(

@@ -1,17 +1,18 @@
 //! When the precise fault of a round strikes.
 
+use std::num::NonZeroU64;
 use std::time::Duration;
 
-use serde_json::{Value as Json, json};
 use tribunal_nemesis::profile::FaultClass::{self, Crash, Outage};
-use tribunal_nemesis::schedule::{AWAIT, FaultPlan};
+use tribunal_nemesis::schedule::EventSource::{self, FileCall, Operation, Receives};
+use tribunal_nemesis::schedule::{EventRole, FaultPlan, RARE, StepEvent, Victims};
 use tribunal_targets::custom::command::groups::group_of;
 
 use super::aim::Victim;
 use super::kinds::FaultChoice;
 use super::sampler::Sampler;
 use super::space::ScenarioSpace;
-use crate::suite::reactions::{aim_at_events, aim_at_server};
+use crate::suite::reactions::{aim_at_event, aim_at_server};
 
 /// A step that precedes another by this much strikes first, even on a busy machine.
 const LEAD: Duration = Duration::from_millis(80);
@@ -27,15 +28,15 @@ pub(super) enum Trigger {
     /// The leader has just been cut off. If it is paused, it wakes up unaware of its successor.
     CutOff,
     /// Early in the round, a node has acknowledged an operation, or is about to change a file.
-    Work(&'static str),
+    Work(EventSource),
     /// The victim of the coarse fault starts again.
     Restart,
     /// It is back, and receives a message or changes a file.
-    CatchUp(&'static str),
+    CatchUp(EventSource),
     /// No event: it has had time to catch up. A restart shows whether it has stored what it received.
     CaughtUp,
     /// A node sends or receives a rare message.
-    RareMessage(&'static str),
+    RareMessage(EventSource),
     /// It writes files after a rare message.
     RareUpdate,
     /// It begins to lead, or then acknowledges an operation.
@@ -52,9 +53,7 @@ impl Trigger {
             Self::Clock => true,
             // An event may select any node, also while others are down.
             _ if !space.may_strike_anywhere() => false,
-            Self::Work("file_call") | Self::CatchUp("file_call") | Self::RareUpdate => {
-                space.has_files()
-            }
+            Self::Work(FileCall) | Self::CatchUp(FileCall) | Self::RareUpdate => space.has_files(),
             Self::Restart | Self::CaughtUp => space.has_crashes(),
             _ => true,
         }
@@ -93,8 +92,10 @@ impl Trigger {
     /// Makes `fault` wait for the events, and strike their node. `None` if it must not strike that node.
     pub(super) fn attach_to(
         self,
-        (fault, choice): (FaultPlan, &FaultChoice),
-        (coarse, victim): (Option<&FaultPlan>, &Victim),
+        fault: &FaultPlan,
+        choice: &FaultChoice,
+        coarse: Option<&FaultPlan>,
+        victim: &Victim,
         sampler: &mut Sampler,
     ) -> Option<FaultPlan> {
         let group = choice.victims.first().and_then(|it| group_of(it));
@@ -104,52 +105,51 @@ impl Trigger {
         };
         let mut events = match self {
             Self::Replaced => {
-                return Some(aim_at_server(&fault, group_of(named?).unwrap_or_default()));
+                return Some(aim_at_server(fault, group_of(named?).unwrap_or_default()));
             }
             // The leader may belong to a group that this entry must spare.
             Self::CutOff if group.is_some() => return None,
-            Self::CutOff => json!([{ "struck": coarse?.fault }]),
+            Self::CutOff => vec![StepEvent::matching(EventSource::Struck, &coarse?.fault)],
             Self::Returned => {
-                return Some(aim_at_events(
-                    &fault,
-                    json!({ "healed": named.and(coarse)?.fault }),
-                ));
+                let heal = StepEvent::matching(EventSource::Healed, &named.and(coarse)?.fault);
+                return Some(aim_at_event(fault, &heal));
             }
-            _ => self.draw_events(sampler).into(),
+            _ => self.draw_events(sampler),
         };
-        if choice.victims.is_empty() {
-            // The suite has chosen its victims.
-            let mut fault = fault;
-            fault.options[AWAIT] = events;
-            return Some(fault);
+        let mut fault = fault.clone();
+        // Otherwise the suite has chosen its victims.
+        if !choice.victims.is_empty() {
+            fault = fault.aimed_at(&Victims::Any);
+            events.first_mut()?.node = match self {
+                Self::CatchUp(_) => Some(named?.clone()),
+                _ => group.map(str::to_owned),
+            };
         }
-        match (self, group) {
-            (Self::CatchUp(_), _) => events[0]["node"] = json!(named?),
-            (_, Some(group)) => events[0]["node"] = group.into(),
-            _ => {}
-        }
-        Some(aim_at_events(&fault, events))
+        fault.set_events(EventRole::Await, &events);
+        Some(fault)
     }
 
-    fn draw_events(self, sampler: &mut Sampler) -> Vec<Json> {
-        let mut nth = |source: &str, pattern: &str| {
+    fn draw_events(self, sampler: &mut Sampler) -> Vec<StepEvent> {
+        let mut nth = |source: EventSource, pattern: &str| {
             let max = match pattern {
-                "rare" => RARE_COUNT_MAX,
+                RARE => RARE_COUNT_MAX,
                 _ => COMMON_COUNT_MAX,
             };
-            json!({ source: pattern, "count": sampler.log_uniform(pattern, (1.0, max)) as u32 })
+            let mut event = StepEvent::matching(source, pattern);
+            event.count = NonZeroU64::new(sampler.log_uniform(pattern, (1.0, max)) as u64);
+            event
         };
-        let leads = json!({ "role": "leader" });
+        let leads = StepEvent::matching(EventSource::Role, "leader");
         match self {
             Self::Clock | Self::CutOff | Self::CaughtUp | Self::Replaced | Self::Returned => {
                 Vec::new()
             }
             Self::Work(source) | Self::CatchUp(source) => vec![nth(source, "*")],
-            Self::Restart => vec![json!({ "restart": "*" })],
-            Self::RareMessage(source) => vec![nth(source, "rare")],
-            Self::RareUpdate => vec![nth("receives", "rare"), nth("file_call", "*")],
+            Self::Restart => vec![StepEvent::matching(EventSource::Restart, "*")],
+            Self::RareMessage(source) => vec![nth(source, RARE)],
+            Self::RareUpdate => vec![nth(Receives, RARE), nth(FileCall, "*")],
             Self::NewLeader(false) => vec![leads],
-            Self::NewLeader(true) => vec![leads, json!({ "operation": "*" })],
+            Self::NewLeader(true) => vec![leads, StepEvent::matching(Operation, "*")],
         }
     }
 }

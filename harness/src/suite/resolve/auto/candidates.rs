@@ -1,7 +1,7 @@
 //! The faults that `auto` decides on.
 
 use tribunal_nemesis::profile::FaultTolerance;
-use tribunal_nemesis::schedule::FaultPlan;
+use tribunal_nemesis::schedule::{FaultPlan, FaultSetting};
 use tribunal_nemesis::{ALL, find};
 use tribunal_results::history::fault_type::FaultType;
 
@@ -42,15 +42,13 @@ impl FaultCandidate {
     pub(super) fn to_entry(&self) -> FaultPlan {
         let mut entry = FaultPlan::from_auto(self.name);
         if self.is_crash_at_requests {
-            entry.options["requests"] = "all".into();
+            entry.set_default(FaultSetting::Requests("all"));
         }
         entry
     }
 
     pub(super) fn is_replaced_by(&self, listed: &FaultPlan) -> bool {
-        let is_crash_at_requests =
-            listed.fault_type() == FaultType::CrashPoint && !listed.options["requests"].is_null();
-        listed.fault == self.name && is_crash_at_requests == self.is_crash_at_requests
+        listed.fault == self.name && listed.is_crash_at_requests() == self.is_crash_at_requests
     }
 }
 

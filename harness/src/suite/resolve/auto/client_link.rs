@@ -1,9 +1,8 @@
 //! The faults of the link between clients and a server that has no peers.
 
-use serde_json::json;
-use tribunal_nemesis::faults::network::CLIENTS;
+use tribunal_nemesis::faults::network::{CLIENTS, Direction};
 use tribunal_nemesis::profile::{FaultClass, FaultScope};
-use tribunal_nemesis::schedule::FaultPlan;
+use tribunal_nemesis::schedule::{FaultPlan, FaultSetting, Victims};
 use tribunal_results::NodeId;
 use tribunal_results::history::fault_type::FaultType;
 
@@ -61,9 +60,9 @@ impl ClientLink {
         if self.is_strict {
             return Err("the suite forbids gaps that it may leave on the link to clients");
         }
-        entry.options["between"] = json!([self.server, CLIENTS]);
+        *entry = entry.aimed_at(&Victims::Between(self.server.to_string(), CLIENTS.into()));
         if fault == FaultType::Stall {
-            entry.options["direction"] = "both".into();
+            entry.set_default(FaultSetting::Direction(Direction::Both));
         }
         Ok(())
     }
