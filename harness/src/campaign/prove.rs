@@ -195,8 +195,7 @@ impl TrialSubject<'_> {
     /// The `--binary` argument for the plan's version of the system, if the plan specifies one.
     fn binary_argument(&self) -> Option<String> {
         let name = &self.plan.target.target;
-        let option = self.plan.parts.target(name)?.binary()?;
-        let path = self.plan.target.options.get(option)?.as_str()?;
+        let path = self.plan.program()?;
         let new = self.plan.versions.as_ref().map(|it| format!(",{}", it.new));
         Some(format!("--binary={name}={path}{}", new.unwrap_or_default()))
     }

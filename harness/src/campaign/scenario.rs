@@ -1,12 +1,12 @@
 //! What distinguishes a run of a search, or a saved failure, from the suite's plan.
 
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value as Json, json};
+use serde_json::{Map, Value as Json};
 use tribunal_nemesis::schedule::{FaultPlan, NemesisPlan};
 use tribunal_results::options::HumanDuration;
 
 use crate::suite::AIMED_HOLD;
-use crate::suite::plan::{DRAWN_OPTIONS, Plan};
+use crate::suite::plan::Plan;
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Load {
@@ -41,10 +41,9 @@ pub(crate) struct Scenario {
 impl Scenario {
     /// The inverse of [`apply_to`](Self::apply_to).
     pub(crate) fn of(plan: &Plan) -> Self {
-        let with_value = |name: &str| (name.to_owned(), plan.workload.options[name].clone());
         Self {
             load: Some(Load::of(plan)),
-            shape: plan.workload.drawn_options().map(with_value).collect(),
+            shape: plan.workload.drawn_options(),
             nemesis: plan.nemesis.clone(),
         }
     }
@@ -70,14 +69,9 @@ impl Scenario {
         };
         if timeout > original.timeout {
             // An outage takes several timeouts to prove.
-            plan.recovery.0 = plan.recovery.0.max(timeout.0.saturating_mul(3));
+            plan.allow_recovery(timeout.0.saturating_mul(3));
         }
-        for (name, value) in &self.shape {
-            plan.workload.options[name] = value.clone();
-        }
-        if !self.shape.is_empty() {
-            plan.workload.options[DRAWN_OPTIONS] = json!(Vec::from_iter(self.shape.keys()));
-        }
+        plan.workload.set_drawn_options(&self.shape);
         // The suite's thresholds are meant for its own load. The search as a whole must meet `evidence`.
         plan.gates.clear();
         plan.evidence.faults_of_each = 0;

@@ -144,9 +144,7 @@ fn verify_saved_failure(args: &ReplayArgs) -> CliResult {
 fn find_suite_change(case: &ReplayCase) -> Option<Gap> {
     let (suite, recorded) = (read_source(case.dir.path())?, &case.plan);
     let (mut current, _) = regression::load_current_plan(&suite, &recorded.name).ok()??;
-    for name in recorded.workload.drawn_options() {
-        current.workload.options[name] = recorded.workload.options[name].clone();
-    }
+    (current.workload).set_options(&recorded.workload.drawn_options());
     let options = |plan: &Plan| {
         plan.workload
             .own_options()

@@ -26,6 +26,7 @@ use crate::run::status::StatusDisplay;
 use crate::run::{ControllerRuntimes, Measuring, RunContext, RunOutcome, execute_with};
 use crate::suite::known::KnownIssue;
 use crate::suite::plan::Plan;
+use crate::suite::setting::Setting;
 use crate::suite::{self, PlanOrigin};
 
 /// By the names of suite and run.
@@ -409,7 +410,7 @@ fn choose_measuring(args: &RunArgs, origin: Option<&PlanOrigin>) -> Measuring {
         None => Measuring::StoredPlan,
         Some(mut origin) if args.only_baseline => {
             if args.choose_fabric {
-                origin.stated.remove("fabric");
+                origin.stated.remove(&Setting::Fabric);
             }
             let lines = args
                 .operation_line

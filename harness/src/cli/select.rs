@@ -198,12 +198,8 @@ pub(super) fn apply_binary_option(
                            installed third-party systems";
     let mut is_unused = true;
     for (_, plan) in plans.iter_mut().filter(|(_, p)| p.target.target == target) {
-        let option = plan.parts.target(target).and_then(|target| target.binary());
-        let option = option.ok_or_else(|| error(not_replaceable.into()))?;
-        if plan.target.options.is_null() {
-            plan.target.options = json!({});
-        }
-        plan.target.options[option] = json!(path);
+        plan.set_program(json!(path))
+            .ok_or_else(|| error(not_replaceable.into()))?;
         // If the suite has two versions and only one program is given, use it for both.
         let new = new
             .as_ref()

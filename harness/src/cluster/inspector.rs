@@ -55,7 +55,7 @@ impl ChannelInspector {
             fabric,
             built_in: peers
                 .iter()
-                .filter(|it| plan.is_built_in(it))
+                .filter(|it| plan.shape().group_of(it).is_ready_made)
                 .cloned()
                 .collect(),
             peers,

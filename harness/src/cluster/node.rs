@@ -18,8 +18,8 @@ use tribunal_nemesis::context::disk::{Disk, DiskCounters};
 use tribunal_nemesis::fabric::Fabric;
 use tribunal_results::history::fault::{HOLDS_CLIENT_LOCKS, UntrackedExit};
 use tribunal_results::{NodeEvent, NodeId, NodeState};
-use tribunal_targets::custom::embedded::holds_client_locks;
 use tribunal_targets::node::service::lifecycle::{Lifecycle, RestartPolicy};
+use tribunal_targets::target::shape::Hosting;
 use tribunal_targets::{NodeSpec, System};
 
 use super::error::ClusterError;
@@ -186,7 +186,8 @@ impl ClusterNode {
     /// Sends the node's state as an event. The event is dropped if recording has already finished.
     pub(super) fn report_state(&self, status: &ProcessStatus, pid: Option<u32>) {
         let mut detail = status.describe_state();
-        if holds_client_locks(self.context.target.name()) && status.state == NodeState::Starting {
+        if self.context.target.hosting() == Hosting::Embedded && status.state == NodeState::Starting
+        {
             detail.extend((!detail.is_empty()).then_some('\n'));
             detail.push_str(HOLDS_CLIENT_LOCKS);
         }

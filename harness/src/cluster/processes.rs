@@ -19,7 +19,7 @@ use tribunal_results::run::RunDir;
 use tribunal_results::{NodeEvent, NodeId, NodeState};
 use tribunal_targets::custom::command::short_command;
 use tribunal_targets::custom::command::template::TemplateVariables;
-use tribunal_targets::custom::embedded::shares_directory;
+use tribunal_targets::target::shape::Hosting;
 use tribunal_targets::{MemberChange, NodeSpec, Status, System};
 
 use super::addresses::AddressBlock;
@@ -120,7 +120,7 @@ impl Cluster {
         let context = Arc::new(ClusterContext {
             #[cfg(target_os = "linux")]
             storage,
-            shares_directory: shares_directory(setup.target.name(), setup.specs.len()),
+            shares_directory: setup.target.hosting().shares_directory(setup.specs.len()),
             #[cfg(target_os = "linux")]
             shared_mount: super::mount::SharedMount::default(),
             phase: watch::Sender::new(ClusterPhase::Running),
@@ -169,7 +169,7 @@ impl Cluster {
     pub(crate) fn has_roles(&self, node: &str) -> bool {
         self.find_node(node).is_ok_and(|node| {
             let target = &self.context.target;
-            let is_probed = node.settings.is_compose || target.name() == "command";
+            let is_probed = node.settings.is_compose || target.hosting() == Hosting::Commands;
             !is_probed || target.names_leader(&node.spec.options)
         })
     }

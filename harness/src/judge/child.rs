@@ -31,7 +31,7 @@ use crate::program::child::die_with_parent;
 use crate::record::{self, client_log};
 use crate::suite::catalogue::ALWAYS;
 use crate::suite::common_options::ErrorPolicy;
-use crate::suite::plan::{JudgePlan, Plan};
+use crate::suite::plan::{JudgePlan, Plan, WorkloadType};
 
 earlier_names!(judge::child);
 
@@ -270,15 +270,18 @@ async fn judge_in_thread(dir: &RunDir, plan: &Plan, trust: Trust) -> Judgement {
 /// A lock need not support renewal or re-entry. If the checker of such a feature had nothing to
 /// check, the run makes no claim about it. A suite that enables the feature demands evidence.
 fn omit_unused_lock_features(judgement: &mut Judgement, plan: &Plan) {
-    if plan.workload.workload != "lock" {
+    if plan.workload.kind() != WorkloadType::Lock {
         return;
     }
     let is_vacuous = |verdict: &Verdict| {
         let reason = verdict.unknown.as_ref();
         reason.is_some_and(|reason| reason.code == "vacuous")
     };
-    for (checker, option) in [("leases", "renew_share"), ("reentrancy", "reenter_share")] {
-        let share = plan.workload.options[option].as_f64();
+    let settings = plan.workload.settings();
+    for (checker, share) in [
+        ("leases", settings.renew_share),
+        ("reentrancy", settings.reenter_share),
+    ] {
         if share.is_none_or(|share| share <= 0.0) {
             let verdicts = &mut judgement.verdicts;
             verdicts.retain(|verdict| verdict.checker != checker || !is_vacuous(verdict));

@@ -14,7 +14,7 @@ use tribunal_results::{Anomaly, ResultClass, RunVerdict, Signature, Validity, Ve
 use super::child::Judgement;
 use super::pass::PassSummary;
 use super::plan_gaps::{find_plan_gaps, is_missing_reaction, local_traffic_gap};
-use crate::suite::plan::Plan;
+use crate::suite::plan::{Plan, WorkloadType};
 
 /// The checker whose verdict also holds the gaps of the run as a whole.
 const EVIDENCE: &str = "evidence";
@@ -203,7 +203,7 @@ fn add_run_gaps(
         ));
     }
     add_to_evidence(verdicts, added);
-    let compares_replicas = plan.workload.workload == "convergence";
+    let compares_replicas = plan.workload.kind() == WorkloadType::Convergence;
     let forbidden = plan.workload.common_options().forbid_gaps;
     for verdict in verdicts {
         verdict.edit_gaps(|gaps| {

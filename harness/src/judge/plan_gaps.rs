@@ -13,7 +13,7 @@ use tribunal_results::verdict::gates::GateOutcome;
 use tribunal_results::{Evidence, Nanos, Verdict};
 
 use crate::program::clock::nanos;
-use crate::suite::plan::Plan;
+use crate::suite::plan::{Plan, WorkloadType};
 
 /// The work that a run should get done, even on a busy machine.
 #[derive(Clone, Copy, Debug)]
@@ -28,7 +28,7 @@ impl WorkGoal {
 
     /// `None` if the rate does not say how many operations succeed, or the machine is emulated.
     pub(crate) fn of(plan: &Plan) -> Option<Self> {
-        let is_paced = !plan.takes_locks() && plan.workload.workload != "test-template";
+        let is_paced = !plan.takes_locks() && plan.workload.kind() != WorkloadType::TestTemplate;
         (is_paced && plan.deterministic.is_none()).then(|| Self {
             operations: Self::OPERATIONS_MAX.min((plan.rate * plan.time.0.as_secs_f64()) as u64),
             time: nanos(plan.time.0),

@@ -13,6 +13,7 @@ use tribunal_results::run::{RunDir, RunInfo};
 use tribunal_results::text::{byte_prefix, is_name_character};
 use tribunal_results::{ResultClass, RunVerdict};
 use tribunal_targets::Target;
+use tribunal_targets::target::shape::Hosting;
 
 use super::context::RunContext;
 use super::node_names;
@@ -197,9 +198,10 @@ pub(super) fn tested_product(info: &RunInfo) -> &str {
 
 /// What users call the system of a run. `command` runs any program, so its suite names it.
 pub(crate) fn system_name(info: &RunInfo) -> &str {
-    match tested_product(info) {
-        "command" => &info.suite,
-        product => product,
+    let product = tested_product(info);
+    match tribunal_targets::find(product).map(|it| it.hosting()) {
+        Some(Hosting::Commands) => &info.suite,
+        _ => product,
     }
 }
 

@@ -64,7 +64,7 @@ impl Measuring {
         match self {
             Self::Nothing | Self::StoredPlan => ClientDiagnosis::default(),
             Self::OpenSettings(origin) | Self::OnlyBaseline(origin) => ClientDiagnosis {
-                may_try: matches!(self, Self::OnlyBaseline(_)) || !origin.is_stored_plan(),
+                may_try: matches!(self, Self::OnlyBaseline(_)) || !origin.is_stored_plan,
                 lines: origin.operation_lines.clone(),
             },
         }

@@ -10,6 +10,7 @@ use std::io::BufWriter;
 use tribunal_results::history::request::{ObservedRequest, RequestLog};
 use tribunal_results::run::RunDir;
 use tribunal_results::{ResultClass, RunVerdict};
+use tribunal_targets::target::shape::Hosting;
 
 use super::directory::DiskReserve;
 use crate::program::secrets;
@@ -22,7 +23,7 @@ pub(super) type ObservedRequests = (Vec<ObservedRequest>, u64);
 /// Whether the plan's nodes are the user's own programs, whose requests the user can find in
 /// their source.
 pub(super) fn should_log(plan: &Plan) -> bool {
-    ["command", "compose"].contains(&plan.target.target.as_str())
+    matches!(plan.hosting(), Hosting::Commands | Hosting::Compose)
 }
 
 /// Writes `requests.jsonl`, unless the run passed without an anomaly. A failure is only logged,

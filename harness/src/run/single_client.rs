@@ -172,13 +172,7 @@ fn plan_for_one_client(original: &Plan) -> Option<Plan> {
     plan.clients = 1;
     plan.nemesis = NemesisPlan::default();
     plan.time = plan.time.min(LOAD_TIME);
-    if let Some(options) = plan.workload.options.as_object_mut() {
-        options.remove("overtime");
-        if plan.workload.workload == "register" {
-            // These divide the clients among the keys.
-            options.retain(|name, _| !["keys", "group", "skew"].contains(&name.as_str()));
-        }
-    }
+    plan.workload.prepare_for_one_client();
     let starts_afresh = !plan.may_inherit_state() && plan.judge.initial.is_none();
     (starts_afresh && load::program(&plan).is_ok()).then_some(plan)
 }

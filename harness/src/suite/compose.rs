@@ -6,6 +6,7 @@ use std::path::Path;
 
 use serde_json::{Value as Json, json};
 use tribunal_targets::custom::compose;
+use tribunal_targets::target::shape::Hosting;
 
 use super::plan::Plan;
 use crate::program::secrets::{self, MASK};
@@ -19,11 +20,18 @@ const EMBEDDED_LENGTH_MIN: usize = 4;
 const SECRET_ENDINGS: [&str; 4] = ["KEY", "KEYS", "SALT", "PEPPER"];
 
 fn compose_options(plan: &Plan) -> Option<&Json> {
-    (plan.target.target == compose::TARGET.name).then_some(&plan.target.options)
+    (plan.hosting() == Hosting::Compose).then_some(&plan.target.options)
 }
 
 pub(super) fn resolved_project(plan: &Plan) -> Option<Json> {
     compose::resolved_project(compose_options(plan)?).ok()
+}
+
+/// Whether another service of the plan's project depends on this one.
+pub(super) fn has_dependants(plan: &Plan, service: &str) -> bool {
+    let project = resolved_project(plan).unwrap_or_default();
+    let mut services = project["services"].as_object().into_iter().flatten();
+    services.any(|(_, other)| other["depends_on"].get(service).is_some())
 }
 
 /// Registers the secrets of the plan's project, so that they are masked in output. They do not

@@ -4,16 +4,17 @@
 
 use std::time::Duration;
 
-use serde_json::json;
 use tribunal_nemesis::schedule::FaultSetting;
 use tribunal_results::OperationKind;
 use tribunal_results::history::holds::HeldUntil;
 use tribunal_results::history::times::REACTION_MAX;
 use tribunal_results::options::HumanDuration;
+use tribunal_targets::target::shape::Hosting;
 
 use super::origin::PlanOrigin;
-use super::plan::{Plan, client_nodes, node_names, workload_context};
+use super::plan::{Plan, WorkloadType, client_nodes, node_names, workload_context};
 use super::resolve::DEFAULT_READY;
+use super::setting::{Setting, SettingSource};
 use super::system_profile::SystemProfile;
 
 /// The timeout while it is being measured. A request for a lock may wait for all of it.
@@ -46,9 +47,9 @@ impl SystemProfile {
     }
 
     fn apply(&self, plan: &mut Plan, origin: &PlanOrigin) {
-        let is_open = |field: &str| !origin.stated.contains(field);
-        if is_open("clients") {
-            let queue_time = if is_open("timeout") {
+        let is_open = |setting| !origin.is_stated(setting);
+        if is_open(Setting::Clients) {
+            let queue_time = if is_open(Setting::Timeout) {
                 QUEUE_TIME
             } else {
                 plan.timeout.0 / HEADROOM
@@ -63,28 +64,31 @@ impl SystemProfile {
             }
         }
         // Workloads size their objects by the rate. The clients stay busy, since it is above the measured one.
-        if is_open("rate") && 2.0 * self.concurrency > self.clients as f64 && !plan.takes_locks() {
+        if is_open(Setting::Rate)
+            && 2.0 * self.concurrency > self.clients as f64
+            && !plan.takes_locks()
+        {
             plan.rate = plan.rate.min(10.0 * (self.rate() / 5.0).ceil().max(1.0));
         }
-        if let Some(rate) = self.replicable_rate().filter(|_| is_open("rate")) {
+        if let Some(rate) = self.replicable_rate().filter(|_| is_open(Setting::Rate)) {
             plan.rate = plan.rate.min(rate);
         }
-        let raise = |field: &str, limit: &mut HumanDuration, needed: Duration| {
-            if is_open(field) && needed > limit.0 {
+        let raise = |setting: Setting, limit: &mut HumanDuration, needed: Duration| {
+            if is_open(setting) && needed > limit.0 {
                 *limit = round_up(needed);
             }
         };
         let startup = self.startup_of(None);
         let timeout = (self.latency() * HEADROOM).max(self.slowest_call.0 * 3 / 2);
-        raise("timeout", &mut plan.timeout, timeout);
-        raise("ready", &mut plan.ready, startup * HEADROOM);
+        raise(Setting::Timeout, &mut plan.timeout, timeout);
+        raise(Setting::Ready, &mut plan.ready, startup * HEADROOM);
         let for_lease = self
             .lease
             .map(|lease| lease.0 / 3)
             .filter(|time| *time <= LEASE_RECOVERY_MAX);
         // An outage takes several timeouts to prove, and an election may take as long as the first.
         raise(
-            "recovery",
+            Setting::Recovery,
             &mut plan.recovery,
             (startup.max(self.warm_up.0).max(timeout) * HEADROOM)
                 .max(for_lease.unwrap_or_default()),
@@ -132,19 +136,20 @@ impl Plan {
     /// The plan of the run that measures the baseline; `None` if this plan gets none.
     pub(crate) fn baseline_plan(&self, origin: &PlanOrigin) -> Option<Self> {
         let mut plan = self.clone();
-        let has_timeout = origin.stated.contains("timeout");
+        let has_timeout = origin.is_stated(Setting::Timeout);
         // A stored plan states everything, and must be repeated as it is.
         let is_needed = !has_timeout
             || origin.is_auto
             || (self.may_use_switch(origin) && self.breaks_peer_links())
-            || (!origin.stated.contains("ready")
+            || (!origin.is_stated(Setting::Ready)
                 && plan.nemesis.entries_mut().any(|it| it.needs_startup_time()));
         // Gates and the deterministic machine need the same load each time.
-        let is_allowed = ["command", "compose", "embedded"].contains(&self.target.target.as_str())
+        let is_allowed = self.hosting().is_described()
+            && self.hosting() != Hosting::External
             && self.deterministic.is_none()
             && self.gates.is_empty()
             && self.judge.initial.is_none()
-            && self.workload.workload != "test-template";
+            && self.workload.kind() != WorkloadType::TestTemplate;
         if !has_timeout {
             plan.timeout = if self.takes_locks() {
                 MEASURING_LOCK_TIMEOUT
@@ -156,27 +161,24 @@ impl Plan {
     }
 
     /// The fields that the baseline of `tribunal run` may still change.
-    pub(crate) fn list_open_settings(&self, origin: &PlanOrigin) -> Vec<&'static str> {
+    pub(crate) fn list_open_settings(&self, origin: &PlanOrigin) -> Vec<String> {
         let is_measured = self.baseline_plan(origin).is_some() && !self.may_inherit_state();
-        let fields = ["clients", "rate", "timeout", "ready", "recovery", "fabric"];
-        let mut open = Vec::from_iter(
-            fields
-                .into_iter()
-                .filter(|field| is_measured && !origin.stated.contains(*field)),
-        );
         let measured = PlanOrigin {
             profile: is_measured.then(SystemProfile::default),
             ..origin.clone()
         };
+        let settings = Setting::MEASURABLE.into_iter();
+        let open = settings.filter(|it| measured.source(*it) == SettingSource::Measured);
+        let mut open = Vec::from_iter(open.map(Setting::key));
         if is_measured && self.may_await_reactions(&measured) && self.nodes > 1 {
-            open.push("a final failover in `nemesis.schedule`");
+            open.push("a final failover in `nemesis.schedule`".into());
         }
         open
     }
 
     /// Whether the operations of an earlier run may have changed what this one sees.
     pub(crate) fn may_inherit_state(&self) -> bool {
-        let has_own_storage = self.target.target == "embedded"
+        let has_own_storage = self.hosting() == Hosting::Embedded
             || self.with_target(|target, options| target.starts_empty(options)) == Some(true);
         !has_own_storage
             && self
@@ -187,19 +189,19 @@ impl Plan {
     /// Sets what the suite leaves open, and describes what the baseline has changed.
     pub(crate) fn derive_settings(&mut self, origin: &PlanOrigin) -> Option<String> {
         // The lock of a lost client stays taken for a session, whose length is unknown.
-        if self.held_until() == HeldUntil::Session && !origin.stated.contains("recovery") {
-            self.recovery.0 = self.recovery.0.max(REACTION_MAX);
+        if self.held_until() == HeldUntil::Session && !origin.is_stated(Setting::Recovery) {
+            self.allow_recovery(REACTION_MAX);
         }
         let original = self.clone();
         if let Some(profile) = &origin.profile {
             profile.apply(self, origin);
         }
-        if !origin.stated.contains("time")
+        if !origin.is_stated(Setting::Time)
             && self.deterministic.is_none()
             && self.workload.common_options().overtime.is_none()
         {
-            self.workload.options["overtime"] =
-                json!(HumanDuration(self.recovery.0.saturating_mul(3)));
+            let overtime = HumanDuration(self.recovery.0.saturating_mul(3));
+            self.workload.set_overtime(overtime);
         }
         let settings = |plan: &Self| {
             [
@@ -224,7 +226,7 @@ mod tests {
     use crate::suite::system_profile::OperationProfile;
 
     /// Derives a plan for a server that takes `service_ms` for each call, one call at a time.
-    fn derive(service_ms: u64, stated: &[&str]) -> (Plan, Plan, SystemProfile) {
+    fn derive(service_ms: u64, stated: &[Setting]) -> (Plan, Plan, SystemProfile) {
         let original: Plan = serde_yaml::from_str(
             "{ target: { type: raft-kv }, workload: { type: register }, nodes: 1 }",
         )
@@ -241,7 +243,7 @@ mod tests {
             ..SystemProfile::default()
         };
         let origin = PlanOrigin {
-            stated: stated.iter().map(|field| (*field).into()).collect(),
+            stated: stated.iter().copied().collect(),
             ..PlanOrigin::default()
         };
         let mut plan = original.clone();
@@ -277,7 +279,15 @@ mod tests {
     fn stated_settings_and_those_of_a_fast_system_stay() {
         for (service_ms, stated) in [
             (2, &[][..]),
-            (500, &["clients", "rate", "timeout", "recovery"]),
+            (
+                500,
+                &[
+                    Setting::Clients,
+                    Setting::Rate,
+                    Setting::Timeout,
+                    Setting::Recovery,
+                ],
+            ),
         ] {
             let (plan, original, _) = derive(service_ms, stated);
             assert_eq!(plan, original);

@@ -1,13 +1,13 @@
 //! Moves a plan from proxies to the switch. `run::fabric_choice` decides when.
 
-use serde_json::Value as Json;
 use tribunal_nemesis::fabric::FabricKind;
 use tribunal_nemesis::schedule::EventSource;
 use tribunal_results::NodeId;
-use tribunal_results::history::endpoint::group_name;
+use tribunal_targets::target::shape::Hosting;
 
 use super::origin::PlanOrigin;
 use super::plan::{Plan, node_names};
+use super::setting::Setting;
 
 impl Plan {
     fn works_on_switch(&self, fault: &str) -> bool {
@@ -15,17 +15,8 @@ impl Plan {
         fault.is_none_or(|fault| fault.works_on(FabricKind::Switch))
     }
 
-    fn group_option(&self, node: &str, option: &str) -> &Json {
-        &self.target.options["groups"][group_name(node)][option]
-    }
-
     pub(crate) fn is_setup_step(&self, node: &str) -> bool {
-        self.group_option(node, "once") == true
-    }
-
-    /// Whether Tribunal configures the node, and so hands out none of its further ports.
-    pub(crate) fn is_built_in(&self, node: &str) -> bool {
-        !self.group_option(node, "system").is_null()
+        self.shape().group_of(node).is_setup_step
     }
 
     /// The nodes that still run when faults begin.
@@ -43,7 +34,7 @@ impl Plan {
             .nemesis
             .kinds()
             .filter_map(|name| self.nemesis.fault(name));
-        self.target.target == "command"
+        self.hosting() == Hosting::Commands
             && node_names(self).len() > 1
             && (faults.any(|fault| fault.profile().strikes_links())
                 || self.nemesis.awaits(EventSource::Sends)
@@ -55,8 +46,8 @@ impl Plan {
         let mut listed = self.nemesis.clone();
         listed.faults.retain(|entry| !entry.is_from_auto());
         self.fabric == FabricKind::Proxy
-            && !origin.stated.contains("fabric")
-            && self.target.target == "command"
+            && !origin.is_stated(Setting::Fabric)
+            && self.hosting() == Hosting::Commands
             && self.deterministic.is_none()
             && !self.messages
             && listed.kinds().all(|fault| self.works_on_switch(fault))

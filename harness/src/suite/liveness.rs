@@ -12,11 +12,11 @@ use tribunal_results::history::holds::HeldUntil;
 use tribunal_results::history::times::DEADLINE_MARGIN;
 use tribunal_results::verdict::gap::GapKind;
 use tribunal_targets::TopologyShape;
-use tribunal_targets::custom::embedded::holds_client_locks;
+use tribunal_targets::target::shape::Hosting;
 use tribunal_workloads::ReadBackGoal;
 use tribunal_workloads::custom::CustomOptions;
 
-use super::plan::{Plan, client_nodes, node_names, nodes_of_group};
+use super::plan::{Plan, WorkloadType, client_nodes, node_names, nodes_of_group};
 use crate::program::clock::nanos;
 
 impl Plan {
@@ -25,11 +25,11 @@ impl Plan {
         let liveness = self.workload.common_options().liveness;
         let workload = self.parts.workload(&self.workload.workload);
         // Test commands have their own time limits, and their own checker judges their failures.
-        let has_operations = self.workload.workload != "test-template";
+        let has_operations = self.workload.kind() != WorkloadType::TestTemplate;
         let mut policy = RecoveryPolicy::new(nanos(self.recovery.0));
         policy.demands_progress = liveness.progress && has_operations;
         // Some faults swallow replies, so by default only a run without faults can show a hang.
-        let is_default = self.workload.options["liveness"]["calls_return"].is_null();
+        let is_default = self.workload.settings().calls_return.is_none();
         policy.demands_returns = liveness.calls_return
             || (is_default
                 && self.workload.is_model_free()
@@ -47,7 +47,7 @@ impl Plan {
         .then(|| nanos(Duration::from_millis(assume.settle_ms)));
         policy.locks.permits = assume.permits;
         policy.locks.clients_may_renew = self.has_client_library();
-        policy.locks.end_with_nodes = holds_client_locks(&self.target.target);
+        policy.locks.end_with_nodes = self.hosting() == Hosting::Embedded;
         policy.locks.held_until = self.held_until();
         policy.nodes = client_nodes(self);
         for (operation, group) in self.custom_options().iter().flat_map(CustomOptions::groups) {
@@ -61,19 +61,12 @@ impl Plan {
     }
 
     pub(crate) fn held_until(&self) -> HeldUntil {
-        serde_json::from_value(self.workload.options["held_until"].clone()).unwrap_or_default()
-    }
-
-    /// Most faults leave no majority that can be judged. Drawn ones must not fail a run for that.
-    pub(crate) fn allow_unjudged_majority(&mut self) {
-        if self.workload.common_options().liveness.majority {
-            self.workload.options["liveness"]["may_lack_majority"] = true.into();
-        }
+        self.workload.settings().held_until
     }
 
     /// The nodes of which any majority can serve; none if some do not vote, or lack a direct link.
     fn replicas(&self) -> Vec<NodeId> {
-        if self.topology.shape != TopologyShape::Mesh || !self.target.options["members"].is_null() {
+        if self.topology.shape != TopologyShape::Mesh || self.shape().lists_members {
             return Vec::new();
         }
         node_names(self).into_iter().map(NodeId::from).collect()
@@ -123,8 +116,8 @@ impl Plan {
 
     /// Whether clients run the user's code, which may act between two operations.
     pub(crate) fn has_client_library(&self) -> bool {
-        self.target.target == "embedded"
-            || !self.target.options["client"]["adapter"].is_null()
+        self.hosting() == Hosting::Embedded
+            || self.shape().client.has_adapter
             || !self.parts.targets.is_empty()
     }
 

@@ -21,6 +21,7 @@ use super::naming::{self, PlanNamer};
 use super::origin::LoadedPlan;
 use super::overrides::LoadSettings;
 use super::plan::Plan;
+use super::setting::Setting;
 use super::suggest::advise_on_path;
 use super::{Overrides, compose, environment, expand, resolve};
 use crate::program::secrets;
@@ -227,11 +228,11 @@ fn build_plans(
         let plan = &mut loaded.plan;
         plan.name = names.assign_name(plan, &draft);
         // The seed depends only on names, so adding or reordering runs does not change it.
-        if !loaded.origin.stated.contains("seed") {
+        if !loaded.origin.is_stated(Setting::Seed) {
             plan.seed = naming::default_seed(&suite, &plan.name);
         }
         if let Some(target) = draft.fields.get("target")
-            && !loaded.origin.is_stored_plan()
+            && !loaded.origin.is_stored_plan
         {
             let paths = plan.operation_paths().into_iter();
             loaded.origin.operation_lines = paths
@@ -526,8 +527,7 @@ mod tests {
             .unwrap()
             .remove(0);
         assert!(loaded.origin.is_auto);
-        let stated = Vec::from_iter(loaded.origin.stated).join(" ");
-        assert_eq!(stated, "nemesis nemesis.hold nodes rate target workload");
+        assert_eq!(loaded.origin.stated, [Setting::Rate, Setting::Hold].into());
         assert!(
             loaded
                 .auto_explanation

@@ -26,7 +26,7 @@
 //! | `expand` | defaults and matrices → one draft per run |
 //! | `resolve` | draft → plan, checked, with `auto` replaced by faults |
 //! | `name`, `naming`, [`seed`] | names, selection and seeds |
-//! | `origin` | which fields of a plan the user stated |
+//! | `origin`, `setting` | which fields of a plan the user stated |
 //! | `system_profile`, `derive` | what was measured of a system, and the open fields that follow from it |
 //! | `reactions` | when a run may wait for the timers of a system |
 //! | `fabric_choice` | whether a plan may move to the switch, and what that changes |
@@ -67,6 +67,7 @@ pub(crate) mod reactions;
 mod resolve;
 mod schema;
 pub mod seed;
+pub(crate) mod setting;
 pub(crate) mod size;
 mod suggest;
 pub(crate) mod system_profile;

@@ -7,6 +7,7 @@ use tribunal_nemesis::schedule::FaultPlan;
 use super::expand::PlanDraft;
 use super::overrides::LoadSettings;
 use super::plan::Plan;
+use super::setting::{Setting, SettingSource};
 use super::system_profile::SystemProfile;
 
 /// A plan, and how it came about.
@@ -23,9 +24,10 @@ pub(crate) struct LoadedPlan {
 pub(crate) struct PlanOrigin {
     /// Whether the suite lists `auto` among the faults.
     pub(crate) is_auto: bool,
-    /// The fields of the run that the suite, a profile or the command line stated, and likewise
-    /// `nemesis.quiet`, `nemesis.hold`, `nemesis.overlap` and `nemesis.budget`.
-    pub(crate) stated: BTreeSet<String>,
+    pub(crate) stated: BTreeSet<Setting>,
+    /// Whether the suite is a stored plan, as in the trials of `search`, `shrink` and `replay`. Such a
+    /// plan states every field.
+    pub(crate) is_stored_plan: bool,
     /// Set once it has been measured.
     pub(crate) profile: Option<SystemProfile>,
     /// The further faults that `auto` chooses if the plan moves to the switch.
@@ -35,33 +37,37 @@ pub(crate) struct PlanOrigin {
 }
 
 impl PlanOrigin {
-    /// Whether the suite is a stored plan, as in the trials of `search`, `shrink` and `replay`. Such a
-    /// plan states every field.
-    pub(crate) fn is_stored_plan(&self) -> bool {
-        ["seed", "expect", "evidence", "judge", "fabric", "messages"]
-            .iter()
-            .all(|field| self.stated.contains(*field))
-    }
-}
-
-/// Collects [`PlanOrigin::stated`]. The options of a profile arrive as those of the command line.
-pub(super) fn stated_fields(draft: &PlanDraft<'_>, settings: LoadSettings<'_>) -> BTreeSet<String> {
-    let mut stated = BTreeSet::from_iter(draft.fields.keys().map(|field| (*field).to_owned()));
-    let overrides = settings.overrides;
-    for (field, is_stated) in [
-        ("seed", overrides.seed.is_some()),
-        ("time", overrides.time.is_some()),
-        ("nodes", overrides.nodes.is_some()),
-        ("clients", overrides.clients.is_some()),
-        ("rate", overrides.rate.is_some()),
-        ("deterministic", settings.is_deterministic),
-    ] {
-        stated.extend(is_stated.then(|| field.to_owned()));
-    }
-    if let Some(nemesis) = draft.fields.get("nemesis") {
-        for key in ["quiet", "hold", "overlap", "budget"] {
-            stated.extend(nemesis.value.get(key).map(|_| format!("nemesis.{key}")));
+    /// The options of a profile arrive as those of the command line.
+    pub(super) fn of(draft: &PlanDraft<'_>, settings: LoadSettings<'_>) -> Self {
+        let (overrides, nemesis) = (settings.overrides, draft.fields.get("nemesis"));
+        let mut stated = BTreeSet::from([Setting::Seed, Setting::Time]);
+        stated.extend(Setting::MEASURABLE);
+        stated.retain(|it| draft.fields.contains_key(&*it.key()));
+        let is_paced =
+            |pace: &Setting| nemesis.is_some_and(|it| it.value.get(pace.key()).is_some());
+        stated.extend(Setting::PACE.into_iter().filter(is_paced));
+        stated.extend(overrides.seed.and(Some(Setting::Seed)));
+        stated.extend(overrides.time.and(Some(Setting::Time)));
+        stated.extend(overrides.clients.and(Some(Setting::Clients)));
+        stated.extend(overrides.rate.and(Some(Setting::Rate)));
+        let rare = ["expect", "evidence", "judge", "fabric", "messages"];
+        Self {
+            is_stored_plan: stated.contains(&Setting::Seed)
+                && rare.iter().all(|it| draft.fields.contains_key(it)),
+            stated,
+            ..Self::default()
         }
     }
-    stated
+
+    pub(crate) fn is_stated(&self, setting: Setting) -> bool {
+        self.stated.contains(&setting)
+    }
+
+    pub(crate) fn source(&self, setting: Setting) -> SettingSource {
+        match self.profile {
+            _ if self.is_stated(setting) => SettingSource::Stated,
+            Some(_) if Setting::MEASURABLE.contains(&setting) => SettingSource::Measured,
+            _ => SettingSource::Default,
+        }
+    }
 }

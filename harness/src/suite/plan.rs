@@ -1,6 +1,8 @@
 //! The plan of one run. [`Plan`] declares the fields of a run in a suite, and serde and schemars
 //! derive its parser, its writer and its schema from that.
 
+mod workload;
+
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -17,13 +19,13 @@ use tribunal_results::options::{HumanDuration, decode};
 use tribunal_results::verdict::EvidenceFloor;
 use tribunal_results::verdict::gates::Gates;
 use tribunal_results::{Assumptions, InitialState, NodeId, OperationKind};
+use tribunal_targets::target::shape::{Hosting, SystemShape};
 use tribunal_targets::{MemberChange, System, Target};
 use tribunal_workloads::WorkloadContext;
 use tribunal_workloads::custom::CustomOptions;
 
+pub(crate) use self::workload::{DRAWN_OPTIONS, WorkloadSettings, WorkloadType};
 use super::catalogue::PlanParts;
-use super::common_options::{CommonOptions, ErrorPolicy};
-use super::fields::field_names;
 use super::name::NameFormat;
 use super::size::MemoryFormat;
 use super::topology::Topology;
@@ -190,48 +192,6 @@ pub struct WorkloadPlan {
     )]
     #[schemars(skip)]
     pub options: Json,
-}
-
-/// The option of a workload that names those of its options which a search has drawn.
-pub(crate) const DRAWN_OPTIONS: &str = "drawn";
-
-impl WorkloadPlan {
-    pub(crate) fn drawn_options(&self) -> impl Iterator<Item = &str> {
-        let names = self.options[DRAWN_OPTIONS].as_array().into_iter().flatten();
-        names
-            .filter_map(Json::as_str)
-            .filter(|name| !self.options[name].is_null())
-    }
-
-    pub(crate) fn common_options(&self) -> CommonOptions {
-        let mut common = CommonOptions::parse(&self.options).unwrap_or_default();
-        if self.needs_no_code() && self.options["errors"].is_null() {
-            common.errors = ErrorPolicy::Violation;
-        }
-        common
-    }
-
-    /// Whether it is one of the first tests of a web application, which have defaults of their own.
-    pub(super) fn needs_no_code(&self) -> bool {
-        self.is_model_free() || self.workload == "resource"
-    }
-
-    /// Whether it has the user's own operations, but neither a model nor rules.
-    pub(super) fn is_model_free(&self) -> bool {
-        self.workload == tribunal_workloads::custom::NAME
-            && self.options["model"].is_null()
-            && self.options["rules"].is_null()
-    }
-
-    /// The options without those that all workloads have.
-    pub(crate) fn own_options(&self) -> Json {
-        let mut options = self.options.clone();
-        if let Some(options) = options.as_object_mut() {
-            let common = field_names::<CommonOptions>();
-            options.retain(|name, _| !common.contains(&name.as_str()));
-        }
-        options
-    }
 }
 
 /// A published finding about a system, which a run reproduces.
@@ -419,6 +379,19 @@ impl Plan {
         Some(query(target, &self.target.options))
     }
 
+    pub(crate) fn hosting(&self) -> Hosting {
+        self.with_target(|it, _| it.hosting()).unwrap_or_default()
+    }
+
+    pub(crate) fn shape(&self) -> SystemShape {
+        self.with_target(Target::system_shape).unwrap_or_default()
+    }
+
+    /// Raises `recovery` to at least this time.
+    pub(crate) fn allow_recovery(&mut self, time: Duration) {
+        self.recovery.0 = self.recovery.0.max(time);
+    }
+
     /// The target with its options. Fails if it is not installed, or an option is wrong.
     pub(crate) fn configured_system(&self) -> anyhow::Result<System> {
         let system = self.with_target(System::new);
@@ -507,7 +480,7 @@ impl Plan {
 
     /// The options of the workload `custom`; `None` for another workload, or if they are invalid.
     pub(crate) fn custom_options(&self) -> Option<CustomOptions> {
-        let is_custom = self.workload.workload == tribunal_workloads::custom::NAME;
+        let is_custom = self.workload.kind() == WorkloadType::Custom;
         let mut options: CustomOptions =
             is_custom.then(|| decode(&self.workload.own_options()).ok())??;
         if !options.node_arguments().is_empty() {
@@ -518,7 +491,7 @@ impl Plan {
     }
 
     pub(crate) fn tests_resource(&self) -> bool {
-        self.workload.workload == "resource" && self.parts.workloads.is_empty()
+        self.workload.kind() == WorkloadType::Resource && self.parts.workloads.is_empty()
     }
 
     /// The node at which each operation on a resource is tried before the load.

@@ -13,10 +13,12 @@ use tribunal_results::history::holds::HeldUntil;
 use tribunal_results::history::times::REACTION_MAX;
 use tribunal_results::options::HumanDuration;
 use tribunal_results::verdict::gap::GapKind;
+use tribunal_targets::target::shape::Hosting;
 
-use super::compose::resolved_project;
+use super::compose::has_dependants;
 use super::origin::PlanOrigin;
 use super::plan::{Plan, client_nodes, node_names};
+use super::setting::Setting;
 
 /// How long clients use the system after a reaction, and after a heal.
 pub(crate) const SERVICE: Duration = Duration::from_secs(2);
@@ -41,42 +43,33 @@ impl Plan {
         let mut writers = origin.profile.iter().map(|it| &it.writing_groups);
         let has_state = writers.all(|it| it.is_empty() || it.contains(group_name(node)));
         let is_peer = |other: &String| other != node && group_name(other) == group_name(node);
-        self.target.target != "embedded" && has_state && node_names(self).iter().any(is_peer)
+        self.hosting() != Hosting::Embedded && has_state && node_names(self).iter().any(is_peer)
     }
 
     /// Orders the groups of nodes: first those that report a leader, and then those that clients use.
     pub(crate) fn rank_for_failover(&self, node: &str) -> impl Ord + use<> {
-        let group = &self.target.options["groups"][group_name(node)];
-        let has_roles = ["status", "status_http", "leader"]
-            .iter()
-            .any(|it| !group[it].is_null());
         (
-            !has_roles,
+            !self.shape().group_of(node).reports_roles,
             !client_nodes(self).iter().any(|it| **it == *node),
         )
     }
 
     /// Whether another group or service depends on this one.
     pub(crate) fn is_dependency(&self, group: &str) -> bool {
-        let project = resolved_project(self).unwrap_or_default();
-        let parts = [&self.target.options["groups"], &project["services"]];
-        let mut others = parts.iter().filter_map(|it| it.as_object()).flatten();
-        others.any(|(_, other)| {
-            let mut needs = other["needs"].as_array().into_iter().flatten();
-            needs.any(|it| it == group) || other["depends_on"].get(group).is_some()
-        })
+        let mut needs = self.shape().groups.into_values().flat_map(|it| it.needs);
+        needs.any(|it| it == group) || has_dependants(self, group)
     }
 
     /// Whether the system's timers are its own, and the suite lets runs and faults last until they expire.
     pub(crate) fn may_await_reactions(&self, origin: &PlanOrigin) -> bool {
-        let mut systems = tribunal_targets::systems::ALL.iter();
-        let is_real = systems.any(|it| it.name() == self.target.target)
+        let is_real = self.hosting() == Hosting::Installed
             && self.deterministic.is_none()
             && self.gates.is_empty();
-        let limits = ["time", "nemesis.quiet", "nemesis.hold", "nemesis.overlap"];
+
         (is_real || origin.profile.is_some())
             && origin.is_auto
-            && !limits.iter().any(|field| origin.stated.contains(*field))
+            && !origin.is_stated(Setting::Time)
+            && !Setting::PACE.iter().any(|it| origin.is_stated(*it))
             && self.nemesis.budget == DisruptionBudget::Any
             && self.nemesis.interval.is_none()
             && self.nemesis.schedule.is_empty()
@@ -93,8 +86,8 @@ impl Plan {
                 .forbid_gaps
                 .contains(&GapKind::Errors);
         ((origin.profile.is_some() && !forbids_errors) || self.may_await_reactions(origin))
-            && self.target.target != "embedded"
-            && !origin.stated.contains("recovery")
+            && self.hosting() != Hosting::Embedded
+            && !origin.is_stated(Setting::Recovery)
             && self.nemesis.kinds().next().is_some()
             && self
                 .custom_options()
@@ -104,7 +97,7 @@ impl Plan {
     /// Prepares a run that cannot learn from others: it is patient, and ends with a failover.
     pub(crate) fn allow_for_unknown_timers(&mut self, origin: &PlanOrigin) {
         if self.may_raise_recovery(origin) {
-            self.recovery.0 = self.recovery.0.max(REACTION_MAX);
+            self.allow_recovery(REACTION_MAX);
         }
         if self.may_await_reactions(origin) {
             self.schedule_holder_faults();
@@ -156,22 +149,22 @@ mod tests {
     #[test]
     fn a_single_run_is_patient_and_fails_over_unless_the_suite_states_the_limits() {
         for (target, nodes, stated, expected) in [
-            ("etcd", 3, "rate", (1, 75)),
-            ("etcd", 1, "rate", (0, 75)),
-            ("etcd", 3, "recovery", (1, 10)),
-            ("etcd", 3, "time", (0, 10)),
-            ("raft-kv", 3, "rate", (0, 10)),
+            ("etcd", 3, Setting::Rate, (1, 75)),
+            ("etcd", 1, Setting::Rate, (0, 75)),
+            ("etcd", 3, Setting::Recovery, (1, 10)),
+            ("etcd", 3, Setting::Time, (0, 10)),
+            ("raft-kv", 3, Setting::Rate, (0, 10)),
         ] {
             let (mut plan, mut origin) = (Plan::default(), PlanOrigin::default());
             (plan.target.target, plan.nodes) = (target.into(), nodes);
             plan.nemesis.faults = vec![FaultPlan::from_auto("partition")];
-            (origin.is_auto, origin.stated) = (true, [stated.to_owned()].into());
+            (origin.is_auto, origin.stated) = (true, [stated].into());
             plan.allow_for_unknown_timers(&origin);
             assert_eq!(tribunal_nemesis::schedule::check(&plan.nemesis), Ok(()));
             assert_eq!(
                 (plan.nemesis.schedule.len(), plan.recovery.0.as_secs()),
                 expected,
-                "{target} {stated}"
+                "{target} {stated:?}"
             );
         }
     }

@@ -14,6 +14,7 @@ use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::text::join;
 use tribunal_results::{NodeId, OperationKind, options};
 use tribunal_targets::custom::command::template::stray_variable;
+use tribunal_targets::target::shape::Hosting;
 
 pub(super) use self::auto::{AutoOptions, DEFAULT_READY};
 use super::catalogue::{Catalogue, PlanParts, TargetEntry, WorkloadEntry};
@@ -21,9 +22,10 @@ use super::common_options::CommonOptions;
 use super::error::{SuiteProblem, SuiteProblems};
 use super::expand::{self, PlanDraft};
 use super::locate::{PathSegment, ValuePath};
-use super::origin::{LoadedPlan, PlanOrigin, stated_fields};
+use super::origin::{LoadedPlan, PlanOrigin};
 use super::overrides::LoadSettings;
 use super::plan::{Plan, node_names, workload_context};
+use super::setting::Setting;
 
 /// Parses a draft, and validates the plan unless it `is_recorded`. Name and seed may still be unset.
 pub(super) fn resolve_plan(
@@ -53,18 +55,17 @@ pub(super) fn resolve_plan(
     let mut faults = plan.nemesis.faults.iter();
     let origin = PlanOrigin {
         is_auto: faults.any(|fault| resolver.is_auto_entry(fault)),
-        stated: stated_fields(draft, settings),
-        ..PlanOrigin::default()
+        ..PlanOrigin::of(draft, settings)
     };
-    if origin.is_auto && !origin.stated.contains("time") {
+    if origin.is_auto && !origin.is_stated(Setting::Time) {
         plan.time = auto::DEFAULT_TIME;
     }
-    if origin.is_auto && !origin.stated.contains("ready") {
+    if origin.is_auto && !origin.is_stated(Setting::Ready) {
         plan.ready = DEFAULT_READY;
     }
     if !is_recorded {
         resolver.quicken_aimed_faults(&mut plan);
-        if !origin.stated.contains("time") {
+        if !origin.is_stated(Setting::Time) {
             faults::run_until_covered(&mut plan);
         }
         // The remaining checks need the entries of both the target and the workload.
@@ -231,7 +232,7 @@ impl<'a> Resolver<'a> {
     fn set_node_count(&mut self, plan: &mut Plan) {
         let is_given =
             self.draft.fields.contains_key("nodes") || plan.nodes != Plan::default().nodes;
-        if !is_given && (plan.target.target == "embedded" || plan.workload.needs_no_code()) {
+        if !is_given && (plan.hosting() == Hosting::Embedded || plan.workload.needs_no_code()) {
             plan.nodes = 1;
         }
         let count = node_names(plan).len();
@@ -346,9 +347,7 @@ impl<'a> Resolver<'a> {
         let draft = self.draft;
         for (field, given) in &draft.fields {
             let has_variables = match *field {
-                "target" => {
-                    ["command", "compose", "embedded", "running"].contains(&target) || is_own_target
-                }
+                "target" => plan.has_own_client() || is_own_target,
                 "nemesis" => plan.faults_including_forks().has_fault(FaultType::Command),
                 "workload" => is_own_workload,
                 _ => false,

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anyhow::anyhow;
-use serde_json::{Value as Json, json};
+use serde_json::Value as Json;
 use tribunal_targets::custom::command::template::with_version;
 
 use super::plan::{Plan, SystemVersions};
@@ -44,9 +44,6 @@ impl Plan {
             (Some(versions), binary) => {
                 versions.make_absolute();
                 if let Some(option) = binary {
-                    if self.target.options.is_null() {
-                        self.target.options = json!({});
-                    }
                     self.target.options[option] = versions.old.as_str().into();
                 }
                 Ok(())
@@ -84,6 +81,19 @@ impl Plan {
             .iter()
             .filter_map(|options| self.with_target(|target, _| target.images(options)));
         images.flatten().collect()
+    }
+
+    /// The program that the plan names in place of the installed one.
+    pub(crate) fn program(&self) -> Option<&str> {
+        let option = self.with_target(|target, _| target.binary())??;
+        self.target.options[option].as_str()
+    }
+
+    /// `None` if the target's program cannot be replaced.
+    pub(crate) fn set_program(&mut self, path: Json) -> Option<()> {
+        let option = self.with_target(|target, _| target.binary())??;
+        self.target.options[option] = path;
+        Some(())
     }
 
     /// The target's options for nodes of one version.

@@ -23,6 +23,7 @@ pub mod translated;
 use tribunal_results::options::OptionsSchema;
 
 use crate::target::Target;
+use crate::target::shape::Hosting;
 
 /// Every target that a suite describes.
 pub static ALL: &[&dyn Target] = &[
@@ -33,11 +34,11 @@ pub static ALL: &[&dyn Target] = &[
     &maelstrom::TARGET,
 ];
 
-/// Describes the options of a translated target in [`ALL`].
-fn translated_options_schema(name: &str) -> Option<OptionsSchema> {
+/// The released struct has no fields for what distinguishes the translated targets in [`ALL`].
+fn describe_translated(name: &str) -> Option<(Hosting, fn() -> OptionsSchema)> {
     match name {
-        "compose" => Some(compose::options_schema()),
-        "running" => Some(running::options_schema()),
+        "compose" => Some((Hosting::Compose, compose::options_schema)),
+        "running" => Some((Hosting::External, running::options_schema)),
         _ => None,
     }
 }

@@ -10,6 +10,7 @@ use tribunal_results::{Assumptions, NodeId, OperationKind, Reason};
 
 use super::command;
 use crate::node::{Launch, NodeSpec, Status};
+use crate::target::shape::Hosting;
 use crate::target::{Client, ClientSpec, Pending, Target};
 
 /// A target that translates its options, and then delegates to the target [`command`].
@@ -55,7 +56,11 @@ impl Target for TranslatedTarget {
     }
 
     fn options_schema(&self) -> Option<OptionsSchema> {
-        super::translated_options_schema(self.name)
+        super::describe_translated(self.name).map(|(_, schema)| schema())
+    }
+
+    fn hosting(&self) -> Hosting {
+        super::describe_translated(self.name).map_or(Hosting::Native, |(hosting, _)| hosting)
     }
 
     fn check_options(&self, options: &Json) -> Result<(), OptionError> {

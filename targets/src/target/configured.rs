@@ -13,6 +13,7 @@ use tribunal_results::{Assumptions, NodeId, OperationKind, Reason};
 
 use super::interface::replace_program;
 use super::network::Network;
+use super::shape::Hosting;
 use super::{Client, ClientSpec, Pending, Target, numbered_node_names};
 use crate::node::service::Service;
 use crate::node::service::network::layout::NodeLayout;
@@ -58,6 +59,8 @@ impl Facts {
 )]
 pub trait Configured: Send + Sync + Sized + 'static {
     const FACTS: Facts;
+    #[doc(hidden)]
+    const HOSTING: Hosting = Hosting::Native;
 
     /// Describes the options for editors and the reference. Every built-in target must do so.
     #[doc(hidden)]
@@ -234,6 +237,10 @@ impl<T: Configured> Typed<T> {
 impl<T: Configured> Target for Typed<T> {
     fn name(&self) -> &'static str {
         T::FACTS.name
+    }
+
+    fn hosting(&self) -> Hosting {
+        T::HOSTING
     }
 
     fn about(&self) -> &'static str {

@@ -13,6 +13,7 @@ use tribunal_results::options::{OptionError, OptionsSchema};
 use tribunal_results::{Assumptions, NodeId, OperationKind, Reason};
 
 use super::network::Network;
+use super::shape::{Hosting, SystemShape};
 use super::{Client, ClientSpec, Pending, Probe, numbered_node_names};
 use crate::node::service::Service;
 use crate::node::service::network::layout::NodeLayout;
@@ -298,6 +299,16 @@ pub trait Target: Send + Sync {
     /// Gives a target that [routes its own messages](Self::carries_lines) the network, and a seed
     /// for its random choices. Called before the first node starts.
     fn attach(&self, _network: Arc<dyn Network>, _seed: u64) {}
+
+    #[doc(hidden)]
+    fn hosting(&self) -> Hosting {
+        Hosting::Native
+    }
+
+    #[doc(hidden)]
+    fn system_shape(&self, options: &Json) -> SystemShape {
+        SystemShape::read(self.hosting(), options)
+    }
 
     /// The target itself, if it is a reference target.
     fn reference(&self) -> Option<&ReferenceTarget> {

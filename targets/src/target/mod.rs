@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `interface` | the trait [`Target`]: a system that can be tested |
 //! | `configured` | the trait [`Configured`]: a built-in system with parsed options |
+//! | `shape` | the groups and the client of a system, as types |
 //! | `client` | the trait [`Client`]: one connection to one node |
 //! | `dependency` | servers that a user's application needs |
 //! | `exchanges` | the requests and responses of calls |
@@ -35,6 +36,8 @@ pub mod program;
 pub mod reaper;
 mod register_encoding;
 mod session;
+#[doc(hidden)]
+pub mod shape;
 #[cfg(feature = "tls")]
 pub(crate) mod tls;
 

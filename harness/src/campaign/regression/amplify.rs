@@ -12,7 +12,7 @@ use crate::campaign::replay::ReplayCase;
 use crate::campaign::shrink::{start_time, steps_in_roles, without_dangling_steps};
 use crate::record;
 use crate::run::{program, workload_context};
-use crate::suite::plan::Plan;
+use crate::suite::plan::{Plan, WorkloadSettings};
 
 /// A scenario lasts up to this much longer than the recorded anomaly took to appear.
 const MARGIN: Duration = Duration::from_secs(3);
@@ -108,7 +108,10 @@ pub(super) fn concentrate(
     let variations = workload
         .variations(&suite.workload.own_options(), &context)
         .concat();
-    let objects = |options: &Json| options["keys"].as_u64().or(options["locks"].as_u64());
+    let objects = |options: &Json| {
+        let settings = WorkloadSettings::read(options);
+        settings.keys.or(settings.locks)
+    };
     let counted = variations.iter().filter(|it| objects(it).is_some());
     let mut changes = Vec::from_iter(counted.min_by_key(|it| objects(it)).cloned());
     if !operations.is_empty() {
@@ -121,14 +124,8 @@ pub(super) fn concentrate(
     let mut result = plan.clone();
     for options in changes.iter().filter_map(Json::as_object) {
         let mut changed = result.clone();
-        options
-            .iter()
-            .for_each(|(name, value)| changed.workload.options[name] = value.clone());
-        if options
-            .keys()
-            .all(|name| suite.workload.options[name].is_null())
-            && program(&changed).is_ok()
-        {
+        changed.workload.set_options(options);
+        if options.keys().all(|name| suite.workload.is_open(name)) && program(&changed).is_ok() {
             result = changed;
         }
     }

@@ -114,7 +114,7 @@ impl TestConditions {
             match name.as_str() {
                 name if NEUTRAL_OPTIONS.contains(&name) || is_secret_name(name) => {}
                 // The scenario sets these.
-                name if plan.workload.drawn_options().any(|drawn| drawn == name) => {}
+                name if plan.workload.drawn_options().contains_key(name) => {}
                 "operations" => {
                     for (operation, definition) in entries(value) {
                         self.set(&format!("{path}.{operation}"), json!([definition]));

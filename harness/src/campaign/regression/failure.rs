@@ -15,6 +15,7 @@ use tribunal_results::run::RunInfo;
 use tribunal_results::statistics::MeasuredRate;
 use tribunal_results::verdict::is_liveness_checker;
 use tribunal_results::{Anomaly, RunVerdict};
+use tribunal_targets::target::shape::Hosting;
 
 use super::conditions::TestConditions;
 use crate::campaign::problem::{Problem, Trigger};
@@ -22,6 +23,7 @@ use crate::campaign::scenario::{Load, Scenario, remove_coverage_options};
 use crate::campaign::symptom::Symptom;
 use crate::cluster::NODES_MAX;
 use crate::suite::plan::{Plan, node_names};
+use crate::suite::setting::Setting;
 use crate::suite::{self, AIMED_QUIET, PlanOrigin};
 
 pub(super) const VERSION: u64 = 1;
@@ -133,9 +135,7 @@ impl SavedFailure {
         remove_coverage_options(&mut recorded.nemesis);
         let mut workload = Scenario::of(&plan).shape;
         // Shrinking may have turned kinds of operations off.
-        let options = plan.workload.options.as_object().into_iter().flatten();
-        let changed = options.filter(|(name, value)| recorded.workload.options[name] != **value);
-        workload.extend(changed.map(|(name, value)| (name.clone(), value.clone())));
+        workload.extend(plan.workload.changes_from(&recorded.workload));
         let schedule = std::mem::take(&mut plan.nemesis.schedule);
         let mut fallback = Vec::new();
         for entry in schedule
@@ -159,7 +159,7 @@ impl SavedFailure {
             ready: plan.ready,
             recovery: plan.recovery,
             deterministic: plan.deterministic.is_some(),
-            switch: plan.fabric == FabricKind::Switch && plan.target.target == "command",
+            switch: plan.fabric == FabricKind::Switch && plan.hosting() == Hosting::Commands,
             load: Load::of(&plan),
             workload,
             nemesis: Some(plan.nemesis).filter(|nemesis| *nemesis != NemesisPlan::default()),
@@ -215,11 +215,11 @@ impl SavedFailure {
         // Groups and services have their own counts.
         base.nodes = node_names(&base).len();
         // The recorded limits may stem from a baseline.
-        for (field, limit, recorded) in [
-            ("ready", &mut base.ready, self.ready),
-            ("recovery", &mut base.recovery, self.recovery),
+        for (setting, limit, recorded) in [
+            (Setting::Ready, &mut base.ready, self.ready),
+            (Setting::Recovery, &mut base.recovery, self.recovery),
         ] {
-            if !origin.stated.contains(field) {
+            if !origin.is_stated(setting) {
                 *limit = recorded.max(*limit);
             }
         }
@@ -245,7 +245,7 @@ impl SavedFailure {
         let mut plan = scenario.apply_to(&base);
         // A trial that judges no majority says nothing about one that has stalled.
         if !self.symptoms.iter().any(|it| it.anomaly == "not-serving") {
-            plan.allow_unjudged_majority();
+            plan.workload.allow_unjudged_majority();
         }
         plan
     }
@@ -257,12 +257,12 @@ impl SavedFailure {
             .iter()
             .any(|it| is_liveness_checker(&it.checker));
         let mut raised = TestConditions::default();
-        for (name, limit, recorded) in [
-            ("recovery", current.recovery, self.recovery),
-            ("timeout", current.timeout, self.load.timeout),
+        for (setting, limit, recorded) in [
+            (Setting::Recovery, current.recovery, self.recovery),
+            (Setting::Timeout, current.timeout, self.load.timeout),
         ] {
-            if is_late && origin.stated.contains(name) && limit > recorded {
-                raised.set(name, json!(limit));
+            if is_late && origin.is_stated(setting) && limit > recorded {
+                raised.set(&setting.key(), json!(limit));
             }
         }
         raised

@@ -19,6 +19,7 @@ use crate::campaign::replay::ReplayCase;
 use crate::judge::child::ASSERTIONS_CHECKER;
 use crate::suite::PlanOrigin;
 use crate::suite::plan::Plan;
+use crate::suite::setting::Setting;
 
 const HISTORY: &str = r#"{"format":"tribunal-history","version":2,"nodes":["n1"]}
 {"index":0,"time":1,"process":0,"node":"n1","type":"invoke","f":"write","key":1,"value":1}
@@ -290,7 +291,7 @@ fn the_load_is_concentrated_only_by_options_that_the_suite_leaves_open() {
 async fn under_other_settings_a_failure_can_still_fail_but_is_never_fixed() {
     let (saved, _, plan) = save(1.0, 600, 0).await;
     let origin = PlanOrigin {
-        stated: ["fabric".into(), "recovery".into()].into(),
+        stated: [Setting::Fabric, Setting::Recovery].into(),
         ..PlanOrigin::default()
     };
     let symptoms = json!([{ "checker": "recovery", "anomaly": "a" }, saved.symptoms.first()]);

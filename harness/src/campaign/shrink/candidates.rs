@@ -82,14 +82,10 @@ pub(super) fn smaller_plans(plan: &Plan) -> Vec<Candidate> {
         });
         plans.extend(fewer);
     }
-    for name in plan.workload.drawn_options() {
+    for name in plan.workload.drawn_options().keys() {
         let mut plain = plan.clone();
-        let removed = plain
-            .workload
-            .options
-            .as_object_mut()
-            .and_then(|options| options.remove(name));
-        plans.push((format!("the default of `{name}`"), removed.map(|_| plain)));
+        plain.workload.reset_options(&[name]);
+        plans.push((format!("the default of `{name}`"), Some(plain)));
     }
     plans.push(("two nodes fewer".into(), reduce::remove_two_nodes(plan)));
     plans.push(("half the clients".into(), reduce::halve_clients(plan)));

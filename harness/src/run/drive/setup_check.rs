@@ -10,7 +10,7 @@ use tribunal_results::{Nanos, NodeId, Operation, Outcome, Reason};
 use super::primaries::is_about_data;
 use crate::program::clock::nanos;
 use crate::program::lock;
-use crate::suite::plan::Plan;
+use crate::suite::plan::{Plan, WorkloadType};
 
 /// The errors that mean a mistake in the suite or the adapter, which no election cures.
 #[rustfmt::skip]
@@ -152,7 +152,7 @@ impl SetupCheck {
     pub(in crate::run) fn for_plan(plan: &Plan) -> Option<Self> {
         let is_checked = plan.has_own_client()
             && plan.deterministic.is_none()
-            && plan.workload.workload != "test-template";
+            && plan.workload.kind() != WorkloadType::TestTemplate;
         let warm_up = (plan.time.0 / 2).min(WARM_UP_MAX).max(plan.recovery.0);
         is_checked.then(|| Self::new(warm_up.max(plan.timeout.0.saturating_mul(2))))
     }

@@ -1,24 +1,22 @@
 //! Finds HTTP requests that omit an argument without which no server can answer correctly.
 
-use serde_json::Value as Json;
 use tribunal_results::template;
+use tribunal_targets::target::shape::HttpShape;
 
 use super::{Resolver, field_path};
 use crate::suite::error::SuiteProblem;
 use crate::suite::locate::EntryPart;
-use crate::suite::plan::Plan;
+use crate::suite::plan::{Plan, WorkloadType};
 
 const KEY: &str = "key";
 
 /// The operations that the workload uses, each with an argument that its request omits.
 fn list_omissions(plan: &Plan) -> impl Iterator<Item = (&'static str, &'static str)> {
-    let (http, options) = (
-        &plan.target.options["client"]["http"],
-        &plan.workload.options,
-    );
-    let needed: &[(&str, &str)] = match plan.workload.workload.as_str() {
-        _ if !plan.expect.is_empty() || options["eventual"] == true => &[],
-        "register" => &[
+    let http = plan.shape().client.http.unwrap_or_default();
+    let settings = plan.workload.settings();
+    let needed: &[(&str, &str)] = match plan.workload.kind() {
+        _ if !plan.expect.is_empty() || settings.is_eventual => &[],
+        WorkloadType::Register => &[
             ("read", KEY),
             ("write", KEY),
             ("write", "value"),
@@ -26,31 +24,25 @@ fn list_omissions(plan: &Plan) -> impl Iterator<Item = (&'static str, &'static s
             ("cas", "from"),
             ("cas", "to"),
         ],
-        "set" => &[("members", KEY), ("add", KEY), ("add", "value")],
-        "counter" => &[("count", KEY), ("increment", KEY)],
+        WorkloadType::Set => &[("members", KEY), ("add", KEY), ("add", "value")],
+        WorkloadType::Counter => &[("count", KEY), ("increment", KEY)],
         _ => &[],
     };
-    needed.iter().copied().filter(|&(name, argument)| {
-        let call = &http["operations"][name];
+    needed.iter().copied().filter(move |&(name, argument)| {
         let is_used = match name {
-            "cas" => options["cas_share"] != 0.0,
-            "write" => options["cas_share"] != 1.0,
+            "cas" => settings.cas_share != Some(0.0),
+            "write" => settings.cas_share != Some(1.0),
             _ => true,
         };
-        call.is_object() && is_used && !is_sent(argument, http, call)
+        is_used && (http.requests.get(name)).is_some_and(|it| !is_sent(argument, &http, it))
     })
 }
 
-fn is_sent(argument: &str, http: &Json, call: &Json) -> bool {
-    let headers = [http, call]
-        .into_iter()
-        .filter_map(|it| it["headers"].as_object());
-    let texts = headers
-        .flat_map(|it| it.values())
-        .chain([&call["path"], &call["body"]]);
+fn is_sent(argument: &str, http: &HttpShape, request: &[(&str, String)]) -> bool {
+    let own = request.iter().filter(|(field, _)| *field != "next");
+    let texts = own.map(|(_, text)| text).chain(&http.headers);
     texts
-        .filter_map(Json::as_str)
-        .flat_map(template::variables)
+        .flat_map(|text| template::variables(text))
         .any(|variable| {
             let variable = variable.strip_prefix("json:").unwrap_or(variable).trim();
             // The value of a `cas` holds both `from` and `to`.
@@ -60,12 +52,12 @@ fn is_sent(argument: &str, http: &Json, call: &Json) -> bool {
 
 /// Otherwise only the run can show whether it gets to a second key, since the rate is just a limit.
 fn starts_with_several_keys(plan: &Plan) -> bool {
-    let option = |name: &str| plan.workload.options[name].as_f64();
-    if plan.workload.workload == "register" {
-        let groups = plan.clients as f64 / option("group").unwrap_or(5.0);
-        option("keys").unwrap_or(groups) >= 2.0
+    let settings = plan.workload.settings();
+    if plan.workload.kind() == WorkloadType::Register {
+        let groups = plan.clients as u64 / settings.group.unwrap_or(5).max(1);
+        settings.keys.unwrap_or(groups) >= 2
     } else {
-        option("objects").is_none_or(|count| count >= 2.0)
+        settings.objects.is_none_or(|count| count >= 2)
     }
 }
 

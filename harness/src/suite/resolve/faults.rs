@@ -11,7 +11,6 @@ use tribunal_results::NodeId;
 use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::options::DurationRange;
 use tribunal_targets::custom::command::groups::group_of;
-use tribunal_targets::custom::embedded::shares_directory;
 
 use super::{Resolver, fault_path, field_path, step_path};
 use crate::suite::catalogue::WorkloadEntry;
@@ -48,7 +47,7 @@ pub(super) fn run_until_covered(plan: &mut Plan) {
 /// process that it is part of.
 pub(super) fn check_sharing(plan: &Plan, name: &str) -> Result<(), &'static str> {
     let scope = tribunal_nemesis::find(name).map(|fault| fault.profile().scope);
-    if shares_directory(&plan.target.target, plan.nodes)
+    if plan.hosting().shares_directory(plan.nodes)
         && !matches!(scope, None | Some(FaultScope::Nodes | FaultScope::External))
     {
         return Err("the nodes share one directory, and have no disk or network of their own");

@@ -1,84 +1,82 @@
 //! Checks the operations that a suite names for its client against those of its workload.
 
-use serde_json::Value as Json;
 use tribunal_results::operation::watch::WatchOperation;
 use tribunal_results::{OperationKind, template};
 use tribunal_targets::custom::http::fill;
+use tribunal_targets::target::shape::Hosting;
 use tribunal_targets::target::{RegisterEncoding, program};
 use tribunal_workloads::custom::CustomOptions;
 
 use super::{Resolver, field_path};
 use crate::suite::error::SuiteProblem;
 use crate::suite::locate::{EntryPart, ValuePath};
-use crate::suite::plan::{Plan, node_names, nodes_of_group};
+use crate::suite::plan::{Plan, WorkloadType, node_names, nodes_of_group};
 
-/// The options of the target's client, and where they are in the suite.
-fn client_options(plan: &Plan) -> (&Json, ValuePath) {
+/// Where the suite describes the target's client.
+fn client_path(plan: &Plan) -> ValuePath {
     let path = field_path("target").key("options");
-    match plan.target.target.as_str() {
-        "embedded" => (&plan.target.options, path),
-        _ => (&plan.target.options["client"], path.key("client")),
+    match plan.hosting() {
+        Hosting::Embedded => path,
+        _ => path.key("client"),
     }
 }
 
 /// The operations that the client lists or has requests for, with their places.
-fn listed_operations(plan: &Plan) -> Vec<(&str, ValuePath)> {
-    let (client, path) = client_options(plan);
-    let listed = client["operations"]
-        .as_array()
-        .into_iter()
-        .flatten()
-        .enumerate();
-    let listed =
-        listed.filter_map(|(i, name)| Some((name.as_str()?, path.key("operations").item(i))));
-    let requests = client["http"]["operations"]
-        .as_object()
-        .into_iter()
-        .flatten();
+fn listed_operations(plan: &Plan) -> Vec<(String, ValuePath)> {
+    let (client, path) = (plan.shape().client, client_path(plan));
+    let listed = client.operations.into_iter().enumerate();
+    let listed = listed.map(|(i, name)| (name, path.key("operations").item(i)));
+    let requests = client.http.unwrap_or_default().requests.into_keys();
     let requests =
-        requests.map(|(name, _)| (&**name, path.key("http").key("operations").key(&**name)));
+        requests.map(|name| (name.clone(), path.key("http").key("operations").key(&*name)));
     listed.chain(requests).collect()
 }
 
 /// The operations of the kind `custom` that a built-in workload invokes.
-fn custom_operation_names(workload: &str) -> &'static [&'static str] {
+fn custom_operation_names(workload: WorkloadType) -> &'static [&'static str] {
     match workload {
-        "cache" => &["delete", "inspect"],
-        "echo" => &["echo"],
-        "log" => &["send", "poll", "commit-offsets", "list-committed-offsets"],
+        WorkloadType::Cache => &["delete", "inspect"],
+        WorkloadType::Echo => &["echo"],
+        WorkloadType::Log => &["send", "poll", "commit-offsets", "list-committed-offsets"],
         _ if REGISTER_WORKLOADS.contains(&workload) => &["delete"],
         _ => &[],
     }
 }
 
 /// The workloads that can have deletes and large values.
-const REGISTER_WORKLOADS: [&str; 3] = ["register", "causal", "convergence"];
+const REGISTER_WORKLOADS: [WorkloadType; 3] = [
+    WorkloadType::Register,
+    WorkloadType::Causal,
+    WorkloadType::Convergence,
+];
 
 impl Plan {
     /// Whether the system is the user's own, with a client that the suite describes.
     pub(crate) fn has_own_client(&self) -> bool {
-        ["command", "compose", "embedded", "running"].contains(&self.target.target.as_str())
+        self.hosting().is_described()
     }
 
     /// Where the suite describes each operation of the client, relative to the field `target`.
     pub(in crate::suite) fn operation_paths(&self) -> Vec<(String, ValuePath)> {
         let listed = listed_operations(self).into_iter();
         listed
-            .filter_map(|(name, path)| Some((name.to_owned(), path.split_first_key()?.1)))
+            .filter_map(|(name, path)| Some((name, path.split_first_key()?.1)))
             .collect()
     }
 
     /// The deletes and large values that the suite declares.
     pub(crate) fn register_encoding(&self) -> RegisterEncoding {
-        if !REGISTER_WORKLOADS.contains(&self.workload.workload.as_str()) {
+        if !REGISTER_WORKLOADS.contains(&self.workload.kind()) {
             return RegisterEncoding::default();
         }
         RegisterEncoding {
             has_delete: listed_operations(self)
                 .iter()
                 .any(|(name, _)| *name == "delete"),
-            value_bytes: self.workload.options["value_bytes"]
-                .as_u64()
+            value_bytes: self
+                .workload
+                .settings()
+                .value_bytes
                 .map(|bytes| bytes as usize),
         }
     }
@@ -88,7 +86,7 @@ impl Resolver<'_> {
     /// Checks the names of operations, and returns whether the client has custom ones for the workload.
     pub(super) fn check_operation_names(&mut self, plan: &Plan) -> bool {
         let listed = listed_operations(plan);
-        let has_resource = !client_options(plan).0["http"]["resource"].is_null();
+        let has_resource = plan.shape().client.http.is_some_and(|it| it.has_resource);
         if has_resource != plan.tests_resource() {
             let problem = SuiteProblem::new(
                 "`workload: resource` and `client.http.resource` need each other",
@@ -102,14 +100,14 @@ impl Resolver<'_> {
         if plan.tests_resource() {
             return true;
         }
-        if plan.workload.workload == tribunal_workloads::custom::NAME {
+        if plan.workload.kind() == WorkloadType::Custom {
             // Invalid options are reported with those of other workloads.
             if let Some(options) = plan.custom_options() {
                 self.check_custom_operations(plan, &options, &listed);
             }
             return !listed.is_empty();
         }
-        if plan.workload.workload == "watch" && !listed.is_empty() {
+        if plan.workload.kind() == WorkloadType::Watch && !listed.is_empty() {
             self.check_watch_operations(plan, &listed);
             return true;
         }
@@ -121,16 +119,15 @@ impl Resolver<'_> {
 
     /// Rejects options for deletes and large values that could not be applied.
     fn check_register_options(&mut self, plan: &Plan) {
-        let (workload, encoding) = (plan.workload.workload.as_str(), plan.register_encoding());
-        for option in ["delete_share", "value_bytes"] {
+        let (workload, encoding) = (plan.workload.kind(), plan.register_encoding());
+        let settings = plan.workload.settings();
+        for (option, is_used) in [
+            ("delete_share", settings.delete_share > Some(0.0)),
+            ("value_bytes", settings.value_bytes > Some(0)),
+        ] {
             let text = match option {
-                _ if plan.workload.options[option]
-                    .as_f64()
-                    .is_none_or(|value| value <= 0.0) =>
-                {
-                    continue;
-                }
-                _ if ["set", "counter"].contains(&workload) => {
+                _ if !is_used => continue,
+                _ if matches!(workload, WorkloadType::Set | WorkloadType::Counter) => {
                     "applies only to registers; remove it"
                 }
                 "delete_share"
@@ -150,11 +147,9 @@ impl Resolver<'_> {
 
     /// A system with one list of jobs would seem to run the jobs of each key under all the others.
     fn check_job_lists(&mut self, plan: &Plan) {
-        let (http, options) = (&client_options(plan).0["http"], plan.workload.own_options());
-        let text = http.to_string();
-        let has_keys = template::variables(&text).any(|name| ["key", "json:key"].contains(&name));
-        let has_jobs = plan.workload.workload == "set" && options["eventual"] == true;
-        if has_jobs && http.is_object() && !has_keys && options["objects"] != 1 {
+        let (http, settings) = (plan.shape().client.http, plan.workload.settings());
+        let has_jobs = plan.workload.kind() == WorkloadType::Set && settings.is_eventual;
+        if has_jobs && http.is_some_and(|it| !it.uses_key) && settings.objects != Some(1) {
             let problem = SuiteProblem::new(
                 "the workload has several lists of jobs, but no request uses `{{key}}`",
             );
@@ -164,13 +159,13 @@ impl Resolver<'_> {
     }
 
     /// Returns whether the client names a custom operation of the workload.
-    fn check_built_in_operations(&mut self, plan: &Plan, listed: &[(&str, ValuePath)]) -> bool {
+    fn check_built_in_operations(&mut self, plan: &Plan, listed: &[(String, ValuePath)]) -> bool {
         let has = |name: &str| listed.iter().any(|(listed, _)| *listed == name);
-        let named = custom_operation_names(&plan.workload.workload);
+        let named = custom_operation_names(plan.workload.kind());
         let mut known = named.to_vec();
         known.extend(OperationKind::ALL.map(OperationKind::name));
         for (name, path) in listed {
-            if !named.contains(name) && OperationKind::from_name(name).is_none() {
+            if !named.contains(&name.as_str()) && OperationKind::from_name(name).is_none() {
                 let problem = SuiteProblem::unknown_name("operation", name, &known);
                 let help = "your own operations need the workload `custom` (docs/how-to/models.md)";
                 self.report_problem(problem.help(help).at(path.clone()).marking(EntryPart::Key));
@@ -179,10 +174,12 @@ impl Resolver<'_> {
         named.iter().copied().any(has)
     }
 
-    fn check_watch_operations(&mut self, plan: &Plan, listed: &[(&str, ValuePath)]) {
+    fn check_watch_operations(&mut self, plan: &Plan, listed: &[(String, ValuePath)]) {
         let has = |name: &str| listed.iter().any(|(listed, _)| *listed == name);
         for (name, path) in listed {
-            if !WatchOperation::NAMES.contains(name) && OperationKind::from_name(name).is_none() {
+            if !WatchOperation::NAMES.contains(&name.as_str())
+                && OperationKind::from_name(name).is_none()
+            {
                 let problem = SuiteProblem::unknown_name("operation", name, &WatchOperation::NAMES);
                 self.report_problem(problem.at(path.clone()).marking(EntryPart::Key));
             }
@@ -195,7 +192,7 @@ impl Resolver<'_> {
             self.report_problem(
                 problem
                     .help("see docs/how-to/watches.md")
-                    .at(client_options(plan).1),
+                    .at(client_path(plan)),
             );
         }
         for (name, arguments) in [
@@ -213,7 +210,7 @@ impl Resolver<'_> {
         &mut self,
         plan: &Plan,
         options: &CustomOptions,
-        listed: &[(&str, ValuePath)],
+        listed: &[(String, ValuePath)],
     ) {
         let path_of = |name: &str| field_path("workload").key("operations").key(name);
         let has = |name: &str| listed.iter().any(|(listed, _)| *listed == name);
@@ -254,15 +251,9 @@ impl Resolver<'_> {
 
     /// Checks that the HTTP request of an operation uses only arguments that the operation has.
     fn check_request_variables(&mut self, plan: &Plan, name: &str, arguments: &[String]) {
-        let (client, path) = client_options(plan);
-        let call = &client["http"]["operations"][name];
-        let headers = call["headers"].as_object().into_iter().flatten();
-        let texts = ["path", "body", "next"].map(|field| (field, &call[field]));
-        for (field, text) in texts
-            .into_iter()
-            .chain(headers.map(|(_, text)| ("headers", text)))
-        {
-            let text = text.as_str();
+        let (http, path) = (plan.shape().client.http, client_path(plan));
+        let request = http.and_then(|mut it| it.requests.remove(name));
+        for (field, text) in request.unwrap_or_default() {
             let is_known = |variable: &str| {
                 let variable = variable.strip_prefix("json:").unwrap_or(variable).trim();
                 let is_argument = |name: &str| arguments.iter().any(|it| it == name);
@@ -273,7 +264,7 @@ impl Resolver<'_> {
                 is_known.then(String::new)
             };
             if let Err(template::TemplateError::UnknownVariable(variable)) =
-                template::render(text.unwrap_or_default(), is_known)
+                template::render(&text, is_known)
             {
                 let known: Vec<String> = arguments.iter().map(|it| format!("args.{it}")).collect();
                 let known: Vec<&str> = known

@@ -20,15 +20,3 @@ use crate::target::Typed;
 
 /// The target `embedded`.
 pub static TARGET: Typed<EmbeddedStore> = Typed::unconfigured();
-
-/// Whether the locks of a target's clients belong to the process of their node.
-#[doc(hidden)]
-pub fn holds_client_locks(target: &str) -> bool {
-    target == "embedded"
-}
-
-/// Whether this many nodes of a target have one data directory in common.
-#[doc(hidden)]
-pub fn shares_directory(target: &str, nodes: usize) -> bool {
-    target == "embedded" && nodes > 1
-}

@@ -13,6 +13,7 @@ use crate::custom::command::CommandSystem;
 use crate::custom::command::options::ClientConfig;
 use crate::node::service::Service;
 use crate::node::{Launch, NodeSpec, Status};
+use crate::target::shape::Hosting;
 use crate::target::{Client, ClientSpec, Configured, Facts};
 
 const OPTIONS: [&str; 8] = [
@@ -43,6 +44,7 @@ fn hosted(script: Launch, spec: &NodeSpec) -> Launch {
 }
 
 impl Configured for EmbeddedStore {
+    const HOSTING: Hosting = Hosting::Embedded;
     const FACTS: Facts = Facts {
         name: "embedded",
         about: "a store without a server: your script opens it, and answers JSON lines",

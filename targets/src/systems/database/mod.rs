@@ -32,6 +32,7 @@ pub use tables::{OwnedTables, unique_table_name};
 use crate::node::{Launch, NodeSpec, Status};
 use crate::systems::sql::{self, SqlDialect};
 pub use crate::systems::sql::{SqlConnection, SqlRow};
+use crate::target::shape::Hosting;
 use crate::target::{Client, ClientSpec, Configured, Facts, Pending, Typed};
 
 /// The target `sql`.
@@ -116,6 +117,7 @@ fn select_isolation_level(
 }
 
 impl Configured for RunningDatabase {
+    const HOSTING: Hosting = Hosting::Installed;
     const FACTS: Facts = Facts {
         name: "sql",
         about: "a SQL database that is already running, given as a URL, a file or a program",

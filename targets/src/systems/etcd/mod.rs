@@ -46,6 +46,7 @@ use crate::node::{Launch, NodeSpec, Status, StopMethod};
 use crate::systems::setting_flags;
 use crate::target::dependency::{DependencyServer, ServerSettings};
 use crate::target::program::Program;
+use crate::target::shape::Hosting;
 use crate::target::{Client, ClientSpec, Configured, Facts, Failure, Typed};
 
 earlier_names!(systems::etcd);
@@ -132,6 +133,7 @@ fn launch_dependency(spec: &NodeSpec, settings: &ServerSettings) -> Launch {
 }
 
 impl Configured for Etcd {
+    const HOSTING: Hosting = Hosting::Installed;
     const FACTS: Facts = Facts {
         name: "etcd",
         about: "etcd, unmodified: registers, sets, watches, and locks through its Lock RPC",

@@ -30,6 +30,7 @@ use crate::systems::sql::{SqlDialect, SqlUpsert, wrap_as_non_root};
 use crate::systems::{application_database_env, serialized_name, setting_flags};
 use crate::target::dependency::{DependencyServer, ServerSettings};
 use crate::target::program::{self, Program};
+use crate::target::shape::Hosting;
 use crate::target::{Bank, Client, ClientSpec, Configured, Facts, Typed};
 
 /// The target `mariadb`.
@@ -140,6 +141,7 @@ fn launch_dependency(spec: &NodeSpec, settings: &ServerSettings) -> Launch {
 }
 
 impl Configured for MariaDb {
+    const HOSTING: Hosting = Hosting::Installed;
     const FACTS: Facts = Facts {
         name: "mariadb",
         about: "MariaDB, unmodified: one server or a Galera cluster, with transactions",

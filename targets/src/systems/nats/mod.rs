@@ -42,6 +42,7 @@ use crate::custom::http::connection::HttpConnection;
 use crate::node::{Launch, MemberChange, NodeSpec, Status};
 use crate::target::dependency::{CRASH_FAULTS, DependencyServer, ServerSettings};
 use crate::target::program::Program;
+use crate::target::shape::Hosting;
 use crate::target::{Client, ClientSpec, Configured, Facts, Pending, Typed};
 
 earlier_names!(systems::nats);
@@ -110,6 +111,7 @@ async fn query_dependency_status(address: SocketAddr) -> io::Result<Status> {
 }
 
 impl Configured for Nats {
+    const HOSTING: Hosting = Hosting::Installed;
     const FACTS: Facts = Facts {
         name: "nats",
         about: "NATS JetStream, unmodified: sets, each one a replicated stream, and registers in a \

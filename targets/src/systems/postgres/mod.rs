@@ -39,6 +39,7 @@ use crate::systems::sql::{SqlDialect, SqlUpsert, check_unshare, wrap_as_non_root
 use crate::systems::{application_database_env, serialized_name, setting_flags};
 use crate::target::dependency::{DependencyServer, ServerSettings};
 use crate::target::program::Program;
+use crate::target::shape::Hosting;
 use crate::target::{Bank, Client, ClientSpec, Configured, Facts, Typed};
 
 /// The target `postgres`.
@@ -102,6 +103,7 @@ fn launch_dependency(spec: &NodeSpec, settings: &ServerSettings) -> Launch {
 }
 
 impl Configured for Postgres {
+    const HOSTING: Hosting = Hosting::Installed;
     const FACTS: Facts = Facts {
         name: "postgres",
         about: "PostgreSQL, unmodified: a primary and hot standbys, with transactions",

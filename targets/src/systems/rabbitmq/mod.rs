@@ -42,6 +42,7 @@ use crate::node::{Launch, NodeSpec, Status};
 use crate::systems::serialized_name;
 use crate::target::dependency::{CRASH_FAULTS, DependencyServer, ServerSettings};
 use crate::target::program::Program;
+use crate::target::shape::Hosting;
 use crate::target::{Client, ClientSpec, Configured, Facts, Typed};
 
 earlier_names!(systems::rabbitmq);
@@ -125,6 +126,7 @@ async fn query_dependency_status(address: SocketAddr) -> io::Result<Status> {
 }
 
 impl Configured for RabbitMq {
+    const HOSTING: Hosting = Hosting::Installed;
     const FACTS: Facts = Facts {
         name: "rabbitmq",
         about: "RabbitMQ, unmodified: sets, each one a quorum queue or a mirrored queue",

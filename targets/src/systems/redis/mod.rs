@@ -43,6 +43,7 @@ use self::connection::{MASTER_NAME, RedisConnection, SENTINEL_PORT, SentinelView
 use crate::node::{Launch, NodeSpec, Status};
 use crate::target::dependency::{DependencyServer, ServerSettings};
 use crate::target::program::Program;
+use crate::target::shape::Hosting;
 use crate::target::{Client, ClientSpec, Configured, Facts, Failure, Typed, lock_mutex};
 
 earlier_names!(systems::redis);
@@ -212,6 +213,7 @@ fn launch_dependency(spec: &NodeSpec, settings: &ServerSettings) -> Launch {
 }
 
 impl Configured for Redis {
+    const HOSTING: Hosting = Hosting::Installed;
     const FACTS: Facts = Facts {
         name: "redis",
         about: "Redis, unmodified: a single server, replicas with Sentinel, or instances for \

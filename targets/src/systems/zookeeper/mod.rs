@@ -22,6 +22,7 @@ use tribunal_results::{Assumptions, NodeId, Reason};
 
 use crate::node::{Launch, NodeSpec, Status};
 use crate::target::program::Program;
+use crate::target::shape::Hosting;
 use crate::target::{Client, ClientSpec, Configured, Facts, Typed};
 
 /// The target `zookeeper`.
@@ -175,6 +176,7 @@ fn find_jar_version(classpath: &str) -> Option<String> {
 }
 
 impl Configured for ZooKeeper {
+    const HOSTING: Hosting = Hosting::Installed;
     const FACTS: Facts = Facts {
         name: "zookeeper",
         about: "Apache ZooKeeper, unmodified: registers as znodes",

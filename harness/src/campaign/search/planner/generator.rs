@@ -20,6 +20,7 @@ use super::schedule::ScheduleGenerator;
 use super::space::{ScenarioSpace, duration};
 use crate::campaign::scenario::{Load, Scenario};
 use crate::campaign::shrink::start_time;
+use crate::suite::setting::Setting;
 use crate::suite::{AIMED_HOLD, AIMED_QUIET};
 
 /// The usual durations of runs, in seconds. Many short runs try more combinations than a few long ones.
@@ -387,7 +388,7 @@ impl ScenarioGenerator<'_> {
         let is_long =
             first.run_count % if is_outage || has_lease { 2 } else { 4 } == u32::from(is_outage);
         let timeout = space.original.timeout.0.as_secs_f64().min(horizon);
-        let longest = if space.is_pace_fixed("hold") {
+        let longest = if space.is_pace_fixed(Setting::Hold) {
             nemesis.hold.to.0.as_secs_f64()
         } else if is_long {
             horizon
@@ -428,10 +429,10 @@ impl ScenarioGenerator<'_> {
         } else {
             (range(sampler.log_uniform("quiet", QUIET)), range(longest))
         };
-        if !space.is_pace_fixed("quiet") {
+        if !space.is_pace_fixed(Setting::Quiet) {
             nemesis.quiet = quiet;
         }
-        if !space.is_pace_fixed("hold") {
+        if !space.is_pace_fixed(Setting::Hold) {
             nemesis.hold = hold;
         }
         if space.may_combine_faults() {

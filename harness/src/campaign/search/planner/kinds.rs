@@ -1,6 +1,5 @@
 //! The faults of a plan, grouped into the kinds among which a search chooses.
 
-use serde_json::Value as Json;
 use tribunal_nemesis::FaultRequirement;
 use tribunal_nemesis::faults::network::CLIENTS;
 use tribunal_nemesis::profile::{FaultClass, FaultPriority, FaultProfile, FaultScope};
@@ -11,7 +10,7 @@ use tribunal_results::history::holds::HeldUntil;
 use tribunal_results::history::times::REACTION_MAX;
 use tribunal_results::{ResultClass, RunVerdict};
 use tribunal_targets::custom::command::groups::group_of;
-use tribunal_targets::custom::embedded::shares_directory;
+use tribunal_targets::target::shape::Hosting;
 
 use crate::suite::PlanOrigin;
 use crate::suite::plan::{Plan, node_names};
@@ -82,8 +81,7 @@ impl FaultKind {
         }
         let (profile, requirement) = (fault.profile(), fault.needs_with(&first.options));
         // Processes on one directory coordinate through files, which may all be gone after the baseline.
-        let shares_files =
-            requirement.is_some() && shares_directory(&plan.target.target, plan.nodes);
+        let shares_files = requirement.is_some() && plan.hosting().shares_directory(plan.nodes);
         let writers = system
             .map(|system| &system.writing_groups)
             .filter(|_| requirement == Some(FaultRequirement::Disk) && !shares_files);
@@ -296,9 +294,7 @@ fn is_on_client_link(entry: &FaultPlan) -> bool {
 /// Aimed faults already delay the requests of clients, and lose their replies. But none splits them.
 fn rank_on_client_link(entry: &FaultPlan, plan: &Plan) -> FaultPriority {
     match entry.fault_type() {
-        FaultType::Stall if plan.target.options["client"]["adapter"].is_null() => {
-            FaultPriority::Medium
-        }
+        FaultType::Stall if !plan.shape().client.has_adapter => FaultPriority::Medium,
         FaultType::Stall => FaultPriority::High,
         _ => FaultPriority::Low,
     }
@@ -316,13 +312,10 @@ fn find_victims(entry: &FaultPlan, plan: &Plan) -> Vec<String> {
 /// Whether a victim may need other nodes in order to start. It may then rightly exit if another fault
 /// keeps it from them, as when its migration cannot reach the database.
 fn may_restart_dependent(victims: &[String], plan: &Plan) -> bool {
-    let Some(groups) = plan.target.options["groups"].as_object() else {
-        return plan.target.target == "compose";
-    };
     let is_struck = |group: &str| {
         victims.is_empty() || victims.iter().any(|node| group_of(node) == Some(group))
     };
-    groups
-        .iter()
-        .any(|(name, group): (_, &Json)| is_struck(name) && !group["needs"][0].is_null())
+    let mut groups = plan.shape().groups.into_iter();
+    plan.hosting() == Hosting::Compose
+        || groups.any(|(name, group)| is_struck(&name) && !group.needs.is_empty())
 }

@@ -221,10 +221,7 @@ impl<'a> Planner<'a> {
         let space = &self.generator.space;
         if space.original.may_raise_recovery(&space.origin) && plan.nemesis.kinds().next().is_some()
         {
-            plan.recovery.0 = plan
-                .recovery
-                .0
-                .max(self.reactions.recovery_limit(plan, space));
+            plan.allow_recovery(self.reactions.recovery_limit(plan, space));
         }
     }
 

@@ -7,6 +7,7 @@ use tribunal_results::options::HumanDuration;
 
 use super::tests::{SECOND, auto_plan, draw_runs, options_of, raft};
 use super::*;
+use crate::suite::setting::Setting;
 use crate::suite::system_profile::SystemProfile;
 
 /// A run in which the first step waits this long, and then ends with this proof.
@@ -60,7 +61,7 @@ fn rounds_keep_waiting_for_failovers_unless_the_system_has_none() {
             (75, Some(&recovery))
         );
     }
-    origin.stated.insert("recovery".into());
+    origin.stated.insert(Setting::Recovery);
     assert!(
         draw_runs(&(plan.clone(), origin))
             .iter()

@@ -18,6 +18,7 @@ use crate::campaign::scenario::{Load, Scenario};
 use crate::run::{program, workload_context};
 use crate::suite::PlanOrigin;
 use crate::suite::plan::{Plan, client_nodes, node_names, nodes_of_group};
+use crate::suite::setting::{Setting, SettingSource};
 
 const CLIENTS_MAX: usize = 128;
 /// The time that a user's model needs grows exponentially with the clients on a key.
@@ -64,10 +65,6 @@ impl<'a> ScenarioSpace<'a> {
             warm_up: profile.map_or(0.0, |profile| profile.warm_up.0.as_secs_f64()),
             startup: profile.map_or(0.0, |profile| profile.startup_of(None).as_secs_f64()),
         }
-    }
-
-    pub(super) fn is_stated(&self, field: &str) -> bool {
-        self.origin.stated.contains(field)
     }
 
     /// The other nodes of a node's group.
@@ -145,14 +142,11 @@ impl<'a> ScenarioSpace<'a> {
 
     /// The groups of several nodes that need other groups in order to start.
     pub(super) fn dependent_groups(&self) -> Vec<String> {
-        let groups = self.original.target.options["groups"]
-            .as_object()
-            .into_iter()
-            .flatten();
-        let dependent = groups.filter(|(name, group)| {
-            !group["needs"][0].is_null() && nodes_of_group(self.original, name).len() > 1
+        let mut groups = self.original.shape().groups;
+        groups.retain(|name, it| {
+            !it.needs.is_empty() && nodes_of_group(self.original, name).len() > 1
         });
-        dependent.map(|(name, _)| name.clone()).collect()
+        groups.into_keys().collect()
     }
 
     /// The space of the faults within one group.
@@ -225,33 +219,34 @@ impl<'a> ScenarioSpace<'a> {
     }
 
     /// A list of faults has a pace for the sake of `run`. With `auto`, a stated pace is a limit.
-    pub(super) fn is_pace_fixed(&self, field: &str) -> bool {
-        self.origin.is_auto && self.is_stated(&format!("nemesis.{field}"))
+    pub(super) fn is_pace_fixed(&self, setting: Setting) -> bool {
+        self.origin.is_auto && self.origin.is_stated(setting)
     }
 
     pub(super) fn may_combine_faults(&self) -> bool {
         let has_interval = self.origin.is_auto && self.original.nemesis.interval.is_some();
-        !has_interval
-            && !["quiet", "hold", "overlap"]
-                .iter()
-                .any(|field| self.is_pace_fixed(field))
+        !has_interval && !Setting::PACE.iter().any(|it| self.is_pace_fixed(*it))
     }
 
     /// A slow system may need the stated time, and so do the suite's own steps.
     pub(super) fn fixed_time(&self) -> Option<HumanDuration> {
-        (self.is_stated("time") || !self.original.nemesis.schedule.is_empty())
+        (self.origin.is_stated(Setting::Time) || !self.original.nemesis.schedule.is_empty())
             .then_some(self.original.time)
     }
 
     /// More than the suite's load could overwhelm a system that was not measured.
-    fn may_vary_load(&self, field: &str) -> bool {
-        !self.is_stated(field) && (self.origin.is_auto || self.origin.profile.is_some())
+    fn may_vary_load(&self, setting: Setting) -> bool {
+        match self.origin.source(setting) {
+            SettingSource::Stated => false,
+            SettingSource::Measured => true,
+            SettingSource::Drawn | SettingSource::Default => self.origin.is_auto,
+        }
     }
 
     pub(super) fn client_range(&self) -> (usize, usize) {
         let plan = self.original;
         // More clients would only keep the locks busy, and fewer would rarely contend.
-        if !self.may_vary_load("clients") || plan.takes_locks() {
+        if !self.may_vary_load(Setting::Clients) || plan.takes_locks() {
             return (plan.clients, plan.clients);
         }
         let limit = if plan.has_linked_operations() {
@@ -275,7 +270,7 @@ impl<'a> ScenarioSpace<'a> {
 
     pub(super) fn rate_range(&self) -> (f64, f64) {
         let rate = self.original.rate;
-        if self.may_vary_load("rate") {
+        if self.may_vary_load(Setting::Rate) {
             let replicable = self
                 .origin
                 .profile
@@ -308,7 +303,7 @@ impl<'a> ScenarioSpace<'a> {
 
     /// Whether the suite states none of these options of the workload.
     fn are_open(&self, options: &Json) -> bool {
-        option_names(options).all(|name| self.original.workload.options[name].is_null())
+        option_names(options).all(|name| self.original.workload.is_open(name))
     }
 
     /// The workload's variations under this load, without those that contradict the suite.
@@ -336,7 +331,9 @@ impl<'a> ScenarioSpace<'a> {
             clients: load.clients.clamp(clients.0, clients.1),
             rate: load.rate.round().max(rate.0).min(rate.1),
             time: self.fixed_time().unwrap_or(load.time),
-            timeout: if self.is_stated("timeout") || self.is_stated("recovery") {
+            timeout: if self.origin.is_stated(Setting::Timeout)
+                || self.origin.is_stated(Setting::Recovery)
+            {
                 self.original.timeout
             } else {
                 load.timeout.max(self.original.timeout)
@@ -354,7 +351,7 @@ impl<'a> ScenarioSpace<'a> {
         });
         scenario.shape.retain(|name, _| {
             declared.iter().any(|options| options.get(name).is_some())
-                || (name == "bursts" && self.original.workload.options[name].is_null())
+                || (name == "bursts" && self.original.workload.is_open(name))
         });
         scenario.load = Some(load);
         scenario.nemesis.schedule.truncate(STEPS_MAX);
@@ -368,7 +365,7 @@ impl<'a> ScenarioSpace<'a> {
             });
             plan = scenario.apply_to(self.original);
         }
-        plan.allow_unjudged_majority();
+        plan.workload.allow_unjudged_majority();
         plan
     }
 }

@@ -8,6 +8,7 @@ use tribunal_results::options::HumanDuration;
 
 use super::*;
 use crate::campaign::shrink::start_time;
+use crate::suite::setting::Setting;
 use crate::suite::system_profile::SystemProfile;
 
 const FAULTS: [&str; 6] = [
@@ -210,9 +211,13 @@ fn replicas_that_need_others_restart_only_during_faults_within_their_group() {
 fn what_the_suite_states_stays_fixed() {
     let mut suite = raft(3);
     suite.0.workload.options["read_share"] = json!(0.25);
-    suite.1.stated = ["clients", "rate", "time", "nemesis.hold"]
-        .map(String::from)
-        .into();
+    suite.1.stated = [
+        Setting::Clients,
+        Setting::Rate,
+        Setting::Time,
+        Setting::Hold,
+    ]
+    .into();
     for run in draw_runs(&suite) {
         assert_eq!(Scenario::of(&run).load, Scenario::of(&suite.0).load);
         assert_eq!(run.workload.options["read_share"], 0.25);

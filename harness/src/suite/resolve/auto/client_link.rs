@@ -18,11 +18,11 @@ pub(super) struct ClientLink {
 impl ClientLink {
     /// `None` unless an adapter or HTTP requests access a single server.
     pub(super) fn find(plan: &Plan, servers: &[NodeId], is_strict: bool) -> Option<Self> {
-        let ([server], client) = (servers, &plan.target.options["client"]) else {
+        let ([server], client) = (servers, plan.shape().client) else {
             return None;
         };
-        let has_adapter = !client["adapter"].is_null();
-        (has_adapter || !client["http"].is_null()).then(|| Self {
+        let has_adapter = client.has_adapter;
+        (has_adapter || client.http.is_some()).then(|| Self {
             server: server.clone(),
             has_adapter,
             takes_locks: plan.takes_locks(),

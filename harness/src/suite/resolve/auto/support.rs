@@ -14,12 +14,13 @@ use tribunal_results::history::holds::HeldUntil;
 use tribunal_results::verdict::gap::GapKind;
 use tribunal_targets::System;
 use tribunal_targets::node::service::lifecycle::StartCondition;
+use tribunal_targets::target::shape::Hosting;
 
 use super::candidates::FaultCandidate;
 use super::client_link::ClientLink;
 use crate::suite::catalogue::WorkloadEntry;
 use crate::suite::overrides::LoadSettings;
-use crate::suite::plan::{Plan, node_names, nodes_of_group};
+use crate::suite::plan::{Plan, WorkloadType, node_names, nodes_of_group};
 use crate::suite::resolve::faults::check_sharing;
 
 /// The faults for nodes that were written for Maelstrom. Those may keep all state in memory, and
@@ -100,7 +101,7 @@ impl<'a> FaultSupport<'a> {
             return Err("it cannot matter for this single node".into());
         }
         check_sharing(plan, name)?;
-        if candidate.is_crash_at_requests && plan.target.target == "embedded" {
+        if candidate.is_crash_at_requests && plan.hosting() == Hosting::Embedded {
             return Err("the nodes send no requests".into());
         }
         if entry.fault_type() == FaultType::HoldFileCall && !plan.container_images().is_empty() {
@@ -127,10 +128,8 @@ impl<'a> FaultSupport<'a> {
 
     fn check_holder_fault(&self, fault: FaultType) -> Result<(), &'static str> {
         match self.plan.held_until() {
-            _ if self.plan.target.options["client"]["adapter"].is_null() => {
-                Err("the clients are not adapters")
-            }
-            _ if self.plan.workload.workload == "semaphore" => {
+            _ if !self.plan.shape().client.has_adapter => Err("the clients are not adapters"),
+            _ if self.plan.workload.kind() == WorkloadType::Semaphore => {
                 Err("it does not support semaphores")
             }
             HeldUntil::Session => Ok(()),
@@ -169,10 +168,10 @@ impl<'a> FaultSupport<'a> {
         let declared = self.system.survives();
         // For the systems that Tribunal knows, an empty list means that they tolerate nothing, or
         // that it depends on their options. For a user's system, it means no objection.
-        let mut systems = tribunal_targets::systems::ALL.iter();
+
         let has_declaration = !declared.is_empty()
             || self.system.reference().is_some()
-            || systems.any(|system| system.name() == self.system.name());
+            || self.plan.hosting() == Hosting::Installed;
         let is_maelstrom = self.system.carries_lines().is_some();
         match candidate.tolerance {
             FaultTolerance::OnRequest(reason) => Err(reason),
@@ -193,10 +192,9 @@ impl<'a> FaultSupport<'a> {
     /// A single node sends no requests. Those of its clients matter only if a client may retry, or
     /// send several for one operation.
     fn can_affect_single_node(&self, candidate: &FaultCandidate) -> bool {
-        let target = &self.plan.target;
         let has_plain_client = self.system.reference().is_some()
-            || target.target == "embedded"
-            || !target.options["client"]["http"].is_null();
+            || self.plan.hosting() == Hosting::Embedded
+            || self.plan.shape().client.http.is_some();
         match FaultType::of(candidate.name) {
             FaultType::HoldRequest | FaultType::LoseReply => !has_plain_client,
             _ => !candidate.is_crash_at_requests,

@@ -46,6 +46,7 @@ use crate::custom::adapter::{AdapterPool, START_WITHIN};
 use crate::node::service::Service;
 use crate::node::service::network::layout::NodeLayout;
 use crate::node::{Launch, MemberChange, NodeSpec, Status, StopMethod};
+use crate::target::shape::Hosting;
 use crate::target::{
     Client, ClientSpec, Configured, Facts, Pending, lock_mutex, numbered_node_names,
 };
@@ -292,6 +293,7 @@ fn log_paths(spec: &NodeSpec) -> Vec<PathBuf> {
 }
 
 impl Configured for CommandSystem {
+    const HOSTING: Hosting = Hosting::Commands;
     const FACTS: Facts = Facts {
         name: "command",
         about: "your own system: any program that the suite describes",

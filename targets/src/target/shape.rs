@@ -1,0 +1,139 @@
+//! What a target says of its structure, so that nothing else reads its options.
+//!
+//! A shape needs no valid options and no installed program, since stored plans have one, too.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value as Json;
+use tribunal_results::history::endpoint::group_of;
+use tribunal_results::template;
+
+/// Where the nodes of a system come from.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Hosting {
+    /// The target's own code decides.
+    #[default]
+    Native,
+    /// An installed third-party system, with timers of its own.
+    Installed,
+    /// The suite's commands.
+    Commands,
+    /// The services of a Compose project.
+    Compose,
+    /// A script that opens a store. Its process also holds the locks of its clients.
+    Embedded,
+    /// They are already running.
+    External,
+}
+
+impl Hosting {
+    /// Whether the suite describes the system and its client.
+    pub const fn is_described(self) -> bool {
+        !matches!(self, Self::Native | Self::Installed)
+    }
+
+    /// Whether this many nodes have one data directory in common.
+    pub fn shares_directory(self, nodes: usize) -> bool {
+        self == Self::Embedded && nodes > 1
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct SystemShape {
+    /// The groups for which the suite has options, by name.
+    pub groups: BTreeMap<String, GroupShape>,
+    pub client: ClientShape,
+    /// Whether only some nodes may be members at first.
+    pub lists_members: bool,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct GroupShape {
+    /// The groups without which it cannot start.
+    pub needs: Vec<String>,
+    pub reports_roles: bool,
+    /// Whether it completes before the faults begin.
+    pub is_setup_step: bool,
+    /// Whether Tribunal configures its server, and so hands out none of its further ports.
+    pub is_ready_made: bool,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct ClientShape {
+    pub has_adapter: bool,
+    /// The operations that the suite lists.
+    pub operations: Vec<String>,
+    pub http: Option<HttpShape>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct HttpShape {
+    /// The templates of each operation's request, with the names of their fields.
+    pub requests: BTreeMap<String, Vec<(&'static str, String)>>,
+    /// The templates of the headers that all requests have.
+    pub headers: Vec<String>,
+    pub has_resource: bool,
+    /// Whether any of its options has the variable `key`.
+    pub uses_key: bool,
+}
+
+fn map_entries<T>(value: &Json, read: impl Fn(&Json) -> T) -> BTreeMap<String, T> {
+    let entries = value.as_object().into_iter().flatten();
+    entries.map(|(name, it)| (name.clone(), read(it))).collect()
+}
+
+fn text(value: &Json) -> String {
+    value.as_str().unwrap_or_default().to_owned()
+}
+
+fn texts(value: &Json) -> Vec<String> {
+    let items = value.as_array().into_iter().flatten();
+    items.filter(|it| it.is_string()).map(text).collect()
+}
+
+impl SystemShape {
+    pub(super) fn read(hosting: Hosting, options: &Json) -> Self {
+        let client = match hosting {
+            Hosting::Embedded => options,
+            _ => &options["client"],
+        };
+        Self {
+            groups: map_entries(&options["groups"], |group| GroupShape {
+                needs: texts(&group["needs"]),
+                reports_roles: ["status", "status_http", "leader"]
+                    .iter()
+                    .any(|it| !group[it].is_null()),
+                is_setup_step: group["once"] == true,
+                is_ready_made: !group["system"].is_null(),
+            }),
+            client: ClientShape {
+                has_adapter: !client["adapter"].is_null(),
+                operations: texts(&client["operations"]),
+                http: (client["http"].is_object()).then(|| HttpShape::read(&client["http"])),
+            },
+            lists_members: !options["members"].is_null(),
+        }
+    }
+
+    pub fn group_of(&self, node: &str) -> GroupShape {
+        let group = group_of(node).and_then(|name| self.groups.get(name));
+        group.cloned().unwrap_or_default()
+    }
+}
+
+impl HttpShape {
+    fn read(http: &Json) -> Self {
+        let headers = |of: &Json| map_entries(&of["headers"], text).into_values();
+        Self {
+            requests: map_entries(&http["operations"], |call| {
+                let fields = ["path", "body", "next"].map(|field| (field, text(&call[field])));
+                let headers = headers(call).map(|text| ("headers", text));
+                fields.into_iter().chain(headers).collect()
+            }),
+            headers: headers(http).collect(),
+            has_resource: !http["resource"].is_null(),
+            uses_key: template::variables(&http.to_string())
+                .any(|name| ["key", "json:key"].contains(&name)),
+        }
+    }
+}
