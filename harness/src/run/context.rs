@@ -53,7 +53,8 @@ pub(super) struct ActiveRun<'a> {
 impl<'a> ActiveRun<'a> {
     pub(super) fn new(
         plan: &'a Plan,
-        (dir, info): (&'a RunDir, &'a RunInfo),
+        dir: &'a RunDir,
+        info: &'a RunInfo,
         context: &'a RunContext,
         status: &'a StatusDisplay,
     ) -> Self {

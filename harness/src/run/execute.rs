@@ -10,7 +10,7 @@ use super::directory::{self, DiskReserve};
 use super::fabric_choice::{find_doubt, has_certain_violation, keep_proxies, prefers_switch};
 use super::leftovers::LeftoverRegister;
 use super::recorded::{RecordedRun, RecordingKind, SetupStage, ShelvedRecord};
-use super::report::judge_and_report;
+use super::report::{judge_record, write_report};
 use super::single_client::ClientDiagnosis;
 use super::status::StatusDisplay;
 use super::steps::record_here;
@@ -23,19 +23,16 @@ use crate::suite::system_profile::SystemProfile;
 
 /// Runs a plan:
 ///
-/// 1. **plan**: `create_run_directory` writes the plan into a new run directory, and
-///    `record_baseline` measures what the suite leaves open, including the fabric;
-/// 2. **start**: `RunResources::start` opens the record and the network, and starts the nodes;
-/// 3. **drive**: `prepare_load` connects the clients, and `drive_clients` invokes operations;
-/// 4. **inject**: `spawn_nemesis` meanwhile injects and heals faults;
-/// 5. **settle**: `heal_and_wait_ready` heals all faults, `continue_until_recovered` waits for
-///    operations to succeed, `run_final_operations` and `read_back` show the final state, and
-///    `tear_down` stops everything;
-/// 6. **judge**: `judge::in_child` runs the checkers on the record, in a child process;
-/// 7. **report**: `write_report` writes the verdict and renders the reports.
+/// 1. **plan**: writes the plan into a new run directory, and measures what the suite leaves open;
+/// 2. **start**: opens the record and the network, and starts the nodes;
+/// 3. **drive**: connects the clients, and invokes operations;
+/// 4. **inject**: meanwhile injects and heals faults;
+/// 5. **settle**: heals all faults, waits for the recovery, reads the final state, and stops everything;
+/// 6. **judge**: runs the checkers on the record, in a child process;
+/// 7. **report**: writes the verdict and renders the reports.
 ///
-/// `record_here` does steps 2 to 5. A deterministic run does them inside an emulated machine. After
-/// step 1, every error becomes part of the result.
+/// Steps 2 to 5 are one *recording*, in `steps.rs`. It may take place in a child process or an emulated
+/// machine. After step 1, every error becomes part of the result.
 ///
 /// # Errors
 /// If the run directory cannot be made or written to.
@@ -79,13 +76,13 @@ pub(crate) async fn execute_with(
     context: &RunContext,
     status: &StatusDisplay,
 ) -> anyhow::Result<RunOutcome> {
+    // Step 1: plan.
     let mut phases = PhaseTimer::start();
     let (dir, mut info) = directory::create_run_directory(plan, context)?;
     let reserve = DiskReserve::new(&dir);
     let leftovers =
         LeftoverRegister::begin(&dir).context("cannot create the run's `leftovers` file")?;
     logging::to_file(&dir.log());
-
     let mut execution = Execution {
         plan,
         dir: &dir,
@@ -95,30 +92,25 @@ pub(crate) async fn execute_with(
         phases: &mut phases,
     };
     let diagnosis = measuring.client_diagnosis();
-    let mut recorded = execution.measure_and_record(measuring).await?;
+    let planned = execution.complete_plan(measuring).await?;
+
+    // Steps 2 to 5: start, drive, inject, settle.
+    let recorded = execution.record(planned).await?;
     drop(reserve);
-    if let Some(RecordedRun { ending, .. }) = &mut recorded
-        && let Err(error) =
-            record::write_side_channels(&dir, ending.local_endpoint.as_deref(), &ending.link_gaps)
-    {
-        let text = format!("cannot record the traffic between nodes: {error}");
-        ending.error.get_or_insert(text);
+
+    let (mut verdict, mut frozen) = (RunVerdict::default(), false);
+    if let Some(mut recorded) = recorded {
+        frozen = recorded.ending.frozen.is_some();
+
+        // Step 6: judge.
+        let run = ActiveRun::new(plan, &dir, &info, context, status);
+        verdict = judge_record(run, &mut recorded, diagnosis, &mut phases).await;
+
+        // Step 7: report.
+        status.phase("writing the report");
+        write_report(plan, &dir, &mut info, &mut verdict, recorded, phases);
+        directory::link_latest(&dir);
     }
-    let frozen = matches!(&recorded, Some(it) if it.ending.frozen.is_some());
-    let verdict = match recorded {
-        Some(recorded) => {
-            let output = (&dir, &mut info);
-            judge_and_report(
-                plan,
-                output,
-                (recorded, diagnosis),
-                phases,
-                (context, status),
-            )
-            .await
-        }
-        None => RunVerdict::default(),
-    };
     if let Err(e) = leftovers.end() {
         tracing::warn!("cannot remove the run's `leftovers` file: {e}");
     }
@@ -130,6 +122,21 @@ pub(crate) async fn execute_with(
         verdict,
         frozen,
     })
+}
+
+/// The result of step 1.
+enum PlanningOutcome {
+    /// The plan runs as it was given. See [`Execution::record_run`] for `may_spawn`.
+    Unchanged {
+        may_spawn: bool,
+    },
+    /// Its open settings are derived, and the run may still change its fabric.
+    Derived {
+        origin: Box<PlanOrigin>,
+        may_spawn: bool,
+    },
+    BaselineFailed(Box<RecordedRun>),
+    OnlyBaseline,
 }
 
 /// A run, between the creation of its directory and its verdict.
@@ -150,20 +157,12 @@ impl Execution<'_> {
         Ok(())
     }
 
-    /// Records the baseline, and then the run with the settings that follow from it. Returns the
-    /// recording to judge, if any.
-    async fn measure_and_record(
-        &mut self,
-        measuring: Measuring,
-    ) -> anyhow::Result<Option<RecordedRun>> {
+    /// Records the baseline, and derives the settings that follow from it.
+    async fn complete_plan(&mut self, measuring: Measuring) -> anyhow::Result<PlanningOutcome> {
         let (plan, fabric) = (self.plan.clone(), self.plan.fabric);
         let (baseline, mut origin, has_run) = match measuring {
-            Measuring::Nothing | Measuring::StoredPlan => {
-                let may_spawn = matches!(measuring, Measuring::StoredPlan);
-                let mut recorded = self.record_run(may_spawn, false).await;
-                keep_proxies(&mut recorded, None, None);
-                return Ok(Some(recorded));
-            }
+            Measuring::Nothing => return Ok(PlanningOutcome::Unchanged { may_spawn: false }),
+            Measuring::StoredPlan => return Ok(PlanningOutcome::Unchanged { may_spawn: true }),
             Measuring::OnlyBaseline(origin) => (Some(plan), origin, false),
             Measuring::OpenSettings(origin) => {
                 let baseline = plan.baseline_plan(&origin);
@@ -171,40 +170,57 @@ impl Execution<'_> {
             }
         };
         if let Some(baseline) = baseline {
-            let run = ActiveRun::new(&baseline, (self.dir, self.info), self.context, self.status);
+            let run = ActiveRun::new(&baseline, self.dir, self.info, self.context, self.status);
             let may_abandon = baseline.may_use_switch(&origin);
             let first = record_here(run, RecordingKind::Baseline, may_abandon, self.phases).await;
-            let recording = (baseline, RecordingKind::Baseline);
-            let mut recorded = self.choose_fabric(recording, first, &origin).await?;
+
+            let mut recorded = self
+                .choose_fabric(baseline, RecordingKind::Baseline, first, &origin)
+                .await?;
             let Some(profile) = recorded.profile.take() else {
-                return Ok(Some(recorded));
+                return Ok(PlanningOutcome::BaselineFailed(recorded.into()));
             };
             baseline::replace_record(self.dir, &profile)?;
             origin.profile = Some(profile);
         }
         if !has_run {
-            return Ok(None);
+            return Ok(PlanningOutcome::OnlyBaseline);
         }
         if let Some(text) = self.plan.derive_settings(&origin) {
             self.status.remark(&format!("{}: {text}", self.plan.name));
         }
         self.plan.allow_for_unknown_timers(&origin);
         self.write_plan()?;
-        let may_abandon = self.plan.may_use_switch(&origin)
-            && !(origin.profile.as_ref()).is_some_and(SystemProfile::rules_out_switch);
-        let first = self
-            .record_run(self.plan.fabric != fabric, may_abandon)
-            .await;
-        let recording = (self.plan.clone(), RecordingKind::Run);
-        self.choose_fabric(recording, first, &origin)
-            .await
-            .map(Some)
+        Ok(PlanningOutcome::Derived {
+            origin: origin.into(),
+            may_spawn: self.plan.fabric != fabric,
+        })
+    }
+
+    /// Returns the recording to judge, if any.
+    async fn record(&mut self, planned: PlanningOutcome) -> anyhow::Result<Option<RecordedRun>> {
+        Ok(Some(match planned {
+            PlanningOutcome::OnlyBaseline => return Ok(None),
+            PlanningOutcome::BaselineFailed(recorded) => *recorded,
+            PlanningOutcome::Unchanged { may_spawn } => {
+                let mut recorded = self.record_run(may_spawn, false).await;
+                keep_proxies(&mut recorded, None, None);
+                recorded
+            }
+            PlanningOutcome::Derived { origin, may_spawn } => {
+                let may_abandon = self.plan.may_use_switch(&origin)
+                    && !(origin.profile.as_ref()).is_some_and(SystemProfile::rules_out_switch);
+                let first = self.record_run(may_spawn, may_abandon).await;
+                self.choose_fabric(self.plan.clone(), RecordingKind::Run, first, &origin)
+                    .await?
+            }
+        }))
     }
 
     /// With `may_spawn`, a child process records the run if this one lacks the switch that it needs.
     async fn record_run(&mut self, may_spawn: bool, may_abandon: bool) -> RecordedRun {
         let info = self.info.clone();
-        let run = ActiveRun::new(self.plan, (self.dir, &info), self.context, self.status);
+        let run = ActiveRun::new(self.plan, self.dir, &info, self.context, self.status);
         if run.plan.deterministic.is_some() {
             return RecordedRun {
                 ending: deterministic::run_in_machine(run, self.phases, self.info).await,
@@ -221,11 +237,12 @@ impl Execution<'_> {
     /// need it. Returns the recording that counts.
     async fn choose_fabric(
         &mut self,
-        (plan, kind): (Plan, RecordingKind),
+        plan: Plan,
+        kind: RecordingKind,
         mut first: RecordedRun,
         origin: &PlanOrigin,
     ) -> anyhow::Result<RecordedRun> {
-        let run = ActiveRun::new(&plan, (self.dir, self.info), self.context, self.status);
+        let run = ActiveRun::new(&plan, self.dir, self.info, self.context, self.status);
         let baseline = origin.profile.as_ref();
         let doubt = match plan.may_use_switch(origin) {
             true => find_doubt(run, kind, &first, baseline).await,
@@ -243,7 +260,7 @@ impl Execution<'_> {
         self.plan.move_to_switch(origin);
         // Nodes may keep the keys of the first recording outside of their data directories.
         self.write_plan()?;
-        let run = ActiveRun::new(&moved, (self.dir, self.info), self.context, self.status);
+        let run = ActiveRun::new(&moved, self.dir, self.info, self.context, self.status);
         let mut second = record_on_switch(run, kind, self.phases).await;
         // A further recording might see what this one has written.
         let is_final =
@@ -254,7 +271,7 @@ impl Execution<'_> {
             let on_switch = self.shelve()?;
             self.plan.clone_from(&with_proxies.plan);
             self.write_plan()?;
-            let run = ActiveRun::new(&plan, (self.dir, self.info), self.context, self.status);
+            let run = ActiveRun::new(&plan, self.dir, self.info, self.context, self.status);
             first = record_here(run, kind, false, self.phases).await;
             if has_certain_violation(run, &first).await {
                 keep_proxies(&mut first, Some(second), baseline);

@@ -3,48 +3,49 @@
 use tribunal_results::run::{RunDir, RunInfo};
 use tribunal_results::{ResultClass, RunVerdict};
 
-use super::context::{ActiveRun, PhaseTimer, RunContext};
+use super::context::{ActiveRun, PhaseTimer};
 use super::directory;
 use super::recorded::RecordedRun;
 use super::requests;
 use super::single_client::ClientDiagnosis;
-use super::status::StatusDisplay;
 use crate::judge;
 use crate::record;
 use crate::suite::plan::Plan;
 
-pub(super) async fn judge_and_report(
-    plan: &Plan,
-    (dir, info): (&RunDir, &mut RunInfo),
-    (recorded, diagnosis): (RecordedRun, ClientDiagnosis),
-    mut phases: PhaseTimer,
-    (context, status): (&RunContext, &StatusDisplay),
+pub(super) async fn judge_record(
+    run: ActiveRun<'_>,
+    recorded: &mut RecordedRun,
+    diagnosis: ClientDiagnosis,
+    phases: &mut PhaseTimer,
 ) -> RunVerdict {
-    status.phase("judging");
+    let (plan, dir, ending) = (run.plan, run.dir, &mut recorded.ending);
+    if let Err(error) =
+        record::write_side_channels(dir, ending.local_endpoint.as_deref(), &ending.link_gaps)
+    {
+        let text = format!("cannot record the traffic between nodes: {error}");
+        ending.error.get_or_insert(text);
+    }
+    run.status.phase("judging");
     let judgement = phases.measure("judge", judge::in_child(dir, plan)).await;
-    let mut verdict = judge::conclude(plan, &judgement, &recorded.ending);
-    let run = ActiveRun::new(plan, (dir, &*info), context, status);
+    let mut verdict = judge::conclude(plan, &judgement, ending);
     diagnosis
-        .annotate_verdict(run, &recorded, &mut verdict)
+        .annotate_verdict(run, recorded, &mut verdict)
         .await;
-
-    status.phase("writing the report");
-    requests::store_log(dir, &verdict, recorded.requests);
-    // A judging error is not stored in `run.json`, since the record can be judged again.
-    info.error = recorded.ending.error;
-    write_report(plan, dir, info, &mut verdict, phases);
-    directory::link_latest(dir);
     verdict
 }
 
 /// Completes `info` and `verdict`, and writes them with the reports.
-fn write_report(
+pub(super) fn write_report(
     plan: &Plan,
     dir: &RunDir,
     info: &mut RunInfo,
     verdict: &mut RunVerdict,
+    recorded: RecordedRun,
     phases: PhaseTimer,
 ) {
+    requests::store_log(dir, verdict, recorded.requests);
+    // A judging error is not stored in `run.json`, since the record can be judged again.
+    info.error = recorded.ending.error;
     directory::use_display_names(plan, info, verdict);
     info.class = verdict.class;
     if verdict.class == ResultClass::Violation {

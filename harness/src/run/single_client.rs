@@ -115,7 +115,7 @@ impl ClientDiagnosis {
         let leftovers = LeftoverRegister::begin(&dir)?;
         let status = StatusDisplay::new(&plan.name, true);
         let recorded =
-            record_briefly(ActiveRun::new(&plan, (&dir, &info), run.context, &status)).await;
+            record_briefly(ActiveRun::new(&plan, &dir, &info, run.context, &status)).await;
         let verdicts = if recorded.has_failed() || recorded.ending.interrupted {
             Vec::new()
         } else {

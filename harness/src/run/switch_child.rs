@@ -71,7 +71,7 @@ impl SwitchRecording {
             private: Ok(private),
         };
         let status = StatusDisplay::new(&plan.name, self.is_quiet);
-        let run = ActiveRun::new(&plan, (dir, &info), &context, &status);
+        let run = ActiveRun::new(&plan, dir, &info, &context, &status);
         let mut recorded = scheduler.block_on(record_here(run, self.kind, false, phases));
         status.phase("done");
         // The hashes in the log must not leave this process. The controller deletes it if the run passes.

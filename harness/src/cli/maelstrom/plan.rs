@@ -4,6 +4,7 @@ use std::path::Path;
 
 use serde_json::{Map, Value as Json, json};
 use tribunal_checkers::{level_called, level_implies, levels};
+use tribunal_results::history::times::DEFAULT_RECOVERY;
 use tribunal_targets::custom::maelstrom::MaelstromWorkload;
 
 use super::{Concurrency, LatencyDistribution, MaelstromTestArgs};
@@ -12,7 +13,7 @@ pub(super) const SUITE: &str = "maelstrom";
 /// The default number of nodes.
 const DEFAULT_NODES: usize = 5;
 /// Time limit for nodes to recover after all faults are healed, in milliseconds.
-const RECOVERY_MS: f64 = 10_000.0;
+const RECOVERY_MS: f64 = DEFAULT_RECOVERY as f64 / 1e6;
 /// The shortest timeout of an operation, in milliseconds.
 const TIMEOUT_MS: f64 = 1_000.0;
 /// A test with at least this many planned operations must meet the default minimum evidence. For
