@@ -1,5 +1,7 @@
 //! Rules about the source that no compiler checks: layering, registration, module docs, sizes.
 
+mod untyped;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
