@@ -11,6 +11,7 @@ use proc_macro2::{TokenStream, TokenTree};
 use syn::spanned::Spanned;
 use syn::visit::{self, Visit};
 use syn::{Attribute, Block, ImplItem, Item, Signature};
+use tribunal_targets::target::shape::Hosting;
 use walkdir::WalkDir;
 
 /// What each crate may use of its siblings.
@@ -581,6 +582,9 @@ fn every_part_refers_to_parts_that_exist() {
             tribunal_checkers::find(checker).is_some(),
             "no checker {checker}"
         );
+    }
+    for system in tribunal_targets::systems::ALL {
+        assert_eq!(system.hosting(), Hosting::Installed, "{}", system.name());
     }
     let anomalies: Vec<&str> = tribunal_checkers::ALL
         .iter()

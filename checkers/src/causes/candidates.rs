@@ -69,7 +69,7 @@ impl Damage {
             it if it.has(FaultEffect::LosesData) || it.has(FaultEffect::CorruptsMessages) => {
                 Self::Data
             }
-            it if it.has(FaultEffect::EndsProcesses) => Self::Process,
+            it if it.has(FaultEffect::StopsVictims) => Self::Process,
             it if it.has(FaultEffect::OnlyDelays) => Self::Nothing,
             _ => Self::Other,
         }

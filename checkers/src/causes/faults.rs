@@ -55,7 +55,7 @@ impl FaultInterval {
             let injected = moments.get(&(span.id, FaultPhase::Injected)).copied();
             Self {
                 injecting: (span.from, injected.or(heal).unwrap_or(Nanos::MAX)),
-                healing: heal.map(|heal| (heal, span.to.unwrap_or(Nanos::MAX))),
+                healing: heal.map(|heal| (heal, span.end())),
                 description: match has_only_held_messages(&span) {
                     true => "messages between nodes are held, but none is overtaken".to_owned(),
                     false => span.description().to_owned(),

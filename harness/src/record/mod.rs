@@ -17,7 +17,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tribunal_nemesis::Fault;
 use tribunal_results::assertion::{AssertionLine, AssertionTally};
-use tribunal_results::history::endpoint::CLIENTS;
 use tribunal_results::history::journal::{self, Journal};
 use tribunal_results::history::message;
 use tribunal_results::history::request::RequestLog;
@@ -38,6 +37,8 @@ const CHUNK_BYTES: usize = 1 << 18;
 pub(crate) const FUTURES_FILE: &str = "futures.json";
 /// The name of the file with the resolved Compose project.
 const COMPOSE_FILE: &str = "compose.json";
+/// The subdirectory for the output of client programs.
+const CLIENTS: &str = "clients";
 /// The name of client programs in reports.
 const CLIENT_NAME: &str = "a client";
 /// The file with the assertion records of one node, or of all clients.

@@ -173,7 +173,6 @@ impl Execution<'_> {
             let run = ActiveRun::new(&baseline, self.dir, self.info, self.context, self.status);
             let may_abandon = baseline.may_use_switch(&origin);
             let first = record_here(run, RecordingKind::Baseline, may_abandon, self.phases).await;
-
             let mut recorded = self
                 .choose_fabric(baseline, RecordingKind::Baseline, first, &origin)
                 .await?;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tribunal_nemesis::FaultContext;
 use tribunal_nemesis::schedule::StepTriggers;
+use tribunal_results::history::endpoint::CLIENTS;
 use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::{InitialState, NodeId};
 use tribunal_targets::target::Session;
@@ -19,7 +20,6 @@ use tribunal_workloads::{
 use super::context::ActiveRun;
 use super::critical_sections::CriticalSections;
 use super::drive::ClientDriver;
-use super::network::CLIENTS;
 use super::node_names;
 use super::resources::RunningSystem;
 use crate::program::clock::nanos;

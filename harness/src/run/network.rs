@@ -8,6 +8,7 @@ use anyhow::Context as _;
 use tokio::sync::mpsc;
 use tribunal_nemesis::fabric::switch::NodeNetwork;
 use tribunal_nemesis::fabric::{Fabric, FabricKind, FabricOptions, LinkSpec, TapSetup};
+use tribunal_results::history::endpoint::CLIENTS;
 use tribunal_results::run::RunDir;
 use tribunal_results::{NodeEvent, NodeId};
 use tribunal_targets::{NodeSpec, Router, System, Target};
@@ -18,8 +19,6 @@ use crate::cluster::{AddressBlock, ClusterSetup, ProcfsSocketOwners};
 use crate::program::clock::RunClock;
 use crate::suite::plan::Plan;
 use crate::suite::seed;
-
-pub(super) const CLIENTS: &str = "clients";
 
 pub(super) struct RunNetwork {
     pub(super) fabric: Arc<Fabric>,

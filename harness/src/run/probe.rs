@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use serde_json::{Value as Json, json};
 use tribunal_nemesis::FaultContext;
+use tribunal_results::history::endpoint::CLIENTS;
 use tribunal_results::operation::resource::{ResourceOperation, ResourceSupport};
 use tribunal_results::{Answer, Operation, Outcome, Reason};
 use tribunal_targets::target::{LoginState, Session};
@@ -14,7 +15,6 @@ use tribunal_targets::{ClientSpec, Router as _};
 use tribunal_workloads::ObjectNames;
 
 use super::context::ActiveRun;
-use super::network::CLIENTS;
 use super::resources::RunningSystem;
 use crate::program::secrets;
 

@@ -13,6 +13,7 @@ use serde_json::{Map, Value as Json};
 use tribunal_nemesis::Requirement;
 use tribunal_nemesis::fabric::FabricKind;
 use tribunal_nemesis::schedule::NemesisPlan;
+use tribunal_results::history::endpoint::group_of;
 use tribunal_results::history::times::DEFAULT_RECOVERY;
 use tribunal_results::options::forms::{As, IntegerFormat, PositiveDurationFormat, RateFormat};
 use tribunal_results::options::{HumanDuration, decode};
@@ -544,7 +545,7 @@ pub(super) fn workload_context(plan: &Plan, available: Vec<OperationKind>) -> Wo
 
 /// The nodes of a group: `store.n1`, `store.n2`, ….
 pub(crate) fn nodes_of_group(plan: &Plan, group: &str) -> Vec<NodeId> {
-    let is_member = |node: &String| node.rsplit_once('.').is_some_and(|(it, _)| it == group);
+    let is_member = |node: &String| group_of(node) == Some(group);
     node_names(plan)
         .into_iter()
         .filter(is_member)

@@ -65,7 +65,6 @@ impl Plan {
         let is_real = self.hosting() == Hosting::Installed
             && self.deterministic.is_none()
             && self.gates.is_empty();
-
         (is_real || origin.profile.is_some())
             && origin.is_auto
             && !origin.is_stated(Setting::Time)

@@ -309,7 +309,7 @@ pub(crate) mod tests {
                 "{name}"
             );
             assert!(
-                profile.class != FaultClass::Crash || it.has(FaultEffect::EndsProcesses),
+                profile.class != FaultClass::Crash || it.has(FaultEffect::StopsVictims),
                 "{name}"
             );
             assert_eq!(

@@ -245,13 +245,8 @@ impl NemesisRunner {
                 continue;
             }
             let source = InjectionSource::Drawn(Arc::clone(&turn.entry.choose), turn.rng.clone());
-            let effect = self.run_fault(
-                turn.entry.fault,
-                source,
-                (recovery, turn.hold),
-                None,
-                &mut stop,
-            );
+            let fault = turn.entry.fault;
+            let effect = self.run_fault(fault, source, recovery, turn.hold, None, &mut stop);
             if let Some(took_effect) = effect.await {
                 mix.repeat_turn(turn, took_effect);
             }
@@ -269,7 +264,14 @@ impl NemesisRunner {
         while Instant::now() < end {
             let rng = Pcg64Mcg::seed_from_u64(turn.rng.random());
             let source = InjectionSource::Drawn(Arc::clone(&turn.entry.choose), rng);
-            let effect = self.run_fault(turn.entry.fault, source, Default::default(), None, stop);
+            let effect = self.run_fault(
+                turn.entry.fault,
+                source,
+                Duration::ZERO,
+                Duration::ZERO,
+                None,
+                stop,
+            );
             if effect.await != Some(true) {
                 run_unless_stopped(stop, sleep(turn.hold)).await;
                 return false;
@@ -285,7 +287,8 @@ impl NemesisRunner {
         &self,
         fault: &'static dyn Fault,
         source: InjectionSource,
-        (recovery, hold): (Duration, Duration),
+        recovery: Duration,
+        hold: Duration,
         mut step: Option<RunningStep<'_>>,
         stop: &mut watch::Receiver<bool>,
     ) -> Option<bool> {
@@ -316,7 +319,7 @@ impl NemesisRunner {
             .await;
         if let Some(injection) = injection.filter(|_| is_active) {
             observer.begin_hold(&event);
-            let held = self.keep_active((fault, injection), id, hold, step.as_mut());
+            let held = self.keep_active(fault, injection, id, hold, step.as_mut());
             run_unless_stopped(stop, held).await;
         }
         let shortfall = step.as_mut().and_then(RunningStep::end_wait);
@@ -354,7 +357,8 @@ impl NemesisRunner {
     /// conflicting fault must start, or if faults are suspended.
     async fn keep_active(
         &self,
-        (fault, injection): (&dyn Fault, &Injection),
+        fault: &dyn Fault,
+        injection: &Injection,
         id: u64,
         hold: Duration,
         step: Option<&mut RunningStep<'_>>,

@@ -1,7 +1,7 @@
 //! A fault as plans store it, and its conversion to and from types.
 //!
 //! A new field would break users' struct literals, so victims, events and the marks of `auto` are stored
-//! among the fault's options. Only this file knows their keys.
+//! among the fault's options.
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};

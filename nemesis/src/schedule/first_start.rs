@@ -49,7 +49,8 @@ pub async fn strike_first_start(
                 .run_fault(
                     fault,
                     InjectionSource::Given(injection),
-                    Default::default(),
+                    Duration::ZERO,
+                    Duration::ZERO,
                     None,
                     &mut stop,
                 )

@@ -218,7 +218,7 @@ pub(super) struct AwaitedEvent {
 #[serde(untagged)]
 #[expect(
     dead_code,
-    reason = "`AwaitedEvents::parse` reads both forms, with better errors"
+    reason = "`FaultPlan::written_events` reads both forms, with better errors"
 )]
 pub(super) enum AwaitFormat {
     One(Box<AwaitedEvent>),

@@ -17,7 +17,8 @@ pub enum FaultEffect {
     OnlyDelays,
     /// It delays one call after another, without pauses.
     HoldsCalls,
-    EndsProcesses,
+    /// Nodes or clients exit, or are taken out of service.
+    StopsVictims,
     /// Its nodes are down until the heal, and it does nothing that their states do not show.
     KeepsNodesDown,
     /// Stored data is lost or corrupted, or cannot be written.
@@ -30,7 +31,7 @@ pub enum FaultEffect {
     BreaksConnections,
     /// After the heal, a connection may be dead or in TCP's back-off. The system cannot repair that.
     StrandsConnections,
-    /// Messages are dropped, repeated or reordered.
+    /// Messages are dropped, held back, repeated or reordered.
     MisdeliversMessages,
     CorruptsMessages,
 }
@@ -59,7 +60,7 @@ macro_rules! fault_types {
                 match self { $(Self::$variant => FaultReach::$reach,)* Self::Unknown => FaultReach::Anything }
             }
 
-            /// Whether the fault is known to have this effect.
+            /// Whether the fault can have this effect, with some of its options. Nothing is known of a command.
             pub fn has(self, effect: FaultEffect) -> bool {
                 match self { $(Self::$variant => [$(FaultEffect::$effect),*].contains(&effect),)* Self::Unknown => false }
             }
@@ -68,27 +69,27 @@ macro_rules! fault_types {
 }
 
 fault_types! {
-    Kill = "kill", Nodes, [EndsProcesses, KeepsNodesDown];
-    KillStarting = "kill-starting", Nodes, [EndsProcesses];
-    Terminate = "terminate", Nodes, [EndsProcesses, KeepsNodesDown];
-    Restart = "restart", Nodes, [EndsProcesses];
-    Upgrade = "upgrade", Nodes, [EndsProcesses];
-    CrashPoint = "crash-point", Nodes, [EndsProcesses];
+    Kill = "kill", Nodes, [StopsVictims, KeepsNodesDown];
+    KillStarting = "kill-starting", Nodes, [StopsVictims];
+    Terminate = "terminate", Nodes, [StopsVictims, KeepsNodesDown];
+    Restart = "restart", Nodes, [StopsVictims];
+    Upgrade = "upgrade", Nodes, [StopsVictims];
+    CrashPoint = "crash-point", Nodes, [StopsVictims];
     Pause = "pause", Nodes, [OnlyDelays, KeepsNodesDown];
     SlowCpu = "slow-cpu", Nodes, [OnlyDelays];
     SlowFsync = "slow-fsync", Nodes, [OnlyDelays];
     HoldFileCall = "hold-file-call", Nodes, [OnlyDelays, HoldsCalls];
-    PowerFailure = "power-failure", Nodes, [EndsProcesses, LosesData];
-    LoseUnsynced = "lose-unsynced", Nodes, [EndsProcesses, LosesData];
+    PowerFailure = "power-failure", Nodes, [StopsVictims, LosesData];
+    LoseUnsynced = "lose-unsynced", Nodes, [StopsVictims, LosesData];
     DiskFull = "disk-full", Nodes, [LosesData];
     DiskError = "disk-error", Nodes, [LosesData];
-    Wipe = "wipe", Nodes, [EndsProcesses, LosesData, ChangesVoters];
-    Tear = "tear", Nodes, [EndsProcesses, LosesData, ChangesVoters];
-    Truncate = "truncate", Nodes, [EndsProcesses, LosesData, ChangesVoters];
-    BitFlip = "bit-flip", Nodes, [EndsProcesses, LosesData, ChangesVoters];
+    Wipe = "wipe", Nodes, [StopsVictims, LosesData, ChangesVoters];
+    Tear = "tear", Nodes, [StopsVictims, LosesData, ChangesVoters];
+    Truncate = "truncate", Nodes, [StopsVictims, LosesData, ChangesVoters];
+    BitFlip = "bit-flip", Nodes, [StopsVictims, LosesData, ChangesVoters];
     AddNode = "add-node", Nodes, [ChangesVoters];
-    RemoveNode = "remove-node", Nodes, [EndsProcesses, ChangesVoters];
-    ReplaceNode = "replace-node", Nodes, [EndsProcesses, ChangesVoters];
+    RemoveNode = "remove-node", Nodes, [StopsVictims, ChangesVoters];
+    ReplaceNode = "replace-node", Nodes, [StopsVictims, ChangesVoters];
     ClockJump = "clock-jump", Nodes, [SkewsClocks];
     ClockDrift = "clock-drift", Nodes, [SkewsClocks];
     ClockStrobe = "clock-strobe", Nodes, [SkewsClocks];
@@ -99,7 +100,7 @@ fault_types! {
     HoldRequest = "hold-request", Links, [OnlyDelays, HoldsCalls];
     Refuse = "refuse", Links, [BreaksConnections];
     Reset = "reset", Links, [BreaksConnections];
-    LoseReply = "lose-reply", Links, [BreaksConnections];
+    LoseReply = "lose-reply", Links, [BreaksConnections, MisdeliversMessages];
     HalfOpen = "half-open", Links, [BreaksConnections, StrandsConnections];
     SlowClose = "slow-close", Links, [BreaksConnections, StrandsConnections];
     Overtake = "overtake", Links, [MisdeliversMessages];
@@ -113,8 +114,8 @@ fault_types! {
     PacketCorruption = "packet-corruption", Links, [CorruptsMessages, StrandsConnections];
     Hold = "hold", Holders, [OnlyDelays];
     PauseHolder = "pause-holder", Holders, [OnlyDelays];
-    KillHolder = "kill-holder", Holders, [EndsProcesses];
-    PartitionHolder = "partition-holder", Holders, [BreaksConnections];
+    KillHolder = "kill-holder", Holders, [StopsVictims];
+    PartitionHolder = "partition-holder", Holders, [BreaksConnections, StrandsConnections];
     Command = "command", Anything, [];
 }
 

@@ -300,7 +300,7 @@ impl HoldLimits {
             let lasts_until = |a: &FaultSpan, b: &FaultSpan| a.to.is_none_or(|end| end > b.from);
             let mut stalls = history
                 .machine_stalls()
-                .filter(|(end, _)| (fault.from..fault.to.unwrap_or(Nanos::MAX)).contains(end));
+                .filter(|(end, _)| (fault.from..fault.end()).contains(end));
             if stalls.any(|(_, it)| it.lasted >= SESSION_MIN)
                 || faults
                     .iter()

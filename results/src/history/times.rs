@@ -63,3 +63,12 @@ pub const HIDDEN_UPDATE_TIME: Nanos = 100 * MILLISECOND;
 /// Work counts as stuck again if none was done for this long, and for twice its longest delay so far.
 /// A worker may finish its current job after a fault, and never fetch another.
 pub const WORKER_SILENCE_MIN: Nanos = 500 * MILLISECOND;
+
+// The end of a run
+
+/// The time limit of the workload's final operations. The time that replicas get to converge is
+/// added to it.
+pub const FINALE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The pause between the two reads of all objects. Timers for expiry, eviction or compaction
+/// restart with a node, so the first read may come too early to see their effect.
+pub const REREAD_PAUSE: Duration = Duration::from_millis(1500);

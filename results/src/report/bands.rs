@@ -41,10 +41,7 @@ pub(super) fn layout_fault_bands(
     active.sort_by_cached_key(|span| {
         let distances = calls.iter().map(|call| {
             let completed = call.completed.map_or(Nanos::MAX, |stamp| stamp.time);
-            let before = call
-                .invoked
-                .time
-                .saturating_sub(span.to.unwrap_or(Nanos::MAX));
+            let before = call.invoked.time.saturating_sub(span.end());
             before.max(span.from.saturating_sub(completed))
         });
         distances.min()

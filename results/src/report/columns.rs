@@ -183,9 +183,7 @@ fn select_calls<'a>(report: &RunReport<'a>, spans: &[FaultSpan], max: usize) -> 
     };
     let in_fault = |call: &Call| {
         let mut injected = spans.iter().filter(|span| span.skipped.is_none());
-        injected.any(|s| {
-            call.invoked.time <= s.to.unwrap_or(Nanos::MAX) && completion_time(call) >= s.from
-        })
+        injected.any(|s| call.invoked.time <= s.end() && completion_time(call) >= s.from)
     };
     // Take all calls of each priority tier in turn. The first tier that does not fit completely is
     // sampled, and later tiers get no room.

@@ -280,8 +280,13 @@ impl Verdict {
     /// The gaps that the checker reported. The caveat of an earlier release counts as one.
     /// Unparsable gaps become one required gap, since any of them may have been required.
     pub fn gaps(&self) -> Vec<Gap> {
-        // A number is a statistic of a user's checker, such as the gaps in a sequence.
-        let Some(stored) = self.figures.get(FIGURE).filter(|it| !it.is_number()) else {
+        // Anything but a list of objects is a statistic of a user's checker, such as the gaps in a sequence.
+        let is_ours = |figure: &&Json| {
+            figure
+                .as_array()
+                .is_some_and(|it| it.is_empty() || it.iter().any(Json::is_object))
+        };
+        let Some(stored) = self.figures.get(FIGURE).filter(is_ours) else {
             let caveat = self.figures.get(CAVEAT).and_then(Json::as_str);
             return Vec::from_iter(caveat.map(|text| Gap::new(GapKind::Other, text)));
         };
@@ -352,6 +357,8 @@ mod tests {
         for verdict in [broken, stored, edited] {
             assert_eq!(class(&verdict), ResultClass::Inconclusive);
         }
-        assert_eq!(class(&valid().figure(FIGURE, 3)), ResultClass::Pass);
+        for own in [Json::from(3), vec![3, 7].into(), "none".into()] {
+            assert_eq!(class(&valid().figure(FIGURE, own)), ResultClass::Pass);
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! What a target says of its structure, so that nothing else reads its options.
+//! What a target says of its structure, so that the harness need not interpret its options.
 //!
 //! A shape needs no valid options and no installed program, since stored plans have one, too.
 

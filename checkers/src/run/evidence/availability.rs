@@ -10,7 +10,7 @@ use tribunal_results::history::fault_type::FaultEffect;
 use tribunal_results::history::timeline::is_served;
 use tribunal_results::history::times::UNANSWERED_AFTER;
 use tribunal_results::verdict::Availability;
-use tribunal_results::{Call, FaultSpan, History, Nanos, NodeId};
+use tribunal_results::{Call, FaultSpan, History, NodeId};
 
 /// Counts the operations during partitions, and how many were answered; `None` without a partition.
 pub(super) fn measure_availability(history: &History, spans: &[FaultSpan]) -> Option<Availability> {
@@ -50,7 +50,7 @@ pub(super) fn measure_availability(history: &History, spans: &[FaultSpan]) -> Op
 /// Whether an operation was answered during the partition `span`. `None` if it was invoked outside
 /// the partition, or too shortly before the heal to tell.
 fn was_answered_during(call: &Call, span: &FaultSpan) -> Option<bool> {
-    let healed = span.to.unwrap_or(Nanos::MAX);
+    let healed = span.end();
     let invoked = call.invoked.time;
     if !(span.from..healed).contains(&invoked) {
         return None;
@@ -92,6 +92,8 @@ fn majority_side(
 
 #[cfg(test)]
 mod tests {
+    use tribunal_results::Nanos;
+
     use tribunal_results::Outcome;
 
     use tribunal_results::{Answer, EventStamp, Operation, Reason};

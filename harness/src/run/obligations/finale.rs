@@ -12,7 +12,7 @@ use tribunal_checkers::run::obligations::{CATCH_UP_FACTOR, ProbeScope};
 use tribunal_checkers::run::recovery::Waiter;
 use tribunal_checkers::with_initial;
 use tribunal_nemesis::Processes as _;
-use tribunal_results::history::times::DEADLINE_MARGIN;
+use tribunal_results::history::times::{DEADLINE_MARGIN, FINALE_TIMEOUT, REREAD_PAUSE};
 use tribunal_results::{Nanos, NodeId, NodeState, RunRecord};
 use tribunal_workloads::SystemFacts;
 use tribunal_workloads::generator::Generator;
@@ -26,14 +26,8 @@ use crate::run::recorder::{OperationTotals, Recorder};
 use crate::run::resources::{RunningSystem, unless_stopped};
 use crate::suite::plan::{Plan, client_nodes};
 
-/// The time limit of the workload's final operations. The time that replicas get to converge is
-/// added to it.
-const FINALE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause before the final operations are retried, if none of them succeeded.
 const FINALE_PAUSE: Duration = Duration::from_millis(100);
-/// The pause between the two reads of all objects. Timers for expiry, eviction or compaction
-/// restart with a node, so the first read may come too early to see their effect.
-const IDLE_TIME: Duration = Duration::from_millis(1500);
 
 /// How often the continued workload checks whether it can end, if no operation completes.
 const PROGRESS_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -189,7 +183,7 @@ pub(in crate::run) async fn read_back(
         return Ok(());
     }
     if may_expire {
-        unless_stopped(stop, tokio::time::sleep(IDLE_TIME)).await;
+        unless_stopped(stop, tokio::time::sleep(REREAD_PAUSE)).await;
         since = monitor.clock.now();
     }
     // The first round may also have shown that leases expire, and so made more permits due.

@@ -98,9 +98,10 @@ struct AutoSelection {
 }
 
 impl AutoSelection {
-    fn new(limits: (&AutoOptions, &[&str]), support: &FaultSupport<'_>) -> Self {
+    fn new(options: &AutoOptions, groups: &[&str], support: &FaultSupport<'_>) -> Self {
         let mut selection = Self::default();
-        list_candidates().for_each(|candidate| selection.consider(&candidate, limits, support));
+        list_candidates()
+            .for_each(|candidate| selection.consider(&candidate, options, groups, support));
         selection
     }
 
@@ -119,7 +120,8 @@ impl AutoSelection {
     fn consider(
         &mut self,
         candidate: &FaultCandidate,
-        (options, groups): (&AutoOptions, &[&str]),
+        options: &AutoOptions,
+        groups: &[&str],
         support: &FaultSupport<'_>,
     ) {
         const EXCLUDED: &str = "`except` names it";
@@ -207,13 +209,13 @@ impl Resolver<'_> {
             return;
         };
         let options = self.parse_auto_options(&entry.options, *index, &groups);
-        let selection = AutoSelection::new((&options, &groups), &support);
+        let selection = AutoSelection::new(&options, &groups, &support);
         let on_switch = Plan {
             fabric: FabricKind::Switch,
             ..plan.clone()
         };
         if let Some(support) = FaultSupport::new(&on_switch, workload, self.settings, has_minimum) {
-            self.switch_faults = AutoSelection::new((&options, &groups), &support).faults;
+            self.switch_faults = AutoSelection::new(&options, &groups, &support).faults;
             self.switch_faults
                 .retain(|it| !selection.faults.contains(it));
         }

@@ -1,5 +1,6 @@
 //! Checks the operations that a suite names for its client against those of its workload.
 
+use tribunal_results::history::endpoint::group_of;
 use tribunal_results::operation::watch::WatchOperation;
 use tribunal_results::{OperationKind, template};
 use tribunal_targets::custom::http::fill;
@@ -233,10 +234,7 @@ impl Resolver<'_> {
             .filter(|(_, it)| nodes_of_group(plan, it).is_empty())
         {
             let nodes = node_names(plan);
-            let mut groups: Vec<&str> = nodes
-                .iter()
-                .filter_map(|it| Some(it.rsplit_once('.')?.0))
-                .collect();
+            let mut groups: Vec<&str> = nodes.iter().filter_map(|it| group_of(it)).collect();
             groups.dedup();
             let problem = SuiteProblem::unknown_name("group", group, &groups);
             self.report_problem(problem.at(path_of(name).key("group")));

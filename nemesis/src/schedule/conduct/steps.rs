@@ -121,9 +121,15 @@ impl NemesisRunner {
         if step.has_until() {
             self.pause_others(&mut running, &mut stop).await;
         }
-        let times = (Duration::ZERO, step.hold.0);
-        self.run_fault(fault, source, times, Some(running), &mut stop)
-            .await;
+        self.run_fault(
+            fault,
+            source,
+            Duration::ZERO,
+            step.hold.0,
+            Some(running),
+            &mut stop,
+        )
+        .await;
         self.progress[number].send_modify(|it| it.has_ended = true);
         Ok(())
     }

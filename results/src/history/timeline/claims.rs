@@ -15,6 +15,8 @@ pub struct Term {
 pub struct LeaderClaims {
     /// In the order of their starts.
     pub terms: Vec<Term>,
+    /// The time of each event, and the positions of the terms that were open from then on.
+    open: Vec<(Nanos, Vec<usize>)>,
 }
 
 impl LeaderClaims {
@@ -27,20 +29,32 @@ impl LeaderClaims {
     }
 
     pub(super) fn observe(&mut self, time: Nanos, event: &LeaderEvent) {
-        if let Some(last) = self.terms.iter_mut().rfind(|it| it.node == event.node) {
-            last.to.get_or_insert(time);
+        let mut open = self.open_at(Nanos::MAX).to_vec();
+        if let Some(at) = open
+            .iter()
+            .position(|it| self.terms[*it].node == event.node)
+        {
+            self.terms[open.remove(at)].to = Some(time);
         }
-        self.terms.extend(event.leads.then(|| Term {
-            node: event.node.clone(),
-            from: time,
-            to: None,
-        }));
+        if event.leads {
+            open.push(self.terms.len());
+            self.terms.push(Term {
+                node: event.node.clone(),
+                from: time,
+                to: None,
+            });
+        }
+        self.open.push((time, open));
+    }
+
+    fn open_at(&self, time: Nanos) -> &[usize] {
+        let past = self.open.partition_point(|(since, _)| *since <= time);
+        self.open[..past].last().map_or(&[], |(_, open)| open)
     }
 
     /// The terms that include this time, the oldest first.
     pub fn at(&self, time: Nanos) -> impl Iterator<Item = &Term> {
-        let begun = self.terms.iter().take_while(move |it| it.from <= time);
-        begun.filter(move |it| it.to.is_none_or(|to| time < to))
+        self.open_at(time).iter().map(|at| &self.terms[*at])
     }
 
     pub fn terms_of(&self, node: &str) -> Vec<&Term> {

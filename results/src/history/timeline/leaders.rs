@@ -29,14 +29,15 @@ impl Leadership {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failover {
     pub time: Nanos,
-    pub former: NodeId,
+
     pub successor: NodeId,
 }
 
 #[derive(Debug, Default)]
 pub struct Leaders {
     pub claims: LeaderClaims,
-    pub failovers: Vec<Failover>,
+    /// The latest of each group. Two inferred leaders may take turns with every write.
+    pub failovers: BTreeMap<String, Failover>,
     groups: BTreeMap<String, Leadership>,
     /// The groups whose claims are ignored, even if their writes show a leader.
     shared: BTreeSet<String>,
@@ -120,15 +121,10 @@ impl Leaders {
 
     fn replace(&mut self, time: Nanos, leadership: Leadership) -> Option<NodeId> {
         let successor = leadership.leader()?.clone();
-        let earlier = self
-            .groups
-            .insert(group_name(&successor).to_owned(), leadership)?;
+        let group = group_name(&successor).to_owned();
+        let earlier = self.groups.insert(group.clone(), leadership)?;
         let former = earlier.leader().filter(|it| **it != successor)?;
-        self.failovers.push(Failover {
-            time,
-            former: former.clone(),
-            successor,
-        });
+        self.failovers.insert(group, Failover { time, successor });
         Some(former.clone())
     }
 }

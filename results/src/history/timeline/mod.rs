@@ -119,9 +119,9 @@ impl Timeline {
         let latest = self.open.last().map(|at| &self.faults.spans()[*at]);
         let active = latest.filter(|fault| fault.to.is_none());
         let since = active.map_or(since, |fault| fault.from.min(since));
-        let failovers = self.leaders.failovers.iter().rev();
-        let mut recent = failovers.take_while(|it| it.time >= since);
-        Some(recent.find(|it| is_in_group(&it.former))?.successor.clone())
+        let mut failovers = self.leaders.failovers.values();
+        let failover = failovers.find(|it| it.time >= since && is_in_group(&it.successor))?;
+        Some(failover.successor.clone())
     }
 
     /// The faults after the first write that took effect and are healed, each with its outage.

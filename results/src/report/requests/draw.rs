@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::index::{CLIENTS, is_client_http};
+use super::index::is_client_http;
 use super::rows::RequestRow;
+use crate::history::endpoint::CLIENTS;
 use crate::report::text::{clip, counted, instant, visible};
 use crate::report::{NODE_MAX, TEXT_MAX};
 

@@ -5,11 +5,10 @@ use std::collections::BTreeSet;
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
+use crate::history::endpoint::CLIENTS;
 use crate::history::request::{LoggedRequest, RequestKind, argument_values, result_values};
 use crate::{Call, History, Nanos, Operation};
 
-/// The sender of the requests of all clients.
-pub(super) const CLIENTS: &str = "clients";
 /// A result with more values is a listing, which would match nearly every request.
 const RESULT_VALUES_MAX: usize = 16;
 /// The maximum number of concurrent calls with which a request is compared.

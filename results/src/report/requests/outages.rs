@@ -6,8 +6,9 @@ use std::collections::BTreeMap;
 
 use rustc_hash::FxHashMap;
 
-use super::index::{CLIENTS, RequestIndex, has_lost_reply};
+use super::index::{RequestIndex, has_lost_reply};
 use super::rows::{NAME_MAX, RequestRow};
+use crate::history::endpoint::CLIENTS;
 use crate::history::fault::SelfExit;
 use crate::history::request::LoggedRequest;
 use crate::report::text::{clip, instant};

@@ -18,10 +18,11 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use super::index::{
-    CLIENTS, MatchedCall, RequestGroup, RequestIndex, has_lost_reply, is_client_http, is_disrupted,
+    MatchedCall, RequestGroup, RequestIndex, has_lost_reply, is_client_http, is_disrupted,
 };
 use super::outages::{self, LAST_REQUESTS_MAX, NodeCrash, SAMPLE_SIZE};
 use super::rows::{RequestRow, build_rows};
+use crate::history::endpoint::CLIENTS;
 use crate::history::fault_type::FaultEffect;
 use crate::history::request::text_values;
 use crate::{Anomaly, FaultPhase, Nanos};

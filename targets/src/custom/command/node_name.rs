@@ -2,5 +2,5 @@
 
 /// Returns the group prefix of a node's name; `None` if the name has none.
 pub fn group_of(node: &str) -> Option<&str> {
-    node.rsplit_once('.').map(|(group, _)| group)
+    tribunal_results::history::endpoint::group_of(node)
 }

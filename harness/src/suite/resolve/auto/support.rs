@@ -168,7 +168,6 @@ impl<'a> FaultSupport<'a> {
         let declared = self.system.survives();
         // For the systems that Tribunal knows, an empty list means that they tolerate nothing, or
         // that it depends on their options. For a user's system, it means no objection.
-
         let has_declaration = !declared.is_empty()
             || self.system.reference().is_some()
             || self.plan.hosting() == Hosting::Installed;
