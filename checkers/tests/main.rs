@@ -60,6 +60,7 @@ mod owned_permits;
 mod permit_model;
 mod permit_oracle;
 mod phantoms;
+mod planted;
 mod probed_run;
 mod proofs;
 mod random;

@@ -87,6 +87,7 @@ mod machine_failures;
 #[cfg(target_os = "linux")]
 mod maelstrom;
 #[cfg(target_os = "linux")]
+mod matrix;
 mod models;
 #[cfg(target_os = "linux")]
 mod no_harm;

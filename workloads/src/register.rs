@@ -200,7 +200,7 @@ impl TypedWorkload for RegisterWorkload {
             move |assignment| {
                 let key = names.name(key_name(assignment.key));
                 let is_checked = is_usual_mix && assignment.key == 1;
-                let writers = assignment.threads - count_readers(assignment.threads, READERS_SHARE);
+                let writers = assignment.threads - count_key_readers(&assignment);
                 let load = key_generator(
                     assignment,
                     key.clone(),
@@ -230,6 +230,14 @@ impl TypedWorkload for RegisterWorkload {
     }
 }
 
+/// Two threads cannot both race and keep a reader, so they do each at every second key.
+fn count_key_readers(assignment: &KeyAssignment) -> usize {
+    match assignment.threads {
+        2 if !assignment.key.is_multiple_of(2) => 0,
+        threads => count_readers(threads, READERS_SHARE),
+    }
+}
+
 fn key_name(key: u64) -> String {
     format!("k{key}")
 }
@@ -256,7 +264,7 @@ fn key_generator(
     cas_share: f64,
     values: Result<u64, u64>,
 ) -> Box<dyn Generator> {
-    let readers = count_readers(assignment.threads, READERS_SHARE);
+    let readers = count_key_readers(&assignment);
     // With one thread at each node, the readers of all groups would be at the same nodes, and the
     // other nodes would get no reads while writes block. So readers come first at every second key.
     let are_readers_first =

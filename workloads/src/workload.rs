@@ -573,11 +573,11 @@ pub(crate) fn check_in_range<T: PartialOrd + Display>(
     Err(OptionError::new(path, text))
 }
 
-/// Returns how many of `threads` threads only read: the given `fraction` of them, rounded up, but
-/// leaving at least one thread that writes.
+/// Returns how many of `threads` threads only read: the given `fraction` of them, rounded up. Two
+/// threads are left to race with their updates, or one if there would otherwise be no reader.
 pub(crate) fn count_readers(threads: usize, fraction: f64) -> usize {
     let readers = (threads as f64 * fraction).ceil() as usize;
-    readers.min(threads.saturating_sub(1))
+    readers.min(threads.saturating_sub(if threads > 2 { 2 } else { 1 }))
 }
 
 /// Returns a generator that retries an operation until it succeeds, for at most 20 attempts.

@@ -12,6 +12,7 @@
 //! - An element that is known but was never read may have been lost unnoticed.
 
 use serde_json::{Value as Json, json};
+use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::verdict::proof::Proof;
 use tribunal_results::{
     Assumptions, Call, EventStamp, Nanos, OperationKind, RunRecord, Scalar, Verdict,
@@ -45,7 +46,20 @@ const ANOMALIES: [&str; 4] = [
 const WORST_STALE_MAX: usize = 8;
 
 fn check_record(record: &RunRecord, _: Budget) -> Verdict {
-    let mut sets = SetFullTally::default();
+    let history = &record.history;
+    let updates = history
+        .calls()
+        .iter()
+        .filter(|it| !it.operation.is_read_only())
+        .map(|it| it.invoked.time);
+    let load_end = updates
+        .chain(history.fault_events().map(|(time, _)| time))
+        .max()
+        .filter(|_| record.is_run);
+    let mut sets = SetFullTally {
+        load_end,
+        ..SetFullTally::default()
+    };
     let mut findings = RankedFindings::new(&ANOMALIES);
     for (key, calls) in tally::group_by_key(&record.history, &SetCalls::KINDS) {
         sets.check_set(
@@ -54,7 +68,10 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
             &mut findings,
         );
     }
-    unless_catching_up(sets.into_verdict(findings), record)
+    let gap = sets
+        .find_stale_gap()
+        .filter(|_| record.is_run && record.assume.staleness_ms.is_none());
+    unless_catching_up(sets.into_verdict(findings), record).with_gaps(gap)
 }
 
 /// The reads of a set that determine how one element is classified. Each read is identified by its
@@ -162,6 +179,8 @@ fn find_last_absences(returned: &[Vec<u32>], seen: &mut [ElementReads]) {
 /// The elements of all sets, classified by outcome.
 #[derive(Default)]
 struct SetFullTally<'a> {
+    /// The time of the last update or fault; `None` if only a history is judged.
+    load_end: Option<Nanos>,
     attempted: usize,
     stable: usize,
     /// Elements that one of the last reads lacks, but that may not be lost, because that read may
@@ -180,6 +199,20 @@ struct SetFullTally<'a> {
 }
 
 impl<'a> SetFullTally<'a> {
+    fn find_stale_gap(&self) -> Option<Gap> {
+        let longest = self.stale_for.iter().map(|(time, ..)| *time).max()?;
+        let text = format!(
+            "stale reads missed {}, for up to {}",
+            explain::pluralize(self.stale.len(), "acknowledged element"),
+            explain::format_seconds(longest)
+        );
+        Some(
+            Gap::new(GapKind::Hazard, text)
+                .with_subject("stale elements")
+                .with_remedy("`eventual: false` in the workload makes that a violation"),
+        )
+    }
+
     fn check_set(
         &mut self,
         set: &SetCalls<'a>,
@@ -230,7 +263,7 @@ impl<'a> SetFullTally<'a> {
     ) {
         self.attempted += 1;
         let bound = assume.staleness_ms.map(|ms| ms.saturating_mul(1_000_000));
-        let lifetime = ElementLifetime::new(set, added, seen);
+        let lifetime = ElementLifetime::new(set, added, seen, self.load_end);
         // Decides whether replication lag can explain that the read `absent` lacks the element. The
         // allowed lag is `staleness_ms`. If that is not set, it is `settle_ms`, provided that an
         // overlapping read returned the element.
@@ -373,13 +406,26 @@ enum ElementOutcome<'a> {
 }
 
 impl<'a> ElementLifetime<'a> {
-    fn new(set: &SetCalls<'a>, added: &ElementCalls<'a>, seen: ElementReads) -> Self {
+    fn new(
+        set: &SetCalls<'a>,
+        added: &ElementCalls<'a>,
+        seen: ElementReads,
+        load_end: Option<Nanos>,
+    ) -> Self {
         let read = |position: Option<u32>| Some(set.reads.get(position? as usize)?.0);
-        let known = [added.acknowledged, read(seen.first)]
-            .into_iter()
-            .flatten()
-            .filter_map(|call| Some((call, call.completed?)))
-            .min_by_key(|(_, stamp)| stamp.index);
+        // With quorums, an addition that is not acknowledged may be at only some replicas, so that reads
+        // see it now and then. In a run, it is lost only if no final read has it.
+        let is_in_final_read = read(seen.present)
+            .zip(load_end)
+            .is_some_and(|(read, end)| read.invoked.time > end);
+        let known = [
+            added.acknowledged,
+            read(seen.first).filter(|_| !is_in_final_read),
+        ]
+        .into_iter()
+        .flatten()
+        .filter_map(|call| Some((call, call.completed?)))
+        .min_by_key(|(_, stamp)| stamp.index);
         Self {
             known,
             present: read(seen.present),

@@ -41,9 +41,11 @@ define_checker! {
 pub const UNREAD_FOLLOWERS: &str = "unread followers";
 
 fn check_record(record: &RunRecord, budget: Budget) -> Verdict {
+    let mut refusals = find_follower_refusals(&record.history);
+    refusals.retain(|_| record.is_run);
     let mut tally = ConvergenceTally {
         has_single_node: has_single_node(&record.history),
-        has_followers: record.is_run && !find_follower_refusals(&record.history).is_empty(),
+        has_followers: !refusals.is_empty(),
         is_run: record.is_run,
         steps: budget.steps,
         ..ConvergenceTally::default()
@@ -51,11 +53,12 @@ fn check_record(record: &RunRecord, budget: Budget) -> Verdict {
     let healed = settle::last_heal_time(&record.history);
     let settle = record.assume.settle_ms.saturating_mul(1_000_000);
     let lossy = settle::allowed_loss_intervals(&record.history, record.assume.may_lose_ms);
-    for object in &group_by_object(&record.history) {
+    for object in &mut group_by_object(&record.history) {
         // If a crash may lose updates, a replica may legitimately regress.
         if record.assume.monotone && lossy.is_empty() {
             tally.regressions.extend(monotone::find_regressions(object));
         }
+        object.forget_deposed_leaders(&refusals);
         if let Ok(healed) = healed {
             tally.check_object(object, &lossy, (healed, settle));
         }
@@ -89,7 +92,11 @@ pub fn has_converged(record: &RunRecord) -> bool {
     let lossy = settle::allowed_loss_intervals(&record.history, record.assume.may_lose_ms);
     let mut steps = Budget::default().steps;
     let mut objects = group_by_object(&record.history).into_iter();
-    objects.all(|object| count_agreeing_replicas(&object, &lossy, healed, &mut steps).is_some())
+    let refusals = find_follower_refusals(&record.history);
+    objects.all(|mut object| {
+        object.forget_deposed_leaders(&refusals);
+        count_agreeing_replicas(&object, &lossy, healed, &mut steps).is_some()
+    })
 }
 
 /// The number of replicas that were read after the object's updates and after `healed`; `None` unless their

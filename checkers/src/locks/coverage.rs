@@ -2,14 +2,17 @@
 
 use rustc_hash::FxHashMap;
 use tribunal_results::history::fault_type::FaultType;
-use tribunal_results::history::holds::{HeldUntil, HoldLimits, are_locks_hosted, is_loss};
+use tribunal_results::history::holds::{
+    HeldUntil, HoldLimits, HolderStrike, are_locks_hosted, is_loss,
+};
 use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::{
     Answer, History, Nanos, NodeState, OperationKind, Outcome, RunRecord, Validity, Verdict,
 };
 
 use super::late_grants::{GrantKind, find_late_grants};
-use crate::findings::explain::{end_time, pluralize};
+use crate::findings::explain::{end_time, format_seconds, pluralize};
+use crate::history::disturbances::Disturbances;
 
 pub(super) fn add_lock_gaps(verdict: Verdict, record: &RunRecord) -> Verdict {
     add_gaps(verdict, record, GrantKind::Lock)
@@ -33,6 +36,8 @@ fn add_gaps(verdict: Verdict, record: &RunRecord, kind: GrantKind) -> Verdict {
         find_losses(record),
         find_open_sessions(&record.history),
         find_untested_notice(&record.history),
+        find_unaware_holder(&record.history),
+        find_repeated_takeovers(&record.history),
     ];
     gaps.into_iter().flatten().fold(verdict, Verdict::with_gap)
 }
@@ -45,6 +50,17 @@ fn find_losses(record: &RunRecord) -> Option<Gap> {
     if count == 0 {
         return None;
     }
+    let disturbances = Disturbances::new(&record.history);
+    let first_fault = record
+        .history
+        .fault_events()
+        .next()
+        .map_or(Nanos::MAX, |(time, _)| time);
+    let follows_fault = |since: Nanos, time: Nanos| {
+        let start = since.saturating_sub(record.recovery.unwrap_or(Nanos::MAX));
+        first_fault <= time && !disturbances.is_calm(start, time)
+    };
+    let mut last_successes = FxHashMap::default();
     let (mut expiries, mut is_unexplained) = (FxHashMap::default(), false);
     for call in calls {
         let holder = (call.process, call.operation.key());
@@ -56,12 +72,14 @@ fn find_losses(record: &RunRecord) -> Option<Gap> {
                     .saturating_add(grant.lease_ms.saturating_mul(1_000_000)),
             );
         }
+        if call.is_ok() {
+            last_successes.insert(holder, call.invoked.time);
+        }
         is_unexplained |= is_loss(&call.outcome)
-            && record
-                .history
-                .fault_events()
-                .next()
-                .is_none_or(|(first, _)| end_time(call) < first)
+            && !follows_fault(
+                last_successes.get(&holder).copied().unwrap_or(0),
+                end_time(call),
+            )
             && expiries
                 .get(&holder)
                 .is_none_or(|expiry| end_time(call) < *expiry);
@@ -94,6 +112,76 @@ fn find_open_sessions(history: &History) -> Option<Gap> {
         "{open} of {total} holds were not judged, since their sessions may have ended first"
     );
     (open > 0).then(|| Gap::new(GapKind::Unchecked, text).required_if(2 * open > total))
+}
+
+/// A required gap if a client's lock passed to another twice since the last fault. A long `recovery`
+/// excuses each of these holds, but a fault ends a session only once.
+fn find_repeated_takeovers(history: &History) -> Option<Gap> {
+    if HeldUntil::of(history) != HeldUntil::Session {
+        return None;
+    }
+    let disturbances = Disturbances::new(history);
+    let (mut grants, mut latest, mut losses) = (
+        FxHashMap::default(),
+        FxHashMap::default(),
+        FxHashMap::default(),
+    );
+    let repeated = history.calls().iter().find(|call| {
+        let (kind, lock) = (call.operation.kind(), call.operation.key());
+        if call.is_ok() && matches!(kind, OperationKind::Acquire | OperationKind::TryAcquire) {
+            grants.insert((call.process, lock), call.invoked.time);
+            latest.insert(lock, call.process);
+        }
+        let calm_since = disturbances.calm_since(end_time(call));
+        kind == OperationKind::Release
+            && grants.remove(&(call.process, lock)) >= Some(calm_since)
+            && call.is_fail()
+            && latest.get(&lock) != Some(&call.process)
+            && losses.insert(call.process, calm_since) == Some(calm_since)
+    })?;
+    let text = format!(
+        "p{}'s lock passed to another client twice without a fault in between, last at {}",
+        repeated.process,
+        format_seconds(repeated.invoked.time)
+    );
+    let remedy = "set `recovery` just above the session's timeout, so that such holds are judged";
+    Some(
+        Gap::new(GapKind::Hazard, text)
+            .with_subject("repeated takeovers")
+            .with_remedy(remedy)
+            .required(),
+    )
+}
+
+/// A gap if a holder that was cut off had no way to learn of its loss before its release.
+fn find_unaware_holder(history: &History) -> Option<Gap> {
+    let faults = history.fault_spans();
+    let overlaps = faults
+        .iter()
+        .filter_map(HolderStrike::of)
+        .filter_map(|strike| {
+            let taken_at = strike
+                .taken_at
+                .filter(|_| !strike.is_asked && strike.notice_due.is_some())?;
+            let next = history
+                .calls()
+                .iter()
+                .find(|it| it.process == strike.process && it.invoked.time > strike.at)?;
+            Some((next.invoked.time.checked_sub(taken_at)?, strike.process))
+        });
+    let (time, process) = overlaps
+        .max()
+        .filter(|_| HeldUntil::of(history) == HeldUntil::Session)?;
+    let text = format!(
+        "p{process} was cut off, and worked on for {} unaware that another client had its lock",
+        format_seconds(time)
+    );
+    let remedy = "if the library can notice a loss, report it in the operation `renew`";
+    Some(
+        Gap::new(GapKind::Hazard, text)
+            .with_subject("unaware holder")
+            .with_remedy(remedy),
+    )
 }
 
 /// A gap if locks end with sessions, but no holder had to notice the loss of its lock.

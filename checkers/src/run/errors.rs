@@ -9,10 +9,11 @@ use tribunal_results::history::times::DEFAULT_RECOVERY;
 use tribunal_results::operation::test_command::TestCommand;
 use tribunal_results::text::{clip, join, list_first};
 use tribunal_results::verdict::gap::{Gap, GapKind};
-use tribunal_results::{Anomaly, Call, Nanos, OperationKind, Reason, RunRecord, Verdict};
+use tribunal_results::{Anomaly, Call, History, Nanos, OperationKind, Reason, RunRecord, Verdict};
 
 use crate::checker::{Budget, define_checker};
 use crate::findings::explain::{format_seconds, pluralize};
+use crate::history::disturbances::Disturbances;
 
 define_checker! {
     ErrorsChecker, "errors";
@@ -47,6 +48,7 @@ const DECLINE_WORDS: &[&str] = &[
 const TRANSIENT_WORDS: &[&str] = &[
     "timeout", "timed out", "deadline", "never returned", "no answer", "unavailable", "connect",
     "econn", "refused", "closed", "broken pipe", "hang up", "eof", "adapter",
+    "overload", "too many requests", "try again",
 ];
 /// Apart from reads, the operations that no state of the data makes fail.
 const UNCONDITIONAL: &[&str] = &["write", "add", "append", "increment", "enqueue"];
@@ -58,6 +60,8 @@ enum ErrorClass {
     NotSent,
     /// A correct system may give this error, so it is never a violation.
     Excusable,
+    /// The operation had worked again after a fault, but the time for recovery had not passed.
+    Relapse,
     Unexpected,
 }
 
@@ -103,29 +107,28 @@ fn classify_error(call: &Call, reason: &Reason) -> Option<ErrorClass> {
         _ if matches!(kind, Acquire | AcquirePermits) || (may_be_declined && kind != Custom) => {
             return None;
         }
-        _ if may_be_declined || code.starts_with("status-") || has_any(TRANSIENT_WORDS) => {
+        _ if may_be_declined
+            || reason.http_status().is_some_and(|it| it != 500)
+            || code.starts_with("status-")
+            || has_any(TRANSIENT_WORDS) =>
+        {
             ErrorClass::Excusable
         }
         _ => ErrorClass::Unexpected,
     })
 }
 
-/// The periods from each fault, or change of a node's state, to the end of its recovery time. Those
-/// that ended before the first call, at `start`, are left out.
-fn disturbed_periods(record: &RunRecord, start: Nanos, recovery: Nanos) -> Vec<(Nanos, Nanos)> {
-    let history = &record.history;
+/// The periods of faults, and the changes of nodes' states, after the first call at `start`.
+fn find_disturbances(history: &History, start: Nanos) -> Disturbances {
     let faults = FaultLog::of(history);
     let nodes = history.node_events().iter().map(|(time, _)| (*time, *time));
-    let extend = |(from, to): (Nanos, Nanos)| {
-        let end = to.saturating_add(recovery);
-        (from, end.saturating_add(history.stood_still(to, end)))
-    };
-    faults
-        .periods()
-        .chain(nodes)
-        .filter(|(_, to)| *to > start)
-        .map(extend)
-        .collect()
+    Disturbances::from_periods(
+        faults
+            .periods()
+            .chain(nodes)
+            .filter(|(_, to)| *to > start)
+            .collect(),
+    )
 }
 
 /// The errors that no fault explains, in the order of their calls.
@@ -133,11 +136,11 @@ fn find_errors(record: &RunRecord) -> Vec<CallError<'_>> {
     let (history, recovery) = (&record.history, record.recovery.unwrap_or(DEFAULT_RECOVERY));
     let calls = || history.calls().iter().filter(|call| call.is_recorded());
     let first_call = calls().next().map_or(0, |call| call.invoked.time);
-    let disturbed = disturbed_periods(record, first_call, recovery);
+    let disturbances = find_disturbances(history, first_call);
     // When each operation first succeeded; and when it did so at each node, after each disturbance.
     let (mut started, mut served) = (BTreeMap::new(), BTreeMap::new());
-    let mut ends = Vec::from_iter(disturbed.iter().map(|(_, to)| *to));
-    ends.sort_unstable();
+    // When each client last began a call. Its connection may be broken until it has used it again.
+    let mut last_calls = BTreeMap::new();
     let probed = history.probed_node();
     // Until then the system may still be starting.
     let mut first_write = probed.map(|_| first_call);
@@ -145,22 +148,31 @@ fn find_errors(record: &RunRecord) -> Vec<CallError<'_>> {
     for call in calls() {
         let (name, from) = (call.operation.name(), call.invoked.time);
         let to = call.completed.map_or(Nanos::MAX, |stamp| stamp.time);
-        let place = (name, &call.node, ends.partition_point(|end| *end < from));
+        let calm_since = disturbances.calm_since(to);
+        let place = (name, &call.node, calm_since);
+        let has_old_connection = last_calls
+            .insert(call.process, from)
+            .is_some_and(|it| it <= calm_since);
         let Some(reason) = call.outcome.reason() else {
             started.entry(name).or_insert(to);
-            served.entry(place).or_insert(to);
+            if calm_since <= from {
+                served.entry(place).or_insert(to);
+            }
             first_write = first_write.or((!call.operation.is_read_only()).then_some(to));
             continue;
         };
         let start = started.get(name).copied().into_iter().chain(first_write);
         let start = start.min().unwrap_or(first_call.saturating_add(recovery));
         let has_served = served.get(&place).is_some_and(|since| *since <= from)
-            || (place.2 == 0 && probed.is_some() && call.node.as_ref() == probed);
-        let is_disturbed = || {
-            disturbed
-                .iter()
-                .any(|period| period.0 <= to && from <= period.1)
+            || (calm_since == 0 && probed.is_some() && call.node.as_ref() == probed);
+        // A busy machine explains that the first success is late, but no error after it.
+        let deadline = calm_since.saturating_add(recovery);
+        let extension = if has_served {
+            0
+        } else {
+            history.stood_still(calm_since, deadline)
         };
+        let is_recovering = calm_since > 0 && from <= deadline.saturating_add(extension);
         // A slow machine can cause an election without any fault.
         let is_near_election = || {
             history
@@ -175,7 +187,10 @@ fn find_errors(record: &RunRecord) -> Vec<CallError<'_>> {
             {
                 class
             }
-            Some(_) if from < start || is_disturbed() => continue,
+            Some(_) if from < start || (is_recovering && (!has_served || has_old_connection)) => {
+                continue;
+            }
+            Some(_) if is_recovering => ErrorClass::Relapse,
             Some(ErrorClass::Unexpected) if !has_served || is_near_election() => {
                 ErrorClass::Excusable
             }
@@ -215,7 +230,7 @@ fn quote(reason: &Reason) -> String {
 
 /// The gaps for calls that were never sent, and for errors outside faults.
 pub(super) fn find_gaps(record: &RunRecord) -> impl Iterator<Item = Gap> {
-    use ErrorClass::{Excusable, InvalidRequest, NotSent, Unexpected};
+    use ErrorClass::{Excusable, InvalidRequest, NotSent, Relapse, Unexpected};
     let errors = find_errors(record);
     let find_gap = |kind, classes: &[ErrorClass], noun, label| {
         let counts = count_by_code(&errors, classes);
@@ -252,6 +267,12 @@ pub(super) fn find_gaps(record: &RunRecord) -> impl Iterator<Item = Gap> {
             &[Excusable, Unexpected],
             "error",
             "outside faults",
+        ),
+        find_gap(
+            GapKind::Hazard,
+            &[Relapse],
+            "error",
+            "outside faults, but within `recovery` of one",
         ),
     ]
     .into_iter()

@@ -5,6 +5,7 @@ mod coverage;
 mod incomplete;
 mod latency;
 mod moot;
+mod races;
 mod recovery;
 mod service;
 
@@ -55,7 +56,8 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
         )
     };
     let verdict = match record.is_run {
-        true => service::add_outages(verdict, &record.history),
+        true => service::add_outages(verdict, &record.history)
+            .with_gaps(races::find_gap(&record.history)),
         false => verdict,
     };
     coverage::add_figures(verdict, &record.history)

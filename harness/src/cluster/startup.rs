@@ -124,7 +124,10 @@ impl Cluster {
     pub(crate) fn extend_setups(&self, is_selected: impl Fn(&NodeId) -> bool) {
         for node in self.nodes.iter().filter(|it| is_selected(it.id())) {
             match &node.disk {
-                Ok(disk) if node.settings.has_durable_setup => disk.settle(),
+                Ok(disk) if node.settings.has_durable_setup => {
+                    disk.settle();
+                    disk.note_first_success();
+                }
                 Ok(disk) => disk.note_first_success(),
                 Err(_) => {}
             }

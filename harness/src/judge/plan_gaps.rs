@@ -10,10 +10,11 @@ use tribunal_results::text::join;
 use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::verdict::gap_tally::FAULT_LIST;
 use tribunal_results::verdict::gates::GateOutcome;
+use tribunal_results::verdict::outages::Outages;
 use tribunal_results::{Evidence, Nanos, Verdict};
 
 use crate::program::clock::nanos;
-use crate::suite::plan::{Plan, WorkloadType};
+use crate::suite::plan::{Plan, WorkloadType, client_nodes};
 
 /// The work that a run should get done, even on a busy machine.
 #[derive(Clone, Copy, Debug)]
@@ -64,6 +65,7 @@ pub(super) fn find_plan_gaps(
     }));
     gaps.extend(find_unused_faults(plan, evidence));
     gaps.extend(find_skipped_steps(plan, evidence));
+    gaps.extend(find_blind_failovers(plan, verdict));
     // A follower's refusal takes as much of this machine as a success.
     let (answered, stalled) = (
         evidence.total.ok + evidence.total.fail,
@@ -74,6 +76,29 @@ pub(super) fn find_plan_gaps(
         gaps.push(Gap::new(GapKind::Unchecked, text).with_subject("busy machine"));
     }
     gaps
+}
+
+/// Without a known leader, `fails-over` also holds if the step has struck a follower.
+fn find_blind_failovers(plan: &Plan, evidence: &Verdict) -> Option<Gap> {
+    let steps = plan
+        .nemesis
+        .schedule
+        .iter()
+        .filter(|it| it.awaits_failover())
+        .count();
+    let has_leader = Outages::from_verdict(evidence)?.total().failovers > 0
+        || evidence
+            .gaps()
+            .iter()
+            .any(|it| it.kind == GapKind::NoFailover);
+    (!has_leader && (1..client_nodes(plan).len()).contains(&steps)).then(|| {
+        Gap::new(
+            GapKind::InsufficientEvidence,
+            "no leader is known, so a step that waits for a failover may have struck a follower",
+        )
+        .with_subject("unknown leader")
+        .with_remedy("give the target a `status`, or write one step for each node")
+    })
 }
 
 /// The suite has not asked for a step that `auto` has added.
@@ -243,4 +268,11 @@ pub(crate) fn local_traffic_gap(endpoint: &str, is_required: bool) -> Gap {
     side_channel_gap(text, is_required)
         .with_subject("local traffic")
         .with_remedy("if nodes talk that way, let them use TCP or UDP, or list only other faults")
+}
+
+/// A proxy that also serves healthy links must complete every handshake.
+pub(crate) fn shared_listener_gap() -> Gap {
+    Gap::new(GapKind::UnusedFault, "a `connect` across a partition succeeded at the node's shared proxy, so a missing connect timeout was not tested")
+        .with_subject("hanging connect")
+        .with_remedy("with `fabric: switch`, it hangs")
 }

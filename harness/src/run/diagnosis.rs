@@ -18,7 +18,7 @@ use super::requests::ObservedRequests;
 use super::resources::SetupFindings;
 use crate::cluster::{Suspicion, find_address_conflict, last_log_lines};
 use crate::judge::ExecutionOutcome;
-use crate::judge::plan_gaps::local_traffic_gap;
+use crate::judge::plan_gaps::{local_traffic_gap, shared_listener_gap};
 use crate::program::secrets::mask_secrets;
 
 const QUOTED_LINES: usize = 5;
@@ -48,6 +48,10 @@ impl ProgressSource for WorkingSystem {
         waited: Duration,
     ) -> Poll<Option<NodeId>> {
         self.obligations.poll_state(state, nodes, waited)
+    }
+
+    fn has_open_outage(&self) -> bool {
+        self.obligations.has_open_outage()
     }
 
     fn has_due_points(&self, label: &str) -> bool {
@@ -100,6 +104,9 @@ pub(super) fn diagnose(
     };
     ending.broken_setup = failure.map(|failure| describe_failure(run, failure));
     ending.are_links_idle = findings.are_links_idle;
+    ending
+        .link_gaps
+        .extend(findings.has_connected_across_cut.then(shared_listener_gap));
     if let Some(channel) = &findings.channels.local {
         let text = mask_secrets(&channel.description);
         match (channel.suspicion, findings.are_links_idle) {

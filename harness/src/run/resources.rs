@@ -11,7 +11,7 @@ use tokio::task::JoinHandle;
 use tribunal_nemesis::FaultContext;
 use tribunal_nemesis::context::{ClusterRoles, FaultTasks};
 use tribunal_nemesis::fabric::Fabric;
-use tribunal_results::history::holds::HeldUntil;
+use tribunal_results::history::holds::{HeldUntil, SessionGrace};
 use tribunal_results::history::journal::JournalHeader;
 use tribunal_results::run::RunDir;
 use tribunal_results::{EventBody, FaultEvent, NodeEvent, NodeId, Process};
@@ -28,7 +28,7 @@ use super::recorder::Recorder;
 use super::stalls::StallMonitor;
 use super::switch_trigger::{SwitchTrigger, await_stuck_startup};
 use crate::cluster::{BypassMonitor, ChannelFindings, Cluster, ClusterError};
-use crate::program::clock::RunClock;
+use crate::program::clock::{RunClock, nanos};
 use crate::program::secrets::mask_secrets;
 use crate::record::logs::LogClock;
 use crate::suite::plan::Plan;
@@ -66,6 +66,7 @@ pub(super) struct SetupFindings {
     pub(super) abandoned: Option<String>,
     pub(super) channels: ChannelFindings,
     pub(super) are_links_idle: bool,
+    pub(super) has_connected_across_cut: bool,
 }
 
 /// A system whose nodes are ready.
@@ -172,6 +173,10 @@ impl RunResources {
             has_started: self.has_started,
             failure: self.setup_check.as_ref().and_then(|check| check.failure()),
             are_links_idle,
+            has_connected_across_cut: self
+                .network
+                .iter()
+                .any(|it| it.fabric.has_connected_across_cut()),
             abandoned: self.abandoned.clone(),
             channels: match &self.nodes {
                 Some((_, bypass)) => bypass.collect_findings().await,
@@ -338,7 +343,13 @@ impl Recording {
         let (nodes, mut node_events) = mpsc::unbounded_channel();
         let (faults, mut fault_events) = mpsc::channel(FAULT_QUEUE_MAX);
         let task_recorder = Arc::clone(&recorder);
-        let mut promise = Some(plan.held_until()).filter(|it| *it != HeldUntil::default());
+        let mut promise = match plan.held_until() {
+            HeldUntil::Lease => None,
+            it @ HeldUntil::Session => {
+                Some(format!("{it}\n{}", SessionGrace(nanos(plan.recovery.0))))
+            }
+            other => Some(other.to_string()),
+        };
         let reports = tokio::spawn(async move {
             loop {
                 let mut body = tokio::select! {

@@ -345,11 +345,14 @@ async fn settle(
             continue_until_recovered(progress, clients, &mut *load.generators.main, &mut stop);
         phases.measure("recovery", continued).await;
     }
+    if progress.has_failed() && progress.steering.prober().is_system_dead() {
+        return Ok(());
+    }
     status.phase("reading the final state");
     let generator = (load.generators.finale, &load.facts);
     let finale = async {
         let since = system.stalls.now();
-        run_final_operations(plan, system, clients, generator, &mut stop).await?;
+        run_final_operations(plan, system, progress, clients, generator, &mut stop).await?;
         read_back((run, system), progress, clients, since, &mut stop).await?;
         repeat_finals_until_rules_hold(run, system, clients, &mut stop).await?;
         replicas.finish(&mut stop).await

@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use tribunal_nemesis::schedule::{
-    DisruptionBudget, EventRole, FaultPlan, ScheduleStep, StepAction, StepEvent, StepStart,
-    SystemState, Victims,
+    EventRole, FaultPlan, ScheduleStep, StepAction, StepEvent, StepStart, SystemState, Victims,
 };
-use tribunal_nemesis::{Fault, faults::find};
+use tribunal_nemesis::{Fault, Requirement, faults::find};
 use tribunal_results::history::endpoint::group_name;
 use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::history::holds::HeldUntil;
@@ -22,6 +21,8 @@ use super::setting::Setting;
 
 /// How long clients use the system after a reaction, and after a heal.
 pub(crate) const SERVICE: Duration = Duration::from_secs(2);
+/// From one failover to the next, which also waits until the system serves.
+const FAILOVER_SPACING: Duration = Duration::from_millis(2_500);
 
 /// The fault, aimed at the node that serves among the `watched`: a node, a group, or all if empty.
 pub(crate) fn aim_at_server(fault: &FaultPlan, watched: &str) -> FaultPlan {
@@ -69,7 +70,6 @@ impl Plan {
             && origin.is_auto
             && !origin.is_stated(Setting::Time)
             && !Setting::PACE.iter().any(|it| origin.is_stated(*it))
-            && self.nemesis.budget == DisruptionBudget::Any
             && self.nemesis.interval.is_none()
             && self.nemesis.schedule.is_empty()
     }
@@ -100,7 +100,9 @@ impl Plan {
         }
         if self.may_await_reactions(origin) {
             self.schedule_holder_faults();
-            self.nemesis.schedule.extend(self.build_failover(origin));
+            let steps = self.build_failovers(origin).unwrap_or_default();
+            self.time.0 += FAILOVER_SPACING * steps.len().saturating_sub(1) as u32;
+            self.nemesis.schedule.extend(steps);
         }
     }
 
@@ -120,7 +122,8 @@ impl Plan {
         self.nemesis.schedule.extend(steps);
     }
 
-    fn build_failover(&self, origin: &PlanOrigin) -> Option<ScheduleStep> {
+    /// If no leader is known, each replica is cut off in turn.
+    fn build_failovers(&self, origin: &PlanOrigin) -> Option<Vec<ScheduleStep>> {
         let mut faults = self.nemesis.faults.iter();
         let partition =
             faults.find(|it| it.fault_type() == FaultType::Partition && it.is_from_auto())?;
@@ -130,14 +133,39 @@ impl Plan {
         }
         let replicas = nodes.iter().filter(|it| self.is_replica(it, origin));
         let node = replicas.min_by_key(|node| self.rank_for_failover(node))?;
-        let mut fault = aim_at_server(partition, group_name(node));
-        let failover = StepEvent::reaching(SystemState::FailsOver, None);
-        fault.set_event(EventRole::Until, &failover);
-        Some(ScheduleStep {
-            start: StepStart::At(HumanDuration(self.time.0.saturating_sub(2 * SERVICE))),
-            hold: HumanDuration(SERVICE),
-            act: StepAction::Drawn(fault),
-        })
+        let group = group_name(node);
+        let has_leader = !self.unmet_requirements().contains(&Requirement::Leader)
+            || origin.profile.iter().any(|it| it.has_primary());
+        let peers = nodes
+            .iter()
+            .map(String::as_str)
+            .filter(|it| group_name(it) == group);
+        let victims = if has_leader {
+            vec![group]
+        } else {
+            peers.collect()
+        };
+        // A system that needs all of its nodes lets each of these waits run out.
+        let within = (!has_leader).then(|| {
+            HumanDuration(Duration::from_secs(
+                2 * REACTION_MAX.as_secs() / victims.len().max(2) as u64,
+            ))
+        });
+        let steps = victims.into_iter().zip(0..).map(|(victim, turn)| {
+            let mut fault = aim_at_server(partition, victim);
+            fault.set_event(
+                EventRole::Until,
+                &StepEvent::reaching(SystemState::FailsOver, within),
+            );
+            ScheduleStep {
+                start: StepStart::At(HumanDuration(
+                    self.time.0.saturating_sub(2 * SERVICE) + FAILOVER_SPACING * turn,
+                )),
+                hold: HumanDuration(SERVICE),
+                act: StepAction::Drawn(fault),
+            }
+        });
+        Some(steps.collect())
     }
 }
 

@@ -411,6 +411,12 @@ impl Fabric {
         self.switch.as_ref()?.networks.get(node)
     }
 
+    /// Whether a proxy had to complete a handshake on a link that was cut.
+    #[doc(hidden)]
+    pub fn has_connected_across_cut(&self) -> bool {
+        self.gates.values().any(|it| it.has_accepted_across_cut())
+    }
+
     /// Notifies the switch, if there is one, that rules have changed.
     fn notify_switch(&self) {
         if let Some(switch) = &self.switch {

@@ -11,17 +11,18 @@
 //! even on its own is refused.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 use tribunal_results::NodeId;
+use tribunal_results::history::endpoint::group_name;
 use tribunal_results::text::join;
 
 use crate::context::FaultContext;
-use crate::fault::{Fault, Injection};
+use crate::fault::{Fault, Injection, InjectionChooser};
 use crate::faults::aim;
 use crate::faults::network::SHARED;
 use crate::lock_mutex;
@@ -49,6 +50,17 @@ impl DisruptionBudget {
         }
     }
 
+    /// Each group has a quorum of its own. One that is too small for that may still lose one node.
+    fn fits_each_group(self, disabled: &BTreeSet<NodeId>, members: &[NodeId]) -> bool {
+        disabled.iter().all(|node| {
+            let peers = members
+                .iter()
+                .filter(|it| group_name(it) == group_name(node));
+            peers.clone().filter(|it| disabled.contains(*it)).count()
+                <= self.max_unavailable(peers.count()).max(1)
+        })
+    }
+
     pub(super) fn is_default(&self) -> bool {
         *self == Self::default()
     }
@@ -64,8 +76,8 @@ pub(super) struct FaultClaim {
     links: Vec<(NodeId, NodeId)>,
     /// The nodes that cannot serve requests while the fault is active.
     disabled: BTreeSet<NodeId>,
-    /// The number of nodes to which the budget applies.
-    node_count: usize,
+    /// The nodes to which the budget applies.
+    members: Vec<NodeId>,
 }
 
 impl FaultClaim {
@@ -88,7 +100,7 @@ impl FaultClaim {
             },
             links: injection.links.clone(),
             disabled: fault.disables(injection, context).into_iter().collect(),
-            node_count: context.nodes.len(),
+            members: context.nodes.clone(),
         }
     }
 
@@ -135,6 +147,33 @@ impl FaultAdmission {
         *lock_mutex(&self.budget) = budget;
     }
 
+    /// Makes a fault draw again if its victims are too many for one group.
+    pub(super) fn spare_quorums(
+        &self,
+        fault: &'static dyn Fault,
+        choose: &InjectionChooser,
+    ) -> InjectionChooser {
+        const DRAWS_MAX: usize = 32;
+        let (budget, choose) = (*lock_mutex(&self.budget), Arc::clone(choose));
+        Arc::new(move |context, rng| {
+            let fits = |injection: &Injection| {
+                let claim = FaultClaim::new(fault, injection, context);
+                budget.fits_each_group(&claim.disabled, &claim.members)
+            };
+            let first = choose(context, rng)?;
+            if budget.is_default()
+                || context.nodes.iter().all(|it| group_name(it).is_empty())
+                || fits(&first)
+            {
+                return Ok(first);
+            }
+            Ok((0..DRAWS_MAX)
+                .filter_map(|_| choose(context, rng).ok())
+                .find(fits)
+                .unwrap_or(first))
+        })
+    }
+
     /// Admits the fault if possible. If another fault blocks it, waits for a change and returns
     /// `Retry`.
     pub(super) async fn admit_or_wait(&self, id: u64, claim: FaultClaim) -> AdmissionOutcome {
@@ -166,7 +205,8 @@ impl FaultAdmission {
         id: u64,
         claim: FaultClaim,
     ) -> AdmissionOutcome {
-        let max_disabled = lock_mutex(&self.budget).max_unavailable(claim.node_count);
+        let budget = *lock_mutex(&self.budget);
+        let max_disabled = budget.max_unavailable(claim.members.len());
         if claim.disabled.len() > max_disabled {
             let names = join(&claim.disabled, ",");
             return AdmissionOutcome::Refused(format!(
@@ -187,7 +227,11 @@ impl FaultAdmission {
         // Count the union: a node that two faults disable is unavailable only once.
         let mut disabled = claim.disabled.clone();
         disabled.extend(entries.iter().flat_map(|e| e.claim.disabled.clone()));
-        if has_conflict || disabled.len() > max_disabled {
+        // A single fault that the suite aims at most of a group is what it asks for.
+        let breaks_quorum = disabled != claim.disabled
+            && !claim.disabled.is_empty()
+            && !budget.fits_each_group(&disabled, &claim.members);
+        if has_conflict || breaks_quorum || disabled.len() > max_disabled {
             return AdmissionOutcome::Retry;
         }
         let must_end = false;

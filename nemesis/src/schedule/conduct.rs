@@ -457,7 +457,12 @@ impl NemesisRunner {
             let injection = match &source {
                 InjectionSource::Given(injection) => Ok(injection.clone()),
                 InjectionSource::Drawn(choose, rng) => {
-                    choose_with_timeout(choose, &self.context, rng.clone()).await
+                    choose_with_timeout(
+                        &self.admission.spare_quorums(fault, choose),
+                        &self.context,
+                        rng.clone(),
+                    )
+                    .await
                 }
             };
             let Ok(injection) = injection else {

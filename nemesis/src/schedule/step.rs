@@ -11,7 +11,9 @@ use tribunal_results::options::forms::{As, DurationFormat, PositiveDurationForma
 use tribunal_results::options::{HumanDuration, OptionError, OptionsSchema};
 
 use super::fault_plan::FaultPlan;
-use super::step_event::{AwaitFormat, AwaitedEvent, AwaitedEvents, EventRole, StepEvent};
+use super::step_event::{
+    AwaitFormat, AwaitedEvent, AwaitedEvents, EventCondition, EventRole, StepEvent, SystemState,
+};
 use crate::fault::Injection;
 
 /// One fault of a schedule: `{at: 1.5s, hold: 500ms, type: kill, nodes: [n1]}`.
@@ -143,6 +145,15 @@ impl ScheduleStep {
     #[doc(hidden)]
     pub fn has_await(&self) -> bool {
         !self.written_events(EventRole::Await).is_empty()
+    }
+
+    /// Whether its fault lasts until another node has taken over.
+    #[doc(hidden)]
+    pub fn awaits_failover(&self) -> bool {
+        let is_failover =
+            |it: &StepEvent| it.condition == EventCondition::Reaches(SystemState::FailsOver);
+        self.parse_events()
+            .is_ok_and(|events| events.until.0.iter().any(is_failover))
     }
 
     /// Whether its fault lasts until an event.

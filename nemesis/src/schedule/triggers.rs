@@ -42,6 +42,12 @@ pub trait ProgressSource: std::fmt::Debug + Send + Sync {
         Poll::Ready(None)
     }
 
+    /// Whether a further fault could cure an outage that may never end by itself.
+    #[doc(hidden)]
+    fn has_open_outage(&self) -> bool {
+        false
+    }
+
     /// Whether the aimed fault with this coverage label has recurring points that are not covered.
     #[doc(hidden)]
     fn has_due_points(&self, _label: &str) -> bool {
@@ -145,6 +151,14 @@ impl StepTriggers {
         let since = Instant::now();
         while self.quiet.borrow().active_faults == 0 && source.delays_next_fault(since.elapsed()) {
             sleep(PROGRESS_POLL_INTERVAL).await;
+        }
+    }
+
+    /// Pauses the schedule until an open outage has ended, or is a violation.
+    pub(super) async fn wait_out_open_outage(&self) {
+        if self.progress.get().is_some_and(|it| it.has_open_outage()) {
+            let _clock = self.timeline.stop_clock();
+            self.wait_for_progress().await;
         }
     }
 

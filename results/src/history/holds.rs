@@ -7,9 +7,9 @@
 //! | event | the hold is certain only until |
 //! |---|---|
 //! | the client reports `lock-lost` | its last confirmation, unless it is held until the release |
-//! | with sessions: no release succeeds | its last confirmation after any fault, or else the first failure |
+//! | with sessions: no release succeeds | its grant if a fault may have ended the session, or else the first failure |
 //! | the granting node exits, and locks end with nodes | the last call that the node acknowledged |
-//! | a fault strikes the holder | its last claim, if that is [overdue](HolderStrike::notice_due); otherwise it is never certain |
+//! | a fault strikes the holder | its last claim, if that is [overdue](HolderStrike::notice_due); otherwise the end of its lease, if it has one and was not killed |
 //!
 //! The first two rows do not excuse the successor of a struck holder, unless a fault or a stall intervened. Only
 //! the stale holder can have taken its lock.
@@ -20,9 +20,11 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::fault::{FaultSpan, HOLDS_CLIENT_LOCKS, NodeState};
+use super::fault_type::FaultType;
+use super::timeline::NodeRecovery;
 use super::times::SESSION_MIN;
 use super::{Call, EventStamp, History};
-use crate::{Nanos, Operation, OperationKind, Outcome, Scalar};
+use crate::{Answer, LockGrant, Nanos, Operation, OperationKind, Outcome, Scalar};
 
 /// The error code with which a holder reports that it has lost its lock.
 pub const LOCK_LOST: &str = "lock-lost";
@@ -69,6 +71,32 @@ impl HeldUntil {
 
     pub const fn ignores_leases(self) -> bool {
         matches!(self, Self::Release | Self::Session)
+    }
+}
+
+/// How long after a fault a session may still expire because of it: the run's `recovery`. It is the
+/// second line of the first node event. Histories of earlier releases have no such limit.
+#[derive(Clone, Copy, Debug)]
+pub struct SessionGrace(pub Nanos);
+
+impl SessionGrace {
+    const PREFIX: &str = "recovery_ns: ";
+
+    fn of(history: &History) -> Self {
+        let line = history
+            .node_events()
+            .first()
+            .and_then(|(_, it)| it.detail.lines().nth(1));
+        Self(
+            line.and_then(|it| it.strip_prefix(Self::PREFIX)?.parse().ok())
+                .unwrap_or(Nanos::MAX),
+        )
+    }
+}
+
+impl fmt::Display for SessionGrace {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}{}", Self::PREFIX, self.0)
     }
 }
 
@@ -196,6 +224,33 @@ impl HoldReports {
     }
 }
 
+#[derive(Debug)]
+struct Disturbance {
+    from: Nanos,
+    until: Nanos,
+    /// The only client that it could reach, if it could not reach all.
+    victim: Option<u64>,
+}
+
+impl Disturbance {
+    fn list(history: &History, faults: &[FaultSpan]) -> Vec<Self> {
+        let SessionGrace(grace) = SessionGrace::of(history);
+        let stalls = history.standstills().iter();
+        // A processor that is merely shared delays a renewal, but cannot break a connection.
+        let stalls = stalls.map(|(end, it)| Self {
+            from: end.saturating_sub(it.lasted),
+            until: end.saturating_add(if it.is_of_machine() { grace } else { it.lasted }),
+            victim: None,
+        });
+        let faults = faults.iter().map(|fault| Self {
+            from: fault.from,
+            until: NodeRecovery::find_ready_time(fault, history).saturating_add(grace),
+            victim: HolderStrike::of(fault).map(|it| it.process),
+        });
+        stalls.chain(faults).collect()
+    }
+}
+
 /// Applies the definition to one history, which may grow between two calls.
 #[derive(Debug, Default)]
 pub struct HoldLimits {
@@ -204,9 +259,9 @@ pub struct HoldLimits {
     scanned: usize,
     promise: HeldUntil,
     has_losses: bool,
-    /// When the first fault or stall of the machine began.
-    first_disturbance: Option<Nanos>,
-    strikes: Vec<HolderStrike>,
+    /// When faults and stalls of the machine may have ended sessions.
+    disturbances: Vec<Disturbance>,
+    strikes: Vec<(FaultType, HolderStrike)>,
     /// The positions of the first `indexed` calls, by client and lock. Most histories never need them.
     positions: HashMap<(u64, Option<Scalar>), Vec<usize>>,
     indexed: usize,
@@ -237,13 +292,13 @@ impl HoldLimits {
     pub fn find_strike(&mut self, history: &History, grant: &Call) -> Option<&HolderStrike> {
         self.update(history);
         let reports = self.collect_reports(history, grant);
-        self.strike_of(grant, &reports)
+        self.strike_of(grant, &reports).map(|(_, strike)| strike)
     }
 
     /// Whether a running holder has lost its lock, and nothing else kept it from noticing that.
     pub fn has_tested_notice(&mut self, history: &History) -> bool {
         self.update(history);
-        self.strikes.iter().any(|it| it.notice_due.is_some())
+        self.strikes.iter().any(|(_, it)| it.notice_due.is_some())
     }
 
     fn collect_reports(&mut self, history: &History, grant: &Call) -> HoldReports {
@@ -272,10 +327,10 @@ impl HoldLimits {
         )
     }
 
-    fn strike_of(&self, grant: &Call, reports: &HoldReports) -> Option<&HolderStrike> {
+    fn strike_of(&self, grant: &Call, reports: &HoldReports) -> Option<&(FaultType, HolderStrike)> {
         self.strikes
             .iter()
-            .find(|it| it.process == grant.process && reports.includes(grant, it.at))
+            .find(|(_, it)| it.process == grant.process && reports.includes(grant, it.at))
     }
 
     fn update(&mut self, history: &History) {
@@ -290,11 +345,7 @@ impl HoldLimits {
         self.promise = HeldUntil::of(history);
         let mut faults = history.fault_spans();
         faults.retain(|it| it.skipped.is_none());
-        let stalls = history
-            .standstills()
-            .iter()
-            .map(|(end, it)| end.saturating_sub(it.lasted));
-        self.first_disturbance = faults.iter().map(|it| it.from).chain(stalls).min();
+        self.disturbances = Disturbance::list(history, &faults);
         let parse = |fault: &FaultSpan| {
             let mut strike = HolderStrike::of(fault)?;
             let lasts_until = |a: &FaultSpan, b: &FaultSpan| a.to.is_none_or(|end| end > b.from);
@@ -308,7 +359,7 @@ impl HoldLimits {
             {
                 (strike.successor, strike.notice_due) = (None, None);
             }
-            Some(strike)
+            Some((fault.fault_type(), strike))
         };
         self.strikes = faults.iter().filter_map(parse).collect();
     }
@@ -331,24 +382,54 @@ impl HoldLimits {
         if promise == HeldUntil::Session {
             reports.confirmed = grant.invoked.time;
         }
-        if let Some(strike) = self.strike_of(grant, &reports) {
+        if let Some((fault, strike)) = self.strike_of(grant, &reports) {
+            // A frozen holder reports its loss too late to matter. It has a successor only if no other
+            // fault can have caused that loss.
+            let relies_on_lease = match fault {
+                FaultType::PauseHolder => !reports.is_lost || strike.successor.is_some(),
+                FaultType::PartitionHolder => !reports.is_lost,
+                _ => false,
+            };
+            let leased =
+                find_lease_end(grant).filter(|_| relies_on_lease && !promise.ignores_leases());
             let claimed = strike.find_last_claim(history).map(|it| it.invoked.time);
             return claimed
                 .filter(|_| claimed > strike.notice_due)
+                .max(leased)
                 .unwrap_or(grant.invoked.time);
         }
-        let mut successors = self.strikes.iter().filter_map(|it| it.successor);
+        let mut successors = self.strikes.iter().filter_map(|(_, it)| it.successor);
         let is_successor = successors
             .any(|(process, time)| process == grant.process && reports.includes(grant, time));
         let is_open = promise == HeldUntil::Session && !reports.is_released;
-        let is_disturbed = self
-            .first_disturbance
-            .is_some_and(|time| time < reports.end);
-        if !is_successor && (reports.is_lost || (is_open && is_disturbed)) {
+        let reaches_hold = |it: &Disturbance| {
+            it.from < reports.end
+                && grant.invoked.time <= it.until
+                && it.victim.is_none_or(|it| it == grant.process)
+        };
+        if !is_successor
+            && (reports.is_lost || (is_open && self.disturbances.iter().any(reaches_hold)))
+        {
             reports.confirmed
         } else {
             reports.failed.filter(|_| is_open).unwrap_or(Nanos::MAX)
         }
+    }
+}
+
+const fn find_lease_end(grant: &Call) -> Option<Nanos> {
+    match grant.outcome {
+        Outcome::Ok(Answer::Grant(LockGrant { lease_ms, .. }))
+            if lease_ms != LockGrant::UNLIMITED =>
+        {
+            Some(
+                grant
+                    .invoked
+                    .time
+                    .saturating_add(lease_ms.saturating_mul(1_000_000)),
+            )
+        }
+        _ => None,
     }
 }
 

@@ -13,6 +13,7 @@ use rustc_hash::FxHashMap;
 
 use super::edn::EdnValue;
 use super::event::{ClientId, ImportedEvent};
+use super::permits::find_peak_holds;
 use super::times::NewIndexes;
 use super::value::{as_pair, get_field};
 use crate::history::event::EventType;
@@ -34,6 +35,8 @@ pub struct LockHistory {
     pub uncertain_calls: u64,
     /// The successful releases of permits by named clients that cannot have held one.
     pub foreign_releases: History,
+    /// The largest set of grants of one semaphore that named clients certainly held together.
+    pub peak_holds: History,
 }
 
 /// The parts of completions that operations on permits cannot store.
@@ -120,6 +123,9 @@ impl LockAnswers {
             ..LockHistory::default()
         };
         let processes = self.describe_processes(history);
+        if self.has_names {
+            result.peak_holds = find_peak_holds(history, |call| self.find_name(call, &processes));
+        }
         result.foreign_releases = self.find_foreign_releases(history, &processes);
         let mut locks: FxHashMap<Scalar, LockState<'_>> = FxHashMap::default();
         let mut history = history.clone();
@@ -190,10 +196,7 @@ impl LockAnswers {
         let (mut held, mut foreign) = (BTreeMap::<_, u64>::new(), BTreeSet::new());
         for call in BTreeMap::from_iter(events).into_values() {
             let key = call.operation.key();
-            let owner = call.completed.and_then(|end| self.owners.get(&end.index));
-            let name = owner
-                .filter(|it| matches!(it, Owner::Named(_)))
-                .or_else(|| processes.get(&call.process)?.name());
+            let name = self.find_name(call, processes);
             if call.operation.kind() == OperationKind::AcquirePermits {
                 *held.entry((key, name)).or_default() += 1;
             } else if name.is_some() {
@@ -205,6 +208,17 @@ impl LockAnswers {
             }
         }
         history.only(|call| foreign.contains(&call.invoked.index))
+    }
+
+    fn find_name<'a>(
+        &'a self,
+        call: &Call,
+        processes: &FxHashMap<u64, ProcessSpan<'a>>,
+    ) -> OwnerName<'a> {
+        let owner = call.completed.and_then(|end| self.owners.get(&end.index));
+        owner
+            .filter(|it| matches!(it, Owner::Named(_)))
+            .or_else(|| processes.get(&call.process)?.name())
     }
 
     fn describe_processes(&self, history: &History) -> FxHashMap<u64, ProcessSpan<'_>> {

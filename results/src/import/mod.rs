@@ -11,6 +11,7 @@
 //! | `event`, `value`, `translate`, `objects` | what Jepsen's events, values and operations mean |
 //! | `kafka` | the operations of Jepsen's and Maelstrom's `kafka` workload |
 //! | `locks` | the owners, fences and re-entries of locks |
+//! | `permits` | the permits that named clients certainly hold |
 //! | `drains` | drains that answer with a status |
 //! | `completions` | adds invocations to a file without any |
 //! | `times` | sorts events whose times contradict their order |
@@ -34,6 +35,7 @@ mod kafka;
 mod locks;
 mod log_prefix;
 pub(crate) mod objects;
+mod permits;
 mod porcupine;
 mod sessions;
 mod skipped;

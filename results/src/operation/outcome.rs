@@ -127,6 +127,27 @@ impl Reason {
         }
     }
 
+    /// The HTTP status of an error. An adapter names it in its own words, as in "HTTP Error 503".
+    #[doc(hidden)]
+    pub fn http_status(&self) -> Option<u16> {
+        let words = [&self.code, &self.text]
+            .into_iter()
+            .flat_map(|it| it.split(|c: char| !c.is_alphanumeric()));
+        let words = Vec::from_iter(words.filter(|it| !it.is_empty()));
+        let is_label = |word: &&str| {
+            ["status", "statuscode", "http", "httperror"]
+                .iter()
+                .any(|it| word.eq_ignore_ascii_case(it))
+        };
+        words.iter().enumerate().find_map(|(at, word)| {
+            let status = word.parse().ok().filter(|it| (300..600).contains(it))?;
+            words[at.saturating_sub(2)..at]
+                .iter()
+                .any(is_label)
+                .then_some(status)
+        })
+    }
+
     /// The placeholder reason for a failed or indeterminate completion that has no `error` field.
     pub(crate) fn unspecified() -> Self {
         Self::new("unspecified", "")

@@ -59,6 +59,8 @@ pub enum GapKind {
     NoVerdict,
     /// The system has a leader, but no fault made another node replace it.
     NoFailover = 15,
+    /// The system did something that the suite does not forbid, but that may harm its users.
+    Hazard = 16,
     /// A caveat of an earlier release, or a kind of a later one.
     #[serde(other)]
     Other = 14,
@@ -68,7 +70,7 @@ impl GapKind {
     /// Orders gaps by their importance: a missing failover, what the system did, what was not checked, what was not tried.
     const fn rank(self) -> u8 {
         match self {
-            Self::NoFailover => 0,
+            Self::NoFailover | Self::Hazard => 0,
             Self::NoVerdict | Self::NodeFailure => 1,
             Self::Errors | Self::NotSent => 2,
             Self::Undecided | Self::VacuousRule | Self::Unchecked | Self::Other => 3,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::RunVerdict;
+use super::{RunVerdict, Verdict};
 use crate::Nanos;
 
 /// The key in the `figures` of the checker `evidence`.
@@ -51,9 +51,14 @@ pub struct Outages(BTreeMap<String, Outage>);
 
 impl Outages {
     pub fn of(run: &RunVerdict) -> Self {
-        let mut verdicts = run.verdicts.iter();
-        let figure = verdicts.find_map(|it| Self::deserialize(it.figures.get(FIGURE)?).ok());
-        figure.unwrap_or_default()
+        run.verdicts
+            .iter()
+            .find_map(Self::from_verdict)
+            .unwrap_or_default()
+    }
+
+    pub fn from_verdict(verdict: &Verdict) -> Option<Self> {
+        Self::deserialize(verdict.figures.get(FIGURE)?).ok()
     }
 
     pub fn add(&mut self, fault: &str, outage: &Outage) {

@@ -68,8 +68,9 @@ pub(crate) struct Options {
     skew: KeySkew,
     /// Whether counters are also decremented. By default, every second counter is decremented.
     falls: Option<bool>,
-    /// Whether updates may become visible late.
-    eventual: bool,
+    /// Whether updates are applied in the background. If `set` states `false`, each read must also have
+    /// every element that was acknowledged before it began.
+    eventual: Option<bool>,
     /// How long the final reads of eventual objects wait for all updates to become
     /// visible, in milliseconds.
     catch_up_ms: u64,
@@ -102,7 +103,7 @@ impl Default for Options {
             objects: None,
             skew: KeySkew::default(),
             falls: None,
-            eventual: false,
+            eventual: None,
             catch_up_ms: 30_000,
             delivery: None,
             may_lose_ms: None,
@@ -131,7 +132,7 @@ impl WorkloadOptions for Options {
         let mut mixes = vec![json!({ "readers_share": 0.7 })];
         let mut lives = vec![json!({ "skew": 1.5 })];
         // Background workers may not keep up with more updates, and clients poll each lagging object.
-        if !self.eventual {
+        if !self.is_eventual() {
             mixes.push(json!({ "readers_share": 0.1 }));
             lives.extend([json!({ "operations_per_key": context.short_key_life(), "idle": context.idle_times() }), json!({ "operations_per_key": 1_000 })]);
         }
@@ -169,7 +170,11 @@ impl Options {
     }
 
     pub(crate) const fn is_eventual(&self) -> bool {
-        self.eventual
+        matches!(self.eventual, Some(true))
+    }
+
+    pub(super) const fn forbids_stale_reads(&self) -> bool {
+        matches!((self.eventual, self.may_lose_ms), (Some(false), None))
     }
 
     /// How long background work may stall. There is no limit if updates may be lost.
@@ -179,7 +184,7 @@ impl Options {
 
     /// How long the final reads may wait for late updates.
     pub(crate) const fn catch_up_nanos(&self) -> Nanos {
-        match self.eventual {
+        match self.is_eventual() {
             true => self.catch_up_ms.saturating_mul(1_000_000),
             false => 0,
         }

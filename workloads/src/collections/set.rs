@@ -34,6 +34,9 @@ impl WorkloadOptions for SetOptions {
     /// seem to have lost its backlog.
     fn assume(&self, assumptions: &mut Assumptions) {
         self.0.assume(assumptions);
+        if self.0.forbids_stale_reads() {
+            assumptions.staleness_ms = Some(0);
+        }
         assumptions.settle_ms = assumptions
             .settle_ms
             .max(self.0.catch_up_nanos() / 1_000_000);

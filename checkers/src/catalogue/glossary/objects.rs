@@ -13,7 +13,7 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
     },
     AnomalyEntry {
         name: "lost-element",
-        what: "The addition of an element was acknowledged, but the element was never seen again, \
+        what: "An addition succeeded or a read showed its element, but that was never seen again, \
                although later operations should have returned it.",
         cause: "An element that is acknowledged before it is durable or replicated; a failover \
                 that loses it; a removal whose response never reached the client.",

@@ -11,6 +11,8 @@ pub(crate) mod settle;
 pub(crate) mod stale;
 pub(crate) mod visible;
 
+use std::collections::BTreeSet;
+
 use rustc_hash::FxHashMap;
 use tribunal_results::{Answer, Call, History, Operation, Outcome, Scalar};
 
@@ -64,6 +66,23 @@ pub(crate) struct ReplicatedObject<'a> {
     pub(crate) reads: Vec<(&'a Call, ReplicaObservation<'a>)>,
     /// Maps each client to the invocation index of its last read, whether or not that was answered.
     pub(crate) last_reads: FxHashMap<u64, u64>,
+    /// The code with which each node has refused a read since it last answered one.
+    refusals: FxHashMap<&'a str, &'a str>,
+}
+
+impl ReplicatedObject<'_> {
+    /// Drops the reads of former leaders, which now refuse with the `codes` of followers. No later read
+    /// could show that they have caught up.
+    pub(crate) fn forget_deposed_leaders(&mut self, codes: &BTreeSet<&str>) {
+        let serves = |call: &Call| {
+            self.refusals
+                .get(node_name(call))
+                .is_none_or(|it| !codes.contains(it))
+        };
+        if self.reads.iter().any(|(call, _)| serves(call)) {
+            self.reads.retain(|(call, _)| serves(call));
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -144,6 +163,7 @@ pub(crate) fn group_by_object(history: &History) -> Vec<ReplicatedObject<'_>> {
                 updates: Vec::new(),
                 reads: Vec::new(),
                 last_reads: FxHashMap::default(),
+                refusals: FxHashMap::default(),
             });
             objects.len() - 1
         });
@@ -154,6 +174,11 @@ pub(crate) fn group_by_object(history: &History) -> Vec<ReplicatedObject<'_>> {
             object.updates.push(call);
         } else {
             object.last_reads.insert(call.process, call.invoked.index);
+            match &call.outcome {
+                Outcome::Ok(_) => object.refusals.remove(node_name(call)),
+                Outcome::Fail(reason) => object.refusals.insert(node_name(call), &reason.code),
+                Outcome::Info(_) => None,
+            };
             object
                 .reads
                 .extend(ReplicaObservation::from_call(call).map(|state| (call, state)));

@@ -45,7 +45,7 @@ pub(super) fn is_outage(reason: &Reason) -> bool {
 
 /// A correct server may limit the rate of requests for any time (RFC 6585, section 4).
 pub(super) fn is_throttled(reason: &Reason) -> bool {
-    reason.code == "status-429"
+    reason.http_status() == Some(429)
 }
 
 /// An adapter may report the timeout of its library in its own words.

@@ -4,6 +4,7 @@
 //! explain it.
 
 mod gaps;
+mod waiters;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use tribunal_results::{
     Reason, Scalar,
 };
 
+use self::waiters::FreeTimes;
 use super::attempt::{is_timeout, is_unparsable, is_unsent};
 use super::claims::Claims;
 use super::ledger::UNREACHED;
@@ -58,6 +60,7 @@ pub(super) struct Lock {
     key: Scalar,
     is_semaphore: bool,
     claims: Claims,
+    free: FreeTimes,
     /// The invocation and the completion of the last grant.
     granted: Option<(Nanos, Nanos)>,
     /// The invocation of the last grant that left no permit unaccounted for.
@@ -267,6 +270,7 @@ impl Locks {
         );
         (lock.granted, lock.denied_at) = (Some((call.invoked, call.completed)), None);
         lock.changed_at = call.completed;
+        lock.free.end(call.completed);
         lock.failures
             .take_if(|_| lock.claims.held_at(call.invoked, lease) >= lock.needed);
         if is_late {
@@ -295,6 +299,7 @@ impl Locks {
             .claims
             .held_at(call.invoked, lease)
             .saturating_add(permits);
+        lock.free.record_denial(call);
         // A streak that nobody followed has ended. Probes pause for up to two leases after a timeout.
         lock.failures.take_if(|streak| {
             let pause = pause_max.filter(|_| is_timeout(&streak.last_error));
@@ -379,6 +384,11 @@ impl Locks {
 
 impl Obligations for Locks {
     fn observe_fault(&mut self, event: &FaultEvent, since: Nanos) {
+        if !event.fault_type().has(FaultEffect::OnlyDelays)
+            || event.fault_type().has(FaultEffect::KeepsNodesDown)
+        {
+            self.all.iter_mut().for_each(|it| it.free.end(since));
+        }
         if event.phase == FaultPhase::Healed && event.fault_type().has(FaultEffect::SkewsClocks) {
             let lease = self.lease();
             for lock in &mut self.all {
@@ -415,6 +425,7 @@ impl Obligations for Locks {
                 key: key.clone(),
                 is_semaphore: call.operation.kind() == OperationKind::AcquirePermits,
                 claims: Claims::default(),
+                free: FreeTimes::default(),
                 granted: None,
                 proven_at: None,
                 proven_permits: 0,
@@ -461,6 +472,9 @@ impl Obligations for Locks {
             _ if is_loss(call.outcome) => lock.claims.record_loss(call, lease),
             Some(permits) if call.outcome.reason().is_none() || (is_hosted && is_indeterminate) => {
                 lock.claims.release(call.process, permits);
+                if lock.claims.held_at(call.completed, lease) == 0 {
+                    lock.free.begin(call.completed);
+                }
                 lock.changed_at = call.completed;
             }
             Some(_) if is_served(call.outcome) => lock

@@ -7,7 +7,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use tribunal_results::history::times::{DEADLINE_MARGIN, OFFER_TIME, REPORTED_OUTAGE_MIN};
+use tribunal_results::history::times::{
+    DEADLINE_MARGIN, OFFER_TIME, OPEN_OUTAGE_MIN, REPORTED_OUTAGE_MIN,
+};
 use tribunal_results::{Nanos, NodeId, Operation, Outcome};
 
 use super::attempt::{Attempt, is_tied_to_session, kind_name, may_block};
@@ -68,6 +70,15 @@ impl Operations {
         self.policy.demands_progress
             && self.kinds.get(name).is_some_and(is_owed)
             && !self.is_violated(stalls)
+    }
+
+    /// Whether some kind has long been failing, with or without faults.
+    pub(super) fn has_open_outage(&self) -> bool {
+        let mut series = self
+            .kinds
+            .values()
+            .flat_map(OperationProgress::judged_series);
+        series.any(|(_, it)| it.is_owed() && it.last_failure >= it.last_success + OPEN_OUTAGE_MIN)
     }
 
     pub(super) fn has_worked(&self, name: &str) -> bool {

@@ -204,6 +204,19 @@ impl Prober {
         self.has_lost_node() || self.tracker.has_violation()
     }
 
+    /// Whether no fault is active, but an operation has long been failing.
+    pub fn has_open_outage(&self) -> bool {
+        !self.tracker.disruptions.has_active_fault()
+            && self.tracker.owed.operations.has_open_outage()
+    }
+
+    /// Whether the run has failed, and no call has been answered for so long that final reads are futile.
+    pub fn is_system_dead(&self) -> bool {
+        let unanswered = self.tracker.owed.service.unanswered.as_ref();
+        self.tracker.has_violation()
+            && unanswered.is_some_and(|it| it.duration() >= self.tracker.policy.limit)
+    }
+
     /// Whether a node is gone for good.
     pub const fn has_lost_node(&self) -> bool {
         self.tracker.disruptions.has_lost_node()

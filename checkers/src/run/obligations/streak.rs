@@ -88,6 +88,7 @@ pub(super) struct AttemptSeries {
     pub(super) last_invocation: Option<Nanos>,
     pub(super) last_completion: Nanos,
     pub(super) last_failure: Nanos,
+    pub(super) last_success: Nanos,
     pub(super) has_failed_last: bool,
     /// The first and the last answer in this quiet period.
     pub(super) answered: Option<(Nanos, Nanos)>,
@@ -117,7 +118,7 @@ impl AttemptSeries {
             self.last_failure = time;
         }
         if matches!(attempt, Attempt::Succeeded) {
-            self.answers += 1;
+            (self.answers, self.last_success) = (self.answers + 1, time);
         }
         match (invoked, attempt) {
             (Some(invoked), Attempt::Failed(reason)) => self.extend_streak(invoked, reason),

@@ -1,5 +1,7 @@
 //! Turns outages into verdicts, by the same rule for every obligation.
 
+use tribunal_results::history::holds::HeldUntil;
+use tribunal_results::history::times::{DEFAULT_RECOVERY, REACTION_MAX};
 use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::{Anomaly, NodeState, RunRecord, Verdict};
 
@@ -141,13 +143,25 @@ pub(super) fn find_interrupted_outage(tracker: &ProgressTracker) -> Option<Gap> 
         .outages
         .iter()
         .filter(|outage| !outage.has_recovered && outage.is_cut_short());
-    let symptom = &interrupted.max_by_key(|outage| outage.duration())?.symptom;
+    // The limit for a system with unknown timers must not acquit what the default would convict. But
+    // the lock of a lost client rightly stays taken for a whole session.
+    let is_long = |outage: &Outage| {
+        u128::from(outage.limit) >= REACTION_MAX.as_nanos()
+            && outage
+                .proven
+                .is_some_and(|span| tracker.stalls.running_time(span) >= DEFAULT_RECOVERY)
+            && (outage.subject, tracker.policy.locks.held_until)
+                != (Subject::Object, HeldUntil::Session)
+    };
+    let outage = interrupted.max_by_key(|outage| (is_long(outage), outage.duration()))?;
+    let (symptom, time) = (&outage.symptom, format_seconds(outage.duration()));
     let gap = Gap::new(
         GapKind::UnprovenObligation,
-        format!("the next fault began before a deadline, while {symptom}"),
+        format!("the next fault began before a deadline, while {symptom} (for {time})"),
     );
     Some(
-        gap.with_subject("interrupted outage")
+        gap.required_if(is_long(outage))
+            .with_subject("interrupted outage")
             .with_scenario_remedy("leave `recovery` between scheduled faults"),
     )
 }

@@ -115,10 +115,13 @@ pub(crate) fn judge_by_definition(
     };
     let txns = TransactionHistory::from_history(history);
     let sessions = levels::group_by_session(&txns);
-    let outcome = match sessions.versions.disputed {
-        None => Search::new(&sessions, rule, order, budget).check_level(),
-        Some(_) => DefinitionOutcome::Unknown,
-    };
+    if let Some(key) = sessions.versions.disputed.and_then(|key| txns.key(key)) {
+        let text = format!(
+            "cannot decide whether {level} holds: reads of the list {key} disagree on the order of its elements"
+        );
+        return Verdict::unknown(checker, "unsupported", text);
+    }
+    let outcome = Search::new(&sessions, rule, order, budget).check_level();
     match (outcome, txns.first_duplicate_write()) {
         (DefinitionOutcome::Violated(witnesses), _) if witnesses.len() <= NAMED_MAX => {
             let calls = witnesses.iter().filter_map(|txn| txns.call(*txn)).collect();

@@ -50,6 +50,24 @@ pub(super) fn last_foreign_element(
 
 /// Infers the version order from all reads of lists.
 pub(super) fn infer_append_order(txns: &TransactionHistory<'_>) -> AppendOrder {
+    let order = infer_from_reads(txns, |_, read| txns.list_elements(read));
+    if order.disputed.is_none() {
+        return order;
+    }
+    // A transaction sees its own appends at the end of its snapshot. At weak levels, the appends of
+    // others may come in between when it commits.
+    infer_from_reads(txns, |txn, read| {
+        let seen = txns.list_elements(read);
+        let is_foreign = |it: &u32| txns.read_origin(txn, read.key, Some(*it)) != ReadOrigin::Own;
+        &seen[..seen.iter().rposition(is_foreign).map_or(0, |at| at + 1)]
+    })
+}
+
+/// `committed_part` returns the part of a transaction's read that shows the version order.
+fn infer_from_reads<'t>(
+    txns: &TransactionHistory<'_>,
+    committed_part: impl Fn(u32, NumberedMicroOp) -> &'t [u32],
+) -> AppendOrder {
     let mut result = AppendOrder::default();
     if txns.listed.is_empty() {
         return result;
@@ -57,22 +75,23 @@ pub(super) fn infer_append_order(txns: &TransactionHistory<'_>) -> AppendOrder {
     let mut longest: Vec<&[u32]> = vec![&[]; txns.key_count() as usize];
     let reads = || {
         let committed = (0..txns.len()).filter(|txn| txns.outcome(*txn) == TransactionOutcome::Ok);
-        let steps = committed.flat_map(|txn| txns.steps(txn));
-        steps.filter(|step| step.did == MicroOpKind::SawList)
+        let steps = committed.flat_map(|txn| txns.steps(txn).map(move |step| (txn, step)));
+        steps
+            .filter(|(_, step)| step.did == MicroOpKind::SawList)
+            .map(|(txn, read)| (read.key, committed_part(txn, read)))
     };
-    for read in reads() {
-        if let Some(longest) = longest.get_mut(read.key as usize) {
-            let seen = txns.list_elements(read);
-            if seen.len() > longest.len() {
-                *longest = seen;
-            }
+    for (key, seen) in reads() {
+        if let Some(longest) = longest
+            .get_mut(key as usize)
+            .filter(|it| seen.len() > it.len())
+        {
+            *longest = seen;
         }
     }
     let order = |key: u32| longest.get(key as usize).copied().unwrap_or_default();
-    let is_divergent =
-        |read: &NumberedMicroOp| !order(read.key).starts_with(txns.list_elements(*read));
+    let is_divergent = |(key, seen): &(u32, &[u32])| !order(*key).starts_with(seen);
     // In an append-only list, every read must be a prefix of the longest one.
-    result.disputed = reads().find(is_divergent).map(|read| read.key);
+    result.disputed = reads().find(is_divergent).map(|(key, _)| key);
     let writer = |key: u32, value: u32| {
         let writer = txns.unique_writer(key, value).map(|(txn, _)| txn);
         writer.filter(|txn| txns.took_effect(*txn))

@@ -55,32 +55,31 @@ pub(super) fn split_check(
     of_permits.into_iter().chain(of_locks).collect()
 }
 
-/// Counts the permits regardless of their owners, and reports the releases by clients that had none.
+/// Counts the permits regardless of their owners, unless the owners show a violation.
 fn split_semaphore_check(
     record: RunRecord,
     locks: LockHistory,
     name: &str,
 ) -> Vec<(CheckMethod, RunRecord)> {
-    let uncertain = record
-        .history
-        .calls()
-        .iter()
-        .filter(|it| it.is_info())
-        .count();
-    if uncertain > 0 {
-        note!("{name}: indeterminate calls, whose owners were checked only in part: {uncertain}");
-    }
-    if locks.foreign_releases.calls().is_empty() {
+    let has_indeterminate = record.history.calls().iter().any(|it| it.is_info());
+    let is_exceeded =
+        has_indeterminate && locks.peak_holds.calls().len() > record.assume.permits as usize;
+    let wrong_calls = if is_exceeded {
+        locks.peak_holds
+    } else {
+        locks.foreign_releases
+    };
+    if wrong_calls.calls().is_empty() {
         return vec![(CheckMethod::Applicable, record)];
     }
     note!("{name}: if any client may release a permit, add --assume owned=false");
-    let mut releases = RunRecord::from(locks.foreign_releases);
-    (releases.assume.owned, releases.assume.permits) = (true, record.assume.permits);
+    let mut witness = RunRecord::from(wrong_calls);
+    (witness.assume.owned, witness.assume.permits) = (true, record.assume.permits);
     let checkers = tribunal_checkers::applicable(&record.history).into_iter();
     let (semaphore, others) = checkers.partition(|it| it.name() == "semaphore");
     vec![
         (CheckMethod::Models(others), record),
-        (CheckMethod::Models(semaphore), releases),
+        (CheckMethod::Models(semaphore), witness),
     ]
 }
 

@@ -13,11 +13,13 @@
 //! |---|---|
 //! | `find` | finds credentials by their position in a text |
 //! | `registry` | the secrets that this process knows |
+//! | `unescape` | undoes the escapes of JSON |
 //! | `files` | masks secrets in the files that nodes and clients wrote |
 
 mod files;
 mod find;
 mod registry;
+mod unescape;
 
 use std::collections::BTreeMap;
 use std::io::PipeWriter;
@@ -161,7 +163,8 @@ fn mask_range(text: &str, kept: Range<usize>) -> String {
     const CONTEXT_BYTES: usize = 64;
     let registry = registry();
     // Clients cut every long response, so search no further than a secret can reach.
-    let searched = byte_prefix(text, kept.end + registry.length_max() + CONTEXT_BYTES);
+    // JSON may write a byte as six.
+    let searched = byte_prefix(text, kept.end + 6 * registry.length_max() + CONTEXT_BYTES);
     let to_offset = |at: usize| at.clamp(kept.start, kept.end) - kept.start;
     let secrets = registry
         .find_occurrences(searched)

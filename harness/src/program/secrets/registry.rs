@@ -12,6 +12,7 @@ use tribunal_results::template;
 use tribunal_targets::custom::http::fill::percent_encode;
 
 use super::find::{self, ArgumentScanner};
+use super::unescape::UnescapedText;
 use super::{GENERATED_PREFIX, replace_ranges};
 use crate::program::cache::hash_bytes;
 use crate::program::lock;
@@ -285,6 +286,18 @@ impl SecretRegistry {
     /// The byte ranges of known secrets in a text. Distinctive secrets match anywhere; others only
     /// where a secret is expected, such as after `password=`.
     pub(super) fn find_occurrences(&self, text: &str) -> Vec<Range<usize>> {
+        let mut ranges = self.find_literal_occurrences(text);
+        for plain in UnescapedText::levels_of(text) {
+            ranges.extend(
+                self.find_literal_occurrences(&plain.text)
+                    .into_iter()
+                    .map(|it| plain.locate(it)),
+            );
+        }
+        ranges
+    }
+
+    fn find_literal_occurrences(&self, text: &str) -> Vec<Range<usize>> {
         let (mut ranges, mut positions) = (self.find_cut_secrets(text), None);
         for secret in self
             .values

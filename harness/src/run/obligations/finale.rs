@@ -80,7 +80,10 @@ async fn probe(
     let (steering, start) = (&monitor.steering, monitor.clock.now());
     steering.prober().begin_round(scope, since);
     // Deadlines do not advance while this machine stalls or a node is unready. Leases come on top of them.
-    let patience = monitor.wait_max.saturating_mul(2);
+    let mut patience = monitor.wait_max.saturating_mul(2);
+    if monitor.has_failed() {
+        patience = patience.min(Plan::default().recovery.0);
+    }
     let time_limit = || match steering.prober().round_progress() {
         Some(time) => Duration::from_nanos(time.saturating_sub(start)).saturating_add(patience),
         None => Duration::ZERO,
@@ -114,11 +117,11 @@ pub(in crate::run) async fn measure_agreement(
 
 /// How long the final operations are retried. Once a node has exited, the run has failed, and only the
 /// other nodes can still show a loss of data.
-fn patience(plan: &Plan, system: &RunningSystem<'_>) -> Duration {
+fn patience(plan: &Plan, system: &RunningSystem<'_>, monitor: &ObligationMonitor) -> Duration {
     let has_exited = |node: &NodeId| system.cluster.state(node) == NodeState::Died;
     if client_nodes(plan).iter().all(has_exited) {
         Duration::ZERO
-    } else if system.cluster.ids().iter().any(has_exited) {
+    } else if system.cluster.ids().iter().any(has_exited) || monitor.has_failed() {
         plan.recovery.min(Plan::default().recovery).0
     } else {
         plan.recovery.0 + Duration::from_nanos(DEADLINE_MARGIN)
@@ -129,6 +132,7 @@ fn patience(plan: &Plan, system: &RunningSystem<'_>) -> Duration {
 pub(in crate::run) async fn run_final_operations(
     plan: &Plan,
     system: &RunningSystem<'_>,
+    monitor: &ObligationMonitor,
     clients: &mut ClientDriver,
     (mut generator, facts): (Box<dyn Generator>, &SystemFacts),
     stop: &mut watch::Receiver<bool>,
@@ -138,7 +142,7 @@ pub(in crate::run) async fn run_final_operations(
     let extra = workload.map_or(0, |it| it.extra_finale_time(&plan.workload.own_options()));
     let settle = Duration::from_millis(plan.assume().settle_ms);
     // A workload that waits for background work also retries by itself.
-    let for_retries = patience(plan, system) * u32::from(extra > 0);
+    let for_retries = patience(plan, system, monitor) * u32::from(extra > 0);
     let time_limit = FINALE_TIMEOUT + settle + Duration::from_nanos(extra) + for_retries;
     clients.end_load();
     // Nothing is probed once a node is lost, so the final reads must not come early.
@@ -155,7 +159,7 @@ pub(in crate::run) async fn run_final_operations(
         let (new_ok, new_total) = ok_and_total_counts(system.recorder);
         // Done if an operation succeeded, or if the generator had none.
         let is_done = new_ok > ok || new_total == total;
-        let remaining = system.stalls.left(since, patience(plan, system));
+        let remaining = system.stalls.left(since, patience(plan, system, monitor));
         if is_done || *stop.borrow() || remaining.is_zero() {
             break;
         }

@@ -42,6 +42,8 @@ pub(in crate::run) struct ObligationMonitor {
     longest_failover: Mutex<Duration>,
     pub(super) clock: RunClock,
     pub(super) wait_max: Duration,
+    /// Whether the run looks for a certain anomaly, which another must not keep it from.
+    has_expectation: bool,
     is_main_phase: AtomicBool,
     overtime_start: OnceLock<Nanos>,
 }
@@ -58,9 +60,15 @@ impl ObligationMonitor {
             longest_failover: Mutex::default(),
             clock,
             wait_max: plan.recovery_wait_max(),
+            has_expectation: !plan.expect.is_empty(),
             is_main_phase: AtomicBool::new(true),
             overtime_start: OnceLock::new(),
         })
+    }
+
+    /// Whether a violation is certain, so that no further deadline is worth waiting for.
+    pub(in crate::run) fn has_failed(&self) -> bool {
+        !self.has_expectation && self.steering.prober().is_decided()
     }
 
     /// How long the workload may last for the sake of coverage, as far as is known now.
@@ -209,6 +217,10 @@ impl ProgressSource for ObligationMonitor {
             *longest = waited.max(*longest);
         }
         node.map_or(Poll::Pending, |node| Poll::Ready(Some(node)))
+    }
+
+    fn has_open_outage(&self) -> bool {
+        self.steering.prober().has_open_outage()
     }
 
     fn has_due_points(&self, label: &str) -> bool {

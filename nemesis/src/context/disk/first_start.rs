@@ -75,6 +75,8 @@ pub(super) struct FirstStart {
     /// The files that the program wrote, with their versions when it was first ready.
     files: BTreeMap<PathBuf, (u64, SystemTime)>,
     is_over: bool,
+    /// Whether all files count as synced, until a call succeeds.
+    is_durable: bool,
     is_repeatable: bool,
 }
 
@@ -134,8 +136,16 @@ impl Disk {
     /// As [`Self::end_first_start`], but marks all files as synced. No fault repeats such a start.
     #[doc(hidden)]
     pub fn end_durable_first_start(&self) {
-        lock_mutex(&self.first_start).is_over = true;
         self.settle();
+        let mut first_start = lock_mutex(&self.first_start);
+        (first_start.is_over, first_start.is_durable) = (true, true);
+    }
+
+    /// Must precede a loss of power. A node may listen before it has written its files.
+    pub(super) fn protect_durable_setup(&self) {
+        if lock_mutex(&self.first_start).is_durable {
+            self.settle();
+        }
     }
 
     /// Counts the unsynced files as those of the first start. A node may listen before it writes them.
@@ -144,6 +154,7 @@ impl Disk {
         let inodes = lock_mutex(&self.content).unsynced.changed_inodes();
         let files = self.list_versions(inodes);
         let mut first_start = lock_mutex(&self.first_start);
+        first_start.is_durable = false;
         for (path, version) in files {
             first_start.files.entry(path).or_insert(version);
         }

@@ -288,6 +288,8 @@ impl Disk {
     pub fn lose_unsynced(&self) -> io::Result<BTreeMap<PathBuf, LostWrites>> {
         self.renew_boot_id();
         #[cfg(target_os = "linux")]
+        self.protect_durable_setup();
+        #[cfg(target_os = "linux")]
         return lock_mutex(&self.content).discard_unsynced(&self.root);
         #[cfg(not(target_os = "linux"))]
         Ok(BTreeMap::new())
@@ -304,6 +306,8 @@ impl Disk {
     /// Leaves a state that a power failure can leave. No process may be using the disk.
     pub(crate) fn fail_power(&self, failure: PowerFailure) -> io::Result<PowerLosses> {
         self.renew_boot_id();
+        #[cfg(target_os = "linux")]
+        self.protect_durable_setup();
         #[cfg(target_os = "linux")]
         return lock_mutex(&self.content).fail_power(&self.root, failure);
         #[cfg(not(target_os = "linux"))]

@@ -1,4 +1,4 @@
-//! Makes the proxies of a node refuse connections while the node does.
+//! Makes the proxies of a node refuse connections while the node does, and ignore them across a partition.
 //!
 //! The kernel completes a handshake before the proxy sees it, so a proxy can refuse only by not
 //! listening. It stops only after the node itself has refused a probe; in any doubt, it listens.
@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
-use crate::fabric::links::link::Link;
+use crate::fabric::links::link::{Link, add_count};
 use crate::lock_mutex;
 
 const BACKLOG: i32 = 1024;
@@ -142,17 +142,67 @@ pub(crate) struct NodeGates {
 struct GatesState {
     is_following: bool,
     is_refusing: bool,
-    /// Each gate, with the links of its connections. The task that accepts them owns the gate.
-    gates: Vec<(std::sync::Weak<Gate>, Vec<Arc<Link>>)>,
+    has_accepted_across_cut: bool,
+    gates: Vec<RoutedGate>,
+}
+
+#[derive(Debug)]
+struct RoutedGate {
+    /// The task that accepts connections owns the gate.
+    gate: std::sync::Weak<Gate>,
+    /// Both directions of each route.
+    routes: Vec<[Arc<Link>; 2]>,
+    /// While it ignores connections: a cut link, and the socket's drops that are already counted.
+    silence: Option<(Arc<Link>, u32)>,
+}
+
+impl RoutedGate {
+    /// For each route, a direction that is cut.
+    fn cuts(&self) -> impl Iterator<Item = Option<&Arc<Link>>> {
+        self.routes
+            .iter()
+            .map(|links| links.iter().find(|it| it.current_rule().cut))
+    }
+
+    #[cfg(target_os = "linux")]
+    fn update_silence(&mut self, gate: &Gate) -> io::Result<()> {
+        let cut = self.cuts().reduce(Option::and).flatten().cloned();
+        if cut.is_none() && self.silence.is_none() {
+            return Ok(());
+        }
+        let drops = super::silence::count_drops(&gate.socket)?;
+        if cut.is_some() != self.silence.is_some() {
+            super::silence::set_silent(&gate.socket, cut.is_some())?;
+        }
+        if let Some((link, counted)) =
+            std::mem::replace(&mut self.silence, cut.map(|it| (it, drops)))
+        {
+            add_count(
+                &link.tally.attempts_while_cut,
+                drops.wrapping_sub(counted) as usize,
+            );
+        }
+        Ok(())
+    }
 }
 
 impl GatesState {
-    fn update_gates(&self) {
-        for (gate, links) in &self.gates {
-            // A refusal cannot cross a partition, so the proxy must hold such an attempt.
-            let is_open = !self.is_refusing || links.iter().any(|link| link.current_rule().cut);
-            if let Some(gate) = gate.upgrade()
-                && let Err(e) = gate.set_open(is_open)
+    fn update_gates(&mut self) {
+        for routed in &mut self.gates {
+            let Some(gate) = routed.gate.upgrade() else {
+                continue;
+            };
+            #[cfg(target_os = "linux")]
+            if self.is_following
+                && let Err(e) = routed.update_silence(&gate)
+            {
+                tracing::warn!(
+                    "the proxy at {} cannot ignore connections: {e}",
+                    gate.address
+                );
+            }
+            // A refusal cannot cross a partition.
+            if let Err(e) = gate.set_open(!self.is_refusing || routed.cuts().any(|it| it.is_some()))
             {
                 tracing::error!(
                     "the proxy at {} cannot start or stop listening: {e}",
@@ -173,10 +223,26 @@ impl NodeGates {
         }
     }
 
-    pub(crate) fn add(&self, gate: &Arc<Gate>, links: Vec<Arc<Link>>) {
-        lock_mutex(&self.state)
+    pub(crate) fn add(&self, gate: &Arc<Gate>, routes: Vec<[Arc<Link>; 2]>) {
+        let gate = Arc::downgrade(gate);
+        lock_mutex(&self.state).gates.push(RoutedGate {
+            gate,
+            routes,
+            silence: None,
+        });
+    }
+
+    /// Notes a connection on a cut link. If its gate is silent, the handshake came just before the cut.
+    pub(super) fn note_cut_connection(&self) {
+        let mut state = lock_mutex(&self.state);
+        state.has_accepted_across_cut |= state
             .gates
-            .push((Arc::downgrade(gate), links));
+            .iter()
+            .any(|it| it.silence.is_none() && it.cuts().any(|cut| cut.is_some()));
+    }
+
+    pub(crate) fn has_accepted_across_cut(&self) -> bool {
+        lock_mutex(&self.state).has_accepted_across_cut
     }
 
     /// Probes the node now, and returns a future that keeps doing so.
@@ -244,10 +310,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_proxy_refuses_exactly_if_its_node_does_and_the_link_is_not_cut() {
+    async fn a_proxy_ignores_connections_across_a_cut_and_otherwise_refuses_as_its_node_does() {
         let (fabric, node) = open_fabric().await;
         let rng = &mut crate::rng::stream(1, &[]);
         let (mut is_listening, mut cuts) = (true, [false; 2]);
+        let mut ignored = 0;
         for step in 0..200 {
             if let side @ 0..2 = rng.random_range(0..3) {
                 let (from, to) = [("a", "b"), ("b", "a")][side];
@@ -263,20 +330,37 @@ mod tests {
             }
             for (from, is_cut) in [("a", cuts.contains(&true)), ("c", false)] {
                 let address = fabric.address(from, "b").unwrap();
+                if is_cut {
+                    // On loopback, an answer would arrive during the call.
+                    let socket = new_socket(address).unwrap();
+                    socket.connect(&address.into()).unwrap_err();
+                    assert!(
+                        socket.peer_addr().is_err() && socket.take_error().unwrap().is_none(),
+                        "step {step}"
+                    );
+                    ignored += 1;
+                    continue;
+                }
                 let connected = TcpStream::connect(address).await;
-                let expected =
-                    (!is_listening && !is_cut).then_some(io::ErrorKind::ConnectionRefused);
+                let expected = (!is_listening).then_some(io::ErrorKind::ConnectionRefused);
                 assert_eq!(
                     connected.as_ref().err().map(io::Error::kind),
                     expected,
                     "step {step}"
                 );
                 assert!(Gate::bind(address).is_err(), "the address stays reserved");
-                if is_listening && !is_cut {
+                if is_listening {
                     timeout(PATIENCE, node.accept()).await.unwrap().unwrap();
                 }
             }
         }
+        fabric.clear_all();
+        assert!(
+            fabric.counters("a", "b").attempts_while_cut
+                + fabric.counters("b", "a").attempts_while_cut
+                >= ignored
+        );
+        assert!(!fabric.has_connected_across_cut());
     }
 
     #[tokio::test]

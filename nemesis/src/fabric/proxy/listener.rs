@@ -52,9 +52,9 @@ impl ProxyListener {
         let links = self
             .routes
             .iter()
-            .flat_map(|(_, route)| [&route.forward, &route.reverse]);
+            .map(|(_, route)| [&route.forward, &route.reverse].map(Arc::clone));
         if let Some((_, route)) = self.routes.first() {
-            route.gates.add(gate, links.cloned().collect());
+            route.gates.add(gate, links.collect());
         }
     }
 
@@ -313,6 +313,7 @@ impl ProxyRoute {
             return Ok(buffered);
         }
         add_count(&self.forward.tally.attempts_while_cut, 1);
+        self.gates.note_cut_connection();
         let mut buffer = vec![0; CHUNK_BYTES];
         loop {
             if !forward.borrow_and_update().cut && !reverse.borrow_and_update().cut {

@@ -85,6 +85,10 @@ impl NemesisRunner {
                 StepStart::At(time) => self.triggers.timeline.wait_until(time.0).await,
                 StepStart::When(_) => self.triggers.wait_for_trigger(number).await,
             }
+            if events.strike_at.is_empty() && step.drawn_fault().is_some_and(|it| it.is_from_auto())
+            {
+                self.triggers.wait_out_open_outage().await;
+            }
             let wait = self.wait_for_events(id, EventRole::When, &events.when, &[]);
             if !events.when.is_empty() && wait.await.is_none() {
                 std::future::pending().await

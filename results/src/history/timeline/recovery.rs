@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | the victims are ready | [`NodeRecovery::ready`] | the next random fault |
 //! | a victim answers | [`NodeRecovery::answered`] | the recovery times in the evidence |
-//! | a write is served | [`WriteOutage::after_heal`] | the outages in the verdict; `recovery` in a search |
+//! | a write is served | [`WriteOutage::after_heal`] | the outages in the verdict |
 //! | a new write is acknowledged | [`Timeline::find_server`](super::Timeline::find_server) | steps that await `serves` |
 //! | the obligations are met | the checker `recovery` | the verdict; the next random fault |
 //! | all nodes stay ready | the cluster's readiness probes | the final operations |
@@ -55,6 +55,11 @@ pub struct NodeRecovery {
 }
 
 impl NodeRecovery {
+    /// Only [`ready`](Self::ready), which needs no calls; the end of time if the fault was never healed.
+    pub fn find_ready_time(fault: &FaultSpan, history: &History) -> Nanos {
+        ready_time(history, &Vec::from_iter(&fault.nodes), fault.end())
+    }
+
     /// `None` if the fault was never healed.
     pub fn after(fault: &FaultSpan, history: &History) -> Option<Self> {
         let mut victims = Vec::from_iter(fault.endpoints().filter(|it| ***it != *CLIENTS));

@@ -456,9 +456,17 @@ impl RequestConfig {
                 let document =
                     serde_json::from_slice(body).unwrap_or_else(|_| Json::String(text()));
                 let is_refusable = REFUSABLE_OPERATIONS.contains(&operation.kind().name());
-                match select_value(&document, pointer) {
-                    Some(Json::Bool(true)) if is_refusable => self.answer.clone(),
-                    Some(Json::Bool(false)) if is_refusable => {
+                let field = select_value(&document, pointer);
+                let is_applied = field.as_ref().filter(|_| is_refusable).and_then(parse_flag);
+                match field {
+                    _ if is_applied == Some(true) => self.answer.clone(),
+                    Some(Json::Number(_)) if is_applied == Some(false) && swaps_zero(operation) => {
+                        return unknown(
+                            operation,
+                            Reason::new("ambiguous-answer", "0 may be a count or the value"),
+                        );
+                    }
+                    _ if is_applied == Some(false) => {
                         return Outcome::Fail(Reason::new("precondition-failed", excerpt()));
                     }
                     Some(_) if self.answer.is_some() => {
@@ -480,4 +488,22 @@ impl RequestConfig {
             Err(error) => unknown(operation, Reason::new("bad-answer", error)),
         }
     }
+}
+
+/// Servers say whether an update took effect with a boolean, or with the number of changed rows.
+fn parse_flag(value: &Json) -> Option<bool> {
+    match value
+        .to_string()
+        .trim_matches('"')
+        .to_ascii_lowercase()
+        .as_str()
+    {
+        "true" | "1" => Some(true),
+        "false" | "0" => Some(false),
+        _ => None,
+    }
+}
+
+fn swaps_zero(operation: &Operation) -> bool {
+    matches!(operation, Operation::Cas { from, to, .. } if [from, to].contains(&&Scalar::Int(0)))
 }

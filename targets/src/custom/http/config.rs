@@ -89,7 +89,7 @@ pub(super) struct RequestConfig {
     #[serde(default)]
     pub(super) fail: Vec<u16>,
     /// A JSON pointer to the value in the answer's body; `""` is the whole body, which reads return
-    /// by default. For `cas` and the operations of locks, `false` there means a refusal.
+    /// by default. For `cas` and the operations of locks, `false` or 0 there means a refusal.
     pub(super) value: Option<String>,
     /// A fixed result to report when the operation succeeds, for results that the response body
     /// does not contain, such as the lease duration of a lock. A string in it may be a variable of the

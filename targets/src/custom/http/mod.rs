@@ -96,6 +96,10 @@ mod tests {
             {} | read k1 | 204 | ok nothing
             {} | members k1 | 200 [1,2] | ok [1, 2]
             {"value":"/v"} | cas k1 [1,2] | 200 {"v":true} | ok
+            {"value":"/v"} | cas k1 [1,2] | 200 {"v":1} | ok
+            {"value":"/v"} | cas k1 [1,2] | 200 {"v":0} | fail precondition-failed
+            {"value":"/v"} | cas k1 [1,2] | 200 {"v":"False"} | fail precondition-failed
+            {"value":"/v"} | cas k1 [1,0] | 200 {"v":0} | info ambiguous-answer
             {"value":"/v"} | cas k1 [1,2] | 200 {"v":false} | fail precondition-failed
             {"value":""} | try-acquire a | 200 true | ok
             {"value":"","answer":{"lease_ms":500}} | try-acquire a | 200 true | ok lease 500 ms

@@ -229,6 +229,11 @@ impl Configured for Etcd {
     async fn open(&self, spec: &ClientSpec) -> Result<Box<dyn Client>, Reason> {
         client::open_client(self.options.clone(), spec).await
     }
+
+    /// Whoever names the key of a lock may delete it.
+    fn knows_holders(&self) -> bool {
+        false
+    }
 }
 
 /// Queries a node's role and, if there is a leader, its health, which requires a quorum.

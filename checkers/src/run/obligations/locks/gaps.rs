@@ -7,6 +7,16 @@ use super::{Lock, Locks};
 use crate::findings::explain::{format_seconds, pluralize};
 
 impl Locks {
+    fn find_sleeping_waiter(&self) -> Option<Gap> {
+        let lock = self.all.iter().max_by_key(|it| it.free.longest_wait)?;
+        let text = format!(
+            "a client gave up on {} after waiting for {} in which no client held it",
+            lock.name(),
+            format_seconds(lock.free.longest_wait?)
+        );
+        Some(Gap::new(GapKind::Hazard, text).with_subject("sleeping waiter"))
+    }
+
     fn find_idle_denial(&self) -> Option<Gap> {
         let (time, index) = self.longest_idle_denial?;
         let text = format!(
@@ -71,6 +81,7 @@ impl Locks {
         .into_iter()
         .chain(for_leases)
         .chain(self.find_idle_denial())
+        .chain(self.find_sleeping_waiter())
         .collect()
     }
 }

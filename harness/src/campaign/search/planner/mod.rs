@@ -33,6 +33,7 @@ use std::time::Duration;
 use rand::RngExt as _;
 use rand::seq::IteratorRandom as _;
 use tribunal_nemesis::profile::FaultClass;
+use tribunal_results::history::times::REACTION_MAX;
 use tribunal_results::run::RunDir;
 use tribunal_results::{History, Nanos, RunVerdict};
 
@@ -119,8 +120,6 @@ impl<'a> Planner<'a> {
 
     /// Learns what the system can serve, and which faults have no effect.
     pub(super) fn record_verdict(&mut self, plan: &Plan, verdict: &RunVerdict) {
-        self.reactions
-            .record_verdict(verdict, &self.generator.space);
         // A run that waits for the system lasts longer than its time.
         if !plan.nemesis.schedule.iter().any(|it| it.stops_schedule()) {
             let rate = verdict.evidence.total.ok as f64 / plan.time.0.as_secs_f64();
@@ -217,11 +216,12 @@ impl<'a> Planner<'a> {
         Some((index, weight * space.kinds[index].success().powi(2)))
     }
 
+    /// Quick recoveries so far do not show that the next fault starts no slower timer.
     fn allow_for_recovery(&self, plan: &mut Plan) {
         let space = &self.generator.space;
         if space.original.may_raise_recovery(&space.origin) && plan.nemesis.kinds().next().is_some()
         {
-            plan.allow_recovery(self.reactions.recovery_limit(plan, space));
+            plan.allow_recovery(REACTION_MAX);
         }
     }
 

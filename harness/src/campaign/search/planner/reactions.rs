@@ -1,17 +1,16 @@
-//! Runs the fixed rounds in turn, and learns from them how long the system takes to react and to recover.
+//! Runs the fixed rounds in turn, and learns from them how long the system takes to react.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tribunal_nemesis::faults::aim::NodeSelector;
 use tribunal_nemesis::schedule::{NemesisPlan, ScheduleStep, Victims};
+use tribunal_results::History;
 use tribunal_results::history::endpoint::group_name;
 use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::history::holds::HeldUntil;
 use tribunal_results::history::times::REACTION_MAX;
 use tribunal_results::options::HumanDuration;
-use tribunal_results::verdict::outages::Outages;
-use tribunal_results::{History, ResultClass, RunVerdict};
 
 use super::aim::Victim;
 use super::failover::FaultAtGroup;
@@ -19,10 +18,10 @@ use super::kinds::FaultChoice;
 use super::rounds::{Aim, BRIEF_HOLD, FIXED_ROUNDS, FixedRound, Round, Turn, step};
 use super::sampler::Sampler;
 use super::space::ScenarioSpace;
+use super::trigger::Trigger;
 use crate::campaign::replay::list_reactions;
 use crate::campaign::scenario::{Load, Scenario};
 use crate::campaign::shrink::start_time;
-use crate::suite::HEADROOM;
 use crate::suite::plan::Plan;
 use crate::suite::reactions::{SERVICE, aim_at_server};
 
@@ -53,29 +52,13 @@ pub(super) struct ReactionPlanner {
     run_counts: BTreeMap<RoundKey, usize>,
     /// The rounds whose runs have not ended yet.
     running: Vec<(RoundKey, Vec<ScheduleStep>)>,
-    /// The faults from which the system was seen to recover.
-    survived: BTreeSet<String>,
-    longest_recovery: Duration,
+
     planned_failovers: usize,
 }
 
 impl ReactionPlanner {
     pub(super) const fn needs_failovers(&self) -> bool {
         self.planned_failovers < URGENT_FAILOVERS
-    }
-
-    pub(super) fn record_verdict(&mut self, verdict: &RunVerdict, space: &ScenarioSpace<'_>) {
-        if verdict.headline().is_none() {
-            let recovery = Duration::from_nanos(Outages::of(verdict).total().recovery_ns);
-            self.longest_recovery = self.longest_recovery.max(recovery);
-        }
-        // The loss of a follower says nothing about the time of an election.
-        let is_representative =
-            !space.is_replicated() || Outages::of(verdict).total().failovers > 0;
-        if verdict.class == ResultClass::Pass && is_representative {
-            self.survived
-                .extend(verdict.evidence.faults_bitten.keys().cloned());
-        }
     }
 
     /// Only a fault that has no other beside it shows a timer of the system.
@@ -107,26 +90,6 @@ impl ReactionPlanner {
         if plan.nemesis.schedule.is_empty() || (is_plain && !space.reacts_slowly()) {
             space.failovers.add_run(history);
         }
-    }
-
-    /// The least time that a run must allow for a recovery, unless the suite states it. Until the first
-    /// rounds have ended, quick recoveries may only mean that no fault has struck hard.
-    pub(super) fn recovery_limit(&self, plan: &Plan, space: &ScenarioSpace<'_>) -> Duration {
-        let is_open = |it: &RoundAtGroup<'_>| {
-            let (begun, running) = self.count_runs(&it.key);
-            it.is_basic
-                && it.round.turn == Turn::First
-                && it.round.aim != Aim::Dependency
-                && begun == running
-        };
-        let is_unknown = match space.original.may_await_reactions(&space.origin) {
-            true => list_rounds(space).iter().any(is_open),
-            false => plan.nemesis.kinds().any(|it| !self.survived.contains(it)),
-        };
-        let seen = self
-            .longest_recovery
-            .max(space.failovers.slowest_reaction().unwrap_or_default());
-        Duration::from_secs((seen * HEADROOM).as_secs()).max(REACTION_MAX * u32::from(is_unknown))
     }
 
     /// Draws the round with the fewest runs that applies to the system and fits into the time.
@@ -295,6 +258,11 @@ fn build_scenario(
 fn list_rounds<'a>(space: &'a ScenarioSpace<'_>) -> Vec<RoundAtGroup<'a>> {
     let mut ranked = Vec::new();
     for (index, round) in FIXED_ROUNDS.into_iter().enumerate() {
+        let strikes_several = matches!(round.aim, Aim::All | Aim::Dependency)
+            || round.trigger == Some(Trigger::Replaced);
+        if strikes_several && !space.may_lose_majority() {
+            continue;
+        }
         for (rank, (choice, nodes)) in find_victims(round.faults, round.aim, space)
             .into_iter()
             .enumerate()
