@@ -6,8 +6,10 @@
 use std::collections::BTreeSet;
 
 use tribunal_checkers::Budget;
-use tribunal_results::history::{Call, FaultPhase, journal};
-use tribunal_results::operation::{MicroOp, OperationKind, ReadObservation};
+use tribunal_results::history::fault::FaultPhase;
+use tribunal_results::history::{Call, journal};
+use tribunal_results::operation::OperationKind;
+use tribunal_results::operation::micro::{MicroOp, ReadObservation};
 use tribunal_results::{
     Answer, History, Nanos, Operation, Outcome, Reason, RunRecord, Scalar, Validity, Verdict,
 };

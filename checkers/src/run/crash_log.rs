@@ -164,7 +164,9 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
     let failed = restarts::count_exits(&record.history, |exit| exit == SelfExit::Restart);
     let (mut crashes, mut caveats) = (Vec::new(), restarts::describe_exits(&record.history));
     for log in record.logs.iter().filter(has_started) {
-        let is_restarted = failed.contains_key(&log.node);
+        let stall_exit = restarts::describe_exit_after_stall(&record.history, &log.node);
+        let is_restarted = failed.contains_key(&log.node) || stall_exit.is_some();
+        caveats.extend(stall_exit);
         let detail = SymptomDetail::LoggedCrash {
             node: log.node.clone(),
         };

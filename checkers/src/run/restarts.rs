@@ -6,7 +6,9 @@
 
 use std::collections::BTreeMap;
 
+use tribunal_results::history::fault::NodeState;
 use tribunal_results::history::fault::SelfExit;
+use tribunal_results::history::fault_type::FaultEffect;
 use tribunal_results::{History, NodeId};
 
 use crate::findings::explain;
@@ -88,4 +90,24 @@ pub(super) fn describe_exits(history: &History) -> Vec<String> {
         format!("{node} exited with code 0 at {at} and stayed down, which counts as completed")
     });
     restarted.chain(failed).chain(late).collect()
+}
+
+/// Some stores exit on purpose if their disk stands still. Such an exit is recorded like a kill.
+pub(super) fn describe_exit_after_stall(history: &History, node: &NodeId) -> Option<String> {
+    let events = || {
+        history
+            .fault_events()
+            .filter(|(_, it)| it.nodes.contains(node))
+    };
+    let (from, _) = events().find(|(_, it)| it.stalls_disks())?;
+    let kill =
+        events().find(|(time, it)| *time > from && it.fault_type().has(FaultEffect::StopsVictims));
+    let period = from..kill.map_or(u64::MAX, |(time, _)| time);
+    let mut exits = history
+        .node_events()
+        .iter()
+        .filter(|(_, it)| it.node == *node && it.state == NodeState::Killed);
+    exits
+        .any(|(time, _)| period.contains(time))
+        .then(|| format!("{node} exited after its disk stood still, and was restarted"))
 }

@@ -9,7 +9,7 @@ use tribunal_results::{ResultClass, RunVerdict};
 use crate::program::paths::relative_to_cwd;
 use crate::record;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum FixStatus {
     StillFails,
@@ -18,7 +18,7 @@ pub(crate) enum FixStatus {
     Undecided,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 pub(crate) struct FixVerdict {
     pub(crate) file: PathBuf,
     pub(crate) status: FixStatus,
@@ -32,7 +32,7 @@ pub(crate) struct FixVerdict {
     pub(crate) proof: Option<FixProof>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 pub(crate) struct FixProof {
     /// What the trials showed.
     pub(crate) trials: String,

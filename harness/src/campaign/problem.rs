@@ -21,7 +21,9 @@ use crate::record;
 const RUNS_MAX: usize = 3;
 
 /// From the mildest to the harshest.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, schemars::JsonSchema,
+)]
 #[serde(rename_all = "kebab-case")]
 enum Severity {
     Delay,
@@ -32,7 +34,9 @@ enum Severity {
 }
 
 /// A kind of fault, at a group if it strikes nodes.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, schemars::JsonSchema,
+)]
 pub(crate) struct Trigger {
     severity: Severity,
     group: Option<String>,
@@ -122,7 +126,7 @@ impl Trigger {
     }
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 pub(crate) struct Problem {
     /// The name of the suite's run.
     pub(crate) plan: String,
@@ -134,7 +138,11 @@ pub(crate) struct Problem {
     pub(crate) operations: BTreeSet<String>,
     /// For `known-issues.yaml`.
     pub(crate) signatures: BTreeSet<String>,
+    /// The faults that it needs, as far as is known.
     pub(crate) triggers: BTreeSet<Trigger>,
+    /// The values of `vary` that are left after shrinking, other than the first ones.
+    #[serde(default, skip_serializing_if = "serde_json::Map::is_empty")]
+    pub(crate) settings: serde_json::Map<String, serde_json::Value>,
     /// Whether trials have shown that it occurs with the triggers alone.
     pub(crate) is_shrunk: bool,
     pub(crate) failure_count: u64,
@@ -191,6 +199,15 @@ impl Problem {
             problems[index].symptoms.insert(symptom);
         }
         problems
+    }
+
+    /// Its triggers and its settings.
+    pub(crate) fn describe_needs(&self) -> String {
+        let settings = self
+            .settings
+            .iter()
+            .map(|(name, value)| format!(", with {name} = {value}"));
+        self.describe_triggers() + &String::from_iter(settings)
     }
 
     fn severity(&self) -> Option<Severity> {

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json};
 use tribunal_nemesis::schedule::{FaultPlan, NemesisPlan};
 use tribunal_results::options::HumanDuration;
+use tribunal_targets::custom::command::settings::VariedSettings;
 
 use crate::suite::AIMED_HOLD;
 use crate::suite::plan::Plan;
@@ -36,6 +37,9 @@ pub(crate) struct Scenario {
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub(crate) shape: Map<String, Json>,
     pub(crate) nemesis: NemesisPlan,
+    /// The values of the target's `vary` that are not the first ones.
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
+    pub(crate) settings: Map<String, Json>,
 }
 
 impl Scenario {
@@ -44,6 +48,7 @@ impl Scenario {
         Self {
             load: Some(Load::of(plan)),
             shape: plan.workload.drawn_options(),
+            settings: VariedSettings::of(&plan.target.options).drawn,
             nemesis: plan.nemesis.clone(),
         }
     }
@@ -72,6 +77,7 @@ impl Scenario {
             plan.allow_recovery(timeout.0.saturating_mul(3));
         }
         plan.workload.set_drawn_options(&self.shape);
+        VariedSettings::set_drawn(&mut plan.target.options, &self.settings);
         // The suite's thresholds are meant for its own load. The search as a whole must meet `evidence`.
         plan.gates.clear();
         plan.evidence.faults_of_each = 0;
@@ -88,11 +94,14 @@ impl Scenario {
                  ..
              }| format!("clients: {clients}, {rate}/s, {time}"),
         );
-        let shape = Vec::from_iter(self.shape.iter().map(|(name, value)| match value {
-            Json::Object(_) => name.clone(),
-            Json::String(text) => format!("{name} {text}"),
-            _ => format!("{name} {value}"),
-        }));
+        let shape =
+            Vec::from_iter(self.shape.iter().chain(&self.settings).map(
+                |(name, value)| match value {
+                    Json::Object(_) => name.clone(),
+                    Json::String(text) => format!("{name} {text}"),
+                    _ => format!("{name} {value}"),
+                },
+            ));
         let parts = [
             Some(describe_faults(&self.nemesis)),
             load,

@@ -21,7 +21,9 @@ use crate::program::secrets::mask_secrets;
 const NAMED_BY_USER: [&str; 2] = ["assertions", "custom-rules"];
 const PATTERN_WORDS_MAX: usize = 12;
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, schemars::JsonSchema,
+)]
 pub(crate) struct Symptom {
     pub(crate) checker: String,
     /// As in a signature.

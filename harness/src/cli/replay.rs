@@ -16,8 +16,10 @@ use tribunal_results::report::text::{clip, count, counted, instant, visible};
 use tribunal_results::run::RunDir;
 use tribunal_results::verdict::gap::{Gap, GapKind, classify};
 use tribunal_results::{Nanos, ResultClass};
+use tribunal_targets::custom::command::settings::VariedSettings;
 
 use super::check::read_recorded_plan;
+use super::result_format::{ReplayJson, ResultFormat};
 use super::trials::EngineSettings;
 use super::{CliError, CliResult, exit, futures, output, regression, run, stop};
 use crate::campaign::engine::{
@@ -26,7 +28,7 @@ use crate::campaign::engine::{
 use crate::campaign::regression::{FailureStore, is_failure_file, read_source};
 use crate::campaign::replay::ReplayCase;
 use crate::campaign::shrink::format_rate;
-use crate::program::clock::nanos;
+use crate::program::clock::{RunClock, nanos};
 use crate::run::deterministic::{
     DeterministicReplay, HistoryComparison, InspectionSession, collect_shell_tools,
     compare_histories, was_interrupted,
@@ -102,16 +104,20 @@ pub(super) struct ReplayArgs {
     /// ignore]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
+    /// Format of the result
+    #[arg(long, value_enum, default_value_t, conflicts_with_all = ["until", "when"])]
+    format: ResultFormat,
 }
 
 /// Decides whether the bug of a saved failure is fixed. Known issues excuse nothing here.
-fn verify_saved_failure(args: &ReplayArgs) -> CliResult {
+fn verify_saved_failure(args: &ReplayArgs, result: &mut ReplayJson) -> CliResult {
     if args.times.or(args.until_fail).is_some() || args.until.is_some() || args.when {
         return Err(usage!(
             "a saved failure takes only --jobs and --out: its rate decides the number of trials"
         ));
     }
     let (suite, failure) = FailureStore::open(&args.run).map_err(regression::to_usage_error)?;
+    result.seed = failure.seed;
     let current = regression::load_current_plan(&suite, &failure.run)?;
     let current = current.as_ref().map(|(plan, origin)| (plan, origin));
     let regressions = vec![regression::prepare_regression(
@@ -131,6 +137,7 @@ fn verify_saved_failure(args: &ReplayArgs) -> CliResult {
         .filter_map(|verdict| regression::next_step(verdict, &suite));
     steps.for_each(|step| block.add_next_step(&step));
     block.print();
+    result.saved_failure = verdicts.first().cloned();
     let classes = verdicts.iter().map(|verdict| verdict.class());
     Ok(classify(
         classes.chain(is_interrupted.then_some(ResultClass::Interrupted)),
@@ -145,6 +152,10 @@ fn find_suite_change(case: &ReplayCase) -> Option<Gap> {
     let (suite, recorded) = (read_source(case.dir.path())?, &case.plan);
     let (mut current, _) = regression::load_current_plan(&suite, &recorded.name).ok()??;
     (current.workload).set_options(&recorded.workload.drawn_options());
+    VariedSettings::set_drawn(
+        &mut current.target.options,
+        &VariedSettings::of(&recorded.target.options).drawn,
+    );
     let options = |plan: &Plan| {
         plan.workload
             .own_options()
@@ -164,10 +175,40 @@ fn find_suite_change(case: &ReplayCase) -> Option<Gap> {
 }
 
 pub(super) fn run_replay(args: &ReplayArgs) -> CliResult {
-    if is_failure_file(&args.run) {
-        return verify_saved_failure(args);
-    }
+    use ResultClass::{HarnessError, Inconclusive, Insufficient, Interrupted, Pass, Violation};
+    args.format.begin();
+    let (clock, mut result) = (
+        RunClock::start(),
+        ReplayJson {
+            format: "tribunal-replay",
+            version: 1,
+            ..ReplayJson::default()
+        },
+    );
+    let code = if is_failure_file(&args.run) {
+        verify_saved_failure(args, &mut result)?
+    } else {
+        replay_run(args, &mut result)?
+    };
+    result.class = [
+        Pass,
+        Violation,
+        Inconclusive,
+        Insufficient,
+        HarnessError,
+        Interrupted,
+    ]
+    .into_iter()
+    .find(|it| it.exit_code() == code);
+    result.duration_ms = clock.now() / 1_000_000;
+    args.format
+        .print_json(&format!("{:#}", serde_json::json!(result)))?;
+    Ok(code)
+}
+
+fn replay_run(args: &ReplayArgs, result: &mut ReplayJson) -> CliResult {
     let case = read_replay_case(&args.run)?;
+    result.seed = case.info.seed;
     if let Some(until) = args.until {
         return inspect_at(&case, until, &args.with);
     }
@@ -195,6 +236,7 @@ pub(super) fn run_replay(args: &ReplayArgs) -> CliResult {
     let mut gaps = totals.open_gaps(&case.info.plan);
     gaps.extend(find_suite_change(&case));
     output::print_gaps(&gaps);
+    (result.trials, result.gaps) = (Some(totals.tally.clone()), gaps.clone());
     let has_anomaly = totals.tally.found + totals.tally.other > 0;
     if interrupted && !has_anomaly {
         return Ok(exit::INTERRUPTED);

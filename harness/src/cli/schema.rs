@@ -3,7 +3,9 @@
 use clap::Args;
 use tribunal_results::schema::{self, PublishedSchema};
 
+use super::result_format::ReplayJson;
 use super::{CliError, CliResult, exit};
+use crate::campaign::search::SearchJson;
 use crate::suite::{self, closest_name};
 
 #[derive(Debug, Args)]
@@ -32,6 +34,18 @@ fn published_schemas() -> anyhow::Result<Vec<PublishedSchema>> {
         file: "suite.json",
         about: "a suite, for completion in editors",
         schema: suite::schema(&suite::Catalogue::built_in()).try_into()?,
+    });
+    schemas.push(PublishedSchema {
+        name: "search",
+        file: "search.json",
+        about: "the result of `search --format json`, and its JSON report",
+        schema: schemars::schema_for!(SearchJson<'_>),
+    });
+    schemas.push(PublishedSchema {
+        name: "replay",
+        file: "replay.json",
+        about: "the result of `replay --format json`",
+        schema: schemars::schema_for!(ReplayJson),
     });
     Ok(schemas)
 }

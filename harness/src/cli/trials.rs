@@ -1,21 +1,13 @@
-//! Starts the trial engine for a command, and shows its events.
+//! Starts the trial engine for a command.
 
-use std::cell::Cell;
+use std::cell::RefCell;
 use std::path::Path;
-use std::time::Duration;
 
 use anyhow::Context as _;
-use tribunal_results::Nanos;
-use tribunal_results::report::text::{count, visible};
 
-use super::{output, stop};
-use crate::campaign::engine::{Jobs, ProcessExecutor, TrialEngine, TrialEvent, TrialProgress};
-use crate::program::clock::{RunClock, nanos};
-use crate::program::terminal;
-
-/// Without a terminal each update is a new line in the log, so the interval doubles within these limits.
-/// Some CI services end a job after ten silent minutes.
-const LOG_INTERVALS: (Duration, Duration) = (Duration::from_secs(30), Duration::from_secs(300));
+use super::progress::TrialDisplay;
+use super::stop;
+use crate::campaign::engine::{Jobs, ProcessExecutor, TrialEngine};
 
 pub(super) struct EngineSettings<'a> {
     /// An existing directory for the runs.
@@ -45,23 +37,8 @@ impl<'a> EngineSettings<'a> {
         self,
         work: impl AsyncFnOnce(TrialEngine<'_>) -> T,
     ) -> anyhow::Result<(T, bool)> {
-        let (clock, last_line) = (RunClock::start(), Cell::<Nanos>::new(0));
-        let on_event = |event| match event {
-            TrialEvent::Detail(_) if !self.is_verbose => {}
-            TrialEvent::Step(text) | TrialEvent::Detail(text) => {
-                note!("{}{}{:#}", output::FAINT, visible(&text), output::FAINT)
-            }
-            TrialEvent::Idle => terminal::set_status_line(None),
-            TrialEvent::Progress(_) if self.is_quiet => {}
-            TrialEvent::Progress(it) if terminal::is_stderr_terminal() => {
-                terminal::set_status_line(Some(describe_progress(it)));
-            }
-            TrialEvent::Progress(it) if clock.now() >= next_log_time(last_line.get()) => {
-                last_line.set(clock.now());
-                note!("{}", describe_progress(it));
-            }
-            TrialEvent::Progress(_) => {}
-        };
+        let display = RefCell::new(TrialDisplay::new(self.is_quiet, self.is_verbose));
+        let on_event = |event| display.borrow_mut().show(event);
         stop::new_runtime()?.block_on(async {
             let on_stop = self.on_stop;
             let stop = stop::watch_stop_signals_with(move || {
@@ -82,50 +59,5 @@ impl<'a> EngineSettings<'a> {
             executor.end().await;
             Ok((result, *stop.borrow()))
         })
-    }
-}
-
-fn next_log_time(last: Nanos) -> Nanos {
-    last + last.clamp(nanos(LOG_INTERVALS.0), nanos(LOG_INTERVALS.1))
-}
-
-fn describe_progress(progress: TrialProgress) -> String {
-    let [finished, failed, running] =
-        [progress.finished, progress.failed, progress.running].map(count);
-    let total = progress
-        .expected
-        .map_or_else(String::new, |it| format!(" of {}", count(it)));
-    let left = match progress.time_left.map(|time| time.as_secs()) {
-        None | Some(0) => String::new(),
-        Some(seconds @ ..120) => format!(", about {seconds} s left"),
-        Some(seconds @ ..7200) => format!(", about {} min left", seconds.div_ceil(60)),
-        Some(seconds) => format!(", about {} h left", seconds.div_ceil(3600)),
-    };
-    let is_one = progress.expected.unwrap_or(progress.finished) == 1;
-    let runs = if is_one { "run" } else { "runs" };
-    format!("{finished}{total} {runs} done, {failed} failed, {running} running{left}")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn progress_shows_finished_runs_and_remaining_time() {
-        let mut progress = TrialProgress {
-            finished: 20,
-            failed: 1,
-            running: 4,
-            ..TrialProgress::default()
-        };
-        assert_eq!(
-            describe_progress(progress),
-            "20 runs done, 1 failed, 4 running"
-        );
-        (progress.expected, progress.time_left) = (Some(100), Some(Duration::from_secs(200)));
-        assert_eq!(
-            describe_progress(progress),
-            "20 of 100 runs done, 1 failed, 4 running, about 4 min left"
-        );
     }
 }

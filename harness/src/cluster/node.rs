@@ -348,7 +348,13 @@ impl ClusterNode {
     /// Such a failure is a legitimate reason for the node to exit.
     fn disk_failed_since(&self, before: DiskCounters) -> bool {
         let current = self.disk_counters();
-        current.refused > before.refused || current.failed > before.failed || self.is_on_trial()
+        current.refused > before.refused
+            || current.failed > before.failed
+            || self.is_on_trial()
+            || self
+                .disk
+                .as_ref()
+                .is_ok_and(|disk| disk.has_stalled_since(before))
     }
 
     fn is_on_trial(&self) -> bool {

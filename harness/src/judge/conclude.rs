@@ -10,6 +10,7 @@ use tribunal_results::verdict::gap::{BROKEN_SETUP, Gap, GapKind, classify};
 use tribunal_results::verdict::gates::{self, GateOutcome};
 use tribunal_results::verdict::is_liveness_checker;
 use tribunal_results::{Anomaly, ResultClass, RunVerdict, Signature, Validity, Verdict};
+use tribunal_targets::custom::command::settings::VariedSettings;
 
 use super::child::Judgement;
 use super::pass::PassSummary;
@@ -54,6 +55,13 @@ pub fn conclude(plan: &Plan, judgement: &Judgement, execution: &ExecutionOutcome
     let unsettled = withdraw_unsettled_rules(plan, judgement, execution);
     let mut judgement = unsettled.unwrap_or_else(|| judgement.clone());
     withdraw_effects_of_full_disk(plan, &mut judgement, execution);
+    if let Some(settings) = VariedSettings::of(&plan.target.options).describe() {
+        let anomalies = judgement
+            .verdicts
+            .iter_mut()
+            .flat_map(|it| &mut it.anomalies);
+        anomalies.for_each(|it| it.facts.push(format!("The nodes ran with {settings}.")));
+    }
     let gates = gates::judge(&plan.gates, &judgement.evidence);
     if execution.broken_setup.is_some() {
         withdraw_lack_of_progress(plan, &mut judgement);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value as Json;
 use tribunal_nemesis::FaultRequirement;
-use tribunal_nemesis::schedule::FaultPlan;
+use tribunal_nemesis::schedule::{FaultPlan, ScheduleStep};
 use tribunal_results::history::points::uncovered_figure;
 use tribunal_results::text::join;
 use tribunal_results::verdict::gap::{Gap, GapKind};
@@ -114,7 +114,11 @@ fn demands_steps(plan: &Plan) -> bool {
 /// Another fault of the same type must not stand in for a step whose event never occurred.
 fn find_skipped_steps(plan: &Plan, evidence: &Evidence) -> Vec<Gap> {
     let steps = plan.nemesis.schedule.iter();
-    let awaiting = steps.filter(|step| step.has_await());
+    // A search plans more steps than it expects events.
+    let is_drawn = |step: &ScheduleStep| {
+        step.drawn_fault().is_some_and(|it| it.is_from_auto()) && !step.stops_schedule()
+    };
+    let awaiting = steps.filter(|step| step.has_await() && !is_drawn(step));
     let faults = BTreeSet::from_iter(awaiting.map(|step| step.act.fault()));
     let to_gap = |fault| {
         let text = format!(

@@ -7,6 +7,7 @@ use std::fmt::Arguments;
 use std::io::{self, IsTerminal as _, Write};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use anstream::{AutoStream, ColorChoice, adapter::strip_str};
 use indicatif::ProgressBar;
@@ -15,6 +16,7 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use terminal_size::Width;
 use textwrap::core::display_width;
 use textwrap::{Options, WordSplitter};
+use tribunal_results::text::clip;
 
 use super::escape::{escape_line_starts, escape_text};
 use super::{lock, secrets};
@@ -47,15 +49,28 @@ static STDERR_LOCK: Mutex<()> = Mutex::new(());
 /// The live line below all other output, if there is one.
 static STATUS_LINE: Mutex<Option<ProgressBar>> = Mutex::new(None);
 
-/// Shows, changes or removes the live line. Standard error must be a terminal.
-pub(crate) fn set_status_line(text: Option<String>) {
-    let mut line = lock(&STATUS_LINE);
-    match text {
-        Some(text) => line
-            .get_or_insert_with(ProgressBar::new_spinner)
-            .set_message(mask_and_escape(&text)),
-        None => line.take().iter().for_each(ProgressBar::finish_and_clear),
+/// Whether standard output is reserved for data, so that results in words go to standard error.
+static IS_STDOUT_RESERVED: AtomicBool = AtomicBool::new(false);
+
+pub(crate) fn reserve_stdout() {
+    IS_STDOUT_RESERVED.store(true, Ordering::Relaxed);
+}
+
+/// Shows, changes or removes the live lines. Standard error must be a terminal.
+pub(crate) fn set_status_lines(lines: &[String]) {
+    let mut status = lock(&STATUS_LINE);
+    if lines.is_empty() {
+        return status.take().iter().for_each(ProgressBar::finish_and_clear);
     }
+    let width =
+        terminal_size::terminal_size_of(io::stderr()).map_or(80, |(Width(it), _)| it.into());
+    // The spinner takes two columns, and an ellipsis one.
+    let lines = lines
+        .iter()
+        .map(|it| clip(&mask_and_escape(it), WIDTH_MIN.max(width) - 4).into_owned());
+    status
+        .get_or_insert_with(ProgressBar::new_spinner)
+        .set_message(Vec::from_iter(lines).join("\n  "));
 }
 
 fn write_above_status_line(file: BorrowedFd<'_>, text: &str) -> Result<(), Errno> {
@@ -77,6 +92,9 @@ pub(crate) fn print_unmasked(text: Arguments<'_>) {
 }
 
 fn write_results(text: &str) {
+    if IS_STDOUT_RESERVED.load(Ordering::Relaxed) {
+        return write_diagnostic(text);
+    }
     let mut error = lock(&STDOUT_ERROR);
     if error.is_none() {
         *error = write_above_status_line(io::stdout().as_fd(), text).err();

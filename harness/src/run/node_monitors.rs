@@ -36,8 +36,9 @@ const TRIGGER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The interval between status polls for a target that is defined in a suite file, where each poll
 /// may start a process.
 const CONFIGURED_POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// A poll for a trigger is followed by a pause of this many times its duration.
-const POLL_COST_FACTOR: u32 = 20;
+/// A poll for a trigger is followed by a pause of this many times the quickest one. The others have waited
+/// for a processor, and say nothing about the cost.
+const POLL_COST_FACTOR: u32 = 10;
 const STATUS_TIMEOUT: Duration = Duration::from_millis(200);
 const CONFIGURED_STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 const LEADER: &str = "leader";
@@ -120,7 +121,7 @@ impl StatusMonitor {
         let mut ticks = interval(period);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut is_recorded_leader = false;
-        let mut last = LastStatus::default();
+        let (mut last, mut cost) = (LastStatus::default(), period);
         let mut probe = self.target.probe(self.address);
         loop {
             let polled_at = ticks.tick().await;
@@ -137,10 +138,12 @@ impl StatusMonitor {
                 _ => Ok(Ok(Status::default())),
             };
             let answer = answer.ok().and_then(Result::ok);
-            if self.triggers.is_some() && answer.is_some() {
-                // A status that is cheap to get is polled more often.
-                ticks.reset_after(
-                    (POLL_COST_FACTOR * polled_at.elapsed()).clamp(TRIGGER_POLL_INTERVAL, period),
+            if state == NodeState::Ready && answer.is_some() {
+                cost = cost.min(polled_at.elapsed());
+            }
+            if self.triggers.is_some() {
+                ticks.reset_at(
+                    polled_at + (POLL_COST_FACTOR * cost).clamp(TRIGGER_POLL_INTERVAL, period),
                 );
             }
             self.record_leader(&mut is_recorded_leader, state, answer.as_ref());

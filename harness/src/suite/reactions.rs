@@ -55,9 +55,14 @@ impl Plan {
         )
     }
 
-    /// Whether another group or service depends on this one.
+    /// Whether another group or service depends on this one, other than a step of the set-up.
     pub(crate) fn is_dependency(&self, group: &str) -> bool {
-        let mut needs = self.shape().groups.into_values().flat_map(|it| it.needs);
+        let mut needs = self
+            .shape()
+            .groups
+            .into_values()
+            .filter(|it| !it.is_setup_step)
+            .flat_map(|it| it.needs);
         needs.any(|it| it == group) || has_dependants(self, group)
     }
 

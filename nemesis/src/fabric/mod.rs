@@ -24,7 +24,7 @@ mod control;
 mod isolation;
 mod lines;
 mod links;
-mod messages;
+pub(crate) mod messages;
 mod proxy;
 mod requests;
 #[cfg_attr(not(target_os = "linux"), path = "switch/absent.rs")]

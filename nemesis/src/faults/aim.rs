@@ -77,7 +77,7 @@ static NAMED: [(&str, NodeSelector); 8] = [
 const SELECTOR_HELP: &str = "Selects nodes when a fault is injected: `one`, `minority` (the largest), \
     `majority` (the smallest), `all`, `random` (from one node up to a minority), `leader`, \
     `followers`, or `holder` (the nodes through which a lock is held). `one of store` selects within \
-    the group `store`, and `store` alone means `random of store`. A list such as `[n1, store]` \
+    the group `store`, `one of followers` among the followers, and `store` alone means `random of store`. A list such as `[n1, store]` \
     selects all of these nodes and groups.";
 
 fn selector_schema(_: &mut SchemaGenerator) -> Schema {
@@ -96,6 +96,15 @@ impl NodeSelector {
         NAMED
             .iter()
             .find_map(|(name, selector)| (selector == self).then_some(*name))
+    }
+
+    /// The selector in `one of followers`, unless a group has that name.
+    fn among_followers(&self, nodes: &[NodeId]) -> Option<&Self> {
+        let Self::Of(selector, group) = self else {
+            return None;
+        };
+        (Self::Followers.keyword() == Some(group) && resolve_node_or_group(group, nodes).is_empty())
+            .then_some(selector)
     }
 
     /// Its shortest form in a suite.
@@ -118,6 +127,13 @@ impl NodeSelector {
         candidates: &[NodeId],
         rng: &mut Pcg64Mcg,
     ) -> Vec<NodeId> {
+        if let Some(selector) = self.among_followers(&context.nodes) {
+            return selector.choose(
+                context,
+                &Self::Followers.choose(context, candidates, rng),
+                rng,
+            );
+        }
         if let Self::Of(selector, group) = self {
             let group_context = FaultContext {
                 nodes: resolve_node_or_group(group, &context.nodes),
@@ -162,7 +178,9 @@ impl NodeSelector {
     /// For any other selector, returns all of `nodes`.
     pub(super) fn retain_candidates(&self, nodes: &[NodeId]) -> Vec<NodeId> {
         match self {
-            Self::Of(_, group) => resolve_node_or_group(group, nodes),
+            Self::Of(_, group) if self.among_followers(nodes).is_none() => {
+                resolve_node_or_group(group, nodes)
+            }
             Self::Given(names) => resolve_names(names, nodes),
             _ => nodes.to_vec(),
         }
@@ -171,6 +189,9 @@ impl NodeSelector {
     /// Explains why no node can be chosen.
     pub fn no_eligible_node(&self, context: &FaultContext) -> String {
         let reason = match self {
+            _ if self.among_followers(&context.nodes).is_some() => {
+                return Self::Followers.no_eligible_node(context);
+            }
             Self::Of(_, group) if resolve_node_or_group(group, &context.nodes).is_empty() => {
                 let nodes = context.nodes.join(", ");
                 let choices = NAMED.each_ref().map(|(name, _)| *name).join(", ");

@@ -70,6 +70,8 @@ pub struct AimSettings {
     /// Whether strikes are so quick that a run tries all points, and leave room for rare work. The
     /// trap then takes the first of the least tried points.
     pub(crate) is_cheap: bool,
+    /// Whether a step has awaited an event, so that the very next point is struck.
+    pub(crate) follows_event: bool,
     /// Whether it may do more than a step of a schedule asks for.
     pub(crate) is_random: bool,
 }
@@ -222,6 +224,9 @@ impl<H> PointTable<H> {
         if let Some(point) = recorded {
             let mut trap = self.set_trap(scope, Wanted::Point(point.to_owned()), Phase::Running);
             return timeout(REPLAY_WAIT, trap.wait_for_hit()).await.ok();
+        }
+        if settings.follows_event {
+            return self.await_any_point(scope).await;
         }
         if self.with_points(scope.fault, |fault| fault.within(scope).next().is_none()) {
             // This trap matches nothing. It lets the table learn which points exist.

@@ -15,6 +15,7 @@ use super::step_event::{AwaitedEvents, EventRole, RARE, SystemState};
 use super::waiters::{EventSource, EventWaiter, EventWaiters};
 use crate::context::FaultContext;
 use crate::context::disk::points::FilePoints;
+use crate::fabric::messages::TrapAction;
 use crate::points::{Moment, PointFilter, Site, TrapScope};
 
 /// How long the last event stays held. A signal or a rule for links takes effect much sooner, and a pause
@@ -105,6 +106,10 @@ impl AwaitedEvents {
                 drop(last.take());
                 last = Some(next.await?);
             }
+            if let Some((delay, last)) = event.after.zip(last.as_mut()) {
+                (last._held, last.text) = (None, format!("{} ({delay} earlier)", last.text));
+                tokio::time::sleep(delay.0).await;
+            }
         }
         let last = last?;
         let result = (last.node.clone(), last.text.clone());
@@ -150,17 +155,15 @@ fn trap_message(
         source == EventSource::Sends,
         (pattern != RARE).then(|| WildMatch::new(pattern)),
     );
-    let mut trap = context
-        .fabric
-        .requests
-        .overtaker
-        .observer
-        .hold(move |message, is_rare| {
+    let mut trap = context.fabric.requests.overtaker.observer.set_trap(
+        TrapAction::HoldOrReport,
+        move |message, is_rare| {
             nodes.contains(if is_sent { message.from } else { message.to })
                 && pattern
                     .as_ref()
                     .map_or(is_rare, |it| it.matches(message.name))
-        });
+        },
+    );
     Box::pin(async move {
         let held = trap.recv().await?;
         let (node, text) = match is_sent {

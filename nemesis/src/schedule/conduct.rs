@@ -298,6 +298,9 @@ impl NemesisRunner {
             seed: source.draw_seed().unwrap_or(self.seed),
             recovery,
             is_random: step.is_none(),
+            follows_event: id
+                .and_then(|id| self.plan.schedule.get(id as usize))
+                .is_some_and(|it| it.has_await() && !it.stops_schedule()),
             is_healed_at_once: hold < INSTANT_HOLD_MAX,
             is_cheap: fault.as_aimed().and_then(AimedFault::burst).is_some(),
         };

@@ -81,6 +81,10 @@ impl Victims {
 pub enum FaultSetting {
     Direction(Direction),
     Shared(bool),
+    Stall(bool),
+    By(HumanDuration),
+    Connections(&'static str),
+    How([&'static str; 1]),
     OutlastLease(bool),
     Startup(HumanDuration),
     Requests(&'static str),

@@ -65,7 +65,9 @@ pub struct StepEvent {
     pub node: Option<String>,
     /// Which occurrence counts, or else the first.
     pub count: Option<NonZeroU64>,
-    within: Option<HumanDuration>,
+    pub within: Option<HumanDuration>,
+    /// The delay that follows it.
+    pub after: Option<HumanDuration>,
 }
 
 impl StepEvent {
@@ -75,6 +77,7 @@ impl StepEvent {
             node: None,
             count: None,
             within,
+            after: None,
         }
     }
 
@@ -125,6 +128,7 @@ impl StepEvent {
             ("node", json!(self.node)),
             ("count", json!(self.count)),
             ("within", json!(self.within)),
+            ("after", json!(self.after)),
         ];
         for (key, value) in limits.into_iter().filter(|(_, it)| !it.is_null()) {
             written[key] = value;
@@ -211,6 +215,8 @@ pub(super) struct AwaitedEvent {
     /// otherwise `recovery`.
     #[serde(deserialize_with = "As::<PositiveDurationFormat>::deserialize")]
     within: Option<HumanDuration>,
+    /// How long to wait after the event. The node runs on meanwhile.
+    after: Option<HumanDuration>,
 }
 
 /// The forms of `await`, for the schema.
@@ -251,6 +257,7 @@ impl AwaitedEvent {
         let event = |condition| StepEvent {
             node: self.node.clone(),
             count: self.count,
+            after: self.after,
             ..StepEvent::new(condition, self.within)
         };
         let problem = match (&Vec::from_iter(self.patterns())[..], self.system) {

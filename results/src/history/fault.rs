@@ -72,6 +72,11 @@ pub struct FaultEvent {
 
 impl FaultEvent {
     #[doc(hidden)]
+    pub fn stalls_disks(&self) -> bool {
+        self.fault_type() == FaultType::SlowFsync && self.injection["detail"][DISK_STALL] == true
+    }
+
+    #[doc(hidden)]
     pub fn fault_type(&self) -> FaultType {
         FaultType::of(&self.fault)
     }
@@ -324,6 +329,10 @@ pub const ABANDONED: &str = "abandoned";
 /// The key in a proof for the damaged files that a node had not changed since its first start.
 #[doc(hidden)]
 pub const LOST_SETUP: &str = "lost_setup";
+
+/// The key in the detail of an injection that is true if the disks of its nodes stand still.
+#[doc(hidden)]
+pub const DISK_STALL: &str = "stall";
 
 impl FaultSpan {
     #[doc(hidden)]

@@ -67,6 +67,15 @@ pub enum GapKind {
 }
 
 impl GapKind {
+    /// Whether it is about what the system did, and not about what was left untested.
+    #[doc(hidden)]
+    pub const fn is_observation(self) -> bool {
+        matches!(
+            self,
+            Self::Hazard | Self::NoFailover | Self::NodeFailure | Self::Errors
+        )
+    }
+
     /// Orders gaps by their importance: a missing failover, what the system did, what was not checked, what was not tried.
     const fn rank(self) -> u8 {
         match self {

@@ -59,6 +59,12 @@ impl GapTally {
         }
     }
 
+    /// The faults that are expected or were tested.
+    #[doc(hidden)]
+    pub fn faults(&self) -> impl Iterator<Item = &str> {
+        self.faults.keys().map(String::as_str)
+    }
+
     /// Stops expecting a fault that no run can test.
     #[doc(hidden)]
     pub fn forget_fault(&mut self, fault: &str) {
@@ -68,6 +74,12 @@ impl GapTally {
     /// Whether the fault took effect in a run that was decided.
     pub fn has_tested(&self, fault: &str) -> bool {
         self.faults.get(fault).is_some_and(|runs| *runs > 0)
+    }
+
+    /// The most writes that a node has missed in a run that was decided.
+    #[doc(hidden)]
+    pub const fn missed_writes(&self) -> u64 {
+        self.outage.missed_writes
     }
 
     /// Whether the run in this directory is the example of a gap.

@@ -12,7 +12,9 @@ use crate::Nanos;
 pub const FIGURE: &str = "outages";
 
 /// The effects of one or more faults. Each time is the longest that any of them had.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema,
+)]
 #[serde(default)]
 pub struct Outage {
     pub faults: u64,
@@ -21,6 +23,8 @@ pub struct Outage {
     pub unavailable_ns: Nanos,
     /// How long that went on after all faults were healed.
     pub recovery_ns: Nanos,
+    /// The most writes that were acknowledged while a node was down or cut off.
+    pub missed_writes: u64,
     /// How long the lock of a struck holder took to pass to another client.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub takeover_ns: Option<Nanos>,
@@ -40,13 +44,14 @@ impl Outage {
         self.failovers = self.failovers.saturating_add(other.failovers);
         self.unavailable_ns = self.unavailable_ns.max(other.unavailable_ns);
         self.recovery_ns = self.recovery_ns.max(other.recovery_ns);
+        self.missed_writes = self.missed_writes.max(other.missed_writes);
         self.takeover_ns = self.takeover_ns.max(other.takeover_ns);
         self.overlap_ns = self.overlap_ns.max(other.overlap_ns);
     }
 }
 
 /// The outages by the name of their fault.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct Outages(BTreeMap<String, Outage>);
 
 impl Outages {

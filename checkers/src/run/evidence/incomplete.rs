@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use tribunal_results::FaultSpan;
+use tribunal_results::history::holds::HolderStrike;
 use tribunal_results::verdict::gap::{Gap, GapKind};
 
 /// One gap for each type of fault and each outcome, with the first reason.
@@ -23,7 +24,21 @@ pub(super) fn find_gaps(spans: &[FaultSpan]) -> Vec<Gap> {
         .map(|((fault, outcome), (count, reason))| {
             let total = spans.iter().filter(|span| span.fault == *fault).count();
             let text = format!("{fault} was {outcome} ({count} of {total}): {reason}");
-            Gap::new(GapKind::UnusedFault, text).with_subject(format!("{outcome} {fault}"))
+            // The fault did its part if the lock of a struck holder stayed blocked.
+            let has_blocked_lock = spans
+                .iter()
+                .filter(|it| it.fault == *fault && it.bit == Some(true))
+                .filter_map(HolderStrike::of)
+                .any(|it| it.taken_at.is_none());
+            Gap::new(
+                if has_blocked_lock {
+                    GapKind::Hazard
+                } else {
+                    GapKind::UnusedFault
+                },
+                text,
+            )
+            .with_subject(format!("{outcome} {fault}"))
         });
     gaps.collect()
 }

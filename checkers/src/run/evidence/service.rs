@@ -14,6 +14,7 @@ fn sum_outages(timeline: &Timeline, history: &History) -> Outages {
             failovers: writes.has_failover.into(),
             unavailable_ns: writes.length,
             recovery_ns: writes.after_heal,
+            missed_writes: writes.missed_writes,
             ..Outage::default()
         };
         outages.add(&fault.fault, &outage);

@@ -1,7 +1,7 @@
 //! The one loop that runs trials. A [`TrialPolicy`] says which trials to run and when to stop. The
 //! [`TrialEngine`] owns the jobs, the time limit and Ctrl-C, and emits [`TrialEvent`]s.
 //!
-//! `harness/src/cli/trials.rs` shows the events. Tests of policies use a fake executor in virtual
+//! `harness/src/cli/progress.rs` shows the events. Tests of policies use a fake executor in virtual
 //! time.
 //!
 //! | module | what it does |
@@ -73,6 +73,11 @@ pub(crate) trait TrialPolicy {
         class_of(result) == ResultClass::Violation
     }
 
+    /// What a trial tries, for the display.
+    fn describe(_tag: &Self::Tag) -> Option<String> {
+        None
+    }
+
     /// How many trials it expects to run in all, if that is known.
     fn expected_trials(&self) -> Option<u64> {
         None
@@ -96,6 +101,17 @@ pub(crate) enum TrialEvent {
     Step(String),
     /// One of many intermediate results.
     Detail(String),
+    /// The work that the next trials belong to.
+    Phase(String),
+    /// What has been achieved so far.
+    Achieved(String),
+    /// No trial of the whole command starts after this.
+    Deadline(Instant),
+    /// The age of each running trial, and what it tries.
+    Running(Vec<(Duration, String)>),
+    Finished {
+        has_failed: bool,
+    },
     Progress(TrialProgress),
     /// The last trial of a policy has ended.
     Idle,
@@ -158,6 +174,10 @@ impl TrialEngine<'_> {
         (self.on_event)(TrialEvent::Step(text.into()));
     }
 
+    pub(crate) fn report_phase(&self, text: impl Into<String>) {
+        (self.on_event)(TrialEvent::Phase(text.into()));
+    }
+
     pub(crate) fn report_detail(&self, text: impl Into<String>) {
         (self.on_event)(TrialEvent::Detail(text.into()));
     }
@@ -212,6 +232,7 @@ impl TrialEngine<'_> {
                 () = tokio::time::sleep(time_left), if !time_left.is_zero() => {}
                 _ = ticks.tick() => {
                     jobs.adapt(running.len());
+                    self.report_running::<P>(running.values());
                     (progress.running, progress.expected) = (running.len() as u64, policy.expected_trials());
                     progress.time_left = self.estimate_time_left(progress, busy_time);
                     (self.on_event)(TrialEvent::Progress(progress));
@@ -219,6 +240,14 @@ impl TrialEngine<'_> {
             }
         }
         (self.on_event)(TrialEvent::Idle);
+    }
+
+    fn report_running<'t, P: TrialPolicy<Tag: 't>>(
+        &self,
+        trials: impl Iterator<Item = &'t RunningTrial<P::Tag>>,
+    ) {
+        let described = trials.filter_map(|it| Some((it.start.elapsed(), P::describe(&it.tag)?)));
+        (self.on_event)(TrialEvent::Running(described.collect()));
     }
 
     fn finish<P: TrialPolicy>(
@@ -240,7 +269,9 @@ impl TrialEngine<'_> {
         }
         let is_known = result.iter().any(|run| !run.verdict.known.is_empty());
         progress.finished += 1;
-        progress.failed += u64::from(P::is_failure(&result) && !is_known);
+        let has_failed = P::is_failure(&result) && !is_known;
+        progress.failed += u64::from(has_failed);
+        (self.on_event)(TrialEvent::Finished { has_failed });
         policy.record(trial.tag, result)
     }
 

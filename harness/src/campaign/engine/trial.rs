@@ -178,7 +178,7 @@ impl TrialOutcome {
     }
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, schemars::JsonSchema)]
 pub(crate) struct TrialTally {
     pub(crate) found: u64,
     pub(crate) other: u64,

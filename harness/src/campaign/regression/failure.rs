@@ -104,7 +104,7 @@ pub(crate) struct SavedFailure {
     /// How the suite departs from the conditions, as [`compare_with_suite`](Self::compare_with_suite) found.
     #[serde(skip)]
     pub(super) changes: Vec<String>,
-    seed: u64,
+    pub(crate) seed: u64,
     #[serde(deserialize_with = "parse_node_count")]
     nodes: usize,
     ready: HumanDuration,
@@ -117,6 +117,8 @@ pub(crate) struct SavedFailure {
     load: Load,
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     workload: Map<String, Json>,
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
+    settings: Map<String, Json>,
     /// The random faults, if no schedule repeats the failure.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     nemesis: Option<NemesisPlan>,
@@ -162,6 +164,7 @@ impl SavedFailure {
             switch: plan.fabric == FabricKind::Switch && plan.hosting() == Hosting::Commands,
             load: Load::of(&plan),
             workload,
+            settings: Scenario::of(&plan).settings,
             nemesis: Some(plan.nemesis).filter(|nemesis| *nemesis != NemesisPlan::default()),
             schedule,
             fallback,
@@ -237,6 +240,7 @@ impl SavedFailure {
                 ..self.load
             }),
             shape: self.workload.clone(),
+            settings: self.settings.clone(),
             nemesis: NemesisPlan {
                 schedule: self.schedule.clone(),
                 ..self.nemesis.clone().unwrap_or_default()

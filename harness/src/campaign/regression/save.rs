@@ -100,6 +100,7 @@ impl FailureSaver<'_> {
             // Only a file that cannot prove a fix justifies exceeding the time.
             && (self.case.load_time(&latest.plan) <= engine.time_left() || !saved.can_prove_fix())
         {
+            engine.report_phase("measuring how often the saved failure recurs");
             latest.measure_batch(engine).await;
             let Measurement {
                 failures, trials, ..
@@ -173,7 +174,7 @@ impl FailureSaver<'_> {
             let repeat =
                 |it| amplify::repeat(it, times.min(self.repetitions_max(it, engine)).max(1));
             let mut repeated = Vec::from_iter(scenarios.iter().map(repeat));
-            engine.report_detail(format!(
+            engine.report_phase(format!(
                 "trying to repeat the failure in trials of {}",
                 repeated[0].time
             ));

@@ -95,6 +95,7 @@ pub(crate) async fn verify_fix(
         doubt: "the trials were cut short".into(),
         witness: None,
     };
+    engine.report_phase("trying a saved failure");
     engine.run(&mut state).await;
     if state.status() == Some(FixStatus::StillFails) {
         engine.report_step(format!(

@@ -1,14 +1,13 @@
 //! Learns from finished runs, and from the corpus.
 
-use std::path::Path;
-
 use tribunal_results::run::RunDir;
 use tribunal_results::{History, Nanos, NodeId, ResultClass};
 
-use super::SearchState;
 use super::behaviour::{self, Behaviours};
 use super::corpus::CorpusEntry;
 use super::planner::NovelRun;
+use super::run_list::ListedRun;
+use super::{SearchCandidate, SearchState};
 use crate::campaign::engine::RunOutput;
 use crate::campaign::scenario::Scenario;
 use crate::record;
@@ -33,11 +32,14 @@ impl SearchState<'_> {
     /// Adds the behaviours of a run, and returns the new ones.
     pub(super) fn record_behaviours(
         &mut self,
-        directory: &Path,
-        plan: &Plan,
-        plan_index: usize,
+        run: &RunOutput,
+        candidate: &SearchCandidate,
     ) -> anyhow::Result<Vec<String>> {
-        let dir = RunDir::at(directory);
+        let (dir, plan, plan_index) = (
+            RunDir::at(&run.directory),
+            &candidate.plan,
+            candidate.plan_index,
+        );
         let history = record::history(&dir.history())?.history;
         let nodes: Vec<NodeId> = node_names(plan).into_iter().map(NodeId::from).collect();
         let lines = behaviour::count_log_patterns(&dir, &nodes);
@@ -48,6 +50,12 @@ impl SearchState<'_> {
         let points = self.coverage.points.add_run(&plan.name, &history);
         self.planners[plan_index].record_history(plan, &history);
         self.tally.add_history(&history);
+        self.tally.list_run(ListedRun::new(
+            run,
+            &candidate.description,
+            &history,
+            self.clock.now(),
+        ));
         self.tally.add_point_count(
             self.coverage
                 .points

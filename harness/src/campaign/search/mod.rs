@@ -3,16 +3,19 @@
 //! Its progress is measured in *behaviours*: how operations ended, how the
 //! leader changed, what nodes logged, and which assertions held.
 //! The `planner` draws a scenario for each run.
-//! The `session` saves and shrinks what is found. The `summary` decides the result, and the `report` shows it, with the counts of the `tally`.
+//! The `session` saves and shrinks what is found. The `summary` decides the result, and the `report` shows it, with the counts of the `tally` and
+//! the `run_list`. `json` is its form for programs.
 
 mod assertions;
 mod baseline;
 mod behaviour;
 mod corpus;
+mod json;
 mod learn;
 mod planner;
 mod points;
 mod report;
+mod run_list;
 mod session;
 mod summary;
 mod tally;
@@ -36,6 +39,7 @@ use crate::suite::{PlanOrigin, seed};
 
 pub use self::behaviour::BehaviourCoverage;
 pub(crate) use self::corpus::{CorpusCounts, SearchCorpus};
+pub(crate) use self::json::SearchJson;
 pub(crate) use self::report::SearchReport;
 pub(crate) use self::session::{Ending, SearchEvent, SearchSession};
 pub(crate) use self::summary::{SearchShard, SearchSummary};
@@ -169,6 +173,10 @@ impl<F: FnMut(&SearchTrial, &BehaviourCoverage) -> TrialResponse> TrialPolicy
         Some((candidate, request))
     }
 
+    fn describe(candidate: &Self::Tag) -> Option<String> {
+        Some(candidate.description.clone())
+    }
+
     /// A run that misses a planted bug has the class of a violation, but has found nothing.
     fn is_failure(result: &TrialResult) -> bool {
         matches!(
@@ -299,7 +307,7 @@ impl<'a> SearchState<'a> {
                 directory.display()
             );
         }
-        match self.record_behaviours(directory, plan, plan_index) {
+        match self.record_behaviours(run, candidate) {
             Ok(new) => trial.new = new,
             // Only warn: the run's verdict is valid even if its behaviours cannot be read.
             Err(e) => tracing::warn!(

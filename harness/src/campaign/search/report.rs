@@ -6,19 +6,23 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use askama::Template;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use serde_json::{Value as Json, json};
+use tribunal_results::report::account::Account;
 use tribunal_results::report::html::STYLE;
-use tribunal_results::report::text::{count, counted, duration};
+use tribunal_results::report::text::{count, counted, duration, instant};
 use tribunal_results::report::{junit, markdown};
 use tribunal_results::run::RunInfo;
 use tribunal_results::verdict::gap::Gap;
 use tribunal_results::{ResultClass, RunVerdict, Verdict};
 
+use super::json::SearchJson;
 use super::summary::SearchSummary;
 use super::tally::PointCount;
 use crate::campaign::fix_verdict::read_run_or_default;
 use crate::campaign::problem::Problem;
 use crate::program::paths::{relative_path, write_atomically};
+use crate::program::secrets::mask_secrets;
+use crate::record;
+use tribunal_results::run::RunDir;
 
 const ESCAPED_IN_LINKS: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'/')
@@ -59,7 +63,7 @@ impl SearchReport<'_> {
         } = self.summary;
         match (self.class, &problems.0[..]) {
             (ResultClass::Pass, _) => format!(
-                "No {}violation in {}, with {} under {} of fault",
+                "No {}violation in {}, with {} under {}",
                 if self.summary.tickets.is_empty() {
                     ""
                 } else {
@@ -67,7 +71,7 @@ impl SearchReport<'_> {
                 },
                 counted(self.summary.passed + self.summary.known, "run"),
                 counted(tally.operations.values().sum(), "successful operation"),
-                counted(tally.faults.len() as u64, "kind"),
+                self.summary.describe_fault_coverage(),
             ),
             (ResultClass::Violation, found @ [_, ..]) => {
                 format!(
@@ -146,25 +150,14 @@ impl SearchReport<'_> {
     }
 
     pub(crate) fn to_json(&self) -> anyhow::Result<String> {
-        let summary = self.summary;
-        let mut problems = serde_json::to_value(&summary.problems)?;
-        for (index, problem) in summary.problems.0.iter().enumerate() {
-            problems[index]["needs"] = problem.describe_triggers().into();
-        }
-        let saved: Json = serde_json::to_value(&summary.saved_failures)?;
-        let report = json!({
-            "format": "tribunal-search", "version": 1,
-            "suite": self.suite, "class": self.class, "claim": self.headline(),
-            "runs": {
-                "total": summary.tally.runs, "passed": summary.passed,
-                "known": summary.known, "undecided": summary.undecided.len(),
-            },
-            "problems": problems, "saved_failures": saved, "known_issues": summary.tickets,
-            "promises": summary.tally.promises, "operations": summary.tally.operations,
-            "outages": summary.tally.outages,
-            "faults": summary.tally.faults, "points": summary.tally.points, "gaps": self.gaps,
-        });
-        Ok(format!("{report:#}\n"))
+        let report = SearchJson::new(
+            self.suite,
+            self.class,
+            self.headline(),
+            self.summary,
+            &self.gaps,
+        );
+        Ok(serde_json::to_string_pretty(&report)? + "\n")
     }
 
     pub(crate) fn to_junit(&self) -> anyhow::Result<String> {
@@ -236,6 +229,30 @@ impl HtmlPage<'_> {
     fn link(&self, run: &Path) -> Option<String> {
         let path = relative_path(&self.file.with_file_name("."), &run.join("report.html")).ok()?;
         Some(utf8_percent_encode(&path.to_string_lossy(), ESCAPED_IN_LINKS).to_string())
+    }
+
+    /// The events around the anomaly of its first run.
+    fn describe_incident(&self, problem: &Problem) -> Option<String> {
+        let dir = RunDir::at(problem.runs.first()?);
+        let (verdict, history) = (
+            record::read(&dir).ok()?.1,
+            record::history(&dir.history()).ok()?.history,
+        );
+        let entries = Account::new(&verdict, &history).entries.into_iter();
+        Some(mask_secrets(&String::from_iter(
+            entries.map(|it| format!("{:>9}  {it}\n", instant(it.time))),
+        )))
+    }
+
+    fn replay_command(&self, problem: &Problem) -> Option<String> {
+        let path = problem.saved_as.as_ref().or(problem.runs.first())?;
+        Some(tribunal_results::run::replay(&path.display().to_string()))
+    }
+
+    /// The faults that were tested, and then the others.
+    fn planned_faults(&self) -> Vec<&str> {
+        let (tested, untested) = self.report.summary.split_faults();
+        tested.into_iter().chain(untested).collect()
     }
 
     fn link_example(&self, gap: &Gap) -> Option<String> {

@@ -13,13 +13,16 @@ use super::{
     BehaviourCoverage, FOLDER, SearchCorpus, SearchOptions, SearchPolicy, SearchReport,
     SearchShard, SearchState, SearchSummary, SearchTally, SearchTrial, TrialResponse,
 };
-use crate::campaign::engine::{Jobs, RunOutput, TrialEngine, TrialOutcome, processor_count};
+use crate::campaign::engine::{
+    Jobs, RunOutput, TrialEngine, TrialEvent, TrialOutcome, processor_count,
+};
 use crate::campaign::known::is_known_anomaly;
 use crate::campaign::problem::{Problem, Trigger};
 use crate::campaign::regression::{
     FailureSaver, FailureStore, Measurement, time_for_shrinking, write_source,
 };
 use crate::campaign::replay::ReplayCase;
+use crate::campaign::scenario::Scenario;
 use crate::campaign::shard::ShardManifest;
 use crate::campaign::shrink::{self, ShrinkOptions, ShrinkOutcome};
 use crate::program::clock::RunClock;
@@ -116,8 +119,14 @@ impl<'a> SearchSession<'a> {
     ) -> anyhow::Result<()> {
         let mut options = stated.clone();
         self.clock = RunClock::start();
+        self.summary.seed = Some(options.seed);
+        engine.report_phase("measuring the system without faults");
         let baselines = options.apply_baselines(engine).await?;
         let context @ (_, engine) = (stated, engine.within(options.lasts));
+        engine
+            .deadline
+            .into_iter()
+            .for_each(|it| (engine.on_event)(TrialEvent::Deadline(it)));
         for trial in baselines {
             self.record_trial(&trial, (&options, &BehaviourCoverage::default()), context);
             // Every further run would end in the same way.
@@ -140,6 +149,7 @@ impl<'a> SearchSession<'a> {
             let Some(port) = late_port else {
                 self.summary.finish((&self.coverage, &tally), &options);
                 self.clean_up_examples();
+                self.summary.duration_ms = self.clock.now() / 1_000_000;
                 return search.error.map_or(Ok(()), Err);
             };
             let name = options.plans[port.0].name.clone();
@@ -174,6 +184,7 @@ impl<'a> SearchSession<'a> {
                 response.should_pause |= late_port.is_some();
                 response
             };
+            engine.report_phase("searching");
             engine.run(&mut SearchPolicy(search, record)).await;
         }
     }
@@ -245,8 +256,30 @@ impl<'a> SearchSession<'a> {
             (self.on_event)(SearchEvent::InterimReport(&report));
             response.is_redundant = options.keeps_going && !self.summary.lists_run(&run.directory);
         }
+        (engine.on_event)(TrialEvent::Achieved(self.describe_achievement(options)));
         response.should_pause = self.should_pause(context);
         response
+    }
+
+    fn describe_achievement(&self, options: &SearchOptions) -> String {
+        if self.summary.has_violation() {
+            return "found a violation; Ctrl-C keeps the result".into();
+        }
+        let planned = BTreeSet::from_iter(options.plans.iter().flat_map(|it| it.nemesis.kinds()));
+        match Vec::from_iter(
+            planned
+                .iter()
+                .copied()
+                .filter(|it| self.summary.has_tested(it)),
+        ) {
+            survived if survived.is_empty() => "no fault survived yet".into(),
+            survived => format!(
+                "survived {} of {} kinds of faults: {}",
+                survived.len(),
+                planned.len(),
+                survived.join(", ")
+            ),
+        }
     }
 
     fn open_case(problem: &Problem) -> anyhow::Result<ReplayCase> {
@@ -386,6 +419,7 @@ impl<'a> SearchSession<'a> {
             .ok()?;
         (self.on_event)(SearchEvent::Shrunk(case, &shrunk));
         if shrunk.rate.hits > 0 {
+            problem.settings = Scenario::of(&shrunk.plan).settings;
             let steps = &shrunk.plan.nemesis.schedule;
             problem.is_shrunk = steps.len() < case.executed.len().max(2);
             // The steps of a run that was not reduced include those without effect.

@@ -13,6 +13,7 @@ use tribunal_results::verdict::gap_tally::{FAULT_LIST, GapTally};
 use tribunal_results::{Evidence, ResultClass};
 use walkdir::WalkDir;
 
+use super::planner::find_lag_gap;
 use super::tally::SearchTally;
 use super::{BehaviourCoverage, SearchOptions, SearchTrial, demands_each_fault};
 use crate::campaign::engine::TrialOutcome;
@@ -62,6 +63,10 @@ pub(crate) struct SearchSummary {
     pub(crate) saved_failures: Vec<FixVerdict>,
     #[serde(default)]
     pub(crate) tally: SearchTally,
+    #[serde(default)]
+    pub(crate) seed: Option<u64>,
+    #[serde(default)]
+    pub(crate) duration_ms: u64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -169,6 +174,26 @@ impl SearchSummary {
     /// Whether the fault took effect in a run that was decided.
     pub(crate) fn has_tested(&self, fault: &str) -> bool {
         self.gaps.values().any(|it| it.of_runs.has_tested(fault))
+    }
+
+    /// The planned faults that were tested, and the others.
+    pub(crate) fn split_faults(&self) -> (BTreeSet<&str>, BTreeSet<&str>) {
+        self.gaps
+            .values()
+            .flat_map(|it| it.of_runs.faults())
+            .partition(|it| self.has_tested(it))
+    }
+
+    pub(crate) fn describe_fault_coverage(&self) -> String {
+        let (tested, untested) = self.split_faults();
+        match tested.len() + untested.len() {
+            0 => "no faults".into(),
+            all => format!(
+                "{} of {} of faults",
+                tested.len(),
+                counted(all as u64, "kind")
+            ),
+        }
     }
 
     pub(crate) fn has_skipped_fault(&self) -> bool {
@@ -326,6 +351,8 @@ impl SearchSummary {
             gaps.forbidden = plan.workload.common_options().forbid_gaps;
             gaps.of_runs.expect_faults(plan.nemesis.kinds());
             gaps.add_unavailable_faults(plan);
+            gaps.of_plan
+                .extend(find_lag_gap(plan, origin, gaps.of_runs.missed_writes()));
             gaps.of_plan.extend(coverage.points.find_gap(&plan.name));
             // Only a run with a fault of links would have settled this suspicion of the baseline.
             let endpoint = (origin.profile.iter().flat_map(|it| &it.local_endpoint)).next();
@@ -450,7 +477,13 @@ impl SearchSummary {
     /// Adds up the counts of several searches.
     pub(crate) fn total<'a>(parts: impl Iterator<Item = &'a Self>) -> Self {
         let mut total = Self::default();
-        for part in parts {
+        for (index, part) in parts.enumerate() {
+            total.duration_ms = total.duration_ms.max(part.duration_ms);
+            total.gaps.extend(
+                part.gaps
+                    .iter()
+                    .map(|(plan, it)| (format!("{plan} {index}"), it.clone())),
+            );
             total.passed += part.passed;
             total.known += part.known;
             total.tally.merge(&part.tally);

@@ -7,8 +7,10 @@ use tribunal_results::verdict::outages::Outages;
 use tribunal_results::{FaultPhase, History, RunVerdict, Validity};
 use tribunal_targets::custom::command::groups::group_of;
 
+use super::run_list::ListedRun;
+
 /// The runs in which one checker gave each verdict.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 pub(crate) struct PromiseTally {
     pub(crate) held: u64,
     pub(crate) violated: u64,
@@ -21,7 +23,7 @@ pub(crate) struct PromiseTally {
 }
 
 /// The points of aimed faults at one time of a search.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 pub(crate) struct PointCount {
     pub(crate) seconds: u64,
     pub(crate) covered: usize,
@@ -41,6 +43,8 @@ pub(crate) struct SearchTally {
     pub(crate) outages: Outages,
     /// One series for each shard.
     pub(crate) points: Vec<Vec<PointCount>>,
+    /// The latest runs.
+    pub(crate) listed_runs: Vec<ListedRun>,
 }
 
 impl SearchTally {
@@ -90,6 +94,14 @@ impl SearchTally {
         }
     }
 
+    pub(super) fn list_run(&mut self, run: ListedRun) {
+        const LISTED_MAX: usize = 300;
+        if self.listed_runs.len() == LISTED_MAX {
+            self.listed_runs.remove(0);
+        }
+        self.listed_runs.push(run);
+    }
+
     pub(super) fn add_point_count(&mut self, count: PointCount) {
         self.points.resize(1, Vec::new());
         let series = &mut self.points[0];
@@ -111,6 +123,10 @@ impl SearchTally {
                 .for_each(|(name, count)| *sums.entry(name.clone()).or_default() += count);
         };
         self.runs += other.runs;
+        other
+            .listed_runs
+            .iter()
+            .for_each(|it| self.list_run(it.clone()));
         self.outages.merge(&other.outages);
         add(&mut self.operations, &other.operations);
         for (fault, groups) in &other.faults {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use tribunal_results::NodeId;
 use tribunal_results::options::HumanDuration;
+use tribunal_targets::custom::command::settings::VariedSettings;
 
 use super::race::Candidate;
 use super::{GAP, reduce, with_compact_steps};
@@ -62,7 +63,14 @@ pub(super) fn shorter_schedules(case: &ReplayCase) -> Vec<Candidate> {
 
 /// The plans that are smaller by one detail.
 pub(super) fn smaller_plans(plan: &Plan) -> Vec<Candidate> {
-    let mut plans = vec![("half the run time".to_owned(), reduce::halve_time(plan))];
+    let (drawn, mut plans) = (VariedSettings::of(&plan.target.options).drawn, Vec::new());
+    for name in drawn.keys() {
+        let (mut shipped, mut others) = (plan.clone(), drawn.clone());
+        others.remove(name);
+        VariedSettings::set_drawn(&mut shipped.target.options, &others);
+        plans.push((format!("the first value of `{name}`"), Some(shipped)));
+    }
+    plans.push(("half the run time".to_owned(), reduce::halve_time(plan)));
     let count = plan.nemesis.schedule.len();
     for step in 0..count {
         let (number, mut others) = (step + 1, plan.nemesis.schedule.clone());

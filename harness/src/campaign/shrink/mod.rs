@@ -219,6 +219,12 @@ impl ShrinkState<'_> {
             candidate.time_min =
                 (Duration::from_nanos(self.case.load_start) + waits).min(self.case.trial_time());
         }
+        let (recorded, left) = (
+            self.case.executed.len(),
+            self.smallest_plan().nemesis.schedule.len(),
+        );
+        self.engine
+            .report_phase(format!("shrinking: {recorded} → {left} faults"));
         let before = total(candidates);
         let mut race = Race {
             candidates,

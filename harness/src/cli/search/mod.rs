@@ -13,6 +13,7 @@ use tribunal_results::options::HumanDuration;
 use super::known::{self, KnownIssuesArgs};
 use super::output::OutputDetail;
 use super::regression::{self, Regression};
+use super::result_format::ResultFormat;
 use super::trials::EngineSettings;
 use super::{
     CliError, CliResult, OutputArgs, exit_code_after_writing, github, output, run, select,
@@ -87,6 +88,9 @@ pub(super) struct SearchArgs {
     /// Print each run and each step of shrinking, and every result in full
     #[arg(long, short)]
     verbose: bool,
+    /// Format of the result
+    #[arg(long, value_enum, default_value_t)]
+    format: ResultFormat,
     /// Also write the JUnit XML report to this file
     #[arg(long, value_name = "FILE")]
     junit: Option<PathBuf>,
@@ -154,6 +158,7 @@ async fn verify_and_search(
 }
 
 pub(super) fn run_search(args: &SearchArgs) -> CliResult {
+    args.format.begin();
     for file in args.junit.iter().chain(&args.summary) {
         output::check_not_input(file, args.suite.as_ref())?;
     }
@@ -199,6 +204,7 @@ pub(super) fn run_search(args: &SearchArgs) -> CliResult {
         .write_reports(&report, has_ended)
         .and_then(|()| print::write_copies(args, &report))
         .and_then(|()| github::report_search(&report));
+    let written = args.format.print_json(&report.to_json()?).and(written);
     match result {
         Err(error) if report.class != ResultClass::Violation => return Err(error.into()),
         Err(error) => note!("the search ended early: {error:#}"),

@@ -17,7 +17,7 @@ use crate::judge::pass::describe_gap_count;
 
 /// A brief result names this many kinds of faults,
 const FAULTS_MAX: usize = 8;
-/// and this many of the gaps that single runs showed, unless they are required.
+/// and this many of the gaps that single runs showed, unless they are required or show a hazard.
 const RUN_GAPS_MAX: usize = 3;
 /// A search is still learning while this share of its runs shows a new behaviour.
 const LEARNING_SHARE_MIN: f64 = 0.05;
@@ -121,9 +121,10 @@ impl SearchResult<'_> {
             format!("no run passed or failed; {gaps}")
         } else {
             format!(
-                "no {}violation in {} with {}; {gaps}",
+                "no {}violation in {} under {}, with {}; {gaps}",
                 if summary.known > 0 { "new " } else { "" },
                 counted(decided, "run"),
+                summary.describe_fault_coverage(),
                 counted(
                     summary.tally.operations.values().sum(),
                     "acknowledged operation"
@@ -170,6 +171,12 @@ impl SearchResult<'_> {
             },
         );
         add_outages(block, &tally.outages, self.detail);
+        if let missed @ 1.. = tally.outages.total().missed_writes {
+            block.add_field(
+                "lag",
+                format!("a node fell up to {} behind", counted(missed, "write")),
+            );
+        }
         if !summary.undecided.is_empty() {
             let runs = counted(summary.undecided.len() as u64, "more run");
             block.add_field(
@@ -197,7 +204,7 @@ impl SearchResult<'_> {
             ResultClass::Pass | ResultClass::Interrupted
         );
         for (index, gap) in self.report.gaps.iter().enumerate() {
-            let is_limited = gap.run.is_some() && !gap.is_required;
+            let is_limited = gap.run.is_some() && !gap.is_required && !gap.kind.is_observation();
             of_runs += usize::from(is_limited);
             // The first line has the gap that decides.
             if !(index == 0 && is_decided_by_gap) && (!is_limited || of_runs <= max) {
@@ -249,7 +256,7 @@ pub(in crate::cli) fn describe_problems(summary: &SearchSummary, detail: OutputD
     let mut block = Block::default();
     for (number, problem) in (1..).zip(&summary.problems.0) {
         let (triggers, runs) = (
-            problem.describe_triggers(),
+            problem.describe_needs(),
             counted(problem.failure_count, "run"),
         );
         block.add_line(format!(

@@ -171,6 +171,10 @@ pub struct Disk {
     first_start: Mutex<first_start::FirstStart>,
     /// Whether the processes of the current mount were killed.
     is_killed: watch::Sender<bool>,
+    /// Whether syncs wait until their rule is cleared.
+    is_stalled: watch::Sender<bool>,
+    /// How many syncs had been slowed when the last stall ended.
+    slowed_by_stalls: Mutex<u64>,
     /// Whether the node runs without its files on trial, so that its exit is no crash.
     pub(crate) is_on_trial: AtomicBool,
     users: watch::Sender<usize>,
@@ -188,6 +192,8 @@ impl Disk {
             #[cfg(target_os = "linux")]
             first_start: Mutex::default(),
             is_killed: watch::Sender::default(),
+            is_stalled: watch::Sender::default(),
+            slowed_by_stalls: Mutex::default(),
             is_on_trial: AtomicBool::default(),
             root,
             rules: Mutex::default(),
@@ -213,6 +219,20 @@ impl Disk {
     /// Updates the disk's fault rules by applying `change` to them.
     pub fn change(&self, change: impl FnOnce(&mut DiskRules)) {
         change(&mut lock_mutex(&self.rules));
+        if self.rules().fsync_takes.is_none() && self.is_stalled.send_replace(false) {
+            *lock_mutex(&self.slowed_by_stalls) = self.tally().slowed;
+        }
+    }
+
+    pub(crate) fn begin_stall(&self) {
+        self.is_stalled.send_replace(true);
+    }
+
+    /// Whether the disk stands still, or has held a sync that way since the counters were `before`. A
+    /// process that gives up on such a sync can exit only once it has returned.
+    #[doc(hidden)]
+    pub fn has_stalled_since(&self, before: DiskCounters) -> bool {
+        *self.is_stalled.borrow() || *lock_mutex(&self.slowed_by_stalls) > before.slowed
     }
 
     /// Changes the rules at the start of a fault, and snapshots the counters for [`Self::since`].

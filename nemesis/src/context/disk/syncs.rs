@@ -115,12 +115,17 @@ impl Disk {
         delay: Duration,
     ) -> impl Future<Output = io::Result<()>> + use<> {
         let (disk, mut is_killed) = (Arc::clone(self), self.is_killed.subscribe());
+        let mut is_stalled = self.is_stalled.subscribe();
+        let wait = async move {
+            tokio::time::sleep(delay).await;
+            let _sender_outlives_this = is_stalled.wait_for(|it| !*it).await;
+        };
         async move {
             tokio::select! {
                 biased;
                 // The process cannot exit before its call has returned.
                 _ = is_killed.wait_for(|is_killed| *is_killed) => Err(Errno::IO.into()),
-                () = tokio::time::sleep(delay) => disk.complete_sync(&request),
+                () = wait => disk.complete_sync(&request),
             }
         }
     }

@@ -13,5 +13,6 @@ mod kinds;
 mod observer;
 mod overtaking;
 
+pub(crate) use self::observer::TrapAction;
 pub(crate) use kinds::Message;
 pub(crate) use overtaking::{MessagePair, Overtaker};

@@ -8,6 +8,7 @@ use tokio::time::Instant;
 use tribunal_results::NodeId;
 
 use super::kinds::{KindLearner, Message};
+use crate::fabric::requests::{Closing, PendingDecision};
 use crate::lock_mutex;
 
 /// The most messages that wait in one trap. Further ones pass it.
@@ -22,7 +23,7 @@ pub(crate) struct TrappedMessage {
     pub(crate) from: NodeId,
     pub(crate) to: NodeId,
     pub(crate) name: String,
-    _hold: Option<oneshot::Sender<&'static [u8]>>,
+    _hold: Option<oneshot::Sender<Closing>>,
 }
 
 /// Receives the messages that hit a trap. Dropping it removes the trap, and releases them.
@@ -32,8 +33,10 @@ pub(crate) type MessageTrap = mpsc::Receiver<TrappedMessage>;
 type MessageFilter = Box<dyn Fn(&Message<'_>, bool) -> bool + Send>;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum TrapAction {
+pub(crate) enum TrapAction {
     Hold,
+    /// Only reports a message that cannot be held, since earlier ones are still under way.
+    HoldOrReport,
     /// Only reports a message, also if another trap holds it.
     ReportSent,
     /// Only reports a message that no trap holds.
@@ -100,11 +103,7 @@ impl MessageObserver {
 
     /// Records a message. If a trap holds it, which needs `may_hold`, the caller must not deliver it or
     /// any later one of its connection until the returned channel closes. The oldest trap comes first.
-    pub(crate) fn offer(
-        &self,
-        message: &Message<'_>,
-        may_hold: bool,
-    ) -> Option<oneshot::Receiver<&'static [u8]>> {
+    pub(crate) fn offer(&self, message: &Message<'_>, may_hold: bool) -> Option<PendingDecision> {
         let (state, now) = (&mut *lock_mutex(&self.state), Instant::now());
         let is_rare = state.learner.add(message, now);
         state.last_rare = is_rare.then_some(now).or(state.last_rare);
@@ -124,15 +123,19 @@ impl MessageObserver {
                 .iter()
                 .filter(|it| (it.filter)(message, is_rare)),
         );
-        let mut holders = traps
-            .iter()
-            .filter(|it| may_hold && it.action == TrapAction::Hold);
+        let mut holders = traps.iter().filter(|it| {
+            may_hold && matches!(it.action, TrapAction::Hold | TrapAction::HoldOrReport)
+        });
         let release = holders.find_map(|trap| {
             let (hold, release) = oneshot::channel();
             report(trap, Some(hold)).then_some(release)
         });
         for trap in traps {
-            let is_delivered = release.is_none() && trap.action == TrapAction::ReportDelivered;
+            let is_delivered = release.is_none()
+                && matches!(
+                    trap.action,
+                    TrapAction::ReportDelivered | TrapAction::HoldOrReport
+                );
             if is_delivered || trap.action == TrapAction::ReportSent {
                 report(trap, None);
             }
@@ -148,7 +151,7 @@ impl MessageObserver {
         self.set_trap(TrapAction::Hold, filter)
     }
 
-    pub(super) fn set_trap(
+    pub(crate) fn set_trap(
         &self,
         action: TrapAction,
         filter: impl Fn(&Message<'_>, bool) -> bool + Send + 'static,

@@ -134,6 +134,8 @@ pub(crate) async fn wait_for_stop(stop: &mut watch::Receiver<bool>) {
     let _ = stop.wait_for(|stopped| *stopped).await;
 }
 
+/// A client that sees the reset first may never read the bytes before it.
+const RESET_DELAY: Duration = Duration::from_millis(10);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The destination of a connection, and the links for its two directions.
@@ -281,12 +283,16 @@ impl ProxyRoute {
             forward.forward_until_eof(buffered),
             reverse.forward_until_eof(Vec::new())
         );
-        let Some(replacement) = shared.closed_with.get() else {
+        let Some(closing) = shared.closed_with.get() else {
             return ended.map(drop);
         };
         drop(tribunal_targets::custom::http::InjectedClose::begin());
         // The client may be gone, which is no error.
-        let _ = client.write_all(replacement).await;
+        let _ = client.write_all(&closing.last_bytes).await;
+        if closing.is_reset {
+            sleep(RESET_DELAY).await;
+            return Err(ConnectionReset);
+        }
         let _ = client.shutdown().await;
         Ok(())
     }

@@ -29,7 +29,7 @@ use crate::fabric::links::link::{Link, add_count};
 use crate::fabric::links::rule::{Bandwidth, LinkRule};
 use crate::fabric::links::tap::LinkTap;
 use crate::fabric::links::timer::Alarm;
-use crate::fabric::requests::{Conversation, Speaker};
+use crate::fabric::requests::{Closing, Conversation, Speaker};
 use crate::lock_mutex;
 
 /// Maximum size of one read, in bytes.
@@ -42,8 +42,8 @@ const QUEUE_BYTES_MAX: usize = 1024 * 1024;
 #[derive(Debug)]
 pub(crate) struct SharedConnection {
     pub(super) conversation: Mutex<Conversation>,
-    /// If a fault has closed the connection: the bytes that the client still gets.
-    pub(super) closed_with: OnceLock<&'static [u8]>,
+    /// Set if a fault has ended the connection.
+    pub(super) closed_with: OnceLock<Closing>,
     pub(super) answers: Mutex<AnswerDetector>,
     /// The link from the node that has accepted the connection.
     pub(super) replies: Arc<Link>,

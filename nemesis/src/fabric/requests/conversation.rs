@@ -32,6 +32,8 @@ use crate::points::{Moment, Occurrence, PointTable, Site};
 const REQUEST_BYTES_MAX: usize = 1 << 20;
 /// The number of requests without a reply after which the older half is forgotten.
 const PENDING_MAX: usize = 256;
+/// What is left of a reply that is cut must fit into one packet.
+const CUT_REPLY_BYTES_MAX: usize = 1200;
 /// The first bytes of an HTTP/2 connection (RFC 9113, section 3.4).
 const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0";
 /// The number of reads within which a protocol shows. Many negotiate TLS or log in first.
@@ -270,7 +272,7 @@ impl Conversation {
         }
         let is_one_way =
             protocol == Protocol::Unknown && !self.has_server_spoken && self.client_reads > 1;
-        let offer = |moment| self.offer(first..self.pending.len(), moment, false);
+        let offer = |moment| self.offer(first..self.pending.len(), moment, &[]);
         let decision =
             offer(Moment::Before).or_else(|| is_one_way.then(|| offer(Moment::Sent))?)?;
         self.first_held = Some(first);
@@ -303,9 +305,6 @@ impl Conversation {
     }
 
     fn hear_reply(&mut self, bytes: &[u8], is_offered: bool) -> Option<PendingDecision> {
-        // Anywhere else, a forged response would become part of a real one.
-        let begins_response =
-            self.parser.protocol() == Protocol::Http && bytes.starts_with(b"HTTP/1.");
         // A server may answer before the body has arrived.
         let is_complete = self.parser.is_between_requests() && self.first_held.is_none();
         let reply = self.parser.read_reply(bytes);
@@ -333,7 +332,7 @@ impl Conversation {
             }
         }
         let decision = is_offered
-            .then(|| self.offer(0..answered, Moment::After, begins_response))
+            .then(|| self.offer(0..answered, Moment::After, bytes))
             .flatten();
         self.forget_oldest(answered);
         self.pending_bytes = None;
@@ -341,12 +340,10 @@ impl Conversation {
     }
 
     /// Offers a range of the pending requests, until one hits a trap.
-    fn offer(
-        &self,
-        range: Range<usize>,
-        moment: Moment,
-        begins_response: bool,
-    ) -> Option<PendingDecision> {
+    fn offer(&self, range: Range<usize>, moment: Moment, reply: &[u8]) -> Option<PendingDecision> {
+        // Anywhere else, a forged response would become part of a real one.
+        let begins_response =
+            self.parser.protocol() == Protocol::Http && reply.starts_with(b"HTTP/1.");
         let numbers = &self.log_numbers[range.clone()];
         let mut requests = self.pending[range].iter().zip(numbers);
         let name_point = |name: &String| match moment {
@@ -383,6 +380,7 @@ impl Conversation {
                 HeldMessage {
                     request: identity.clone(),
                     begins_response,
+                    first_half: reply[..CUT_REPLY_BYTES_MAX.min(reply.len() / 2)].to_vec(),
                     repeatable: self.pending_bytes.clone().map(|bytes| (self.server, bytes)),
                     log: self.observer.log.get().cloned(),
                     log_numbers: affected.iter().flatten().copied().collect(),

@@ -22,9 +22,16 @@ const INTERIM_BYTES_MAX: usize = 16 << 10;
 const GATEWAY_TIMEOUT: &[u8] =
     b"HTTP/1.1 504 Gateway Timeout\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
 
-/// The fabric's end of a [`HeldMessage`]. If bytes arrive, the fabric discards the message, sends
-/// those bytes to the client, and closes the connection. If the channel closes, it delivers the message.
-pub(crate) type PendingDecision = oneshot::Receiver<&'static [u8]>;
+/// The fabric's end of a [`HeldMessage`]. If the channel closes, the fabric delivers the message.
+pub(crate) type PendingDecision = oneshot::Receiver<Closing>;
+
+/// Makes the fabric discard a message, and end its connection.
+#[derive(Debug)]
+pub(crate) struct Closing {
+    /// What the client still gets.
+    pub(crate) last_bytes: Vec<u8>,
+    pub(crate) is_reset: bool,
+}
 
 /// What the client gets instead of its reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -38,6 +45,10 @@ pub(crate) enum ReplyLoss {
     HttpError,
     /// The connection is closed, and the request is delivered again after a delay.
     Resend,
+    /// Half of the reply arrives, and the connection is reset.
+    Cut,
+    /// Half of the reply arrives, and the connection is closed. It may then look complete.
+    CutAndClose,
 }
 
 /// What a request has in common with its retries.
@@ -54,11 +65,13 @@ pub(crate) struct HeldMessage {
     pub(crate) request: RequestIdentity,
     /// Whether the held bytes are the start of an HTTP response.
     pub(super) begins_response: bool,
+    /// The start of the reply; empty for a request.
+    pub(super) first_half: Vec<u8>,
     /// The server and the bytes of the request, if it can be sent again.
     pub(super) repeatable: Option<(SocketAddr, Vec<u8>)>,
     pub(super) log: Option<Arc<RequestLog>>,
     pub(super) log_numbers: Vec<u64>,
-    pub(super) decision: oneshot::Sender<&'static [u8]>,
+    pub(super) decision: oneshot::Sender<Closing>,
 }
 
 impl HeldMessage {
@@ -66,6 +79,7 @@ impl HeldMessage {
         match loss {
             ReplyLoss::Close | ReplyLoss::LateClose => true,
             ReplyLoss::HttpError => self.begins_response,
+            ReplyLoss::Cut | ReplyLoss::CutAndClose => !self.first_half.is_empty(),
             ReplyLoss::Resend => self.repeatable.is_some(),
         }
     }
@@ -96,11 +110,15 @@ impl HeldMessage {
         if loss == ReplyLoss::LateClose {
             sleep(delay).await;
         }
-        let replacement = match loss {
-            ReplyLoss::HttpError => GATEWAY_TIMEOUT,
-            _ => b"",
+        let last_bytes = match loss {
+            ReplyLoss::HttpError => GATEWAY_TIMEOUT.to_vec(),
+            ReplyLoss::Cut | ReplyLoss::CutAndClose => self.first_half,
+            _ => Vec::new(),
         };
-        let _ = self.decision.send(replacement);
+        let _ = self.decision.send(Closing {
+            last_bytes,
+            is_reset: loss == ReplyLoss::Cut,
+        });
         let (ReplyLoss::Resend, Some((server, request))) = (loss, self.repeatable) else {
             return false;
         };

@@ -226,8 +226,8 @@ impl SwitchEngine {
 
     /// Forwards the packets that faults have released, and closes the connections of discarded ones.
     fn process_held_packets(&mut self) {
-        while let Some((mut held, replacement)) = self.streams.pop_decided() {
-            let Some(replacement) = replacement else {
+        while let Some((mut held, closing)) = self.streams.pop_decided() {
+            let Some(closing) = closing else {
                 for bytes in &mut held.packets {
                     self.route_packet(held.ports.0, bytes);
                 }
@@ -236,7 +236,7 @@ impl SwitchEngine {
             self.streams.forget(held.key);
             for (port, bytes) in self
                 .flows
-                .close_connection(held.key, held.client_end, replacement)
+                .close_connection(held.key, held.client_end, &closing)
             {
                 self.write_to_port(port, &bytes);
             }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use super::packet::{Packet, TcpEndpoint, TcpSegment, build_reset, build_segment, flag};
+use crate::fabric::requests::Closing;
 
 /// Maximum number of tracked connections. Untracked ones cannot be reset.
 pub(super) const FLOWS_MAX: usize = 65_536;
@@ -180,26 +181,41 @@ impl FlowTable {
         .collect()
     }
 
-    /// Ends a connection as a proxy would: the client gets `last_bytes` and a FIN, and the server an RST.
+    /// Ends a connection as a proxy would: the client gets `last_bytes` and a FIN or an RST, and the server an RST.
     pub(super) fn close_connection(
         &mut self,
         key: FlowKey,
         client: usize,
-        last_bytes: &[u8],
+        Closing {
+            last_bytes,
+            is_reset,
+        }: &Closing,
     ) -> Vec<PacketDelivery> {
         let Some(flow) = self.flows.get_mut(&key).filter(|flow| !flow.reset) else {
             return Vec::new();
         };
         flow.reset = true;
         let (FlowKey(ends), server, next) = (key, 1 - client, flow.next);
-        let fin = build_segment(
+        let last = build_segment(
             (ends[server], ends[client]),
-            flag::FIN | flag::ACK,
+            if *is_reset {
+                flag::ACK
+            } else {
+                flag::FIN | flag::ACK
+            },
             (next[server], next[client]),
             last_bytes,
         );
         let reset = build_reset(ends[client], ends[server], next[client], next[server]);
-        vec![(flow.ports[client], fin), (flow.ports[server], reset)]
+        let mut packets = vec![(flow.ports[client], last), (flow.ports[server], reset)];
+        if *is_reset {
+            let sequence = next[server].wrapping_add(last_bytes.len() as u32);
+            packets.push((
+                flow.ports[client],
+                build_reset(ends[server], ends[client], sequence, next[client]),
+            ));
+        }
+        packets
     }
 
     /// Marks a connection as reset. Returns an RST for each end, or nothing if the connection is

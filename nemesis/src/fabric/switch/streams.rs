@@ -13,7 +13,7 @@ use super::flows::{FLOWS_MAX, FlowKey};
 use super::packet::{Packet, TcpSegment, flag};
 use crate::fabric::links::answers::AnswerDetector;
 use crate::fabric::links::link::Link;
-use crate::fabric::requests::{Conversation, PendingDecision, RequestObserver, Speaker};
+use crate::fabric::requests::{Closing, Conversation, PendingDecision, RequestObserver, Speaker};
 use crate::points::Site;
 
 /// The number of packets that wait behind a held one. Further ones are dropped, and retransmitted.
@@ -254,11 +254,11 @@ impl StreamTable {
 
     /// Takes packets about which a fault has decided. If they are to be discarded, also returns the
     /// bytes that the client gets before its connection closes.
-    pub(super) fn pop_decided(&mut self) -> Option<(HeldPackets, Option<&'static [u8]>)> {
+    pub(super) fn pop_decided(&mut self) -> Option<(HeldPackets, Option<Closing>)> {
         let decisions = self.held.iter_mut().map(|held| held.decision.try_recv());
         let (index, decision) = decisions
             .enumerate()
-            .find(|(_, decision)| *decision != Err(TryRecvError::Empty))?;
+            .find(|(_, decision)| !matches!(decision, Err(TryRecvError::Empty)))?;
         let held = self.held.remove(index);
         if let Some(stream) = self
             .streams

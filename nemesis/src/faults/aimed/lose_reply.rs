@@ -65,7 +65,12 @@ impl Default for LoseReplyOptions {
         Self {
             between: None,
             requests: RequestPatterns::default(),
-            how: vec![ReplyLoss::Close, ReplyLoss::LateClose, ReplyLoss::HttpError],
+            how: vec![
+                ReplyLoss::Close,
+                ReplyLoss::LateClose,
+                ReplyLoss::HttpError,
+                ReplyLoss::Cut,
+            ],
             delay: DurationRange::millis(50, 500),
             coverage: CoverageOptions::default(),
         }
@@ -96,7 +101,7 @@ impl LoseReplyOptions {
         if options.how.is_empty() {
             return Err(OptionError::new(
                 "how",
-                "list at least one of `close`, `late-close`, `http-error` and `resend`",
+                "list at least one of `close`, `late-close`, `http-error`, `cut`, `cut-and-close` and `resend`",
             ));
         }
         check_delay(options.delay).map(|()| options)
@@ -281,6 +286,8 @@ fn prepare_strike(
         ReplyLoss::Close | ReplyLoss::Resend => "connection closed".to_owned(),
         ReplyLoss::LateClose => format!("connection closed after {delay}"),
         ReplyLoss::HttpError => "HTTP 504 instead".to_owned(),
+        ReplyLoss::Cut => "connection reset halfway through it".to_owned(),
+        ReplyLoss::CutAndClose => "connection closed halfway through it".to_owned(),
     };
     let link = format!("{client} → {server}");
     let describe =

@@ -3,6 +3,7 @@
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Map, Value as Json, json};
+use tribunal_results::history::fault::DISK_STALL;
 use tribunal_results::options::{DurationRange, OptionError, OptionsSchema};
 
 use super::DiskFault;
@@ -20,12 +21,15 @@ pub struct SlowFsync;
 pub struct Options {
     /// Time added to each fsync.
     by: DurationRange,
+    /// Whether the disk stands still: each fsync waits for the heal, and a node may exit on purpose.
+    stall: bool,
 }
 
 impl Default for Options {
     fn default() -> Self {
         Self {
             by: DurationRange::millis(50, 200),
+            stall: false,
         }
     }
 }
@@ -53,11 +57,16 @@ impl DiskFault for SlowFsync {
     }
 
     fn keep(options: &Options) -> Map<String, Json> {
-        Map::from_iter([("by".to_owned(), json!(options.by))])
+        let mut kept = Map::from_iter([("by".to_owned(), json!(options.by))]);
+        kept.extend(options.stall.then(|| (DISK_STALL.to_owned(), json!(true))));
+        kept
     }
 
     fn rule(node: &AffectedNode) -> Result<impl FnOnce(&mut DiskRules) + Send, String> {
         let by = node.drawn("by")?;
+        if node.drawn(DISK_STALL) == Ok(true) {
+            node.disk()?.begin_stall();
+        }
         Ok(move |rules: &mut DiskRules| rules.fsync_takes = Some(by))
     }
 

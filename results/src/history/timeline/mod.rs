@@ -22,6 +22,7 @@ pub use self::faults::FaultLog;
 pub use self::leaders::{Failover, Leaders, Leadership};
 pub use self::recovery::{NodeRecovery, WriteOutage, is_served};
 use super::endpoint::group_name;
+use super::fault_type::FaultEffect;
 use super::times::LEADER_REPORT_DELAY;
 use crate::{
     Call, EventBody, FaultEvent, FaultPhase, FaultSpan, History, HistoryEvent, LeaderEvent, Nanos,
@@ -154,6 +155,16 @@ impl Timeline {
             {
                 self.charge_failover(&former);
             }
+        }
+        for at in self.open.iter().filter(|_| acknowledged.is_some()) {
+            let fault = &self.faults.spans()[*at];
+            let is_absence = || {
+                [FaultEffect::KeepsNodesDown, FaultEffect::CutsLinks]
+                    .iter()
+                    .any(|it| fault.fault_type().has(*it))
+            };
+            self.outages.entry(*at).or_default().missed_writes +=
+                u64::from(fault.to.is_none() && is_absence());
         }
         self.failing = self.failing.map(|(since, _)| (since, time));
         if is_served(outcome) {

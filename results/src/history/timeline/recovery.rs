@@ -43,6 +43,8 @@ pub struct WriteOutage {
     pub after_heal: Nanos,
     /// Failovers are not counted, since two nodes may serve in turns after a single one.
     pub has_failover: bool,
+    /// The writes that were acknowledged while its nodes were down or cut off.
+    pub missed_writes: u64,
 }
 
 /// When the victims of a fault came back.

@@ -12,6 +12,7 @@ use tribunal_results::options::{OptionError, OptionsSchema, decode};
 
 pub use super::node_name::group_of;
 use super::options::{CommandOptions, reject_variables};
+use super::settings::VariedSettings;
 use super::template::dummy_node_spec;
 use crate::node::service::Service;
 use crate::target::dependency::{DependencyServer, ServerSettings};
@@ -144,7 +145,9 @@ pub(crate) fn options_schema() -> OptionsSchema {
          options of the target, except `{}` and `members`.",
         COMMON.join("`, `")
     );
-    options.with_entries("groups", &description, group)
+    options
+        .merge(OptionsSchema::of::<VariedSettings>())
+        .with_entries("groups", &description, group)
 }
 
 impl CommandGroup {
@@ -153,6 +156,7 @@ impl CommandGroup {
     /// # Errors
     /// The first invalid option, with its path.
     pub(super) fn read_all(options: &Json) -> Result<Vec<Self>, OptionError> {
+        let options = &VariedSettings::apply(options)?;
         let Some(groups) = options.get("groups") else {
             let options = CommandOptions::read(options)?;
             return Ok(vec![Self {

@@ -8,6 +8,7 @@
 //! | [`template`] | texts with variables |
 //! | [`image`] | container images |
 //! | [`short_command`] | runs commands that query or change a node |
+//! | `settings` | the values among which a search chooses |
 //! | `system` | the target: launches nodes, probes them, and opens clients |
 //! | `compat` | the public types of earlier releases |
 
@@ -16,6 +17,8 @@ pub mod groups;
 pub mod image;
 mod node_name;
 pub mod options;
+#[doc(hidden)]
+pub mod settings;
 pub mod short_command;
 mod system;
 pub mod template;

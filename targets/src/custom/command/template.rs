@@ -13,7 +13,7 @@ pub const KNOWN: &str = "node.id, node.index, node.addr, node.host, node.port, n
     data_dir, nodes, peer.NODE.addr, peer.NODE.host, peer.NODE.port, peers, cluster; \
     peers:FORM and cluster:FORM (FORM formats each node with $id, $index, $addr, $host, $port); \
     peers[;] and peers[;]:FORM (a separator other than a comma); \
-    version (in a run with `versions`); GROUP.nN.addr, GROUP.addr, GROUP.url (the group's \
+    vary.NAME (with `vary`); version (in a run with `versions`); GROUP.nN.addr, GROUP.addr, GROUP.url (the group's \
     first node) and GROUP (all its addresses, formatted like peers); suite.dir (in a suite's \
     file)";
 

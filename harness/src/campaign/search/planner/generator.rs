@@ -61,7 +61,7 @@ impl ScenarioGenerator<'_> {
         horizon.min(self.limit_time(f64::MAX) / 2.0).max(0.1)
     }
 
-    fn limit_time(&self, time: f64) -> f64 {
+    pub(super) fn limit_time(&self, time: f64) -> f64 {
         self.space
             .fixed_time()
             .map_or(time.min(self.time_left.max(TIME.0)).round(), |fixed| {
@@ -70,7 +70,7 @@ impl ScenarioGenerator<'_> {
     }
 
     /// Draws the duration of a run that needs at least `min` seconds besides its restarts.
-    fn draw_time(&mut self, min: f64) -> f64 {
+    pub(super) fn draw_time(&mut self, min: f64) -> f64 {
         let time = self.sampler.log_uniform("time", TIME).max(min);
         let start = self.space.startup + self.space.warm_up;
         // Starting should take at most a quarter of a run.
@@ -78,7 +78,7 @@ impl ScenarioGenerator<'_> {
     }
 
     /// A run that saturates the system takes the processors of several others, and finds most bugs no sooner.
-    fn moderate_rate(&self) -> f64 {
+    pub(super) fn moderate_rate(&self) -> f64 {
         let (min, _) = self.space.rate_range();
         if self.space.is_slow() {
             return min;
@@ -128,6 +128,7 @@ impl ScenarioGenerator<'_> {
             load: Some(load),
             shape,
             nemesis,
+            ..Scenario::default()
         }
     }
 
@@ -148,8 +149,8 @@ impl ScenarioGenerator<'_> {
         };
         Scenario {
             load: Some(load),
-            shape: Map::new(),
             nemesis: self.without_random_faults(),
+            ..Scenario::default()
         }
     }
 
@@ -203,7 +204,12 @@ impl ScenarioGenerator<'_> {
     }
 
     /// Completes steps to a scenario with the suite's own clients and workload options.
-    fn with_suite_workload(&self, steps: Vec<ScheduleStep>, rate: f64, time: f64) -> Scenario {
+    pub(super) fn with_suite_workload(
+        &self,
+        steps: Vec<ScheduleStep>,
+        rate: f64,
+        time: f64,
+    ) -> Scenario {
         let mut nemesis = self.without_random_faults();
         nemesis.schedule.extend(steps);
         let load = Load {
@@ -213,8 +219,8 @@ impl ScenarioGenerator<'_> {
         };
         Scenario {
             load: Some(load),
-            shape: Map::new(),
             nemesis,
+            ..Scenario::default()
         }
     }
 

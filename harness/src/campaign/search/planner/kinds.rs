@@ -249,6 +249,10 @@ impl FaultKind {
         1.0 / f64::from(1 + self.misses).powi(2) / f64::from(1 + self.repeats)
     }
 
+    pub(super) const fn has_effect(&self) -> bool {
+        self.is_decided.is_some() && self.misses < 3
+    }
+
     pub(super) fn record_effect(&mut self, verdict: &RunVerdict) {
         let evidence = &verdict.evidence;
         if evidence.faults_bitten.contains_key(&self.name) {

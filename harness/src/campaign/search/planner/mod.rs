@@ -4,7 +4,9 @@
 //! |---|---|
 //! | `space`, `kinds`, `failover` | what the suite allows, and what was measured |
 //! | `sampler` | balanced random choices |
+//! | `queue` | the kinds of runs, and which is due |
 //! | `generator` | draws scenarios |
+//! | `relay`, `single_faults` | a cut that follows the leader; runs with one unusual fault |
 //! | `rounds`, `trigger` | the tables of rounds; the events at which their faults strike |
 //! | `reactions` | runs the fixed rounds, which measure the system's timers |
 //! | `schedule`, `aim` | draws the other rounds; the victims and parameters of their faults |
@@ -15,32 +17,34 @@ mod failover;
 mod fork;
 mod generator;
 mod kinds;
+mod queue;
 #[cfg(test)]
 mod reaction_tests;
 mod reactions;
+mod relay;
 mod rounds;
 mod sampler;
 mod schedule;
+mod single_faults;
 mod space;
 #[cfg(test)]
 mod tests;
 mod trigger;
 
+pub(super) use self::single_faults::find_lag_gap;
+
 use std::collections::VecDeque;
-use std::ops::Range;
 use std::time::Duration;
 
 use rand::RngExt as _;
 use rand::seq::IteratorRandom as _;
-use tribunal_nemesis::profile::FaultClass;
 use tribunal_results::history::times::REACTION_MAX;
 use tribunal_results::run::RunDir;
 use tribunal_results::{History, Nanos, RunVerdict};
+use tribunal_targets::custom::command::settings::VariedSettings;
 
-use self::generator::{ScenarioGenerator, TIME};
-use self::kinds::FaultKind;
-use self::reactions::ReactionPlanner;
-use self::rounds::Theme;
+use self::generator::ScenarioGenerator;
+use self::queue::RunQueue;
 use self::sampler::Sampler;
 use self::space::ScenarioSpace;
 use super::behaviour::BehaviourCoverage;
@@ -52,10 +56,6 @@ use crate::suite::plan::Plan;
 /// Maximum number of runs that are kept as a basis for forks.
 const NOVEL_RUNS_MAX: usize = 100;
 
-/// Overtaking has these seconds of each period of a search to itself, if the search lasts that long. It
-/// needs hundreds of tries in many light runs at once, whose timing a heavy run beside them would spoil.
-const OVERTAKING_TURN: (Range<u64>, u64) = (90..210, 600);
-
 /// A run that showed new behaviours.
 pub(super) struct NovelRun {
     pub(super) plan: Plan,
@@ -63,27 +63,19 @@ pub(super) struct NovelRun {
     pub(super) moments: Vec<(String, Nanos)>,
 }
 
-#[derive(Clone)]
 enum Strategy {
-    Reaction(Box<Scenario>),
+    Drawn(Box<Scenario>),
     AsWritten,
-    Stress,
-    Sequential,
-    Rounds(Theme),
-    /// With the index of its kind.
-    Overtaking(usize),
     Forked,
 }
 
 /// Plans the runs of one plan of the suite.
 pub(super) struct Planner<'a> {
     generator: ScenarioGenerator<'a>,
-    reactions: ReactionPlanner,
+    queue: RunQueue,
     novel_runs: VecDeque<NovelRun>,
     pending_forks: Vec<(Plan, String)>,
-    run_count: u32,
-    /// How long the whole search lasts.
-    duration: Duration,
+    has_begun: bool,
 }
 
 impl<'a> Planner<'a> {
@@ -99,11 +91,10 @@ impl<'a> Planner<'a> {
         };
         Self {
             generator,
-            reactions: ReactionPlanner::default(),
+            queue: RunQueue::new(),
             novel_runs: VecDeque::new(),
             pending_forks: Vec::new(),
-            run_count: 0,
-            duration: Duration::ZERO,
+            has_begun: false,
         }
     }
 
@@ -120,6 +111,7 @@ impl<'a> Planner<'a> {
 
     /// Learns what the system can serve, and which faults have no effect.
     pub(super) fn record_verdict(&mut self, plan: &Plan, verdict: &RunVerdict) {
+        self.generator.space.has_finished_run = true;
         // A run that waits for the system lasts longer than its time.
         if !plan.nemesis.schedule.iter().any(|it| it.stops_schedule()) {
             let rate = verdict.evidence.total.ok as f64 / plan.time.0.as_secs_f64();
@@ -138,7 +130,8 @@ impl<'a> Planner<'a> {
 
     /// Learns how long failovers take.
     pub(super) fn record_history(&mut self, plan: &Plan, history: &History) {
-        self.reactions
+        self.queue
+            .reactions
             .record_history(plan, history, &mut self.generator.space);
     }
 
@@ -163,7 +156,7 @@ impl<'a> Planner<'a> {
         time_left: Duration,
     ) -> (Plan, String) {
         let original = self.generator.space.original;
-        self.duration = self.duration.max(time_left);
+
         self.generator.time_left = time_left.as_secs_f64();
         for kind in &mut self.generator.space.kinds {
             let label = kind.coverage_label.as_ref();
@@ -174,24 +167,23 @@ impl<'a> Planner<'a> {
         if let Some(fork) = self.pending_forks.pop() {
             return fork;
         }
-        let scenario = match self.draw_strategy(time_left) {
-            Strategy::Reaction(scenario) => Some(*scenario),
+        let scenario = match self.draw_strategy() {
+            Strategy::Drawn(scenario) => Some(*scenario),
             Strategy::AsWritten => None,
-            Strategy::Stress => Some(self.generator.stress()),
-            Strategy::Sequential => Some(self.generator.draw_sequential()),
-            Strategy::Rounds(theme) => Some(self.generator.draw_rounds(theme)),
-            Strategy::Overtaking(index) => Some(self.generator.draw_overtaking(index)),
             Strategy::Forked => {
                 self.fork_at_rare_moment(coverage);
                 return self.next_run(coverage, time_left);
             }
         };
         let varied = scenario.map(|scenario| self.generator.space.build_plan(scenario));
-        let description = varied.as_ref().map_or_else(
-            || "the suite's faults, unchanged".to_owned(),
-            |plan| Scenario::of(plan).describe(),
-        );
+        let is_as_written = varied.is_none();
         let mut plan = varied.unwrap_or_else(|| original.clone());
+        self.draw_settings(&mut plan);
+        let description = if is_as_written {
+            "the suite's faults, unchanged".to_owned()
+        } else {
+            Scenario::of(&plan).describe()
+        };
         plan.seed = u64::from(self.generator.sampler.rng.random::<u32>());
         if plan.deterministic.is_some() {
             // A fork has other faults, but must have the same plan as the run that it continues.
@@ -200,20 +192,6 @@ impl<'a> Planner<'a> {
         self.allow_for_recovery(&mut plan);
         coverage.points.prime(&mut plan);
         (plan, description)
-    }
-
-    /// The index of the kind that overtakes, and its weight relative to all other fresh scenarios.
-    fn weigh_overtaking(&self, elapsed: Duration) -> Option<(usize, f64)> {
-        let (space, (turn, period)) = (&self.generator.space, OVERTAKING_TURN);
-        // A shorter run would end before it has learned the kinds of messages.
-        let is_possible = space.may_strike_anywhere() && self.generator.time_left >= TIME.1;
-        let index = space.find_overtaking().filter(|_| is_possible)?;
-        let has_turn = space.has_leader
-            && !space.reacts_slowly()
-            && self.duration.as_secs() > turn.end
-            && turn.contains(&(elapsed.as_secs() % period));
-        let weight = if has_turn { 100.0 } else { 0.02 };
-        Some((index, weight * space.kinds[index].success().powi(2)))
     }
 
     /// Quick recoveries so far do not show that the next fault starts no slower timer.
@@ -225,91 +203,41 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// The strategy of a run that is not left to chance.
-    fn find_due_strategy(&mut self, time_left: Duration) -> Option<Strategy> {
-        let ScenarioGenerator { space, sampler, .. } = &mut self.generator;
-        self.run_count += 1;
-        let is_reaction_due = match self.run_count {
-            1 if space.origin.is_auto => return Some(Strategy::Stress),
-            1 => return Some(Strategy::AsWritten),
-            2 => space.is_replicated(),
-            count if !space.is_slow() => count % 2 == 1,
-            count if self.reactions.needs_failovers() => count % 4 != 0,
-            count => count % 4 == 1,
-        };
-        if is_reaction_due
-            && space.original.may_await_reactions(&space.origin)
-            && let Some(scenario) = self.reactions.draw(space, sampler, time_left)
-        {
-            space.count_fixed_round(&scenario);
-            return Some(Strategy::Reaction(scenario.into()));
+    fn draw_strategy(&mut self) -> Strategy {
+        let is_auto = self.generator.space.origin.is_auto;
+        if !is_auto && !self.has_begun {
+            return Strategy::AsWritten;
         }
-        // Until each class of faults has had a run, every second run has new ones. A slow system has too
-        // few runs to leave them, or the points of aimed faults, to chance.
-        let has_overdue = !space.list_overdue_kinds().is_empty();
-        let is_due = match space.is_slow() {
-            true => has_overdue || self.run_count.is_multiple_of(2),
-            false => has_overdue && self.run_count.is_multiple_of(2),
-        };
-        is_due.then_some(Strategy::Sequential)
+        if let Some(scenario) = self.queue.draw_due(&mut self.generator) {
+            return Strategy::Drawn(scenario.into());
+        }
+        let sampler = &mut self.generator.sampler;
+        // A fork repeats the beginning of an earlier run, so only about half of all runs are forks.
+        if !self.novel_runs.is_empty() && sampler.one_in("fork", 1 + fork::RUNS_PER_FORK as u32) {
+            Strategy::Forked
+        } else if !is_auto && sampler.one_in("as written", 4) {
+            Strategy::AsWritten
+        } else {
+            Strategy::Drawn(self.queue.draw_weighted(&mut self.generator).into())
+        }
     }
 
-    fn draw_strategy(&mut self, time_left: Duration) -> Strategy {
-        if let Some(strategy) = self.find_due_strategy(time_left) {
-            return strategy;
+    /// The first run has the settings that the user ships.
+    fn draw_settings(&mut self, plan: &mut Plan) {
+        if !std::mem::replace(&mut self.has_begun, true) {
+            return;
         }
-        let (overtake, overtaking) = self
-            .weigh_overtaking(self.duration - time_left)
-            .unwrap_or_default();
-        let ScenarioGenerator { space, sampler, .. } = &mut self.generator;
-        let can_combine = |is_slowdown: bool| {
-            let mut kinds = space.kinds.iter().filter(|kind| kind.is_combinable());
-            f64::from(
-                space.may_combine_faults()
-                    && kinds.any(|kind| (kind.class == FaultClass::Slowdown) == is_slowdown),
-            )
-        };
-        let has_spare_nodes = space.origin.is_auto || space.nodes.len() > 2;
-        // Replicas survive single faults; their bugs lie in unfinished recoveries.
-        let (combined, slowed) = match (space.has_leader, space.is_replicated()) {
-            (true, _) => (3.5, 0.2),
-            (false, true) => (1.6, 0.2),
-            (false, false) => (0.15, 0.02),
-        };
-        let combined = combined * can_combine(false) * f64::from(has_spare_nodes);
-        let anywhere = f64::from(space.may_strike_anywhere());
-        let [failovers, catch_ups, retries] = match space.has_leader {
-            true => [1.0, 1.3, 0.7],
-            false => [0.05, 0.2, 0.2],
-        }
-        .map(|weight| anywhere * weight);
-        let failovers = failovers * f64::from(space.lease.is_some());
-        let catch_ups = catch_ups * can_combine(false);
-        let retries = retries * space.find_reset().map_or(0.0, FaultKind::success);
-        let fresh = 1.0 + combined + slowed + catch_ups + retries;
-        let has_parents = f64::from(!self.novel_runs.is_empty());
-        // A fork repeats the beginning of an earlier run, so only about half of all runs are forks.
-        let forks = f64::from(space.original.deterministic.is_some()) / fork::RUNS_PER_FORK as f64;
-        sampler.pick(
-            "strategy",
-            [
-                (Strategy::Sequential, 1.0),
-                (Strategy::Rounds(Theme::Strikes), combined),
-                (Strategy::Rounds(Theme::Failovers), failovers),
-                (Strategy::Rounds(Theme::CatchUps), catch_ups),
-                (Strategy::Rounds(Theme::Retries), retries),
-                (Strategy::Overtaking(overtake), fresh * overtaking),
-                (
-                    Strategy::Rounds(Theme::Slowdowns),
-                    slowed * can_combine(true),
-                ),
-                (Strategy::Forked, fresh * has_parents * forks),
-                (
-                    Strategy::AsWritten,
-                    fresh * f64::from(!space.origin.is_auto) / 3.0,
-                ),
-            ],
-        )
+        let drawn = VariedSettings::of(&plan.target.options)
+            .vary
+            .into_iter()
+            .filter_map(|(name, values)| {
+                let value = self
+                    .generator
+                    .sampler
+                    .one_of(&format!("vary.{name}"), &values)?;
+                (*value != values[0]).then(|| (name, value.clone()))
+            });
+        VariedSettings::set_drawn(&mut plan.target.options, &drawn.collect());
     }
 
     /// Forks a run where it showed a behaviour that no other run did.

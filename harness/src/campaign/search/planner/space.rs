@@ -13,7 +13,7 @@ use tribunal_targets::custom::command::groups::group_of;
 use tribunal_workloads::workload::{Variation, VariationContext, Workload};
 
 use super::failover::FailoverTimes;
-use super::kinds::FaultKind;
+use super::kinds::{FaultChoice, FaultKind};
 use crate::campaign::scenario::{Load, Scenario};
 use crate::run::{program, workload_context};
 use crate::suite::PlanOrigin;
@@ -40,6 +40,8 @@ pub(super) struct ScenarioSpace<'a> {
     pub(super) kinds: Vec<FaultKind>,
     pub(super) nodes: Vec<String>,
     pub(super) has_leader: bool,
+    /// Whether any run has ended, and has shown what the system can serve.
+    pub(super) has_finished_run: bool,
     pub(super) failovers: FailoverTimes,
     pub(super) lease: Option<Duration>,
     /// How long a node takes to start, in seconds.
@@ -58,6 +60,7 @@ impl<'a> ScenarioSpace<'a> {
             has_leader: nodes.len() > 1
                 && !original.unmet_requirements().contains(&Requirement::Leader),
             nodes,
+            has_finished_run: false,
             failovers: FailoverTimes::default(),
             lease: profile
                 .and_then(|profile| profile.lease)
@@ -125,6 +128,21 @@ impl<'a> ScenarioSpace<'a> {
         (self.origin.profile.as_ref()).is_some_and(|it| it.has_primary())
     }
 
+    /// How long a leader that is cut off takes to be replaced, once that was seen.
+    pub(super) fn expect_failover(&self) -> Option<Duration> {
+        let election = self
+            .failovers
+            .median()
+            .filter(|_| !self.reacts_slowly())
+            .map(|it| duration(it).0);
+        election.or_else(|| self.failovers.expect_reaction(FaultType::Partition))
+    }
+
+    /// Whether the suite leaves it to the search when faults strike.
+    pub(super) fn may_schedule(&self) -> bool {
+        self.origin.is_auto && self.may_combine_faults()
+    }
+
     /// How long most faults may last that do not wait for the system.
     pub(super) fn usual_horizon(&self) -> Duration {
         self.original.timeout.0.saturating_mul(3)
@@ -182,6 +200,25 @@ impl<'a> ScenarioSpace<'a> {
             kind.scope == FaultScope::Messages && kind.priority > FaultPriority::Low
         };
         self.kinds.iter().position(is_likely)
+    }
+
+    /// The entry of `auto` with this fault that may strike the node.
+    pub(super) fn find_fault(&self, fault: FaultType, node: &str) -> Option<&FaultChoice> {
+        let mut choices = self.kinds.iter().flat_map(|kind| &kind.choices);
+        choices.find(|it| {
+            it.entry.fault_type() == fault
+                && it.entry.is_from_auto()
+                && it.victims.iter().any(|it| it == node)
+        })
+    }
+
+    /// The replicas of the group whose failovers matter most.
+    pub(super) fn main_replicas(&self) -> Vec<String> {
+        let replicas = self.nodes.iter().filter(|it| self.is_replica(it));
+        let first = replicas.min_by_key(|it| self.original.rank_for_failover(it));
+        first.map_or_else(Vec::new, |it| {
+            [vec![it.clone()], self.peers_of(it)].concat()
+        })
     }
 
     /// The fault that breaks the connections between nodes.

@@ -1,0 +1,152 @@
+//! Runs with one fault, of a length or at a moment that random faults hardly ever have.
+
+use std::num::NonZeroU64;
+use std::time::Duration;
+
+use tribunal_nemesis::faults::aim::NodeSelector;
+use tribunal_nemesis::schedule::{EventRole, EventSource, FaultSetting, StepEvent, Victims};
+use tribunal_results::history::endpoint::group_name;
+use tribunal_results::history::fault_type::FaultType;
+use tribunal_results::history::times::REACTION_MAX;
+use tribunal_results::verdict::gap::{Gap, GapKind};
+
+use super::generator::{ScenarioGenerator, TIME};
+use super::rounds::{BRIEF_HOLD, in_millis, step};
+use super::space::{ScenarioSpace, duration};
+use crate::campaign::scenario::Scenario;
+use crate::suite::PlanOrigin;
+use crate::suite::plan::Plan;
+use crate::suite::reactions::{SERVICE, aim_at_server};
+use crate::suite::{AIMED_HOLD, AIMED_QUIET};
+
+/// How many writes an absent node misses. For such a node, etcd keeps 5,000 entries of its log, and
+/// HashiCorp's Raft 10,240.
+const ABSENCES: [u64; 2] = [5_500, 11_000];
+
+/// A gap if no replica has missed enough writes to need a snapshot.
+pub(in crate::campaign::search) fn find_lag_gap(
+    plan: &Plan,
+    origin: &PlanOrigin,
+    missed: u64,
+) -> Option<Gap> {
+    let applies = origin.is_auto
+        && origin.profile.is_some()
+        && !plan.takes_locks()
+        && ScenarioSpace::new(plan, origin).is_replicated();
+    let text = format!(
+        "no node fell more than {missed} writes behind, so none may have needed a snapshot"
+    );
+    (applies && missed < ABSENCES[0]).then(|| {
+        Gap::new(GapKind::Other, text)
+            .with_subject("lag")
+            .with_remedy("`vary` a setting that makes snapshots frequent")
+    })
+}
+
+impl ScenarioGenerator<'_> {
+    /// One replica after another loses power at a file call, and is back before anyone takes over.
+    pub(super) fn draw_brief_power_failures(&mut self) -> Option<Scenario> {
+        let (replicas, time) = (self.space.main_replicas(), self.draw_time(TIME.1 / 2.0));
+        let fault = self
+            .space
+            .find_fault(FaultType::LoseUnsynced, replicas.first()?)?
+            .entry
+            .aimed_at(&Victims::Any);
+        let period = duration(0.5 + 2.0 * self.space.startup);
+        let starts = (2..).map(|number| duration(self.space.warm_up).0 + period.0 * number);
+        let steps = starts
+            .take_while(|it| *it + period.0 < duration(time).0)
+            .map(|at| {
+                let (mut fault, mut call) = (
+                    fault.clone(),
+                    StepEvent::matching(EventSource::FileCall, "*"),
+                );
+                (call.node, call.within) = (
+                    self.sampler.one_of("blip", &replicas).cloned(),
+                    Some(period),
+                );
+                call.count =
+                    NonZeroU64::new(self.sampler.log_uniform("blip call", (1.0, 24.0)) as u64);
+                fault.set_event(EventRole::Await, &call);
+                step(fault, at, Duration::ZERO)
+            });
+        let steps = Vec::from_iter(steps);
+        (!steps.is_empty()).then(|| self.with_suite_workload(steps, self.moderate_rate(), time))
+    }
+
+    /// The disk of the node that serves stands still for longer than an election and a lease.
+    pub(super) fn draw_stuck_disk(&mut self) -> Option<Scenario> {
+        let space = &self.space;
+        let mut nodes = space.main_replicas().into_iter().chain(space.nodes.clone());
+        let mut fault = nodes.find_map(|node| {
+            Some(aim_at_server(
+                &space.find_fault(FaultType::SlowFsync, &node)?.entry,
+                group_name(&node),
+            ))
+        })?;
+        fault.set_default(FaultSetting::Stall(true));
+        let timers = space.failovers.slowest_reaction().unwrap_or_default()
+            + space.lease.unwrap_or_default();
+        let hold = (2 * timers)
+            .max(space.usual_horizon())
+            .clamp(2 * SERVICE, REACTION_MAX);
+        let time = self.limit_time((hold + 2 * SERVICE).as_secs_f64());
+        let hold = hold.min(duration(time).0.checked_sub(SERVICE)?);
+        let mut scenario = self.with_suite_workload(
+            vec![step(fault, SERVICE / 2, hold)],
+            space.rate_range().0,
+            time,
+        );
+        // After a timeout, any effect of a call would be allowed.
+        scenario.load.as_mut()?.timeout.0 += in_millis(hold).0;
+        Some(scenario)
+    }
+
+    /// Connections of a client library end within replies.
+    pub(super) fn draw_cut_replies(&mut self) -> Option<Scenario> {
+        let mut faults = self.space.original.nemesis.faults.iter();
+        let mut fault = faults
+            .find(|it| it.fault_type() == FaultType::LoseReply && it.is_from_auto())?
+            .clone();
+        fault.set_default(FaultSetting::How(["cut"]));
+        let mut scenario = self.with_suite_workload(
+            Vec::new(),
+            self.moderate_rate(),
+            self.limit_time(TIME.0 + self.space.warm_up),
+        );
+        let nemesis = &mut scenario.nemesis;
+        (nemesis.faults, nemesis.quiet, nemesis.hold) = (vec![fault], AIMED_QUIET, AIMED_HOLD);
+        Some(scenario)
+    }
+
+    /// A replica stays down under full load, until it has missed more writes than its peers keep for it.
+    pub(super) fn draw_long_absence(&mut self) -> Option<Scenario> {
+        let (space, plan) = (&self.space, self.space.original);
+        let update = plan
+            .parts
+            .workload(&plan.workload.workload)?
+            .needs()
+            .iter()
+            .find(|it| it.mutates())?;
+        let (replica, rate) = (space.main_replicas().pop()?, space.rate_range().1);
+        let limit = duration(self.time_left / 2.0).0.min(REACTION_MAX);
+        // At most about half of all operations are writes.
+        let reachable = (self.throughput.min(rate) / 2.0 * limit.as_secs_f64()) as u64;
+        let mut missed = StepEvent::matching(EventSource::Ok, update.name());
+        let count = ABSENCES[usize::from(limit == REACTION_MAX && reachable > 2 * ABSENCES[1])];
+        (missed.count, missed.within) = (NonZeroU64::new(count), Some(in_millis(limit)));
+        let kill = space
+            .find_fault(FaultType::Kill, &replica)
+            .filter(|_| reachable >= count)?;
+        let mut fault = aim_at_server(&kill.entry, "")
+            .aimed_at(&Victims::Nodes(NodeSelector::Given(vec![replica])));
+        fault.set_event(EventRole::Until, &missed);
+        let mut scenario = self.with_suite_workload(
+            vec![step(fault, SERVICE / 2, BRIEF_HOLD)],
+            rate,
+            TIME.0 - 1.0,
+        );
+        scenario.load.as_mut()?.clients *= 3;
+        Some(scenario)
+    }
+}

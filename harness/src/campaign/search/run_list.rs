@@ -1,0 +1,86 @@
+//! What the report keeps of each run. A search deletes the runs that pass.
+
+use std::collections::BTreeSet;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tribunal_results::report::text::instant;
+use tribunal_results::verdict::outages::Outages;
+use tribunal_results::{History, Nanos, ResultClass};
+
+use crate::campaign::engine::RunOutput;
+
+const EVENTS_MAX: usize = 30;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub(crate) struct ListedRun {
+    pub(crate) plan: String,
+    pub(crate) seed: u64,
+    /// Its faults and its load, in words.
+    pub(crate) scenario: String,
+    pub(crate) class: ResultClass,
+    /// From the start of the search.
+    pub(crate) start_ms: u64,
+    pub(crate) duration_ms: u64,
+    /// The faults that took effect.
+    pub(crate) faults: BTreeSet<String>,
+    pub(crate) failovers: u64,
+    /// Its first faults and changes of leader, in words.
+    pub(crate) events: Vec<String>,
+}
+
+impl ListedRun {
+    pub(super) fn has_fault(&self, fault: &str) -> bool {
+        self.faults.contains(fault)
+    }
+
+    pub(super) fn new(
+        RunOutput { run, verdict, .. }: &RunOutput,
+        scenario: &str,
+        history: &History,
+        end: Nanos,
+    ) -> Self {
+        let faults = history
+            .fault_spans()
+            .into_iter()
+            .filter(|it| it.skipped.is_none());
+        let faults = faults.map(|it| {
+            let end = it.to.map(|time| format!(", until {}", instant(time)));
+            let shortfall = it.shortfall().map(|text| format!("; {text}"));
+            (
+                it.from,
+                format!(
+                    "{}{}{}",
+                    it.description(),
+                    end.unwrap_or_default(),
+                    shortfall.unwrap_or_default()
+                ),
+            )
+        });
+        let leaders = history
+            .leader_events()
+            .iter()
+            .map(|(time, it)| (*time, format!("{} {}", it.node, it.describe())));
+        let all = BTreeSet::from_iter(faults.chain(leaders));
+        let mut events = Vec::from_iter(
+            all.iter()
+                .take(EVENTS_MAX)
+                .map(|(time, text)| format!("{:>9}  {text}", instant(*time))),
+        );
+        events.extend(
+            (all.len() > EVENTS_MAX).then(|| format!("… and {} more", all.len() - EVENTS_MAX)),
+        );
+        let duration_ms = run.phases.iter().map(|(_, millis)| *millis as u64).sum();
+        Self {
+            plan: run.plan.clone(),
+            seed: run.seed,
+            scenario: scenario.to_owned(),
+            class: verdict.class,
+            start_ms: (end / 1_000_000).saturating_sub(duration_ms),
+            duration_ms,
+            faults: verdict.evidence.faults_bitten.keys().cloned().collect(),
+            failovers: Outages::of(verdict).total().failovers,
+            events,
+        }
+    }
+}
