@@ -191,14 +191,14 @@ fn nothing_is_overwritten_unless_forced() {
     fs::write(&suite, "mine").unwrap();
     let output = init(&project, &["--ci", "github"]);
     let text = text_of(&output);
-    assert_eq!(output.status.code(), Some(64), "{text}");
+    assert_eq!(output.status.code(), Some(0), "{text}");
     assert!(
-        text.contains("tribunal/suite.yaml") && text.contains("--force"),
+        text.contains("kept   tribunal/suite.yaml") && text.contains("wrote  .github/"),
         "{text}"
     );
     assert_eq!(fs::read_to_string(&suite).unwrap(), "mine");
-    let written = fs::read_dir(&project).unwrap().count();
-    assert_eq!(written, 2, "something else was written");
+    assert!(!text.contains("client.py"), "{text}");
+    assert_eq!(init(&project, &[]).status.code(), Some(64));
     let adapter = format!("{project}/tribunal/client.py");
     fs::write(&adapter, "mine").unwrap();
     let forced = init(&project, &["--force"]);
@@ -208,6 +208,16 @@ fn nothing_is_overwritten_unless_forced() {
             .unwrap()
             .contains("# yaml-language-server:")
     );
+    fs::write(&suite, "later").unwrap();
+    assert!(init(&project, &["--force"]).status.success());
+    for (ending, text) in [("bak", "mine"), ("2.bak", "later")] {
+        assert_eq!(
+            fs::read_to_string(format!("{suite}.{ending}")).unwrap(),
+            text
+        );
+    }
+    let ignored = fs::read_to_string(format!("{project}/.gitignore")).unwrap();
+    assert_eq!(ignored.matches("/results/runs/").count(), 1);
     // Who wrote an adapter has work in it.
     assert_eq!(fs::read_to_string(&adapter).unwrap(), "mine");
     assert!(text_of(&forced).contains("kept   tribunal/client.py"));
@@ -234,10 +244,19 @@ fn a_server_that_listens_elsewhere_is_told_where_it_must() {
     let elsewhere = ["--", "127.0.0.1:{{node.port}}", "{{data_dir}}"];
     assert_eq!(init(&project, &elsewhere).status.code(), Some(0));
     let suite = format!("{project}/tribunal/suite.yaml");
-    let output = tribunal(&["run", &suite, "--only", "load", "--out", &run.out()]);
+    let output = tribunal(&["run", &suite, "--out", &run.out()]);
     let text = text_of(&output);
     assert_eq!(output.status.code(), Some(70), "{text}");
     assert!(text.contains("both its host and its port"), "{text}");
+    assert!(text.contains("1 harness error, 1 not run"), "{text}");
+    let searched = text_of(&tribunal(&["search", &suite, "--out", &run.out()]));
+    assert!(searched.contains("faults: not searched"), "{searched}");
+    for text in [text, searched] {
+        assert!(
+            text.contains("so far, it listens only on 127.0.0.1:"),
+            "{text}"
+        );
+    }
     assert_eq!(processes_of(&run), [""; 0]);
 }
 
@@ -318,4 +337,16 @@ fn the_programs_of_a_procfile_become_groups() {
     assert!(text.contains("2 nodes"), "{text}");
     let single = init(&project, &["--force", "--", "{{node.addr}}", "."]);
     assert!(text_of(&single).contains("found  server.py"));
+}
+
+#[test]
+fn a_lock_library_needs_no_program_and_gets_its_server_in_ci() {
+    let run = Run::new();
+    let project = run.folder().to_str().unwrap();
+    assert!(init(project, &["--lock"]).status.success());
+    assert!(init(project, &["--ci", "github"]).status.success());
+    let read = |name| fs::read_to_string(format!("{project}/tribunal/{name}"));
+    assert!(read("suite.yaml").unwrap().contains("type: mutex"));
+    assert!(read("setup.sh").unwrap().contains("redis-server"));
+    assert!(read("lock_client.py").is_ok() && read("client.py").is_err());
 }

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use anyhow::Context as _;
 use clap::Args;
 use tribunal_results::text::join;
 use tribunal_targets::custom::compose;
@@ -24,10 +25,11 @@ Examples:
                                                   variables (see docs/reference/command.md)
   tribunal init --requests session.har            draft the tests from a HAR file or curl commands
   tribunal init --model                           add a model of your own operations
+  tribunal init --lock                            draft the test of a lock library
   tribunal init --ci github                       add a GitHub Actions workflow
 
-Existing files are overwritten only with --force.
-Exit codes: 0 files written · 64 no program found, or a file exists.";
+Only missing files are added. --force overwrites the others, and keeps them as FILE.bak.
+Exit codes: 0 files written · 64 no program found, or the test exists already.";
 
 #[derive(Debug, Args)]
 #[command(after_help = AFTER_HELP)]
@@ -47,10 +49,13 @@ pub(super) struct InitArgs {
     /// Draft the operations from a file of curl commands, or a HAR file; no request is sent
     #[arg(long, value_name = "FILE", conflicts_with_all = ["model", "lang"])]
     requests: Option<PathBuf>,
+    /// Draft the test of a lock library, in Python or JavaScript
+    #[arg(long, conflicts_with_all = ["model", "requests", "bin", "arguments"])]
+    lock: bool,
     /// Write a CI configuration, too
     #[arg(long, value_enum, default_value = "none")]
     ci: CiProvider,
-    /// Overwrite existing files, except the adapter and the model
+    /// Overwrite existing files, except the adapter and the model, and keep backups
     #[arg(long)]
     force: bool,
     /// Arguments of the program [default: its address and its data directory]
@@ -59,7 +64,18 @@ pub(super) struct InitArgs {
 }
 
 pub(super) fn run_init(args: &InitArgs) -> CliResult {
-    let node = find_program(args)?;
+    let suites = init::read_suites(&args.dir);
+    let kept_suite = suites
+        .iter()
+        .find(|it| !args.force && it.path.ends_with("suite.yaml"));
+    let kept_suite = kept_suite.map(|it| it.text.as_str());
+    let node = match (!args.lock).then(|| find_program(args)) {
+        Some(Ok(node)) => node,
+        Some(Err(error)) if kept_suite.is_none() || args.model || args.bin.is_some() => {
+            return Err(error);
+        }
+        _ => init::library_program(&args.dir, kept_suite),
+    };
     let language = args.lang.unwrap_or(node.language);
     let source = GitSource::find();
     let schema = serde_json::to_string_pretty(&suite::schema(&suite::Catalogue::built_in()));
@@ -76,48 +92,102 @@ pub(super) fn run_init(args: &InitArgs) -> CliResult {
     if args.ci != CiProvider::None {
         files.push(init::setup_file(&args.dir, &node, language));
     }
-    let mut own_code = vec![Path::new(FOLDER).join(language.file())];
-    if let Some(path) = &args.requests {
-        use_requests(path, language, &mut files)?;
+    let own_code = add_drafts(args, language, &mut files)?;
+    if let Some(suite) = kept_suite
+        && !suite.contains(&format!("/{}", language.file()))
+    {
+        let helper = language.helper().filter(|_| !args.model && !args.lock);
+        files.retain(|it| {
+            !it.path.ends_with(language.file())
+                && helper.is_none_or(|(name, _)| !it.path.ends_with(name))
+        });
     }
-    let mut kept = Vec::new();
-    if args.model {
-        let model = init::model_files(language, &files);
-        own_code.extend(model.own_code);
-        // A project that already has a test only gets the files of the model.
-        let exists = |file: &&GeneratedFile| !args.force && args.dir.join(&file.path).exists();
-        kept.extend(files.iter().filter(exists).map(|file| file.path.clone()));
-        files.extend(model.files);
-    }
-    init::adapt_ci_files(&mut files);
-    files.retain(|file| !kept.contains(&file.path));
+    add_to_project(args, &options, (files, &own_code), suites)
+}
+
+fn add_to_project(
+    args: &InitArgs,
+    options: &InitOptions<'_>,
+    (files, own_code): (Vec<GeneratedFile>, &[PathBuf]),
+    suites: Vec<GeneratedFile>,
+) -> CliResult {
+    let (node, language) = (options.program, options.language);
     // Even --force keeps the files that contain the user's own code.
-    own_code.retain(|path| args.force && args.dir.join(path).exists());
-    files.retain(|file| !own_code.contains(&file.path));
-    let existing = init::in_the_way(&args.dir, &files);
-    if !existing.is_empty() && !args.force {
+    let (kept, mut files): (Vec<_>, Vec<_>) = files.into_iter().partition(|it| {
+        args.dir.join(&it.path).exists() && (!args.force || own_code.contains(&it.path))
+    });
+    let is_draft_lost =
+        (args.lock || args.requests.is_some()) && init::list_suites(&kept).next().is_some();
+    if args.ci == CiProvider::None && (files.is_empty() || is_draft_lost) {
         return Err(usage!(
-            "nothing was written, because these files exist: {}. Use --force to overwrite them, or \
-             choose another directory",
-            join(existing.iter().map(|path| path.display()), ", ")
+            "nothing was written, because these files exist: {}. --force overwrites them, and keeps backups",
+            join(kept.iter().map(|it| it.path.display()), ", ")
         ));
     }
-    init::write(&args.dir, &files, args.force).map_err(|(path, error)| {
-        let error = anyhow::Error::new(error);
-        CliError::usage(error.context(format!("cannot write {}", path.display())))
-    })?;
-    for path in own_code {
-        say!("kept   {}", path.display());
+    // CI also runs the suites that stay.
+    let new_count = files.len();
+    for suite in suites {
+        if files.iter().all(|it| it.path != suite.path) {
+            files.push(suite);
+        }
     }
-    if !node.is_compose && node.processes.is_empty() {
-        init::note_missing_servers(&args.dir);
+    init::adapt_ci_files(&mut files);
+    write_files(args, &files[..new_count]).map_err(CliError::usage)?;
+    print_summary(args, node, language, &files[..new_count]);
+    match init::extend_gitignore(&args.dir) {
+        Ok(true) => say!("added  Tribunal's output to .gitignore"),
+        Ok(false) => {}
+        Err(error) => note!("cannot extend .gitignore: {error}"),
     }
-    print_summary(args, &node, language, &files);
+    kept.iter()
+        .for_each(|it| say!("kept   {}", it.path.display()));
+    if init::list_suites(&files[..new_count]).next().is_some() {
+        print_next_steps(args, node, language, &files[..new_count]);
+    }
     if args.ci != CiProvider::None {
-        print_install_source(source.as_ref());
+        print_install_source(options.source);
         print_needed_secrets(args.ci, &files);
     }
     Ok(exit::PASS)
+}
+
+/// Applies --requests, --model and --lock. Returns the files that are meant for the user's own code.
+fn add_drafts(
+    args: &InitArgs,
+    language: Language,
+    files: &mut Vec<GeneratedFile>,
+) -> Result<Vec<PathBuf>, CliError> {
+    let mut own_code = vec![Path::new(FOLDER).join(language.file())];
+    if let Some(path) = &args.requests {
+        use_requests(path, language, files)?;
+    }
+    if args.model {
+        let model = init::model_files(language, files);
+        own_code.extend(model.own_code);
+        files.extend(model.files);
+    }
+    if args.lock {
+        let [suite, adapter] = init::lock_files(&args.dir, language)
+            .ok_or_else(|| usage!("--lock needs --lang python or --lang node"))?;
+        files.retain(|it| it.path != suite.path && !own_code.contains(&it.path));
+        own_code.push(adapter.path.clone());
+        files.splice(..0, [suite, adapter]);
+    }
+    Ok(own_code)
+}
+
+fn write_files(args: &InitArgs, files: &[GeneratedFile]) -> anyhow::Result<()> {
+    for file in files {
+        let path = file.path.display();
+        if let Some(backup) =
+            init::back_up(&args.dir, file).with_context(|| format!("cannot back up {path}"))?
+        {
+            say!("saved  {path} as {}", backup.display());
+        }
+    }
+    init::write(&args.dir, files, args.force).map_err(|(path, error)| {
+        anyhow::Error::new(error).context(format!("cannot write {}", path.display()))
+    })
 }
 
 fn print_needed_secrets(ci: CiProvider, files: &[GeneratedFile]) {
@@ -236,7 +306,6 @@ fn print_summary(args: &InitArgs, node: &NodeProgram, language: Language, files:
         let style = output::UNSURE;
         say!("{style}needs{style:#}  {missing}, which is not in PATH; install it first");
     }
-    print_next_steps(args, node, language, files);
 }
 
 fn print_next_steps(
@@ -245,7 +314,12 @@ fn print_next_steps(
     language: Language,
     files: &[GeneratedFile],
 ) {
-    if node.is_compose {
+    if !node.is_compose && node.processes.is_empty() {
+        init::note_missing_servers(&args.dir);
+    }
+    if args.lock {
+        say!("\nThe adapter calls a lock library for Redis: replace its calls with yours.");
+    } else if node.is_compose {
         say!(
             "\nEach service of the Compose file is a group of nodes. Clients use the one that `client.group` names."
         );
@@ -259,7 +333,7 @@ fn print_next_steps(
              takes others,\nedit `command` in the suite."
         );
     }
-    if args.requests.is_none() {
+    if args.requests.is_none() && !args.lock {
         say!(
             "\nThe adapter sends GET, PUT and POST /KEY: replace them with your requests. A web application\nneeds no adapter: see --requests."
         );
@@ -271,7 +345,7 @@ fn print_next_steps(
     if let Some(build) = &node.build {
         say!("  {build}");
     }
-    if args.requests.is_some() {
+    if args.requests.is_some() || args.lock {
         for suite in init::list_suites(files) {
             say!("  tribunal search {}", suite.path.display());
         }

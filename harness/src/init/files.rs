@@ -301,8 +301,6 @@ runs:
   # value. One passing run shows little: the option --claim repeats it.
   - name: load
     workload: { type: register, cas_share: 1, read_share: 0.3, errors: violation }
-    rate: 1000      # operations per second, all clients together
-    time: 10s
     nemesis: none
   # Every fault that applies to your system, and that a correct one should survive: kills, pauses,
   # power failures, partitions, lost replies and more. --dry-run lists them. To leave out faults or

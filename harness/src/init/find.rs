@@ -152,7 +152,7 @@ impl NodeProgram {
         self
     }
 
-    fn from_file(file: PathBuf, found_by: String) -> Self {
+    pub(super) fn from_file(file: PathBuf, found_by: String) -> Self {
         let extension = file.extension().and_then(OsStr::to_str).unwrap_or("");
         let (interpreter, language): (&[&str], _) = match extension {
             "py" => (&["python3"], Language::Python),
@@ -483,7 +483,7 @@ fn first_file_stem(folder: &Path, extension: &str) -> Option<String> {
 }
 
 /// Lists a folder in sorted order; empty if it cannot be read.
-fn sorted_entries(folder: &Path) -> Vec<PathBuf> {
+pub(super) fn sorted_entries(folder: &Path) -> Vec<PathBuf> {
     let paths = fs::read_dir(folder).into_iter().flatten().flatten();
     let mut paths: Vec<PathBuf> = paths.take(ENTRIES_MAX).map(|entry| entry.path()).collect();
     paths.sort();

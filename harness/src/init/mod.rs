@@ -8,9 +8,11 @@
 
 mod checkout;
 mod ci;
+mod existing;
 mod files;
 mod find;
 mod language;
+mod lock;
 mod model;
 mod procfile;
 mod python;
@@ -27,11 +29,13 @@ use std::process::Command;
 
 pub(crate) use checkout::find_in_checkout;
 pub(crate) use ci::{adapt_ci_files, github_secret_name, list_suites};
+pub(crate) use existing::{back_up, extend_gitignore, read_suites};
 pub(crate) use files::files_with_clients;
 pub use files::{CiProvider, InitOptions, files};
 pub(crate) use find::explain_missing_program;
 pub use find::{LOOKED_FOR, NodeProgram};
 pub use language::Language;
+pub(crate) use lock::{library_program, lock_files};
 pub(crate) use model::model_files;
 pub use procfile::ProcfileEntry;
 pub(crate) use requests::draft_suites;
@@ -60,7 +64,7 @@ pub(crate) fn list_variables(files: &[GeneratedFile]) -> BTreeSet<&str> {
 }
 
 fn is_suite(file: &GeneratedFile) -> bool {
-    file.text.starts_with("# yaml-language-server:")
+    file.path.starts_with(FOLDER) && file.path.extension().is_some_and(|it| it == "yaml")
 }
 
 /// Returns the paths of those `files` that already exist in the project.

@@ -114,8 +114,6 @@ defaults:
         args: { key: $key, from: [{ from: write, arg: value }, { from: cas, arg: to }], to: $unique }
 @NODES@runs:
   - name: load
-    rate: 1000
-    time: 10s
     nemesis: none
   - name: faults
     nemesis: auto

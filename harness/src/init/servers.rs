@@ -26,7 +26,7 @@ pub(super) struct NeededServer {
     libraries: &'static [&'static str],
 }
 
-static SERVERS: [NeededServer; 6] = [
+pub(super) static SERVERS: [NeededServer; 6] = [
     NeededServer {
         group: "db",
         system: "postgres",

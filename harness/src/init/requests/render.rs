@@ -22,7 +22,7 @@ defaults:
         http:
 @BODY@
 @NODES@runs:
-  - { name: load, nemesis: none, time: 10s }
+  - { name: load, nemesis: none }
   - { name: faults, nemesis: auto }
 ";
 

@@ -1,0 +1,150 @@
+//! The files of `tribunal init --lock`: a ready-made server, and an adapter around a lock library.
+
+use std::path::Path;
+
+use super::find::VIRTUAL_ENVIRONMENTS;
+use super::servers::SERVERS;
+use super::{FOLDER, GeneratedFile, Language, NodeProgram, ProcfileEntry, quote_for_yaml};
+
+/// Stands for a project that has no server of its own. CI installs the servers that `suite` names.
+pub(crate) fn library_program(project: &Path, suite: Option<&str>) -> NodeProgram {
+    let mut program = NodeProgram::from_file(project.into(), "no server of its own".into());
+    let servers = SERVERS.iter().filter(|it| {
+        suite
+            .unwrap_or(SUITE)
+            .contains(&format!("system: {}", it.system))
+    });
+    program.processes = Vec::from_iter(servers.map(|server| ProcfileEntry {
+        name: server.group.into(),
+        command: String::new(),
+        server: Some(server),
+    }));
+    program.interpreter.clear();
+    program.language = if project.join("package.json").is_file() {
+        Language::Node
+    } else {
+        Language::Python
+    };
+    program
+}
+
+/// The suite and its adapter; `None` if there is no draft in this language.
+pub(crate) fn lock_files(project: &Path, language: Language) -> Option<[GeneratedFile; 2]> {
+    let mut pythons = VIRTUAL_ENVIRONMENTS
+        .iter()
+        .map(|it| format!("{it}/bin/python"));
+    let python = pythons
+        .find(|it| project.join(it).exists())
+        .map(|it| format!("{{{{suite.dir}}}}/../{it}"));
+    let (starter, name, adapter) = match language {
+        Language::Python => (
+            python.as_deref().unwrap_or("python3"),
+            "lock_client.py",
+            PYTHON,
+        ),
+        Language::Node => ("node", "lock_client.mjs", NODE),
+        Language::Go | Language::Java | Language::Shell => return None,
+    };
+    let file = |name, about, text| GeneratedFile {
+        path: Path::new(FOLDER).join(name),
+        about,
+        text,
+        executable: false,
+    };
+    let suite = SUITE
+        .replace("@STARTER@", &quote_for_yaml(starter))
+        .replace("@ADAPTER@", name);
+    Some([
+        file(
+            "suite.yaml",
+            "the tests: the server, the load and the faults",
+            suite,
+        ),
+        file(name, "the adapter: calls your lock library", adapter.into()),
+    ])
+}
+
+const SUITE: &str = r#"# yaml-language-server: $schema=suite.schema.json
+#
+# A test of a lock library: see docs/how-to/locks.md.
+suite: lock
+defaults:
+  target:
+    type: command
+    options:
+      # The server that stores the locks. For others, see docs/how-to/dependencies.md.
+      groups:
+        store: { system: redis }
+      client:
+        adapter: [@STARTER@, "{{suite.dir}}/@ADAPTER@"]
+        operations: [try-acquire, release]
+  # If the lock ends with a connection, or the library renews it, write `held_until: session`.
+  workload: { type: mutex, held_until: lease }
+runs:
+  - { name: load, nemesis: none }
+  - { name: faults, nemesis: auto }
+"#;
+
+const PYTHON: &str = r#""""Calls the lock of redis-py. Replace it with your own library."""
+
+import redis
+from tribunal import Failed, serve_adapter
+
+LEASE_MS = 1000
+
+
+class Client:
+    def __init__(self, node):
+        # The environment variable TRIBUNAL_ADDRS lists all nodes, as Redlock needs.
+        self.server = redis.Redis(node.host, node.port, socket_timeout=node.timeout_ms / 1000)
+        self.locks = {}
+
+    def invoke(self, op):
+        if op.name == "try-acquire":
+            lock = self.server.lock(op.key, timeout=LEASE_MS / 1000)
+            if not lock.acquire(blocking=False):
+                raise Failed("held")
+            self.locks[op.key] = lock
+            return {"lease_ms": LEASE_MS}
+        if op.name != "release":
+            raise Failed("not-supported")
+        try:
+            self.locks.pop(op.key).release()
+        except (KeyError, redis.exceptions.LockNotOwnedError):
+            raise Failed("precondition-failed") from None
+
+    def close(self):
+        self.server.close()
+
+
+serve_adapter(Client.invoke, Client)
+"#;
+
+const NODE: &str = r#"// Calls the lock of redis-semaphore. Replace it with your own library.
+import Redis from "ioredis";
+import { Mutex } from "redis-semaphore";
+import { Failed, serveAdapter } from "./tribunal.mjs";
+
+const LEASE_MS = 1000;
+
+function connect(node) {
+  // The environment variable TRIBUNAL_ADDRS lists all nodes, as Redlock needs.
+  const server = new Redis(node.port, node.host, { commandTimeout: node.timeout_ms, retryStrategy: null });
+  return { server, locks: new Map(), close: () => server.disconnect() };
+}
+
+async function invoke({ server, locks }, op) {
+  if (op.name === "try-acquire") {
+    const lock = new Mutex(server, op.key, { lockTimeout: LEASE_MS, refreshInterval: 0, acquireAttemptsLimit: 1 });
+    if (!(await lock.tryAcquire())) throw new Failed("held");
+    locks.set(op.key, lock);
+    return { lease_ms: LEASE_MS };
+  }
+  if (op.name !== "release") throw new Failed("not-supported");
+  const lock = locks.get(op.key);
+  if (!locks.delete(op.key)) throw new Failed("precondition-failed");
+  await lock.release();
+}
+
+serveAdapter(invoke, connect);
+"#;
