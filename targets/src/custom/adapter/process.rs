@@ -318,6 +318,10 @@ pub const START_WITHIN: Duration = Duration::from_secs(10);
 /// How long a new adapter may take to read its first request, as on a busy machine.
 const FIRST_READ_WITHIN: Duration = Duration::from_secs(30);
 
+/// Lists the addresses of all nodes that serve clients. A new field in `open` would break adapters
+/// that parse it strictly.
+pub(crate) const ADDRESSES_VARIABLE: &str = "TRIBUNAL_ADDRS";
+
 /// The adapters of one run. They are started on demand, reused, and killed when the run ends.
 #[derive(Debug)]
 pub struct AdapterPool {
@@ -378,7 +382,7 @@ impl AdapterPool {
         let (mut adapter, limit, start_limit) = match reused {
             Some(adapter) => (adapter, spec.timeout, Duration::ZERO),
             None => (
-                self.start_adapter()?,
+                self.start_adapter(spec)?,
                 spec.timeout + START_WITHIN,
                 FIRST_READ_WITHIN,
             ),
@@ -393,7 +397,7 @@ impl AdapterPool {
         Ok(Box::new(AdapterClient::new(adapter, Arc::clone(self))))
     }
 
-    fn start_adapter(&self) -> Result<Adapter, Reason> {
+    fn start_adapter(&self, spec: &ClientSpec) -> Result<Adapter, Reason> {
         let failed = |text: String| Reason::new("no-adapter", text);
         let mut state = lock_mutex(&self.state);
         if state.is_closed {
@@ -403,6 +407,8 @@ impl AdapterPool {
         }
         state.alive.retain(|process| !process.has_child_exited());
         let mut env = [self.env.as_slice(), state.mark.as_slice()].concat();
+        let addresses = tribunal_results::text::join(spec.nodes.iter().map(|it| it.1), ",");
+        env.insert(0, (ADDRESSES_VARIABLE.into(), addresses));
         // If the user's environment already names an assertion file, keep it instead of creating one.
         let has_file = env.iter().any(|(name, _)| name == OUTPUT_VARIABLE);
         if let Some(directory) = state.assertions.as_deref() {

@@ -539,11 +539,12 @@ fn check_template(
 
 /// Rejects template variables in an option that does not support them.
 pub(super) fn reject_variables(path: &str, text: &str) -> Result<(), OptionError> {
-    let Some(name) = stray_variable(text) else {
-        return Ok(());
-    };
+    stray_variable(text).map_or(Ok(()), |name| reject_variable(path, name))
+}
+
+pub(super) fn reject_variable(path: &str, name: &str) -> Result<(), OptionError> {
     let advice = match path.starts_with("client") {
-        true => "the adapter gets its node from `open`",
+        true => "the adapter gets its node from `open`, and all nodes from $TRIBUNAL_ADDRS",
         false => {
             "the option supports only {{suite.dir}}, and only if the suite is read from a file"
         }

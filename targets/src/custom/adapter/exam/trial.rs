@@ -16,6 +16,7 @@ use tribunal_results::{Operation, Reason};
 use super::AdapterCheckOutcome::{self, Fault, Pass};
 use super::{AdapterCheckResult, AdapterTest, is_unsupported};
 use crate::custom::adapter::message::{AdapterOutcome, AdapterRequest, AdapterResponse};
+use crate::custom::adapter::process::ADDRESSES_VARIABLE;
 use crate::custom::adapter::process::Adapter;
 use crate::target::ClientSpec;
 
@@ -30,15 +31,16 @@ const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The reason code for a response that does not arrive in time.
 pub(super) const TIMED_OUT: &str = "late";
+const LATE_ADVICE: &str =
+    "answer every request within timeout_ms, even if the server sends no greeting or response";
+const SILENCE_ADVICE: &str =
+    "print one line for every request, and flush it (print(…, flush=True) in Python)";
 
 /// The result of a check that got no valid response, with advice on how to fix the adapter.
 pub(super) fn no_response_fault(step: &str, reason: &Reason) -> AdapterCheckOutcome {
     let Reason { code, text } = reason;
     Fault(match code.as_str() {
-        TIMED_OUT => format!(
-            "{step}: no response in time; print one line for every request, and flush it (print(…, \
-             flush=True) in Python)"
-        ),
+        TIMED_OUT => format!("{step}: no response in time; {text}"),
         "adapter-ended" => format!("{step}: {text}; catch every error, and return info or fail"),
         _ => format!("{step}: {text}; answer each request once, in order, with its own id"),
     })
@@ -46,6 +48,8 @@ pub(super) fn no_response_fault(step: &str, reason: &Reason) -> AdapterCheckOutc
 
 pub(super) struct AdapterUnderTest {
     adapter: Adapter,
+    command: Vec<String>,
+    env: Vec<(String, String)>,
     spec: ClientSpec,
 }
 
@@ -57,7 +61,12 @@ impl AdapterUnderTest {
         operation_timeout: Duration,
     ) -> io::Result<Self> {
         Ok(Self {
-            adapter: Adapter::start(command, env)?,
+            adapter: Adapter::start(
+                command,
+                &[&[(ADDRESSES_VARIABLE.into(), address.to_string())], env].concat(),
+            )?,
+            command: command.to_vec(),
+            env: env.to_vec(),
             spec: ClientSpec {
                 process: 1,
                 node: "n1".into(),
@@ -69,6 +78,31 @@ impl AdapterUnderTest {
     }
 
     pub(super) async fn open_connection(&mut self) -> Result<AdapterResponse, Reason> {
+        match self.send_open().await {
+            Err(reason)
+                if reason.code == TIMED_OUT && !self.can_answer().await.unwrap_or(false) =>
+            {
+                Err(Reason::new(TIMED_OUT, SILENCE_ADVICE))
+            }
+            result => result,
+        }
+    }
+
+    /// Whether another instance answers `open` when it has no server to wait for.
+    async fn can_answer(&self) -> io::Result<bool> {
+        let mut other = Self::start(
+            &self.command,
+            &self.env,
+            unused_address().await?,
+            self.spec.timeout,
+        )?;
+        Ok(!other
+            .send_open()
+            .await
+            .is_err_and(|it| it.code == TIMED_OUT))
+    }
+
+    async fn send_open(&mut self) -> Result<AdapterResponse, Reason> {
         let request = AdapterRequest::open(&self.spec);
         self.call_with_timeout(START_WITHIN + self.spec.timeout, &request)
             .await
@@ -88,14 +122,14 @@ impl AdapterUnderTest {
         request: &AdapterRequest,
     ) -> Result<AdapterResponse, Reason> {
         let answer = timeout(limit, self.adapter.call(request)).await;
-        answer.unwrap_or_else(|_| Err(Reason::new(TIMED_OUT, "")))
+        answer.unwrap_or_else(|_| Err(Reason::new(TIMED_OUT, LATE_ADVICE)))
     }
 
     /// Pipelines the requests, and reads the responses in order.
     pub(super) async fn call_all(&mut self, requests: &[AdapterRequest]) -> Result<(), Reason> {
         let limit = self.spec.timeout + RESPONSE_GRACE;
         let answered = timeout(limit, self.adapter.call_all(requests)).await;
-        answered.unwrap_or_else(|_| Err(Reason::new(TIMED_OUT, "")))
+        answered.unwrap_or_else(|_| Err(Reason::new(TIMED_OUT, LATE_ADVICE)))
     }
 
     /// Closes the adapter's standard input, and returns whether the adapter then exits.

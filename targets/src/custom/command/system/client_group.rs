@@ -1,8 +1,10 @@
 //! Chooses the group of nodes that clients access.
 
 use tribunal_results::options::OptionError;
+use tribunal_results::template;
 
 use super::CommandSystem;
+use crate::custom::command::options::reject_variable;
 
 impl CommandSystem {
     /// The group that clients access: by default, the only long-running program of the user.
@@ -17,6 +19,23 @@ impl CommandSystem {
             .group
             .as_deref()
             .or_else(|| only?.name.as_deref())
+    }
+
+    /// Rejects the variables of groups, which only nodes get.
+    pub(super) fn check_client_env(&self) -> Result<(), OptionError> {
+        let is_of_group = |variable: &&str| {
+            let mut rests = self
+                .groups
+                .iter()
+                .filter_map(|it| variable.strip_prefix(it.name.as_deref()?));
+            rests.any(|rest| rest.is_empty() || rest.starts_with(['.', ':', '[']))
+        };
+        for (name, value) in &self.common.client.env {
+            if let Some(variable) = template::variables(value).find(is_of_group) {
+                return reject_variable(&format!("client.env.{name}"), variable);
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn check_client_group(&self) -> Result<(), OptionError> {
@@ -60,6 +79,25 @@ mod tests {
 
     use super::*;
     use crate::target::Configured as _;
+
+    #[test]
+    fn the_variables_of_groups_are_rejected_in_an_adapters_environment() {
+        for (text, is_valid) in [
+            ("{{kv}}", false),
+            ("{{kv.url}}", false),
+            ("{{.Name}}", true),
+        ] {
+            let client = json!({ "adapter": ["sh"], "env": { "A": text } });
+            let options = json!({ "command": ["sh"], "groups": { "kv": {} }, "client": client });
+            assert_eq!(
+                CommandSystem::configure(&options)
+                    .unwrap()
+                    .check_client_env()
+                    .is_ok(),
+                is_valid
+            );
+        }
+    }
 
     #[test]
     fn clients_use_the_only_long_running_program_by_default() {

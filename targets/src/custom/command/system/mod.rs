@@ -364,6 +364,7 @@ impl Configured for CommandSystem {
             .iter()
             .try_for_each(|group| group.check(nodes))?;
         self.check_client_group()?;
+        self.check_client_env()?;
         self.check_test_template()?;
         Ok(self.common.client.operations())
     }
