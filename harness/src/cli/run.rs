@@ -21,6 +21,7 @@ use crate::campaign::engine::{Jobs, TrialEngine};
 use crate::campaign::fix_verdict::FixVerdict;
 use crate::campaign::regression::{FailureStore, is_failure_file, write_source};
 use crate::campaign::shard::ShardManifest;
+use crate::cluster::LISTENS_ELSEWHERE;
 use crate::judge::programs::probe_programs;
 use crate::run::status::StatusDisplay;
 use crate::run::{ControllerRuntimes, Measuring, RunContext, RunOutcome, execute_with};
@@ -353,9 +354,18 @@ async fn execute_plans(
         stored,
         origins,
     } = context;
+    let mut unreachable: Vec<&Plan> = Vec::new();
     for plan in plans {
         if *stop.borrow() {
             break;
+        }
+        if let Some(first) = unreachable.iter().find(|it| it.starts_like(plan)) {
+            note!(
+                "{}: not run, since it starts like {}",
+                plan.name,
+                first.name
+            );
+            continue;
         }
         let run_context = RunContext {
             out: args.out.out.clone(),
@@ -367,7 +377,8 @@ async fn execute_plans(
             fabric: fabric.clone(),
             private: private.clone(),
         };
-        let status = StatusDisplay::new(&plan.name, args.quiet);
+        let mut status = StatusDisplay::new(&plan.name, args.quiet);
+        status.warning_file.clone_from(&args.warning_file);
         let is_human = args.format == RunOutputFormat::Human;
         if is_human {
             github::begin_group(&plan.name);
@@ -377,20 +388,16 @@ async fn execute_plans(
         }
         let origin = origins.get(&(plan.suite.clone(), plan.name.clone()));
         let measuring = choose_measuring(args, origin.filter(|_| !stored.contains(plan)));
-        let mut plan = plan.clone();
+        let (stated, mut plan) = (plan, plan.clone());
         let finished = execute_with(&mut plan, measuring, &run_context, &status).await;
         drop(status);
         if is_human {
             github::end_group();
         }
         let finished = finished?;
-        if finished.verdict.class == ResultClass::Violation {
-            write_source(finished.dir.path(), &args.suite);
-        }
-        match args.format {
-            RunOutputFormat::Human => run_result::print_run(&finished, args.output_detail()),
-            RunOutputFormat::Json => output::print_json(&finished)?,
-        }
+        let error = finished.info.error.as_deref().unwrap_or_default();
+        unreachable.extend(error.contains(LISTENS_ELSEWHERE).then_some(stated));
+        report_run(args, &finished)?;
         if let (Some(corpus), ResultClass::Violation) = (corpus, finished.verdict.class) {
             corpus.keep(&plan, &finished.verdict)?;
         }
@@ -400,6 +407,17 @@ async fn execute_plans(
         if failed {
             break;
         }
+    }
+    Ok(())
+}
+
+fn report_run(args: &RunArgs, finished: &RunOutcome) -> anyhow::Result<()> {
+    if finished.verdict.class == ResultClass::Violation {
+        write_source(finished.dir.path(), &args.suite);
+    }
+    match args.format {
+        RunOutputFormat::Human => run_result::print_run(finished, args.output_detail()),
+        RunOutputFormat::Json => output::print_json(finished)?,
     }
     Ok(())
 }

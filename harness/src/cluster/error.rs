@@ -8,6 +8,9 @@ use std::time::Duration;
 
 use tribunal_results::{NodeId, NodeState};
 
+/// Precedes the addresses of a node that does not listen where it is probed.
+pub(crate) const LISTENS_ELSEWHERE: &str = "it listens only on ";
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnreadyNode {
     pub node: NodeId,

@@ -1,19 +1,22 @@
 //! Decides when a node is ready: the target's probe must succeed, and the node itself must answer it.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 use tribunal_results::NodeState;
+use tribunal_results::text::list_first;
 use tribunal_targets::Status;
 use tribunal_targets::node::service::lifecycle::{HealthCheck, StartCondition};
 
-use super::error::{ClusterError, UnreadyNode};
+use super::error::{ClusterError, LISTENS_ELSEWHERE, UnreadyNode};
 use super::idle::IdleDetector;
 use super::node::ClusterNode;
 use super::process_status::ProcessStatus;
 use super::procfs;
 use super::restart::STABLE_UPTIME;
+use super::socket_tables::read_listeners;
 
 /// The initial and the maximum timeout of a readiness probe. The timeout starts short, since a node
 /// may never answer a request that arrived during its startup. It then grows, to allow for slow
@@ -271,11 +274,34 @@ impl ClusterNode {
         )
     }
 
+    /// Says where a node listens that was never ready, and refuses its probes.
+    pub(super) fn describe_other_listeners(&self, status: &ProcessStatus) -> Option<String> {
+        let is_refusing = !status.past.was_ready && status.detail.contains("Connection refused");
+        let pid = status
+            .pid
+            .filter(|_| is_refusing && self.location.listener_inode().is_none())?;
+        let inodes = BTreeSet::from_iter(
+            procfs::node_members(pid)
+                .into_iter()
+                .flat_map(procfs::socket_inodes),
+        );
+        let listeners = read_listeners(&self.location.network).ok()?.into_iter();
+        let own = BTreeSet::from_iter(
+            listeners
+                .filter(|it| inodes.contains(&it.inode))
+                .map(|it| it.local),
+        );
+        (!own.is_empty()).then(|| format!("{LISTENS_ELSEWHERE}{}", list_first(own, 4)))
+    }
+
     pub(super) fn describe_unready(&self) -> UnreadyNode {
         let status = self.status.borrow();
         UnreadyNode {
             node: self.id().clone(),
-            detail: self.describe_delay(&status),
+            detail: match self.describe_other_listeners(&status) {
+                Some(text) => format!("{text}; {}", self.describe_delay(&status)),
+                None => self.describe_delay(&status),
+            },
             log: self.logs.most_relevant_file(status.log_start).to_owned(),
             taken: self.logs.find_address_in_use(status.log_start),
         }

@@ -74,6 +74,26 @@ impl Cluster {
         }
     }
 
+    /// Completes with a warning once a node listens elsewhere. That is no error yet, since a server
+    /// may open its ports one by one.
+    pub(crate) async fn detect_wrong_address(&self) -> String {
+        let mut previous = None;
+        loop {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            let found = self.nodes.iter().find_map(|node| {
+                let listeners = node.describe_other_listeners(&node.status.borrow())?;
+                Some(format!(
+                    "waiting for {} to listen on {{{{node.addr}}}}; so far, {listeners}",
+                    node.id()
+                ))
+            });
+            match found {
+                Some(text) if previous.as_ref() == Some(&text) => return text,
+                other => previous = other,
+            }
+        }
+    }
+
     /// Stops each node once all nodes that need it have stopped, and returns the errors.
     pub(super) async fn stop_nodes(&self) -> Vec<String> {
         // A node holds a receiver of each node that it needs, until it has stopped.

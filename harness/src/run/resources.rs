@@ -145,7 +145,7 @@ impl RunResources {
                 let stuck = await_stuck_startup(trigger.map(|_| plan), cluster, bypass);
                 *abandoned = unless_stopped(&mut stop, stuck).await;
             };
-            let is_ready = start_nodes(plan, (cluster, bypass), stalls, interrupted).await?;
+            let is_ready = start_nodes(run, (cluster, bypass), stalls, interrupted).await?;
             if is_ready && trigger == Some(SwitchTrigger::BeforeLoad) && plan.breaks_peer_links() {
                 *abandoned = bypass.find_reason_for_switch().await;
             }
@@ -259,11 +259,29 @@ fn start_log_clock(
 
 /// Returns whether all nodes became ready before `interrupted` completed.
 async fn start_nodes(
-    plan: &Plan,
+    ActiveRun { plan, status, .. }: ActiveRun<'_>,
     (cluster, bypass): (&Arc<Cluster>, &BypassMonitor),
     stalls: &mut StallMonitor,
     interrupted: impl Future<Output = ()>,
 ) -> anyhow::Result<bool> {
+    let warning = async {
+        // In the deterministic machine, a further timer would change what stored runs replay.
+        if plan.deterministic.is_none() && plan.hosting().is_described() {
+            status.warn(&format!(
+                "{}: {}",
+                plan.name,
+                cluster.detect_wrong_address().await
+            ));
+        }
+        std::future::pending().await
+    };
+    let interrupted = async {
+        tokio::select! {
+            biased;
+            () = interrupted => {}
+            () = warning => {}
+        }
+    };
     let (mut interrupted, mut is_interrupted) = (std::pin::pin!(interrupted), false);
     let noted = async {
         interrupted.as_mut().await;

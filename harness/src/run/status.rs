@@ -1,6 +1,7 @@
 //! Shows the state of a run on standard error: live lines on a terminal, plain lines elsewhere.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -28,6 +29,8 @@ fn show_line(bar: &ProgressBar, text: &str) {
 
 /// Shows what a run is doing, on standard error.
 pub struct StatusDisplay {
+    /// Gets a copy of the warning, for a search that runs this process quietly.
+    pub(crate) warning_file: Option<PathBuf>,
     shared: Arc<SharedDisplayState>,
 }
 
@@ -104,6 +107,7 @@ impl StatusDisplay {
 
     fn with_mode(mode: DisplayMode, name: &str) -> Self {
         Self {
+            warning_file: None,
             shared: Arc::new(SharedDisplayState {
                 mode,
                 progress: Mutex::new(RunProgress {
@@ -138,6 +142,15 @@ impl StatusDisplay {
         let output = work.await;
         lines.all.set_draw_target(ProgressDrawTarget::stderr());
         output
+    }
+
+    pub(super) fn warn(&self, line: &str) {
+        self.remark(line);
+        if let Some(file) = &self.warning_file
+            && let Err(error) = std::fs::write(file, line)
+        {
+            tracing::warn!("cannot write {}: {error}", file.display());
+        }
     }
 
     /// Prints a line that stays on the screen.

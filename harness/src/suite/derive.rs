@@ -133,6 +133,12 @@ impl Plan {
         }
     }
 
+    /// Whether both plans start the same commands in the same network.
+    pub(crate) fn starts_like(&self, other: &Self) -> bool {
+        (&self.target, &self.versions, self.fabric)
+            == (&other.target, &other.versions, other.fabric)
+    }
+
     /// The plan of the run that measures the baseline; `None` if this plan gets none.
     pub(crate) fn baseline_plan(&self, origin: &PlanOrigin) -> Option<Self> {
         let mut plan = self.clone();

@@ -1,5 +1,6 @@
 //! Measures the baseline of each plan once for a whole search.
 
+use std::path::Path;
 use std::time::Duration;
 
 use tribunal_nemesis::fabric::FabricKind;
@@ -7,6 +8,7 @@ use tribunal_results::run::RunDir;
 
 use super::{SearchOptions, SearchTrial, write_suite};
 use crate::campaign::engine::{Flow, TrialEngine, TrialRequest};
+use crate::cluster::LISTENS_ELSEWHERE;
 use crate::judge::plan_gaps::UNPROXIED_PORT;
 use crate::program::clock::RunClock;
 use crate::record;
@@ -60,11 +62,10 @@ impl SearchOptions {
             let last = failures
                 .last()
                 .filter(|it| it.name == plan.name && !it.is_found());
-            if last
-                .and_then(|it| it.run.as_ref())
-                .is_some_and(|run| run.verdict.evidence.total.ok == 0)
+            if let Some(run) = last.and_then(|it| it.run.as_ref())
+                && run.verdict.evidence.total.ok == 0
             {
-                self.drop_plans_like(index, engine);
+                self.drop_plans_like(index, run.verdict.claim.contains(LISTENS_ELSEWHERE), engine);
             }
             index += 1;
         }
@@ -122,7 +123,7 @@ impl SearchOptions {
     }
 
     /// Leaves out the later plans of a system that has served no call.
-    fn drop_plans_like(&mut self, index: usize, engine: TrialEngine<'_>) {
+    fn drop_plans_like(&mut self, index: usize, is_unreachable: bool, engine: TrialEngine<'_>) {
         let baseline = |index: usize| {
             let plan = self.plans[index].baseline_plan(&self.origins[index])?;
             Some((
@@ -133,8 +134,10 @@ impl SearchOptions {
                 plan.fabric,
             ))
         };
-        let alike =
-            (index + 1..self.plans.len()).filter(|other| baseline(*other) == baseline(index));
+        let alike = (index + 1..self.plans.len()).filter(|other| {
+            baseline(*other) == baseline(index)
+                || (is_unreachable && self.plans[*other].starts_like(&self.plans[index]))
+        });
         for name in Vec::from_iter(alike.map(|other| self.plans[other].name.clone())) {
             engine.report_step(format!(
                 "{name}: not searched, since the same system has served no call"
@@ -168,7 +171,12 @@ impl SearchOptions {
             result = Some(it);
             Flow::Continue
         };
-        engine.run_each([request].into_iter(), keep).await;
+        let warning = tempfile::NamedTempFile::new_in(&self.out)?;
+        let request = request.with([format!("--warning-file={}", warning.path().display())]);
+        tokio::select! {
+            _ = engine.run_each([request].into_iter(), keep) => {}
+            () = relay_warning(warning.path(), engine) => {}
+        }
         let Some(result) = result else {
             return Ok(None);
         };
@@ -194,4 +202,15 @@ fn has_used_switch(trial: &SearchTrial) -> bool {
         .map(|run| RunDir::at(&run.directory).plan());
     let plan = file.and_then(|file| load_recorded(&file).ok()?);
     plan.is_some_and(|plan| plan.fabric == FabricKind::Switch)
+}
+
+/// Shows the warning of a baseline while it still waits for its nodes. Never completes.
+async fn relay_warning(file: &Path, engine: TrialEngine<'_>) {
+    let mut text = String::new();
+    while text.is_empty() {
+        tokio::time::sleep(Duration::from_millis(250)).await;
+        text = std::fs::read_to_string(file).unwrap_or_default();
+    }
+    engine.report_step(text);
+    std::future::pending().await
 }
