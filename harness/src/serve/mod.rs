@@ -13,6 +13,7 @@
 //! | `run_cache` | reads the runs, and rereads one only when its files change |
 //! | `list` | the list of runs, filtered and paged |
 //! | `failures` | recent failures |
+//! | `searches` | the list of searches, and their reports |
 //! | `run` | a run and its files |
 //! | `operations`, `indexes` | all operations of a run, fetched as they come into view |
 //! | `live`, `live_checks` | a run in progress, and its streaming check |
@@ -29,6 +30,7 @@ mod live_checks;
 mod operations;
 mod run;
 mod run_cache;
+mod searches;
 mod trends;
 
 use std::net::IpAddr;
@@ -87,6 +89,12 @@ fn router(site: SharedServerState) -> Router {
         .route("/live.js", get(live::serve_live_script))
         .route("/run/{suite}/{name}/live", get(live::show_live_run))
         .route("/run/{suite}/{name}/events", get(live::serve_status_events))
+        .route("/searches", get(searches::show_searches))
+        .route("/out/searches/{name}", get(searches::serve_search_report))
+        .route(
+            "/out/{suite}/{name}/report.html",
+            get(searches::redirect_to_run),
+        )
         .route("/trends", get(trends::show_trends))
         .route("/compare", get(compare::show_comparison))
         .route("/operations.js", get(operations::serve_timeline_script))

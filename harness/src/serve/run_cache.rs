@@ -21,7 +21,9 @@ use crate::run::leftovers;
 
 pub(super) const RUNS_MAX: usize = 100_000;
 /// Maximum size of a `run.json` or `verdict.json` that is read, in bytes.
-const BYTES_MAX: u64 = 16 << 20;
+pub(super) const BYTES_MAX: u64 = 16 << 20;
+/// The folder with the reports of searches, and the suites of their runs.
+pub(super) const SEARCHES: &str = "searches";
 /// Maximum length of a cached text, in characters.
 const TEXT_MAX: usize = 400;
 
@@ -64,6 +66,17 @@ pub(super) struct RunOverview {
 }
 
 impl RunOverview {
+    /// The class of a finished run, if it may count in a rate. A search deletes most runs that pass.
+    pub(super) fn sampled_class(&self) -> Option<ResultClass> {
+        let suite_folder = self
+            .info
+            .command
+            .get(2)
+            .and_then(|it| Path::new(it).parent());
+        self.class
+            .filter(|_| !self.is_on && !suite_folder.is_some_and(|it| it.ends_with(SEARCHES)))
+    }
+
     /// A result class, `running` or `unreadable`.
     pub(super) fn class_name(&self) -> &'static str {
         match (self.is_on, self.class) {
@@ -111,6 +124,7 @@ pub(super) struct PartialRunInfo {
     pub faults: Vec<String>,
     pub seed: u64,
     pub clients: usize,
+    command: Vec<String>,
     /// When the run started, in UTC.
     pub started: String,
     /// The duration of each phase, in milliseconds.
@@ -298,6 +312,7 @@ fn read_run(id: &RunId, dir: &RunDir) -> RunOverview {
     ] {
         truncate_text(text);
     }
+    info.command.truncate(3);
     info.faults.truncate(100);
     info.faults.iter_mut().for_each(truncate_text);
     let mut verdict = verdict.unwrap_or_default();
@@ -318,7 +333,7 @@ fn truncate_text(text: &mut String) {
     }
 }
 
-fn read_json<T: DeserializeOwned>(path: &Path) -> Option<T> {
+pub(super) fn read_json<T: DeserializeOwned>(path: &Path) -> Option<T> {
     if fs::metadata(path).ok()?.len() > BYTES_MAX {
         return None;
     }

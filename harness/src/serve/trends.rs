@@ -93,7 +93,7 @@ pub(super) fn trend_url(suite: &str, plan: &str) -> String {
 
 /// Whether a run found a violation or a regression; `None` if it has no verdict.
 fn has_failed(run: &RunOverview) -> Option<bool> {
-    match run.class.filter(|_| !run.is_on)? {
+    match run.sampled_class()? {
         ResultClass::Violation | ResultClass::Regression => Some(true),
         ResultClass::Pass => Some(false),
         _ => None,
@@ -102,7 +102,7 @@ fn has_failed(run: &RunOverview) -> Option<bool> {
 
 /// Whether a run ended without a clear verdict; `None` if it did not finish.
 fn is_undecided(run: &RunOverview) -> Option<bool> {
-    match run.class.filter(|_| !run.is_on)? {
+    match run.sampled_class()? {
         ResultClass::Inconclusive | ResultClass::Insufficient => Some(true),
         ResultClass::Pass | ResultClass::Violation | ResultClass::Regression => Some(false),
         _ => None,

@@ -371,3 +371,33 @@ fn ten_thousand_runs_are_listed() {
     // A second here; the machines of CI are shared.
     assert!(took.as_secs() < 10, "{took:?}");
 }
+
+#[test]
+fn searches_are_listed_and_their_runs_count_in_no_rate() {
+    let site = Site::of(|out| {
+        let info = put(out, "a", "01-x", "violation", "").join("run.json");
+        let command = r#"["tribunal","run","out/searches/1.yaml"]"#;
+        fs::write(
+            &info,
+            fs::read_to_string(&info)
+                .unwrap()
+                .replace(r#"[""]"#, command),
+        )
+        .unwrap();
+        let report = serde_json::json!({
+            "suite": "a", "class": "violation", "claim": HOSTILE, "runs": { "total": 9, "passed": 8 }, "gaps": [],
+        });
+        fs::create_dir(out.join("searches")).unwrap();
+        fs::write(out.join("searches/s.json"), report.to_string()).unwrap();
+        fs::write(out.join("searches/s.html"), "the report").unwrap();
+    });
+    let list = site.get("/searches").body;
+    assert!(
+        list.contains("/out/searches/s") && !list.contains("<script>"),
+        "{list}"
+    );
+    assert_eq!(site.get("/out/searches/s").body, "the report");
+    assert_eq!(site.get("/out/searches/..%2Fsearches%2Fs").status, 404);
+    assert_eq!(site.get("/out/a/01-x/report.html").status, 303);
+    assert!(!site.get("/trends").body.contains("100.0 %"));
+}
