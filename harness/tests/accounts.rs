@@ -40,6 +40,7 @@ fn lost_writes_are_one_incident_with_the_unusual_line_among_thousands() {
         "writes are lost; n1 acknowledged all of them",
         "n1 acknowledges p",
         "kill n1",
+        "n1 restarts",
         "n1 │ info no snapshot for <b>***",
         "n1 answers p",
         ", but without ",

@@ -61,6 +61,7 @@ fn cyclic(text: &str, lengths: &[u64]) -> RunVerdict {
 
 /// Finds the drawn texts that overlap each other, or overflow their box or drawing.
 const COLLISIONS: &str = "(() => {
+    for (const fold of document.querySelectorAll('.contradiction details')) fold.open = true;
     const seen = (e) => e.getBoundingClientRect();
     const all = [...document.querySelectorAll('.contradiction svg')].filter((svg) => seen(svg).width);
     const out = (a, b) => a.left < b.left - 1 || a.right > b.right + 1 || a.top < b.top - 1 || a.bottom > b.bottom + 1;

@@ -61,10 +61,7 @@ fn the_object_of_a_contradiction_has_its_history_below() {
     let info = info(ResultClass::Violation, "");
     let verdict = verdict(ResultClass::Violation, "k", vec![anomaly("k", vec![3, 7])]);
     let page = page(&history(9, "k"), &info, &verdict, "");
-    let strip = page
-        .split_once("<details class=\"object\" open>")
-        .unwrap()
-        .1;
+    let strip = page.split_once("<details class=\"object\">").unwrap().1;
     let strip = strip.split_once("</details>").unwrap().0;
     assert!(strip.contains("All operations on <code>k</code> around it"));
     let bars = strip.matches("<rect class=\"bar").count();
@@ -286,8 +283,8 @@ fn every_report_shows_the_candidate_faults_however_many_facts_precede_them() {
     assert!(junit::render(&runs).unwrap().contains("kill n7"));
     assert!(markdown::render(&runs).contains("\n    - kill n7\n"));
     let page = page(&history(9, ""), &info, &verdict, "");
-    let (above_drawing, _) = page.split_once("<svg class=\"calls").unwrap();
-    assert!(above_drawing.contains("<li>kill n7</li>"));
+    let (_, below_drawing) = page.split_once("<svg class=\"calls").unwrap();
+    assert!(below_drawing.contains("<li>kill n7</li>"));
 }
 
 #[test]
@@ -458,4 +455,24 @@ fn markdown_names_what_failed_and_how_to_repeat_it() {
     assert!(text.contains("- **stale-read**: p1 read an old value"));
     assert!(text.contains("- reproduce: ` tribunal run --seed 42  `"));
     assert_eq!(markdown::render(&[]), "## Tribunal: no runs\n\n");
+}
+
+#[test]
+fn equal_crashes_of_several_nodes_are_one_card() {
+    use tribunal_results::verdict::symptom::SymptomDetail;
+    let exits = [("n1", "bad log"), ("n2", "bad log"), ("n3", "no memory")].map(|(node, error)| {
+        let mut exit = anomaly("", Vec::new());
+        exit.sentence = format!("{node} exited\nlogged error: {error}");
+        (exit, Some(SymptomDetail::Exit { node: node.into() }))
+    });
+    let mut verdict = verdict(ResultClass::Violation, "", Vec::new());
+    verdict.verdicts = vec![Verdict::with_symptoms("crash-log", exits.into(), 3)];
+    let page = page(
+        &history(9, ""),
+        &info(ResultClass::Violation, ""),
+        &verdict,
+        "",
+    );
+    assert_eq!(page.matches("<article").count(), 2);
+    assert!(page.contains("id=\"contradiction-2\">n2 exited") && !page.contains("were counted"));
 }

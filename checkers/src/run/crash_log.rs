@@ -4,6 +4,7 @@ use tribunal_results::assertion::AssertionLine;
 use tribunal_results::history::fault::SelfExit;
 use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::record::LogGap;
+use tribunal_results::text::output::strip_colours;
 use tribunal_results::text::{LOGGED_ERROR, clip, join};
 use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::verdict::reasons::LOST_EVIDENCE;
@@ -268,7 +269,11 @@ fn count_lines(record: &RunRecord) -> usize {
 /// Describes the lines of a restarted node that would count as crashes without its restart policy.
 fn describe_deliberate_exits(log: &NodeLog, assume: &Assumptions) -> Option<String> {
     let mut lines = log.lines.iter().filter(|line| is_crash(line, assume));
-    let first: String = lines.next()?.trim().chars().take(QUOTED_MAX).collect();
+    let first: String = strip_colours(lines.next()?)
+        .trim()
+        .chars()
+        .take(QUOTED_MAX)
+        .collect();
     let count = explain::pluralize(1 + lines.count(), "fatal message");
     Some(format!(
         "{count} in the log of {}, such as {first:?}",
@@ -321,7 +326,7 @@ fn describe_tracebacks(record: &RunRecord) -> Option<String> {
     let tracebacks = explain::pluralize(total, "traceback");
     let quotes = exceptions
         .iter()
-        .map(|line| format!("`{}`", clip(line, QUOTED_MAX)));
+        .map(|line| format!("`{}`", clip(&strip_colours(line), QUOTED_MAX)));
     let examples = match exceptions.is_empty() {
         true => String::new(),
         false => format!(", such as {}", join(quotes, " and ")),

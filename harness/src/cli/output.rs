@@ -13,6 +13,7 @@ use serde_json::Value as Json;
 use tribunal_results::assertion::AssertionTally;
 use tribunal_results::report::text::{clip, counted, visible};
 use tribunal_results::run::{RunDir, RunInfo, quoted};
+use tribunal_results::text::output::{find_own_frame, is_frame, strip_colours};
 use tribunal_results::text::{LOGGED_ERROR, headline_lines};
 use tribunal_results::verdict::AnswerCounts;
 use tribunal_results::verdict::gap::{Gap, GapKind};
@@ -92,8 +93,9 @@ impl Block {
         detail: OutputDetail,
     ) {
         let (style, label) = (style_for_class(class), label.to_uppercase());
-        let mut lines = headline_lines(text).map(|line| visible(line.trim()).into_owned());
-        let first = lines.next().unwrap_or_default();
+        let text = strip_colours(text);
+        let mut lines = headline_lines(&text).map(str::trim);
+        let first = visible(lines.next().unwrap_or_default());
         self.add_line(format!(
             "{style}{label}{style:#} {}  {first}",
             visible(name)
@@ -101,17 +103,12 @@ impl Block {
         let mut quoted = Vec::from_iter(lines);
         // Other results end with advice, or begin with a request.
         if class == ResultClass::Violation && quoted.len() > detail.limit(QUOTED_LINES_MAX) {
-            let omitted = if quoted[0].starts_with(LOGGED_ERROR) {
-                1..quoted.len() - LINES_AFTER_ERROR
-            } else {
-                0..quoted.len() - (QUOTED_LINES_MAX - 1)
-            };
-            quoted.splice(omitted, ["…".to_owned()]);
+            quoted = shorten_output(&quoted);
         }
         self.0.extend(
             quoted
                 .iter()
-                .map(|line| format!("  {FAINT}│{FAINT:#} {line}")),
+                .map(|line| format!("  {FAINT}│{FAINT:#} {}", visible(line))),
         );
     }
 
@@ -152,6 +149,27 @@ impl Block {
     pub(super) fn print(&self) {
         self.0.iter().for_each(|line| say!("{line}"));
     }
+}
+
+/// Keeps the error, the user's own stack frame, and the last lines.
+fn shorten_output<'a>(lines: &[&'a str]) -> Vec<&'a str> {
+    let has_error = lines.first().is_some_and(|it| it.starts_with(LOGGED_ERROR));
+    let tail = if has_error {
+        LINES_AFTER_ERROR
+    } else {
+        QUOTED_LINES_MAX - 1
+    };
+    let frame = find_own_frame(lines);
+    let mut kept = Vec::new();
+    for (at, &line) in lines.iter().enumerate() {
+        let is_last = at + tail >= lines.len() && !(frame.is_some() && is_frame(line));
+        if is_last || Some(at) == frame || (at == 0 && has_error) {
+            kept.push(line);
+        } else if kept.last() != Some(&"…") {
+            kept.push("…");
+        }
+    }
+    kept
 }
 
 /// The one command that a result suggests.

@@ -154,12 +154,21 @@ impl<'a> RunResult<'a> {
     fn add_anomaly(&self, block: &mut Block, anomaly: &Anomaly) {
         let is_full = self.detail == OutputDetail::Full;
         let account = record::read_account(self.dir);
-        if account.is_informative() && (self.verdict.class == ResultClass::Violation || is_full) {
+        let has_account =
+            account.is_informative() && (self.verdict.class == ResultClass::Violation || is_full);
+        if has_account {
             self.add_account(block, &account);
         }
+        // The headline and the events tell all of a stale read. Its proof would repeat their calls.
+        let omits_proof = !is_full && has_account && anomaly.name == "stale-read";
+        let is_about_call = |fact: &str| {
+            fact.strip_prefix('p')
+                .is_some_and(|it| it.starts_with(char::is_numeric))
+        };
         let facts = anomaly
             .own_facts()
             .iter()
+            .filter(|it| !(omits_proof && is_about_call(it)))
             .map(|fact| visible(fact).into_owned());
         for fact in some_of(facts, FACTS_MAX) {
             block.add_line(format!("  · {fact}"));
@@ -176,8 +185,10 @@ impl<'a> RunResult<'a> {
         if is_full || !account.has(EntryKind::Fault) {
             self.add_candidates(block, anomaly);
         }
-        if let Some(entry) = entry.filter(|_| anomaly.candidate_text().lines.is_empty()) {
-            let causes = clip_at_word(entry.cause, self.detail.limit(LINE_CHARS_MAX));
+        if let Some(entry) = entry.filter(|_| anomaly.candidate_text().lines.is_empty())
+            && let Some(causes) = entry.causes_without_faults(self.info.nodes.len())
+        {
+            let causes = clip_at_word(&causes, self.detail.limit(LINE_CHARS_MAX));
             block.add_field("look for", causes);
         }
         let once = self.verdict.once();

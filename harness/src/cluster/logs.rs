@@ -10,6 +10,7 @@ use std::time::{Duration, SystemTime};
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use tribunal_checkers::run::logged_error::find_error;
+use tribunal_results::text::output::{find_own_frame, strip_colours};
 use tribunal_results::text::{LOGGED_ERROR, join};
 use tribunal_targets::files::read_tail;
 use tribunal_targets::target::quote_start;
@@ -236,7 +237,7 @@ impl NodeLogFiles {
         self.flush();
         let logs = [(&self.stderr, since.stderr), (&self.stdout, since.stdout)];
         logs.iter().find_map(|(path, since)| {
-            let text = read_tail(path, *since, SEARCHED_BYTES_MAX).ok()?;
+            let text = read_plain_tail(path, *since, SEARCHED_BYTES_MAX).ok()?;
             let line = text.lines().find(|line| reports_address_in_use(line))?;
             Some(quote_start(line.trim(), QUOTED_CHARS_MAX))
         })
@@ -273,16 +274,35 @@ fn reports_address_in_use(line: &str) -> bool {
 }
 
 fn read_error(path: &Path, start_offset: u64) -> Option<String> {
-    let text = read_tail(path, start_offset, SEARCHED_BYTES_MAX).ok()?;
-    let lines = find_error(&Vec::from_iter(text.trim_end().lines()));
+    let text = read_plain_tail(path, start_offset, SEARCHED_BYTES_MAX).ok()?;
+    let all = Vec::from_iter(text.trim_end().lines());
+    let mut lines = find_error(&all);
+    let error = all
+        .iter()
+        .rposition(|it| Some(&it.trim()) == lines.last())?;
+    let start = all[..error]
+        .iter()
+        .rposition(|it| !it.starts_with("  "))
+        .unwrap_or(0);
+    // The last lines are quoted anyway, but a deep stack pushes the user's frame out of them.
+    let frame = find_own_frame(&all[start..]).map(|at| start + at);
+    lines.extend(
+        frame
+            .filter(|at| at + LINES_MAX < all.len())
+            .map(|at| all[at].trim()),
+    );
     let quotes = lines.iter().map(|line| quote_start(line, ERROR_CHARS_MAX));
-    (!lines.is_empty()).then(|| join(quotes, " … "))
+    Some(join(quotes, " … "))
 }
 
 fn read_last_lines(path: &Path, start_offset: u64) -> io::Result<String> {
-    let text = read_tail(path, start_offset, TAIL_BYTES_MAX)?;
+    let text = read_plain_tail(path, start_offset, TAIL_BYTES_MAX)?;
     let lines: Vec<_> = text.trim_end().lines().collect();
     Ok(lines[lines.len().saturating_sub(LINES_MAX)..].join("\n"))
+}
+
+fn read_plain_tail(path: &Path, start_offset: u64, max_bytes: u64) -> io::Result<String> {
+    Ok(strip_colours(&read_tail(path, start_offset, max_bytes)?).into_owned())
 }
 
 #[cfg(test)]

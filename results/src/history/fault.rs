@@ -352,7 +352,7 @@ impl FaultSpan {
     #[doc(hidden)]
     pub fn describe_losses(&self) -> String {
         let series = self.proof.iter().filter_map(|it| it["crashes"].as_array());
-        let mut sentences = Vec::new();
+        let mut sentences = Vec::from_iter(self.describe_unsynced_files());
         for (restarts, crash) in series.flatten().enumerate() {
             let losses = crash["losses"].as_array().into_iter().flatten();
             let losses = crate::text::join(losses.filter_map(Json::as_str), "; ");
@@ -368,6 +368,32 @@ impl FaultSpan {
             sentences.splice(1..=omitted, [count]);
         }
         sentences.concat()
+    }
+
+    /// The files that `lose-unsynced` has changed, the emptied ones first.
+    fn describe_unsynced_files(&self) -> Option<String> {
+        let mut files = Vec::new();
+        for (node, proof) in self.proof.iter().filter_map(Json::as_object).flatten() {
+            let place = if self.nodes.len() > 1 {
+                format!(" on {node}")
+            } else {
+                String::new()
+            };
+            for (file, lost) in proof["lost"].as_object().into_iter().flatten() {
+                let (before, after) = (lost["length_before"].as_u64()?, lost["length"].as_u64()?);
+                let change = if before != after {
+                    format!("went from {before} to {after} bytes")
+                } else if lost["pages"] != 0 {
+                    "lost its unsynced writes".to_owned()
+                } else {
+                    continue;
+                };
+                files.push((after > 0, format!("`{file}`{place} {change}")));
+            }
+        }
+        files.sort();
+        let list = crate::text::list_first(files.iter().map(|it| &it.1), 3);
+        (!files.is_empty()).then(|| format!(" Losses: {list}."))
     }
 
     /// See [`ABANDONED`].

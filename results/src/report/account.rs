@@ -2,13 +2,15 @@
 //!
 //! The selection is a heuristic. No verdict or signature depends on it.
 
-use std::collections::{HashMap, HashSet};
+use std::cmp::Reverse;
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
 use super::TEXT_MAX;
 use super::text::{clip, counted, instant, visible};
+use crate::history::fault_type::{FaultEffect, FaultType};
 use crate::history::timeline::LeaderClaims;
 use crate::{
     Anomaly, Answer, Call, FaultSpan, History, Nanos, NodeState, Operation, Outcome, RunVerdict,
@@ -95,8 +97,8 @@ impl Account {
             .filter_map(|it| history.call_at(*it))
             .filter(|it| it.is_recorded());
         let calls = Vec::from_iter(calls);
-        let entries = calls.iter().map(|it| describe_call(it, &calls));
-        let mut entries = keep_ends(entries.collect(), CALLS_MAX);
+        let chosen = choose_calls(verdict, anomaly, &calls);
+        let mut entries = Vec::from_iter(chosen.iter().map(|it| describe_call(it, &calls)));
         let times = entries.iter().map(|it| it.time);
         let to = match times.fold(anomaly.span.1, Nanos::max) {
             0 => history.end().map_or(0, |it| it.time),
@@ -168,7 +170,7 @@ impl Account {
             .fault_spans()
             .into_iter()
             .filter(|it| it.skipped.is_none());
-        let mut events = Vec::from_iter(faults.flat_map(|it| describe_fault(&it, "")));
+        let mut events = Vec::from_iter(faults.flat_map(|it| describe_fault(&it, history)));
         events.extend(list_changes(
             history,
             &[Starting, Ready, Died, Unresponsive],
@@ -190,13 +192,41 @@ impl Account {
     }
 }
 
-/// The first entry and the last ones.
-fn keep_ends(mut entries: Vec<AccountEntry>, max: usize) -> Vec<AccountEntry> {
-    entries.sort_by_key(|it| it.time);
-    if entries.len() > max {
-        entries.drain(1..=entries.len() - max);
-    }
-    entries
+/// Whether the anomaly's sentence names the client of a call, and one of its times.
+pub(super) fn is_in_headline(anomaly: &Anomaly, call: &Call) -> bool {
+    let client = format!("p{}", call.process);
+    let mut stamps = call.completed.into_iter().chain([call.invoked]);
+    anomaly
+        .sentence
+        .split(|c: char| !c.is_alphanumeric())
+        .any(|word| word == client)
+        && stamps.any(|it| anomaly.sentence.contains(&format!(" {}", instant(it.time))))
+}
+
+/// The calls of the headline, then those of the proof, then the first and the last ones.
+fn choose_calls<'a>(verdict: &Verdict, anomaly: &Anomaly, calls: &[&'a Call]) -> Vec<&'a Call> {
+    let facts = verdict
+        .proofs
+        .first()
+        .into_iter()
+        .flatten()
+        .flat_map(|it| &it.facts);
+    let proven: HashSet<_> = facts.flat_map(|it| &it.calls).collect();
+    let end = |call: &Call| call.completed.unwrap_or(call.invoked).time;
+    let first = calls.iter().map(|it| end(it)).min();
+    let mut chosen = calls.to_vec();
+    chosen.sort_by_cached_key(|it| {
+        Reverse((
+            is_in_headline(anomaly, it),
+            proven.contains(&it.invoked.index),
+            !it.is_info(),
+            Some(end(it)) == first,
+            end(it),
+        ))
+    });
+    let named = chosen.partition_point(|it| is_in_headline(anomaly, it));
+    chosen.truncate(named.clamp(CALLS_MAX, 3 * CALLS_MAX));
+    chosen
 }
 
 /// Names an element that one of the anomaly's first `calls` adds, if `read` has not returned it.
@@ -246,19 +276,53 @@ fn describe_call(call: &Call, calls: &[&Call]) -> AccountEntry {
     )
 }
 
-/// Its start, with `remark`, and its end.
-fn describe_fault(fault: &FaultSpan, remark: &str) -> Vec<AccountEntry> {
+/// Its start, with the data that it destroyed, and its end.
+fn describe_fault(fault: &FaultSpan, history: &History) -> Vec<AccountEntry> {
     let node = fault
         .nodes
         .first()
         .filter(|_| fault.nodes.len() == 1)
         .map(|it| &**it);
     let entry = |time, text: &str| AccountEntry::new(time, EntryKind::Fault, node, text);
-    let start = format!("{}{remark}", fault.description());
-    let end = format!("{} ends (began at {})", fault.fault, instant(fault.from));
+    let action = match fault
+        .description()
+        .strip_prefix(FaultType::LoseUnsynced.name())
+    {
+        Some(victims) if !victims.is_empty() => format!("power failure of{victims}"),
+        _ => fault.description().to_owned(),
+    };
+    let losses = fault.describe_losses();
+    let start = match losses.strip_prefix(" Losses:") {
+        Some(files) => format!("{action}:{}", files.trim_end_matches('.')),
+        None if losses.is_empty() => action,
+        None => format!("{action}.{losses}"),
+    };
     let mut entries = vec![entry(fault.from, &start)];
-    entries.extend(fault.to.map(|time| entry(time, &end)));
+    entries.extend(describe_heal(fault, history).map(|(time, text)| entry(time, &text)));
     entries
+}
+
+fn describe_heal(fault: &FaultSpan, history: &History) -> Option<(Nanos, String)> {
+    let (to, kind) = (fault.to?, fault.fault_type());
+    let act = |nodes: BTreeSet<_>, verb| {
+        let ending = if nodes.len() == 1 { "s" } else { "" };
+        format!("{} {verb}{ending}", crate::text::join(nodes, ", "))
+    };
+    let starts = history.node_events().iter().filter(|(time, it)| {
+        (fault.from..=to).contains(time)
+            && it.state == NodeState::Starting
+            && fault.nodes.contains(&it.node)
+    });
+    if kind.has(FaultEffect::StopsVictims)
+        && let Some((time, _)) = starts.clone().next_back()
+    {
+        return Some((*time, act(starts.map(|it| &it.1.node).collect(), "restart")));
+    }
+    let text = match kind {
+        FaultType::Pause if !fault.nodes.is_empty() => act(fault.nodes.iter().collect(), "resume"),
+        _ => format!("end of: {}", fault.description()),
+    };
+    Some((to, text))
 }
 
 /// The most relevant candidate faults of an anomaly, with the data that they destroyed.
@@ -268,10 +332,7 @@ fn describe_candidates(
     history: &History,
 ) -> Vec<AccountEntry> {
     let faults = history.fault_spans();
-    let describe = |fault: &FaultSpan| match fault.describe_losses().as_str() {
-        "" => describe_fault(fault, ""),
-        losses => describe_fault(fault, &format!(".{losses}")),
-    };
+    let describe = |fault| describe_fault(fault, history);
     let candidates = verdict.candidates(anomaly, &faults).into_iter();
     candidates.take(FAULTS_MAX).flat_map(describe).collect()
 }
@@ -375,4 +436,23 @@ fn list_missing_elements(history: &History) -> Vec<&Call> {
         .filter(|it| it.is_ok())
         .filter(is_missing)
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_power_failure_names_the_file_that_it_emptied() {
+        let lost = serde_json::json!({ "data.json": { "length": 0, "length_before": 49 } });
+        let fault = FaultSpan {
+            what: "lose-unsynced n1".into(),
+            proof: vec![serde_json::json!({ "n1": { "lost": lost } })],
+            ..FaultSpan::default()
+        };
+        assert_eq!(
+            describe_fault(&fault, &History::default())[0].text,
+            "power failure of n1: `data.json` went from 49 to 0 bytes"
+        );
+    }
 }

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use super::RunReport;
+use super::account::is_in_headline;
 use super::bands::{BAND_ROW, FaultBand, assign_band_rows, layout_fault_bands};
 use super::cycle;
 use super::holds::{AnomalyHolds, PermitCurve};
@@ -18,6 +19,9 @@ use super::scale::{
 };
 use super::text::{clip, instant};
 use super::totals::{self, TotalCurve};
+use crate::text::LOGGED_ERROR;
+use crate::text::output::strip_colours;
+use crate::verdict::symptom::SymptomDetail;
 use crate::{Anomaly, Answer, Call, FaultSpan, Nanos, Outcome, Scalar, Verdict};
 
 const CALLS_MAX: usize = 40;
@@ -74,6 +78,11 @@ pub(super) struct AnomalyView<'a> {
     pub name: &'a str,
     pub is_unconfirmed: bool,
     pub sentence: String,
+    pub is_headline: bool,
+    /// Equal for crashes that differ only in numbers, such as those of nodes and times.
+    crash_pattern: Option<String>,
+    /// The number and the sentence of each later crash with the same pattern.
+    pub repeats: Vec<(usize, String)>,
     pub candidate_heading: Option<String>,
     pub candidate_faults: Vec<String>,
     pub facts: Vec<String>,
@@ -178,10 +187,11 @@ pub(super) fn anomaly_views<'a>(
                 object.and_then(|key| draw_object_history(report, spans, (verdict, anomaly), key));
             let facts = anomaly.own_facts().iter().take(FACTS_MAX);
             let candidates = anomaly.candidate_text();
-            let shorten = |line: &String| clip(line, SENTENCE_MAX).into_owned();
+            let shorten = |line: &String| clip(&strip_colours(line), SENTENCE_MAX).into_owned();
             let holds = AnomalyHolds::new(verdict, &calls);
             let orders = orders::describe_orders(report.history, &verdict.refuted_orders(position));
             let culprit = orders.as_ref().and_then(|orders| orders.culprit);
+            let culprit = culprit.or_else(|| find_wrong_read(anomaly, &calls));
             let proof = verdict.proofs.get(position).and_then(Option::as_ref);
             let proof = proof.filter(|_| at == 0);
             AnomalyView {
@@ -191,6 +201,9 @@ pub(super) fn anomaly_views<'a>(
                 name: &anomaly.name,
                 is_unconfirmed: anomaly.is_unconfirmed(),
                 sentence: shorten(&anomaly.sentence),
+                is_headline: report.verdict.claim.starts_with(&anomaly.sentence),
+                crash_pattern: reduce_crash(verdict, anomaly),
+                repeats: Vec::new(),
                 candidate_heading: candidates.heading.map(shorten),
                 candidate_faults: candidates.lines.iter().map(shorten).collect(),
                 facts: facts.map(shorten).collect(),
@@ -212,6 +225,43 @@ pub(super) fn anomaly_views<'a>(
             }
         })
         .collect()
+}
+
+/// The last call of the headline, if it is a read: its answer contradicts the earlier calls.
+fn find_wrong_read(anomaly: &Anomaly, calls: &[&Call]) -> Option<u64> {
+    let named = calls
+        .iter()
+        .filter(|it| it.is_ok() && is_in_headline(anomaly, it));
+    let last = named.max_by_key(|it| it.completed)?;
+    (!last.operation.kind().mutates()).then_some(last.invoked.index)
+}
+
+fn reduce_crash(verdict: &Verdict, anomaly: &Anomaly) -> Option<String> {
+    let is_crash = matches!(
+        verdict.symptom_detail(anomaly)?,
+        SymptomDetail::Exit { .. } | SymptomDetail::LoggedCrash { .. }
+    );
+    let error = anomaly
+        .sentence
+        .lines()
+        .find(|it| it.starts_with(LOGGED_ERROR));
+    is_crash.then(|| {
+        error
+            .unwrap_or(&anomaly.sentence)
+            .replace(char::is_numeric, "")
+    })
+}
+
+pub(super) fn merge_equal_crashes(views: Vec<AnomalyView<'_>>) -> Vec<AnomalyView<'_>> {
+    let mut cards: Vec<AnomalyView<'_>> = Vec::new();
+    for view in views {
+        let mut crashes = cards.iter_mut().filter(|it| it.crash_pattern.is_some());
+        match crashes.find(|it| it.crash_pattern == view.crash_pattern) {
+            Some(first) => first.repeats.push((view.number, view.sentence)),
+            None => cards.push(view),
+        }
+    }
+    cards
 }
 
 /// Draws an anomaly together with nearby calls on the same object; `None` if there are none.

@@ -85,6 +85,7 @@ pub fn render_with_logs(
     let embedded = columns::encode_page_data(&deduplicated, &spans)?;
     let total = report.history.calls().len();
     let gaps = report.verdict.gaps();
+    let views = contradiction::anomaly_views(&deduplicated, &spans);
     let page = ReportPage {
         style: STYLE,
         scripts: SCRIPTS,
@@ -102,7 +103,8 @@ pub fn render_with_logs(
         phases: phase_bars(report),
         overhead: format_milliseconds(report.info.overhead_ms),
         open: contradiction::distinct_name_prefix_len(&deduplicated).max(EXPANDED_MIN),
-        contradictions: contradiction::anomaly_views(&deduplicated, &spans),
+        anomalies_listed: views.len(),
+        contradictions: contradiction::merge_equal_crashes(views),
         common: common::of(&once.verdict, report.history)
             .map(|line| capitalize(&clip(&line, CELL_MAX))),
         anomalies_total: report.verdict.count_anomalies_once(),
@@ -176,6 +178,7 @@ struct ReportPage<'a> {
     once: &'a DeduplicatedVerdict,
     common: Option<String>,
     anomalies_total: u64,
+    anomalies_listed: usize,
     shown: String,
     total: String,
     sampled: bool,
@@ -202,7 +205,8 @@ impl ReportPage<'_> {
 }
 
 fn format_headline(claim: &str) -> String {
-    let lines = Vec::from_iter(crate::text::headline_lines(claim));
+    let claim = crate::text::output::strip_colours(claim);
+    let lines = Vec::from_iter(crate::text::headline_lines(&claim));
     capitalize(&clip(&lines.join("\n"), 2_000))
 }
 

@@ -5,6 +5,7 @@ use jiff::civil::Date;
 use super::RunReport;
 use super::text::clip;
 use crate::Nanos;
+use crate::text::output::strip_colours;
 
 /// The maximum number of embedded lines per node.
 const LINES_MAX: usize = 4_000;
@@ -50,6 +51,7 @@ pub(super) fn log_tail(
     let mut lines = Vec::new();
     // Go backwards, so that the limits drop the oldest lines.
     for line in log_lines.iter().rev().take(lines_max) {
+        let line = &*strip_colours(line);
         let text = clip(line, LINE_MAX).into_owned();
         let Some(rest) = remaining.checked_sub(text.chars().count() + 1) else {
             break;

@@ -1,8 +1,11 @@
 //! Formats texts for messages, and holds the tokenizer that the parsers of this crate share.
-//! `cut` shortens a text without exposing a part of a secret.
+//! `cut` shortens a text without exposing a part of a secret. `output` prepares the output of
+//! a node for quoting.
 
 #[doc(hidden)]
 pub mod cut;
+#[doc(hidden)]
+pub mod output;
 pub(crate) mod tokenizer;
 
 use std::borrow::Cow;
@@ -39,14 +42,18 @@ pub fn headline_lines(text: &str) -> impl DoubleEndedIterator<Item = &str> + Clo
         .filter(move |line| !(has_error && (line.trim().is_empty() || is_machine_detail(line))))
 }
 
-/// Reduces a message that ends with a node's output to its first line, its [`LOGGED_ERROR`] and its last line.
+/// Reduces a message that ends with a node's output to its first line, its [`LOGGED_ERROR`] and the user's
+/// stack frame, or else its last line.
 #[doc(hidden)]
 pub fn summarize_output(text: &str) -> String {
     let mut lines = headline_lines(text).map(str::trim);
     let first = lines.next();
     let error = lines.clone().find(|line| line.starts_with(LOGGED_ERROR));
-    let last = lines
-        .next_back()
+    let rest = Vec::from_iter(lines);
+    let frame = error.and(output::find_own_frame(&rest));
+    let last = frame
+        .map_or(rest.last(), |at| rest.get(at))
+        .copied()
         .filter(|last| error.is_none_or(|it| !it.contains(*last)));
     join([first, error, last].into_iter().flatten(), " … ")
 }

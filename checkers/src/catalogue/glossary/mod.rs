@@ -42,6 +42,28 @@ pub struct AnomalyEntry {
     pub example: AnomalyExample,
 }
 
+/// Words in the causes that need several nodes, and in those that need a fault.
+#[rustfmt::skip]
+const CAUSE_WORDS: [&[&str]; 2] = [
+    &["leader", "replica", "quorum", "majority", "nodes", "one node", "coordinators", "failover", "elections"],
+    &["restart", " a crash", "failover", "a fault", "a pause", "jump"],
+];
+
+impl AnomalyEntry {
+    /// The typical causes that are possible among so many nodes, before any fault.
+    #[doc(hidden)]
+    pub fn causes_without_faults(&self, nodes: usize) -> Option<String> {
+        let excluded = CAUSE_WORDS[usize::from(nodes != 1)..].concat();
+        let is_possible =
+            |cause: &&str| !excluded.iter().any(|it| cause.to_lowercase().contains(it));
+        let (list, advice) = self.cause.split_once(". ").unwrap_or((self.cause, ""));
+        let causes = list.trim_end_matches('.').split("; ").filter(is_possible);
+        let mut text = Vec::from_iter(causes).join("; ");
+        text.get_mut(..1)?.make_ascii_uppercase();
+        Some(format!("{text}. {advice}").trim_end().to_owned())
+    }
+}
+
 /// An example history in which one checker finds an anomaly, with the message journal or node log
 /// that the checker needs.
 #[derive(Clone, Copy, Debug)]
@@ -186,4 +208,18 @@ pub fn finders(name: &str) -> impl Iterator<Item = &'static dyn Checker> {
 /// The weakest transaction models that forbid an anomaly; empty for anomalies of single objects.
 pub fn forbidden_by(name: &str) -> Vec<String> {
     dependencies::weakest_models_ruled_out(name)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn causes_fit_the_run() {
+        let (entry, _) = super::find("not-linearizable").unwrap();
+        let [one, three] = [1, 3].map(|it| entry.causes_without_faults(it).unwrap());
+        assert!(one.contains("race") && !one.contains("leaders"), "{one}");
+        assert!(
+            three.contains("leaders") && !three.contains("restart"),
+            "{three}"
+        );
+    }
 }

@@ -39,7 +39,8 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
         name: "not-linearizable",
         what: "No order of these operations both respects real time and is possible on a single \
                copy of the object. The conflict involves more than two operations.",
-        cause: "Two leaders at once; a compare-and-set that compares on one node and sets on \
+        cause: "A check and an update that are not atomic, so that concurrent requests race; \
+                two leaders at once; a compare-and-set that compares on one node and sets on \
                 another; a command that was executed twice; state that was lost on restart.",
         example: example!("linearizable", "not-linearizable-two-cas-from-one-version"),
     },

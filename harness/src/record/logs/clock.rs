@@ -16,6 +16,7 @@ use std::time::Duration;
 use tribunal_results::Nanos;
 use tribunal_results::run::RunDir;
 use tribunal_results::text::cut;
+use tribunal_results::text::output::strip_colours;
 
 use crate::program::clock::RunClock;
 
@@ -74,7 +75,10 @@ impl LogFile {
                         (&mut file)
                             .take((LINE_BYTES_MAX + cut::MARGIN) as u64)
                             .read_until(b'\n', &mut line)?;
-                        visit(number, cut::keep_head(&line, LINE_BYTES_MAX).trim_end());
+                        visit(
+                            number,
+                            strip_colours(&cut::keep_head(&line, LINE_BYTES_MAX)).trim_end(),
+                        );
                     }
                     if !line.ends_with(b"\n") {
                         file.skip_until(b'\n')?;
