@@ -61,6 +61,8 @@ def prepare(systems: set[str], scratch: Path) -> None:
     os.environ["PYTHONDONTWRITEBYTECODE"] = "1"
     if "shop" in systems:
         subprocess.run(["npm", "install", "--loglevel=error"], cwd=scratch / "shop", stdout=subprocess.DEVNULL, check=True)
+    if "etcd-raft" in systems:
+        subprocess.run([scratch / "etcd-raft/build.sh"], check=True)
     if HASHICORP.name in systems and not shutil.which("hashicorp-raft-kv"):
         subprocess.run([HASHICORP / "build.sh", scratch], check=True)
         os.environ["PATH"] += f":{scratch}"

@@ -747,3 +747,27 @@ fn a_set_without_a_read_says_what_was_not_judged() {
     let (_, text) = judged(&history, &["--object", "set"]);
     assert!(text.contains("set-full was not judged"), "{text}");
 }
+
+#[test]
+fn an_indeterminate_call_frees_only_the_permit_of_its_own_client() {
+    for (client, code) in [("a", 0), ("d", 1)] {
+        let calls = format!(
+            "0 acquire ok {{:client :a}}; 1 acquire ok {{:client :b}}; \
+             3 release info {{:client :{client}}}; 2 acquire ok {{:client :c}}; 1 release ok"
+        );
+        assert_lock_verdict(&calls, "--assume permits=2", code, "semaphore");
+    }
+}
+
+#[test]
+fn reading_back_an_own_append_does_not_dispute_the_order_of_a_list() {
+    let txns = ["[:r 7 []] [:append 7 1] [:r 7 [1]]", "[:r 7 []] [:append 7 2] [:r 7 [2]]", "[:r 7 [1 2]]"];
+    let events = txns.iter().zip(0..).flat_map(|(txn, process)| {
+        ["invoke", "ok"].map(|kind| format!("{{:process {process} :type :{kind} :f :txn :value [{txn}]}}\n"))
+    });
+    let history = String::from_iter(events);
+    for (level, code) in [("transactional-causal", 0), ("snapshot-isolation", 1)] {
+        let (actual, output) = judged(&history, &["--isolation", level]);
+        assert_eq!(actual, Some(code), "{output}");
+    }
+}

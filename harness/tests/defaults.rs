@@ -34,14 +34,14 @@ fn fits(workload: &str, target: &str) -> bool {
 
 /// Each workload with each reference system that it fits.
 fn pairs() -> Vec<(&'static str, &'static str)> {
+    pairs_with(|name| tribunal_targets::find(name).is_some_and(|it| it.reference().is_some()))
+}
+
+fn pairs_with(is_chosen: impl Fn(&str) -> bool) -> Vec<(&'static str, &'static str)> {
     let catalogue = Catalogue::built_in();
-    let is_ours = |name: &str| {
-        let target = tribunal_targets::find(name);
-        target.is_some_and(|target| target.reference().is_some())
-    };
     let mut pairs = Vec::new();
     for workload in &catalogue.workloads {
-        let targets = catalogue.targets.iter().filter(|it| is_ours(it.name));
+        let targets = catalogue.targets.iter().filter(|it| is_chosen(it.name));
         let fit = targets.filter(|target| workload.lacks(&target.operations).is_empty());
         let fit = fit.filter(|target| fits(workload.name, target.name));
         pairs.extend(fit.map(|target| (workload.name, target.name)));
@@ -74,6 +74,14 @@ fn each_workload_passes_on_each_system_that_fits_it() {
     let pairs = pairs();
     assert!(pairs.len() > 30, "{pairs:?}");
     pass(&Run::new(), &plain(&pairs, "3s"));
+}
+
+#[test]
+#[ignore = "long: runs each workload on each installed system that fits it"]
+fn each_installed_system_passes_each_of_its_workloads() {
+    for target in ["etcd", "redis", "zookeeper", "nats", "postgres", "mariadb", "rabbitmq"] {
+        pass(&Run::new(), &plain(&pairs_with(|it| it == target), "3s"));
+    }
 }
 
 /// A database that is there before and after all runs.

@@ -97,6 +97,7 @@ mod own_machine;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 mod posix;
 mod prove;
+mod rare_paths;
 mod recovery;
 mod regressions;
 mod replay;

@@ -129,6 +129,12 @@ fn the_verdict_of_a_run_keeps_to_its_schema() {
     assert!(wrong(&other, &schema, &schema, "$").is_some());
 }
 
+#[track_caller]
+pub(crate) fn assert_conforms(value: &Json, name: &str) {
+    let schema: Json = serde_json::from_str(&printed(name)).unwrap();
+    assert_eq!(wrong(value, &schema, &schema, "$"), None);
+}
+
 /// The first place where a value breaks a schema: references, `enum`, `const`, `type`, `required`,
 /// `properties`, `additionalProperties`, `items`, `anyOf`, `oneOf`.
 fn wrong(value: &Json, schema: &Json, root: &Json, at: &str) -> Option<String> {

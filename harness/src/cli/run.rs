@@ -10,6 +10,7 @@ use tribunal_results::run::RunInfo;
 use tribunal_results::verdict::gap::classify;
 use tribunal_results::{ResultClass, RunVerdict};
 
+use crate::program::pages::map_large_allocations;
 use super::campaign::{self, SuiteOutcome};
 use super::known;
 use super::output::{self, Failures};
@@ -231,7 +232,7 @@ fn run_in_process(
     let private = enter_private_network(&plans, &stored);
     crate::run::logging::start();
     check_open_files(&plans)?;
-    let ControllerRuntimes { fabric, scheduler } = ControllerRuntimes::start()?;
+    map_large_allocations(); let ControllerRuntimes { fabric, scheduler } = ControllerRuntimes::start()?;
     // Handle signals on the network fabric's thread, since the thread that schedules operations may
     // be busy.
     let stop = {

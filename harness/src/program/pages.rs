@@ -1,4 +1,4 @@
-//! Huge pages, for commands that read large histories.
+//! Tunes how glibc gets the pages of the heap.
 
 /// Backs the heap with huge pages from now on, which makes judging about 20 % faster.
 ///
@@ -49,3 +49,18 @@ pub(crate) fn use_huge_pages() {
 
 #[cfg(not(all(target_os = "linux", target_env = "gnu")))]
 pub(crate) fn use_huge_pages() {}
+
+/// Keeps large allocations in mappings of their own, whose pages cost nothing until they are used.
+///
+/// Each FUSE mount allocates two zeroed buffers of 16 MiB. By default, glibc raises its threshold once
+/// the first is freed, and must then clear every later one.
+pub(crate) fn map_large_allocations() {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    #[expect(unsafe_code, reason = "`mallopt` has no safe wrapper")]
+    // SAFETY: `mallopt` accepts any values.
+    unsafe {
+        use nix::libc::{M_MMAP_THRESHOLD, M_TRIM_THRESHOLD, mallopt};
+        mallopt(M_MMAP_THRESHOLD, 8 << 20);
+        mallopt(M_TRIM_THRESHOLD, 16 << 20);
+    }
+}

@@ -16,7 +16,7 @@ use crate::program::clock::RunClock;
 use crate::program::new_runtime;
 use crate::suite::plan::Plan;
 
-const FABRIC_THREADS: usize = 2;
+const FABRIC_THREADS_MAX: usize = 2;
 
 /// The inputs of a run besides its plan.
 #[derive(Clone)]
@@ -94,8 +94,9 @@ pub struct ControllerRuntimes {
 
 impl ControllerRuntimes {
     pub fn start() -> anyhow::Result<Self> {
-        let fabric = Builder::new_multi_thread()
-            .worker_threads(FABRIC_THREADS)
+        // Threads wake each other for every message, which pays only if they have cores to themselves.
+let cores = std::thread::available_parallelism().map_or(1, usize::from);
+let fabric = Builder::new_multi_thread().worker_threads((cores / 2).clamp(1, FABRIC_THREADS_MAX))
             .thread_name("fabric")
             .enable_all()
             .build()

@@ -7,6 +7,7 @@ use tokio::sync::watch;
 use tribunal_nemesis::fabric::switch::{self, PrivateNetwork};
 use tribunal_results::run::RunDir;
 
+use crate::program::pages::map_large_allocations;
 use super::context::{ActiveRun, ControllerRuntimes, PhaseTimer, RunContext};
 use super::recorded::{RecordedRun, RecordingKind, SetupStage};
 use super::status::StatusDisplay;
@@ -59,7 +60,7 @@ impl SwitchRecording {
         secrets::mark_public(&dir.path().display().to_string());
         logging::start();
         logging::to_file(&dir.log());
-        let ControllerRuntimes { fabric, scheduler } = ControllerRuntimes::start()?;
+        map_large_allocations(); let ControllerRuntimes { fabric, scheduler } = ControllerRuntimes::start()?;
         let context = RunContext {
             out: dir.path().into(),
             command: Vec::new(),

@@ -81,7 +81,7 @@ def use_lock(verb, key, client):
         since = get(f"seen {owner}", 0)
     if lock_kind != "release" and since + LEASE < now:
         owner = None
-    if verb == "try-acquire" and (owner is None or (defect == "regrants" and get("leader") and next(requests) % 5 == 0)):
+    if verb == "try-acquire" and (owner is None or (defect == "regrants" and get("leader"))):
         put(key, [client, now])
         return 200, {"lease_ms": 1000 * LEASE} if lock_kind == "lease" else None
     if verb == "release" and owner == client:

@@ -408,6 +408,7 @@ mod tests {
         recovery: Duration::ZERO,
         is_healed_at_once: false,
         is_cheap: false,
+        follows_event: false,
     };
 
     fn scope(actions: &[&str]) -> TrapScope {

@@ -185,6 +185,7 @@ mod tests {
                 value_hashes: Vec::new(),
             },
             begins_response: true,
+            first_half: Vec::new(),
             repeatable: Some((server.local_addr().unwrap(), REQUEST.to_vec())),
             log: None,
             log_numbers: Vec::new(),

@@ -128,3 +128,26 @@ fn fixed_rounds_count_for_their_classes_and_crash_a_quick_cluster_repeatedly() {
         [false, false, true]
     );
 }
+
+#[test]
+fn a_cut_follows_the_leader_as_soon_as_a_failover_is_measured() {
+    let (plan, mut origin) = raft(3);
+    origin.profile = Some(SystemProfile::default());
+    for excluded in ["", "kill", "delay", "partition"] {
+        let mut plan = plan.clone();
+        plan.nemesis.faults.retain(|it| it.fault != excluded);
+        let mut planner = Planner::new(&plan, &origin, 1);
+        let runs = [(); 12].map(|()| {
+            let (run, _) = planner.next_run(&BehaviourCoverage::default(), Duration::MAX);
+            assert_eq!(check(&run.nemesis), Ok(()));
+            if !run.nemesis.schedule.is_empty() {
+                planner.record_history(&run, &history_of_wait(&run, 1, &Json::Null));
+            }
+            run
+        });
+        assert_eq!(options_of(&runs, excluded).len(), 0);
+        let cuts = options_of(&runs, "partition");
+        let has_move = cuts.iter().any(|it| it["await"][0]["role"] == "leader" && it["connections"] == "reset");
+        assert_eq!(has_move, excluded != "partition", "without {excluded}");
+    }
+}

@@ -6,6 +6,7 @@ use serde_json::{Value as Json, json};
 use tribunal_nemesis::schedule::{DisruptionBudget, FaultPlan, StepAction, check};
 use tribunal_results::options::HumanDuration;
 
+use super::rounds::Theme;
 use super::*;
 use crate::campaign::shrink::start_time;
 use crate::suite::setting::Setting;
@@ -404,8 +405,9 @@ fn overtaking_has_a_turn_of_its_own_in_a_long_search() {
         (900, 700, true),
     ] {
         let mut planner = Planner::new(&plan, &origin, 1);
-        planner.duration = Duration::from_secs(duration);
-        let time_left = Duration::from_secs(duration - elapsed);
+
+        planner.next_run(&BehaviourCoverage::default(), Duration::from_secs(duration));
+let time_left = Duration::from_secs(duration - elapsed);
         let runs = [(); 60].map(|()| planner.next_run(&BehaviourCoverage::default(), time_left).0);
         let is_overtaking = |run: &&Plan| run.nemesis.kinds().any(|kind| kind == "overtake");
         let count = runs[20..].iter().filter(is_overtaking).count();

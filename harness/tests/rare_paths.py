@@ -1,0 +1,54 @@
+"""`rare_paths.py BUG [HOST PORT]`: registers on one server, or without an address their adapter."""
+import json
+import os
+import socket
+import socketserver
+import sys
+import threading
+
+bug, values = sys.argv[1], {}
+
+
+class Handler(socketserver.StreamRequestHandler):
+    def handle(self):
+        for line in self.rfile:
+            verb, key, value = json.loads(line)
+            if verb == "write":
+                values[key] = None if bug == "drops-writes" else value
+                syncer = threading.Thread(target=os.fsync, args=[log])
+                syncer.start()
+                syncer.join(1 if bug == "gives-up" else None)
+                if syncer.is_alive():
+                    self.wfile.write(b"failed\n")
+                    continue
+            self.wfile.write(json.dumps(values.get(key)).encode().ljust(40) + b"\n")
+
+
+def run_adapter():
+    connection, buffer = None, b""
+    for request in map(json.loads, sys.stdin):
+        answer = {"type": "ok"}
+        try:
+            if request.get("f") in ("read", "write"):
+                connection = connection or socket.create_connection(os.environ["TRIBUNAL_ADDRS"].rsplit(":", 1))
+                connection.sendall(json.dumps([request["f"], request["key"], request.get("value")]).encode() + b"\n")
+                while b"\n" not in buffer:
+                    if not (received := connection.recv(4096)):
+                        raise OSError("closed")
+                    buffer += received
+                word, buffer = buffer.split()[0], b""
+                if word == b"failed":
+                    answer = {"type": "fail", "error": "the disk is unavailable"}
+                elif request["f"] == "read":
+                    answer["value"] = json.loads(word)
+        except OSError as error:
+            connection, buffer = None, buffer if bug == "keeps-buffer" else b""
+            answer = {"type": "info", "error": f"connection: {error}"}
+        print(json.dumps({"id": request["id"], **answer}), flush=True)
+
+
+if sys.argv[2:]:
+    log = os.open("log", os.O_WRONLY | os.O_CREAT)
+    socketserver.ThreadingTCPServer.allow_reuse_address = True
+    socketserver.ThreadingTCPServer((sys.argv[2], int(sys.argv[3])), Handler).serve_forever()
+run_adapter()

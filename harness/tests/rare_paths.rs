@@ -1,0 +1,63 @@
+//! Bugs that need a stalled disk, half a reply, or a certain setting.
+
+use serde_json::{Value as Json, json};
+
+use crate::common::{Run, assert_output, exit, tribunal};
+use crate::schema::assert_conforms;
+
+const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/rare_paths.py");
+
+fn build_suite(bugs: &[&str], fabric: &str, nemesis: &Json) -> String {
+    let options = json!({
+        "command": ["python3", "-S", SCRIPT, "{{vary.mode}}", "{{node.host}}", "{{node.port}}"],
+        "env": { "IGNORED": "{{vary.other}}" },
+        "vary": { "mode": bugs, "other": [1, 2, 3] },
+        "client": { "adapter": ["python3", "-S", SCRIPT, bugs[0]], "operations": ["read", "write"] },
+    });
+    let plan = json!({
+        "target": { "type": "command", "options": options }, "workload": "register", "nodes": 1,
+        "fabric": fabric, "nemesis": nemesis, "clients": 4, "rate": 100, "time": "5s",
+        "timeout": "30s", "recovery": "30s",
+    });
+    json!({ "runs": [plan] }).to_string()
+}
+
+fn assert_reveals(bug: &str, fabric: &str, nemesis: &Json) {
+    for (bug, code) in [(bug, 1), ("none", 0)] {
+        Run::new().assert_yaml(&build_suite(&[bug], fabric, nemesis), exit(code, &[]));
+    }
+}
+
+#[test]
+#[ignore = "needs network namespaces"]
+fn half_a_reply_stays_in_a_buffer_that_is_not_cleared() {
+    for (fabric, how) in [("proxy", "cut"), ("proxy", "cut-and-close"), ("switch", "cut")] {
+        assert_reveals("keeps-buffer", fabric, &json!([{ "type": "lose-reply", "how": [how] }]));
+    }
+}
+
+#[test]
+#[ignore = "needs FUSE"]
+fn a_sync_waits_until_a_stalled_disk_is_healed() {
+    let step = json!({
+        "at": "500ms", "await": { "operation": "write", "after": "100ms" },
+        "hold": "3s", "type": "slow-fsync", "stall": true,
+    });
+    assert_reveals("gives-up", "proxy", &json!({ "schedule": [step] }));
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_search_names_the_one_setting_that_a_bug_needs_and_saves_it() {
+    let run = Run::new();
+    let suite = run.write_suite(&build_suite(&["none", "drops-writes"], "proxy", &json!("none")));
+    let output = run.assert_search(&suite, "60s", &["--jobs", "2", "--format", "json"], exit(1, &[]));
+    let result: Json = serde_json::from_slice(&output.stdout).unwrap();
+    assert_conforms(&result, "search");
+    assert_eq!(result["problems"][0]["settings"], json!({ "mode": "drops-writes" }));
+
+    let saved = run.folder().join("suite.failures").read_dir().unwrap().next().unwrap().unwrap().path();
+    let output = tribunal(&["replay", saved.to_str().unwrap(), "--format", "json", "--out", &run.out()]);
+    assert_output(&output, 1, &[]);
+    assert_conforms(&serde_json::from_slice(&output.stdout).unwrap(), "replay");
+}
