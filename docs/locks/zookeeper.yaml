@@ -1,4 +1,4 @@
-# kazoo's lock on three ZooKeeper nodes, with default timers. docs/how-to/locks.md explains it.
+# kazoo's lock on three ZooKeeper nodes, with default timers. docs/how-to/lock-library.md explains it.
 suite: zookeeper-lock
 runs:
   - name: kazoo

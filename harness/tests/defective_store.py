@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 """`defective_store.py HOST PORT DEFECT`: the database of lasting_database.py as a node that survives
-restarts, and is correct unless DEFECT names one of the defects in docs/explanation/workloads.md. With `in-memory`,
+restarts, and is correct unless DEFECT names one of the defects in defects.md. With `in-memory`,
 it saves nothing."""
 import copy
 import os

@@ -1,4 +1,4 @@
-//! Every workload against a store with generic defects. The table in `docs/explanation/workloads.md` says which
+//! Every workload against a store with generic defects. The table in `defects.md` says which
 //! workload finds which defect, and these tests hold it to that.
 
 use std::collections::BTreeSet;
@@ -8,7 +8,7 @@ use crate::common::{Run, assert_recovery_result, exit};
 use crate::defaults::{DATABASE, OPERATIONS};
 
 const STORE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/defective_store.py");
-const PAGE: &str = include_str!("../../docs/explanation/workloads.md");
+const PAGE: &str = include_str!("defects.md");
 const RUNS_AT_ONCE: usize = 3;
 
 /// A suite that runs a workload against the store, which is killed once.

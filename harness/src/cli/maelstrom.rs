@@ -26,7 +26,7 @@ Examples:
       --node-cwd . -- server.js --verbose
 
 The command writes an ordinary suite to the output directory and runs it. Repeat it with
-`tribunal run` and that file. docs/how-to/maelstrom.md lists the checks that are stricter than Maelstrom's.
+`tribunal run` and that file. docs/reference/maelstrom.md lists the checks that are stricter than Maelstrom's.
 The exit codes are those of `tribunal run`.";
 
 #[derive(Debug, Args)]

@@ -66,7 +66,7 @@ pub(crate) fn lock_files(project: &Path, language: Language) -> Option<[Generate
 
 const SUITE: &str = r#"# yaml-language-server: $schema=suite.schema.json
 #
-# A test of a lock library: see docs/how-to/locks.md.
+# A test of a lock library: see docs/how-to/lock-library.md.
 suite: lock
 defaults:
   target:
