@@ -77,6 +77,20 @@ fn what_is_no_suite_gets_the_way_to_one() {
 }
 
 #[test]
+fn terms_and_faults_are_explained() {
+    for (name, code, expected) in [
+        ("gap", 0, "not tested"),
+        ("kill", 0, "SIGKILL"),
+        ("hazzard", 64, "did you mean `hazard`?"),
+    ] {
+        let output = tribunal(&["explain", name]);
+        let text = text_of(&output);
+        assert_eq!(output.status.code(), Some(code), "{text}");
+        assert!(text.contains(expected), "{text}");
+    }
+}
+
+#[test]
 fn an_anomaly_is_explained_and_a_misspelt_one_is_guessed() {
     let told = tribunal(&["explain", "G2-item"]);
     assert_eq!(told.status.code(), Some(0), "{}", text_of(&told));

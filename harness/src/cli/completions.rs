@@ -6,7 +6,6 @@ use anyhow::Context as _;
 use clap::builder::PossibleValuesParser;
 use clap::{Args, CommandFactory as _};
 use clap_complete::Shell;
-use tribunal_checkers::catalogue::glossary;
 
 use super::{Cli, CliError, CliResult, exit};
 use crate::program::terminal;
@@ -35,27 +34,27 @@ pub(super) struct ManArgs {
 }
 
 pub(super) fn print_completions(args: &CompletionsArgs) -> CliResult {
-    let anomalies: Vec<&str> = glossary::entries().map(|entry| entry.name).collect();
+    let topics = super::explain::known_names();
     let suites: Vec<&str> = suite::built_in().iter().map(|suite| suite.name).collect();
-    let mut command = command_with_value_hints(&anomalies, &suites);
+    let mut command = command_with_value_hints(&topics, &suites);
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut command, "tribunal", &mut script);
     let script = String::from_utf8_lossy(&script);
     let script = match args.shell {
         Shell::Zsh => add_zsh_file_completion(&script, &suites),
-        Shell::Fish => format!("{script}{}", fish_completions(&anomalies, &suites)),
+        Shell::Fish => format!("{script}{}", fish_completions(&topics, &suites)),
         _ => script.into_owned(),
     };
     terminal::print_results(format_args!("{script}"));
     Ok(exit::PASS)
 }
 
-/// Builds the command line with anomaly and suite names as possible values, for completion.
-fn command_with_value_hints(anomalies: &[&'static str], suites: &[&'static str]) -> clap::Command {
-    let [anomalies, suites] = [anomalies, suites].map(PossibleValuesParser::new);
+/// Builds the command line with the topics of `explain` and the suites as possible values.
+fn command_with_value_hints(topics: &[&'static str], suites: &[&'static str]) -> clap::Command {
+    let [topics, suites] = [topics, suites].map(PossibleValuesParser::new);
     Cli::command()
         .mut_subcommand("explain", |explain| {
-            explain.mut_arg("anomaly", |anomaly| anomaly.value_parser(anomalies))
+            explain.mut_arg("anomaly", |anomaly| anomaly.value_parser(topics))
         })
         .mut_subcommand("run", |run| {
             run.mut_arg("suite", |suite| suite.value_parser(suites))
@@ -69,15 +68,15 @@ fn add_zsh_file_completion(script: &str, suites: &[&str]) -> String {
     script.replace(&names, &either)
 }
 
-/// Returns Fish completions for suite and anomaly names, which clap's generator omits.
-fn fish_completions(anomalies: &[&str], suites: &[&str]) -> String {
+/// Returns Fish completions for suites and the topics of `explain`, which clap's generator omits.
+fn fish_completions(topics: &[&str], suites: &[&str]) -> String {
     let after = |command: &str, more: &str, names: &[&str]| {
         let names = names.join(" ");
         format!(
             "complete -c tribunal -n \"__fish_tribunal_using_subcommand {command}\" {more}-a \"{names}\"\n"
         )
     };
-    after("run", "", suites) + &after("explain", "-f ", anomalies)
+    after("run", "", suites) + &after("explain", "-f ", topics)
 }
 
 pub(super) fn write_man_pages(args: &ManArgs) -> CliResult {

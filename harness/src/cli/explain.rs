@@ -1,5 +1,5 @@
 //! `tribunal explain`: describes an anomaly, and shows an example history with the checker's
-//! verdict on it.
+//! verdict on it. Also defines the faults, and the terms of the manual's glossary.
 
 use anyhow::Context as _;
 use clap::Args;
@@ -16,30 +16,33 @@ use crate::suite::closest_name;
 const TIMELINE_WIDTH: usize = 110;
 /// Column at which text is wrapped.
 const TEXT_WIDTH: usize = 92;
+/// A link to the manual's page, since a packaged crate has no files outside its own folder.
+const GLOSSARY_PAGE: &str = include_str!("../../templates/glossary.md");
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  tribunal explain                  list all anomalies
+  tribunal explain                  list all anomalies, faults and terms
+  tribunal explain gap              define a term
+  tribunal explain power-failure    describe a fault
   tribunal explain stale-read       show its causes, an example, and the models that forbid it
   tribunal explain G-single-realtime
                                     explain a variant")]
 pub(super) struct ExplainArgs {
-    /// Name of the anomaly, as in verdicts and `expect:` [default: list all]
+    /// Name of an anomaly, a fault or a term [default: list all]
+    #[arg(value_name = "NAME")]
     anomaly: Option<String>,
 }
 
 pub(super) fn explain_anomaly(args: &ExplainArgs) -> CliResult {
     let Some(name) = &args.anomaly else {
-        for entry in glossary::entries() {
-            let first = entry.what.split_inclusive(". ").next();
-            let first = first.unwrap_or(entry.what).trim_end();
-            say!("{}{first}", output::pad_to_column(entry.name, 28));
-        }
+        print_list("Anomalies", anomalies());
+        print_list("\nFaults", faults());
+        print_list("\nTerms", terms());
         return Ok(exit::PASS);
     };
     let Some((entry, order)) = glossary::find(name) else {
-        return Err(CliError::usage(unknown_anomaly_error(name)));
+        return explain_fault_or_term(name);
     };
     let (good, faint) = (output::GOOD, output::FAINT);
     say!("{good}{name}{good:#}\n");
@@ -62,11 +65,61 @@ pub(super) fn explain_anomaly(args: &ExplainArgs) -> CliResult {
     Ok(exit::PASS)
 }
 
-fn unknown_anomaly_error(name: &str) -> anyhow::Error {
-    let known: Vec<&str> = glossary::entries().map(|entry| entry.name).collect();
+/// A name and its description.
+type Definition = (&'static str, &'static str);
+
+fn anomalies() -> impl Iterator<Item = Definition> {
+    glossary::entries().map(|entry| (entry.name, entry.what))
+}
+
+fn faults() -> impl Iterator<Item = Definition> {
+    tribunal_nemesis::ALL
+        .iter()
+        .map(|fault| (fault.name(), fault.about()))
+}
+
+fn terms() -> impl Iterator<Item = Definition> {
+    GLOSSARY_PAGE
+        .lines()
+        .filter_map(|line| line.strip_prefix("- **")?.split_once("**: "))
+}
+
+pub(super) fn known_names() -> Vec<&'static str> {
+    let definitions = anomalies().chain(faults()).chain(terms());
+    definitions.map(|(name, _)| name).collect()
+}
+
+fn print_list(heading: &str, definitions: impl Iterator<Item = Definition>) {
+    let faint = output::FAINT;
+    say!("{faint}{heading}{faint:#}");
+    for (name, text) in definitions {
+        let first = text.split_inclusive(". ").next().unwrap_or(text).trim_end();
+        say!("{}{first}", output::pad_to_column(name, 28));
+    }
+}
+
+fn explain_fault_or_term(name: &str) -> CliResult {
+    let text = if let Some(fault) = tribunal_nemesis::find(name) {
+        format!(
+            "A fault: {}. docs/reference/generated/faults.md lists its options.",
+            fault.about()
+        )
+    } else if let Some((_, text)) = terms().find(|(term, _)| *term == name) {
+        text.to_owned()
+    } else {
+        return Err(CliError::usage(unknown_name_error(name)));
+    };
+    let good = output::GOOD;
+    say!("{good}{name}{good:#}\n");
+    print_wrapped(&text);
+    Ok(exit::PASS)
+}
+
+fn unknown_name_error(name: &str) -> anyhow::Error {
+    let known = known_names();
     let near = closest_name(name, &known);
     let hint = near.map_or(String::new(), |near| format!("; did you mean `{near}`?"));
-    anyhow::anyhow!("unknown anomaly `{name}`{hint} (`tribunal explain` lists all)")
+    anyhow::anyhow!("unknown anomaly, fault or term `{name}`{hint} (`tribunal explain` lists all)")
 }
 
 fn describe_order(order: AnomalyOrder) -> Option<&'static str> {
@@ -146,4 +199,19 @@ fn print_wrapped(text: &str) {
         line.push_str(word);
     }
     say!("{line}\n");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_term_is_parsed_and_no_name_hides_another() {
+        assert_eq!(terms().count(), GLOSSARY_PAGE.matches("\n- ").count());
+        let names = known_names();
+        for (name, text) in faults().chain(terms()) {
+            assert_eq!(names.iter().filter(|it| **it == name).count(), 1, "{name}");
+            assert!(!text.contains("]("), "{name} has a link");
+        }
+    }
 }

@@ -68,8 +68,8 @@ Examples:
   tribunal                          run the demo: a correct system passes, a planted bug is found
   tribunal init                     create a test for your own system
   tribunal search tribunal/suite.yaml
-                                    search for failures in it
-  tribunal run tribunal/suite.yaml  run the suite once, as in CI
+                                    search for failures in it, here or in CI
+  tribunal run tribunal/suite.yaml  run the suite once, as it is written
   tribunal help search              show the options of a command
 
 Exit codes:
@@ -128,7 +128,7 @@ enum Command {
     Serve(serve::ServeArgs),
     /// List the suites, targets, planted bugs, workloads, faults and checkers
     List(list::ListArgs),
-    /// Explain an anomaly, with an example history
+    /// Explain an anomaly, a fault or a term
     Explain(explain::ExplainArgs),
     /// Show the profiles of .tribunal.yaml
     Config(profile::ConfigArgs),
