@@ -188,7 +188,7 @@ impl TypedWorkload for RegisterWorkload {
         };
         let (read_share, stride) = (options.read_share, value_stride(options.operations_per_key));
         let (value_count, names) = (options.values, context.object_names().clone());
-        let nodes = context.nodes;
+        let (nodes, clients) = (context.nodes, context.clients);
         // A suite that chooses its own mix keeps it.
         let is_usual_mix =
             read_share == Options::default().read_share && cas_share < 1.0 && value_count.is_none();
@@ -200,13 +200,10 @@ impl TypedWorkload for RegisterWorkload {
             move |assignment| {
                 let key = names.name(key_name(assignment.key));
                 let is_checked = is_usual_mix && assignment.key == 1;
-                let writers = assignment.threads - count_key_readers(&assignment);
+                let readers = count_key_readers(&assignment, clients); let writers = assignment.threads - readers;
                 let load = key_generator(
                     assignment,
-                    key.clone(),
-                    nodes,
-                    read_share,
-                    cas_share,
+                    key.clone(), nodes, readers, OperationShares { read: read_share, cas: cas_share },
                     value_count.ok_or(stride),
                 );
                 if !is_checked {
@@ -230,12 +227,10 @@ impl TypedWorkload for RegisterWorkload {
     }
 }
 
-/// Two threads cannot both race and keep a reader, so they do each at every second key.
-fn count_key_readers(assignment: &KeyAssignment) -> usize {
-    match assignment.threads {
-        2 if !assignment.key.is_multiple_of(2) => 0,
-        threads => count_readers(threads, READERS_SHARE),
-    }
+/// Two clients cannot both race and keep a reader, so they do each at every second key.
+fn count_key_readers(assignment: &KeyAssignment, clients: usize) -> usize {
+    if clients == 2 && !assignment.key.is_multiple_of(2) { return 0; }
+    count_readers(assignment.threads, READERS_SHARE)
 }
 
 fn key_name(key: u64) -> String {
@@ -259,12 +254,10 @@ fn value_stride(operations_per_key: u64) -> u64 {
 fn key_generator(
     assignment: KeyAssignment,
     key: Scalar,
-    nodes: usize,
-    read_share: f64,
-    cas_share: f64,
+    nodes: usize, readers: usize, overall: OperationShares,
     values: Result<u64, u64>,
 ) -> Box<dyn Generator> {
-    let readers = count_key_readers(&assignment);
+    
     // With one thread at each node, the readers of all groups would be at the same nodes, and the
     // other nodes would get no reads while writes block. So readers come first at every second key.
     let are_readers_first =
@@ -279,8 +272,7 @@ fn key_generator(
     let shares = OperationShares {
         // The read-only threads already make up the fraction `reserved` of all operations. The
         // other threads read just often enough to bring the total to `read_share`.
-        read: ((read_share - reserved) / (1.0 - reserved)).max(0.0),
-        cas: cas_share,
+        read: ((overall.read - reserved) / (1.0 - reserved)).max(0.0), cas: overall.cas,
     };
     let values = match values {
         Ok(count) => WrittenValues::Few(count),

@@ -345,7 +345,7 @@ async fn settle(
             continue_until_recovered(progress, clients, &mut *load.generators.main, &mut stop);
         phases.measure("recovery", continued).await;
     }
-    if progress.has_failed() && progress.steering.prober().is_system_dead() {
+    if progress.is_system_dead() {
         return Ok(());
     }
     status.phase("reading the final state");

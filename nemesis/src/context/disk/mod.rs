@@ -65,6 +65,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use tribunal_results::history::times::STALL_EXIT_DELAY;
+use tokio::time::Instant;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -173,8 +175,8 @@ pub struct Disk {
     is_killed: watch::Sender<bool>,
     /// Whether syncs wait until their rule is cleared.
     is_stalled: watch::Sender<bool>,
-    /// How many syncs had been slowed when the last stall ended.
-    slowed_by_stalls: Mutex<u64>,
+    /// When the last stall ended, and how many syncs had been slowed by then.
+last_stall: Mutex<Option<(Instant, u64)>>,
     /// Whether the node runs without its files on trial, so that its exit is no crash.
     pub(crate) is_on_trial: AtomicBool,
     users: watch::Sender<usize>,
@@ -193,7 +195,7 @@ impl Disk {
             first_start: Mutex::default(),
             is_killed: watch::Sender::default(),
             is_stalled: watch::Sender::default(),
-            slowed_by_stalls: Mutex::default(),
+            last_stall: Mutex::default(),
             is_on_trial: AtomicBool::default(),
             root,
             rules: Mutex::default(),
@@ -220,7 +222,7 @@ impl Disk {
     pub fn change(&self, change: impl FnOnce(&mut DiskRules)) {
         change(&mut lock_mutex(&self.rules));
         if self.rules().fsync_takes.is_none() && self.is_stalled.send_replace(false) {
-            *lock_mutex(&self.slowed_by_stalls) = self.tally().slowed;
+            *lock_mutex(&self.last_stall) = Some((Instant::now(), self.tally().slowed));
         }
     }
 
@@ -228,11 +230,11 @@ impl Disk {
         self.is_stalled.send_replace(true);
     }
 
-    /// Whether the disk stands still, or has held a sync that way since the counters were `before`. A
+    /// Whether the disk stands still, or has just held a sync that way since the counters were `before`. A
     /// process that gives up on such a sync can exit only once it has returned.
     #[doc(hidden)]
     pub fn has_stalled_since(&self, before: DiskCounters) -> bool {
-        *self.is_stalled.borrow() || *lock_mutex(&self.slowed_by_stalls) > before.slowed
+        *self.is_stalled.borrow() || lock_mutex(&self.last_stall).is_some_and(|(end, slowed)| slowed > before.slowed && end.elapsed() < STALL_EXIT_DELAY)
     }
 
     /// Changes the rules at the start of a fault, and snapshots the counters for [`Self::since`].
