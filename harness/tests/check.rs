@@ -760,10 +760,30 @@ fn an_indeterminate_call_frees_only_the_permit_of_its_own_client() {
 }
 
 #[test]
+fn an_indeterminate_release_may_be_late_but_needs_a_permit() {
+    let (grant, other) = ("0 acquire ok {:client :a}", "1 acquire ok {:client :b}");
+    let unknown = "3 release info {:client :a}";
+    for (calls, code) in [
+        (
+            [unknown, grant, grant, other, "0 release ok", "0 release ok"],
+            1,
+        ),
+        ([grant, unknown, "0 release ok", grant, other, other], 0),
+    ] {
+        assert_lock_verdict(&calls.join("; "), "--assume permits=2", code, "semaphore");
+    }
+}
+
+#[test]
 fn reading_back_an_own_append_does_not_dispute_the_order_of_a_list() {
-    let txns = ["[:r 7 []] [:append 7 1] [:r 7 [1]]", "[:r 7 []] [:append 7 2] [:r 7 [2]]", "[:r 7 [1 2]]"];
+    let txns = [
+        "[:r 7 []] [:append 7 1] [:r 7 [1]]",
+        "[:r 7 []] [:append 7 2] [:r 7 [2]]",
+        "[:r 7 [1 2]]",
+    ];
     let events = txns.iter().zip(0..).flat_map(|(txn, process)| {
-        ["invoke", "ok"].map(|kind| format!("{{:process {process} :type :{kind} :f :txn :value [{txn}]}}\n"))
+        ["invoke", "ok"]
+            .map(|kind| format!("{{:process {process} :type :{kind} :f :txn :value [{txn}]}}\n"))
     });
     let history = String::from_iter(events);
     for (level, code) in [("transactional-causal", 0), ("snapshot-isolation", 1)] {

@@ -79,7 +79,15 @@ fn each_workload_passes_on_each_system_that_fits_it() {
 #[test]
 #[ignore = "long: runs each workload on each installed system that fits it"]
 fn each_installed_system_passes_each_of_its_workloads() {
-    for target in ["etcd", "redis", "zookeeper", "nats", "postgres", "mariadb", "rabbitmq"] {
+    for target in [
+        "etcd",
+        "redis",
+        "zookeeper",
+        "nats",
+        "postgres",
+        "mariadb",
+        "rabbitmq",
+    ] {
         pass(&Run::new(), &plain(&pairs_with(|it| it == target), "3s"));
     }
 }

@@ -31,8 +31,16 @@ fn assert_reveals(bug: &str, fabric: &str, nemesis: &Json) {
 #[test]
 #[ignore = "needs network namespaces"]
 fn half_a_reply_stays_in_a_buffer_that_is_not_cleared() {
-    for (fabric, how) in [("proxy", "cut"), ("proxy", "cut-and-close"), ("switch", "cut")] {
-        assert_reveals("keeps-buffer", fabric, &json!([{ "type": "lose-reply", "how": [how] }]));
+    for (fabric, how) in [
+        ("proxy", "cut"),
+        ("proxy", "cut-and-close"),
+        ("switch", "cut"),
+    ] {
+        assert_reveals(
+            "keeps-buffer",
+            fabric,
+            &json!([{ "type": "lose-reply", "how": [how] }]),
+        );
     }
 }
 
@@ -50,14 +58,41 @@ fn a_sync_waits_until_a_stalled_disk_is_healed() {
 #[ignore = "slow"]
 fn a_search_names_the_one_setting_that_a_bug_needs_and_saves_it() {
     let run = Run::new();
-    let suite = run.write_suite(&build_suite(&["none", "drops-writes"], "proxy", &json!("none")));
-    let output = run.assert_search(&suite, "60s", &["--jobs", "2", "--format", "json"], exit(1, &[]));
+    let suite = run.write_suite(&build_suite(
+        &["none", "drops-writes"],
+        "proxy",
+        &json!("none"),
+    ));
+    let output = run.assert_search(
+        &suite,
+        "60s",
+        &["--jobs", "2", "--format", "json"],
+        exit(1, &[]),
+    );
     let result: Json = serde_json::from_slice(&output.stdout).unwrap();
     assert_conforms(&result, "search");
-    assert_eq!(result["problems"][0]["settings"], json!({ "mode": "drops-writes" }));
+    assert_eq!(
+        result["problems"][0]["settings"],
+        json!({ "mode": "drops-writes" })
+    );
 
-    let saved = run.folder().join("suite.failures").read_dir().unwrap().next().unwrap().unwrap().path();
-    let output = tribunal(&["replay", saved.to_str().unwrap(), "--format", "json", "--out", &run.out()]);
+    let saved = run
+        .folder()
+        .join("suite.failures")
+        .read_dir()
+        .unwrap()
+        .next()
+        .unwrap()
+        .unwrap()
+        .path();
+    let output = tribunal(&[
+        "replay",
+        saved.to_str().unwrap(),
+        "--format",
+        "json",
+        "--out",
+        &run.out(),
+    ]);
     assert_output(&output, 1, &[]);
     assert_conforms(&serde_json::from_slice(&output.stdout).unwrap(), "replay");
 }

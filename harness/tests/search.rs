@@ -52,8 +52,11 @@ fn a_search_says_what_it_covered_and_leaves_only_its_reports() {
     let report = std::fs::read(Path::new(&run.out()).join(&reports[1])).unwrap();
     let report: serde_json::Value = serde_json::from_slice(&report).unwrap();
     crate::schema::assert_conforms(&report, "search");
-assert_eq!(report["runs"]["total"], report["run_list"].as_array().unwrap().len());
-let mut examples = report["gaps"]
+    assert_eq!(
+        report["runs"]["total"],
+        report["run_list"].as_array().unwrap().len()
+    );
+    let mut examples = report["gaps"]
         .as_array()
         .unwrap()
         .iter()

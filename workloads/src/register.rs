@@ -200,10 +200,17 @@ impl TypedWorkload for RegisterWorkload {
             move |assignment| {
                 let key = names.name(key_name(assignment.key));
                 let is_checked = is_usual_mix && assignment.key == 1;
-                let readers = count_key_readers(&assignment, clients); let writers = assignment.threads - readers;
+                let readers = count_key_readers(&assignment, clients);
+                let writers = assignment.threads - readers;
                 let load = key_generator(
                     assignment,
-                    key.clone(), nodes, readers, OperationShares { read: read_share, cas: cas_share },
+                    key.clone(),
+                    nodes,
+                    readers,
+                    OperationShares {
+                        read: read_share,
+                        cas: cas_share,
+                    },
                     value_count.ok_or(stride),
                 );
                 if !is_checked {
@@ -229,7 +236,9 @@ impl TypedWorkload for RegisterWorkload {
 
 /// Two clients cannot both race and keep a reader, so they do each at every second key.
 fn count_key_readers(assignment: &KeyAssignment, clients: usize) -> usize {
-    if clients == 2 && !assignment.key.is_multiple_of(2) { return 0; }
+    if clients == 2 && !assignment.key.is_multiple_of(2) {
+        return 0;
+    }
     count_readers(assignment.threads, READERS_SHARE)
 }
 
@@ -254,10 +263,11 @@ fn value_stride(operations_per_key: u64) -> u64 {
 fn key_generator(
     assignment: KeyAssignment,
     key: Scalar,
-    nodes: usize, readers: usize, overall: OperationShares,
+    nodes: usize,
+    readers: usize,
+    overall: OperationShares,
     values: Result<u64, u64>,
 ) -> Box<dyn Generator> {
-    
     // With one thread at each node, the readers of all groups would be at the same nodes, and the
     // other nodes would get no reads while writes block. So readers come first at every second key.
     let are_readers_first =
@@ -272,7 +282,8 @@ fn key_generator(
     let shares = OperationShares {
         // The read-only threads already make up the fraction `reserved` of all operations. The
         // other threads read just often enough to bring the total to `read_share`.
-        read: ((overall.read - reserved) / (1.0 - reserved)).max(0.0), cas: overall.cas,
+        read: ((overall.read - reserved) / (1.0 - reserved)).max(0.0),
+        cas: overall.cas,
     };
     let values = match values {
         Ok(count) => WrittenValues::Few(count),

@@ -55,7 +55,7 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
     let load_end = updates
         .chain(history.fault_events().map(|(time, _)| time))
         .max()
-        .filter(|_| record.is_run);
+        .filter(|_| record.is_run && record.assume.staleness_ms.is_none());
     let mut sets = SetFullTally {
         load_end,
         ..SetFullTally::default()
@@ -179,7 +179,7 @@ fn find_last_absences(returned: &[Vec<u32>], seen: &mut [ElementReads]) {
 /// The elements of all sets, classified by outcome.
 #[derive(Default)]
 struct SetFullTally<'a> {
-    /// The time of the last update or fault; `None` if only a history is judged.
+    /// The time of the last update or fault; `None` unless a run allows stale reads.
     load_end: Option<Nanos>,
     attempted: usize,
     stable: usize,

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use clap::Args;
+use clap::{Args, ValueEnum as _};
 use tribunal_results::text::join;
 use tribunal_targets::custom::compose;
 use tribunal_targets::target::program;
@@ -65,10 +65,15 @@ pub(super) struct InitArgs {
 
 pub(super) fn run_init(args: &InitArgs) -> CliResult {
     let suites = init::read_suites(&args.dir);
-    let kept_suite = suites
-        .iter()
-        .find(|it| !args.force && it.path.ends_with("suite.yaml"));
-    let kept_suite = kept_suite.map(|it| it.text.as_str());
+    let has_draft = args.lock || args.requests.is_some();
+    let adds_only_ci =
+        args.ci != CiProvider::None && !has_draft && !args.model && args.bin.is_none();
+    let keeps_suites = !args.force
+        && suites
+            .iter()
+            .any(|it| adds_only_ci || it.path.ends_with("suite.yaml"));
+    let kept_suite = keeps_suites.then(|| join(suites.iter().map(|it| &it.text), "\n"));
+    let kept_suite = kept_suite.as_deref();
     let node = match (!args.lock).then(|| find_program(args)) {
         Some(Ok(node)) => node,
         Some(Err(error)) if kept_suite.is_none() || args.model || args.bin.is_some() => {
@@ -76,7 +81,9 @@ pub(super) fn run_init(args: &InitArgs) -> CliResult {
         }
         _ => init::library_program(&args.dir, kept_suite),
     };
-    let language = args.lang.unwrap_or(node.language);
+    let mut languages = Language::value_variants().iter().copied();
+    let kept_language = kept_suite.and_then(|suite| languages.find(|it| suite.contains(it.file())));
+    let language = args.lang.or(kept_language).unwrap_or(node.language);
     let source = GitSource::find();
     let schema = serde_json::to_string_pretty(&suite::schema(&suite::Catalogue::built_in()));
     let candidates = find_client_candidates(args, &node);
@@ -90,7 +97,17 @@ pub(super) fn run_init(args: &InitArgs) -> CliResult {
     };
     let mut files = init::files_with_clients(&options, &candidates);
     if args.ci != CiProvider::None {
-        files.push(init::setup_file(&args.dir, &node, language));
+        let mut installed = node.clone();
+        let servers = init::library_program(&args.dir, kept_suite.or(Some(""))).processes;
+        installed.processes.extend(
+            servers
+                .into_iter()
+                .filter(|it| node.processes.iter().all(|known| known.name != it.name)),
+        );
+        files.push(init::setup_file(&args.dir, &installed, language));
+    }
+    if keeps_suites && adds_only_ci {
+        files.retain(|it| !it.path.ends_with("suite.yaml") || args.dir.join(&it.path).exists());
     }
     let own_code = add_drafts(args, language, &mut files)?;
     if let Some(suite) = kept_suite
@@ -118,7 +135,7 @@ fn add_to_project(
     });
     let is_draft_lost =
         (args.lock || args.requests.is_some()) && init::list_suites(&kept).next().is_some();
-    if args.ci == CiProvider::None && (files.is_empty() || is_draft_lost) {
+    if is_draft_lost || (args.ci == CiProvider::None && files.is_empty()) {
         return Err(usage!(
             "nothing was written, because these files exist: {}. --force overwrites them, and keeps backups",
             join(kept.iter().map(|it| it.path.display()), ", ")

@@ -10,7 +10,6 @@ use tribunal_results::run::RunInfo;
 use tribunal_results::verdict::gap::classify;
 use tribunal_results::{ResultClass, RunVerdict};
 
-use crate::program::pages::map_large_allocations;
 use super::campaign::{self, SuiteOutcome};
 use super::known;
 use super::output::{self, Failures};
@@ -24,6 +23,7 @@ use crate::campaign::regression::{FailureStore, is_failure_file, write_source};
 use crate::campaign::shard::ShardManifest;
 use crate::cluster::LISTENS_ELSEWHERE;
 use crate::judge::programs::probe_programs;
+use crate::program::pages::map_large_allocations;
 use crate::run::status::StatusDisplay;
 use crate::run::{ControllerRuntimes, Measuring, RunContext, RunOutcome, execute_with};
 use crate::suite::known::KnownIssue;
@@ -232,7 +232,8 @@ fn run_in_process(
     let private = enter_private_network(&plans, &stored);
     crate::run::logging::start();
     check_open_files(&plans)?;
-    map_large_allocations(); let ControllerRuntimes { fabric, scheduler } = ControllerRuntimes::start()?;
+    map_large_allocations();
+    let ControllerRuntimes { fabric, scheduler } = ControllerRuntimes::start()?;
     // Handle signals on the network fabric's thread, since the thread that schedules operations may
     // be busy.
     let stop = {

@@ -5,11 +5,14 @@
 //! channel is locked, so events are in the order of the changes. One task per process waits for its
 //! exit. Code that starts, stops or pauses the process holds the `lifecycle` lock.
 
+use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
+use std::process::ExitStatus;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use nix::libc::{SIGBUS, SIGILL, SIGSEGV};
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio::time::{sleep, timeout};
 use tribunal_nemesis::FaultRequirement;
@@ -319,7 +322,12 @@ impl ClusterNode {
             status.ready = false;
             status.detail.clear();
             match exit_status {
-                Ok(exit) => self.classify_exit(status, exit, self.disk_failed_since(disk_before)),
+                Ok(exit) => self.classify_exit(
+                    status,
+                    exit,
+                    self.disk_failed_since(disk_before)
+                        || self.has_given_up_on_disk(disk_before, exit),
+                ),
                 Err(error) => {
                     // This is no crash of the system. The audit makes it a harness error.
                     status.state = NodeState::Killed;
@@ -348,10 +356,13 @@ impl ClusterNode {
     /// Such a failure is a legitimate reason for the node to exit.
     fn disk_failed_since(&self, before: DiskCounters) -> bool {
         let current = self.disk_counters();
-        current.refused > before.refused
-            || current.failed > before.failed
-            || self.is_on_trial()
-            || self
+        current.refused > before.refused || current.failed > before.failed || self.is_on_trial()
+    }
+
+    /// A store may exit or abort on purpose if its disk stands still.
+    fn has_given_up_on_disk(&self, before: DiskCounters, exit: ExitStatus) -> bool {
+        !matches!(exit.signal(), Some(SIGBUS | SIGILL | SIGSEGV))
+            && self
                 .disk
                 .as_ref()
                 .is_ok_and(|disk| disk.has_stalled_since(before))

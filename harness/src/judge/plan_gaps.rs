@@ -84,8 +84,12 @@ fn find_blind_failovers(plan: &Plan, evidence: &Verdict) -> Option<Gap> {
         .nemesis
         .schedule
         .iter()
-        .filter(|it| it.awaits_failover())
-        .count();
+        .filter(|it| it.awaits_failover());
+    // Equal steps may all strike the same node.
+    let steps = BTreeSet::from_iter(
+        steps.map(|it| it.drawn_fault().map(|fault| fault.options.to_string())),
+    )
+    .len();
     let has_leader = Outages::from_verdict(evidence)?.total().failovers > 0
         || evidence
             .gaps()

@@ -95,8 +95,9 @@ pub struct ControllerRuntimes {
 impl ControllerRuntimes {
     pub fn start() -> anyhow::Result<Self> {
         // Threads wake each other for every message, which pays only if they have cores to themselves.
-let cores = std::thread::available_parallelism().map_or(1, usize::from);
-let fabric = Builder::new_multi_thread().worker_threads((cores / 2).clamp(1, FABRIC_THREADS_MAX))
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let fabric = Builder::new_multi_thread()
+            .worker_threads((cores / 2).clamp(1, FABRIC_THREADS_MAX))
             .thread_name("fabric")
             .enable_all()
             .build()

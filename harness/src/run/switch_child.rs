@@ -7,13 +7,13 @@ use tokio::sync::watch;
 use tribunal_nemesis::fabric::switch::{self, PrivateNetwork};
 use tribunal_results::run::RunDir;
 
-use crate::program::pages::map_large_allocations;
 use super::context::{ActiveRun, ControllerRuntimes, PhaseTimer, RunContext};
 use super::recorded::{RecordedRun, RecordingKind, SetupStage};
 use super::status::StatusDisplay;
 use super::steps::record_here;
 use super::switch_process::SwitchReport;
 use super::{logging, redact, requests};
+use crate::program::pages::map_large_allocations;
 use crate::program::secrets;
 use crate::{record, suite};
 
@@ -60,7 +60,8 @@ impl SwitchRecording {
         secrets::mark_public(&dir.path().display().to_string());
         logging::start();
         logging::to_file(&dir.log());
-        map_large_allocations(); let ControllerRuntimes { fabric, scheduler } = ControllerRuntimes::start()?;
+        map_large_allocations();
+        let ControllerRuntimes { fabric, scheduler } = ControllerRuntimes::start()?;
         let context = RunContext {
             out: dir.path().into(),
             command: Vec::new(),

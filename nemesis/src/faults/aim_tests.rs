@@ -101,9 +101,16 @@ async fn the_leader_is_the_node_with_the_most_followers() {
     assert_eq!(choose(&seen, NodeSelector::Leader), "n4");
     assert_eq!(choose(&seen, NodeSelector::Followers), "n2,n3,n5");
     let one_follower: NodeSelector = serde_json::from_value("one of followers".into()).unwrap();
-let chosen = (0..30).map(|seed| one_follower.choose(&seen, &seen.nodes, &mut stream(seed, &[])).join(","));
-assert_eq!(Vec::from_iter(BTreeSet::from_iter(chosen)), ["n2", "n3", "n5"]);
-// A paused node does not answer, so it no longer counts as leader.
+    let chosen = (0..30).map(|seed| {
+        one_follower
+            .choose(&seen, &seen.nodes, &mut stream(seed, &[]))
+            .join(",")
+    });
+    assert_eq!(
+        Vec::from_iter(BTreeSet::from_iter(chosen)),
+        ["n2", "n3", "n5"]
+    );
+    // A paused node does not answer, so it no longer counts as leader.
     fake.set_state("n4", NodeState::Paused, Some(4));
     assert_eq!(
         choose(&context.with_current_roles().await, NodeSelector::Leader),

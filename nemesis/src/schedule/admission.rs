@@ -244,15 +244,18 @@ impl FaultAdmission {
     }
 
     /// Whether the admitted fault `id` exceeds the budget for as long as the healed nodes are not ready.
-pub(super) fn must_await(&self, id: u64, recovering: &RecoveringNodes) -> bool {
-    let (budget, entries) = (*lock_mutex(&self.budget), self.entries.borrow());
-    let mut disabled = BTreeSet::from_iter(entries.iter().flat_map(|it| it.claim.disabled.clone()));
-    disabled.extend(lock_mutex(&recovering.0).keys().cloned());
-    let mut own = entries.iter().filter(|it| it.id == id && !it.claim.disabled.is_empty());
-    !budget.is_default() && own.any(|it| !budget.fits_each_group(&disabled, &it.claim.members))
-}
+    pub(super) fn must_await(&self, id: u64, recovering: &RecoveringNodes) -> bool {
+        let (budget, entries) = (*lock_mutex(&self.budget), self.entries.borrow());
+        let mut disabled =
+            BTreeSet::from_iter(entries.iter().flat_map(|it| it.claim.disabled.clone()));
+        disabled.extend(lock_mutex(&recovering.0).keys().cloned());
+        let mut own = entries
+            .iter()
+            .filter(|it| it.id == id && !it.claim.disabled.is_empty());
+        !budget.is_default() && own.any(|it| !budget.fits_each_group(&disabled, &it.claim.members))
+    }
 
-/// Waits until a conflicting fault requests that this one be healed early.
+    /// Waits until a conflicting fault requests that this one be healed early.
     pub(super) async fn wait_for_preemption(&self, id: u64) {
         let must_end_now =
             |entries: &Vec<AdmittedFault>| entries.iter().any(|e| e.id == id && e.must_end);
@@ -300,7 +303,7 @@ impl RecoveringNodes {
 mod tests {
     use serde_json::{Value as Json, json};
 
-    use super::{DisruptionBudget, FaultClaim};
+    use super::*;
     use crate::context::fake::fake_context;
     use crate::faults::find;
     use crate::faults::tests::resolve_fault;
@@ -337,23 +340,30 @@ mod tests {
     }
 
     #[tokio::test]
-async fn a_group_keeps_its_quorum_until_a_healed_node_is_ready() {
-    let kill = |node: &str| FaultClaim {
-        nodes: vec![node.into()], fault: "kill", is_shared: false, links: Vec::new(), disabled: [node.into()].into(),
-        members: ["db.n1", "db.n2", "db.n3", "web.n1", "web.n2"].map(NodeId::from).into(),
-    };
-    for (other, must_wait) in [("db.n2", true), ("web.n1", false)] {
-        let admission = FaultAdmission::new(DisruptionBudget::Minority);
-        admission.admit_or_wait(0, kill("db.n1")).await;
-        let outcome = admission.try_admit(&mut admission.entries.borrow().clone(), 1, kill(other));
-        assert_eq!(outcome == AdmissionOutcome::Retry, must_wait);
-        let recovering = RecoveringNodes(Mutex::new([(other.into(), Instant::now())].into()));
-        assert_eq!(admission.must_await(0, &recovering), must_wait);
+    async fn a_group_keeps_its_quorum_until_a_healed_node_is_ready() {
+        let kill = |node: &str| FaultClaim {
+            nodes: vec![node.into()],
+            fault: "kill",
+            is_shared: false,
+            links: Vec::new(),
+            disabled: [node.into()].into(),
+            members: ["db.n1", "db.n2", "db.n3", "web.n1", "web.n2"]
+                .map(NodeId::from)
+                .into(),
+        };
+        for (other, must_wait) in [("db.n2", true), ("web.n1", false)] {
+            let admission = FaultAdmission::new(DisruptionBudget::Minority);
+            admission.admit_or_wait(0, kill("db.n1")).await;
+            let outcome =
+                admission.try_admit(&mut admission.entries.borrow().clone(), 1, kill(other));
+            assert_eq!(outcome == AdmissionOutcome::Retry, must_wait);
+            let recovering = RecoveringNodes(Mutex::new([(other.into(), Instant::now())].into()));
+            assert_eq!(admission.must_await(0, &recovering), must_wait);
+        }
     }
-}
 
-#[test]
-fn a_budget_is_a_number_of_nodes() {
+    #[test]
+    fn a_budget_is_a_number_of_nodes() {
         let limits = |budget: DisruptionBudget| [3, 4, 5].map(|n| budget.max_unavailable(n));
         assert_eq!(limits(DisruptionBudget::Minority), [1, 1, 2]);
         assert_eq!(limits(DisruptionBudget::Majority), [2, 3, 3]);

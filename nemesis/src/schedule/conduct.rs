@@ -479,9 +479,13 @@ impl NemesisRunner {
             }
             match outcome {
                 AdmissionOutcome::Admitted => {
-let recovery = self.recovering.wait_for_recovery(&self.context);
-if self.admission.must_await(id, &self.recovering) && !run_unless_stopped(stop, recovery).await {
-    self.admission.release_claim(id); return None; }
+                    let recovery = self.recovering.wait_for_recovery(&self.context);
+                    if self.admission.must_await(id, &self.recovering)
+                        && !run_unless_stopped(stop, recovery).await
+                    {
+                        self.admission.release_claim(id);
+                        return None;
+                    }
 
                     if let Some(permit) = self.triggers.try_acquire_permit() {
                         return Some((Ok(injection), id, Some(permit)));

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use crate::Scalar;
 use crate::history::{Call, History};
 use crate::operation::OperationKind;
 
@@ -14,6 +15,8 @@ struct ClientPermits {
     grants: VecDeque<u64>,
     /// The releases that found no grant, by the last event at which each can take effect.
     early_releases: BTreeSet<(u64, u64)>,
+    /// The indeterminate releases that were counted, and could as well take effect later.
+    postponable_releases: usize,
 }
 
 struct HeldPermits<Name> {
@@ -46,18 +49,27 @@ impl<Name: Ord> HeldPermits<Name> {
                 .next()
                 .copied()
             {
-                Some(release) => _ = client.early_releases.remove(&release),
+                Some(release) => {
+                    client.early_releases.remove(&release);
+                    client.postponable_releases += usize::from(release.0 == u64::MAX);
+                }
                 None => {
                     client.grants.push_back(call.invoked.index);
                     self.grant_count += 1;
                 }
             },
             (false, false) => self.unnamed_releases += 1,
-            (false, true) if client.grants.pop_front().is_some() => self.grant_count -= 1,
+            (false, true) if client.grants.pop_front().is_some() => {
+                self.grant_count -= 1;
+                client.postponable_releases += usize::from(!call.is_ok());
+            }
             (false, true) => {
-                _ = client
-                    .early_releases
-                    .insert((call.returned().unwrap_or(u64::MAX), index))
+                let mut end = call.returned().unwrap_or(u64::MAX);
+                if call.is_ok() && client.postponable_releases > 0 {
+                    (end, client.postponable_releases) =
+                        (u64::MAX, client.postponable_releases - 1);
+                }
+                client.early_releases.insert((end, index));
             }
         }
         self.grant_count.saturating_sub(self.unnamed_releases)
@@ -70,9 +82,21 @@ pub(super) fn find_peak_holds<Name: Ord>(
     name_of: impl Fn(&Call) -> Option<Name>,
 ) -> History {
     let mut semaphores = BTreeMap::<_, BTreeMap<_, _>>::new();
+    let mut unreleased = count_unreleased(history, &name_of);
     for call in history.calls() {
         let index = match call.operation.kind() {
             OperationKind::AcquirePermits if call.is_ok() => call.returned(),
+            OperationKind::ReleasePermits if call.is_info() && name_of(call).is_some() => {
+                let unnamed = unreleased
+                    .get(&(call.operation.key(), None))
+                    .copied()
+                    .unwrap_or(0);
+                let own = unreleased
+                    .entry((call.operation.key(), name_of(call)))
+                    .or_default();
+                *own -= 1;
+                (*own + unnamed >= 0).then_some(call.invoked.index)
+            }
             OperationKind::ReleasePermits if !call.is_fail() => Some(call.invoked.index),
             _ => None,
         };
@@ -96,4 +120,22 @@ pub(super) fn find_peak_holds<Name: Ord>(
     });
     let grants = peaks.max_by_key(BTreeSet::len).unwrap_or_default();
     history.only(|call| grants.contains(&call.invoked.index))
+}
+
+/// For each semaphore and client, how many grants may be left for its indeterminate releases.
+fn count_unreleased<Name: Ord>(
+    history: &History,
+    name_of: impl Fn(&Call) -> Option<Name>,
+) -> BTreeMap<(Option<&Scalar>, Option<Name>), i64> {
+    let mut counts = BTreeMap::new();
+    for call in history.calls() {
+        *counts
+            .entry((call.operation.key(), name_of(call)))
+            .or_default() += match call.operation.kind() {
+            OperationKind::AcquirePermits if !call.is_fail() => 1,
+            OperationKind::ReleasePermits if call.is_ok() && name_of(call).is_some() => -1,
+            _ => 0,
+        };
+    }
+    counts
 }

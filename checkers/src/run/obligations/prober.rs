@@ -31,8 +31,8 @@ pub struct Prober {
     withheld_until: Nanos,
     /// Who waited last, and since when.
     last_wait: (Waiter, Nanos),
-/// Whether the last cancelled round had found an obligation overdue.
-was_overdue: bool,
+    /// Whether the last cancelled round had found an obligation overdue.
+    was_overdue: bool,
 }
 
 impl Prober {
@@ -47,7 +47,8 @@ impl Prober {
             sample_due: None,
             has_sampled: false,
             withheld_until: 0,
-            last_wait: (Waiter::NextFault, 0), was_overdue: false,
+            last_wait: (Waiter::NextFault, 0),
+            was_overdue: false,
         }
     }
 
@@ -167,7 +168,8 @@ impl Prober {
     }
 
     /// Drops the remaining probes, so that the workload's final operations run undisturbed.
-    pub fn cancel_round(&mut self) { self.was_overdue = self.round.overdue_since.is_some();
+    pub fn cancel_round(&mut self) {
+        self.was_overdue = self.round.overdue_since.is_some();
         (self.round, self.sample_due) = (ProbeRound::new(ProbeScope::All, 0), None);
     }
 
@@ -215,7 +217,8 @@ impl Prober {
     /// Whether the run has failed, and no call has been answered for so long that final reads are futile.
     pub fn is_system_dead(&self) -> bool {
         let unanswered = self.tracker.owed.service.unanswered.as_ref();
-        (self.was_overdue || self.tracker.has_violation()) && unanswered.is_some_and(|it| it.duration() >= self.tracker.policy.limit)
+        (self.was_overdue || self.tracker.has_violation())
+            && unanswered.is_some_and(|it| it.duration() >= self.tracker.policy.limit)
     }
 
     /// Whether a node is gone for good.

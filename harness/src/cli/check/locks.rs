@@ -62,6 +62,9 @@ fn split_semaphore_check(
     name: &str,
 ) -> Vec<(CheckMethod, RunRecord)> {
     let has_indeterminate = record.history.calls().iter().any(|it| it.is_info());
+    if has_indeterminate {
+        note!("{name}: the owners of indeterminate calls were checked only in part");
+    }
     let is_exceeded =
         has_indeterminate && locks.peak_holds.calls().len() > record.assume.permits as usize;
     let wrong_calls = if is_exceeded {

@@ -70,7 +70,9 @@ impl OwnedFiles {
 impl Drop for OwnedFiles {
     fn drop(&mut self) {
         for ((path, inode), _) in self.0.iter().filter(|(_, it)| **it == Owner::Descendant) {
-            if path.symlink_metadata().is_ok_and(|it| it.ino() == *inode) {
+            if path.symlink_metadata().is_ok_and(|it| it.ino() == *inode)
+                && list_users(path).next().is_none()
+            {
                 let _may_be_gone = std::fs::remove_file(path);
             }
         }

@@ -72,9 +72,10 @@ impl ObligationMonitor {
     }
 
     pub(in crate::run) fn is_system_dead(&self) -> bool {
-!self.has_expectation && self.steering.prober().is_system_dead() }
+        !self.has_expectation && self.steering.prober().is_system_dead()
+    }
 
-/// How long the workload may last for the sake of coverage, as far as is known now.
+    /// How long the workload may last for the sake of coverage, as far as is known now.
     pub(in crate::run) fn coverage_time(&self) -> Duration {
         if self.steering.prober().has_lost_node() {
             return Duration::ZERO;

@@ -65,13 +65,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use tribunal_results::history::times::STALL_EXIT_DELAY;
-use tokio::time::Instant;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
+use tokio::time::Instant;
 use tribunal_results::NodeId;
 use tribunal_results::history::points::PowerOutcome;
+use tribunal_results::history::times::STALL_EXIT_DELAY;
 use tribunal_results::options::DurationRange;
 
 use crate::lock_mutex;
@@ -176,7 +176,7 @@ pub struct Disk {
     /// Whether syncs wait until their rule is cleared.
     is_stalled: watch::Sender<bool>,
     /// When the last stall ended, and how many syncs had been slowed by then.
-last_stall: Mutex<Option<(Instant, u64)>>,
+    last_stall: Mutex<Option<(Instant, u64)>>,
     /// Whether the node runs without its files on trial, so that its exit is no crash.
     pub(crate) is_on_trial: AtomicBool,
     users: watch::Sender<usize>,
@@ -234,7 +234,10 @@ impl Disk {
     /// process that gives up on such a sync can exit only once it has returned.
     #[doc(hidden)]
     pub fn has_stalled_since(&self, before: DiskCounters) -> bool {
-        *self.is_stalled.borrow() || lock_mutex(&self.last_stall).is_some_and(|(end, slowed)| slowed > before.slowed && end.elapsed() < STALL_EXIT_DELAY)
+        *self.is_stalled.borrow()
+            || lock_mutex(&self.last_stall).is_some_and(|(end, slowed)| {
+                slowed > before.slowed && end.elapsed() < STALL_EXIT_DELAY
+            })
     }
 
     /// Changes the rules at the start of a fault, and snapshots the counters for [`Self::since`].

@@ -460,7 +460,7 @@ impl RequestConfig {
                 let is_applied = field.as_ref().filter(|_| is_refusable).and_then(parse_flag);
                 match field {
                     _ if is_applied == Some(true) => self.answer.clone(),
-                    Some(Json::Number(_)) if is_applied == Some(false) && swaps_zero(operation) => {
+                    Some(zero) if (zero == 0 || zero == "0") && swaps_zero(operation) => {
                         return unknown(
                             operation,
                             Reason::new("ambiguous-answer", "0 may be a count or the value"),

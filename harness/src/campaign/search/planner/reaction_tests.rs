@@ -147,7 +147,9 @@ fn a_cut_follows_the_leader_as_soon_as_a_failover_is_measured() {
         });
         assert_eq!(options_of(&runs, excluded).len(), 0);
         let cuts = options_of(&runs, "partition");
-        let has_move = cuts.iter().any(|it| it["await"][0]["role"] == "leader" && it["connections"] == "reset");
+        let has_move = cuts
+            .iter()
+            .any(|it| it["await"][0]["role"] == "leader" && it["connections"] == "reset");
         assert_eq!(has_move, excluded != "partition", "without {excluded}");
     }
 }

@@ -407,7 +407,7 @@ fn overtaking_has_a_turn_of_its_own_in_a_long_search() {
         let mut planner = Planner::new(&plan, &origin, 1);
 
         planner.next_run(&BehaviourCoverage::default(), Duration::from_secs(duration));
-let time_left = Duration::from_secs(duration - elapsed);
+        let time_left = Duration::from_secs(duration - elapsed);
         let runs = [(); 60].map(|()| planner.next_run(&BehaviourCoverage::default(), time_left).0);
         let is_overtaking = |run: &&Plan| run.nemesis.kinds().any(|kind| kind == "overtake");
         let count = runs[20..].iter().filter(is_overtaking).count();
