@@ -58,6 +58,10 @@ fn assert_found(run: &str, checker: &str, plant: Plant, is_missed: fn(&Verdict) 
     let journal::Journal {
         header, history, ..
     } = journal::read(&file[..]).unwrap();
+    assert!(
+        history.standstills().is_empty(),
+        "record {run} on an idle machine, since a stall is an excuse"
+    );
     let judge = |history: History| {
         let record = RunRecord {
             assume: header.assume.clone(),

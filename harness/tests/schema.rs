@@ -38,13 +38,17 @@ fn each_schema_is_printed_as_it_is_published() {
         ("header", "history-header"),
         ("message", "messages-event"),
         ("messages-header", "messages-header"),
+        ("replay", "replay"),
         ("run", "run"),
+        ("search", "search"),
         ("suite", "suite"),
         ("verdict", "verdict"),
     ] {
         assert!(listed.contains(&format!("{name} ")), "{listed}");
         let stored = root().join(format!("results/schema/{file}.json"));
-        if std::env::var_os("UPDATE_SCHEMAS").is_some() && ["suite", "verdict"].contains(&name) {
+        if std::env::var_os("UPDATE_SCHEMAS").is_some()
+            && ["replay", "search", "suite", "verdict"].contains(&name)
+        {
             std::fs::write(&stored, printed(name)).unwrap();
         }
         let stored = std::fs::read_to_string(stored).unwrap_or_default();

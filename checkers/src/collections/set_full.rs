@@ -86,6 +86,8 @@ struct ElementReads {
     absent: Option<u32>,
     /// Of the reads that contain the element, the one that completed last.
     latest: Option<u32>,
+    /// Whether a read lacks the element between two that contain it.
+    has_reappeared: bool,
 }
 
 /// Computes the [`ElementReads`] of every element, in time linear in the total size of the reads.
@@ -114,6 +116,8 @@ fn index_reads_by_element<'a>(
                 on_duplicate(element, read);
                 continue;
             }
+            element_reads.has_reappeared |=
+                element_reads.present.is_some_and(|it| it + 1 < position);
             element_reads.present = Some(position);
             let end_of = |number: u32| {
                 set.reads
@@ -414,13 +418,13 @@ impl<'a> ElementLifetime<'a> {
     ) -> Self {
         let read = |position: Option<u32>| Some(set.reads.get(position? as usize)?.0);
         // With quorums, an addition that is not acknowledged may be at only some replicas, so that reads
-        // see it now and then. In a run, it is lost only if no final read has it.
+        // see it now and then. It is not lost if that goes on in the final reads.
         let is_in_final_read = read(seen.present)
             .zip(load_end)
             .is_some_and(|(read, end)| read.invoked.time > end);
         let known = [
             added.acknowledged,
-            read(seen.first).filter(|_| !is_in_final_read),
+            read(seen.first).filter(|_| !(is_in_final_read && seen.has_reappeared)),
         ]
         .into_iter()
         .flatten()

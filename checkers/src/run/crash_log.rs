@@ -174,11 +174,9 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
         let logged = find_crashes(log, assume, &record.faults, is_restarted);
         let order = order_logged_crashes(log, record);
         crashes.extend(logged.map(|crash| (order, crash, detail.clone())));
-        caveats.extend(
-            is_restarted
-                .then(|| describe_deliberate_exits(log, assume))
-                .flatten(),
-        );
+        if is_restarted {
+            caveats.extend(describe_deliberate_exits(log, assume));
+        }
     }
     caveats.extend(describe_tracebacks(record));
     let died = record.history.node_events().iter();

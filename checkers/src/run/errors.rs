@@ -131,6 +131,18 @@ fn find_disturbances(history: &History, start: Nanos) -> Disturbances {
     )
 }
 
+/// Calls are in the order of their invocations, so a later one may have completed first.
+fn keep_earliest<K: Ord>(times: &mut BTreeMap<K, Nanos>, key: K, time: Nanos) {
+    let earliest = times.entry(key).or_insert(time);
+    *earliest = time.min(*earliest);
+}
+
+/// A slow machine can cause an election without any fault.
+fn is_near_election(history: &History, start: Nanos, time: Nanos, recovery: Nanos) -> bool {
+    let mut changes = history.leader_events().iter();
+    changes.any(|(at, _)| *at > start && at.abs_diff(time) <= recovery)
+}
+
 /// The errors that no fault explains, in the order of their calls.
 fn find_errors(record: &RunRecord) -> Vec<CallError<'_>> {
     let (history, recovery) = (&record.history, record.recovery.unwrap_or(DEFAULT_RECOVERY));
@@ -154,9 +166,9 @@ fn find_errors(record: &RunRecord) -> Vec<CallError<'_>> {
             .insert(call.process, from)
             .is_some_and(|it| it <= calm_since);
         let Some(reason) = call.outcome.reason() else {
-            started.entry(name).or_insert(to);
+            keep_earliest(&mut started, name, to);
             if calm_since <= from {
-                served.entry(place).or_insert(to);
+                keep_earliest(&mut served, place, to);
             }
             first_write = first_write.or((!call.operation.is_read_only()).then_some(to));
             continue;
@@ -173,13 +185,7 @@ fn find_errors(record: &RunRecord) -> Vec<CallError<'_>> {
             history.stood_still(calm_since, deadline)
         };
         let is_recovering = calm_since > 0 && from <= deadline.saturating_add(extension);
-        // A slow machine can cause an election without any fault.
-        let is_near_election = || {
-            history
-                .leader_events()
-                .iter()
-                .any(|(time, _)| *time > start && time.abs_diff(from) <= recovery)
-        };
+
         let class = match classify_error(call, reason) {
             None => continue,
             Some(class)
@@ -191,7 +197,9 @@ fn find_errors(record: &RunRecord) -> Vec<CallError<'_>> {
                 continue;
             }
             Some(_) if is_recovering => ErrorClass::Relapse,
-            Some(ErrorClass::Unexpected) if !has_served || is_near_election() => {
+            Some(ErrorClass::Unexpected)
+                if !has_served || is_near_election(history, start, from, recovery) =>
+            {
                 ErrorClass::Excusable
             }
             Some(class) => class,
@@ -423,12 +431,16 @@ mod tests {
         let events = [
             ok(1),
             fault.into(),
-            ok(3),
+            error(3, "n1"),
+            ok(4),
             error(11, "n1"),
             error(13, "n1"),
             ok(14),
             error(15, "n1"),
         ];
-        assert_eq!(classes(&events), [Excusable, Unexpected]);
+        assert_eq!(
+            classes(&events),
+            [ErrorClass::Relapse, Unexpected, Unexpected]
+        );
     }
 }

@@ -298,9 +298,7 @@ impl NemesisRunner {
             seed: source.draw_seed().unwrap_or(self.seed),
             recovery,
             is_random: step.is_none(),
-            follows_event: id
-                .and_then(|id| self.plan.schedule.get(id as usize))
-                .is_some_and(|it| it.has_await() && !it.stops_schedule()),
+            follows_event: id.is_some_and(|id| self.follows_event(id)),
             is_healed_at_once: hold < INSTANT_HOLD_MAX,
             is_cheap: fault.as_aimed().and_then(AimedFault::burst).is_some(),
         };
@@ -354,6 +352,11 @@ impl NemesisRunner {
             return None;
         }
         Some(healed.bit)
+    }
+
+    fn follows_event(&self, step: u64) -> bool {
+        let step = self.plan.schedule.get(step as usize);
+        step.is_some_and(|it| it.has_await() && !it.stops_schedule())
     }
 
     /// Waits for the step's `until`, and then for `hold` or as long as the fault requires. Ends early if a

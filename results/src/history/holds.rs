@@ -24,10 +24,10 @@ use super::fault_type::FaultType;
 use super::timeline::NodeRecovery;
 use super::times::SESSION_MIN;
 use super::{Call, EventStamp, History};
-use crate::{Answer, LockGrant, Nanos, Operation, OperationKind, Outcome, Scalar};
+use crate::{Answer, LockGrant, Nanos, Operation, OperationKind, Outcome, Reason, Scalar};
 
 /// The error code with which a holder reports that it has lost its lock.
-pub const LOCK_LOST: &str = "lock-lost";
+pub const LOCK_LOST: &str = Reason::LOCK_LOST;
 /// The key of a [`HolderStrike`] in the proof of a fault.
 pub const HOLDER: &str = "holder";
 

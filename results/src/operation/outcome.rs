@@ -89,6 +89,8 @@ pub struct Reason {
 }
 
 impl Reason {
+    pub(crate) const LOCK_LOST: &str = "lock-lost";
+
     /// The code of a *refusal*: the application understood a custom operation, and declined it, as
     /// with the HTTP status 409. Unlike other failures, a refusal is a result that a model judges.
     pub const REFUSAL: &str = "refusal";

@@ -81,10 +81,8 @@ fn infer_from_reads<'t>(
             .map(|(txn, read)| (read.key, committed_part(txn, read)))
     };
     for (key, seen) in reads() {
-        if let Some(longest) = longest
-            .get_mut(key as usize)
-            .filter(|it| seen.len() > it.len())
-        {
+        let known = longest.get_mut(key as usize);
+        if let Some(longest) = known.filter(|it| seen.len() > it.len()) {
             *longest = seen;
         }
     }

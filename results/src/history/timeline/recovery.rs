@@ -11,14 +11,13 @@
 //! | the throughput is back | `report::effects` | the report |
 
 use crate::history::endpoint::CLIENTS;
-use crate::history::holds::LOCK_LOST;
 use crate::{Call, FaultSpan, History, Nanos, NodeId, NodeState, Outcome, Reason};
 
 /// The codes of errors that result from the stored data and not from an outage. An operation that
 /// fails with one of them counts as answered.
 const DATA_DEPENDENT_ERRORS: [&str; 6] = [
     Reason::REFUSAL,
-    LOCK_LOST,
+    Reason::LOCK_LOST,
     "precondition-failed",
     "key-does-not-exist",
     "key-already-exists",

@@ -40,12 +40,12 @@ pub(super) enum RunKind {
 const DUE: [(Option<RunKind>, bool); 13] = [
     (Some(RunKind::Stress), false),
     (Some(RunKind::FixedRound), true),
+    (Some(RunKind::FixedRound), false),
     (Some(RunKind::SlowFailover), true),
     (Some(RunKind::SlowFailover), true),
     (Some(RunKind::NewFaults), true),
     (Some(RunKind::Relay), false),
     (Some(RunKind::Relay), false),
-    (Some(RunKind::FixedRound), false),
     (Some(RunKind::CutReplies), false),
     (Some(RunKind::BriefPowerFailures), false),
     (None, true),

@@ -34,9 +34,9 @@ fn rounds_keep_waiting_for_failovers_unless_the_system_has_none() {
     let (plan, mut origin) = raft(3);
     origin.profile = Some(SystemProfile::default());
     for (seconds, proof, waiting_runs, recovery) in [
-        (1, Json::Null, 12..25, 10),
+        (1, Json::Null, 12..25, 75),
         (30, Json::Null, 12..25, 120),
-        (75, json!({ "incomplete": "" }), 2..3, 10),
+        (75, json!({ "incomplete": "" }), 2..3, 75),
     ] {
         let (mut planner, mut limits, mut waiting) =
             (Planner::new(&plan, &origin, 1), Vec::new(), Vec::new());

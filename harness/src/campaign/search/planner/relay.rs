@@ -108,7 +108,7 @@ impl Relay {
         crash.set_event(EventRole::Until, &moved);
         // The crash pauses the schedule, so the steps that it waits for must have begun.
         steps.push(step(restart, at + 6 * STEP_SPACING, Duration::ZERO));
-        steps.push(step(crash, at + 7 * STEP_SPACING, Duration::ZERO));
+        steps.push(step(crash, at + 7 * STEP_SPACING, self.lag));
         steps
     }
 }
@@ -147,6 +147,8 @@ impl ScenarioGenerator<'_> {
             }
             delay
         });
+        // The delay slows the round trips of each election.
+        let failover = failover + 4 * lag.0;
         let relay = Relay {
             cut,
             kill: kill.map(|it| it.entry.clone()),

@@ -395,18 +395,24 @@ fn no_drawn_step_begins_before_the_system_serves() {
 fn overtaking_has_a_turn_of_its_own_in_a_long_search() {
     let (mut plan, origin) = raft(3);
     plan.nemesis.faults.push(FaultPlan::from_auto("overtake"));
-    // The duration of the search, the time that has elapsed, and whether overtaking has its turn.
-    for (duration, elapsed, has_turn) in [
-        (300, 30, false),
-        (300, 100, true),
-        (300, 220, false),
-        (180, 100, false),
-        (900, 400, false),
-        (900, 700, true),
+    for (duration, elapsed, has_effect, has_turn) in [
+        (300, 30, true, false),
+        (300, 100, true, true),
+        (300, 100, false, false),
+        (300, 220, true, false),
+        (180, 100, true, false),
+        (900, 400, true, false),
+        (900, 700, true, true),
     ] {
         let mut planner = Planner::new(&plan, &origin, 1);
 
         planner.next_run(&BehaviourCoverage::default(), Duration::from_secs(duration));
+        let mut verdict = RunVerdict::default();
+        verdict
+            .evidence
+            .faults_bitten
+            .extend(has_effect.then(|| ("overtake".into(), 1)));
+        planner.record_verdict(&plan, &verdict);
         let time_left = Duration::from_secs(duration - elapsed);
         let runs = [(); 60].map(|()| planner.next_run(&BehaviourCoverage::default(), time_left).0);
         let is_overtaking = |run: &&Plan| run.nemesis.kinds().any(|kind| kind == "overtake");
