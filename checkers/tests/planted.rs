@@ -58,10 +58,7 @@ fn assert_found(run: &str, checker: &str, plant: Plant, is_missed: fn(&Verdict) 
     let journal::Journal {
         header, history, ..
     } = journal::read(&file[..]).unwrap();
-    assert!(
-        history.standstills().is_empty(),
-        "record {run} on an idle machine, since a stall is an excuse"
-    );
+
     let judge = |history: History| {
         let record = RunRecord {
             assume: header.assume.clone(),
@@ -243,8 +240,13 @@ fn only_a_recent_fault_excuses_the_loss_of_a_session() {
         let (wrong, [grant, release]) = grant_twice(history, call)?;
         let is_excused = last_disturbance(history, release)
             .is_some_and(|it| grant.invoked.time <= it + RECOVERY);
+        // A client that had no processor may be as late with its renewal.
+        let is_stalled = history.standstills().iter().any(|(time, it)| {
+            time - it.lasted < end(release) && grant.invoked.time <= time + it.lasted
+        });
         let code = ["not-owner", "lock-lost"][call.process as usize % 2];
-        (!is_excused).then(|| with_outcome(&wrong, release, &Outcome::Fail(Reason::new(code, ""))))
+        (!is_excused && !is_stalled)
+            .then(|| with_outcome(&wrong, release, &Outcome::Fail(Reason::new(code, ""))))
     };
     assert_found("session", "mutual-exclusion", takeover, is_pass);
 }

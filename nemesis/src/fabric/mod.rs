@@ -14,6 +14,7 @@
 //! | [`switch`] | carries packets between network namespaces |
 //! | `requests` | follows the requests on connections, for aimed faults and reports |
 //! | `messages` | learns the kinds of messages between nodes, and holds them for faults |
+//! | `decision` | what a fault decides about a held message |
 //! | `isolation` | cuts off a single client |
 //! | `lines` | applies rules to individual messages that the caller transports |
 //! | `audit` | counts the traffic that faults should prevent |
@@ -21,6 +22,7 @@
 
 mod audit;
 mod control;
+mod decision;
 mod isolation;
 mod lines;
 mod links;

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use tribunal_results::NodeId;
 
 use super::kinds::{KindLearner, Message};
-use crate::fabric::requests::{Closing, PendingDecision};
+use crate::fabric::decision::{Closing, PendingDecision};
 use crate::lock_mutex;
 
 /// The most messages that wait in one trap. Further ones pass it.

@@ -21,6 +21,7 @@ use tokio::time::Instant;
 use super::ConnectionReset;
 use super::gate::NodeGates;
 use super::queue::{ChunkContent, ChunkQueue, DelayedChunk, LineFramer, StreamPiece};
+use crate::fabric::decision::Closing;
 
 #[cfg(target_os = "linux")]
 use super::splice::{SpliceOutcome, SplicePipe};
@@ -29,7 +30,7 @@ use crate::fabric::links::link::{Link, add_count};
 use crate::fabric::links::rule::{Bandwidth, LinkRule};
 use crate::fabric::links::tap::LinkTap;
 use crate::fabric::links::timer::Alarm;
-use crate::fabric::requests::{Closing, Conversation, Speaker};
+use crate::fabric::requests::{Conversation, Speaker};
 use crate::lock_mutex;
 
 /// Maximum size of one read, in bytes.

@@ -16,13 +16,14 @@ use tribunal_results::NodeId;
 use tribunal_results::history::request::{ObservedRequest, RequestKind};
 use tribunal_targets::target::network::CLIENTS;
 
-use super::held::{HeldMessage, PendingDecision, RequestIdentity};
+use super::held::{HeldMessage, RequestIdentity};
 use super::last_request::LastRequest;
 use super::log::RequestLog;
 use super::parser::{
     ParsedRequest, PathNamer, Protocol, ReplyStart, RequestParser, SecretMask, is_client_hello,
 };
 use super::retries::RetryObserver;
+use crate::fabric::decision::PendingDecision;
 use crate::fabric::isolation::ClientIsolation;
 use crate::fabric::messages::Overtaker;
 use crate::lock_mutex;

@@ -13,6 +13,7 @@ use tokio::time::{sleep, timeout};
 
 use super::log::RequestLog;
 use super::parser::precedes_final_response;
+use crate::fabric::decision::Closing;
 use crate::points::Site;
 
 /// How long a repeated request may wait for its reply.
@@ -21,17 +22,6 @@ const RESEND_TIMEOUT: Duration = Duration::from_secs(2);
 const INTERIM_BYTES_MAX: usize = 16 << 10;
 const GATEWAY_TIMEOUT: &[u8] =
     b"HTTP/1.1 504 Gateway Timeout\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
-
-/// The fabric's end of a [`HeldMessage`]. If the channel closes, the fabric delivers the message.
-pub(crate) type PendingDecision = oneshot::Receiver<Closing>;
-
-/// Makes the fabric discard a message, and end its connection.
-#[derive(Debug)]
-pub(crate) struct Closing {
-    /// What the client still gets.
-    pub(crate) last_bytes: Vec<u8>,
-    pub(crate) is_reset: bool,
-}
 
 /// What the client gets instead of its reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

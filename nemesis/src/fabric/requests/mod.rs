@@ -21,5 +21,5 @@ mod parser;
 mod retries;
 
 pub(crate) use conversation::{Conversation, RequestObserver, Speaker};
-pub(crate) use held::{Closing, HeldMessage, PendingDecision, ReplyLoss};
+pub(crate) use held::{HeldMessage, ReplyLoss};
 pub(crate) use retries::RETRY_DELAY_MAX;

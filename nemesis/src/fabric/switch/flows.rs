@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use super::packet::{Packet, TcpEndpoint, TcpSegment, build_reset, build_segment, flag};
-use crate::fabric::requests::Closing;
+use crate::fabric::decision::Closing;
 
 /// Maximum number of tracked connections. Untracked ones cannot be reset.
 pub(super) const FLOWS_MAX: usize = 65_536;

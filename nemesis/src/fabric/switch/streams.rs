@@ -11,9 +11,10 @@ use tribunal_results::NodeId;
 
 use super::flows::{FLOWS_MAX, FlowKey};
 use super::packet::{Packet, TcpSegment, flag};
+use crate::fabric::decision::{Closing, PendingDecision};
 use crate::fabric::links::answers::AnswerDetector;
 use crate::fabric::links::link::Link;
-use crate::fabric::requests::{Closing, Conversation, PendingDecision, RequestObserver, Speaker};
+use crate::fabric::requests::{Conversation, RequestObserver, Speaker};
 use crate::points::Site;
 
 /// The number of packets that wait behind a held one. Further ones are dropped, and retransmitted.

@@ -40,6 +40,7 @@ use rand::RngExt as _;
 use rand::seq::IteratorRandom as _;
 use tribunal_results::history::times::REACTION_MAX;
 use tribunal_results::run::RunDir;
+use tribunal_results::verdict::outages::Outages;
 use tribunal_results::{History, Nanos, RunVerdict};
 use tribunal_targets::custom::command::settings::VariedSettings;
 
@@ -50,8 +51,8 @@ use self::space::ScenarioSpace;
 use super::behaviour::BehaviourCoverage;
 use crate::campaign::scenario::Scenario;
 use crate::run::find_writing_groups;
-use crate::suite::PlanOrigin;
 use crate::suite::plan::Plan;
+use crate::suite::{HEADROOM, PlanOrigin};
 
 /// Maximum number of runs that are kept as a basis for forks.
 const NOVEL_RUNS_MAX: usize = 100;
@@ -76,6 +77,7 @@ pub(super) struct Planner<'a> {
     novel_runs: VecDeque<NovelRun>,
     pending_forks: Vec<(Plan, String)>,
     has_begun: bool,
+    longest_recovery: Duration,
 }
 
 impl<'a> Planner<'a> {
@@ -95,6 +97,7 @@ impl<'a> Planner<'a> {
             novel_runs: VecDeque::new(),
             pending_forks: Vec::new(),
             has_begun: false,
+            longest_recovery: Duration::ZERO,
         }
     }
 
@@ -112,6 +115,10 @@ impl<'a> Planner<'a> {
     /// Learns what the system can serve, and which faults have no effect.
     pub(super) fn record_verdict(&mut self, plan: &Plan, verdict: &RunVerdict) {
         self.generator.space.has_finished_run = true;
+        if verdict.headline().is_none() {
+            let recovery = Duration::from_nanos(Outages::of(verdict).total().recovery_ns);
+            self.longest_recovery = self.longest_recovery.max(recovery);
+        }
         // A run that waits for the system lasts longer than its time.
         if !plan.nemesis.schedule.iter().any(|it| it.stops_schedule()) {
             let rate = verdict.evidence.total.ok as f64 / plan.time.0.as_secs_f64();
@@ -199,7 +206,9 @@ impl<'a> Planner<'a> {
         let space = &self.generator.space;
         if space.original.may_raise_recovery(&space.origin) && plan.nemesis.kinds().next().is_some()
         {
-            plan.allow_recovery(REACTION_MAX);
+            let reaction = space.failovers.slowest_reaction().unwrap_or_default();
+            let limit = self.longest_recovery.max(reaction) * HEADROOM;
+            plan.allow_recovery(Duration::from_secs(limit.as_secs()).max(REACTION_MAX));
         }
     }
 

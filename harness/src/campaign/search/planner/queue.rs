@@ -37,20 +37,21 @@ pub(super) enum RunKind {
 
 /// What is due at the start, and whether it is due again afterwards. An entry waits for its precondition.
 /// `None` leaves the choice to the weights.
-const DUE: [(Option<RunKind>, bool); 13] = [
+const DUE: [(Option<RunKind>, bool); 14] = [
     (Some(RunKind::Stress), false),
     (Some(RunKind::FixedRound), true),
-    (Some(RunKind::FixedRound), false),
+    (Some(RunKind::FixedRound), true),
     (Some(RunKind::SlowFailover), true),
     (Some(RunKind::SlowFailover), true),
     (Some(RunKind::NewFaults), true),
-    (Some(RunKind::Relay), false),
+    (Some(RunKind::Relay), true),
     (Some(RunKind::Relay), false),
     (Some(RunKind::CutReplies), false),
     (Some(RunKind::BriefPowerFailures), false),
     (None, true),
     (Some(RunKind::StuckDisk), false),
     (Some(RunKind::LongAbsence), false),
+    (None, true),
 ];
 
 /// The weights of drawn runs: for a single server, for replicas without a leader, and with one. Replicas
@@ -62,7 +63,7 @@ const WEIGHTS: [(RunKind, [f64; 3]); 11] = [
     (RunKind::Rounds(Theme::CatchUps), [0.0, 0.2, 1.3]),
     (RunKind::Rounds(Theme::Retries), [0.0, 0.2, 0.7]),
     (RunKind::Rounds(Theme::Slowdowns), [0.02, 0.2, 0.2]),
-    (RunKind::Relay, [0.0, 0.0, 3.0]),
+    (RunKind::Relay, [0.0, 0.0, 1.0]),
     (RunKind::BriefPowerFailures, [0.0, 0.1, 0.5]),
     (RunKind::StuckDisk, [0.01, 0.02, 0.05]),
     (RunKind::LongAbsence, [0.0, 0.01, 0.03]),

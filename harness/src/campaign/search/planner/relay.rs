@@ -87,6 +87,12 @@ impl Relay {
                 EventRole::Await,
                 &[leads, commits][..1 + usize::from(*kind == Move::AfterCommit)],
             );
+            // The last victim returns before a snapshot could replace its log.
+            let hold = if number as usize == moves.len() {
+                hold / 2
+            } else {
+                hold
+            };
             steps.push(step(cut, at + STEP_SPACING * (4 + number), hold));
         }
         let Some(kill) = kill else {
@@ -119,7 +125,7 @@ impl ScenarioGenerator<'_> {
         let replica = replicas.first().filter(|_| replicas.len() > 2)?.clone();
         let failover = space
             .expect_failover()
-            .filter(|it| 3.0 * it.as_secs_f64() < self.time_left)?;
+            .filter(|it| 5.0 * it.as_secs_f64() < self.time_left)?;
         let mut cut = space
             .find_fault(FaultType::Partition, &replica)?
             .entry
@@ -157,13 +163,13 @@ impl ScenarioGenerator<'_> {
             lag: lag.0,
         };
 
-        let time = duration(self.limit_time((12.0 * seconds).max(TIME.1))).0;
+        let time = duration(self.limit_time((14.0 * failover.as_secs_f64()).max(TIME.1))).0;
         let (mut steps, mut at) = (Vec::new(), Duration::from_secs(1));
         steps.extend(delay.map(|it| step(it, at / 2, time * 2)));
-        while at + 2 * failover < time {
+        while at + 3 * failover < time {
             let moves = self.sampler.one_of("moves", &ROUNDS)?;
             steps.extend(relay.draw_round(moves, at, &mut self.sampler));
-            at += failover * (3 + moves.len() as u32);
+            at += failover * (2 + moves.len() as u32);
         }
         // Each waiting client leaves an entry at a leader that is cut off, and hears if that is committed later.
         let mut scenario = self.with_suite_workload(
@@ -174,7 +180,7 @@ impl ScenarioGenerator<'_> {
         let load = scenario.load.as_mut()?;
         load.clients = self.sampler.log_uniform(
             "relay clients",
-            (load.clients as f64, 6.0 * load.clients as f64),
+            (2.0 * load.clients as f64, 6.0 * load.clients as f64),
         ) as usize;
         load.timeout.0 += in_millis(4 * failover).0;
         Some(scenario)
