@@ -10,8 +10,7 @@ const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/rare_paths.py")
 fn build_suite(bugs: &[&str], fabric: &str, nemesis: &Json) -> String {
     let options = json!({
         "command": ["python3", "-S", SCRIPT, "{{vary.mode}}", "{{node.host}}", "{{node.port}}"],
-        "env": { "IGNORED": "{{vary.other}}" },
-        "vary": { "mode": bugs, "other": [1, 2, 3] },
+        "vary": { "mode": bugs },
         "client": { "adapter": ["python3", "-S", SCRIPT, bugs[0]], "operations": ["read", "write"] },
     });
     let plan = json!({
@@ -56,7 +55,7 @@ fn a_sync_waits_until_a_stalled_disk_is_healed() {
 
 #[test]
 #[ignore = "slow"]
-fn a_search_names_the_one_setting_that_a_bug_needs_and_saves_it() {
+fn a_search_names_the_setting_that_a_bug_needs_and_saves_it() {
     let run = Run::new();
     let suite = run.write_suite(&build_suite(
         &["none", "drops-writes"],

@@ -286,9 +286,24 @@ impl<'a> RunResult<'a> {
         let shown = record::read_account(self.dir).summary.map_or(1, |it| it.1);
         let others = verdict.count_anomalies_once().saturating_sub(shown);
         if verdict.class == ResultClass::Violation && others > 0 {
+            let mut later = verdict
+                .verdicts
+                .iter()
+                .filter(|it| !it.anomalies.is_empty())
+                .skip(1);
+            let crash = later
+                .find(|it| it.checker == "crash-log")
+                .and_then(|it| it.anomalies.first());
+            let crash = crash
+                .and_then(|it| it.sentence.lines().next())
+                .map(|it| format!(", including: {}", visible(it)));
             block.add_field(
                 "also",
-                format!("{} in this run", describe_more_anomalies(others)),
+                format!(
+                    "{} in this run{}",
+                    describe_more_anomalies(others),
+                    crash.unwrap_or_default()
+                ),
             );
         }
     }

@@ -104,7 +104,7 @@ impl Account {
             0 => history.end().map_or(0, |it| it.time),
             end => end,
         };
-        let candidates = describe_candidates(verdict, anomaly, history);
+        let candidates = describe_candidates(verdict, anomaly, &chosen, history);
         entries.extend(candidates.into_iter().filter(|it| it.time <= to));
         let from = entries
             .iter()
@@ -325,16 +325,37 @@ fn describe_heal(fault: &FaultSpan, history: &History) -> Option<(Nanos, String)
     Some((to, text))
 }
 
-/// The most relevant candidate faults of an anomaly, with the data that they destroyed.
+/// The most relevant candidate faults of an anomaly, and the first that struck the node of an update in
+/// its headline during that call.
 fn describe_candidates(
     verdict: &Verdict,
     anomaly: &Anomaly,
+    calls: &[&Call],
     history: &History,
 ) -> Vec<AccountEntry> {
     let faults = history.fault_spans();
-    let describe = |fault| describe_fault(fault, history);
-    let candidates = verdict.candidates(anomaly, &faults).into_iter();
-    candidates.take(FAULTS_MAX).flat_map(describe).collect()
+    let mut chosen = Vec::from_iter(
+        verdict
+            .candidates(anomaly, &faults)
+            .into_iter()
+            .take(FAULTS_MAX),
+    );
+    let update = calls
+        .iter()
+        .find(|it| !it.operation.is_read_only() && is_in_headline(anomaly, it));
+    let interruption = update.and_then(|call| {
+        let (node, end) = (call.node.as_ref()?, call.completed?.time);
+        let mut during = faults
+            .iter()
+            .filter(|it| it.skipped.is_none() && it.from < end && call.invoked.time < it.end());
+        during.find(|it| it.nodes.contains(node) && !it.fault_type().has(FaultEffect::OnlyDelays))
+    });
+    let interruption = interruption.filter(|new| chosen.iter().all(|it| it.id != new.id));
+    chosen.extend(interruption);
+    chosen
+        .into_iter()
+        .flat_map(|it| describe_fault(it, history))
+        .collect()
 }
 
 /// The latest promotion before `time` whose node still claims to lead.

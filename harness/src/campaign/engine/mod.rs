@@ -74,7 +74,7 @@ pub(crate) trait TrialPolicy {
     }
 
     /// What a trial tries, for the display.
-    fn describe(_tag: &Self::Tag) -> Option<String> {
+    fn describe(&self, _tag: &Self::Tag) -> Option<String> {
         None
     }
 
@@ -232,7 +232,7 @@ impl TrialEngine<'_> {
                 () = tokio::time::sleep(time_left), if !time_left.is_zero() => {}
                 _ = ticks.tick() => {
                     jobs.adapt(running.len());
-                    self.report_running::<P>(running.values());
+                    self.report_running(&*policy, running.values());
                     (progress.running, progress.expected) = (running.len() as u64, policy.expected_trials());
                     progress.time_left = self.estimate_time_left(progress, busy_time);
                     (self.on_event)(TrialEvent::Progress(progress));
@@ -244,9 +244,11 @@ impl TrialEngine<'_> {
 
     fn report_running<'t, P: TrialPolicy<Tag: 't>>(
         &self,
+        policy: &P,
         trials: impl Iterator<Item = &'t RunningTrial<P::Tag>>,
     ) {
-        let described = trials.filter_map(|it| Some((it.start.elapsed(), P::describe(&it.tag)?)));
+        let described =
+            trials.filter_map(|it| Some((it.start.elapsed(), policy.describe(&it.tag)?)));
         (self.on_event)(TrialEvent::Running(described.collect()));
     }
 

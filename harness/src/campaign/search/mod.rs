@@ -173,7 +173,7 @@ impl<F: FnMut(&SearchTrial, &BehaviourCoverage) -> TrialResponse> TrialPolicy
         Some((candidate, request))
     }
 
-    fn describe(candidate: &Self::Tag) -> Option<String> {
+    fn describe(&self, candidate: &Self::Tag) -> Option<String> {
         Some(candidate.description.clone())
     }
 

@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use askama::Template;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use tribunal_results::report::account::Account;
 use tribunal_results::report::html::STYLE;
 use tribunal_results::report::text::{count, counted, duration, instant};
 use tribunal_results::report::{junit, markdown};
@@ -234,14 +233,10 @@ impl HtmlPage<'_> {
     /// The events around the anomaly of its first run.
     fn describe_incident(&self, problem: &Problem) -> Option<String> {
         let dir = RunDir::at(problem.runs.first()?);
-        let (verdict, history) = (
-            record::read(&dir).ok()?.1,
-            record::history(&dir.history()).ok()?.history,
-        );
-        let entries = Account::new(&verdict, &history).entries.into_iter();
-        Some(mask_secrets(&String::from_iter(
-            entries.map(|it| format!("{:>9}  {it}\n", instant(it.time))),
-        )))
+        let (info, _) = record::read(&dir).ok()?;
+        let entries = record::read_account(&dir).entries.into_iter();
+        let text = String::from_iter(entries.map(|it| format!("{:>9}  {it}\n", instant(it.time))));
+        Some(mask_secrets(&record::without_key_suffix(&info, &text)))
     }
 
     fn replay_command(&self, problem: &Problem) -> Option<String> {

@@ -418,8 +418,8 @@ impl<'a> SearchSession<'a> {
             .map_err(|error| (self.on_event)(SearchEvent::Warning(&error)))
             .ok()?;
         (self.on_event)(SearchEvent::Shrunk(case, &shrunk));
+        problem.settings = Scenario::of(&shrunk.plan).settings;
         if shrunk.rate.hits > 0 {
-            problem.settings = Scenario::of(&shrunk.plan).settings;
             let steps = &shrunk.plan.nemesis.schedule;
             problem.is_shrunk = steps.len() < case.executed.len().max(2);
             // The steps of a run that was not reduced include those without effect.

@@ -106,3 +106,22 @@ pub(super) fn smaller_plans(plan: &Plan) -> Vec<Candidate> {
         .filter_map(|(label, plan)| Some(Candidate::new(label, plan.filter(is_valid)?)));
     valid.collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_drawn_setting_is_tried_with_its_first_value() {
+        let mut plan = Plan::default();
+        plan.target.options = serde_json::json!({ "vary": { "a": [1, 2], "b": [1, 2] }, "drawn": { "a": 2, "b": 2 } });
+        let candidates = smaller_plans(&plan);
+        let left = candidates
+            .iter()
+            .filter_map(|it| VariedSettings::of(&it.plan.target.options).describe());
+        assert_eq!(
+            Vec::from_iter(left.take(2)),
+            ["b = 2 instead of 1", "a = 2 instead of 1"]
+        );
+    }
+}

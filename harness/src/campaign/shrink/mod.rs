@@ -21,7 +21,6 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use tribunal_nemesis::schedule::ScheduleStep;
-use tribunal_results::options::HumanDuration;
 use tribunal_results::report::text::counted;
 use tribunal_results::statistics::proof::MeasuredRate;
 
@@ -107,11 +106,9 @@ pub(crate) async fn shrink(
     (options, file): (ShrinkOptions, PathBuf),
     engine: TrialEngine<'_>,
 ) -> anyhow::Result<ShrinkOutcome> {
-    let limit = engine.time_left();
     engine.report_step(format!(
-        "shrinking {} for up to {}; Ctrl-C keeps the best suite so far",
+        "shrinking {}; Ctrl-C keeps the best suite so far",
         case.dir.path().display(),
-        HumanDuration(Duration::from_secs(limit.as_secs().max(1))),
     ));
     // In the deterministic machine a failing seed always fails, so one failing trial is enough.
     let (min_share, confirmations) = match case.plan.deterministic {
@@ -223,8 +220,10 @@ impl ShrinkState<'_> {
             self.case.executed.len(),
             self.smallest_plan().nemesis.schedule.len(),
         );
-        self.engine
-            .report_phase(format!("shrinking: {recorded} → {left} faults"));
+        self.engine.report_phase(match recorded {
+            0 => "shrinking the load".to_owned(),
+            _ => format!("shrinking: {recorded} → {left} faults"),
+        });
         let before = total(candidates);
         let mut race = Race {
             candidates,

@@ -96,6 +96,10 @@ impl TrialPolicy for Race<'_> {
     type Tag = (usize, u64);
     const AT_TIME_LIMIT: Flow = Flow::Cancel;
 
+    fn describe(&self, (index, _): &Self::Tag) -> Option<String> {
+        Some(self.candidates[*index].label.clone()).filter(|it| !it.is_empty())
+    }
+
     fn next_trial(&mut self, time_left: Duration) -> Option<(Self::Tag, TrialRequest)> {
         let wanting = (0..self.candidates.len()).filter(|index| {
             self.wants_trial(*index) && self.candidates[*index].time_min <= time_left

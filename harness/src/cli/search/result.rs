@@ -171,7 +171,8 @@ impl SearchResult<'_> {
             },
         );
         add_outages(block, &tally.outages, self.detail);
-        if let missed @ 1.. = tally.outages.total().missed_writes {
+        // A few writes are acknowledged while even a single server is being killed.
+        if let missed @ 100.. = tally.outages.total().missed_writes {
             block.add_field(
                 "lag",
                 format!("a node fell up to {} behind", counted(missed, "write")),

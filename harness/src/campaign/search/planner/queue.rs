@@ -31,18 +31,20 @@ pub(super) enum RunKind {
     BriefPowerFailures,
     StuckDisk,
     CutReplies,
+    RestartsUnderLocks,
     LongAbsence,
     Overtaking,
 }
 
 /// What is due at the start, and whether it is due again afterwards. An entry waits for its precondition.
 /// `None` leaves the choice to the weights.
-const DUE: [(Option<RunKind>, bool); 14] = [
+const DUE: [(Option<RunKind>, bool); 15] = [
     (Some(RunKind::Stress), false),
     (Some(RunKind::FixedRound), true),
     (Some(RunKind::FixedRound), true),
     (Some(RunKind::SlowFailover), true),
     (Some(RunKind::SlowFailover), true),
+    (Some(RunKind::RestartsUnderLocks), false),
     (Some(RunKind::NewFaults), true),
     (Some(RunKind::Relay), true),
     (Some(RunKind::Relay), false),
@@ -101,6 +103,7 @@ impl RunKind {
             Self::CutReplies => {
                 space.may_schedule() && plan.shape().client.has_adapter && !plan.takes_locks()
             }
+            Self::RestartsUnderLocks => anywhere && may_wait,
             Self::LongAbsence => {
                 may_wait && space.is_replicated() && !plan.takes_locks() && space.has_finished_run
             }
@@ -142,6 +145,7 @@ impl RunKind {
             Self::Relay => generator.draw_relay(),
             Self::BriefPowerFailures => generator.draw_brief_power_failures(),
             Self::StuckDisk => generator.draw_stuck_disk(),
+            Self::RestartsUnderLocks => generator.draw_restarts_under_locks(),
             Self::CutReplies => generator.draw_cut_replies(),
             Self::LongAbsence => generator.draw_long_absence(),
             // A shorter run would end before it has learned the kinds of messages.

@@ -7,6 +7,7 @@ use tribunal_nemesis::faults::aim::NodeSelector;
 use tribunal_nemesis::schedule::{EventRole, EventSource, FaultSetting, StepEvent, Victims};
 use tribunal_results::history::endpoint::group_name;
 use tribunal_results::history::fault_type::FaultType;
+use tribunal_results::history::holds::HeldUntil;
 use tribunal_results::history::times::REACTION_MAX;
 use tribunal_results::verdict::gap::{Gap, GapKind};
 
@@ -100,6 +101,34 @@ impl ScenarioGenerator<'_> {
         // After a timeout, any effect of a call would be allowed.
         scenario.load.as_mut()?.timeout.0 += in_millis(hold).0;
         Some(scenario)
+    }
+
+    /// All servers restart while clients hold their locks. A session may rightly end then.
+    pub(super) fn draw_restarts_under_locks(&mut self) -> Option<Scenario> {
+        let space = &self.space;
+        let must_survive = matches!(
+            space.original.held_until(),
+            HeldUntil::Lease | HeldUntil::Release
+        );
+        let shape = space
+            .long_hold_options()
+            .filter(|_| must_survive)?
+            .as_object()?
+            .clone();
+        let kill = space
+            .nodes
+            .iter()
+            .find_map(|it| space.find_fault(FaultType::Kill, it))?;
+        let fault = aim_at_server(&kill.entry, "")
+            .aimed_at(&Victims::Nodes(NodeSelector::Given(kill.victims.clone())));
+        let period = SERVICE + duration(space.startup + space.warm_up).0;
+        let steps = [1, 2].map(|number| step(fault.clone(), period * number, Duration::ZERO));
+        let scenario = self.with_suite_workload(
+            steps.into(),
+            self.moderate_rate(),
+            3.5 * period.as_secs_f64(),
+        );
+        Some(Scenario { shape, ..scenario })
     }
 
     /// Connections of a client library end within replies.
