@@ -1,16 +1,21 @@
 //! Chooses the node of each operation.
 //!
 //! If only the primary serves an operation, clients *follow* it. One client stays behind at each node, so
-//! that a new primary is found, and a deposed one is still asked.
+//! that a new primary is found, and a deposed one is still asked. If that leaves no client to
+//! follow, all do so for half of the time, so that their updates can race.
 //!
 //! A client *visits* another node than its own to send a probe there, or to look for a leader that has
 //! moved. After such a search, it stays for as long as its operations are answered.
 
 use std::collections::BTreeMap;
 
+use tribunal_results::history::timeline::is_served;
 use tribunal_results::{NodeId, Operation, Outcome};
 
 use super::primaries::Primaries;
+
+/// How many operations a client that follows only part of the time invokes in each turn.
+const TURN_LENGTH: u64 = 16;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Whereabouts {
@@ -20,6 +25,8 @@ pub(super) struct Whereabouts {
     pub(super) stays: bool,
     /// The index of the node to which it has followed the primary.
     primary: Option<usize>,
+    /// The last turn in which the primary did not serve it.
+    failed_turn: u64,
     /// A subscription would end with its connection.
     has_subscribed: bool,
 }
@@ -77,6 +84,9 @@ impl Routing {
             self.primaries.record(node, call, has_had_fault);
         }
         if let Some(client) = self.clients.get_mut(thread) {
+            if client.primary.is_some() && !is_served(call.1) {
+                client.failed_turn = client.invoked / TURN_LENGTH;
+            }
             client.has_subscribed |= call.0.name() == "subscribe";
         }
     }
@@ -85,14 +95,21 @@ impl Routing {
     /// become a new process.
     pub(super) fn follow_primary(&mut self, thread: usize, operation: &Operation) -> bool {
         let (own, current) = (self.assigned_node(thread), self.home(thread));
-        let can_move = thread >= self.nodes.len()
+        let takes_turns = (2..=self.nodes.len()).contains(&self.clients.len());
+        let can_move = (takes_turns || thread >= self.nodes.len())
             && !self.has_fixed_node(operation)
             && !continues_session(operation);
         let client = self.clients.get_mut(thread);
         let Some(client) = client.filter(|client| can_move && !client.has_subscribed) else {
             return false;
         };
-        let node = self.primaries.choose(operation, own, current);
+        let turn = client.invoked / TURN_LENGTH;
+        let stays = takes_turns && (turn.is_multiple_of(2) || turn == client.failed_turn);
+        let node = if stays {
+            own
+        } else {
+            self.primaries.choose(operation, own, current)
+        };
         client.primary = (node != own).then_some(node);
         node != current && self.moves_after.is_none()
     }
