@@ -113,8 +113,12 @@ mod tests {
 
     #[test]
     fn each_drawn_setting_is_tried_with_its_first_value() {
-        let mut plan = Plan::default();
-        plan.target.options = serde_json::json!({ "vary": { "a": [1, 2], "b": [1, 2] }, "drawn": { "a": 2, "b": 2 } });
+        let plan: Plan = serde_yaml::from_str(
+            "{ workload: { type: register }, target: { type: command, options: {
+                command: [db, '{{vary.a}}', '{{vary.b}}'], client: { adapter: [client] },
+                vary: { a: [1, 2], b: [1, 2] }, drawn: { a: 2, b: 2 } } } }",
+        )
+        .unwrap();
         let candidates = smaller_plans(&plan);
         let left = candidates
             .iter()

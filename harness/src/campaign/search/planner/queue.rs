@@ -38,11 +38,10 @@ pub(super) enum RunKind {
 
 /// What is due at the start, and whether it is due again afterwards. An entry waits for its precondition.
 /// `None` leaves the choice to the weights.
-const DUE: [(Option<RunKind>, bool); 15] = [
+const DUE: [(Option<RunKind>, bool); 14] = [
     (Some(RunKind::Stress), false),
     (Some(RunKind::FixedRound), true),
     (Some(RunKind::FixedRound), true),
-    (Some(RunKind::SlowFailover), true),
     (Some(RunKind::SlowFailover), true),
     (Some(RunKind::RestartsUnderLocks), false),
     (Some(RunKind::NewFaults), true),
@@ -103,7 +102,9 @@ impl RunKind {
             Self::CutReplies => {
                 space.may_schedule() && plan.shape().client.has_adapter && !plan.takes_locks()
             }
-            Self::RestartsUnderLocks => anywhere && may_wait,
+            Self::RestartsUnderLocks => {
+                may_wait && space.may_lose_majority() && space.dependent_groups().is_empty()
+            }
             Self::LongAbsence => {
                 may_wait && space.is_replicated() && !plan.takes_locks() && space.has_finished_run
             }
