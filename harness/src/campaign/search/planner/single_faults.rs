@@ -119,8 +119,14 @@ impl ScenarioGenerator<'_> {
             .nodes
             .iter()
             .find_map(|it| space.find_fault(FaultType::Kill, it))?;
-        let fault = aim_at_server(&kill.entry, "")
+        let mut fault = kill
+            .entry
             .aimed_at(&Victims::Nodes(NodeSelector::Given(kill.victims.clone())));
+        // Equal holds end together, so any other operation may be the end of them all.
+        fault.set_event(
+            EventRole::Await,
+            &StepEvent::matching(EventSource::Operation, "*acquire*"),
+        );
         let period = SERVICE + duration(space.startup + space.warm_up).0;
         let steps = [1, 2].map(|number| step(fault.clone(), period * number, Duration::ZERO));
         let scenario = self.with_suite_workload(
