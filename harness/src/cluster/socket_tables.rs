@@ -84,14 +84,18 @@ fn read_inet(
     Ok(sockets)
 }
 
-pub(super) fn read_tcp(network: &Path) -> io::Result<Vec<InetSocket>> {
-    read_inet(network, "tcp", io::read_to_string)
+/// The TCP sockets of this process's network. The table is the fallback for kernels without `tcp_diag`.
+fn read_tcp(states: u32) -> io::Result<Vec<InetSocket>> {
+    query_tcp(states).or_else(|_| read_inet(Path::new(OWN_NETWORK), "tcp", io::read_to_string))
 }
 
-/// The TCP sockets of this process's network, without those in `TIME_WAIT`. Short connections leave
-/// thousands of these, which make the table slow to read. It is the fallback for kernels without `tcp_diag`.
+pub(super) fn read_all_tcp() -> io::Result<Vec<InetSocket>> {
+    read_tcp(u32::MAX)
+}
+
+/// Skips the sockets in `TIME_WAIT` if it can. Short connections leave thousands of these.
 pub(super) fn read_open_tcp() -> io::Result<Vec<InetSocket>> {
-    query_tcp(!(1 << TcpState::TimeWait.to_u8())).or_else(|_| read_tcp(Path::new(OWN_NETWORK)))
+    read_tcp(!(1 << TcpState::TimeWait.to_u8()))
 }
 
 #[cfg(target_os = "linux")]

@@ -36,7 +36,7 @@ impl InetTables {
         Ok(Self {
             udp: socket_tables::read_udp(Path::new(OWN_NETWORK))?,
             tcp: match includes_closed {
-                true => socket_tables::read_tcp(Path::new(OWN_NETWORK))?,
+                true => socket_tables::read_all_tcp()?,
                 false => socket_tables::read_open_tcp()?,
             },
         })

@@ -6,6 +6,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, watch};
@@ -195,7 +196,7 @@ impl ProxyRoute {
         };
         tokio::select! {
             biased;
-            () = self.requests.isolation.wait_until_isolated(peer.port()) => {}
+            () = with_own_waker(self.requests.isolation.wait_until_isolated(peer.port())) => {}
             result = self.proxy_connection(sockets) => return result,
         }
         let _may_be_closed = sockets.node.take().map(|it| it.set_zero_linger());
@@ -206,7 +207,7 @@ impl ProxyRoute {
     /// Connects to the node and forwards bytes until both ends have closed or a reset is due.
     async fn proxy_connection(&self, sockets: &mut ProxiedSockets) -> Result<(), ConnectionReset> {
         let client = sockets.client.as_mut().ok_or(ConnectionReset)?;
-        let mut reset = pin!(self.wait_for_reset());
+        let mut reset = pin!(with_own_waker(self.wait_for_reset()));
         // Subscribe before connecting, so that a rule that is set meanwhile is not missed.
         let one_sided = wait_for_one_sided_close(&self.forward, &self.reverse);
         let buffered = tokio::select! {
@@ -229,7 +230,7 @@ impl ProxyRoute {
         let close = tokio::select! {
             biased;
             () = &mut reset => return Err(ConnectionReset),
-            close = one_sided => close,
+            close = with_own_waker(one_sided) => close,
             result = self.forward_bytes(client, node, buffered, answers) => return result,
         };
         // A half-open or slow-close rule closes one end of the connection. Forwarding has stopped,
@@ -369,4 +370,11 @@ async fn wait_for_reset(link: &Link) {
         }
     }
     add_count(&link.tally.reset, 1);
+}
+
+/// Polls a future only when it was woken itself, and not for each message that its task forwards.
+async fn with_own_waker<F: Future>(future: F) -> F::Output {
+    FuturesUnordered::from_iter([future])
+        .select_next_some()
+        .await
 }

@@ -10,6 +10,7 @@ use tribunal_results::history::replica::ReplicaReport;
 use tribunal_results::text::unquoted;
 
 use super::CommandSystem;
+use crate::custom::command::options::{CommandOptions, ReadinessProbe};
 use crate::custom::command::template::TemplateVariables;
 use crate::node::Status;
 use crate::target::lock_mutex;
@@ -38,19 +39,24 @@ impl CommandSystem {
             return Ok(status);
         }
         let variables = TemplateVariables::of_running(&spec, address, version.as_deref());
-        if let Err(error) = self.check_ready(&variables).await {
-            return Err(io::Error::new(
-                error.kind(),
-                self.describe_unready(&spec, &error),
-            ));
+        let options = self.node_options(node);
+        let source = (&options.status, &options.status_http);
+        let mut output = None;
+        if status_proves_readiness(options) {
+            output = self.run_query(source, &variables).await.ok().flatten();
+        }
+        if output.is_none() {
+            let probed = self.check_ready(&variables).await;
+            probed.map_err(|error| {
+                io::Error::new(error.kind(), self.describe_unready(&spec, &error))
+            })?;
+            output = self.run_query(source, &variables).await?;
         }
         let mut status = Status {
             ready: true,
             ..Status::default()
         };
-        let options = self.node_options(node);
-        let source = (&options.status, &options.status_http);
-        if let Some(output) = self.run_query(source, &variables).await? {
+        if let Some(output) = output {
             parse_status(&output, &mut status);
             if parse_replica_report(&output).is_some() {
                 lock_mutex(&self.replicas).insert(node.clone());
@@ -81,6 +87,19 @@ impl CommandSystem {
         let source = (&options.status, &options.status_http);
         self.run_query(source, &variables).await.ok()?
     }
+}
+
+/// Whether the readiness probe would only repeat the request for the status, which is polled many times a second.
+fn status_proves_readiness(options: &CommandOptions) -> bool {
+    let query = options
+        .status_http
+        .as_ref()
+        .filter(|_| options.status.is_none() && options.image.is_none());
+    query.is_some_and(|query| match &options.ready {
+        ReadinessProbe::Http(url) => query.url == *url,
+        ReadinessProbe::Tcp(address) => query.url.starts_with(&format!("http://{address}/")),
+        _ => false,
+    })
 }
 
 /// The JSON object that a status command may print.
