@@ -167,6 +167,9 @@ fn measure_startup(history: &History) -> BTreeMap<String, HumanDuration> {
         .collect()
 }
 
+/// Fewer successes, as of a rare `cas`, may all be at one follower that forwards them.
+const PRIMARY_SUCCESSES_MIN: usize = 8;
+
 fn measure_operations(calls: &[Call], seconds: f64) -> BTreeMap<String, OperationProfile> {
     let mut kinds: BTreeMap<&str, (Vec<Nanos>, BTreeSet<NodeId>)> = BTreeMap::new();
     for call in calls.iter().filter(|call| !call.is_info()) {
@@ -174,7 +177,8 @@ fn measure_operations(calls: &[Call], seconds: f64) -> BTreeMap<String, Operatio
         latencies.push(latency(call));
         servers.extend(call.node.clone().filter(|_| call.is_ok()));
     }
-    let measure = |(name, (mut latencies, servers)): (&str, (Vec<Nanos>, _))| {
+    let measure = |(name, (mut latencies, servers)): (&str, (Vec<Nanos>, BTreeSet<_>))| {
+        let own = || calls.iter().filter(|it| it.operation.name() == name);
         latencies.sort_unstable();
         let rank = if WAITING_OPERATIONS.contains(&name) {
             0
@@ -184,6 +188,11 @@ fn measure_operations(calls: &[Call], seconds: f64) -> BTreeMap<String, Operatio
         let profile = OperationProfile {
             latency: in_micros(latencies[rank]),
             rate: latencies.len() as f64 / seconds,
+            has_primary: servers.len() == 1
+                && own().filter(|it| it.is_ok()).count() >= PRIMARY_SUCCESSES_MIN
+                && own()
+                    .flat_map(|it| &it.node)
+                    .any(|it| !servers.contains(it)),
             servers,
         };
         (name.to_owned(), profile)
@@ -288,4 +297,42 @@ fn measure(
             .collect(),
         ..SystemProfile::default()
     }))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use tribunal_results::history::journal;
+
+    use super::*;
+
+    #[test]
+    fn a_primary_must_have_served_often_what_others_have_not() {
+        for (successes, last, expected) in [
+            (20, ("n2", "fail"), true),
+            (2, ("n2", "fail"), false),
+            (20, ("n2", "ok"), false),
+            (20, ("n1", "fail"), false),
+        ] {
+            let mut text = format!(
+                "{}\n",
+                json!({ "format": "tribunal-history", "version": 1, "nodes": ["n1", "n2"] })
+            );
+            let calls = std::iter::repeat_n(("n1", "ok"), successes).chain([last]);
+            for (index, (node, kind)) in calls.flat_map(|it| [(it.0, "invoke"), it]).enumerate() {
+                let mut event = json!({ "index": index, "time": index, "process": 0, "node": node,
+                    "type": kind, "f": "write", "key": "k", "value": 1 });
+                if kind == "fail" {
+                    event["error"] = json!({ "code": "status-409" });
+                }
+                text += &format!("{event}\n");
+            }
+            let history = journal::read(text.as_bytes()).unwrap().history;
+            assert_eq!(
+                measure_operations(history.calls(), 1.0)["write"].has_primary,
+                expected,
+                "{successes} {last:?}"
+            );
+        }
+    }
 }

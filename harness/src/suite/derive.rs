@@ -241,6 +241,7 @@ mod tests {
             latency: HumanDuration::millis(10 * service_ms),
             rate: 1e3 / service_ms as f64,
             servers: ["n1".into()].into(),
+            has_primary: false,
         };
         let baseline = SystemProfile {
             clients: 10,

@@ -63,6 +63,9 @@ pub(crate) struct OperationProfile {
     pub(crate) rate: f64,
     /// The nodes at which it succeeded.
     pub(crate) servers: BTreeSet<NodeId>,
+    /// Whether several nodes were asked, and only one served it, too often for that to be chance.
+    #[serde(default)]
+    pub(crate) has_primary: bool,
 }
 
 impl SystemProfile {
@@ -124,8 +127,7 @@ impl SystemProfile {
 
     /// Whether a single one of several nodes serves some operation.
     pub(crate) fn has_primary(&self) -> bool {
-        let client_links = self.links.iter().filter(|link| &*link.from == CLIENTS);
-        client_links.count() > 1 && self.operations.values().any(|it| it.servers.len() == 1)
+        self.operations.values().any(|it| it.has_primary)
     }
 
     /// The longest start in this group, or else of any node.

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Crosses the traits of server.py with the options of suites, so that every pair of values occurs.
 
-Each row runs twice. The correct system must be no violation, and the one with the row's defect must not pass.
+Each row runs twice. The correct system must pass, and the one with the row's defect must not pass.
 """
 import argparse
 import itertools
@@ -95,7 +95,7 @@ def is_judged_correctly(number, row):
     command = [options.tribunal, row["command"], folder / "suite.yaml", "--seed", str(number), "--out", folder, *limits]
     done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
     (folder / "output.txt").write_text(done.stdout)
-    is_right = done.returncode in ((0, 2, 3) if row["defect"] == "none" else (1, 2, 3))
+    is_right = done.returncode in ((0,) if row["defect"] == "none" else (1, 2, 3))
     print("right" if is_right else "WRONG", f"row {number}, exit code {done.returncode}:", *row.values(), flush=True)
     if not is_right:
         print(done.stdout, file=sys.stderr)
