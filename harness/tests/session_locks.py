@@ -76,5 +76,6 @@ class Client:
 
 if address:
     socketserver.ThreadingTCPServer.request_queue_size = 128
+    socketserver.ThreadingTCPServer.allow_reuse_address = True
     socketserver.ThreadingTCPServer((address[0], int(address[1])), Handler).serve_forever()
 serve_adapter(Client.invoke, Client)

@@ -86,3 +86,13 @@ fn a_suite_can_limit_the_overlap_on_either_fabric() {
         assert_plan(&plan, 1, &["was cut off"]);
     }
 }
+
+#[test]
+#[ignore = "slow"]
+fn auto_restarts_the_server_while_a_client_holds_its_lock() {
+    let mut target = plan("never-expires", Json::Null)["target"].take();
+    target["options"]["client"]["operations"] = json!(["try-acquire", "release"]);
+    let workload = json!({ "type": "mutex", "held_until": "release", "hold": "1ms" });
+    let plan = json!({ "target": target, "workload": workload, "nodes": 1, "clients": 4, "rate": 100, "nemesis": "auto" });
+    assert_plan(&plan, 1, &["both held lock"]);
+}

@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use tribunal_nemesis::faults::aim::NodeSelector;
 use tribunal_nemesis::schedule::{
-    EventRole, FaultPlan, ScheduleStep, StepAction, StepEvent, StepStart, SystemState, Victims,
+    DisruptionBudget, EventRole, FaultPlan, ScheduleStep, StepAction, StepEvent, StepStart,
+    SystemState, Victims,
 };
 use tribunal_nemesis::{Fault, Requirement, faults::find};
 use tribunal_results::history::endpoint::group_name;
@@ -23,6 +25,21 @@ use super::setting::Setting;
 pub(crate) const SERVICE: Duration = Duration::from_secs(2);
 /// From one failover to the next, which also waits until the system serves.
 const FAILOVER_SPACING: Duration = Duration::from_millis(2_500);
+
+/// The hold of a fault that acts at once. A busy proxy may never notice a shorter one.
+pub(crate) const BRIEF_HOLD: Duration = Duration::from_millis(20);
+
+pub(crate) fn in_millis(time: Duration) -> HumanDuration {
+    HumanDuration::millis((time.as_millis() as u64).max(1))
+}
+
+pub(crate) fn step(fault: FaultPlan, at: Duration, hold: Duration) -> ScheduleStep {
+    ScheduleStep {
+        start: StepStart::At(in_millis(at)),
+        hold: in_millis(hold),
+        act: StepAction::Drawn(fault),
+    }
+}
 
 /// The fault, aimed at the node that serves among the `watched`: a node, a group, or all if empty.
 pub(crate) fn aim_at_server(fault: &FaultPlan, watched: &str) -> FaultPlan {
@@ -105,10 +122,50 @@ impl Plan {
         }
         if self.may_await_reactions(origin) {
             self.schedule_holder_faults();
+            let restarts = self.build_restarts_under_locks(origin);
+            self.time.0 += restarts.iter().map(|it| it.hold.0).sum::<Duration>();
+            self.nemesis.schedule.extend(restarts);
             let steps = self.build_failovers(origin).unwrap_or_default();
             self.time.0 += FAILOVER_SPACING * steps.len().saturating_sub(1) as u32;
             self.nemesis.schedule.extend(steps);
         }
+    }
+
+    /// Each group restarts while a paused client holds a lock, as far as the budget allows. A
+    /// session may rightly end in a restart.
+    pub(crate) fn build_restarts_under_locks(&self, origin: &PlanOrigin) -> Vec<ScheduleStep> {
+        let entries = |fault: FaultType| {
+            self.nemesis
+                .faults
+                .iter()
+                .filter(move |it| it.fault_type() == fault && it.is_from_auto())
+        };
+        let must_survive = matches!(self.held_until(), HeldUntil::Lease | HeldUntil::Release);
+        let Some(pause) = entries(FaultType::Hold).next().filter(|_| must_survive) else {
+            return Vec::new();
+        };
+        let restart = origin
+            .profile
+            .as_ref()
+            .map_or(SERVICE, |it| it.startup_of(None) + it.warm_up.0);
+        let hold = SERVICE + Duration::from_secs(1 + (2 * restart).as_secs());
+        let (mut steps, mut at) = (Vec::new(), SERVICE / 2);
+        for kill in entries(FaultType::Kill) {
+            let (victims, mut nodes) = (kill.victims(), node_names(self));
+            let group = victims.group().unwrap_or_default();
+            nodes.retain(|it| group_name(it) == group);
+            let kill = match self.nemesis.budget {
+                DisruptionBudget::Any => kill.aimed_at(&Victims::Nodes(NodeSelector::Given(nodes))),
+                _ => kill.clone(),
+            };
+            // The first step stops the schedule until a client is paused.
+            steps.extend([
+                step(aim_at_server(pause, ""), at, hold),
+                step(kill, at + BRIEF_HOLD, Duration::ZERO),
+            ]);
+            at += hold;
+        }
+        steps
     }
 
     /// Only these faults test a session, so they are not left to chance.
@@ -119,10 +176,8 @@ impl Plan {
                 && it.is_from_auto()
                 && find(&it.fault).is_some_and(Fault::waits_for_effect)
         });
-        let steps = faults.zip(1..).map(|(fault, turn): (_, u32)| ScheduleStep {
-            start: StepStart::At(HumanDuration(turn * SERVICE)),
-            hold: HumanDuration(SERVICE / 2),
-            act: StepAction::Drawn(aim_at_server(&fault, "")),
+        let steps = faults.zip(1..).map(|(fault, turn): (_, u32)| {
+            step(aim_at_server(&fault, ""), turn * SERVICE, SERVICE / 2)
         });
         self.nemesis.schedule.extend(steps);
     }
@@ -162,13 +217,11 @@ impl Plan {
                 EventRole::Until,
                 &StepEvent::reaching(SystemState::FailsOver, within),
             );
-            ScheduleStep {
-                start: StepStart::At(HumanDuration(
-                    self.time.0.saturating_sub(2 * SERVICE) + FAILOVER_SPACING * turn,
-                )),
-                hold: HumanDuration(SERVICE),
-                act: StepAction::Drawn(fault),
-            }
+            step(
+                fault,
+                self.time.0.saturating_sub(2 * SERVICE) + FAILOVER_SPACING * turn,
+                SERVICE,
+            )
         });
         Some(steps.collect())
     }

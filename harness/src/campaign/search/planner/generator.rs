@@ -13,7 +13,7 @@ use tribunal_nemesis::schedule::{DisruptionBudget, NemesisPlan, ScheduleStep};
 use tribunal_results::options::DurationRange;
 
 use super::aim::{Intensity, Victim};
-use super::kinds::{FaultChoice, FaultKind};
+use super::kinds::{FaultChoice, FaultKind, SWEEP_RUNS};
 use super::rounds::Theme;
 use super::sampler::Sampler;
 use super::schedule::ScheduleGenerator;
@@ -292,9 +292,17 @@ impl ScenarioGenerator<'_> {
         let has_many_places = kinds
             .iter()
             .any(|kind| kind.is_aimed() || kind.choices.len() > 1);
+        // A cluster gets few such runs, and under a light load each would reach hardly any point.
+        let needs_writes = kinds.iter().any(|kind| {
+            (self.space.is_slow() && kind.is_aimed())
+                || (self.space.is_replicated()
+                    && kind.crashes_at_file_calls()
+                    && kind.run_count <= SWEEP_RUNS)
+        });
         // Slow links keep work in flight when a fault strikes. But if they began before a slow first election
         // has ended, the other faults would no longer wait for it.
         let may_lag = self.space.is_replicated()
+            && !needs_writes
             && !self.space.is_slow()
             && self.space.may_combine_faults()
             && kinds.iter().all(|kind| {
@@ -305,7 +313,7 @@ impl ScenarioGenerator<'_> {
         let holds_calls = kinds
             .iter()
             .any(|kind| kind.is_aimed() && kind.class == FaultClass::Slowdown);
-        let needs_writes = self.space.is_slow() && kinds.iter().any(|kind| kind.is_aimed());
+
         // A library that mishandles a split reply does so at once.
         let time = if matches!(kinds[..], [kind] if kind.splits_replies()) {
             self.limit_time(TIME.0.max(2.0 * longest) + self.space.warm_up)
@@ -321,9 +329,8 @@ impl ScenarioGenerator<'_> {
                 .extend(self.schedule(time, longest).draw_lag());
         }
         let mut scenario = self.draw_workload(nemesis, time);
-        // A slow system gets few such runs, and under a light load each would reach hardly any point.
         if let Some(load) = scenario.load.as_mut().filter(|_| needs_writes) {
-            load.rate = self.space.original.rate / 2.0;
+            load.rate = self.space.original.rate / if self.space.is_slow() { 2.0 } else { 1.0 };
             scenario.shape.clear();
         }
         if let Some(load) = scenario.load.as_mut().filter(|_| holds_calls) {

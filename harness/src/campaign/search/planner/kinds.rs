@@ -15,6 +15,10 @@ use tribunal_targets::target::shape::Hosting;
 use crate::suite::PlanOrigin;
 use crate::suite::plan::{Plan, node_names};
 
+/// A cluster gets few runs with random faults. So its crashes at file calls stay due for up to this many runs,
+/// while they have points to cover.
+pub(super) const SWEEP_RUNS: u32 = 3;
+
 /// One entry of the plan's faults.
 #[derive(Clone)]
 pub(super) struct FaultChoice {
@@ -64,9 +68,7 @@ impl FaultKind {
                 .filter_map(|entries| Self::new(entries, plan, origin)),
         );
         // A power failure, which `auto` lists later, is also a crash at a file call.
-        let at_files = kinds.iter_mut().filter(|kind| {
-            kind.is_aimed() && kind.class == FaultClass::Crash && kind.requirement.is_some()
-        });
+        let at_files = kinds.iter_mut().filter(|kind| kind.crashes_at_file_calls());
         for subsumed in at_files.rev().skip(1).filter(|kind| !kind.is_listed) {
             subsumed.priority = FaultPriority::Low;
         }
@@ -187,6 +189,17 @@ impl FaultKind {
 
     pub(super) const fn is_aimed(&self) -> bool {
         self.coverage_label.is_some()
+    }
+
+    pub(super) fn crashes_at_file_calls(&self) -> bool {
+        self.is_aimed() && self.class == FaultClass::Crash && self.requirement.is_some()
+    }
+
+    pub(super) fn has_unfinished_sweep(&self) -> bool {
+        self.crashes_at_file_calls()
+            && self.priority > FaultPriority::Low
+            && self.uncovered_points > 0
+            && self.run_count < SWEEP_RUNS
     }
 
     /// Whether no run has tried a fault of its class: one that does the same to the same part of the system.

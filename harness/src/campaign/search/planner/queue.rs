@@ -38,7 +38,7 @@ pub(super) enum RunKind {
 
 /// What is due at the start, and whether it is due again afterwards. An entry waits for its precondition.
 /// `None` leaves the choice to the weights.
-const DUE: [(Option<RunKind>, bool); 14] = [
+const DUE: [(Option<RunKind>, bool); 15] = [
     (Some(RunKind::Stress), false),
     (Some(RunKind::FixedRound), true),
     (Some(RunKind::FixedRound), true),
@@ -47,6 +47,7 @@ const DUE: [(Option<RunKind>, bool); 14] = [
     (Some(RunKind::NewFaults), true),
     (Some(RunKind::Relay), true),
     (Some(RunKind::Relay), false),
+    (Some(RunKind::Rounds(Theme::Failovers)), true),
     (Some(RunKind::CutReplies), false),
     (Some(RunKind::BriefPowerFailures), false),
     (None, true),
@@ -57,14 +58,12 @@ const DUE: [(Option<RunKind>, bool); 14] = [
 
 /// The weights of drawn runs: for a single server, for replicas without a leader, and with one. Replicas
 /// survive single faults; their bugs lie in unfinished recoveries.
-const WEIGHTS: [(RunKind, [f64; 3]); 11] = [
+const WEIGHTS: [(RunKind, [f64; 3]); 9] = [
     (RunKind::RandomFaults, [1.0, 1.0, 1.0]),
     (RunKind::Rounds(Theme::Strikes), [0.15, 1.6, 3.0]),
-    (RunKind::Rounds(Theme::Failovers), [0.0, 0.05, 1.0]),
     (RunKind::Rounds(Theme::CatchUps), [0.0, 0.2, 1.3]),
     (RunKind::Rounds(Theme::Retries), [0.0, 0.2, 0.7]),
     (RunKind::Rounds(Theme::Slowdowns), [0.02, 0.2, 0.2]),
-    (RunKind::Relay, [0.0, 0.0, 1.0]),
     (RunKind::BriefPowerFailures, [0.0, 0.1, 0.5]),
     (RunKind::StuckDisk, [0.01, 0.02, 0.05]),
     (RunKind::LongAbsence, [0.0, 0.01, 0.03]),
@@ -82,7 +81,7 @@ impl RunKind {
         let may_wait = plan.may_await_reactions(&space.origin);
         match self {
             Self::Stress => space.origin.is_auto,
-            Self::FixedRound => may_wait,
+            Self::FixedRound | Self::RestartsUnderLocks => may_wait,
             Self::SlowFailover => may_wait && space.is_slow(),
             // A slow system has too few runs to leave the points of aimed faults to chance.
             Self::NewFaults => space.is_slow() || !space.list_overdue_kinds().is_empty(),
@@ -90,7 +89,9 @@ impl RunKind {
             Self::Rounds(Theme::Strikes) => {
                 can_combine(false) && (space.origin.is_auto || space.nodes.len() > 2)
             }
-            Self::Rounds(Theme::Failovers) => anywhere && space.lease.is_some(),
+            Self::Rounds(Theme::Failovers) => {
+                anywhere && space.lease.is_some() && (space.has_leader || space.has_primary())
+            }
             Self::Rounds(Theme::CatchUps) => anywhere && can_combine(false),
             Self::Rounds(Theme::Retries) => anywhere && space.find_reset().is_some(),
             Self::Rounds(Theme::Slowdowns) => can_combine(true),
@@ -101,9 +102,6 @@ impl RunKind {
             Self::StuckDisk => space.may_schedule() && space.has_files() && space.has_finished_run,
             Self::CutReplies => {
                 space.may_schedule() && plan.shape().client.has_adapter && !plan.takes_locks()
-            }
-            Self::RestartsUnderLocks => {
-                may_wait && space.may_lose_majority() && space.dependent_groups().is_empty()
             }
             Self::LongAbsence => {
                 may_wait && space.is_replicated() && !plan.takes_locks() && space.has_finished_run

@@ -153,19 +153,3 @@ fn a_cut_follows_the_leader_as_soon_as_a_failover_is_measured() {
         assert_eq!(has_move, excluded != "partition", "without {excluded}");
     }
 }
-
-#[test]
-fn locks_are_held_across_an_early_restart_unless_the_suite_states_their_hold() {
-    let (mut plan, mut origin) = auto_plan("{ type: lock-manager }", 1);
-    (plan.workload.workload, origin.profile) = ("mutex".into(), Some(SystemProfile::default()));
-    for (options, expected) in [(json!({}), true), (json!({ "hold": "1ms" }), false)] {
-        plan.workload.options = options;
-        let mut runs = draw_runs(&(plan.clone(), origin.clone()));
-        runs.truncate(4);
-        runs.retain(|it| {
-            let hold = serde_json::from_value::<HumanDuration>(it.workload.options["hold"].clone());
-            hold.is_ok_and(|it| it.0.as_secs() >= 1)
-        });
-        assert_eq!(!options_of(&runs, "kill").is_empty(), expected);
-    }
-}

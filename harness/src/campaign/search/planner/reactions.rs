@@ -15,7 +15,7 @@ use tribunal_results::options::HumanDuration;
 use super::aim::Victim;
 use super::failover::FaultAtGroup;
 use super::kinds::FaultChoice;
-use super::rounds::{Aim, BRIEF_HOLD, FIXED_ROUNDS, FixedRound, Round, Turn, step};
+use super::rounds::{Aim, FIXED_ROUNDS, FixedRound, Round, Turn};
 use super::sampler::Sampler;
 use super::space::ScenarioSpace;
 use super::trigger::Trigger;
@@ -23,7 +23,7 @@ use crate::campaign::replay::list_reactions;
 use crate::campaign::scenario::{Load, Scenario};
 use crate::campaign::shrink::start_time;
 use crate::suite::plan::Plan;
-use crate::suite::reactions::{SERVICE, aim_at_server};
+use crate::suite::reactions::{BRIEF_HOLD, SERVICE, aim_at_server, step};
 
 /// A failure must be repeated many times to prove its fix, so a run should stay short.
 const ROUNDS_MAX: u32 = 3;

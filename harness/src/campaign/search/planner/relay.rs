@@ -19,11 +19,10 @@ use tribunal_results::history::endpoint::{group_name, group_of};
 use tribunal_results::history::fault_type::FaultType;
 
 use super::generator::{ScenarioGenerator, TIME};
-use super::rounds::{in_millis, step};
 use super::sampler::Sampler;
 use super::space::duration;
 use crate::campaign::scenario::Scenario;
-use crate::suite::reactions::aim_at_server;
+use crate::suite::reactions::{aim_at_server, in_millis, step};
 
 /// Steps that await the same event get it in the order of their starts.
 const STEP_SPACING: Duration = Duration::from_millis(5);

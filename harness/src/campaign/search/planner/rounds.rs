@@ -10,13 +10,10 @@
 use std::time::Duration;
 
 use tribunal_nemesis::schedule::EventSource::{FileCall, Operation, Receives, Sends};
-use tribunal_nemesis::schedule::{
-    EventRole, FaultPlan, ScheduleStep, StepAction, StepEvent, StepStart, SystemState,
-};
+use tribunal_nemesis::schedule::{EventRole, FaultPlan, ScheduleStep, StepEvent, SystemState};
 use tribunal_results::history::fault_type::FaultType::{
     self, Kill, KillHolder, LoseUnsynced, Partition, PartitionHolder, Pause, PauseHolder,
 };
-use tribunal_results::options::HumanDuration;
 
 use self::Aim::{All, Anywhere, Connections, Dependency, Holder, Leader, OneNode};
 use self::Theme::{CatchUps, Failovers, Retries, Slowdowns, Strikes};
@@ -24,9 +21,7 @@ use super::trigger::Trigger::{
     self, CatchUp, CaughtUp, Clock, CutOff, NewLeader, RareMessage, RareUpdate, Replaced, Restart,
     Returned, Work,
 };
-
-/// The hold of a fault that acts at once. A busy proxy may never notice a shorter one.
-pub(super) const BRIEF_HOLD: Duration = Duration::from_millis(20);
+use crate::suite::reactions::{in_millis, step};
 
 /// The victim of a coarse fault.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -127,9 +122,9 @@ impl FixedRound {
 /// The rounds that measure the timers of a system.
 pub(super) const FIXED_ROUNDS: [FixedRound; 11] = [
     FixedRound::new(&[PartitionHolder], Holder, None, Turn::First),
+    FixedRound::new(&[Partition], Leader, None, Turn::First),
     FixedRound::new(&[PauseHolder], Holder, None, Turn::First),
     FixedRound::new(&[KillHolder], Holder, None, Turn::First),
-    FixedRound::new(&[Partition], Leader, None, Turn::First),
     FixedRound::new(&[LoseUnsynced, Kill], All, None, Turn::First),
     FixedRound::new(&[Kill, Pause], Dependency, None, Turn::First),
     FixedRound::new(&[Kill], Leader, None, Turn::First),
@@ -161,17 +156,5 @@ impl Round {
             .map(|(trigger, fault, hold)| step(fault, trigger.start_time(at, self.hold), hold));
         let coarse = self.coarse.map(|fault| step(fault, at, self.hold));
         coarse.into_iter().chain(precise)
-    }
-}
-
-pub(super) fn in_millis(time: Duration) -> HumanDuration {
-    HumanDuration::millis((time.as_millis() as u64).max(1))
-}
-
-pub(super) fn step(fault: FaultPlan, at: Duration, hold: Duration) -> ScheduleStep {
-    ScheduleStep {
-        start: StepStart::At(in_millis(at)),
-        hold: in_millis(hold),
-        act: StepAction::Drawn(fault),
     }
 }

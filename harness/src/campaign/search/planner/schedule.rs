@@ -25,12 +25,13 @@ use tribunal_results::history::times::REACTION_MAX;
 
 use super::aim::{Intensity, Victim};
 use super::kinds::{FaultChoice, FaultKind};
-use super::rounds::{Aim, BRIEF_HOLD, DRAWN_ROUNDS, Round, Theme, in_millis, step};
+use super::rounds::{Aim, DRAWN_ROUNDS, Round, Theme};
 use super::sampler::Sampler;
 use super::space::ScenarioSpace;
 use super::trigger::Trigger;
 use crate::campaign::shrink::start_time;
 use crate::suite::HEADROOM;
+use crate::suite::reactions::{BRIEF_HOLD, in_millis, step};
 
 /// The load runs for this long first, so that the checkers learn what works without faults.
 const WARM_UP: Duration = Duration::from_millis(500);

@@ -7,17 +7,16 @@ use tribunal_nemesis::faults::aim::NodeSelector;
 use tribunal_nemesis::schedule::{EventRole, EventSource, FaultSetting, StepEvent, Victims};
 use tribunal_results::history::endpoint::group_name;
 use tribunal_results::history::fault_type::FaultType;
-use tribunal_results::history::holds::HeldUntil;
 use tribunal_results::history::times::REACTION_MAX;
 use tribunal_results::verdict::gap::{Gap, GapKind};
 
 use super::generator::{ScenarioGenerator, TIME};
-use super::rounds::{BRIEF_HOLD, in_millis, step};
 use super::space::{ScenarioSpace, duration};
 use crate::campaign::scenario::Scenario;
+use crate::campaign::shrink::start_time;
 use crate::suite::PlanOrigin;
 use crate::suite::plan::Plan;
-use crate::suite::reactions::{SERVICE, aim_at_server};
+use crate::suite::reactions::{BRIEF_HOLD, SERVICE, aim_at_server, in_millis, step};
 use crate::suite::{AIMED_HOLD, AIMED_QUIET};
 
 /// How many writes an absent node misses. For such a node, etcd keeps 5,000 entries of its log, and
@@ -75,7 +74,7 @@ impl ScenarioGenerator<'_> {
         (!steps.is_empty()).then(|| self.with_suite_workload(steps, self.moderate_rate(), time))
     }
 
-    /// The disk of the node that serves stands still for longer than an election and a lease.
+    /// The disk of the node that serves stalls for longer than an election and a lease.
     pub(super) fn draw_stuck_disk(&mut self) -> Option<Scenario> {
         let space = &self.space;
         let mut nodes = space.main_replicas().into_iter().chain(space.nodes.clone());
@@ -98,43 +97,22 @@ impl ScenarioGenerator<'_> {
             space.rate_range().0,
             time,
         );
+        // Readers must stay with the keys whose writes are blocked.
+        scenario
+            .shape
+            .insert("operations_per_key".into(), 1_000.into());
         // After a timeout, any effect of a call would be allowed.
         scenario.load.as_mut()?.timeout.0 += in_millis(hold).0;
         Some(scenario)
     }
 
-    /// All servers restart while clients hold their locks. A session may rightly end then.
-    pub(super) fn draw_restarts_under_locks(&mut self) -> Option<Scenario> {
-        let space = &self.space;
-        let must_survive = matches!(
-            space.original.held_until(),
-            HeldUntil::Lease | HeldUntil::Release
-        );
-        let shape = space
-            .long_hold_options()
-            .filter(|_| must_survive)?
-            .as_object()?
-            .clone();
-        let kill = space
-            .nodes
-            .iter()
-            .find_map(|it| space.find_fault(FaultType::Kill, it))?;
-        let mut fault = kill
-            .entry
-            .aimed_at(&Victims::Nodes(NodeSelector::Given(kill.victims.clone())));
-        // Equal holds end together, so any other operation may be the end of them all.
-        fault.set_event(
-            EventRole::Await,
-            &StepEvent::matching(EventSource::Operation, "*acquire*"),
-        );
-        let period = SERVICE + duration(space.startup + space.warm_up).0;
-        let steps = [1, 2].map(|number| step(fault.clone(), period * number, Duration::ZERO));
-        let scenario = self.with_suite_workload(
-            steps.into(),
-            self.moderate_rate(),
-            3.5 * period.as_secs_f64(),
-        );
-        Some(Scenario { shape, ..scenario })
+    pub(super) fn draw_restarts_under_locks(&self) -> Option<Scenario> {
+        let steps = self
+            .space
+            .original
+            .build_restarts_under_locks(&self.space.origin);
+        let end = steps.iter().map(|it| start_time(it) + it.hold.0).max()?;
+        Some(self.with_suite_workload(steps, self.moderate_rate(), (end + SERVICE).as_secs_f64()))
     }
 
     /// Connections of a client library end within replies.

@@ -234,7 +234,8 @@ impl<'a> ScenarioSpace<'a> {
     pub(super) fn list_overdue_kinds(&self) -> Vec<(String, Option<String>)> {
         let mut overdue = Vec::from_iter(self.kinds.iter().filter(|kind| {
             // With `auto`, `overtake` has runs of its own.
-            kind.is_overdue(&self.kinds) && (kind.is_listed || kind.scope != FaultScope::Messages)
+            (kind.is_overdue(&self.kinds) && (kind.is_listed || kind.scope != FaultScope::Messages))
+                || (kind.has_unfinished_sweep() && self.is_replicated())
         }));
         if let Some(first) = overdue
             .iter()
@@ -354,15 +355,6 @@ impl<'a> ScenarioSpace<'a> {
         variations
     }
 
-    /// The options with which clients hold their locks for longer than a restart takes, within the lease.
-    pub(super) fn long_hold_options(&self) -> Option<Json> {
-        let lease = self.lease.map_or(f64::MAX, |it| it.as_secs_f64());
-        let hold = (1.5 + 2.0 * (self.startup + self.warm_up)).min(0.9 * lease);
-        let applies = self.original.takes_locks() && hold > self.startup;
-        Some(serde_json::json!({ "hold": duration(hold) }))
-            .filter(|it| applies && self.are_open(it))
-    }
-
     /// See [`Workload::failover_options`].
     pub(super) fn failover_options(&self, load: Load) -> Option<Json> {
         let options = self.query_workload(load, |it, options, context| {
@@ -392,7 +384,7 @@ impl<'a> ScenarioSpace<'a> {
         let load = self.limit_load(scenario.load.unwrap_or(Load::of(self.original)));
         let mut declared = self.variations(load).concat();
         declared.extend(self.failover_options(load));
-        declared.extend(self.long_hold_options());
+
         declared.retain(|options| {
             option_names(options).all(|name| scenario.shape.get(name) == options.get(name))
         });
