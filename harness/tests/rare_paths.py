@@ -1,12 +1,13 @@
 """`rare_paths.py BUG [HOST PORT]`: registers on one server, or without an address their adapter."""
 import json
 import os
+import signal
 import socket
 import socketserver
 import sys
 import threading
 
-bug, values = sys.argv[1], {}
+bug, guard = sys.argv[1], threading.Lock()
 
 
 class Handler(socketserver.StreamRequestHandler):
@@ -14,10 +15,14 @@ class Handler(socketserver.StreamRequestHandler):
         for line in self.rfile:
             verb, key, value = json.loads(line)
             if verb == "write":
-                values[key] = None if bug == "drops-writes" else value
+                with guard:
+                    os.write(log, line)
+                    values[key] = None if bug == "drops-writes" else value
                 syncer = threading.Thread(target=os.fsync, args=[log])
                 syncer.start()
-                syncer.join(1 if bug == "gives-up" else None)
+                syncer.join(1 if bug in ("gives-up", "SIGABRT", "SIGSEGV") else None)
+                if syncer.is_alive() and bug.startswith("SIG"):
+                    signal.raise_signal(signal.Signals[bug])
                 if syncer.is_alive():
                     self.wfile.write(b"failed\n")
                     continue
@@ -48,7 +53,8 @@ def run_adapter():
 
 
 if sys.argv[2:]:
-    log = os.open("log", os.O_WRONLY | os.O_CREAT)
+    log = os.open("log", os.O_RDWR | os.O_CREAT)
+    values = {key: value for _, key, value in map(json.loads, os.read(log, 1 << 20).splitlines())}
     socketserver.ThreadingTCPServer.allow_reuse_address = True
     socketserver.ThreadingTCPServer((sys.argv[2], int(sys.argv[3])), Handler).serve_forever()
 run_adapter()

@@ -54,6 +54,22 @@ fn a_sync_waits_until_a_stalled_disk_is_healed() {
 }
 
 #[test]
+#[ignore = "needs FUSE"]
+fn a_stalled_disk_excuses_an_abort_but_no_segmentation_fault() {
+    let nemesis =
+        json!({ "schedule": [{ "at": "1s", "hold": "3s", "type": "slow-fsync", "stall": true }] });
+    for (signal, code, text) in [
+        ("SIGABRT", 0, "exited after its disk stalled"),
+        ("SIGSEGV", 1, "exited unexpectedly"),
+    ] {
+        Run::new().assert_yaml(
+            &build_suite(&[signal], "proxy", &nemesis),
+            exit(code, &[text]),
+        );
+    }
+}
+
+#[test]
 #[ignore = "slow"]
 fn a_search_names_the_setting_that_a_bug_needs_and_saves_it() {
     let run = Run::new();

@@ -92,7 +92,7 @@ pub(super) fn describe_exits(history: &History) -> Vec<String> {
     restarted.chain(failed).chain(late).collect()
 }
 
-/// Some stores exit on purpose if their disk stands still. Such an exit is recorded like a kill.
+/// Some stores exit on purpose if their disk stalls. Such an exit is recorded like a kill.
 pub(super) fn describe_exit_after_stall(history: &History, node: &NodeId) -> Option<String> {
     let events = || {
         history
@@ -109,5 +109,5 @@ pub(super) fn describe_exit_after_stall(history: &History, node: &NodeId) -> Opt
         .filter(|(_, it)| it.node == *node && it.state == NodeState::Killed);
     exits
         .any(|(time, _)| period.contains(time))
-        .then(|| format!("{node} exited after its disk stood still, and was restarted"))
+        .then(|| format!("{node} exited after its disk stalled, and was restarted"))
 }

@@ -359,7 +359,7 @@ impl ClusterNode {
         current.refused > before.refused || current.failed > before.failed || self.is_on_trial()
     }
 
-    /// A store may exit or abort on purpose if its disk stands still.
+    /// A store may exit or abort on purpose if its disk stalls.
     fn has_given_up_on_disk(&self, before: DiskCounters, exit: ExitStatus) -> bool {
         !matches!(exit.signal(), Some(SIGBUS | SIGILL | SIGSEGV))
             && self

@@ -330,7 +330,7 @@ pub const ABANDONED: &str = "abandoned";
 #[doc(hidden)]
 pub const LOST_SETUP: &str = "lost_setup";
 
-/// The key in the detail of an injection that is true if the disks of its nodes stand still.
+/// The key in the detail of an injection that is true if the disks of its nodes stall.
 #[doc(hidden)]
 pub const DISK_STALL: &str = "stall";
 

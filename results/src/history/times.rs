@@ -53,7 +53,7 @@ pub const REPORTED_OUTAGE_MIN: Nanos = SECOND;
 /// A step that Tribunal has drawn waits for the end of an outage that has lasted this long, since it
 /// might cure it. Shorter ones are the unfinished recoveries at which such steps aim.
 pub const OPEN_OUTAGE_MIN: Nanos = 2 * SECOND;
-/// For this long after its disk has stood still, a node may exit on purpose. It may shut down in order first.
+/// For this long after its disk has stalled, a node may exit on purpose. It may shut down in order first.
 pub const STALL_EXIT_DELAY: Duration = Duration::from_secs(5);
 
 // Replicas and background work

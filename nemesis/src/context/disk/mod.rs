@@ -221,16 +221,25 @@ impl Disk {
     /// Updates the disk's fault rules by applying `change` to them.
     pub fn change(&self, change: impl FnOnce(&mut DiskRules)) {
         change(&mut lock_mutex(&self.rules));
-        if self.rules().fsync_takes.is_none() && self.is_stalled.send_replace(false) {
+        if self.rules().fsync_takes.is_none() {
+            self.end_stall();
+        }
+    }
+
+    /// Returns whether the disk was stalled.
+    pub(crate) fn end_stall(&self) -> bool {
+        let was_stalled = self.is_stalled.send_replace(false);
+        if was_stalled {
             *lock_mutex(&self.last_stall) = Some((Instant::now(), self.tally().slowed));
         }
+        was_stalled
     }
 
     pub(crate) fn begin_stall(&self) {
         self.is_stalled.send_replace(true);
     }
 
-    /// Whether the disk stands still, or has just held a sync that way since the counters were `before`. A
+    /// Whether the disk stalls, or has just held a sync that way since the counters were `before`. A
     /// process that gives up on such a sync can exit only once it has returned.
     #[doc(hidden)]
     pub fn has_stalled_since(&self, before: DiskCounters) -> bool {

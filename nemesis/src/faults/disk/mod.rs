@@ -13,6 +13,8 @@ pub mod wipe;
 
 earlier_names!(faults::disk);
 
+use std::time::Duration;
+
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value as Json, json};
 use tribunal_results::options::{OptionError, OptionsSchema};
@@ -25,6 +27,10 @@ use crate::profile::FaultProfile;
 
 /// The value of the evidence field `tier`, which names the mechanism that injected the disk fault.
 pub(crate) const TIER: &str = "FUSE layer over the data directory";
+
+/// After a stall, syncs stay slow for this long. The writes that have queued up would otherwise replace each
+/// other before any client could read them.
+const BACKLOG_TIME: Duration = Duration::from_secs(1);
 
 /// A fault that sets a rule on the disks of some nodes.
 pub trait DiskFault: Send + Sync + 'static {
@@ -105,6 +111,9 @@ impl<F: DiskFault> ProcessFault for F {
     /// reaction to a failing disk.
     async fn heal(node: AffectedNode) -> Result<Json, String> {
         let disk = node.disk()?;
+        if F::ONLY_DELAYS && disk.end_stall() {
+            tokio::time::sleep(BACKLOG_TIME).await;
+        }
         disk.change(<F as DiskFault>::heal);
         // A node that another fault has killed stays down until that one is healed.
         let pid = if F::ONLY_DELAYS {

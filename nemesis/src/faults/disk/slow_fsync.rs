@@ -21,7 +21,7 @@ pub struct SlowFsync;
 pub struct Options {
     /// Time added to each fsync.
     by: DurationRange,
-    /// Whether the disk stands still: each fsync waits for the heal, and a node may exit on purpose.
+    /// Whether the disk stalls: each fsync waits for the heal, and a node may exit on purpose.
     stall: bool,
 }
 

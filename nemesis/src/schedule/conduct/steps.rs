@@ -216,6 +216,10 @@ impl NemesisRunner {
                 "the awaited event did not occur within {:.1?}",
                 start.elapsed()
             );
+            // Even a skipped fault would restart the deadline of the outage that has prevented the event.
+            if entry.is_from_auto() {
+                run_unless_stopped(stop, self.triggers.wait_out_open_outage()).await;
+            }
             let choose = Arc::new(move |_: &_, _: &mut _| Err(reason.clone()));
             return Ok((fault, InjectionSource::Drawn(choose, rng)));
         };
