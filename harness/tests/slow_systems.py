@@ -15,6 +15,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 host, port, mode, *store = sys.argv[1:]
 serves_at = time.monotonic() + (13 if mode == "slow-election" and os.path.exists("log") else 0)
 log, lock = open("log", "a+b", buffering=0), threading.Lock()
+first_request = threading.Event()
 log.seek(0)
 entries = dict(json.loads(line) for line in log.read().splitlines())  # fails at a torn record
 
@@ -45,6 +46,7 @@ def forward(method, path, token):
 
 class Handler(BaseHTTPRequestHandler):
     def do_GET(self):
+        first_request.set()
         token = self.headers["Token"] or uuid.uuid4().hex[:8]
         if time.monotonic() < serves_at:
             status, total = 503, 0
@@ -56,4 +58,17 @@ class Handler(BaseHTTPRequestHandler):
     do_POST = do_GET
 
 
+def set_up_late():
+    first_request.wait()
+    with open("config", "w") as config:
+        config.write("{}")
+    os.fsync(os.open(".", os.O_RDONLY))
+    print("set up", flush=True)
+
+
+if mode == "late-setup" and os.path.exists("config"):
+    json.load(open("config"))  # fails if it has lost its content
+elif mode == "late-setup":
+    serves_at = float("inf")
+    threading.Thread(target=set_up_late).start()
 ThreadingHTTPServer((host, int(port)), Handler).serve_forever()

@@ -63,3 +63,15 @@ fn a_power_failure_waits_for_a_short_record_that_can_tear() {
         exit(1, &["exited unexpectedly"]).after(&["DecodeError"]),
     );
 }
+
+#[test]
+#[ignore = "needs FUSE"]
+fn a_durable_setup_lasts_until_the_system_serves() {
+    let step = json!({ "when": { "log": "set up" }, "type": "lose-unsynced", "hold": "10ms" });
+    for (is_durable, code) in [(true, 0), (false, 1)] {
+        let mut server = node(&["late-setup"]);
+        server["durable_setup"] = is_durable.into();
+        let plan = json!({ "nemesis": { "schedule": [step] }, "timeout": "5s", "ready": "30s", "evidence": { "faults_of_each": 0 } });
+        Run::new().assert_yaml(&suite(json!({ "api": server }), plan), exit(code, &[]));
+    }
+}

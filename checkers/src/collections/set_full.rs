@@ -71,7 +71,9 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
     let gap = sets
         .find_stale_gap()
         .filter(|_| record.is_run && record.assume.staleness_ms.is_none());
-    unless_catching_up(sets.into_verdict(findings), record).with_gaps(gap)
+    let intermittent = sets.find_intermittent_gap();
+    unless_catching_up(sets.into_verdict(findings), record)
+        .with_gaps(gap.into_iter().chain(intermittent))
 }
 
 /// The reads of a set that determine how one element is classified. Each read is identified by its
@@ -186,6 +188,8 @@ struct SetFullTally<'a> {
     /// The time of the last update or fault; `None` unless a run allows stale reads.
     load_end: Option<Nanos>,
     attempted: usize,
+    /// Unacknowledged elements that have vanished and reappeared.
+    intermittent: usize,
     stable: usize,
     /// Elements that one of the last reads lacks, but that may not be lost, because that read may
     /// have come from a lagging replica.
@@ -215,6 +219,13 @@ impl<'a> SetFullTally<'a> {
                 .with_subject("stale elements")
                 .with_remedy("`eventual: false` in the workload makes that a violation"),
         )
+    }
+
+    fn find_intermittent_gap(&self) -> Option<Gap> {
+        let elements = explain::pluralize(self.intermittent, "unacknowledged element");
+        let text = format!("reads returned {elements} only intermittently");
+        (self.intermittent > 0)
+            .then(|| Gap::new(GapKind::Hazard, text).with_subject("intermittent elements"))
     }
 
     fn check_set(
@@ -278,6 +289,7 @@ impl<'a> SetFullTally<'a> {
             let limit = bound.or(lifetime.latest.is_some_and(overlaps).then_some(settle));
             limit.is_some_and(|limit| latency <= limit)
         };
+        self.intermittent += usize::from(lifetime.known.is_none() && lifetime.present.is_some());
         let element = added.element;
         match lifetime.classify_outcome() {
             ElementOutcome::NeverRead => {
