@@ -350,3 +350,23 @@ fn a_lock_library_needs_no_program_and_gets_its_server_in_ci() {
     assert!(read("setup.sh").unwrap().contains("redis-server"));
     assert!(read("lock_client.py").is_ok() && read("client.py").is_err());
 }
+
+#[test]
+fn ci_files_follow_a_renamed_suite_and_a_draft_is_never_dropped() {
+    let run = Run::new();
+    let project = run.folder().to_str().unwrap();
+    let file = |name| run.folder().join("tribunal").join(name);
+    assert!(init(project, &["--lock"]).status.success());
+    assert_eq!(
+        init(project, &["--lock", "--ci", "github"]).status.code(),
+        Some(64)
+    );
+    fs::rename(file("suite.yaml"), file("locks.yaml")).unwrap();
+    assert!(init(project, &["--ci", "github"]).status.success());
+    assert!(!file("suite.yaml").exists());
+    assert!(
+        fs::read_to_string(file("setup.sh"))
+            .unwrap()
+            .contains("redis-server")
+    );
+}

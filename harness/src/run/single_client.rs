@@ -8,6 +8,7 @@ use tokio::sync::watch;
 use tribunal_nemesis::fabric::FabricKind;
 use tribunal_nemesis::schedule::NemesisPlan;
 use tribunal_results::options::HumanDuration;
+use tribunal_results::text::join;
 use tribunal_results::verdict::is_liveness_checker;
 use tribunal_results::{History, ResultClass, RunVerdict, Verdict};
 
@@ -149,6 +150,19 @@ impl ClientDiagnosis {
         )];
         for line in quoter.quote_anomaly(anomaly) {
             lines.push(record::without_key_suffix(&info, &line).into_owned());
+        }
+        let mut nodes = Vec::from_iter(
+            anomaly
+                .calls
+                .iter()
+                .filter_map(|it| history.call_at(*it)?.node.as_ref()),
+        );
+        nodes.dedup();
+        if nodes.len() > 1 {
+            lines.push(format!(
+                "the client sent these calls to {}",
+                join(nodes, ", then ")
+            ));
         }
         Ok(Some(lines))
     }

@@ -8,10 +8,11 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
         what: "Two clients definitely held one lock at the same time: the second was granted the \
                lock before the first invoked its release, and before the first client's lease \
                could expire. Mutual exclusion was violated.",
-        cause: "A coordinator that forgets grants on restart; a grant by less than a majority; a \
-                lease that expires by a clock that runs fast, or during a pause (garbage \
-                collection, SIGSTOP); two coordinators at once; a release that does not check who \
-                holds the lock.",
+        cause: "A check and a grant that are not atomic; a lease that is shorter than the client \
+                was told; a release that does not check who holds the lock; a coordinator that \
+                forgets grants on restart; a grant by less than a majority; a lease that expires \
+                by a clock that runs fast, or during a pause (garbage collection, SIGSTOP); two \
+                coordinators at once.",
         example: example!("mutual-exclusion", "double-hold-of-two-clients"),
     },
     AnomalyEntry {

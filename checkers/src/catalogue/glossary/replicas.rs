@@ -144,11 +144,12 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
     },
     AnomalyEntry {
         name: "unreadable",
-        what: "An object with an acknowledged write could not be read within the allowed time, \
+        what: "An object could not be read, or a free lock was not granted, within the allowed time, \
                although all faults were healed and all nodes were ready. This is a liveness \
                failure, not a wrong result.",
         cause: "A data file that a crash left empty or half written; a shard without an owner; a \
-                row that an unfinished transaction still locks.",
+                row that an unfinished transaction still locks; a lock whose client reported a \
+                failure although the server had granted it.",
         example: example!("read-back", "unreadable-after-restart"),
     },
     AnomalyEntry {

@@ -375,7 +375,7 @@ impl Locks {
         );
         Some(Outage {
             key: Some(lock.key.clone()),
-            write: lock.granted.map(|(_, completed)| completed),
+            write: lock.granted.map(|_| lock.changed_at),
             proven: streak.has_tried(&self.policy.nodes).then_some(streak.span),
             ..streak.to_outage(Subject::Object, &symptom, self.policy.limit, period)
         })

@@ -174,6 +174,12 @@ impl TrialEngine<'_> {
         (self.on_event)(TrialEvent::Step(text.into()));
     }
 
+    pub(crate) fn report_deadline(&self) {
+        self.deadline
+            .into_iter()
+            .for_each(|it| (self.on_event)(TrialEvent::Deadline(it)));
+    }
+
     pub(crate) fn report_phase(&self, text: impl Into<String>) {
         (self.on_event)(TrialEvent::Phase(text.into()));
     }

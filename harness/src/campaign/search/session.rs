@@ -121,12 +121,10 @@ impl<'a> SearchSession<'a> {
         self.clock = RunClock::start();
         self.summary.seed = Some(options.seed);
         engine.report_phase("measuring the system without faults");
+        engine.within(options.lasts).report_deadline();
         let baselines = options.apply_baselines(engine).await?;
         let context @ (_, engine) = (stated, engine.within(options.lasts));
-        engine
-            .deadline
-            .into_iter()
-            .for_each(|it| (engine.on_event)(TrialEvent::Deadline(it)));
+        engine.report_deadline();
         for trial in baselines {
             self.record_trial(&trial, (&options, &BehaviourCoverage::default()), context);
             // Every further run would end in the same way.
