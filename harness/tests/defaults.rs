@@ -13,13 +13,18 @@ fn pass(run: &Run, runs: &[String]) {
     run.assert_run(&suite.display().to_string(), &[], exit(0, &[]));
 }
 
-/// Reference systems that understand the operations of these workloads, and promise less than they ask.
-const PROMISES_LESS: [(&str, &[&str]); 5] = [
+/// Systems that understand the operations of these workloads, and promise less than they ask.
+const PROMISES_LESS: [(&str, &[&str]); 8] = [
     ("cache", &["register", "causal", "convergence"]),
     ("causal-kv", &["register"]),
     ("eventual-kv", &["register", "counter", "causal"]),
     ("lock-quorum", &["lock", "fenced-mutex"]),
     ("lock-ring", &["lock"]),
+    // Both document stale reads (docs/findings.md).
+    ("nats", &["register", "causal"]),
+    ("zookeeper", &["register"]),
+    // Its default mode has no locks.
+    ("redis", &["lock", "mutex", "fenced-mutex"]),
 ];
 
 /// Whether a system is right under a workload. What custom operations mean only one of them knows.
@@ -79,17 +84,23 @@ fn each_workload_passes_on_each_system_that_fits_it() {
 #[test]
 #[ignore = "long: runs each workload on each installed system that fits it"]
 fn each_installed_system_passes_each_of_its_workloads() {
-    for target in [
-        "etcd",
-        "redis",
-        "zookeeper",
-        "nats",
-        "postgres",
-        "mariadb",
-        "rabbitmq",
+    let mut runs = Vec::new();
+    for (name, options, nodes) in [
+        ("etcd", "", 3),
+        ("redis", "", 1),
+        ("zookeeper", "", 3),
+        ("nats", "", 3),
+        ("postgres", "", 3),
+        // Its default level loses updates (findings/mariadb-lost-update).
+        ("mariadb", "isolation: serializable", 1),
+        ("rabbitmq", "", 3),
     ] {
-        pass(&Run::new(), &plain(&pairs_with(|it| it == target), "3s"));
+        let target = format!("{{ type: {name}, options: {{ {options} }} }}, nodes: {nodes}");
+        for (workload, _) in pairs_with(|it| it == name) {
+            runs.extend(plain(&[(workload, &target)], "3s"));
+        }
     }
+    pass(&Run::new(), &runs);
 }
 
 /// A database that is there before and after all runs.

@@ -308,7 +308,7 @@ async fn a_hold_is_believed_in_while_its_lease_lives_or_where_etcd_lied_about_it
             ("/v3/kv/range", existed),
         ]
     };
-    let held = |outcome: &Outcome| matches!(outcome, Outcome::Ok(Answer::Grant(g)) if g.token == 255 && g.lease_ms >= 2_000);
+    let held = |outcome: &Outcome| matches!(outcome, Outcome::Ok(Answer::Grant(g)) if g.token == 7_000_255 && g.lease_ms >= 2_000);
     for trust in ["answer", "lease"] {
         let options = json!({ "trust": trust });
         let said = outcome_with(options.clone(), script(ALIVE, NOTHING), &acquire()).await;
@@ -326,7 +326,7 @@ async fn a_hold_is_believed_in_while_its_lease_lives_or_where_etcd_lied_about_it
 async fn a_release_fails_where_the_lease_was_gone_before() {
     let release = Operation::Release {
         lock: "a".into(),
-        token: 255,
+        token: 7_000_255,
     };
     let script = |revoked| vec![("/v3/lock/unlock", OK), ("/v3/lease/revoke", revoked)];
     let said = outcome(script(OK), &release).await;

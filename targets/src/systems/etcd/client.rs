@@ -8,7 +8,7 @@ use serde_json::json;
 use tribunal_results::operation::watch::WatchOperation;
 use tribunal_results::{Answer, Operation, Outcome, Reason, Scalar};
 
-use super::gateway::{EtcdLock, Gateway, encode_base64};
+use super::gateway::{EtcdLock, Gateway, encode_base64, lease_of};
 use super::watch::{self, WatchStream};
 use super::{EtcdOptions, EtcdReadMode, SetUpdateMode};
 use crate::custom::http::events::receive_notices;
@@ -86,7 +86,10 @@ impl EtcdClient {
             } => self.acquire_and_confirm(lock).await,
             Operation::Renew { token, .. } => self.renew_lease(*token).await,
             Operation::Release { lock, token } => {
-                let unlocked = self.gateway.release_lock(&lock.to_string(), *token).await;
+                let unlocked = self
+                    .gateway
+                    .release_lock(&lock.to_string(), lease_of(*token))
+                    .await;
                 unlocked.and_then(|was_held| match was_held {
                     true => Ok(Answer::Done),
                     false => Err(precondition_failed("the lock's lease no longer existed")),
@@ -180,12 +183,12 @@ impl EtcdClient {
         })
     }
 
-    async fn renew_lease(&mut self, lease: u64) -> Result<Answer, Failure> {
-        let remaining = self.gateway.renew_lease(lease).await?;
+    async fn renew_lease(&mut self, token: u64) -> Result<Answer, Failure> {
+        let remaining = self.gateway.renew_lease(lease_of(token)).await?;
         let ttl =
             remaining.ok_or_else(|| precondition_failed("the lock's lease no longer exists"))?;
         Ok(Answer::Grant(tribunal_results::LockGrant {
-            token: lease,
+            token,
             lease_ms: u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX),
         }))
     }

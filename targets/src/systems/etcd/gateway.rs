@@ -4,6 +4,7 @@
 //! empty fields are omitted. Every answer has a header with the store's revision.
 
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -171,8 +172,8 @@ const LOCK_WAIT_FRACTION: f64 = 0.6;
 /// A lock that etcd's Lock RPC has reported as acquired. Each contender creates a key prefixed with
 /// the lock's name. The client with the oldest such key holds the lock until its lease ends.
 ///
-/// The lock token is the lease id. The key's name is derived from the lease id, so the lock can be
-/// released over any connection. Tokens identify acquisitions, but are not ordered.
+/// Its fencing token is the revision of the grant, followed by the digits of the lease id. The key's
+/// name is derived from that id, so the lock can be released over any connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct EtcdLock {
     pub(super) lease: u64,
@@ -183,6 +184,14 @@ pub(super) struct EtcdLock {
     /// When the lease was requested.
     requested_at: Instant,
     ttl: Duration,
+}
+
+/// Clients choose their lease ids up to this limit, so that they fit into tokens.
+const LEASE_ID_MAX: u64 = 999_999;
+static LEASE_COUNT: AtomicU64 = AtomicU64::new(0);
+
+pub(super) const fn lease_of(token: u64) -> u64 {
+    token % (LEASE_ID_MAX + 1)
 }
 
 fn lock_name(lock: &str) -> String {
@@ -241,7 +250,8 @@ impl Gateway {
     }
 
     async fn grant_lease(&mut self, ttl: u64) -> Result<(u64, Duration), Failure> {
-        let request = json!({ "TTL": ttl.to_string() });
+        let id = 1 + LEASE_COUNT.fetch_add(1, Ordering::Relaxed) % LEASE_ID_MAX;
+        let request = json!({ "ID": id.to_string(), "TTL": ttl.to_string() });
         let response = self.post_json("/v3/lease/grant", &request).await?;
         let bad_answer = || Failure::bad_answer(&response);
         match (
@@ -303,7 +313,10 @@ impl Gateway {
     ) -> Result<LockGrant, Failure> {
         let waited = held.requested_at.elapsed();
         let grant_for = |ttl: Duration| LockGrant {
-            token: held.lease,
+            token: held
+                .revision
+                .saturating_mul(LEASE_ID_MAX + 1)
+                .saturating_add(held.lease),
             lease_ms: u64::try_from((waited + ttl).as_millis()).unwrap_or(u64::MAX),
         };
         if let Some(ttl) = self.renew_lease(held.lease).await? {
