@@ -60,3 +60,32 @@ fn lost_writes_are_one_incident_with_the_unusual_line_among_thousands() {
     assert!(page.contains("href=\"#log-") && page.contains("lines of n1 are not shown"));
     assert!(!page.contains("<b>***") && !page.contains(secret));
 }
+
+#[test]
+#[ignore = "slow"]
+fn the_events_of_a_logged_crash_end_with_its_exit() {
+    let serve = "exec python3 -Sm http.server -b {{node.host}} {{node.port}}";
+    let crash = format!("mkdir started || {{ echo 'panic: no index'; exit 2; }}; {serve}");
+    let groups = json!({ "db": { "command": ["sh", "-c", crash] }, "web": { "command": ["sh", "-c", serve] } });
+    let operations = json!({
+        "read": { "method": "GET", "path": "/{{key}}", "fail": [404] },
+        "write": { "method": "GET", "path": "/?{{key}}={{value}}" },
+    });
+    let client = json!({ "group": "web", "http": { "operations": operations } });
+    let schedule = json!([
+        { "at": "500ms", "type": "kill", "nodes": ["db.n1"] },
+        { "when": { "log": "panic:" }, "await": { "operation": "write", "after": "2s" }, "type": "pause" },
+    ]);
+    let plan = json!({
+        "target": { "type": "command", "options": { "groups": groups, "client": client } }, "workload": "register",
+        "clients": 2, "rate": 20, "time": "5s", "timeout": "5s", "nemesis": { "schedule": schedule },
+    });
+    let run = Run::new();
+    let suite = run.write_suite(&json!({ "runs": [plan] }).to_string());
+    let text = text_of(&tribunal(&["run", &suite, "-q", "--out", &run.out()]));
+    assert!(
+        text.contains("logged a crash") && text.contains("db.n1 exits"),
+        "{text}"
+    );
+    assert!(!text.contains("pause web.n1"), "{text}");
+}

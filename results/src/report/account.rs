@@ -10,8 +10,10 @@ use serde::{Deserialize, Serialize};
 
 use super::TEXT_MAX;
 use super::text::{clip, counted, instant, visible};
+use crate::history::fault::FaultPhase;
 use crate::history::fault_type::{FaultEffect, FaultType};
 use crate::history::timeline::LeaderClaims;
+use crate::verdict::symptom::SymptomDetail;
 use crate::{
     Anomaly, Answer, Call, FaultSpan, History, Nanos, NodeState, Operation, Outcome, RunVerdict,
     Scalar, Verdict,
@@ -91,6 +93,7 @@ impl Account {
         let Some((verdict, anomaly)) = verdict.zip(run.headline()) else {
             return Self::default();
         };
+        let anomaly = find_exit_after(verdict, anomaly).unwrap_or(anomaly);
         let calls = anomaly
             .calls
             .iter()
@@ -190,6 +193,14 @@ impl Account {
         lines.sort_by_key(|it| it.time);
         lines
     }
+}
+
+/// A logged crash has no time, so the exit of its node stands in for it.
+fn find_exit_after<'a>(verdict: &'a Verdict, crash: &Anomaly) -> Option<&'a Anomaly> {
+    let SymptomDetail::LoggedCrash { node: crashed } = verdict.symptom_detail(crash)? else {
+        return None;
+    };
+    verdict.anomalies.iter().find(|it| matches!(verdict.symptom_detail(it), Some(SymptomDetail::Exit { node }) if node == crashed))
 }
 
 /// Whether the anomaly's sentence names the client of a call, and one of its times.
@@ -318,11 +329,17 @@ fn describe_heal(fault: &FaultSpan, history: &History) -> Option<(Nanos, String)
     {
         return Some((*time, act(starts.map(|it| &it.1.node).collect(), "restart")));
     }
-    let text = match kind {
-        FaultType::Pause if !fault.nodes.is_empty() => act(fault.nodes.iter().collect(), "resume"),
-        _ => format!("end of: {}", fault.description()),
-    };
-    Some((to, text))
+    if kind == FaultType::Pause && !fault.nodes.is_empty() {
+        // The node may answer before its heal is confirmed.
+        let heal = history
+            .fault_events()
+            .find(|(_, it)| it.id == fault.id && it.phase == FaultPhase::Heal);
+        return Some((
+            heal.map_or(to, |it| it.0),
+            act(fault.nodes.iter().collect(), "resume"),
+        ));
+    }
+    Some((to, format!("end of: {}", fault.description())))
 }
 
 /// The most relevant candidate faults of an anomaly, and the first that struck the node of an update in
