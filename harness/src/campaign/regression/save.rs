@@ -53,8 +53,12 @@ impl FailureSaver<'_> {
             .case
             .trial_time()
             .saturating_sub(self.case.load_time(plan));
+        // Repetitions add little to a trial that mostly waits for a deadline, and spare further such trials.
+        let affordable = (engine.time_left() / 3)
+            .saturating_sub(overhead)
+            .max(overhead / 3);
         TRIAL_TIME_MAX
-            .min((engine.time_left() / 3).saturating_sub(overhead))
+            .min(affordable)
             .div_duration_f64(self.case.load_time(plan)) as u32
     }
 

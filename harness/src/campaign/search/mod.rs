@@ -32,6 +32,7 @@ use self::tally::SearchTally;
 use super::engine::{
     Flow, RunOutput, TrialOutcome, TrialPolicy, TrialRequest, TrialResult, write_plan,
 };
+use crate::campaign::scenario::Scenario;
 use crate::program::clock::RunClock;
 use crate::record::logs::UsualPatterns;
 use crate::suite::plan::Plan;
@@ -82,6 +83,8 @@ pub(crate) struct SearchTrial {
     pub(crate) seed: u64,
     /// A description of how the run's faults were chosen.
     pub(crate) faults: String,
+    /// The values of `vary` that are not the first ones.
+    settings: serde_json::Map<String, serde_json::Value>,
     /// Whether the suite has faults, but this run has none. Its pass alone then proves too little.
     omits_faults: bool,
     /// The name of the run's only fault, if the suite itself lists it.
@@ -101,6 +104,7 @@ impl SearchTrial {
             name: plan.name.clone(),
             seed: plan.seed,
             faults,
+            settings: Scenario::of(plan).settings,
             omits_faults: false,
             listed_fault: find_only_listed_fault(plan),
             has_fault_minimum: demands_each_fault(plan) && !is_known,

@@ -237,7 +237,8 @@ impl<'a> SearchSession<'a> {
             if is_first && !options.keeps_going {
                 (self.on_event)(SearchEvent::DecisiveRun(run));
             }
-            for failure in failures {
+            for mut failure in failures {
+                failure.settings.clone_from(&trial.settings);
                 if let Some(known) = self.summary.problems.find_explanation(&failure) {
                     response
                         .avoided_faults

@@ -169,6 +169,33 @@ impl NemesisRunner {
         progress.wait_for(is_due).await.ok()?.victim.clone()
     }
 
+    /// Waits for the events of `await`, and returns the node and the description of the last.
+    async fn wait_for_strike<'a>(
+        &'a self,
+        events: &AwaitedEvents,
+        running: &mut RunningStep<'a>,
+        stop: &mut watch::Receiver<bool>,
+    ) -> Option<(NodeId, String)> {
+        // By default, the wait for an earlier step has no time limit.
+        let first = events
+            .references()
+            .next()
+            .filter(|it| events.sources().next() == Some(it.0));
+        if let Some(reference) = first.filter(|_| events.time_limit().is_none()) {
+            run_unless_stopped(stop, async {
+                drop(self.wait_for_step(running.id, reference).await)
+            })
+            .await;
+        }
+        if events.has_state() {
+            self.pause_others(running, stop).await;
+        }
+        let wait = self.wait_for_events(running.id, EventRole::Await, events, &[]);
+        let mut event = None;
+        run_unless_stopped(stop, async { event = wait.await }).await;
+        event
+    }
+
     /// Finds the fault of a step that has begun, and waits for the step's events.
     async fn prepare_step<'a>(
         &'a self,
@@ -194,24 +221,8 @@ impl NemesisRunner {
                 InjectionSource::Drawn(choose, effective.unwrap_or(rng)),
             ));
         }
-        let (start, mut event) = (Instant::now(), None);
-        // By default, the wait for an earlier step has no time limit.
-        let first = events
-            .references()
-            .next()
-            .filter(|it| events.sources().next() == Some(it.0));
-        if let Some(reference) = first.filter(|_| events.time_limit().is_none()) {
-            run_unless_stopped(stop, async {
-                drop(self.wait_for_step(running.id, reference).await)
-            })
-            .await;
-        }
-        if events.has_state() {
-            self.pause_others(running, stop).await;
-        }
-        let wait = self.wait_for_events(running.id, EventRole::Await, events, &[]);
-        run_unless_stopped(stop, async { event = wait.await }).await;
-        let Some((node, text)) = event else {
+        let start = Instant::now();
+        let Some((node, text)) = self.wait_for_strike(events, running, stop).await else {
             let reason = format!(
                 "the awaited event did not occur within {:.1?}",
                 start.elapsed()

@@ -302,7 +302,6 @@ impl ScenarioGenerator<'_> {
         // Slow links keep work in flight when a fault strikes. But if they began before a slow first election
         // has ended, the other faults would no longer wait for it.
         let may_lag = self.space.is_replicated()
-            && !needs_writes
             && !self.space.is_slow()
             && self.space.may_combine_faults()
             && kinds.iter().all(|kind| {
