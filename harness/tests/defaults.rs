@@ -95,7 +95,8 @@ fn each_installed_system_passes_each_of_its_workloads() {
         ("mariadb", "isolation: serializable", 1),
         ("rabbitmq", "", 3),
     ] {
-        let target = format!("{{ type: {name}, options: {{ {options} }} }}, nodes: {nodes}");
+        let target =
+            format!("{{ type: {name}, options: {{ {options} }} }}, nodes: {nodes}, ready: 2min");
         for (workload, _) in pairs_with(|it| it == name) {
             runs.extend(plain(&[(workload, &target)], "3s"));
         }

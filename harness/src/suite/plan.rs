@@ -70,7 +70,7 @@ pub struct Plan {
     /// The timeout of one operation.
     #[serde(with = "As::<PositiveDurationFormat>")]
     pub timeout: HumanDuration,
-    /// How long nodes may take to become ready at the start. With `nemesis: auto` or an installed system, the default is 60 s.
+    /// How long nodes may take to become ready at the start. With `nemesis: auto`, the default is 60 s.
     #[serde(with = "As::<PositiveDurationFormat>")]
     pub ready: HumanDuration,
     /// How long nodes may take to become ready after a fault, and operations to succeed again.

@@ -60,8 +60,7 @@ pub(super) fn resolve_plan(
     if origin.is_auto && !origin.is_stated(Setting::Time) {
         plan.time = auto::DEFAULT_TIME;
     }
-    if (origin.is_auto || plan.hosting() == Hosting::Installed) && !origin.is_stated(Setting::Ready)
-    {
+    if origin.is_auto && !origin.is_stated(Setting::Ready) {
         plan.ready = DEFAULT_READY;
     }
     if !is_recorded {

@@ -32,8 +32,7 @@ use crate::suite::plan::{Plan, node_names};
 
 /// The default `time` with `auto`. The usual one suffices for only a few faults.
 pub(super) const DEFAULT_TIME: HumanDuration = HumanDuration::millis(30_000);
-/// The default `ready` with `auto`, whose layer for disk faults slows down a setup such as `initdb`, and for
-/// installed systems.
+/// The default `ready` with `auto`. The layer for disk faults slows down a setup such as `initdb`.
 pub(in crate::suite) const DEFAULT_READY: HumanDuration = HumanDuration::millis(60_000);
 
 /// Faults that a suite excludes with another, of which they are a form. They are newer than many suites.
