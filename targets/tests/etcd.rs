@@ -154,7 +154,7 @@ fn add() -> Operation {
 fn acquire() -> Operation {
     Operation::Acquire {
         lock: "a".into(),
-        ticket: Some(1),
+        ticket: Some(255),
     }
 }
 
@@ -279,7 +279,7 @@ async fn a_lock_request_that_is_lost_is_taken_back_with_its_lease() {
         Act::Say(200, "{}"),
         LOCKED_AS_OTHER,
     ] {
-        let begun = [("/v3/lease/grant", GRANTED), ("/v3/lock/lock", act)];
+        let begun = [("/v3/lock/lock", act)];
         for revoked in [OK, NO_LEASE] {
             let mut script: Script = begun.into();
             script.push(("/v3/lease/revoke", revoked));
@@ -302,7 +302,6 @@ const LOCKED_AS_OTHER: Act = Act::Say(200, r#"{"header":{"revision":"7"},"key":"
 async fn a_hold_is_believed_in_while_its_lease_lives_or_where_etcd_lied_about_it() {
     let script = |alive, existed| -> Script {
         vec![
-            ("/v3/lease/grant", GRANTED),
             ("/v3/lock/lock", LOCKED),
             ("/v3/lease/keepalive", alive),
             ("/v3/kv/range", existed),
@@ -337,4 +336,18 @@ async fn a_release_fails_where_the_lease_was_gone_before() {
     assert!(matches!(unconfirmed, Outcome::Info(_)), "{unconfirmed:?}");
     let said = outcome(vec![("/v3/lock/unlock", Act::Close)], &release).await;
     assert!(matches!(said, Outcome::Info(_)), "{said:?}");
+}
+
+#[tokio::test]
+async fn a_request_is_acknowledged_only_once_it_is_in_the_queue() {
+    let request = Operation::Request { lock: "a".into() };
+    let script = |put| vec![("/v3/lease/grant", GRANTED), ("/v3/kv/put", put)];
+    assert_eq!(
+        outcome(script(OK), &request).await,
+        Outcome::Ok(Answer::Ticket(255))
+    );
+    assert!(matches!(
+        outcome(script(Act::Close), &request).await,
+        Outcome::Info(_)
+    ));
 }

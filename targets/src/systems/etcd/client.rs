@@ -1,7 +1,6 @@
 //! A client of one node: turns operations into requests to the gateway, and answers into outcomes.
 
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use serde_json::json;
@@ -14,10 +13,6 @@ use super::{EtcdOptions, EtcdReadMode, SetUpdateMode};
 use crate::custom::http::events::receive_notices;
 use crate::systems::to_json_bytes;
 use crate::target::{Client, ClientSpec, Failure, Pending};
-
-/// The next ticket for a client that asks for its place in a lock's queue. etcd has no separate
-/// request for joining the queue, so this process numbers the tickets itself.
-static NEXT_TICKET: AtomicU64 = AtomicU64::new(1);
 
 pub(super) struct EtcdClient {
     gateway: Gateway,
@@ -76,14 +71,17 @@ impl EtcdClient {
             Operation::Cas { key, from, to } => self.compare_and_set(key, from, to).await,
             Operation::Members { key } => self.read_set(key).await.map(Answer::Values),
             Operation::Add { key, value } => self.add_to_set(key, value).await,
-            Operation::Request { .. } => {
-                let ticket = NEXT_TICKET.fetch_add(1, Ordering::Relaxed);
-                Ok(Answer::Ticket(ticket))
+            Operation::Request { lock } => {
+                let joined = self
+                    .gateway
+                    .join_queue(&lock.to_string(), self.options.lease_ttl)
+                    .await;
+                joined.map(Answer::Ticket)
             }
             Operation::Acquire {
                 lock,
-                ticket: Some(_),
-            } => self.acquire_and_confirm(lock).await,
+                ticket: Some(lease),
+            } => self.acquire_and_confirm(lock, *lease).await,
             Operation::Renew { token, .. } => self.renew_lease(*token).await,
             Operation::Release { lock, token } => {
                 let unlocked = self
@@ -154,17 +152,17 @@ impl EtcdClient {
         }
     }
 
-    async fn acquire_and_confirm(&mut self, lock: &Scalar) -> Result<Answer, Failure> {
-        let held = self.acquire_lock(&lock.to_string()).await?;
+    async fn acquire_and_confirm(&mut self, lock: &Scalar, lease: u64) -> Result<Answer, Failure> {
+        let held = self.acquire_lock(&lock.to_string(), Some(lease)).await?;
         let grant = self.gateway.confirm_lock(&held, self.options.trust).await?;
         Ok(Answer::Grant(grant))
     }
 
     /// Acquires a lock. If the request is indeterminate, revokes its lease on a new connection.
-    async fn acquire_lock(&mut self, lock: &str) -> Result<EtcdLock, Failure> {
+    async fn acquire_lock(&mut self, lock: &str, queued: Option<u64>) -> Result<EtcdLock, Failure> {
         let locked = self
             .gateway
-            .request_lock(lock, &self.options, self.timeout)
+            .request_lock(lock, queued, &self.options, self.timeout)
             .await;
         let (lease, reason) = match locked {
             Ok(held) => return Ok(held),
@@ -198,7 +196,7 @@ impl EtcdClient {
     async fn add_to_set(&mut self, key: &Scalar, value: &Scalar) -> Result<Answer, Failure> {
         let lock = set_key(key);
         let held = self
-            .acquire_lock(&lock)
+            .acquire_lock(&lock, None)
             .await
             .map_err(into_definite_failure)?;
         let result = self.add_under_lock(&held, key, value).await;

@@ -181,7 +181,7 @@ pub(super) struct EtcdLock {
     pub(super) key: String,
     /// The store's revision at which the lock was granted, because no older contender's key existed.
     revision: u64,
-    /// When the lease was requested.
+    /// When the operation began.
     requested_at: Instant,
     ttl: Duration,
 }
@@ -209,18 +209,34 @@ fn grant_revision(response: &Json, key: &str) -> Option<u64> {
 }
 
 impl Gateway {
-    /// Creates a lease, and waits for the lock. `limit` is the operation's timeout. An error
+    /// Joins the queue of a lock as the Lock RPC would, which later finds this key. Returns the new lease.
+    pub(super) async fn join_queue(&mut self, lock: &str, ttl: u64) -> Result<u64, Failure> {
+        let (lease, _) = self
+            .grant_lease(ttl)
+            .await
+            .map_err(|it| Failure::Refused(it.reason()))?;
+        let request =
+            json!({ "key": encode_base64(lock_key(lock, lease)), "lease": lease.to_string() });
+        self.post_json("/v3/kv/put", &request).await?;
+        Ok(lease)
+    }
+
+    /// Waits for the lock, with the `queued` lease or a new one. `limit` is the operation's timeout. An error
     /// includes the lease id: after an indeterminate failure, the client may hold or still get the
     /// lock until that lease ends.
     pub(super) async fn request_lock(
         &mut self,
         lock: &str,
+        queued: Option<u64>,
         options: &EtcdOptions,
         limit: Duration,
     ) -> Result<EtcdLock, (u64, Failure)> {
         let requested_at = Instant::now();
+        let granted = match queued {
+            Some(lease) => Ok((lease, Duration::from_secs(options.lease_ttl))),
+            None => self.grant_lease(options.lease_ttl).await,
+        };
         // The lock is not requested without a lease, so any failure here is definite.
-        let granted = self.grant_lease(options.lease_ttl).await;
         let (lease, ttl) = granted.map_err(|it| (0, Failure::Refused(it.reason())))?;
         let request = json!({ "name": encode_base64(lock_name(lock)), "lease": lease.to_string() });
         let key = lock_key(lock, lease);

@@ -6,7 +6,8 @@
 //! | operation | requests |
 //! |---|---|
 //! | `read`, `write`, `cas` | range, put, and a transaction that compares the value |
-//! | `acquire`, `renew`, `release` | a lease grant and the Lock RPC; a lease keepalive; the Unlock RPC and a lease revocation |
+//! | `request` | a lease grant, and a put of the lock's key |
+//! | `acquire`, `renew`, `release` | the Lock RPC; a lease keepalive; the Unlock RPC and a lease revocation |
 //! | `add` | lock, range, put (or a transaction that compares the lock's key), unlock |
 //! | `members` | range |
 //!
