@@ -20,9 +20,13 @@ class Handler(socketserver.StreamRequestHandler):
                     values[key] = None if bug == "drops-writes" else value
                 syncer = threading.Thread(target=os.fsync, args=[log])
                 syncer.start()
-                syncer.join(1 if bug in ("gives-up", "SIGABRT", "SIGSEGV") else None)
+                syncer.join(1 if bug.startswith(("gives-up", "SIG", "exit")) else None)
                 if syncer.is_alive() and bug.startswith("SIG"):
                     signal.raise_signal(signal.Signals[bug])
+                if syncer.is_alive() and bug.startswith("exit"):
+                    _, code, message = bug.split(" ", 2)
+                    print(message, flush=True)
+                    os._exit(int(code))
                 if syncer.is_alive():
                     self.wfile.write(b"failed\n")
                     continue

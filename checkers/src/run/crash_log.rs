@@ -166,15 +166,18 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
     let (mut crashes, mut caveats) = (Vec::new(), restarts::describe_exits(&record.history));
     for log in record.logs.iter().filter(has_started) {
         let stall_exit = restarts::describe_exit_after_stall(&record.history, &log.node);
-        let is_restarted = failed.contains_key(&log.node) || stall_exit.is_some();
+        let excuses = restarts::ExitExcuses {
+            restart_policy: failed.contains_key(&log.node),
+            disk_stall: stall_exit.is_some(),
+        };
         caveats.extend(stall_exit);
         let detail = SymptomDetail::LoggedCrash {
             node: log.node.clone(),
         };
-        let logged = find_crashes(log, assume, &record.faults, is_restarted);
+        let logged = find_crashes(log, assume, &record.faults, excuses);
         let order = order_logged_crashes(log, record);
         crashes.extend(logged.map(|crash| (order, crash, detail.clone())));
-        if is_restarted {
+        if excuses.has_any() {
             caveats.extend(describe_deliberate_exits(log, assume));
         }
     }
@@ -341,7 +344,7 @@ fn find_crashes<'a>(
     log: &'a NodeLog,
     assume: &'a Assumptions,
     faults: &'a [String],
-    is_restarted: bool,
+    excuses: restarts::ExitExcuses,
 ) -> impl Iterator<Item = Anomaly> + use<'a> {
     // The line number of the most recent crash, if an injected disk fault caused it; otherwise
     // `None`.
@@ -349,8 +352,10 @@ fn find_crashes<'a>(
     let mut number = 0_usize;
     let crash = move |(at, line): (usize, &String)| {
         number = number.saturating_add(represented_line_count(line));
-        let is_excused =
-            |pattern: &str| is_restarted && restarts::is_deliberate_exit(pattern, &log.lines[at..]);
+        let is_excused = |pattern: &str| {
+            excuses.cover(pattern, &log.lines[at..])
+                || (excuses.disk_stall && ABORT_MARKERS.iter().any(|it| pattern.ends_with(it)))
+        };
         // Disk faults come first: their message also explains an abort that follows it.
         crash_pattern(line, assume, |_| false)?;
         let aborts = ABORT_MARKERS.iter().any(|message| line.contains(message));

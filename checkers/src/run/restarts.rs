@@ -43,16 +43,44 @@ const CONNECTION_ERRORS: [&str; 22] = [
     "terminating connection ",
 ];
 
-/// Whether a crash pattern in the first of `lines` only announces a deliberate exit, given that the
-/// node was restarted by its policy. A panic does so only if it names a connection error.
-pub(super) fn is_deliberate_exit(pattern: &str, lines: &[String]) -> bool {
-    let panic = PANICS.iter().find(|(known, _)| *known == pattern);
-    let names_connection_error = |line: &String| {
-        let line = line.to_lowercase();
-        CONNECTION_ERRORS.iter().any(|error| line.contains(error))
-    };
-    SEVERITIES.contains(&pattern)
-        || panic.is_some_and(|(_, length)| lines.iter().take(*length).any(names_connection_error))
+/// How a store's watchdog reports that its disk does not answer, in lower case.
+const STALL_ERRORS: [&str; 7] = [
+    " stall",
+    "disk ",
+    " fsync",
+    " fdatasync",
+    "timed out",
+    " timeout",
+    "watchdog",
+];
+
+/// Why a node may have exited on purpose.
+#[derive(Clone, Copy)]
+pub(super) struct ExitExcuses {
+    /// It failed, and was restarted by its policy.
+    pub(super) restart_policy: bool,
+    /// It exited while its disk stalled.
+    pub(super) disk_stall: bool,
+}
+
+impl ExitExcuses {
+    pub(super) const fn has_any(self) -> bool {
+        self.restart_policy || self.disk_stall
+    }
+
+    /// Whether a crash pattern in the first of `lines` only announces a deliberate exit. A panic
+    /// does so only if it names the cause.
+    pub(super) fn cover(self, pattern: &str, lines: &[String]) -> bool {
+        let panic = PANICS.iter().find(|(known, _)| *known == pattern);
+        let names_cause = |line: &String| {
+            let line = line.to_lowercase();
+            let names = |errors: &[&str]| errors.iter().any(|error| line.contains(error));
+            names(&CONNECTION_ERRORS) || (self.disk_stall && names(&STALL_ERRORS))
+        };
+        self.has_any()
+            && (SEVERITIES.contains(&pattern)
+                || panic.is_some_and(|(_, length)| lines.iter().take(*length).any(names_cause)))
+    }
 }
 
 /// Counts the exits of each node that `is_counted` selects.

@@ -361,7 +361,9 @@ impl ClusterNode {
 
     /// A store may exit or abort on purpose if its disk stalls.
     fn has_given_up_on_disk(&self, before: DiskCounters, exit: ExitStatus) -> bool {
-        !matches!(exit.signal(), Some(SIGBUS | SIGILL | SIGSEGV))
+        // A shell or an init process reports the signal of its child in its exit code.
+        let signal = exit.signal().or(exit.code().map(|code| code - 128));
+        !matches!(signal, Some(SIGBUS | SIGILL | SIGSEGV))
             && self
                 .disk
                 .as_ref()
