@@ -55,17 +55,21 @@ fn a_sync_waits_until_a_stalled_disk_is_healed() {
 
 #[test]
 #[ignore = "needs FUSE"]
-fn a_stalled_disk_excuses_an_abort_but_no_segmentation_fault() {
+fn a_stalled_disk_excuses_only_a_deliberate_exit() {
     let nemesis =
         json!({ "schedule": [{ "at": "1s", "hold": "3s", "type": "slow-fsync", "stall": true }] });
-    for (signal, code, text) in [
+    for (end, code, text) in [
         ("SIGABRT", 0, "exited after its disk stalled"),
         ("SIGSEGV", 1, "exited unexpectedly"),
+        ("exit 139 as a shell", 1, "exited unexpectedly"),
+        (
+            "exit 2 panic: disk stalled",
+            0,
+            "exited after its disk stalled",
+        ),
+        ("exit 2 panic: index out of range", 1, "logged a crash"),
     ] {
-        Run::new().assert_yaml(
-            &build_suite(&[signal], "proxy", &nemesis),
-            exit(code, &[text]),
-        );
+        Run::new().assert_yaml(&build_suite(&[end], "proxy", &nemesis), exit(code, &[text]));
     }
 }
 
@@ -110,4 +114,34 @@ fn a_search_names_the_setting_that_a_bug_needs_and_saves_it() {
     ]);
     assert_output(&output, 1, &[]);
     assert_conforms(&serde_json::from_slice(&output.stdout).unwrap(), "replay");
+}
+
+#[test]
+#[ignore = "slow"]
+fn shrinking_resets_only_the_setting_that_a_bug_does_not_need() {
+    let mut suite: Json = serde_json::from_str(&build_suite(
+        &["none", "drops-writes"],
+        "proxy",
+        &json!("none"),
+    ))
+    .unwrap();
+    let plan = &mut suite["runs"][0];
+    (plan["time"], plan["timeout"], plan["recovery"]) = (json!("1s"), json!("2s"), json!("5s"));
+    let options = &mut plan["target"]["options"];
+    options["env"] = json!({ "UNUSED": "{{vary.other}}" });
+    options["vary"]["other"] = json!([1, 2]);
+    options["drawn"] = json!({ "mode": "drops-writes", "other": 2 });
+
+    let run = Run::new();
+    let output = run.assert_search(
+        &run.write_suite(&suite.to_string()),
+        "2m",
+        &["--jobs", "1", "--format", "json"],
+        exit(1, &[]),
+    );
+    let result: Json = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!(
+        result["problems"][0]["settings"],
+        json!({ "mode": "drops-writes" })
+    );
 }

@@ -61,16 +61,21 @@ pub(super) fn shorter_schedules(case: &ReplayCase) -> Vec<Candidate> {
     candidates
 }
 
-/// The plans that are smaller by one detail.
-pub(super) fn smaller_plans(plan: &Plan) -> Vec<Candidate> {
-    let (drawn, mut plans) = (VariedSettings::of(&plan.target.options).drawn, Vec::new());
-    for name in drawn.keys() {
+/// The plans in which one more of the nodes' settings has its first value.
+pub(super) fn plans_with_fewer_settings(plan: &Plan) -> Vec<Candidate> {
+    let drawn = VariedSettings::of(&plan.target.options).drawn;
+    let reset = |name: &String| {
         let (mut shipped, mut others) = (plan.clone(), drawn.clone());
         others.remove(name);
         VariedSettings::set_drawn(&mut shipped.target.options, &others);
-        plans.push((format!("the first value of `{name}`"), Some(shipped)));
-    }
-    plans.push(("half the run time".to_owned(), reduce::halve_time(plan)));
+        Candidate::new(format!("the first value of `{name}`"), shipped)
+    };
+    drawn.keys().map(reset).collect()
+}
+
+/// The plans that are smaller by one detail.
+pub(super) fn smaller_plans(plan: &Plan) -> Vec<Candidate> {
+    let mut plans = vec![("half the run time".to_owned(), reduce::halve_time(plan))];
     let count = plan.nemesis.schedule.len();
     for step in 0..count {
         let (number, mut others) = (step + 1, plan.nemesis.schedule.clone());
@@ -119,12 +124,12 @@ mod tests {
                 vary: { a: [1, 2], b: [1, 2] }, drawn: { a: 2, b: 2 } } } }",
         )
         .unwrap();
-        let candidates = smaller_plans(&plan);
+        let candidates = plans_with_fewer_settings(&plan);
         let left = candidates
             .iter()
             .filter_map(|it| VariedSettings::of(&it.plan.target.options).describe());
         assert_eq!(
-            Vec::from_iter(left.take(2)),
+            Vec::from_iter(left),
             ["b = 2 instead of 1", "a = 2 instead of 1"]
         );
     }

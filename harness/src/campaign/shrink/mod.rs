@@ -6,7 +6,7 @@
 //! 1. Try the one or two faults that the record points to (`suspects`).
 //! 2. If none suffices, replay all faults, and remove them by delta debugging.
 //! 3. Confirm the smallest plan by further trials. If that fails, fall back to a larger one.
-//! 4. Shorten the faults, reduce nodes, clients and operations, and confirm again.
+//! 4. Reset varied settings, shorten the faults, reduce nodes, clients and operations, and confirm again.
 //!
 //! `reduce` builds smaller plans, `candidates` lists them for steps 2 and 4, and `race` runs several of them at once.
 
@@ -27,6 +27,7 @@ use tribunal_results::statistics::proof::MeasuredRate;
 use self::reduce::Ddmin;
 use super::engine::{Jobs, TrialEngine};
 use super::replay::ReplayCase;
+use super::scenario::Scenario;
 use crate::program::clock::RunClock;
 use crate::suite;
 use crate::suite::plan::Plan;
@@ -49,7 +50,7 @@ pub(crate) struct ShrinkOptions {
     pub(crate) confirm: u64,
     /// Minimum fraction of a candidate plan's trials that must show the anomaly.
     pub(crate) at_least: f64,
-    /// Whether only faults are removed, in a system that may have further bugs. Trials then go on after
+    /// Whether only faults and settings are removed, in a system that may have further bugs. Trials then go on after
     /// other anomalies, and no plan is confirmed.
     pub(crate) is_triage: bool,
 }
@@ -134,6 +135,9 @@ pub(crate) async fn shrink(
         state.remove_faults().await;
         state.confirm_smallest().await;
     }
+    state
+        .reduce(candidates::plans_with_fewer_settings, state.threshold())
+        .await;
     if !options.is_triage {
         state.reduce_details().await;
         state.confirm_smallest().await;
@@ -338,10 +342,9 @@ impl ShrinkState<'_> {
         }
     }
 
-    /// Applies small reductions for as long as one holds. They are not worth a less reliable suite, so
+    /// Small reductions are not worth a less reliable suite, so
     /// a candidate may not miss more often than the plan that it replaces.
     async fn reduce_details(&mut self) {
-        let mut rejected: Vec<String> = Vec::new();
         let is_reliable = self
             .kept
             .last()
@@ -349,8 +352,14 @@ impl ShrinkState<'_> {
             && self.min_share > 0.0;
         let mut threshold = self.threshold();
         threshold.misses_max *= u64::from(!is_reliable);
+        self.reduce(candidates::smaller_plans, threshold).await;
+    }
+
+    /// Keeps one reduction after another, until none holds.
+    async fn reduce(&mut self, list_candidates: fn(&Plan) -> Vec<Candidate>, threshold: Threshold) {
+        let mut rejected: Vec<String> = Vec::new();
         loop {
-            let mut candidates = candidates::smaller_plans(&self.smallest_plan());
+            let mut candidates = list_candidates(&self.smallest_plan());
             candidates.retain(|it| !rejected.contains(&it.label));
             if !self.keep_one(&mut candidates, threshold).await {
                 return;
@@ -383,11 +392,11 @@ impl ShrinkState<'_> {
                 },
             ] = candidate;
             let rate = tally.rate();
-            // Without time to confirm it, a plan is still better than a confirmed one with more faults.
+            // Without time to confirm it, a plan is still better than a confirmed one with more causes.
             let is_best = !self
                 .kept
                 .iter()
-                .any(|it| it.is_confirmed && it.plan.nemesis.schedule.len() <= fault_count);
+                .any(|it| it.is_confirmed && count_causes(&it.plan) <= count_causes(&plan));
             match holds {
                 Some(true) => {
                     self.kept.push(ReproducingPlan {
@@ -449,6 +458,11 @@ impl ShrinkState<'_> {
         std::fs::write(file, text).with_context(|| format!("cannot write {}", file.display()))?;
         Ok(outcome)
     }
+}
+
+/// The faults and varied settings, which the result names as what the bug needs.
+fn count_causes(plan: &Plan) -> usize {
+    plan.nemesis.schedule.len() + Scenario::of(plan).settings.len()
 }
 
 /// Returns the plan with only these steps, at most `GAP` apart.
