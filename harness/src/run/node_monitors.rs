@@ -147,7 +147,10 @@ impl StatusMonitor {
                 );
             }
             self.record_leader(&mut is_recorded_leader, state, answer.as_ref());
-            if let Some(triggers) = &self.triggers {
+            // A running node that misses a poll keeps its role, or its next answer would look like an election.
+            if let Some(triggers) = &self.triggers
+                && (answer.is_some() || state != NodeState::Ready)
+            {
                 self.trigger_steps(triggers, &mut last, answer.unwrap_or_default());
             }
         }
