@@ -312,7 +312,6 @@ impl ScenarioGenerator<'_> {
         let holds_calls = kinds
             .iter()
             .any(|kind| kind.is_aimed() && kind.class == FaultClass::Slowdown);
-
         // A library that mishandles a split reply does so at once.
         let time = if matches!(kinds[..], [kind] if kind.splits_replies()) {
             self.limit_time(TIME.0.max(2.0 * longest) + self.space.warm_up)

@@ -38,7 +38,7 @@ pub(super) enum RunKind {
 
 /// What is due at the start, and whether it is due again afterwards. An entry waits for its precondition.
 /// `None` leaves the choice to the weights.
-const DUE: [(Option<RunKind>, bool); 15] = [
+const DUE: [(Option<RunKind>, bool); 17] = [
     (Some(RunKind::Stress), false),
     (Some(RunKind::FixedRound), true),
     (Some(RunKind::FixedRound), true),
@@ -49,11 +49,14 @@ const DUE: [(Option<RunKind>, bool); 15] = [
     (Some(RunKind::Relay), false),
     (Some(RunKind::Rounds(Theme::Failovers)), true),
     (Some(RunKind::CutReplies), false),
+    (Some(RunKind::NewFaults), false),
     (Some(RunKind::BriefPowerFailures), false),
     (None, true),
     (Some(RunKind::StuckDisk), false),
-    (Some(RunKind::LongAbsence), false),
+    (Some(RunKind::NewFaults), false),
     (None, true),
+    // Its load leaves no processor to other runs, so the cheaper ones go first.
+    (Some(RunKind::LongAbsence), false),
 ];
 
 /// The weights of drawn runs: for a single server, for replicas without a leader, and with one. Replicas
@@ -143,6 +146,8 @@ impl RunKind {
             Self::Rounds(theme) => Some(generator.draw_rounds(theme)),
             Self::Relay => generator.draw_relay(),
             Self::BriefPowerFailures => generator.draw_brief_power_failures(),
+            // The stall must outlast a failover.
+            Self::StuckDisk if reactions.is_measuring_failover(&generator.space) => None,
             Self::StuckDisk => generator.draw_stuck_disk(),
             Self::RestartsUnderLocks => generator.draw_restarts_under_locks(),
             Self::CutReplies => generator.draw_cut_replies(),

@@ -1,7 +1,7 @@
 //! Rounds that wait for the system, and the runs between them.
 
 use serde_json::{Value as Json, json};
-use tribunal_nemesis::schedule::check;
+use tribunal_nemesis::schedule::{FaultPlan, check};
 use tribunal_results::history::endpoint::group_name;
 use tribunal_results::options::HumanDuration;
 
@@ -152,4 +152,58 @@ fn a_cut_follows_the_leader_as_soon_as_a_failover_is_measured() {
             .any(|it| it["await"][0]["role"] == "leader" && it["connections"] == "reset");
         assert_eq!(has_move, excluded != "partition", "without {excluded}");
     }
+}
+
+#[test]
+fn a_lock_service_restarts_early_while_a_holder_is_paused() {
+    let (mut plan, mut origin) = auto_plan("{ type: lock-manager }", 3);
+    origin.profile = Some(SystemProfile::default());
+    plan.workload = serde_yaml::from_str("{ type: lock }").unwrap();
+    plan.nemesis.faults.push(FaultPlan::from_auto("hold"));
+    let runs = draw_runs(&(plan, origin));
+    let has_steps = |run: &Plan| {
+        run.nemesis
+            .schedule
+            .iter()
+            .map(|it| it.act.fault())
+            .eq(["hold", "kill"])
+    };
+    let index = runs[..6].iter().position(has_steps).unwrap();
+    assert_eq!(
+        options_of(&runs[index..=index], "kill")[0]["nodes"],
+        json!(["n1", "n2", "n3"])
+    );
+}
+
+#[test]
+fn a_disk_stalls_only_once_the_failover_that_it_must_outlast_is_measured() {
+    let (plan, mut origin) = raft(3);
+    origin.profile = Some(SystemProfile {
+        writing_groups: [group_name("n1").to_owned()].into(),
+        ..SystemProfile::default()
+    });
+
+    let mut planner = Planner::new(&plan, &origin, 1);
+    planner.record_verdict(&plan, &RunVerdict::default());
+    let draw = |planner: &mut Planner<'_>| {
+        [(); 20].map(|()| {
+            planner
+                .next_run(&BehaviourCoverage::default(), Duration::MAX)
+                .0
+        })
+    };
+    let find_stall = |runs: &[Plan]| {
+        let mut steps = runs.iter().flat_map(|it| &it.nemesis.schedule);
+        steps
+            .find(|it| {
+                it.drawn_fault()
+                    .is_some_and(|it| it.options["stall"] == true)
+            })
+            .map(|it| it.hold.0)
+    };
+
+    let early = draw(&mut planner);
+    assert_eq!(find_stall(&early), None);
+    planner.record_history(&early[1], &history_of_wait(&early[1], 30, &Json::Null));
+    assert!(find_stall(&draw(&mut planner)) > Some(Duration::from_secs(30)));
 }

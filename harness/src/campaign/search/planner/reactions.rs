@@ -61,6 +61,15 @@ impl ReactionPlanner {
         self.planned_failovers < URGENT_FAILOVERS
     }
 
+    /// Whether a current run is about to show for the first time how long a silent leader lasts.
+    pub(super) fn is_measuring_failover(&self, space: &ScenarioSpace<'_>) -> bool {
+        space.expect_failover().is_none()
+            && self
+                .running
+                .iter()
+                .any(|(key, _)| key.strike.fault == FaultType::Partition)
+    }
+
     /// Only a fault that has no other beside it shows a timer of the system.
     pub(super) fn record_history(
         &mut self,

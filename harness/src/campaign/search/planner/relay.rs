@@ -124,7 +124,7 @@ impl ScenarioGenerator<'_> {
         let replica = replicas.first().filter(|_| replicas.len() > 2)?.clone();
         let failover = space
             .expect_failover()
-            .filter(|it| 5.0 * it.as_secs_f64() < self.time_left)?;
+            .filter(|it| 3.0 * it.as_secs_f64() < self.time_left)?;
         let mut cut = space
             .find_fault(FaultType::Partition, &replica)?
             .entry
@@ -164,8 +164,12 @@ impl ScenarioGenerator<'_> {
 
         let time = duration(self.limit_time((14.0 * failover.as_secs_f64()).max(TIME.1))).0;
         let (mut steps, mut at) = (Vec::new(), Duration::from_secs(1));
+        let has_room = |at: Duration| at + 3 * failover < time;
+        if !has_room(at) {
+            return None;
+        }
         steps.extend(delay.map(|it| step(it, at / 2, time * 2)));
-        while at + 3 * failover < time {
+        while has_room(at) {
             let moves = self.sampler.one_of("moves", &ROUNDS)?;
             steps.extend(relay.draw_round(moves, at, &mut self.sampler));
             at += failover * (2 + moves.len() as u32);

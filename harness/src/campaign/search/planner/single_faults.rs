@@ -36,10 +36,10 @@ pub(in crate::campaign::search) fn find_lag_gap(
     let text = format!(
         "no node fell more than {missed} writes behind, so none may have needed a snapshot"
     );
-    (applies && missed < ABSENCES[0]).then(|| {
+    (applies && missed < ABSENCES[1]).then(|| {
         Gap::new(GapKind::Other, text)
             .with_subject("lag")
-            .with_remedy("`vary` a setting that makes snapshots frequent")
+            .with_remedy("raise `--for`, or `vary` a setting that makes snapshots frequent")
     })
 }
 

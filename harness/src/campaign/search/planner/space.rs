@@ -384,7 +384,6 @@ impl<'a> ScenarioSpace<'a> {
         let load = self.limit_load(scenario.load.unwrap_or(Load::of(self.original)));
         let mut declared = self.variations(load).concat();
         declared.extend(self.failover_options(load));
-
         declared.retain(|options| {
             option_names(options).all(|name| scenario.shape.get(name) == options.get(name))
         });
