@@ -17,6 +17,7 @@ mod points;
 mod report;
 mod run_list;
 mod session;
+mod settings;
 mod summary;
 mod tally;
 

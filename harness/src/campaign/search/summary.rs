@@ -14,6 +14,7 @@ use tribunal_results::{Evidence, ResultClass};
 use walkdir::WalkDir;
 
 use super::planner::find_lag_gap;
+use super::settings::TestedSettings;
 use super::tally::SearchTally;
 use super::{BehaviourCoverage, SearchOptions, SearchTrial, demands_each_fault};
 use crate::campaign::engine::TrialOutcome;
@@ -82,6 +83,8 @@ struct SearchedPlanGaps {
     has_met_fault_minimum: Option<bool>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     skip_reasons: BTreeMap<String, String>,
+    #[serde(skip)]
+    settings: TestedSettings,
 }
 
 impl SearchedPlanGaps {
@@ -104,6 +107,14 @@ impl SearchedPlanGaps {
             }
         }
         self.of_plan.push(gap);
+    }
+
+    fn add_settings(&mut self, trial: &SearchTrial, options: &SearchOptions) {
+        if let Some(plan) = options.plans.iter().find(|it| it.name == trial.name)
+            && (trial.is_found() || is_decisive(trial, options))
+        {
+            self.settings.add_run(&plan.target.options, &trial.settings);
+        }
     }
 
     /// Makes the gap required if the suite asked for what it lacks.
@@ -247,6 +258,7 @@ impl SearchSummary {
             let is_met = is_nothing && trial.has_fault_minimum;
             *gaps.has_met_fault_minimum.get_or_insert(false) |= is_met;
         }
+        gaps.add_settings(trial, options);
         let tally = &mut gaps.of_runs;
         let Some(run) = &trial.run else {
             if let TrialOutcome::Broken(reason) = &trial.outcome {
@@ -351,6 +363,8 @@ impl SearchSummary {
             gaps.forbidden = plan.workload.common_options().forbid_gaps;
             gaps.of_runs.expect_faults(plan.nemesis.kinds());
             gaps.add_unavailable_faults(plan);
+            gaps.of_plan
+                .extend(gaps.settings.find_gap(&plan.target.options));
             gaps.of_plan
                 .extend(find_lag_gap(plan, origin, gaps.of_runs.missed_writes()));
             gaps.of_plan.extend(coverage.points.find_gap(&plan.name));

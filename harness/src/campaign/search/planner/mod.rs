@@ -38,6 +38,7 @@ use std::time::Duration;
 
 use rand::RngExt as _;
 use rand::seq::IteratorRandom as _;
+use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::history::times::REACTION_MAX;
 use tribunal_results::run::RunDir;
 use tribunal_results::verdict::outages::Outages;
@@ -236,6 +237,12 @@ impl<'a> Planner<'a> {
         if !std::mem::replace(&mut self.has_begun, true) {
             return;
         }
+        // The runs that only cut off nodes take turns of their own, so that each value meets a failover.
+        let is_cut = plan
+            .nemesis
+            .kinds()
+            .map(FaultType::of)
+            .eq([FaultType::Partition]);
         let drawn = VariedSettings::of(&plan.target.options)
             .vary
             .into_iter()
@@ -243,7 +250,7 @@ impl<'a> Planner<'a> {
                 let value = self
                     .generator
                     .sampler
-                    .one_of(&format!("vary.{name}"), &values)?;
+                    .one_of(&format!("vary.{name} {is_cut}"), &values)?;
                 (*value != values[0]).then(|| (name, value.clone()))
             });
         VariedSettings::set_drawn(&mut plan.target.options, &drawn.collect());

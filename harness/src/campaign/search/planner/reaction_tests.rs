@@ -207,3 +207,22 @@ fn a_disk_stalls_only_once_the_failover_that_it_must_outlast_is_measured() {
     planner.record_history(&early[1], &history_of_wait(&early[1], 30, &Json::Null));
     assert!(find_stall(&draw(&mut planner)) > Some(Duration::from_secs(30)));
 }
+
+#[test]
+fn the_leader_is_cut_off_early_with_each_value_of_a_setting() {
+    let target = "{ type: command, options: { command: [db, '{{vary.reads}}'], status: [role],
+        vary: { reads: [quorum, local] }, client: { adapter: [client] } } }";
+    let (plan, mut origin) = auto_plan(target, 3);
+    origin.profile = Some(SystemProfile::default());
+    for seed in 0..10 {
+        let mut planner = Planner::new(&plan, &origin, seed);
+        planner.next_run(&BehaviourCoverage::default(), Duration::MAX);
+        let [first, second] = [(); 2].map(|()| {
+            let (run, _) = planner.next_run(&BehaviourCoverage::default(), Duration::MAX);
+            assert_eq!(run.nemesis.schedule[0].act.fault(), "partition");
+            planner.record_history(&run, &history_of_wait(&run, 1, &Json::Null));
+            Scenario::of(&run).settings
+        });
+        assert_ne!(first, second);
+    }
+}

@@ -11,6 +11,7 @@ use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::history::holds::HeldUntil;
 use tribunal_results::history::times::REACTION_MAX;
 use tribunal_results::options::HumanDuration;
+use tribunal_targets::custom::command::settings::VariedSettings;
 
 use super::aim::Victim;
 use super::failover::FaultAtGroup;
@@ -109,11 +110,18 @@ impl ReactionPlanner {
         time_left: Duration,
     ) -> Option<Scenario> {
         let mut rounds = list_rounds(space);
-        rounds
-            .retain(|it| space.reacts_slowly() || (it.is_basic && self.count_runs(&it.key).0 == 0));
+        // The leader is cut off with each value of a varied setting.
+        let settings = VariedSettings::of(&space.original.target.options).vary;
+        let values = settings.values().map(Vec::len).fold(1, usize::max);
+        let count_turns = |it: &RoundAtGroup<'_>| {
+            let is_cut =
+                it.round.is_plain_failover() && it.key.strike.fault == FaultType::Partition;
+            self.count_runs(&it.key).0 / if is_cut { values } else { 1 }
+        };
+        rounds.retain(|it| space.reacts_slowly() || (it.is_basic && count_turns(it) == 0));
         // Only a failover is worth another slow start.
         rounds.retain(|it| it.round.aim == Aim::Leader || self.count_runs(&it.key).0 == 0);
-        rounds.sort_by_key(|it| self.count_runs(&it.key).0);
+        rounds.sort_by_key(count_turns);
         rounds.into_iter().find_map(|it| {
             let mut fault = aim_at_server(&it.choice.entry, "");
             if it.round.aim != Aim::Holder {
