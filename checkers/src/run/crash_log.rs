@@ -182,10 +182,7 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
         }
     }
     caveats.extend(describe_tracebacks(record));
-    let died = record.history.node_events().iter();
-    let died = died.filter(|(_, event)| event.state == NodeState::Died);
-    let (served, unserved): (Vec<_>, Vec<_>) =
-        died.partition(|(_, event)| was_node_or_run_started(&event.node, record));
+    let (served, unserved) = split_exits(record);
     crashes.extend(served.into_iter().map(|exit @ (time, event)| {
         let node = event.node.clone();
         (
@@ -229,6 +226,15 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
     }
     let to_gap = |text| Gap::new(GapKind::NodeFailure, text);
     verdict.with_gaps(caveats.into_iter().map(to_gap))
+}
+
+type NodeExits<'a> = Vec<&'a (Nanos, NodeEvent)>;
+
+/// The unexpected exits after the node or the run had started, and the earlier ones.
+fn split_exits(record: &RunRecord) -> (NodeExits<'_>, NodeExits<'_>) {
+    let events = record.history.node_events().iter();
+    let died = events.filter(|(_, event)| event.state == NodeState::Died);
+    died.partition(|(_, event)| was_node_or_run_started(&event.node, record))
 }
 
 /// Later crashes often only follow from the first.
