@@ -133,15 +133,21 @@ fn shrinking_resets_only_the_setting_that_a_bug_does_not_need() {
     options["drawn"] = json!({ "mode": "drops-writes", "other": 2 });
 
     let run = Run::new();
-    let output = run.assert_search(
-        &run.write_suite(&suite.to_string()),
-        "2m",
-        &["--jobs", "1", "--format", "json"],
-        exit(1, &[]),
-    );
-    let result: Json = serde_json::from_slice(&output.stdout).unwrap();
-    assert_eq!(
-        result["problems"][0]["settings"],
-        json!({ "mode": "drops-writes" })
+    run.assert_yaml(&suite.to_string(), exit(1, &[]));
+    let failed = run.latest("suite").canonicalize().unwrap();
+    let output = tribunal(&[
+        "shrink",
+        failed.to_str().unwrap(),
+        "--trials=2",
+        "--at-least=0.5",
+        "--confirm=2",
+        "--out",
+        &run.out(),
+    ]);
+    assert_output(&output, 0, &[]);
+    let shrunk = std::fs::read_to_string(failed.join("shrunk.yaml")).unwrap();
+    assert!(
+        shrunk.contains("mode: drops-writes") && !shrunk.contains("other: 2"),
+        "{shrunk}"
     );
 }
