@@ -358,10 +358,7 @@ fn find_crashes<'a>(
     let mut number = 0_usize;
     let crash = move |(at, line): (usize, &String)| {
         number = number.saturating_add(represented_line_count(line));
-        let is_excused = |pattern: &str| {
-            excuses.cover(pattern, &log.lines[at..])
-                || (excuses.disk_stall && ABORT_MARKERS.iter().any(|it| pattern.ends_with(it)))
-        };
+        let is_excused = |pattern: &str| excuses.cover(pattern, &log.lines[at..]);
         // Disk faults come first: their message also explains an abort that follows it.
         crash_pattern(line, assume, |_| false)?;
         let aborts = ABORT_MARKERS.iter().any(|message| line.contains(message));
