@@ -68,6 +68,7 @@ fn a_stalled_disk_excuses_only_a_deliberate_exit() {
             "exited after its disk stalled",
         ),
         ("exit 2 panic: index out of range", 1, "logged a crash"),
+        ("exit 2 and panic later", 1, "crash: panic: lock timeout"),
     ] {
         Run::new().assert_yaml(&build_suite(&[end], "proxy", &nemesis), exit(code, &[text]));
     }

@@ -165,12 +165,12 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
     let failed = restarts::count_exits(&record.history, |exit| exit == SelfExit::Restart);
     let (mut crashes, mut caveats) = (Vec::new(), restarts::describe_exits(&record.history));
     for log in record.logs.iter().filter(has_started) {
-        let stall_exit = restarts::describe_exit_after_stall(&record.history, &log.node);
+        let stall_exits = &restarts::list_exits_after_stall(&record.history, &log.node);
         let excuses = restarts::ExitExcuses {
             restart_policy: failed.contains_key(&log.node),
-            disk_stall: stall_exit.is_some(),
+            stall_exits,
         };
-        caveats.extend(stall_exit);
+        caveats.extend(excuses.describe_stall_exits(&log.node));
         let detail = SymptomDetail::LoggedCrash {
             node: log.node.clone(),
         };
@@ -350,7 +350,7 @@ fn find_crashes<'a>(
     log: &'a NodeLog,
     assume: &'a Assumptions,
     faults: &'a [String],
-    excuses: restarts::ExitExcuses,
+    excuses: restarts::ExitExcuses<'a>,
 ) -> impl Iterator<Item = Anomaly> + use<'a> {
     // The line number of the most recent crash, if an injected disk fault caused it; otherwise
     // `None`.

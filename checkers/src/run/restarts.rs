@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use tribunal_results::history::fault::NodeState;
 use tribunal_results::history::fault::SelfExit;
 use tribunal_results::history::fault_type::FaultEffect;
+use tribunal_results::text::output::strip_colours;
 use tribunal_results::{History, NodeId};
 
 use crate::findings::explain;
@@ -54,30 +55,49 @@ const STALL_ERRORS: [&str; 7] = [
     "watchdog",
 ];
 
+/// How much of a line identifies it in the output of an exit, where long lines are cut. In characters.
+const COMPARED_MAX: usize = 200;
+
 /// Why a node may have exited on purpose.
 #[derive(Clone, Copy)]
-pub(super) struct ExitExcuses {
+pub(super) struct ExitExcuses<'a> {
     /// It failed, and was restarted by its policy.
     pub(super) restart_policy: bool,
-    /// It exited while its disk stalled.
-    pub(super) disk_stall: bool,
+    /// The last output of each process that exited while its disk stalled.
+    pub(super) stall_exits: &'a [&'a str],
 }
 
-impl ExitExcuses {
+impl ExitExcuses<'_> {
     pub(super) const fn has_any(self) -> bool {
-        self.restart_policy || self.disk_stall
+        self.restart_policy || !self.stall_exits.is_empty()
+    }
+
+    pub(super) fn describe_stall_exits(self, node: &NodeId) -> Option<String> {
+        (!self.stall_exits.is_empty())
+            .then(|| format!("{node} exited after its disk stalled, and was restarted"))
+    }
+
+    fn is_output_of_stall_exit(self, line: &str) -> bool {
+        self.stall_exits.iter().any(|output| {
+            output.contains(&String::from_iter(
+                strip_colours(line).trim().chars().take(COMPARED_MAX),
+            ))
+        })
     }
 
     /// Whether a crash pattern in the first of `lines` only announces a deliberate exit. A panic
     /// does so only if it names the cause.
     pub(super) fn cover(self, pattern: &str, lines: &[String]) -> bool {
         let panic = PANICS.iter().find(|(known, _)| *known == pattern);
+        let is_stall = lines
+            .first()
+            .is_some_and(|line| self.is_output_of_stall_exit(line));
         let names_cause = |line: &String| {
             let line = line.to_lowercase();
             let names = |errors: &[&str]| errors.iter().any(|error| line.contains(error));
-            names(&CONNECTION_ERRORS) || (self.disk_stall && names(&STALL_ERRORS))
+            names(&CONNECTION_ERRORS) || (is_stall && names(&STALL_ERRORS))
         };
-        self.has_any()
+        (self.restart_policy || is_stall)
             && (SEVERITIES.contains(&pattern)
                 || panic.is_some_and(|(_, length)| lines.iter().take(*length).any(names_cause)))
     }
@@ -121,21 +141,25 @@ pub(super) fn describe_exits(history: &History) -> Vec<String> {
 }
 
 /// Some stores exit on purpose if their disk stalls. Such an exit is recorded like a kill.
-pub(super) fn describe_exit_after_stall(history: &History, node: &NodeId) -> Option<String> {
+/// Returns the details of these exits, which end with the last output.
+pub(super) fn list_exits_after_stall<'a>(history: &'a History, node: &NodeId) -> Vec<&'a str> {
     let events = || {
         history
             .fault_events()
             .filter(|(_, it)| it.nodes.contains(node))
     };
-    let (from, _) = events().find(|(_, it)| it.stalls_disks())?;
+    let Some((from, _)) = events().find(|(_, it)| it.stalls_disks()) else {
+        return Vec::new();
+    };
     let kill =
         events().find(|(time, it)| *time > from && it.fault_type().has(FaultEffect::StopsVictims));
     let period = from..kill.map_or(u64::MAX, |(time, _)| time);
-    let mut exits = history
+    history
         .node_events()
         .iter()
-        .filter(|(_, it)| it.node == *node && it.state == NodeState::Killed);
-    exits
-        .any(|(time, _)| period.contains(time))
-        .then(|| format!("{node} exited after its disk stalled, and was restarted"))
+        .filter(|(time, it)| {
+            it.node == *node && it.state == NodeState::Killed && period.contains(time)
+        })
+        .map(|(_, it)| it.detail.as_str())
+        .collect()
 }

@@ -60,6 +60,7 @@ impl ClusterNode {
         if has_disk_failed && !is_done {
             status.state = NodeState::Killed;
             status.will_restart = status.termination.is_none() && self.is_disk_healthy();
+            status.detail = self.logs.describe_exit(status.log_start);
             return;
         }
         // No restart policy excuses a crash.
