@@ -145,7 +145,8 @@ impl<'a> SearchSession<'a> {
             tally.merge(&search.tally);
             self.coverage = search.coverage;
             let Some(port) = late_port else {
-                self.summary.finish((&self.coverage, &tally), &options);
+                self.summary
+                    .finish((&self.coverage, &tally), search.planners, &options);
                 self.clean_up_examples();
                 self.summary.duration_ms = self.clock.now() / 1_000_000;
                 return search.error.map_or(Ok(()), Err);

@@ -13,7 +13,7 @@ use tribunal_results::verdict::gap_tally::{FAULT_LIST, GapTally};
 use tribunal_results::{Evidence, ResultClass};
 use walkdir::WalkDir;
 
-use super::planner::find_lag_gap;
+use super::planner::{Planner, find_lag_gap};
 use super::settings::TestedSettings;
 use super::tally::SearchTally;
 use super::{BehaviourCoverage, SearchOptions, SearchTrial, demands_each_fault};
@@ -111,9 +111,12 @@ impl SearchedPlanGaps {
 
     fn add_settings(&mut self, trial: &SearchTrial, options: &SearchOptions) {
         if let Some(plan) = options.plans.iter().find(|it| it.name == trial.name)
+            && let Some(run) = &trial.run
             && (trial.is_found() || is_decisive(trial, options))
         {
-            self.settings.add_run(&plan.target.options, &trial.settings);
+            let faults = Vec::from_iter(run.verdict.evidence.faults_bitten.keys().cloned());
+            self.settings
+                .add_run(&plan.target.options, &trial.settings, &faults);
         }
     }
 
@@ -347,9 +350,10 @@ impl SearchSummary {
     }
 
     /// Adds what is known only after the last run.
-    pub(crate) fn finish(
+    pub(super) fn finish(
         &mut self,
         (coverage, tally): (&BehaviourCoverage, &SearchTally),
+        planners: Vec<Planner<'_>>,
         options: &SearchOptions,
     ) {
         self.tally.merge(tally);
@@ -358,11 +362,12 @@ impl SearchSummary {
             .plans
             .iter()
             .find_map(|plan| coverage.points.describe_missing_coverage(plan));
-        for (plan, origin) in options.plans.iter().zip(&options.origins) {
+        for ((plan, origin), planner) in options.plans.iter().zip(&options.origins).zip(planners) {
             let gaps = self.gaps.entry(plan.name.clone()).or_default();
             gaps.forbidden = plan.workload.common_options().forbid_gaps;
             gaps.of_runs.expect_faults(plan.nemesis.kinds());
             gaps.add_unavailable_faults(plan);
+            gaps.of_plan.extend(planner.into_gap());
             gaps.of_plan
                 .extend(gaps.settings.find_gap(&plan.target.options));
             gaps.of_plan

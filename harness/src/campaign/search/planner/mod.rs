@@ -41,6 +41,7 @@ use rand::seq::IteratorRandom as _;
 use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::history::times::REACTION_MAX;
 use tribunal_results::run::RunDir;
+use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::verdict::outages::Outages;
 use tribunal_results::{History, Nanos, RunVerdict};
 use tribunal_targets::custom::command::settings::VariedSettings;
@@ -200,6 +201,18 @@ impl<'a> Planner<'a> {
         self.allow_for_recovery(&mut plan);
         coverage.points.prime(&mut plan);
         (plan, description)
+    }
+
+    /// A gap for the scenarios that apply to the system, but had no run.
+    pub(super) fn into_gap(mut self) -> Option<Gap> {
+        self.generator.time_left = f64::MAX;
+        let missed = self.queue.list_missed(&mut self.generator);
+        (!missed.is_empty()).then(|| {
+            let text = format!("scenarios that were not tested: {}", missed.join(", "));
+            Gap::new(GapKind::Other, text)
+                .with_subject("scenarios")
+                .with_remedy("raise `--for`")
+        })
     }
 
     /// Quick recoveries so far do not show that the next fault starts no slower timer.

@@ -73,6 +73,14 @@ const WEIGHTS: [(RunKind, [f64; 3]); 9] = [
     (RunKind::Overtaking, [0.0, 0.06, 0.15]),
 ];
 
+/// The kinds that the list of tested faults cannot vouch for, since other runs have faults of the same names.
+const REPORTED: [(RunKind, &str); 4] = [
+    (RunKind::Relay, "a partition that follows the leader"),
+    (RunKind::BriefPowerFailures, "brief power failures"),
+    (RunKind::StuckDisk, "a stalled disk"),
+    (RunKind::CutReplies, "truncated replies"),
+];
+
 impl RunKind {
     fn applies_to(self, space: &ScenarioSpace<'_>) -> bool {
         let can_combine = |is_slowdown: bool| {
@@ -164,6 +172,8 @@ pub(super) struct RunQueue {
     pub(super) reactions: ReactionPlanner,
     /// The time that will be left when the next turn of overtaking begins.
     next_turn: Option<f64>,
+    /// The entries of [`REPORTED`] without a run.
+    untried: Vec<(RunKind, &'static str)>,
 }
 
 impl RunQueue {
@@ -172,24 +182,37 @@ impl RunQueue {
             due: DUE.into(),
             reactions: ReactionPlanner::default(),
             next_turn: None,
+            untried: REPORTED.into(),
         }
+    }
+
+    /// Describes the kinds that could have a run now, but have had none.
+    pub(super) fn list_missed(&self, generator: &mut ScenarioGenerator<'_>) -> Vec<&'static str> {
+        let mut reactions = ReactionPlanner::default();
+        let possible = self
+            .untried
+            .iter()
+            .filter(|(kind, _)| kind.draw(generator, &mut reactions).is_some());
+        possible.map(|(_, description)| *description).collect()
+    }
+
+    fn draw(&mut self, kind: RunKind, generator: &mut ScenarioGenerator<'_>) -> Option<Scenario> {
+        let scenario = kind.draw(generator, &mut self.reactions)?;
+        self.untried.retain(|it| it.0 != kind);
+        Some(scenario)
     }
 
     /// `None` if the next run is left to chance.
     pub(super) fn draw_due(&mut self, generator: &mut ScenarioGenerator<'_>) -> Option<Scenario> {
         if self.is_overtaking_due(generator)
-            && let Some(scenario) = RunKind::Overtaking.draw(generator, &mut self.reactions)
+            && let Some(scenario) = self.draw(RunKind::Overtaking, generator)
         {
             return Some(scenario);
         }
-        let (index, scenario) =
-            self.due
-                .iter()
-                .enumerate()
-                .find_map(|(index, (kind, _))| match kind {
-                    Some(kind) => Some((index, Some(kind.draw(generator, &mut self.reactions)?))),
-                    None => Some((index, None)),
-                })?;
+        let (index, scenario) = (0..self.due.len()).find_map(|index| match self.due[index].0 {
+            Some(kind) => Some((index, Some(self.draw(kind, generator)?))),
+            None => Some((index, None)),
+        })?;
         let entry = self.due.remove(index);
         self.due.extend(entry.filter(|(_, recurs)| *recurs));
         scenario
@@ -230,7 +253,7 @@ impl RunQueue {
             )
         });
         let kind = generator.sampler.pick("kind of run", weights);
-        kind.draw(generator, &mut self.reactions)
+        self.draw(kind, generator)
             .unwrap_or_else(|| generator.draw_sequential())
     }
 }

@@ -226,3 +226,43 @@ fn the_leader_is_cut_off_early_with_each_value_of_a_setting() {
         assert_ne!(first, second);
     }
 }
+
+#[test]
+fn a_scenario_that_applies_is_a_gap_until_it_has_had_a_run() {
+    let find_gap = |has_files: bool, runs: usize, seconds: u64| {
+        let target = "{ type: command, options: { command: [db], status: [role],
+            client: { adapter: [client] } } }";
+        let (mut plan, mut origin) = auto_plan(target, 3);
+        plan.nemesis
+            .faults
+            .extend(["lose-unsynced", "lose-reply"].map(FaultPlan::from_auto));
+        origin.profile = Some(SystemProfile {
+            writing_groups: has_files
+                .then(|| group_name("n1").to_owned())
+                .into_iter()
+                .collect(),
+            ..SystemProfile::default()
+        });
+        let mut planner = Planner::new(&plan, &origin, 1);
+        for _ in 0..runs {
+            let (run, _) = planner.next_run(&BehaviourCoverage::default(), Duration::from_secs(60));
+            planner.record_verdict(&run, &RunVerdict::default());
+            if !run.nemesis.schedule.is_empty() {
+                planner.record_history(&run, &history_of_wait(&run, seconds, &Json::Null));
+            }
+        }
+        planner.into_gap().map(|it| it.text).unwrap_or_default()
+    };
+    let prefix = "scenarios that were not tested: a partition that follows the leader";
+    assert_eq!(
+        find_gap(true, 2, 1),
+        format!("{prefix}, brief power failures, a stalled disk, truncated replies")
+    );
+    assert_eq!(
+        find_gap(false, 2, 1),
+        format!("{prefix}, truncated replies")
+    );
+    assert_eq!(find_gap(true, 30, 1), "");
+    // Not even one move fits into the time.
+    assert_eq!(find_gap(true, 30, 30), prefix);
+}
