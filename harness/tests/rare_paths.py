@@ -45,7 +45,9 @@ def run_adapter():
                     if not (received := connection.recv(4096)):
                         raise OSError("closed")
                     buffer += received
-                word, buffer = buffer.split()[0], b""
+                # After half a reply in the buffer, every later request gets the reply to an earlier one.
+                word, *rest = buffer.split()
+                buffer = b"".join(later + b" " for later in rest)
                 if word == b"failed":
                     answer = {"type": "fail", "error": "the disk is unavailable"}
                 elif request["f"] == "read":

@@ -41,6 +41,11 @@ fn half_a_reply_stays_in_a_buffer_that_is_not_cleared() {
             &json!([{ "type": "lose-reply", "how": [how] }]),
         );
     }
+    let whole = json!([{ "type": "lose-reply", "how": ["close"] }]);
+    Run::new().assert_yaml(
+        &build_suite(&["keeps-buffer"], "proxy", &whole),
+        exit(0, &[]),
+    );
 }
 
 #[test]
