@@ -7,7 +7,7 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::common::{Run, text_of};
+use crate::common::{PATH, Run, exit, text_of};
 
 /// An image without files, in which this machine's programs can be mounted.
 fn image(folder: &Path) -> PathBuf {
@@ -22,19 +22,10 @@ fn image(folder: &Path) -> PathBuf {
     image
 }
 
-fn run(folder: &Run, arguments: &[&str], path: &Path) -> String {
-    let program = env!("CARGO_BIN_EXE_tribunal");
-    let mut command = Command::new(program);
-    let paths = std::env::var("PATH").unwrap();
-    command.env("PATH", format!("{}:{paths}", path.display()));
-    command.env("TRIBUNAL_CACHE", folder.folder().join("cache"));
-    let output = command
-        .args(arguments)
-        .args(["--out", &folder.out()])
-        .output()
-        .unwrap();
-    assert_eq!(output.status.code(), Some(0), "{}", text_of(&output));
-    text_of(&output)
+fn create_folder_with_cache() -> Run {
+    let mut folder = Run::new();
+    folder.set_env("TRIBUNAL_CACHE", folder.folder().join("cache"));
+    folder
 }
 
 fn server() -> String {
@@ -52,7 +43,7 @@ const CLIENT: &str = r#"{ http: { operations: {
 #[test]
 #[ignore = "needs mount and network namespaces"]
 fn a_container_has_its_own_files_processes_and_name_and_all_faults_reach_it() {
-    let folder = Run::new();
+    let folder = create_folder_with_cache();
     let (image, server) = (image(folder.folder()).display().to_string(), server());
     let look = "hostname; cat /var/first /proc/1/comm; ls /proc | grep -c '^[0-9]'; cat /etc/hosts";
     let suite = format!(
@@ -75,13 +66,12 @@ runs:
     time: 6s
 "#
     );
-    let file = folder.folder().join("suite.yaml");
-    std::fs::write(&file, suite).unwrap();
-    run(
-        &folder,
-        &["run", file.to_str().unwrap()],
-        Path::new("/none"),
-    );
+    let effects = [
+        r#""f":"kill"*"bit":true"#,
+        r#""f":"pause"*"bit":true"#,
+        r#""f":"disk-full"*"bit":true"#,
+    ];
+    folder.assert_yaml(&suite, exit(0, &[]).after(&effects));
     let latest = folder.latest("boxed");
     let node = latest.join("nodes/n1");
     let seen = std::fs::read_to_string(node.join("data/kv/seen")).unwrap();
@@ -92,13 +82,6 @@ runs:
         seen.lines().any(|line| line.ends_with("n1 n1 store")),
         "{seen}"
     );
-    let history = std::fs::read_to_string(latest.join("history.jsonl")).unwrap();
-    for fault in ["kill", "pause", "disk-full"] {
-        let is_effective = |line: &str| {
-            line.contains(&format!("\"f\":\"{fault}\"")) && line.contains("\"bit\":true")
-        };
-        assert!(history.lines().any(is_effective), "{fault}");
-    }
     assert!(!node.join(".work").exists() && !node.join(".root").exists());
 }
 
@@ -118,7 +101,7 @@ esac
 #[test]
 #[ignore = "needs mount and network namespaces"]
 fn a_compose_project_runs_as_it_is_from_init_to_its_verdict() {
-    let folder = Run::new();
+    let mut folder = create_folder_with_cache();
     let (bin, shop) = (folder.folder().join("bin"), folder.folder().join("shop"));
     for path in [&bin, &shop] {
         std::fs::create_dir(path).unwrap();
@@ -162,16 +145,12 @@ volumes:
     assert!(text.contains("nemesis: auto"), "{text}");
     let faults = "nemesis: { faults: [kill, pause], quiet: 800ms..1200ms, hold: 200ms..500ms }";
     std::fs::write(&suite, text.replace("nemesis: auto", faults)).unwrap();
-    let arguments = [
-        "run",
+    folder.set_env("PATH", format!("{}:{}", bin.display(), *PATH));
+    folder.assert_run(
         suite.to_str().unwrap(),
-        "--only",
-        "faults",
-        "--time",
-        "4s",
-    ];
-    let said = run(&folder, &arguments, &bin);
-    assert!(said.contains("store:1 (5ea1)"), "{said}");
+        &["--only", "faults", "--time", "4s"],
+        exit(0, &["store:1 (5ea1)"]),
+    );
     let nodes = folder.latest("mine").join("nodes");
     let printed = std::fs::read_to_string(nodes.join("worker.n1/stdout")).unwrap();
     assert_eq!(printed.lines().next(), Some("idle"));
@@ -185,7 +164,7 @@ volumes:
 #[ignore = "needs mount and network namespaces"]
 fn test_commands_run_in_the_container_and_their_assertions_are_collected() {
     const ASSERTION: &str = r#"{"antithesis_assert":{"id":"a","message":"it is read","assert_type":"sometimes","must_hit":true,"hit":true,"condition":true}}"#;
-    let folder = Run::new();
+    let folder = create_folder_with_cache();
     let (image, server) = (image(folder.folder()).display().to_string(), server());
     let tests = folder.folder().join("tests");
     std::fs::create_dir(&tests).unwrap();
@@ -215,15 +194,5 @@ runs:
 "#,
         tests = tests.display()
     );
-    let file = folder.folder().join("suite.yaml");
-    std::fs::write(&file, suite).unwrap();
-    let said = run(
-        &folder,
-        &["run", &file.display().to_string()],
-        Path::new("/"),
-    );
-    assert!(
-        said.contains("1 of 1 assertions in the system held"),
-        "{said}"
-    );
+    folder.assert_yaml(&suite, exit(0, &["1 of 1 assertions in the system held"]));
 }

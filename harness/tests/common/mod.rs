@@ -2,6 +2,7 @@
 
 mod expected;
 
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::LazyLock;
@@ -96,13 +97,20 @@ pub(crate) fn assert_recovery_result(
 /// A folder for one test's runs.
 pub(crate) struct Run {
     folder: tempfile::TempDir,
+    env: Vec<(&'static str, OsString)>,
 }
 
 impl Run {
     pub(crate) fn new() -> Self {
         Self {
             folder: tempfile::tempdir().unwrap(),
+            env: Vec::new(),
         }
+    }
+
+    /// Sets an environment variable for [`Self::assert_run`].
+    pub(crate) fn set_env(&mut self, name: &'static str, value: impl Into<OsString>) {
+        self.env.push((name, value.into()));
     }
 
     pub(crate) fn folder(&self) -> &Path {
@@ -191,7 +199,7 @@ impl Run {
             }
             arguments.extend(["--time", time]);
         }
-        tribunal(&arguments)
+        command(&arguments).envs(self.env.clone()).output().unwrap()
     }
 
     /// Like [`Self::assert_run`], for a search that first gets `time`.
