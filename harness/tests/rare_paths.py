@@ -25,7 +25,7 @@ class Handler(socketserver.StreamRequestHandler):
                     signal.raise_signal(signal.Signals[bug])
                 if syncer.is_alive() and bug.startswith("exit"):
                     _, code, message = bug.split(" ", 2)
-                    print(message + "\n\tframe" * 30, flush=True)
+                    print(message, os.getpid(), "\nmain.run()\n\tmain.go:1" * 15_000, flush=True)
                     os._exit(int(code))
                 if syncer.is_alive():
                     self.wfile.write(b"failed\n")
@@ -63,6 +63,8 @@ if sys.argv[2:]:
     values = {key: value for _, key, value in map(json.loads, os.read(log, 1 << 20).splitlines())}
     if values and bug == "exit 2 and panic later":
         print("panic: lock timeout", flush=True)
+    if not values and bug == "exit 2 after an earlier error":
+        print("FATAL: bad checksum", file=sys.stderr, flush=True)
     socketserver.ThreadingTCPServer.allow_reuse_address = True
     socketserver.ThreadingTCPServer((sys.argv[2], int(sys.argv[3])), Handler).serve_forever()
 run_adapter()

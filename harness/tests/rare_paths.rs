@@ -73,10 +73,31 @@ fn a_stalled_disk_excuses_only_a_deliberate_exit() {
             "exited after its disk stalled",
         ),
         ("exit 2 panic: index out of range", 1, "logged a crash"),
+        (
+            "exit 2 FATAL: storage is unresponsive",
+            0,
+            "exited after its disk stalled",
+        ),
+        (
+            "exit 2 after an earlier error",
+            1,
+            "crash: FATAL: bad checksum",
+        ),
         ("exit 2 and panic later", 1, "crash: panic: lock timeout"),
     ] {
         Run::new().assert_yaml(&build_suite(&[end], "proxy", &nemesis), exit(code, &[text]));
     }
+}
+
+#[test]
+#[ignore = "needs FUSE"]
+fn each_stall_excuses_its_own_exit() {
+    let stall = |at| json!({ "at": at, "hold": "3s", "type": "slow-fsync", "stall": true });
+    let kill = json!({ "at": "8s", "hold": "200ms", "type": "kill" });
+    let nemesis = json!({ "schedule": [stall("1s"), kill, stall("12s")] });
+    let run = Run::new();
+    let suite = run.write_suite(&build_suite(&["exit 2 FATAL"], "proxy", &nemesis));
+    run.assert_run(&suite, &["--time", "16s"], exit(0, &["2 fatal messages"]));
 }
 
 #[test]

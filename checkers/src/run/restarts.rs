@@ -6,9 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use tribunal_results::history::fault::NodeState;
-use tribunal_results::history::fault::SelfExit;
-use tribunal_results::history::fault_type::FaultEffect;
+use tribunal_results::history::fault::{SelfExit, StallExit};
 use tribunal_results::text::output::strip_colours;
 use tribunal_results::{History, NodeId};
 
@@ -63,8 +61,7 @@ const COMPARED_MAX: usize = 200;
 pub(super) struct ExitExcuses<'a> {
     /// It failed, and was restarted by its policy.
     pub(super) restart_policy: bool,
-    /// The last output of each process that exited while its disk stalled.
-    pub(super) stall_exits: &'a [&'a str],
+    pub(super) stall_exits: &'a [StallExit<'a>],
 }
 
 impl ExitExcuses<'_> {
@@ -78,8 +75,8 @@ impl ExitExcuses<'_> {
     }
 
     fn is_output_of_stall_exit(self, line: &str) -> bool {
-        self.stall_exits.iter().any(|output| {
-            output.contains(&String::from_iter(
+        self.stall_exits.iter().any(|exit| {
+            exit.crash_lines.contains(&String::from_iter(
                 strip_colours(line).trim().chars().take(COMPARED_MAX),
             ))
         })
@@ -140,26 +137,13 @@ pub(super) fn describe_exits(history: &History) -> Vec<String> {
     restarted.chain(failed).chain(late).collect()
 }
 
-/// Some stores exit on purpose if their disk stalls. Such an exit is recorded like a kill.
-/// Returns the details of these exits, which end with the last output.
-pub(super) fn list_exits_after_stall<'a>(history: &'a History, node: &NodeId) -> Vec<&'a str> {
-    let events = || {
-        history
-            .fault_events()
-            .filter(|(_, it)| it.nodes.contains(node))
-    };
-    let Some((from, _)) = events().find(|(_, it)| it.stalls_disks()) else {
-        return Vec::new();
-    };
-    let kill =
-        events().find(|(time, it)| *time > from && it.fault_type().has(FaultEffect::StopsVictims));
-    let period = from..kill.map_or(u64::MAX, |(time, _)| time);
-    history
+pub(super) fn list_exits_after_stall<'a>(
+    history: &'a History,
+    node: &NodeId,
+) -> Vec<StallExit<'a>> {
+    let events = history
         .node_events()
         .iter()
-        .filter(|(time, it)| {
-            it.node == *node && it.state == NodeState::Killed && period.contains(time)
-        })
-        .map(|(_, it)| it.detail.as_str())
-        .collect()
+        .filter(|(_, it)| it.node == *node);
+    events.filter_map(|(_, it)| StallExit::of(it)).collect()
 }

@@ -9,7 +9,9 @@ use std::time::{Duration, SystemTime};
 
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use tribunal_checkers::run::crash_log::is_crash;
 use tribunal_checkers::run::logged_error::find_error;
+use tribunal_results::Assumptions;
 use tribunal_results::text::output::{find_own_frame, strip_colours};
 use tribunal_results::text::{LOGGED_ERROR, join};
 use tribunal_targets::files::read_tail;
@@ -43,6 +45,10 @@ const SEARCHED_BYTES_MAX: u64 = 256 * 1024;
 const QUOTED_CHARS_MAX: usize = 160;
 /// The same for the error before an exit, which often follows a long prefix.
 const ERROR_CHARS_MAX: usize = 400;
+/// How many bytes at the end of a log are searched for crash lines, which a dump of all threads may follow.
+const DUMP_BYTES_MAX: u64 = 8 << 20;
+/// The maximum number of crash lines that are recorded for one exit.
+const CRASH_LINES_MAX: usize = 100;
 
 #[derive(Clone, Debug)]
 pub(super) struct NodeLogFiles {
@@ -80,7 +86,7 @@ impl LogPipe {
     }
 }
 
-/// Positions in the log files where the output of the current process begins.
+/// Positions in the log files where some output begins, usually that of the current process.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct LogStart {
     stdout: u64,
@@ -189,14 +195,40 @@ impl NodeLogFiles {
 
     /// Opens stdout and stderr for appending, and also returns their current lengths.
     pub(super) fn open_for_append(&self) -> io::Result<(File, File, LogStart)> {
-        self.flush();
         let append = |path| OpenOptions::new().create(true).append(true).open(path);
-        let (stdout, stderr) = (append(&self.stdout)?, append(&self.stderr)?);
-        let start = LogStart {
-            stdout: stdout.metadata()?.len(),
-            stderr: stderr.metadata()?.len(),
-        };
-        Ok((stdout, stderr, start))
+        Ok((
+            append(&self.stdout)?,
+            append(&self.stderr)?,
+            self.current_end(),
+        ))
+    }
+
+    /// Where further output will begin.
+    pub(super) fn current_end(&self) -> LogStart {
+        self.flush();
+        let length = |path: &Path| path.metadata().map_or(0, |file| file.len());
+        LogStart {
+            stdout: length(&self.stdout),
+            stderr: length(&self.stderr),
+        }
+    }
+
+    /// The lines after `since` that match a built-in crash pattern.
+    pub(super) fn quote_crash_lines(&self, since: LogStart) -> String {
+        self.flush();
+        let texts = [(&self.stderr, since.stderr), (&self.stdout, since.stdout)]
+            .map(|(path, since)| read_plain_tail(path, since, DUMP_BYTES_MAX).unwrap_or_default());
+        let assume = Assumptions::default();
+        let crashes = texts
+            .iter()
+            .flat_map(|text| text.lines())
+            .filter(|line| is_crash(line, &assume));
+        join(
+            crashes
+                .take(CRASH_LINES_MAX)
+                .map(|line| quote_start(line.trim(), ERROR_CHARS_MAX)),
+            "\n",
+        )
     }
 
     /// The last lines of both streams after `since`, the more relevant stream last. Those of stderr are

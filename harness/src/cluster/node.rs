@@ -5,8 +5,10 @@
 //! channel is locked, so events are in the order of the changes. One task per process waits for its
 //! exit. Code that starts, stops or pauses the process holds the `lifecycle` lock.
 
+use std::io;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::process::ExitStatus;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -27,7 +29,7 @@ use tribunal_targets::{NodeSpec, System};
 
 use super::error::ClusterError;
 use super::guard::GuardProcess;
-use super::logs::NodeLogFiles;
+use super::logs::{LogStart, NodeLogFiles};
 use super::process_status::ProcessStatus;
 use super::spawn::{NodeLocation, NodeProcess, Spawner};
 use super::vdso::ClockControl;
@@ -309,7 +311,8 @@ impl ClusterNode {
 
     /// Waits until all processes of the node are gone, and records the exit status of the first.
     async fn reap_process(self: Arc<Self>, mut process: NodeProcess, disk_before: DiskCounters) {
-        let (pid, exit_status) = (process.pid, process.wait().await);
+        let pid = process.pid;
+        let (exit_status, log_at_stall) = self.await_exit(&mut process).await;
         self.context.guard.unwatch_group(pid);
         {
             let mut exited = lock(&self.context.exited);
@@ -325,8 +328,8 @@ impl ClusterNode {
                 Ok(exit) => self.classify_exit(
                     status,
                     exit,
-                    self.disk_failed_since(disk_before)
-                        || self.has_given_up_on_disk(disk_before, exit),
+                    self.disk_failed_since(disk_before),
+                    log_at_stall.filter(|_| self.has_given_up_on_disk(disk_before, exit)),
                 ),
                 Err(error) => {
                     // This is no crash of the system. The audit makes it a harness error.
@@ -344,6 +347,23 @@ impl ClusterNode {
         if let Some(starts) = restart_after {
             self.restart_later(starts).await;
         }
+    }
+
+    /// Also returns where the logs ended when the disk first stalled during the life of the process.
+    async fn await_exit(
+        &self,
+        process: &mut NodeProcess,
+    ) -> (io::Result<ExitStatus>, Option<LogStart>) {
+        let mut exit = pin!(process.wait());
+        let Ok(disk) = &self.disk else {
+            return (exit.await, None);
+        };
+        let log_at_stall = tokio::select! {
+            biased;
+            () = disk.await_stall() => self.logs.current_end(),
+            status = &mut exit => return (status, None),
+        };
+        (exit.await, Some(log_at_stall))
     }
 
     fn disk_counters(&self) -> DiskCounters {

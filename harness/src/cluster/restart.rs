@@ -7,10 +7,11 @@ use std::time::Duration;
 use tokio::time::{sleep, sleep_until};
 use tribunal_nemesis::Pending;
 use tribunal_results::NodeState;
-use tribunal_results::history::fault::SelfExit;
+use tribunal_results::history::fault::{SelfExit, StallExit};
 use tribunal_targets::node::service::lifecycle::{RestartPolicy, StartCondition};
 
 use super::error::ClusterError;
+use super::logs::LogStart;
 use super::node::{ClusterNode, ClusterPhase};
 use super::process_status::{
     ProcessStatus, TerminationCause, describe_exit, is_caused_by, is_crash, state_after_exit,
@@ -27,13 +28,25 @@ pub(super) const STABLE_UPTIME: Duration = Duration::from_secs(10);
 const PROBATION_MIN: Duration = Duration::from_secs(1);
 
 impl ClusterNode {
+    fn is_server(&self, status: &ProcessStatus) -> bool {
+        // A setup job may report its progress by a health check, for which other services wait.
+        self.serves_clients
+            || self.settings.must_listen()
+            || match self.settings.is_awaited(StartCondition::Healthy) {
+                true => !status.past.is_healthy_without_port,
+                false => status.past.is_server,
+            }
+    }
+
     /// Sets the state of a node whose process has exited. `has_disk_failed` says whether a disk
-    /// fault made any I/O of that process fail.
+    /// fault made any I/O of that process fail. `log_at_stall` is set if it may have given up on a
+    /// stalled disk.
     pub(super) fn classify_exit(
         &self,
         status: &mut ProcessStatus,
         exit: ExitStatus,
         has_disk_failed: bool,
+        log_at_stall: Option<LogStart>,
     ) {
         let lifecycle = &self.settings;
         status.state = state_after_exit(status.termination, &status.stop, exit);
@@ -46,21 +59,18 @@ impl ClusterNode {
             return;
         }
         let is_awaited = lifecycle.is_awaited(StartCondition::Completed);
-        // A setup job may report its progress by a health check, for which other services wait.
-        let is_server = self.serves_clients
-            || lifecycle.must_listen()
-            || match lifecycle.is_awaited(StartCondition::Healthy) {
-                true => !status.past.is_healthy_without_port,
-                false => status.past.is_server,
-            };
+        let is_server = self.is_server(status);
         let is_done = exit.success() && (is_awaited || (lifecycle.is_compose && !is_server));
         // A node may legitimately exit on an injected disk error, so that exit does not count as a
         // crash. Normally, healing the fault restarts the node. If the fault was healed before the
         // exit, the node is restarted at once instead.
-        if has_disk_failed && !is_done {
+        if (has_disk_failed || log_at_stall.is_some()) && !is_done {
             status.state = NodeState::Killed;
             status.will_restart = status.termination.is_none() && self.is_disk_healthy();
-            status.detail = self.logs.describe_exit(status.log_start);
+            if let Some(since) = log_at_stall {
+                let crash_lines = &self.logs.quote_crash_lines(since);
+                status.detail = StallExit { crash_lines }.to_string();
+            }
             return;
         }
         // No restart policy excuses a crash.

@@ -72,11 +72,6 @@ pub struct FaultEvent {
 
 impl FaultEvent {
     #[doc(hidden)]
-    pub fn stalls_disks(&self) -> bool {
-        self.fault_type() == FaultType::SlowFsync && self.injection["detail"][DISK_STALL] == true
-    }
-
-    #[doc(hidden)]
     pub fn fault_type(&self) -> FaultType {
         FaultType::of(&self.fault)
     }
@@ -189,6 +184,34 @@ impl<'a> UntrackedExit<'a> {
 impl fmt::Display for UntrackedExit<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}{}", Self::PREFIX, self.error)
+    }
+}
+
+/// An exit that may be deliberate, because the node's disk stalled. It is recorded as
+/// [`NodeState::Killed`], with its text after the exit status in the detail.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StallExit<'a> {
+    /// The crash lines that the process logged after the stall began.
+    pub crash_lines: &'a str,
+}
+
+impl<'a> StallExit<'a> {
+    const PREFIX: &'static str = "exited after its disk stalled\n";
+
+    pub fn of(event: &'a NodeEvent) -> Option<Self> {
+        let crash_lines = event
+            .detail
+            .split_once('\n')?
+            .1
+            .strip_prefix(Self::PREFIX)?;
+        (event.state == NodeState::Killed).then_some(Self { crash_lines })
+    }
+}
+
+impl fmt::Display for StallExit<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}", Self::PREFIX, self.crash_lines)
     }
 }
 
@@ -329,10 +352,6 @@ pub const ABANDONED: &str = "abandoned";
 /// The key in a proof for the damaged files that a node had not changed since its first start.
 #[doc(hidden)]
 pub const LOST_SETUP: &str = "lost_setup";
-
-/// The key in the detail of an injection that is true if the disks of its nodes stall.
-#[doc(hidden)]
-pub const DISK_STALL: &str = "stall";
 
 impl FaultSpan {
     #[doc(hidden)]

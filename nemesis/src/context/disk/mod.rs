@@ -239,6 +239,13 @@ impl Disk {
         self.is_stalled.send_replace(true);
     }
 
+    /// Waits until the disk stalls.
+    #[doc(hidden)]
+    pub async fn await_stall(&self) {
+        let mut is_stalled = self.is_stalled.subscribe();
+        let _never_closed = is_stalled.wait_for(|it| *it).await;
+    }
+
     /// Whether the disk stalls, or has just held a sync that way since the counters were `before`. A
     /// process that gives up on such a sync can exit only once it has returned.
     #[doc(hidden)]

@@ -3,7 +3,6 @@
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Map, Value as Json, json};
-use tribunal_results::history::fault::DISK_STALL;
 use tribunal_results::options::{DurationRange, OptionError, OptionsSchema};
 
 use super::DiskFault;
@@ -58,13 +57,13 @@ impl DiskFault for SlowFsync {
 
     fn keep(options: &Options) -> Map<String, Json> {
         let mut kept = Map::from_iter([("by".to_owned(), json!(options.by))]);
-        kept.extend(options.stall.then(|| (DISK_STALL.to_owned(), json!(true))));
+        kept.extend(options.stall.then(|| ("stall".to_owned(), json!(true))));
         kept
     }
 
     fn rule(node: &AffectedNode) -> Result<impl FnOnce(&mut DiskRules) + Send, String> {
         let by = node.drawn("by")?;
-        if node.drawn(DISK_STALL) == Ok(true) {
+        if node.drawn("stall") == Ok(true) {
             node.disk()?.begin_stall();
         }
         Ok(move |rules: &mut DiskRules| rules.fsync_takes = Some(by))
