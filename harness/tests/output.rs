@@ -16,7 +16,6 @@ fn by_shell(before: &str, arguments: &str, after: &str) -> (Option<i32>, String)
 }
 
 #[test]
-#[cfg(target_os = "linux")]
 fn a_verdict_keeps_its_exit_code_whatever_can_be_printed() {
     let commands = [
         (format!("check {HISTORIES}/stale-read.edn"), 1),
@@ -34,7 +33,6 @@ fn a_verdict_keeps_its_exit_code_whatever_can_be_printed() {
 }
 
 #[test]
-#[cfg(target_os = "linux")]
 fn a_command_that_only_prints_fails_where_its_output_is_lost() {
     for arguments in ["list", "schema verdict", "--help", "run demo --dry-run"] {
         let (code, text) = by_shell("", arguments, ">/dev/full");
@@ -81,7 +79,6 @@ fn a_run_that_cannot_be_written_to_is_judged_all_the_same() {
 }
 
 #[test]
-#[cfg(target_os = "linux")]
 fn a_history_that_takes_all_memory_is_inconclusive() {
     let run = Run::new();
     let history = run.folder().join("history.edn");

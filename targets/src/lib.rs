@@ -15,6 +15,12 @@
 //! folder's `mod.rs`, and list the target in that folder's `ALL`.
 #![forbid(unsafe_code)]
 
+// Every crate that starts processes depends on this one. Those that read and check histories do not.
+#[cfg(not(target_os = "linux"))]
+compile_error!(
+    "Tribunal needs Linux. On another system, use a container: see docs/how-to/install.md"
+);
+
 #[macro_use]
 mod compat;
 

@@ -155,7 +155,6 @@ fn runs(pid: &str) -> bool {
     !stat.is_empty() && !stat.contains(") Z ")
 }
 
-#[cfg(target_os = "linux")]
 #[tokio::test]
 async fn one_that_hangs_when_it_opens_is_killed_with_its_children() {
     let hangs = "sleep 1000 & echo $$ $! > \"$LOG\"; wait";

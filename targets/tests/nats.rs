@@ -326,7 +326,6 @@ mod external {
 
     #[tokio::test]
     #[ignore = "needs NATS"]
-    #[cfg(target_os = "linux")]
     async fn a_real_cluster_keeps_sets_that_every_node_reads() {
         let mut cluster = Cluster::start().await;
         let session = |cluster: &Cluster, node: usize| {

@@ -210,7 +210,6 @@ async fn watched(last: u8, sentinel: Script, redis: Script) -> Outcome {
 }
 
 #[tokio::test]
-#[cfg(target_os = "linux")]
 async fn without_a_master_that_says_so_nothing_is_asked() {
     let own = std::process::id().to_be_bytes()[3];
     let named = |last: u8| {

@@ -206,7 +206,6 @@ pub fn definition() -> clap::Command {
 
 /// Runs the command line, and returns the documented [exit code](exit).
 pub fn main() -> ExitCode {
-    #[cfg(target_os = "linux")]
     if let Some(code) = crate::cluster::run_if_reaper() {
         return code;
     }

@@ -223,7 +223,6 @@ fn run_in_process(
     manifest
         .iter()
         .try_for_each(|manifest| manifest.write(args.out_dir()))?;
-    #[cfg(target_os = "linux")]
     for plan in &plans {
         crate::cluster::unpack_images(&plan.container_images());
     }

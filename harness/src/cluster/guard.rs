@@ -78,7 +78,6 @@ impl GuardProcess {
         } else {
             program
         };
-        #[cfg(target_os = "linux")]
         super::reaper::enable(executable).map_err(|error| failed(error.to_string()))?;
         writeln!(pipe, "run {marker}").map_err(|error| failed(error.to_string()))?;
         Ok(Self {

@@ -19,7 +19,6 @@ use super::socket_tables::{self, OWN_NETWORK, in_network};
 use super::traffic::{
     ConnectionEnds, InetTables, PortInspection, count_failed_connections, list_ends,
 };
-#[cfg(target_os = "linux")]
 use super::{socket_tables::UnixRole, unix_sockets::UnixInspector};
 use crate::suite::plan::Plan;
 
@@ -30,7 +29,6 @@ pub(super) struct ChannelInspector {
     built_in: BTreeSet<NodeId>,
     inherited: OpenChannels,
     processes: NodeProcesses,
-    #[cfg(target_os = "linux")]
     unix: UnixInspector,
     /// The sockets that could receive from anyone, at the last call of `has_new_receiver`.
     receivers: HashSet<u64>,
@@ -49,7 +47,6 @@ impl ChannelInspector {
         let peers = plan.list_peers();
         let fabric = cluster.context.fabric.clone().filter(|_| peers.len() > 1)?;
         Some(Self {
-            #[cfg(target_os = "linux")]
             unix: UnixInspector::new(peers.clone(), &fabric),
             cluster: Arc::clone(cluster),
             fabric,
@@ -85,7 +82,6 @@ impl ChannelInspector {
             ];
             receivers.extend(tables.iter().flatten().flatten().map(|it| it.inode));
         }
-        #[cfg(target_os = "linux")]
         for socket in self.unix.read_sockets().iter().flatten() {
             receivers.extend((socket.role != UnixRole::Connection).then_some(socket.inode));
         }
@@ -128,21 +124,14 @@ impl ChannelInspector {
                 }
                 .run(earlier, &mut self.findings),
                 Err(error) => {
-                    // Other systems have neither these tables nor the switch.
-                    let suspicion = if cfg!(target_os = "linux") {
-                        Suspicion::Medium
-                    } else {
-                        Suspicion::Low
-                    };
                     let text = format!("the ports of the nodes cannot be listed ({error})");
-                    self.findings.add_port(suspicion, text);
+                    self.findings.add_port(Suspicion::Medium, text);
                 }
             }
             for (_, text) in &open.hidden {
                 self.findings.add_port(Suspicion::Low, text.clone());
             }
         }
-        #[cfg(target_os = "linux")]
         self.unix.inspect(&mut open, update, &mut self.findings);
     }
 

@@ -1,7 +1,6 @@
 //! Turns the `Launch` of a node into a running process, with its disk layer, container and clocks.
 
 use std::io;
-#[cfg(target_os = "linux")]
 use std::sync::Arc;
 
 use tokio::process::Command;
@@ -11,7 +10,6 @@ use tribunal_targets::custom::command::PID_FILE;
 use tribunal_targets::target::assertion_files;
 use tribunal_targets::{ContainerMount, Launch, StopMethod};
 
-#[cfg(target_os = "linux")]
 use super::container::{ContainerEntry, add_init, connect_streams};
 use super::error::ClusterError;
 use super::logs::LogStart;
@@ -49,17 +47,11 @@ impl ClusterNode {
             path: self.spec.data.clone(),
             cause,
         };
-        #[cfg(target_os = "linux")]
         let entry = self.prepare_container(&mut launch).await.map_err(prepare)?;
-        #[cfg(not(target_os = "linux"))]
-        if launch.container.is_some() {
-            return Err(prepare(io::Error::other("only Linux has containers")));
-        }
         let program = spawn::resolve_program(&launch, &self.context.program).map_err(prepare)?;
         let (mut command, reaper, log_start) =
             spawn::build_command(&launch, &program, &self.spec, &self.logs, marks)
                 .map_err(prepare)?;
-        #[cfg(target_os = "linux")]
         self.isolate(&mut command, entry.as_ref())
             .await
             .map_err(prepare)?;
@@ -73,7 +65,6 @@ impl ClusterNode {
             .filter(|_| launch.container.is_some());
         let spawner = spawner.unwrap_or_else(|| self.location.spawner.clone());
         let result = spawner.spawn(command, reaper, clocks).await;
-        #[cfg(target_os = "linux")]
         self.finish_isolation(entry.as_deref(), &result)
             .map_err(prepare)?;
         match result {
@@ -90,7 +81,6 @@ impl ClusterNode {
     }
 
     /// Prepares the files of the node's container, if it has one.
-    #[cfg(target_os = "linux")]
     async fn prepare_container(
         &self,
         launch: &mut Launch,
@@ -127,7 +117,6 @@ impl ClusterNode {
 
     /// Puts the disk layer and the container around a command. The child takes these steps in this
     /// order: the container's mounts must see both the run's overlays and the disk layer.
-    #[cfg(target_os = "linux")]
     async fn isolate(
         &self,
         command: &mut Command,
@@ -154,7 +143,6 @@ impl ClusterNode {
     }
 
     /// Completes [`Self::isolate`], once the process has started or failed to.
-    #[cfg(target_os = "linux")]
     fn finish_isolation(
         &self,
         entry: Option<&ContainerEntry>,
@@ -171,7 +159,6 @@ impl ClusterNode {
     }
 
     /// Lets commands find a container that has started, or returns why it could not be set up.
-    #[cfg(target_os = "linux")]
     fn finish_container(
         &self,
         entry: &ContainerEntry,

@@ -140,10 +140,6 @@ impl NodeLogFiles {
     }
 
     /// Copies the first source to stdout and the second to stderr, until their writers are gone.
-    #[cfg_attr(
-        not(target_os = "linux"),
-        expect(dead_code, reason = "only Linux has containers")
-    )]
     pub(super) fn copy_from(&self, sources: Vec<OwnedFd>) -> io::Result<()> {
         let (stdout, stderr, _) = self.open_for_append()?;
         let mut pipes = lock(&self.pipes);

@@ -39,7 +39,6 @@ pub mod addresses;
 mod bypass;
 mod channels;
 mod client_processes;
-#[cfg(target_os = "linux")]
 mod container;
 mod error;
 mod grace;
@@ -48,7 +47,6 @@ mod idle;
 mod inspector;
 mod launch;
 mod logs;
-#[cfg(target_os = "linux")]
 mod mount;
 mod node;
 mod ownership;
@@ -57,12 +55,10 @@ mod process_status;
 mod processes;
 mod procfs;
 mod ready;
-#[cfg(target_os = "linux")]
 mod reaper;
 mod restart;
 mod restart_loop;
 mod signals;
-#[cfg(target_os = "linux")]
 mod socket_query;
 mod socket_tables;
 mod spawn;
@@ -70,7 +66,6 @@ mod startup;
 mod starvation;
 mod trace_stops;
 mod traffic;
-#[cfg(target_os = "linux")]
 mod unix_sockets;
 mod vdso;
 
@@ -79,7 +74,6 @@ pub use self::bypass::BypassMonitor;
 pub(crate) use self::bypass::explain_bypass;
 pub(crate) use self::channels::{ChannelFindings, Suspicion};
 pub(crate) use self::client_processes::ClientProcesses;
-#[cfg(target_os = "linux")]
 pub use self::container::unpack_images;
 pub(crate) use self::error::LISTENS_ELSEWHERE;
 pub use self::error::{ClusterError, UnreadyNode};
@@ -90,7 +84,6 @@ pub use self::ownership::{
 };
 pub use self::processes::{Cluster, ClusterSetup, can_break_disks, can_move_clocks};
 pub(crate) use self::procfs::{ProcessStat, is_reaper, numeric_entries};
-#[cfg(target_os = "linux")]
 pub(crate) use self::reaper::run_if_reaper;
 pub use self::starvation::StarvationTracker;
 pub(crate) use self::vdso::request_delay;

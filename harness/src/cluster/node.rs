@@ -69,9 +69,7 @@ pub(super) struct ClusterContext {
     pub(super) exited: std::sync::Mutex<Vec<NodeProcess>>,
     /// Whether all nodes use the data directory and the disk of the first.
     pub(super) shares_directory: bool,
-    #[cfg(target_os = "linux")]
     pub(super) shared_mount: super::mount::SharedMount,
-    #[cfg(target_os = "linux")]
     pub(super) storage: super::container::RunStorage,
     pub(super) events: mpsc::UnboundedSender<NodeEvent>,
     pub(super) fabric: Option<Arc<Fabric>>,

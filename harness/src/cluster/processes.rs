@@ -113,15 +113,12 @@ impl Cluster {
         setup.target.mark(RUN_VARIABLE, &run);
         let clients = std::path::absolute(record::clients_dir(setup.dir)).map_err(prepare)?;
         setup.target.keep_client_files(&clients, setup.asserts);
-        #[cfg(target_os = "linux")]
         let storage = plan_storage(&setup).map_err(prepare)?;
         let guard = GuardProcess::spawn(&setup.program, &marker, lock).await?;
         guard.mask_after_death(&[&setup.dir.nodes(), &clients]);
         let context = Arc::new(ClusterContext {
-            #[cfg(target_os = "linux")]
             storage,
             shares_directory: setup.target.hosting().shares_directory(setup.specs.len()),
-            #[cfg(target_os = "linux")]
             shared_mount: super::mount::SharedMount::default(),
             phase: watch::Sender::new(ClusterPhase::Running),
             target: setup.target,
@@ -300,7 +297,6 @@ impl Cluster {
 }
 
 /// Collects the mounts of the run's containers. Only nodes with their own network can have one.
-#[cfg(target_os = "linux")]
 fn plan_storage(setup: &ClusterSetup<'_>) -> std::io::Result<super::container::RunStorage> {
     let specs = if setup.homes.is_empty() {
         &[][..]
@@ -498,18 +494,8 @@ impl Processes for Cluster {
 ///
 /// # Errors
 /// The reason why they do not work.
-#[cfg(target_os = "linux")]
 pub async fn can_break_disks(program: &Path) -> Result<(), String> {
     super::mount::check_fuse_support(program).await
-}
-
-/// Disk faults work on Linux only.
-///
-/// # Errors
-/// Always.
-#[cfg(not(target_os = "linux"))]
-pub async fn can_break_disks(_: &Path) -> Result<(), String> {
-    Err("disk faults require Linux".into())
 }
 
 /// Tests whether clock faults work on this machine, by running `program` once.

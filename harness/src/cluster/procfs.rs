@@ -1,7 +1,6 @@
 //! Reads processes and sockets from Linux's `/proc`, and sends signals to processes.
 //!
-//! Without `/proc`, lists are empty and lookups return `None`, which callers tolerate. Processes
-//! may exit while they are listed, so unreadable ones are skipped.
+//! Processes may exit while they are listed, so unreadable ones are skipped.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fs::{self, File};
@@ -342,7 +341,7 @@ pub(super) fn signal_group(group: u32, signal: Signal) -> Result<(), Errno> {
     killpg(Pid::from_raw(group), signal)
 }
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
 mod tests {
     use std::net::TcpListener;
 

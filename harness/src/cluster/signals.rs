@@ -47,7 +47,6 @@ impl ClusterNode {
             Err(_) => Ok(()),
         };
         self.logs.flush();
-        #[cfg(target_os = "linux")]
         if lock(&self.container).take().is_some() {
             super::container::remove_work_dirs(&self.dir());
         }

@@ -98,7 +98,6 @@ pub(super) fn read_open_tcp() -> io::Result<Vec<InetSocket>> {
     read_tcp(!(1 << TcpState::TimeWait.to_u8()))
 }
 
-#[cfg(target_os = "linux")]
 fn query_tcp(states: u32) -> io::Result<Vec<InetSocket>> {
     let headers = super::socket_query::SocketQuery::open()?.list_tcp(states)?;
     let sockets = headers.into_iter().map(|header| {
@@ -111,11 +110,6 @@ fn query_tcp(states: u32) -> io::Result<Vec<InetSocket>> {
         })
     });
     sockets.collect()
-}
-
-#[cfg(not(target_os = "linux"))]
-fn query_tcp(_: u32) -> io::Result<Vec<InetSocket>> {
-    Err(ErrorKind::Unsupported.into())
 }
 
 pub(super) fn read_udp(network: &Path) -> io::Result<Vec<InetSocket>> {
@@ -199,7 +193,7 @@ fn parse_unix_row(mut row: &[u8]) -> Option<UnixSocket> {
     })
 }
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
 mod tests {
     use std::os::unix::net::UnixListener;
 

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
 
-use nix::unistd::Pid;
+use nix::unistd::{Pid, gettid};
 use tokio::process::{Child, Command};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
@@ -163,26 +163,8 @@ fn serve_spawn_requests(mut queue: mpsc::Receiver<SpawnRequest>, runtime: &Handl
     }
 }
 
-#[cfg(target_os = "linux")]
 fn unshare_pid_namespace() -> io::Result<()> {
     Ok(nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWPID)?)
-}
-
-/// Only Linux has containers.
-#[cfg(not(target_os = "linux"))]
-fn unshare_pid_namespace() -> io::Result<()> {
-    Err(io::ErrorKind::Unsupported.into())
-}
-
-#[cfg(target_os = "linux")]
-fn gettid() -> Pid {
-    nix::unistd::gettid()
-}
-
-/// Unused: without `/proc`, thread ids mean nothing.
-#[cfg(not(target_os = "linux"))]
-fn gettid() -> Pid {
-    nix::unistd::getpid()
 }
 
 /// The path of the program to launch. A relative path is resolved against the controller's working

@@ -117,7 +117,6 @@ mod tests {
     }
 
     /// Whatever else this machine does: a process that never sleeps has run or has been starved.
-    #[cfg(target_os = "linux")]
     #[test]
     fn a_process_that_spins_runs_or_is_starved_and_one_that_sleeps_does_neither() {
         use std::os::unix::process::CommandExt as _;
@@ -169,7 +168,6 @@ mod tests {
         assert!(slept * 10 < nanos, "{slept} of {nanos}");
     }
 
-    #[cfg(target_os = "linux")]
     fn ran_since(cpu_time: &NodeCpuTime, before: Nanos) -> Nanos {
         cpu_time
             .threads

@@ -15,7 +15,7 @@ use crate::program::lock;
 static PAUSED_THREADS: Mutex<BTreeSet<u32>> = Mutex::new(BTreeSet::new());
 
 /// Records whether a signal has stopped a traced thread.
-#[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+#[cfg(target_arch = "x86_64")]
 pub(super) fn set_paused(thread: u32, is_paused: bool) {
     match is_paused {
         true => lock(&PAUSED_THREADS).insert(thread),

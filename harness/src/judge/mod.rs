@@ -8,6 +8,7 @@
 //! |---|---|
 //! | [`child`] | the judging process, and the controller's side of it |
 //! | `conclude` | derives the result of the run from the verdicts |
+//! | `file_growth` | waits until a history grows |
 //! | `logs` | reads the logs of nodes for the checkers |
 //! | `pass` | says what a pass has shown |
 //! | `plan_gaps` | finds what the plan asked for, and the run did not do |
@@ -21,6 +22,7 @@
 
 pub mod child;
 mod conclude;
+mod file_growth;
 mod logs;
 pub(crate) mod pass;
 pub(crate) mod plan_gaps;

@@ -33,10 +33,7 @@ use super::child::{self, ASSERTIONS_CHECKER, JudgeMessage, checkers_of};
 use crate::record;
 use crate::suite::plan::Plan;
 
-#[cfg(target_os = "linux")]
-pub use self::linux::FileGrowthWatcher;
-#[cfg(not(target_os = "linux"))]
-pub use self::portable::FileGrowthWatcher;
+pub use super::file_growth::FileGrowthWatcher;
 
 /// The size of one read, in bytes.
 const CHUNK_BYTES: usize = 1 << 16;
@@ -360,89 +357,5 @@ impl LiveCheckProcess {
             }
         }
         None
-    }
-}
-
-/// Uses inotify(7), which reports a change at once.
-#[cfg(target_os = "linux")]
-mod linux {
-    use std::io;
-    use std::os::fd::{AsFd as _, AsRawFd, RawFd};
-
-    use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify};
-    use tokio::io::unix::AsyncFd;
-
-    use super::Path;
-
-    /// A wrapper that implements `AsRawFd`, which tokio needs.
-    struct InotifyWatches(Inotify);
-
-    impl AsRawFd for InotifyWatches {
-        fn as_raw_fd(&self) -> RawFd {
-            self.0.as_fd().as_raw_fd()
-        }
-    }
-
-    /// Reports that a file has grown, or that its directory has a new file.
-    pub struct FileGrowthWatcher(AsyncFd<InotifyWatches>);
-
-    impl FileGrowthWatcher {
-        /// Starts watching. Must be called in a tokio runtime.
-        pub fn of(path: &Path) -> io::Result<Self> {
-            let inotify = Inotify::init(InitFlags::IN_NONBLOCK | InitFlags::IN_CLOEXEC)?;
-            inotify.add_watch(path, AddWatchFlags::IN_MODIFY)?;
-            let folder = match path.parent() {
-                Some(folder) if !folder.as_os_str().is_empty() => folder,
-                _ => Path::new("."),
-            };
-            inotify.add_watch(
-                folder,
-                AddWatchFlags::IN_CREATE | AddWatchFlags::IN_MOVED_TO,
-            )?;
-            #[expect(
-                unsafe_code,
-                reason = "`AsyncFd::register` is unsafe: the descriptor must stay open"
-            )]
-            // SAFETY: `InotifyWatches` owns the descriptor and never replaces it, and `AsyncFd`
-            // deregisters it before dropping its owner.
-            let watched = unsafe { AsyncFd::register(InotifyWatches(inotify)) };
-            Ok(Self(watched?))
-        }
-
-        /// Returns when something has changed since the last call.
-        pub async fn next(&mut self) -> io::Result<()> {
-            loop {
-                let mut guard = self.0.readable_mut().await?;
-                let read = guard.try_io(|watches| Ok(watches.get_ref().0.read_events()?));
-                if let Ok(events) = read {
-                    return events.map(drop);
-                }
-            }
-        }
-    }
-}
-
-/// Polls, on systems without inotify.
-#[cfg(not(target_os = "linux"))]
-mod portable {
-    use std::io;
-    use std::time::Duration;
-
-    use super::Path;
-
-    const INTERVAL: Duration = Duration::from_millis(50);
-
-    /// Reports at regular intervals that a file may have grown.
-    pub struct FileGrowthWatcher;
-
-    impl FileGrowthWatcher {
-        pub fn of(_: &Path) -> io::Result<Self> {
-            Ok(Self)
-        }
-
-        pub async fn next(&mut self) -> io::Result<()> {
-            tokio::time::sleep(INTERVAL).await;
-            Ok(())
-        }
     }
 }

@@ -37,7 +37,6 @@ pub(crate) fn lift_memory_limit(command: &mut Command) {
     }
 }
 
-#[cfg(target_os = "linux")]
 fn set_death_signal(parent: Pid) -> Result<(), Errno> {
     nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL)?;
     // If the parent exited before the call above, the signal never comes. In a new PID namespace,
@@ -48,9 +47,4 @@ fn set_death_signal(parent: Pid) -> Result<(), Errno> {
     } else {
         Err(Errno::ESRCH)
     }
-}
-
-#[cfg(not(target_os = "linux"))]
-fn set_death_signal(_: Pid) -> Result<(), Errno> {
-    Ok(())
 }

@@ -30,7 +30,6 @@ pub(crate) mod name_service;
 pub(crate) mod pages;
 pub(crate) mod paths;
 pub(crate) mod scratch;
-#[cfg(target_os = "linux")]
 pub(crate) mod seccomp;
 pub(crate) mod secrets;
 

@@ -3,7 +3,7 @@
 /// Backs the heap with huge pages from now on, which makes judging about 20 % faster.
 ///
 /// `GLIBC_TUNABLES` could request them from outside, but glibc 2.36 does not always obey it.
-#[cfg(all(target_os = "linux", target_env = "gnu"))]
+#[cfg(target_env = "gnu")]
 #[expect(
     unsafe_code,
     reason = "calls `mallopt`, `sbrk` and `madvise`, which have no safe wrappers"
@@ -47,7 +47,7 @@ pub(crate) fn use_huge_pages() {
     }
 }
 
-#[cfg(not(all(target_os = "linux", target_env = "gnu")))]
+#[cfg(not(target_env = "gnu"))]
 pub(crate) fn use_huge_pages() {}
 
 /// Keeps large allocations in mappings of their own, whose pages cost nothing until they are used.
@@ -55,7 +55,7 @@ pub(crate) fn use_huge_pages() {}
 /// Each FUSE mount allocates two zeroed buffers of 16 MiB. By default, glibc raises its threshold once
 /// the first is freed, and must then clear every later one.
 pub(crate) fn map_large_allocations() {
-    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    #[cfg(target_env = "gnu")]
     #[expect(unsafe_code, reason = "`mallopt` has no safe wrapper")]
     // SAFETY: `mallopt` accepts any values.
     unsafe {

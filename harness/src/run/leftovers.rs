@@ -263,7 +263,6 @@ fn remove_if_present(path: &Path) -> Result<(), String> {
     }
 }
 
-#[cfg(target_os = "linux")]
 fn unmount(path: &Path) -> Result<(), String> {
     use nix::errno::Errno;
     use nix::mount::{MntFlags, umount2};
@@ -275,13 +274,7 @@ fn unmount(path: &Path) -> Result<(), String> {
     }
 }
 
-#[cfg(not(target_os = "linux"))]
-fn unmount(path: &Path) -> Result<(), String> {
-    Err(format!("unmount {} by hand", path.display()))
-}
-
 /// Unmounts a user's FUSE mount through the setuid helper.
-#[cfg(target_os = "linux")]
 fn unmount_as_user(path: &Path) -> Result<(), String> {
     let results = ["fusermount3", "fusermount"].map(|program| {
         let output = std::process::Command::new(program)

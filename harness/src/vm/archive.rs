@@ -91,7 +91,7 @@ impl<W: Write> CpioWriter<W> {
 
 /// Packs the files below a directory in order of their names, except the excluded ones.
 #[cfg_attr(
-    not(all(target_os = "linux", target_arch = "x86_64")),
+    not(target_arch = "x86_64"),
     allow(
         dead_code,
         reason = "only the guest calls this, and it exists only on x86-64 Linux"
@@ -136,7 +136,7 @@ pub(crate) fn unpack_files(from: impl Read, directory: &Path) -> io::Result<usiz
 }
 
 /// Unpacks an archive with its links and permissions. Existing files stay as they are.
-#[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+#[cfg(target_arch = "x86_64")]
 pub(super) fn install_files(from: impl Read, directory: &Path) -> io::Result<()> {
     for_each_entry(from, directory, |path, mode, content| {
         if path.symlink_metadata().is_ok() {
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+    #[cfg(target_arch = "x86_64")]
     fn install_keeps_links_and_permissions_and_replaces_nothing() {
         let mut archive = CpioWriter::new(Vec::new());
         archive.add_directory("bin", 0o755).unwrap();

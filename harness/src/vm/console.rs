@@ -8,9 +8,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
-#[cfg(target_os = "linux")]
 use nix::time::{clock_getcpuclockid, clock_gettime};
-#[cfg(target_os = "linux")]
 use nix::unistd::Pid;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -114,7 +112,6 @@ fn relevant_lines(text: &str) -> String {
     lines[..lines.len().min(TAIL_LINES)].join("\n")
 }
 
-#[cfg(target_os = "linux")]
 fn processor_time(process: Option<u32>) -> Duration {
     let pid = process.and_then(|pid| i32::try_from(pid).ok());
     let clock = pid.map(|pid| clock_getcpuclockid(Pid::from_raw(pid)));
@@ -122,22 +119,11 @@ fn processor_time(process: Option<u32>) -> Duration {
     time.map(Duration::from).unwrap_or_default()
 }
 
-#[cfg(not(target_os = "linux"))]
-fn processor_time(_: Option<u32>) -> Duration {
-    Duration::ZERO
-}
-
 /// Creates an in-memory file for the console. With a file on disk, a full disk would block the
 /// machine.
-#[cfg(target_os = "linux")]
 pub(super) fn create_memory_file() -> io::Result<File> {
     use nix::sys::memfd::{MFdFlags, memfd_create};
     Ok(memfd_create(c"machine", MFdFlags::MFD_CLOEXEC)?.into())
-}
-
-#[cfg(not(target_os = "linux"))]
-pub(super) fn create_memory_file() -> io::Result<File> {
-    tempfile::tempfile()
 }
 
 /// The path by which other processes of this user can open the file.

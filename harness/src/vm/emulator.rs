@@ -103,7 +103,7 @@ pub(super) struct MachineSpec<'a> {
 impl Emulator {
     /// Finds the installed QEMU. If there is none, the error says how to install it.
     pub(crate) fn find() -> anyhow::Result<Self> {
-        if cfg!(not(all(target_os = "linux", target_arch = "x86_64"))) {
+        if cfg!(not(target_arch = "x86_64")) {
             bail!("the deterministic machine needs Linux on x86-64");
         }
         let program = program::find(PROGRAM).ok();

@@ -23,14 +23,14 @@
 
 pub(crate) mod archive;
 mod console;
-#[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+#[cfg(target_arch = "x86_64")]
 mod devices;
 pub(crate) mod emulator;
-#[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+#[cfg(target_arch = "x86_64")]
 mod guest;
 pub(crate) mod image;
 pub(crate) mod kernel;
-#[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+#[cfg(target_arch = "x86_64")]
 mod lookups;
 pub(crate) mod selection;
 pub(crate) mod session;
@@ -45,14 +45,14 @@ pub(crate) fn open_commands() -> io::Result<BufReader<File>> {
     File::open(work::COMMANDS).map(BufReader::new)
 }
 
-#[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+#[cfg(target_arch = "x86_64")]
 pub(crate) use self::{
     guest::{BusyProcess, next_work},
     lookups::record_lookups,
 };
 
 /// Not supported on this platform.
-#[cfg(not(all(target_os = "linux", target_arch = "x86_64")))]
+#[cfg(not(target_arch = "x86_64"))]
 pub(crate) fn record_lookups<T: Send>(
     _: impl Fn(&std::path::Path) -> bool,
     _: impl FnOnce() -> T + Send,
@@ -61,21 +61,21 @@ pub(crate) fn record_lookups<T: Send>(
 }
 
 /// Runs the first process of the machine. Returns only if this process is not the first.
-#[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+#[cfg(target_arch = "x86_64")]
 pub(crate) fn run_guest_init(work: &str) -> u8 {
     guest::run_init(work)
 }
 
-#[cfg(not(all(target_os = "linux", target_arch = "x86_64")))]
+#[cfg(not(target_arch = "x86_64"))]
 pub(crate) fn next_work() -> anyhow::Result<work::GuestWork> {
     anyhow::bail!("this is not the deterministic machine")
 }
 
-#[cfg(not(all(target_os = "linux", target_arch = "x86_64")))]
+#[cfg(not(target_arch = "x86_64"))]
 #[derive(Debug)]
 pub(crate) struct BusyProcess;
 
-#[cfg(not(all(target_os = "linux", target_arch = "x86_64")))]
+#[cfg(not(target_arch = "x86_64"))]
 impl BusyProcess {
     pub(crate) fn begin() -> anyhow::Result<Self> {
         anyhow::bail!("this is not the deterministic machine")
@@ -86,7 +86,7 @@ impl BusyProcess {
     }
 }
 
-#[cfg(not(all(target_os = "linux", target_arch = "x86_64")))]
+#[cfg(not(target_arch = "x86_64"))]
 pub(crate) fn run_guest_init(_: &str) -> u8 {
     1
 }

@@ -45,7 +45,7 @@ impl GuestWork {
     }
 
     #[cfg_attr(
-        not(all(target_os = "linux", target_arch = "x86_64")),
+        not(target_arch = "x86_64"),
         expect(dead_code, reason = "only the x86-64 Linux guest calls this")
     )]
     pub(super) fn from_bytes(bytes: &[u8]) -> anyhow::Result<Self> {

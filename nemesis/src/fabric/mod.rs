@@ -29,7 +29,6 @@ mod links;
 pub(crate) mod messages;
 mod proxy;
 mod requests;
-#[cfg_attr(not(target_os = "linux"), path = "switch/absent.rs")]
 pub mod switch;
 mod usage;
 

@@ -104,7 +104,7 @@ pub trait Target: Send + Sync {
     /// Whether each node advertises a single address, which all other nodes and perhaps clients
     /// dial, as in etcd, Redis, ZooKeeper and NATS. It must then advertise [`NodeSpec::advertised`]
     /// and listen at [`NodeSpec::listen`]. The proxy identifies a caller by the process that owns
-    /// its socket, which takes some milliseconds for each connection, and works only on Linux.
+    /// its socket, which takes some milliseconds for each connection.
     /// Otherwise each node gets its own set of addresses for its peers.
     fn advertises_one_address(&self, _options: &Json) -> bool {
         false

@@ -26,7 +26,6 @@ mod scanner;
 pub(super) mod stop_faults;
 mod store;
 mod tail;
-#[cfg(target_os = "linux")]
 mod writers;
 
 use std::collections::BTreeMap;
@@ -63,7 +62,6 @@ const FAST_FILES_MAX: usize = 64;
 #[derive(Debug)]
 pub(super) struct AssertionCollector {
     sources: Arc<Mutex<Vec<AssertionSource>>>,
-    #[cfg(target_os = "linux")]
     writers: Arc<Mutex<Option<writers::WriterCounts>>>,
     clock: RunClock,
     task: AbortHandle,
@@ -85,7 +83,6 @@ impl AssertionCollector {
         let sources = nodes
             .chain([record::clients_dir(dir)])
             .map(AssertionSource::new);
-        #[cfg(target_os = "linux")]
         let (polled_writers, writers) = {
             let folders = sources
                 .clone()
@@ -97,7 +94,6 @@ impl AssertionCollector {
         let polled = Arc::clone(&sources);
         let task = tokio::spawn(async move {
             loop {
-                #[cfg(target_os = "linux")]
                 if let Some(writers) = &mut *lock(&polled_writers) {
                     writers.read_events();
                 }
@@ -107,7 +103,6 @@ impl AssertionCollector {
         });
         Self {
             sources,
-            #[cfg(target_os = "linux")]
             writers,
             clock,
             task: task.abort_handle(),
@@ -117,14 +112,11 @@ impl AssertionCollector {
     /// Collects the last records and removes the SDKs' files. Returns the harness errors.
     pub(super) fn finish(self) -> Vec<String> {
         self.task.abort();
-        #[cfg(target_os = "linux")]
         let count_writers = |file: &Path| {
             let mut writers = lock(&self.writers);
             writers.as_mut()?.read_events();
             writers.as_ref()?.count(file)
         };
-        #[cfg(not(target_os = "linux"))]
-        let count_writers = |_: &Path| None;
         let mut errors = Vec::new();
         for source in lock(&self.sources).iter_mut() {
             if let Err(error) = source.finish(self.clock.now(), count_writers) {

@@ -154,7 +154,6 @@ impl FileTail {
     }
 }
 
-#[cfg(target_os = "linux")]
 fn punch_hole(file: &File, start: u64, length: u64) {
     use nix::fcntl::{FallocateFlags, fallocate};
     let mode = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
@@ -164,9 +163,6 @@ fn punch_hole(file: &File, start: u64, length: u64) {
         tracing::debug!("cannot free the space of an assertion file: {error}");
     }
 }
-
-#[cfg(not(target_os = "linux"))]
-fn punch_hole(_: &File, _: u64, _: u64) {}
 
 /// Opens a file without following links or blocking, since the program may have replaced it by a
 /// link or a pipe.

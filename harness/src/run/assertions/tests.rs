@@ -162,10 +162,7 @@ fn a_flood_neither_hides_a_violation_nor_fills_the_disk() {
     fixture.write_and_poll(&flood);
     (0..100).for_each(|_| fixture.source.poll_files(1));
     let used = fixture.path.metadata().unwrap().blocks() * 512;
-    assert!(
-        used < tail::RELEASE_AFTER || !cfg!(target_os = "linux"),
-        "{used}"
-    );
+    assert!(used < tail::RELEASE_AFTER, "{used}");
     fixture.write_at(flood.len(), &failed());
     let collected = fixture.finish();
     assert_eq!(collected.violated, ["a"]);
@@ -213,7 +210,6 @@ fn a_removed_file_prevents_a_pass() {
     assert!(fixture.finish().problems[0].contains("unreadable"));
 }
 
-#[cfg(target_os = "linux")]
 #[tokio::test]
 async fn a_truncation_between_two_polls_is_a_gap() {
     for contents in [

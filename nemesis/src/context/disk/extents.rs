@@ -18,7 +18,6 @@ pub(super) const fn pages_of(bytes: &Range<u64>) -> Range<u64> {
 }
 
 /// The parts of `bytes` that are not holes. They may still consist of zeros.
-#[cfg(target_os = "linux")]
 pub(super) fn data_extents(file: &File, bytes: Range<u64>) -> impl Iterator<Item = Range<u64>> {
     use rustix::fs::{SeekFrom, seek};
     let mut position = bytes.start;
@@ -31,11 +30,6 @@ pub(super) fn data_extents(file: &File, bytes: Range<u64>) -> impl Iterator<Item
         position = seek(file, SeekFrom::Hole(start)).map_or(bytes.end, |end| end.min(bytes.end));
         (start < position).then_some(start..position)
     })
-}
-
-#[cfg(not(target_os = "linux"))]
-pub(super) fn data_extents(_: &File, bytes: Range<u64>) -> impl Iterator<Item = Range<u64>> {
-    std::iter::once(bytes)
 }
 
 /// The indexes of the pages in `bytes` that are not holes.

@@ -228,7 +228,6 @@ pub(crate) struct HeldProcess(u32);
 
 impl HeldProcess {
     /// If another thread got the signal, the caller could run on for a moment.
-    #[cfg(target_os = "linux")]
     #[expect(unsafe_code, reason = "`tgkill(2)` has no safe wrapper")]
     fn stop(process: u32, thread: u32) -> io::Result<Self> {
         use nix::libc::{SIGSTOP, SYS_tgkill, syscall};
@@ -236,14 +235,8 @@ impl HeldProcess {
         nix::errno::Errno::result(unsafe { syscall(SYS_tgkill, process, thread, SIGSTOP) })?;
         Ok(Self(process))
     }
-
-    #[cfg(not(target_os = "linux"))]
-    fn stop(_: u32, _: u32) -> io::Result<Self> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
 }
 
-#[cfg(target_os = "linux")]
 impl Drop for HeldProcess {
     fn drop(&mut self) {
         use nix::sys::signal::{Signal, kill};

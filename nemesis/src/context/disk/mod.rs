@@ -18,43 +18,27 @@
 //! Writes reach the real directory at once, so they are visible outside the layer. A power failure
 //! is simulated after the process has exited, by undoing changes that no sync has covered.
 
-#[cfg(target_os = "linux")]
 mod attributes;
-#[cfg(target_os = "linux")]
 mod calls;
-#[cfg(target_os = "linux")]
 mod directory_log;
 mod extents;
-#[cfg(target_os = "linux")]
 mod files;
-#[cfg(target_os = "linux")]
 mod first_start;
 pub(crate) mod holds;
-#[cfg(target_os = "linux")]
 mod mappings;
-#[cfg(target_os = "linux")]
 mod names;
-#[cfg(target_os = "linux")]
 mod passthrough;
 pub(crate) mod points;
-#[cfg(target_os = "linux")]
 mod power;
-#[cfg(target_os = "linux")]
 mod session;
-#[cfg(target_os = "linux")]
 mod split_writes;
-#[cfg(target_os = "linux")]
 mod syncs;
-#[cfg(target_os = "linux")]
 mod system_calls;
 mod torn;
-#[cfg(target_os = "linux")]
 mod tree;
-#[cfg(target_os = "linux")]
 mod undo_names;
 pub mod unsynced;
 
-#[cfg(target_os = "linux")]
 pub use session::PassThrough;
 pub use unsynced::LostWrites;
 
@@ -167,9 +151,7 @@ pub struct Disk {
     pub(super) tally: Mutex<DiskCounters>,
     /// The counters when each fault began, by the fault's name.
     counters_at_start: Mutex<BTreeMap<String, DiskCounters>>,
-    #[cfg(target_os = "linux")]
     content: Mutex<files::DiskContent>,
-    #[cfg(target_os = "linux")]
     first_start: Mutex<first_start::FirstStart>,
     /// Whether the processes of the current mount were killed.
     is_killed: watch::Sender<bool>,
@@ -189,9 +171,7 @@ impl Disk {
     /// A disk without faults, whose files are in `root`.
     pub fn new(root: PathBuf) -> Self {
         Self {
-            #[cfg(target_os = "linux")]
             content: Mutex::new(files::DiskContent::default()),
-            #[cfg(target_os = "linux")]
             first_start: Mutex::default(),
             is_killed: watch::Sender::default(),
             is_stalled: watch::Sender::default(),
@@ -304,11 +284,8 @@ impl Disk {
 
     /// Marks all files as synced. Call it before changing files outside of the FUSE layer.
     pub fn settle(&self) {
-        #[cfg(target_os = "linux")]
-        {
-            self.evict_failed_pages();
-            lock_mutex(&self.content).mark_all_synced();
-        }
+        self.evict_failed_pages();
+        lock_mutex(&self.content).mark_all_synced();
     }
 
     /// Whether a fault is trying out if the node can start again in an empty directory. It need not.
@@ -318,7 +295,6 @@ impl Disk {
 
     /// Call this when the directory was replaced, and no process uses the disk.
     pub(crate) fn forget_files(&self) {
-        #[cfg(target_os = "linux")]
         drop(std::mem::take(&mut *lock_mutex(&self.content)));
     }
 
@@ -328,31 +304,20 @@ impl Disk {
     /// Fails if a file cannot be restored.
     pub fn lose_unsynced(&self) -> io::Result<BTreeMap<PathBuf, LostWrites>> {
         self.renew_boot_id();
-        #[cfg(target_os = "linux")]
         self.protect_durable_setup();
-        #[cfg(target_os = "linux")]
-        return lock_mutex(&self.content).discard_unsynced(&self.root);
-        #[cfg(not(target_os = "linux"))]
-        Ok(BTreeMap::new())
+        lock_mutex(&self.content).discard_unsynced(&self.root)
     }
 
     /// What a power failure could destroy now.
     pub(crate) fn unsynced_state(&self, guarantees: Guarantees) -> io::Result<UnsyncedState> {
-        #[cfg(target_os = "linux")]
-        return lock_mutex(&self.content).unsynced_state(&self.root, guarantees);
-        #[cfg(not(target_os = "linux"))]
-        Ok(UnsyncedState::Nothing)
+        lock_mutex(&self.content).unsynced_state(&self.root, guarantees)
     }
 
     /// Leaves a state that a power failure can leave. No process may be using the disk.
     pub(crate) fn fail_power(&self, failure: PowerFailure) -> io::Result<PowerLosses> {
         self.renew_boot_id();
-        #[cfg(target_os = "linux")]
         self.protect_durable_setup();
-        #[cfg(target_os = "linux")]
-        return lock_mutex(&self.content).fail_power(&self.root, failure);
-        #[cfg(not(target_os = "linux"))]
-        Ok(PowerLosses::default())
+        lock_mutex(&self.content).fail_power(&self.root, failure)
     }
 
     /// The boot id that the node should see, if it has lost power. Some stores trust their unsynced
@@ -399,29 +364,8 @@ impl Disk {
         self.observer.is_shared()
     }
 
-    #[cfg(target_os = "linux")]
     pub(super) fn update_counters(&self, update: impl FnOnce(&mut DiskCounters)) {
         update(&mut lock_mutex(&self.tally));
-    }
-}
-
-#[cfg(not(target_os = "linux"))]
-impl Disk {
-    /// Does nothing, since only Linux has disk faults.
-    pub const fn end_first_start(&self) {}
-
-    #[doc(hidden)]
-    pub const fn end_durable_first_start(&self) {}
-
-    #[doc(hidden)]
-    pub const fn note_first_success(&self) {}
-
-    pub(crate) const fn first_start_files(&self) -> Vec<String> {
-        Vec::new()
-    }
-
-    pub(crate) const fn is_first_start_repeatable(&self) -> bool {
-        false
     }
 }
 

@@ -47,7 +47,6 @@ impl<T> DelayQueue<T> {
     }
 
     /// Makes the items for which `matches` is true due at `now`. They keep their insertion order.
-    #[cfg(target_os = "linux")]
     pub(crate) fn make_due(&mut self, now: Instant, matches: impl Fn(&T) -> bool) {
         let items = std::mem::take(&mut self.items).into_iter();
         let updated = items.map(|((due, number), item)| {
@@ -228,7 +227,6 @@ mod tests {
         assert_eq!(queue.next_due(), Some(at(30)));
     }
 
-    #[cfg(target_os = "linux")]
     #[test]
     fn items_made_due_keep_their_order() {
         let start = Instant::now();

@@ -103,7 +103,6 @@ fn new_socket(address: SocketAddr) -> io::Result<Socket> {
 /// Whether a local address refuses connections. A listening program does not see the probe: the
 /// last ACK of the handshake is delayed, and an RST is sent first. This takes microseconds, whereas
 /// reading `/proc/net/tcp` takes milliseconds and can skip rows.
-#[cfg(target_os = "linux")]
 fn is_refused(address: SocketAddr) -> bool {
     /// A probe gets no answer if the backlog is full, but also if a closed connection from the same
     /// port is still in `TIME_WAIT`. Each further probe has another port.
@@ -119,12 +118,6 @@ fn is_refused(address: SocketAddr) -> bool {
         Ok((is_refused || socket.peer_addr().is_ok()).then_some(is_refused))
     };
     (0..PROBES_MAX).find_map(|_| probe().unwrap_or(Some(false))) == Some(true)
-}
-
-/// Other systems can neither hide a probe nor suspend a listening socket.
-#[cfg(not(target_os = "linux"))]
-const fn is_refused(_: SocketAddr) -> bool {
-    false
 }
 
 /// The gates of all proxies that lead to one node.
@@ -164,7 +157,6 @@ impl RoutedGate {
             .map(|links| links.iter().find(|it| it.current_rule().cut))
     }
 
-    #[cfg(target_os = "linux")]
     fn update_silence(&mut self, gate: &Gate) -> io::Result<()> {
         let cut = self.cuts().reduce(Option::and).flatten().cloned();
         if cut.is_none() && self.silence.is_none() {
@@ -192,7 +184,6 @@ impl GatesState {
             let Some(gate) = routed.gate.upgrade() else {
                 continue;
             };
-            #[cfg(target_os = "linux")]
             if self.is_following
                 && let Err(e) = routed.update_silence(&gate)
             {
@@ -284,7 +275,6 @@ impl NodeGates {
 }
 
 #[cfg(test)]
-#[cfg(target_os = "linux")]
 mod tests {
     use rand::RngExt as _;
     use tribunal_targets::Router as _;

@@ -20,9 +20,7 @@ pub(crate) mod listener;
 mod one_sided;
 mod pump;
 mod queue;
-#[cfg(target_os = "linux")]
 mod silence;
-#[cfg(target_os = "linux")]
 mod splice;
 
 /// Signals that both ends of the connection must be reset.

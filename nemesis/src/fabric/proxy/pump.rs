@@ -23,7 +23,6 @@ use super::gate::NodeGates;
 use super::queue::{ChunkContent, ChunkQueue, DelayedChunk, LineFramer, StreamPiece};
 use crate::fabric::decision::Closing;
 
-#[cfg(target_os = "linux")]
 use super::splice::{SpliceOutcome, SplicePipe};
 use crate::fabric::links::answers::AnswerDetector;
 use crate::fabric::links::link::{Link, add_count};
@@ -263,16 +262,7 @@ impl<'a> Pump<'a> {
         }
     }
 
-    /// Disables the fast path, because only Linux has `splice`.
-    #[cfg(not(target_os = "linux"))]
-    async fn splice_bytes(&mut self) -> Result<(), ConnectionReset> {
-        self.may_splice = false;
-        self.is_bulk = false;
-        Ok(())
-    }
-
     /// Moves bytes inside the kernel until the rule changes or the stream ends.
-    #[cfg(target_os = "linux")]
     async fn splice_bytes(&mut self) -> Result<(), ConnectionReset> {
         self.is_bulk = false;
         let Some(mut pipe) = SplicePipe::open() else {

@@ -76,7 +76,6 @@ fn suggest_fix(
             "load the TUN driver (`modprobe tun` as root), or pass the device to the container (`--device \
              /dev/net/tun`)"
         }
-        _ if cause == ErrorKind::Unsupported => "run on Linux, which the switch requires",
         _ if has_setting("user/max_user_namespaces", "0") => {
             "allow user namespaces (`sysctl user.max_user_namespaces=10000`), or run as root"
         }

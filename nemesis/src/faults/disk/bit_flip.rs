@@ -98,7 +98,6 @@ impl ProcessFault for BitFlip {
         })?;
         let mut proof = flip(path, rng.random()).map_err(|e| e.to_string())?;
         // The kernel may have cached the old content through the FUSE layer.
-        #[cfg(target_os = "linux")]
         if let Ok(disk) = node.disk() {
             disk.changed_outside(path).map_err(|e| e.to_string())?;
         }

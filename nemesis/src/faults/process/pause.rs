@@ -64,7 +64,7 @@ impl ProcessFault for Pause {
     }
 }
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
 mod tests {
     use super::*;
     use nix::sys::signal::{Signal, kill};

@@ -8,12 +8,10 @@ use std::process::{ExitStatus, Stdio};
 use std::sync::Mutex;
 use std::time::Duration;
 
-#[cfg(target_os = "linux")]
 use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use tokio::process::{Child, Command};
-#[cfg(target_os = "linux")]
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
@@ -138,7 +136,6 @@ pub async fn run_within(pid: u32, argv: &[String], env: &[(String, String)]) -> 
     answer.await.map_err(io::Error::other)?
 }
 
-#[cfg(target_os = "linux")]
 async fn spawn_in_container(pid: u32, mut command: Command) -> io::Result<(String, Child)> {
     let open = |namespace: &str| File::open(format!("/proc/{pid}/ns/{namespace}"));
     let namespaces = ["net", "uts", "ipc", "pid", "mnt"].map(open);
@@ -163,11 +160,6 @@ async fn spawn_in_container(pid: u32, mut command: Command) -> io::Result<(Strin
     let started = tokio::task::spawn_blocking(|| thread.join()).await?;
     let panicked = |_| io::Error::other("the thread that starts a command panicked");
     started.map_err(panicked)?
-}
-
-#[cfg(not(target_os = "linux"))]
-async fn spawn_in_container(_: u32, _: Command) -> io::Result<(String, Child)> {
-    Err(io::Error::other("containers are supported only on Linux"))
 }
 
 fn build_command(argv: &[String], env: &[(String, String)]) -> io::Result<Command> {
