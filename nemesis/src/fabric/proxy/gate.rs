@@ -9,13 +9,14 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use socket2::{Domain, Socket, Type};
+use socket2::{Domain, SockAddr, Socket, Type};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
+use super::silence::{AcceptQueue, count_drops};
 use crate::fabric::links::link::{Link, add_count};
 use crate::lock_mutex;
 
@@ -24,12 +25,22 @@ const BACKLOG: i32 = 1024;
 const INTERVAL_WHILE_LISTENING: Duration = Duration::from_millis(50);
 const INTERVAL_WHILE_REFUSING: Duration = Duration::from_millis(5);
 
+/// What happens to an attempt to connect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum GateMode {
+    Accept,
+    Refuse,
+    Ignore,
+}
+
 /// A listening socket that can stop listening without giving up its address.
 #[derive(Debug)]
 pub(crate) struct Gate {
     socket: Socket,
     pub(crate) address: SocketAddr,
-    is_open: watch::Sender<bool>,
+    /// Changes only while `queue` is locked.
+    mode: watch::Sender<GateMode>,
+    queue: Mutex<AcceptQueue>,
 }
 
 impl Gate {
@@ -43,42 +54,65 @@ impl Gate {
             return Self::bind(chosen.ok_or(io::ErrorKind::AddrNotAvailable)?);
         }
         socket.listen(BACKLOG)?;
-        let is_open = watch::Sender::new(true);
         Ok(Self {
             socket,
             address,
-            is_open,
+            mode: watch::Sender::new(GateMode::Accept),
+            queue: Mutex::default(),
         })
     }
 
-    fn set_open(&self, is_open: bool) -> io::Result<()> {
-        if *self.is_open.borrow() == is_open {
+    /// A gate that cannot enter the mode accepts connections.
+    fn set_mode(&self, mode: GateMode) -> io::Result<()> {
+        let mut queue = lock_mutex(&self.queue);
+        let previous = *self.mode.borrow();
+        if previous == mode {
             return Ok(());
         }
-        // Without `SO_REUSEADDR`, no other socket can take the address of a closed gate.
-        self.socket.set_reuse_address(is_open)?;
-        match is_open {
-            true => self.socket.listen(BACKLOG)?,
-            false => self.socket.shutdown(std::net::Shutdown::Read)?,
+        // Without `SO_REUSEADDR`, no other socket can take the address of a gate that refuses.
+        self.socket.set_reuse_address(mode != GateMode::Refuse)?;
+        let result = match (previous, mode) {
+            (_, GateMode::Refuse) => {
+                *queue = AcceptQueue::default();
+                self.socket.shutdown(std::net::Shutdown::Read)
+            }
+            (_, GateMode::Ignore) => queue.fill(&self.socket, self.address),
+            (GateMode::Ignore, GateMode::Accept) => queue.drain(&self.socket),
+            (_, GateMode::Accept) => Ok(()),
+        };
+        let mode = if result.is_ok() {
+            mode
+        } else {
+            GateMode::Accept
+        };
+        if mode == GateMode::Accept {
+            self.socket.listen(BACKLOG)?;
         }
-        self.is_open.send_replace(is_open);
-        Ok(())
+        self.mode.send_replace(mode);
+        result
+    }
+
+    /// `None` if no connection can arrive in the current mode.
+    fn try_accept(&self) -> io::Result<Option<(Socket, SockAddr)>> {
+        let mut queue = lock_mutex(&self.queue);
+        match queue.pop_accepted() {
+            None if *self.mode.borrow() == GateMode::Accept => self.socket.accept().map(Some),
+            earlier => Ok(earlier),
+        }
     }
 
     /// Waits for a connection. Only one task may do so at a time.
     pub(super) async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
-        let mut is_open = self.is_open.subscribe();
+        let mut mode = self.mode.subscribe();
         loop {
-            // The sender is a field of `self`, so this cannot fail.
-            let _ = is_open.wait_for(|is_open| *is_open).await;
-            match self.socket.accept() {
-                Ok((socket, peer)) => {
+            match self.try_accept() {
+                Ok(Some((socket, peer))) => {
                     socket.set_nonblocking(true)?;
                     let peer = peer.as_socket().ok_or(io::ErrorKind::InvalidData)?;
                     return Ok((TcpStream::from_std(socket.into())?, peer));
                 }
-                // The gate has just been closed.
-                Err(e) if e.kind() == io::ErrorKind::InvalidInput => drop(is_open.changed().await),
+                // The sender is a field of `self`, so this cannot fail.
+                Ok(None) => drop(mode.changed().await),
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => {
                     // Register anew for each wait, because tokio treats a shutdown as permanent.
                     let descriptor = std::os::fd::AsFd::as_fd(&self.socket);
@@ -86,7 +120,10 @@ impl Gate {
                     // SAFETY: the borrow keeps the descriptor open while it is registered.
                     let registered =
                         unsafe { AsyncFd::register_with_interest(descriptor, Interest::READABLE) }?;
-                    registered.readable().await?.retain_ready();
+                    tokio::select! {
+                        ready = registered.readable() => ready?.retain_ready(),
+                        _ = mode.changed() => {}
+                    }
                 }
                 Err(e) => return Err(e),
             }
@@ -157,46 +194,35 @@ impl RoutedGate {
             .map(|links| links.iter().find(|it| it.current_rule().cut))
     }
 
-    fn update_silence(&mut self, gate: &Gate) -> io::Result<()> {
+    fn update_mode(&mut self, gate: &Gate, is_node_refusing: bool) -> io::Result<()> {
         let cut = self.cuts().reduce(Option::and).flatten().cloned();
-        if cut.is_none() && self.silence.is_none() {
-            return Ok(());
+        if let Some((link, counted)) = self.silence.take() {
+            let attempts = count_drops(&gate.socket)?.wrapping_sub(counted);
+            add_count(&link.tally.attempts_while_cut, attempts as usize);
         }
-        let drops = super::silence::count_drops(&gate.socket)?;
-        if cut.is_some() != self.silence.is_some() {
-            super::silence::set_silent(&gate.socket, cut.is_some())?;
+        match cut {
+            Some(link) => {
+                gate.set_mode(GateMode::Ignore)?;
+                self.silence = Some((link, count_drops(&gate.socket)?));
+                Ok(())
+            }
+            // A refusal cannot cross a partition.
+            None if is_node_refusing && self.cuts().all(|it| it.is_none()) => {
+                gate.set_mode(GateMode::Refuse)
+            }
+            None => gate.set_mode(GateMode::Accept),
         }
-        if let Some((link, counted)) =
-            std::mem::replace(&mut self.silence, cut.map(|it| (it, drops)))
-        {
-            add_count(
-                &link.tally.attempts_while_cut,
-                drops.wrapping_sub(counted) as usize,
-            );
-        }
-        Ok(())
     }
 }
 
 impl GatesState {
     fn update_gates(&mut self) {
-        for routed in &mut self.gates {
-            let Some(gate) = routed.gate.upgrade() else {
-                continue;
-            };
-            if self.is_following
-                && let Err(e) = routed.update_silence(&gate)
-            {
-                tracing::warn!(
-                    "the proxy at {} cannot ignore connections: {e}",
-                    gate.address
-                );
-            }
-            // A refusal cannot cross a partition.
-            if let Err(e) = gate.set_open(!self.is_refusing || routed.cuts().any(|it| it.is_some()))
+        for routed in self.gates.iter_mut().filter(|_| self.is_following) {
+            if let Some(gate) = routed.gate.upgrade()
+                && let Err(e) = routed.update_mode(&gate, self.is_refusing)
             {
                 tracing::error!(
-                    "the proxy at {} cannot start or stop listening: {e}",
+                    "the proxy at {} cannot start or stop accepting connections: {e}",
                     gate.address
                 );
             }
@@ -283,6 +309,16 @@ mod tests {
     use crate::fabric::{Fabric, LinkRule, LinkSpec};
 
     const PATIENCE: Duration = Duration::from_secs(20);
+
+    impl Gate {
+        fn set_open(&self, is_open: bool) -> io::Result<()> {
+            self.set_mode(if is_open {
+                GateMode::Accept
+            } else {
+                GateMode::Refuse
+            })
+        }
+    }
 
     /// The links from `a` and `c` to `b`, and the socket of `b`.
     async fn open_fabric() -> (Arc<Fabric>, Gate) {
@@ -418,5 +454,29 @@ mod tests {
         node.socket.listen(0).unwrap();
         let _waiting = std::net::TcpStream::connect(node.address).unwrap();
         assert!(!is_refused(node.address));
+    }
+
+    #[tokio::test]
+    async fn ignoring_connections_neither_loses_nor_invents_one() {
+        let gate = Gate::bind(([127, 0, 0, 2], 0).into()).unwrap();
+        for waiting in 0..5 {
+            let callers = Vec::from_iter(
+                (0..waiting).map(|_| std::net::TcpStream::connect(gate.address).unwrap()),
+            );
+            gate.set_mode(GateMode::Ignore).unwrap();
+            for caller in &callers {
+                let (_, peer) = timeout(PATIENCE, gate.accept()).await.unwrap().unwrap();
+                assert_eq!(peer, caller.local_addr().unwrap());
+            }
+            assert!(gate.try_accept().unwrap().is_none());
+            let late =
+                std::net::TcpStream::connect_timeout(&gate.address, Duration::from_millis(10));
+            assert_eq!(late.unwrap_err().kind(), io::ErrorKind::TimedOut);
+            gate.set_mode(GateMode::Accept).unwrap();
+            assert_eq!(
+                gate.try_accept().unwrap_err().kind(),
+                io::ErrorKind::WouldBlock
+            );
+        }
     }
 }

@@ -1,27 +1,79 @@
 //! Makes a listening socket ignore attempts to connect, as a host behind a partition does.
+//!
+//! The kernel drops a SYN while the socket's accept queue is full. So the proxy shrinks that queue, fills it
+//! with its own connections, and stops accepting. Unlike a socket filter, this needs no privileges.
 
+use std::collections::VecDeque;
 use std::io;
+use std::net::SocketAddr;
 use std::os::fd::AsRawFd as _;
+use std::time::Duration;
 
 use nix::libc;
-use socket2::{SockFilter, Socket};
+use socket2::{Domain, SockAddr, Socket, Type};
 
-/// Starts or stops dropping SYN segments. That needs no privileges, and affects no open connection.
-pub(super) fn set_silent(listener: &Socket, is_silent: bool) -> io::Result<()> {
-    /// The offset of the flags in a TCP header, at which the filter's input begins.
-    const FLAGS: u32 = 13;
-    const SYN: u32 = 2;
-    if !is_silent {
-        return listener.detach_filter();
+/// With a backlog of zero, some kernels log a SYN flood.
+const SILENT_BACKLOG: i32 = 1;
+/// Linux queues one connection more than the backlog.
+const FILLERS: usize = SILENT_BACKLOG as usize + 1;
+/// A handshake on loopback takes microseconds, unless another caller has taken the place in the queue.
+const FILL_TIMEOUT: Duration = Duration::from_millis(5);
+const FILL_ATTEMPTS_MAX: usize = 8;
+
+/// The connections that wait at a listening socket.
+#[derive(Debug, Default)]
+pub(super) struct AcceptQueue {
+    /// Real connections that were taken out of the kernel's queue to make room.
+    accepted: VecDeque<(Socket, SockAddr)>,
+    /// The source addresses of the connections that fill the kernel's queue.
+    fillers: Vec<SockAddr>,
+}
+
+impl AcceptQueue {
+    /// The next connection that was established before the queue was filled.
+    pub(super) fn pop_accepted(&mut self) -> Option<(Socket, SockAddr)> {
+        self.accepted.pop_front()
     }
-    let instruction =
-        |code: u32, skip_if_false, operand| SockFilter::new(code as u16, 0, skip_if_false, operand);
-    listener.attach_filter(&[
-        instruction(libc::BPF_LD | libc::BPF_B | libc::BPF_ABS, 0, FLAGS),
-        instruction(libc::BPF_JMP | libc::BPF_JSET, 1, SYN),
-        instruction(libc::BPF_RET, 0, 0),
-        instruction(libc::BPF_RET, 0, u32::MAX),
-    ])
+
+    /// Makes the socket drop each SYN, until a connection is accepted or the backlog is raised.
+    pub(super) fn fill(&mut self, listener: &Socket, address: SocketAddr) -> io::Result<()> {
+        listener.listen(SILENT_BACKLOG)?;
+        for _ in 0..FILL_ATTEMPTS_MAX {
+            self.drain(listener)?;
+            match (0..FILLERS).try_for_each(|_| self.add_filler(address)) {
+                Err(e) if e.kind() == io::ErrorKind::TimedOut => {}
+                result => return result,
+            }
+        }
+        // Other callers have filled the queue. They wait there until the link is healed.
+        Ok(())
+    }
+
+    /// Empties the kernel's queue, and discards the fillers.
+    pub(super) fn drain(&mut self, listener: &Socket) -> io::Result<()> {
+        // The bound is for callers that never pause.
+        for _ in 0..libc::SOMAXCONN {
+            match listener.accept() {
+                Ok(connection) => match self.fillers.iter().position(|it| *it == connection.1) {
+                    Some(index) => drop(self.fillers.swap_remove(index)),
+                    None => self.accepted.push_back(connection),
+                },
+                Err(e) if e.kind() == io::ErrorKind::WouldBlock => break,
+                Err(e) => return Err(e),
+            }
+        }
+        self.fillers.clear();
+        Ok(())
+    }
+
+    /// A connection stays in the queue after a reset, and then uses no descriptor and no port.
+    fn add_filler(&mut self, address: SocketAddr) -> io::Result<()> {
+        let filler = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
+        filler.set_linger(Some(Duration::ZERO))?;
+        filler.connect_timeout(&address.into(), FILL_TIMEOUT)?;
+        self.fillers.push(filler.local_addr()?);
+        Ok(())
+    }
 }
 
 /// How many segments the socket has dropped so far.
