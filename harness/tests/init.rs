@@ -370,3 +370,40 @@ fn ci_files_follow_a_renamed_suite_and_a_draft_is_never_dropped() {
             .contains("redis-server")
     );
 }
+
+#[test]
+fn each_suite_is_in_the_pipeline_or_named_as_missing() {
+    let run = Run::new();
+    let project = run.folder().to_str().unwrap();
+    assert!(init(project, &["--lock"]).status.success());
+    fs::create_dir(run.folder().join("tribunal/more")).unwrap();
+    let included: [(&str, &[u8]); 3] = [
+        ("1.10.yaml", b"runs: []"),
+        ("bom.yaml", b"\xef\xbb\xbfruns: []"),
+        ("flow.yaml", b"{\"runs\": []}"),
+    ];
+    let omitted: [(&str, &[u8]); 4] = [
+        ("short.yml", b"runs: []"),
+        ("a b.yaml", b"runs: []"),
+        ("more/deep.yaml", b"runs: []"),
+        ("wide.yaml", b"\xff\xfer\0"),
+    ];
+    for (name, text) in [&included[..], &omitted, &[("config.yml", b"port: 1")]].concat() {
+        fs::write(run.folder().join("tribunal").join(name), text).unwrap();
+    }
+    let text = text_of(&init(project, &["--ci", "github"]));
+    let workflow = fs::read_to_string(run.folder().join(".github/workflows/tribunal.yml")).unwrap();
+    assert!(
+        workflow.contains(r#"suite: ["1.10", bom, flow, suite]"#),
+        "{workflow}"
+    );
+    assert_eq!(
+        text.matches("CI does not run").count(),
+        omitted.len(),
+        "{text}"
+    );
+    assert!(
+        omitted.iter().all(|(name, _)| text.contains(name)),
+        "{text}"
+    );
+}

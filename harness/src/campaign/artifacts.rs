@@ -1,9 +1,12 @@
 //! Selects which files of its runs a CI pipeline keeps as artifacts: the summary files of all runs,
 //! and the directories of failed runs up to a size limit.
 
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
+use percent_encoding::percent_encode_byte;
 use tribunal_results::ResultClass;
 use walkdir::WalkDir;
 
@@ -186,12 +189,60 @@ fn relative_path<'a>(from: &Path, path: &'a Path) -> &'a Path {
     path.strip_prefix(from).unwrap_or(path)
 }
 
+/// Percent-encodes the names for which GitHub would refuse the whole artifact. Names with a `%` are
+/// encoded as well, so that no two files get the same one.
+fn uploadable_path(path: &Path) -> PathBuf {
+    /// The limit of common file systems, in bytes.
+    const NAME_MAX: usize = 255;
+    const REFUSED: &[u8] = b"\":<>|*?\\\r\n%";
+    let encode = |name: &OsStr| -> OsString {
+        let bytes = name.as_bytes();
+        if name.to_str().is_some() && !bytes.iter().any(|it| REFUSED.contains(it)) {
+            return name.into();
+        }
+        let mut encoded = String::new();
+        for &byte in bytes {
+            if byte.is_ascii() && !REFUSED.contains(&byte) {
+                encoded.push(byte.into());
+            } else {
+                encoded += percent_encode_byte(byte);
+            }
+        }
+        if encoded.len() > NAME_MAX {
+            let hash = format!("-{:016x}", const_fnv1a_hash::fnv1a_hash_str_64(&encoded));
+            encoded.replace_range(NAME_MAX - hash.len().., &hash);
+        }
+        encoded.into()
+    };
+    path.iter().map(encode).collect()
+}
+
 /// Copies a file below `from` to the same relative path below `to`. Returns the bytes copied.
 fn copy_artifact(from: &Path, to: &Path, file: &ArtifactFile) -> anyhow::Result<u64> {
-    let target = to.join(relative_path(from, &file.path));
+    let target = to.join(uploadable_path(relative_path(from, &file.path)));
     let context = || format!("cannot write {}", target.display());
     if let Some(folder) = target.parent() {
         std::fs::create_dir_all(folder).with_context(context)?;
     }
     std::fs::copy(&file.path, &target).with_context(context)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_that_an_upload_refuses_are_encoded_and_stay_distinct() {
+        let encode = |path: &[u8]| uploadable_path(Path::new(OsStr::from_bytes(path)));
+        for (path, expected) in [
+            ("n1/größe 1.log".as_bytes(), "n1/größe 1.log"),
+            (b"a:1/b:2", "a%3A1/b%3A2"),
+            (b"a%3A1", "a%253A1"),
+            (b"\"<>|*?\\\r\n\xff", "%22%3C%3E%7C%2A%3F%5C%0D%0A%FF"),
+        ] {
+            assert_eq!(encode(path), Path::new(expected));
+        }
+        let [long, longer] = [200, 201].map(|length| encode(&vec![b':'; length]));
+        assert!(long != longer && longer.as_os_str().len() == 255);
+    }
 }

@@ -162,6 +162,13 @@ fn add_to_project(
         print_next_steps(args, node, language, &files[..new_count]);
     }
     if args.ci != CiProvider::None {
+        for path in init::find_omitted_suites(&args.dir, &files) {
+            note!(
+                "CI does not run {}: save it in UTF-8 as {FOLDER}/NAME.yaml, with only letters, digits and `-_.+` \
+                 in NAME, and add NAME to the suites of each job",
+                path.display()
+            );
+        }
         print_install_source(options.source);
         print_needed_secrets(args.ci, &files);
     }

@@ -77,7 +77,7 @@ summary, reports (failed runs first, up to 100 MB), and the files beside the run
 
 --full gets the complete directories of runs that did not pass, the most severe first, up to the
 budget. Of the first run that does not fit, the smallest files are kept. left-out.txt lists what
-is missing.")]
+is missing. Characters that uploads refuse in file names, such as `:`, are percent-encoded.")]
 struct ArtifactsArgs {
     /// Output directory of `tribunal run`
     #[arg(value_name = "DIR")]

@@ -21,7 +21,7 @@ pub(crate) fn github_secret_name(variable: &str) -> String {
 
 pub(crate) fn adapt_ci_files(files: &mut [GeneratedFile]) {
     let names = list_suites(files).filter_map(|file| file.path.file_stem()?.to_str());
-    let matrix = format!("[{}]", join(names, ", "));
+    let matrix = crate::suite::render_inline(&names.collect());
     let secrets = list_variables(files).into_iter();
     let secrets = join(
         secrets.map(|name| {

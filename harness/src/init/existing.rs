@@ -23,12 +23,44 @@ pub(crate) fn read_suites(project: &Path) -> Vec<GeneratedFile> {
             executable: false,
         };
         file.text = is_suite(&file).then(|| fs::read_to_string(&path).ok())??;
-        (path.ends_with("suite.yaml") || file.text.lines().any(|it| it.starts_with("runs:")))
-            .then_some(file)
+        (path.ends_with("suite.yaml") || has_runs(&file.text)).then_some(file)
     };
     sorted_entries(&project.join(FOLDER))
         .into_iter()
         .filter_map(read)
+        .collect()
+}
+
+/// A suite with a syntax error still belongs in CI, which then reports it.
+fn has_runs(text: &str) -> bool {
+    let text = text.trim_start_matches('\u{feff}');
+    match tribunal_targets::yaml::parse(text) {
+        Ok(document) => document.get("runs").is_some(),
+        Err(_) => text.lines().any(|it| it.starts_with("runs:")),
+    }
+}
+
+/// The files in the folder that may be suites, but are not among the `listed` ones.
+pub(crate) fn find_omitted_suites(project: &Path, listed: &[GeneratedFile]) -> Vec<PathBuf> {
+    /// Deeper files are recorded runs or dependencies.
+    const DEPTH_MAX: usize = 3;
+    let may_be_suite = |path: &PathBuf| {
+        let extension = path.extension().unwrap_or_default();
+        ["yaml", "yml", "json"]
+            .iter()
+            .any(|it| extension.eq_ignore_ascii_case(it))
+            && path.is_file()
+            && fs::read_to_string(path).map_or(true, |text| has_runs(&text))
+    };
+    let walk = walkdir::WalkDir::new(project.join(FOLDER))
+        .max_depth(DEPTH_MAX)
+        .sort_by_file_name();
+    walk.into_iter()
+        .flatten()
+        .map(walkdir::DirEntry::into_path)
+        .filter(may_be_suite)
+        .filter_map(|path| Some(path.strip_prefix(project).ok()?.to_owned()))
+        .filter(|path| listed.iter().all(|it| it.path != *path))
         .collect()
 }
 

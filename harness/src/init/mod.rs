@@ -29,7 +29,7 @@ use std::process::Command;
 
 pub(crate) use checkout::find_in_checkout;
 pub(crate) use ci::{adapt_ci_files, github_secret_name, list_suites};
-pub(crate) use existing::{back_up, extend_gitignore, read_suites};
+pub(crate) use existing::{back_up, extend_gitignore, find_omitted_suites, read_suites};
 pub(crate) use files::files_with_clients;
 pub use files::{CiProvider, InitOptions, files};
 pub(crate) use find::explain_missing_program;
@@ -63,8 +63,17 @@ pub(crate) fn list_variables(files: &[GeneratedFile]) -> BTreeSet<&str> {
         .collect()
 }
 
+/// The CI files put the name of a suite into commands and the names of artifacts, and append `.yaml`.
 fn is_suite(file: &GeneratedFile) -> bool {
-    file.path.starts_with(FOLDER) && file.path.extension().is_some_and(|it| it == "yaml")
+    let is_plain = |name: &str| {
+        name.chars()
+            .all(|c| c.is_alphanumeric() || "-_.+".contains(c))
+    };
+    let name = file
+        .path
+        .file_name()
+        .and_then(|it| it.to_str()?.strip_suffix(".yaml"));
+    file.path.starts_with(FOLDER) && name.is_some_and(is_plain)
 }
 
 /// Returns the paths of those `files` that already exist in the project.
