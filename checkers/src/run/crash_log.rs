@@ -3,6 +3,7 @@
 use tribunal_results::assertion::AssertionLine;
 use tribunal_results::history::fault::SelfExit;
 use tribunal_results::history::fault_type::FaultType;
+use tribunal_results::history::suspensions::{MACHINE_STALLED, Suspensions};
 use tribunal_results::record::LogGap;
 use tribunal_results::text::output::strip_colours;
 use tribunal_results::text::{LOGGED_ERROR, clip, join};
@@ -182,7 +183,8 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
         }
     }
     caveats.extend(describe_tracebacks(record));
-    let (served, unserved) = split_exits(record);
+    let (mut served, unserved) = split_exits(record);
+    let undecided = take_undecided_exits(&mut served, record);
     crashes.extend(served.into_iter().map(|exit @ (time, event)| {
         let node = event.node.clone();
         (
@@ -202,11 +204,11 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
     } else if !anomalies.is_empty() {
         let total = anomalies.len() as u64;
         Verdict::with_symptoms(NAME, anomalies.into_iter().zip(details).collect(), total)
+    } else if let Some(text) = undecided {
+        Verdict::unknown(NAME, MACHINE_STALLED, text)
     } else if let Some(first) = unserved.first() {
-        let text = format!(
-            "the system did not start: {}",
-            describe_exit(first).sentence
-        );
+        let exit = describe_exit(first).sentence;
+        let text = format!("the system did not start: {exit}");
         Verdict::unknown(NAME, "never-served", text)
     } else if let Some(text) = describe_unchecked_output(record) {
         Verdict::unknown(NAME, LOST_EVIDENCE, text)
@@ -215,10 +217,8 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
     } else {
         let lines = explain::pluralize(lines, "line");
         let nodes = explain::pluralize(record.logs.len(), "node");
-        Verdict::valid(
-            NAME,
-            format!("no crash in {lines} of {nodes}, no unexpected exit"),
-        )
+        let text = format!("no crash in {lines} of {nodes}, no unexpected exit");
+        Verdict::valid(NAME, text)
     };
     let mut verdict = verdict.figure("lines", lines);
     if !restarted.is_empty() {
@@ -235,6 +235,17 @@ fn split_exits(record: &RunRecord) -> (NodeExits<'_>, NodeExits<'_>) {
     let events = record.history.node_events().iter();
     let died = events.filter(|(_, event)| event.state == NodeState::Died);
     died.partition(|(_, event)| was_node_or_run_started(&event.node, record))
+}
+
+/// Removes the first exit that a suspension of the controller may have caused, and describes it. Later exits
+/// go with it, since they may follow from the loss of that node.
+fn take_undecided_exits(exits: &mut NodeExits<'_>, record: &RunRecord) -> Option<String> {
+    let suspensions = Suspensions::of(&record.history);
+    let first = exits
+        .iter()
+        .position(|(time, _)| suspensions.reaction_periods().any(|it| it.contains(time)))?;
+    let exit = exits.drain(first..).next()?;
+    Some(Suspensions::explain(&describe_exit(exit).sentence))
 }
 
 /// Later crashes often only follow from the first.

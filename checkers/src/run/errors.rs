@@ -4,6 +4,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use tribunal_results::history::suspensions::{MACHINE_STALLED, Suspensions};
 use tribunal_results::history::timeline::FaultLog;
 use tribunal_results::history::times::DEFAULT_RECOVERY;
 use tribunal_results::operation::test_command::TestCommand;
@@ -288,7 +289,19 @@ pub(super) fn find_gaps(record: &RunRecord) -> impl Iterator<Item = Gap> {
 }
 
 fn check_record(record: &RunRecord, _: Budget) -> Verdict {
-    let errors = find_errors(record);
+    let suspensions = Suspensions::of(&record.history);
+    let recovery = record.recovery.unwrap_or(DEFAULT_RECOVERY);
+    let (undecided, errors): (Vec<_>, Vec<_>) = find_errors(record)
+        .into_iter()
+        .filter(|it| it.class == ErrorClass::Unexpected)
+        .partition(|it| suspensions.overlaps(it.call, recovery));
+    if let (Some(first), []) = (undecided.first(), &errors[..]) {
+        return Verdict::unknown(
+            NAME,
+            MACHINE_STALLED,
+            Suspensions::explain(&quote(first.reason)),
+        );
+    }
     let to_anomaly = |(CallError { call, reason, .. }, count): (&CallError<'_>, usize)| {
         let time = call.invoked.time;
         let node = call
@@ -356,6 +369,13 @@ mod tests {
     }
 
     fn classes_after_probe(events: &[Vec<Json>], node: Option<&str>) -> Vec<ErrorClass> {
+        find_errors(&build_record(events, node))
+            .iter()
+            .map(|error| error.class)
+            .collect()
+    }
+
+    fn build_record(events: &[Vec<Json>], node: Option<&str>) -> RunRecord {
         let header = json!({ "format": "tribunal-history", "version": 1, "nodes": ["n1", "n2"] });
         let mut text = format!("{header}\n");
         for (index, mut event) in events.concat().into_iter().enumerate() {
@@ -363,11 +383,7 @@ mod tests {
             text += &format!("{event}\n");
         }
         let history = journal::read(text.as_bytes()).unwrap().history;
-        let record = RunRecord::from(history.with_probed_node(node.map(Into::into)));
-        find_errors(&record)
-            .iter()
-            .map(|error| error.class)
-            .collect()
+        RunRecord::from(history.with_probed_node(node.map(Into::into)))
     }
 
     #[test]
@@ -442,5 +458,27 @@ mod tests {
             classes(&events),
             [ErrorClass::Relapse, Unexpected, Unexpected]
         );
+    }
+
+    #[test]
+    fn only_an_error_soon_after_a_suspension_is_undecided() {
+        use tribunal_results::Validity::{Invalid, Unknown};
+        for (what, second, expected) in [
+            ("processor", 9, Unknown),
+            ("processor", 30, Invalid),
+            ("nodes", 9, Invalid),
+        ] {
+            let stall = json!({ "time": 8_000_000_000_u64, "process": "nemesis", "type": "info", "f": "machine",
+                "value": { "what": what, "lasted": 6_000_000_000_u64 } });
+            let events = [
+                call(1, "n1", "write", "ok"),
+                vec![stall],
+                call(second, "n1", "write", "info status-500"),
+            ];
+            assert_eq!(
+                check_record(&build_record(&events, None), Budget::default()).validity,
+                expected
+            );
+        }
     }
 }

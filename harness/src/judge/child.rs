@@ -17,6 +17,7 @@ use tribunal_checkers::run::{evidence, fault_audit, obligations};
 use tribunal_checkers::{Budget, Checker, FaultsAndLeaders, custom};
 use tribunal_results::assertion::AssertionLine;
 use tribunal_results::history::journal::Journal;
+use tribunal_results::history::suspensions::Suspensions;
 use tribunal_results::run::RunDir;
 use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::verdict::gap_tally::WRONG_ANSWERS;
@@ -563,7 +564,8 @@ fn read_record(dir: &RunDir, plan: &Plan) -> anyhow::Result<(RunRecord, bool)> {
     let journal = record::history(&dir.history())?;
     let is_torn = journal.truncated;
     let nodes = journal.header.nodes.iter();
-    let logs = nodes.map(|node| read_node_log(dir, node, &journal.header.assume));
+    let suspensions = Suspensions::of(&journal.history);
+    let logs = nodes.map(|node| read_node_log(dir, node, &journal.header.assume, &suspensions));
     let logs = logs.chain(client_log(dir)).collect();
     let record = RunRecord {
         logs,

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use tribunal_checkers::consistency::convergence::UNREAD_FOLLOWERS;
 use tribunal_checkers::custom::RULES;
 use tribunal_results::history::fault_type::FaultType;
+use tribunal_results::history::suspensions::MACHINE_STALLED;
 use tribunal_results::text::join;
 use tribunal_results::verdict::gap::{BROKEN_SETUP, Gap, GapKind, classify};
 use tribunal_results::verdict::gates::{self, GateOutcome};
@@ -55,7 +56,10 @@ pub fn conclude(plan: &Plan, judgement: &Judgement, execution: &ExecutionOutcome
     let unsettled = withdraw_unsettled_rules(plan, judgement, execution);
     let mut judgement = unsettled.unwrap_or_else(|| judgement.clone());
     withdraw_effects_of_full_disk(plan, &mut judgement, execution);
+    withdraw_effects_of_suspension(plan, &mut judgement);
     if let Some(settings) = VariedSettings::of(&plan.target.options).describe() {
+        // A saved failure may have a value that the suite no longer lists, and that has no label.
+        let settings = crate::program::secrets::mask_secrets(&settings);
         let anomalies = judgement
             .verdicts
             .iter_mut()
@@ -130,6 +134,30 @@ fn withdraw_effects_of_full_disk(
         return;
     };
     judgement.error.get_or_insert(error);
+    withdraw_crashes_and_outages(
+        plan,
+        judgement,
+        DISK_FULL,
+        "the disk of this machine was full",
+    );
+}
+
+/// A node that exited while the controller was suspended stays down, which explains an outage.
+fn withdraw_effects_of_suspension(plan: &Plan, judgement: &mut Judgement) {
+    let crashes = judgement
+        .verdicts
+        .iter()
+        .find(|it| it.checker == "crash-log");
+    if crashes
+        .and_then(|it| it.unknown.as_ref())
+        .is_some_and(|it| it.code == MACHINE_STALLED)
+    {
+        let cause = "a node exited while this machine stalled or was busy";
+        withdraw_crashes_and_outages(plan, judgement, MACHINE_STALLED, cause);
+    }
+}
+
+fn withdraw_crashes_and_outages(plan: &Plan, judgement: &mut Judgement, code: &str, cause: &str) {
     let has_background_work = plan
         .custom_options()
         .is_some_and(|options| options.catch_up_time().is_some());
@@ -139,8 +167,8 @@ fn withdraw_effects_of_full_disk(
             || is_liveness_checker(checker)
             || (checker == RULES && has_background_work);
         if is_explained && verdict.validity == Validity::Invalid {
-            let text = format!("the disk of this machine was full: {}", verdict.summary);
-            *verdict = Verdict::unknown(checker, DISK_FULL, text);
+            let text = format!("{cause}: {}", verdict.summary);
+            *verdict = Verdict::unknown(checker, code, text);
         }
     }
 }

@@ -5,13 +5,17 @@
 
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Read as _};
+use std::ops::Range;
 use std::path::Path;
 
 use tribunal_checkers::run::{crash_log, protocol};
+use tribunal_results::history::suspensions::Suspensions;
 use tribunal_results::record::LogGap;
 use tribunal_results::run::RunDir;
+use tribunal_results::text::clip;
 use tribunal_results::{Assumptions, NodeLog};
 
+use crate::record::logs::LineTimes;
 use crate::record::{self, ASSERTIONS, LOG_BYTES_MAX};
 
 /// Longer lines are examined in pieces of this many bytes.
@@ -21,13 +25,33 @@ const PIECE_OVERLAP: usize = 512;
 /// How many bytes of crash and protocol-violation lines are kept from the early part of a log. The
 /// same limit applies separately to tracebacks.
 const FINDINGS_MAX: usize = 4 << 20;
+/// The maximum length of a quoted line, in characters.
+const QUOTED_MAX: usize = 160;
 
-pub(super) fn read_node_log(dir: &RunDir, node: &str, assume: &Assumptions) -> NodeLog {
+pub(super) fn read_node_log(
+    dir: &RunDir,
+    node: &str,
+    assume: &Assumptions,
+    suspensions: &Suspensions,
+) -> NodeLog {
     let mut lines = Vec::new();
     for name in ["stderr", "stdout"] {
-        let mut filter = LogFilter::default();
-        let result = filter.read_log_file(&dir.node(node).join(name), assume);
+        let path = dir.node(node).join(name);
+        let times = std::cell::LazyCell::new(|| LineTimes::read(&path));
+        let reactions = suspensions
+            .reaction_periods()
+            .map(|it| times.count_until(*it.start())..times.count_until(*it.end()));
+        let mut filter = LogFilter {
+            reactions: reactions.collect(),
+            ..LogFilter::default()
+        };
+        let result = filter.read_log_file(&path, assume);
         lines.append(&mut filter.lines);
+        lines.extend(
+            filter
+                .undecided
+                .map(|line| LogGap::Unchecked(Suspensions::explain(&line)).to_string()),
+        );
         if filter.dropped > 0 {
             let reason = format!(
                 "{name} has too many suspicious lines; {} were not checked",
@@ -63,6 +87,10 @@ struct LogFilter {
     finding_bytes: usize,
     traceback_bytes: usize,
     dropped: u64,
+    /// The numbers of the lines that may be reactions to a suspension of the controller.
+    reactions: Vec<Range<usize>>,
+    /// The first of these lines that reports a crash.
+    undecided: Option<String>,
 }
 
 impl LogFilter {
@@ -73,7 +101,7 @@ impl LogFilter {
         }
         let mut remaining = metadata.len();
         let mut input = BufReader::new(File::open(path)?.take(remaining));
-        let mut piece = Vec::new();
+        let (mut piece, mut number) = (Vec::new(), 0);
         loop {
             let count = (&mut input).take(PIECE_MAX).read_until(b'\n', &mut piece)? as u64;
             if count == 0 {
@@ -81,13 +109,21 @@ impl LogFilter {
             }
             remaining -= count;
             let text = String::from_utf8_lossy(&piece);
-            let line = text.trim_end_matches(['\n', '\r']);
+            let mut line = text.trim_end_matches(['\n', '\r']);
+            if self.reactions.iter().any(|it| it.contains(&number))
+                && crash_log::is_crash(line, assume)
+            {
+                self.undecided
+                    .get_or_insert_with(|| clip(line.trim(), QUOTED_MAX).into_owned());
+                line = "";
+            }
             if remaining < LOG_BYTES_MAX {
                 self.keep_line(line);
             } else {
                 self.filter_line(line, assume);
             }
             let overlap = if piece.ends_with(b"\n") {
+                number += 1;
                 0
             } else {
                 PIECE_OVERLAP
@@ -147,7 +183,12 @@ mod tests {
         std::fs::create_dir_all(dir.node("n1")).unwrap();
         prepare(&dir.node("n1").join("stderr"));
         let record = RunRecord {
-            logs: vec![read_node_log(&dir, "n1", &Assumptions::default())],
+            logs: vec![read_node_log(
+                &dir,
+                "n1",
+                &Assumptions::default(),
+                &Suspensions::default(),
+            )],
             ..RunRecord::default()
         };
         crash_log::CrashLogChecker.check(&record, Budget::default())

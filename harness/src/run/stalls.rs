@@ -146,7 +146,7 @@ impl StallMonitor {
     /// Begins to watch the processors, and the disk of the run directory.
     pub fn watch(recorder: &Arc<Recorder>, dir: &RunDir) -> std::io::Result<Self> {
         let [processor, disk] =
-            ["processor", "disk"].map(|resource| StallProbe::new(resource, recorder));
+            [MachineStall::PROCESSOR, "disk"].map(|resource| StallProbe::new(resource, recorder));
         // The file has no name, and is removed when it is closed.
         let file = tempfile::tempfile_in(dir.path())?;
         let (stop_disk, stop_signal) = channel::<()>();

@@ -281,6 +281,9 @@ impl MachineStall {
     /// CPU. `lasted` is then an upper bound on the total time that all nodes waited.
     pub const NODES: &str = "nodes";
 
+    /// The value of `what` if the controller did not run, as after Ctrl-Z.
+    pub const PROCESSOR: &str = "processor";
+
     /// Whether the machine itself stalled, and not only the nodes.
     pub fn is_of_machine(&self) -> bool {
         self.what != Self::NODES

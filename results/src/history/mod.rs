@@ -29,6 +29,8 @@ pub mod replica;
 #[doc(hidden)]
 pub mod request;
 #[doc(hidden)]
+pub mod suspensions;
+#[doc(hidden)]
 pub mod timeline;
 #[doc(hidden)]
 pub mod times;
@@ -383,6 +385,12 @@ impl History {
     /// nodes were waiting for a CPU.
     pub fn stood_still(&self, from: Nanos, to: Nanos) -> Nanos {
         self.standstills_covered(from, to, |_| true)
+    }
+
+    /// The time between `from` and `to`, without the stalls of the whole machine.
+    #[doc(hidden)]
+    pub fn running_time(&self, from: Nanos, to: Nanos) -> Nanos {
+        to.saturating_sub(from) - self.standstills_covered(from, to, MachineStall::is_of_machine)
     }
 
     /// Like [`stood_still`](Self::stood_still), but only for the stalls that `is_counted` accepts.

@@ -69,7 +69,7 @@ pub static REASONS: [ReasonCode; 30] = [
     reason_code("malformed-journal", ReasonScope::Inconclusive, "The message journal is inconsistent."),
     reason_code("never-served", ReasonScope::Inconclusive, "A node exited before it was ever ready. It may have been started with wrong arguments."),
     reason_code("disk-full", ReasonScope::Inconclusive, "A node exited because the disk of this machine was full."),
-    reason_code("machine-stood-still", ReasonScope::Inconclusive, "This machine stalled while the system recovered."),
+    reason_code("machine-stood-still", ReasonScope::Inconclusive, "This machine stalled, or Tribunal was suspended, which may explain a late recovery, an error or an exit."),
     reason_code("not-answering", ReasonScope::Inconclusive, "At the end of the run, a node was down, or operations were no longer acknowledged. The system may not have recovered."),
     reason_code("partial", ReasonScope::Inconclusive, "Operations of an imported history were skipped, and may have changed values that other operations read."),
     reason_code(LOST_EVIDENCE, ReasonScope::Inconclusive, "Part of the record was lost or unparsable, and could hide a violation."),

@@ -32,7 +32,7 @@ pub(super) fn measure_availability(history: &History, spans: &[FaultSpan]) -> Op
     };
     for span in partitions {
         let majority = majority_side(&nodes, &span.links);
-        for call in history.calls() {
+        for call in super::latency::measurable_calls(history) {
             let (Some(node), Some(answered)) = (&call.node, was_answered_during(call, span)) else {
                 continue;
             };

@@ -30,7 +30,7 @@ pub(super) fn measure_recovery_times(
         let duration = recovery
             .answered
             .filter(|at| next.is_none_or(|next| *at <= next))
-            .map(|at| at - recovery.requested.unwrap_or(recovery.ready));
+            .map(|at| history.running_time(recovery.requested.unwrap_or(recovery.ready), at));
         recoveries
             .entry(span.fault.clone())
             .or_default()

@@ -34,11 +34,11 @@ fn measure_takeover(strike: &HolderStrike, history: &History) -> Option<Outage> 
         .find_last_claim(history)
         .map_or(0, |it| it.invoked.time);
     Some(Outage {
-        takeover_ns: Some(taken_at.saturating_sub(strike.at)),
+        takeover_ns: Some(history.running_time(strike.at, taken_at)),
         overlap_ns: strike
             .notice_due
             .filter(|_| strike.is_asked)
-            .map(|_| claimed.saturating_sub(taken_at)),
+            .map(|_| history.running_time(taken_at, claimed)),
         ..Outage::default()
     })
 }

@@ -8,7 +8,7 @@ use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -42,21 +42,8 @@ impl LogFile {
         nodes.iter().flat_map(files).collect()
     }
 
-    /// Empty if they were not recorded.
     pub(super) fn read_times(&self) -> LineTimes {
-        let parse = |line: String| {
-            let (time, count) = line.split_once(' ')?;
-            time.parse().ok().zip(count.parse().ok())
-        };
-        let files = File::open(self.path.with_extension("times")).into_iter();
-        let mut times = Vec::from_iter(
-            files
-                .flat_map(|it| BufReader::new(it).lines().map_while(Result::ok))
-                .filter_map(parse),
-        );
-        // A full disk may have cut the last entry.
-        times.dedup_by(|next: &mut (Nanos, usize), last| next.1 <= last.1);
-        LineTimes(times)
+        LineTimes::read(&self.path)
     }
 
     /// Visits the lines in these ranges, which are sorted by their starts, with their numbers.
@@ -95,10 +82,27 @@ impl LogFile {
 }
 
 /// Times, each with the number of lines that had begun by then.
-pub(super) struct LineTimes(Vec<(Nanos, usize)>);
+pub(crate) struct LineTimes(Vec<(Nanos, usize)>);
 
 impl LineTimes {
-    pub(super) fn count_until(&self, time: Nanos) -> usize {
+    /// Empty if they were not recorded.
+    pub(crate) fn read(log: &Path) -> Self {
+        let parse = |line: String| {
+            let (time, count) = line.split_once(' ')?;
+            time.parse().ok().zip(count.parse().ok())
+        };
+        let files = File::open(log.with_extension("times")).into_iter();
+        let mut times = Vec::from_iter(
+            files
+                .flat_map(|it| BufReader::new(it).lines().map_while(Result::ok))
+                .filter_map(parse),
+        );
+        // A full disk may have cut the last entry.
+        times.dedup_by(|next: &mut (Nanos, usize), last| next.1 <= last.1);
+        Self(times)
+    }
+
+    pub(crate) fn count_until(&self, time: Nanos) -> usize {
         self.0[..self.0.partition_point(|it| it.0 <= time)]
             .last()
             .map_or(0, |it| it.1)
@@ -177,7 +181,7 @@ impl LogClock {
                 while is_running {
                     is_running = stopped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout);
                     for (file, state) in &mut files {
-                        // The node may not have started yet, and no verdict depends on the times.
+                        // The node may not have started yet. A line without a time is never excused.
                         let _retried = FollowedLog::poll(state, file, clock, &mut buffer);
                     }
                 }

@@ -10,6 +10,6 @@ mod clock;
 mod pattern;
 mod select;
 
-pub(crate) use self::clock::LogClock;
+pub(crate) use self::clock::{LineTimes, LogClock};
 pub(crate) use self::pattern::{UsualPatterns, reduce_line};
 pub(crate) use self::select::{find_unusual_lines, read_excerpts};

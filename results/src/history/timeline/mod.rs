@@ -22,11 +22,12 @@ pub use self::faults::FaultLog;
 pub use self::leaders::{Failover, Leaders, Leadership};
 pub use self::recovery::{NodeRecovery, WriteOutage, is_served};
 use super::endpoint::group_name;
+use super::fault::covered;
 use super::fault_type::FaultEffect;
 use super::times::LEADER_REPORT_DELAY;
 use crate::{
-    Call, EventBody, FaultEvent, FaultPhase, FaultSpan, History, HistoryEvent, LeaderEvent, Nanos,
-    NodeId, Outcome, Process,
+    Call, EventBody, FaultEvent, FaultPhase, FaultSpan, History, HistoryEvent, LeaderEvent,
+    MachineStall, Nanos, NodeId, Outcome, Process,
 };
 
 #[derive(Debug, Default)]
@@ -45,6 +46,8 @@ pub struct Timeline {
     open: Vec<usize>,
     /// By the position of each fault after the first write.
     outages: BTreeMap<usize, WriteOutage>,
+    /// When the machine stalled, which is no outage of the system.
+    stalls: Vec<(Nanos, Nanos)>,
 }
 
 impl Timeline {
@@ -65,6 +68,10 @@ impl Timeline {
         }
         events.sort_by_key(|(time, _)| *time);
         let mut timeline = Self::default();
+        // A stall is recorded after the answers that it has delayed.
+        for (end, stall) in history.standstills() {
+            timeline.observe_stall(*end, stall);
+        }
         for (time, event) in events {
             match event {
                 Event::Invoke(call) => timeline.begin_write(time, call.process),
@@ -91,6 +98,7 @@ impl Timeline {
             }
             (EventBody::Fault(fault), _) => self.observe_fault(event.time, fault),
             (EventBody::Leader(claim), _) => self.observe_claim(event.time, claim),
+            (EventBody::Machine(stall), _) => self.observe_stall(event.time, stall),
             _ => {}
         }
     }
@@ -182,14 +190,25 @@ impl Timeline {
         let spans = self.faults.spans();
         let open = || self.open.iter().map(|at| (*at, &spans[*at]));
         let all_healed = open().map(|(_, it)| it.end()).fold(since, Nanos::max);
+        let stalls = &self.stalls[self.stalls.partition_point(|(_, end)| *end <= since)..];
+        let running_time = |from: Nanos| {
+            let earlier = stalls.iter().copied().filter(|(start, _)| *start < until);
+            until.saturating_sub(from) - covered(earlier.collect(), from, until)
+        };
         for (at, fault) in open().filter(|(_, it)| it.end() >= self.last_served) {
-            let length = until.saturating_sub(since.max(fault.from));
+            let length = running_time(since.max(fault.from));
             let outage = self.outages.entry(at).or_default();
             outage.length = outage.length.max(length);
-            outage.after_heal = outage.after_heal.max(until.saturating_sub(all_healed));
+            outage.after_heal = outage.after_heal.max(running_time(all_healed));
         }
         self.open
             .retain(|at| *at == latest || spans[*at].to.is_none());
+    }
+
+    fn observe_stall(&mut self, end: Nanos, stall: &MachineStall) {
+        if stall.is_of_machine() {
+            self.stalls.push((end.saturating_sub(stall.lasted), end));
+        }
     }
 
     fn observe_fault(&mut self, time: Nanos, event: &FaultEvent) {
@@ -232,7 +251,7 @@ mod tests {
     const SECOND: Nanos = 1_000_000_000;
 
     /// Each word takes a second: a write that succeeds (`+n1`) or fails (`-n1`), a claim to lead (`!n1`),
-    /// its withdrawal (`?n1`), a kill (`<n1`), or its heal (`>`).
+    /// its withdrawal (`?n1`), a kill (`<n1`), its heal (`>`), or a stall of the machine (`~`).
     fn follow(script: &str) -> Timeline {
         let mut timeline = Timeline::default();
         for (second, word) in (0..).zip(script.split(' ')) {
@@ -247,6 +266,13 @@ mod tests {
             match sign {
                 "<" => timeline.observe_fault(time, &fault("inject")),
                 ">" => timeline.observe_fault(time, &fault("healed")),
+                "~" => timeline.observe_stall(
+                    time,
+                    &MachineStall {
+                        what: MachineStall::PROCESSOR.into(),
+                        lasted: SECOND,
+                    },
+                ),
                 "!" | "?" => timeline.observe_claim(
                     time,
                     &LeaderEvent {
@@ -394,6 +420,20 @@ mod tests {
         ] {
             let found = follow(script).find_successor(&["n1".into()], 2 * SECOND);
             assert_eq!(found.as_deref(), expected, "{script}");
+        }
+    }
+
+    #[test]
+    fn a_stall_of_the_machine_is_no_outage() {
+        for (script, expected) in [
+            ("+n1 <n1 -n1 -n1 > -n1 +n1", [4, 2]),
+            ("+n1 ~ <n1 -n1 ~ > ~ +n1 ~", [2, 1]),
+        ] {
+            let outage = *follow(script).outages().next().unwrap().1;
+            assert_eq!(
+                [outage.length, outage.after_heal],
+                expected.map(|it| it * SECOND)
+            );
         }
     }
 }
