@@ -23,7 +23,7 @@ while IFS= read -r line; do
     *) answer '"fail","error":"not-supported"' && continue ;;
   esac
   seconds=$(printf '%d.%03d' $((patience / 1000)) $((patience % 1000)))
-  reply=$(curl -s --max-time "$seconds" -w '\n%{http_code}' "${call[@]}" "http://$addr/$key")
+  reply=$(curl -s --noproxy '*' --max-time "$seconds" -w '\n%{http_code}' "${call[@]}" "http://$addr/$key")
   code=$? status=${reply##*$'\n'} text=${reply%$'\n'*}
   case "$code $status $f" in
     "0 200 read") # Only numbers are valid values.

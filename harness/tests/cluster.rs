@@ -481,30 +481,6 @@ async fn shared_memory_survives_a_kill_and_is_removed_only_if_a_node_created_it(
 }
 
 #[tokio::test]
-async fn a_file_in_shared_memory_is_removed_only_if_a_node_created_it() {
-    let foreign = tempfile::NamedTempFile::new_in("/dev/shm").unwrap();
-    let own = foreign.path().with_extension("own");
-    let dir = tempfile::tempdir().unwrap();
-    let ground = Ground::new(dir.path());
-    // The exit of an orphan makes the reaper take a sample.
-    let script = format!(
-        r#"python3 -c 'import mmap, os, signal, sys
-files = [os.open(it, os.O_RDWR | os.O_CREAT) for it in sys.argv[1:]]
-maps = [os.ftruncate(it, 1) or mmap.mmap(it, 1) for it in files]
-print(1, flush=True); signal.pause()' {own:?} {:?} > mapped &
-        until test -s mapped; do sleep 0.01; done
-        for sample in 1 2; do orphan=$(sleep 0.1 & echo $!); while test -e /proc/$orphan; do sleep 0.01; done; done
-        {IDLE}"#,
-        foreign.path()
-    );
-    let (cluster, _events) = ground.start_ready(&[&script]).await;
-    cluster.kill("n1").await.unwrap();
-    assert!(own.exists());
-    assert_eq!(cluster.stop().await, [""; 0]);
-    assert!(foreign.path().exists() && !own.exists());
-}
-
-#[tokio::test]
 async fn a_cluster_that_is_dropped_takes_everything_with_it() {
     let dir = tempfile::tempdir().unwrap();
     let ground = Ground::new(dir.path());

@@ -102,6 +102,7 @@ mod slips;
 mod slow_systems;
 mod stores;
 mod suite;
+mod surroundings;
 mod switch;
 mod tidy;
 mod triage;

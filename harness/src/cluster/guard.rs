@@ -13,6 +13,8 @@
 //! group, `~PATH` names a directory to remove when all processes are gone. `*PATH` names one in
 //! which to mask secrets then, unless `alive` follows. The secrets arrive as JSON arrays.
 //!
+//! However the run ends, the guard removes its files in `/dev/shm`, and names on stderr those that it leaves.
+//!
 //! The guard waits for reapers instead of killing them, since only they can find all their descendants.
 
 use std::collections::BTreeSet;
@@ -33,10 +35,13 @@ use tokio::time::timeout;
 use super::error::ClusterError;
 use super::ownership::RUN_VARIABLE;
 use super::procfs::{self, kill_group, kill_process};
+use super::shared_files::SharedFiles;
 use crate::program::{lock, secrets, terminal};
 
 /// The guard prints this on stderr when it is ready, followed by the path of its executable.
 const READY_PREFIX: &str = "watching as ";
+/// Begins the note about a file that a run may have created, but did not remove.
+pub(crate) const LEFT_BEHIND: &str = "not removed, since the run may not own it: ";
 /// The timeout for the guard to start, and to exit.
 const GUARD_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of rounds in which the guard kills remaining processes. With the pause
@@ -135,7 +140,11 @@ impl GuardProcess {
     async fn clean_up_and_wait(&self) -> Option<String> {
         self.close_pipe();
         let mut process = lock(&self.process).take()?;
-        match timeout(GUARD_TIMEOUT, process.wait()).await {
+        let exit = async {
+            report_left_files(&mut process).await;
+            process.wait().await
+        };
+        match timeout(GUARD_TIMEOUT, exit).await {
             Ok(Ok(status)) if status.success() => None,
             Ok(Ok(status)) => Some(format!("the guard process exited early: {status}")),
             Ok(Err(error)) => Some(format!("cannot wait for the guard process: {error}")),
@@ -238,7 +247,7 @@ fn spawn_guard(program: &Path, lock: OwnedFd) -> io::Result<(Child, PipeWriter)>
 }
 
 async fn read_first_line(process: &mut Child) -> String {
-    let Some(stderr) = process.stderr.take() else {
+    let Some(stderr) = process.stderr.as_mut() else {
         return String::new();
     };
     let mut line = String::new();
@@ -250,22 +259,48 @@ async fn read_first_line(process: &mut Child) -> String {
     }
 }
 
+async fn report_left_files(process: &mut Child) {
+    let Some(stderr) = process.stderr.take() else {
+        return;
+    };
+    let mut lines = BufReader::new(stderr).lines();
+    while let Ok(Some(line)) = lines.next_line().await {
+        tracing::warn!("{line}");
+        note!("{line}");
+    }
+}
+
 /// Runs the guard: `tribunal guard`. To be called before any thread is started.
 pub fn guard_main() -> ExitCode {
     let executable = std::env::current_exe().unwrap_or_default();
+    // Without inotify, no file is known to be the run's, and all stay.
+    let (mut shared_files, mut tracker) = (SharedFiles::watch().ok(), None);
     terminal::print_diagnostic(format_args!("{READY_PREFIX}{}", executable.display()));
     let mut watched = CleanupTargets::default();
-    for line in io::stdin().lock().lines().map_while(Result::ok) {
-        if line == "done" {
-            return ExitCode::SUCCESS;
-        }
-        watched.apply_command(&line);
+    let is_dismissed = io::stdin()
+        .lock()
+        .lines()
+        .map_while(Result::ok)
+        .any(|line| {
+            watched.apply_command(&line);
+            if let Some(marker) = &watched.marker
+                && let Some(files) = shared_files.take()
+            {
+                tracker = files.track(marker.clone()).ok();
+            }
+            line == "done"
+        });
+    let mut code = ExitCode::SUCCESS;
+    if !is_dismissed {
+        code = watched.clean_up();
+        watched
+            .unmasked
+            .iter()
+            .for_each(|path| secrets::mask_files(path));
     }
-    let code = watched.clean_up();
-    watched
-        .unmasked
-        .iter()
-        .for_each(|path| secrets::mask_files(path));
+    for path in tracker.into_iter().flat_map(|it| it.clean_up()) {
+        terminal::print_diagnostic(format_args!("{LEFT_BEHIND}{}", path.display()));
+    }
     code
 }
 

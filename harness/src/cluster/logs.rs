@@ -142,24 +142,28 @@ impl NodeLogFiles {
     /// Copies the first source to stdout and the second to stderr, until their writers are gone.
     pub(super) fn copy_from(&self, sources: Vec<OwnedFd>) -> io::Result<()> {
         let (stdout, stderr, _) = self.open_for_append()?;
+        let mut pairs = sources.into_iter().zip([stdout, stderr]);
+        pairs.try_for_each(|(source, log)| self.copy_to(log, source))
+    }
+
+    /// Copies a source to one of the logs, until its writers are gone.
+    pub(super) fn copy_to(&self, log: File, source: OwnedFd) -> io::Result<()> {
         let mut pipes = lock(&self.pipes);
         pipes.retain(|pipe| pipe.strong_count() > 0);
-        for (source, log) in sources.into_iter().zip([stdout, stderr]) {
-            fcntl(&source, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
-            let pipe = Arc::new(LogPipe {
-                source: source.into(),
-                log: Mutex::new(log),
-            });
-            pipes.push(Arc::downgrade(&pipe));
-            let copy = move || {
-                while pipe.copy_available() {
-                    let mut readable = [PollFd::new(pipe.source.as_fd(), PollFlags::POLLIN)];
-                    // After an error, the next read decides whether to go on.
-                    let _ = poll(&mut readable, PollTimeout::NONE);
-                }
-            };
-            std::thread::Builder::new().name("log".into()).spawn(copy)?;
-        }
+        fcntl(&source, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
+        let pipe = Arc::new(LogPipe {
+            source: source.into(),
+            log: Mutex::new(log),
+        });
+        pipes.push(Arc::downgrade(&pipe));
+        let copy = move || {
+            while pipe.copy_available() {
+                let mut readable = [PollFd::new(pipe.source.as_fd(), PollFlags::POLLIN)];
+                // After an error, the next read decides whether to go on.
+                let _ = poll(&mut readable, PollTimeout::NONE);
+            }
+        };
+        std::thread::Builder::new().name("log".into()).spawn(copy)?;
         Ok(())
     }
 

@@ -15,6 +15,7 @@
 //! | `spawn` | starts processes, from threads that live as long as the cluster |
 //! | `reaper` | the parent of a node or an adapter, which cleans up after it |
 //! | [`guard`] | cleans up after a run whose controller has ended |
+//! | `shared_files` | finds and removes the files that a run creates in `/dev/shm` |
 //! | [`addresses`] | reserves loopback addresses |
 //! | `ownership` | which run and node a process belongs to; processes of killed runs |
 //! | `bypass`, `inspector`, `channels` | watch for connections and sockets that could bypass the fabric |
@@ -58,6 +59,7 @@ mod ready;
 mod reaper;
 mod restart;
 mod restart_loop;
+mod shared_files;
 mod signals;
 mod socket_query;
 mod socket_tables;

@@ -19,6 +19,7 @@ use tribunal_results::run::RunDir;
 use tribunal_results::{NodeEvent, NodeId, NodeState};
 use tribunal_targets::custom::command::short_command;
 use tribunal_targets::custom::command::template::TemplateVariables;
+use tribunal_targets::target::no_proxy::ProxyExemption;
 use tribunal_targets::target::shape::Hosting;
 use tribunal_targets::{MemberChange, NodeSpec, Status, System};
 
@@ -74,6 +75,7 @@ pub struct Cluster {
     pub(super) context: Arc<ClusterContext>,
     pub(super) marker: String,
     _block: Arc<AddressBlock>,
+    _no_proxy: ProxyExemption,
 }
 
 impl Cluster {
@@ -153,6 +155,7 @@ impl Cluster {
             nodes.push(ClusterNode::new(spec, location, disk, logs, Arc::clone(&context)).into());
         }
         Ok(Arc::new(Self {
+            _no_proxy: exempt_from_proxy(&nodes),
             ids: nodes.iter().map(|node| node.id().clone()).collect(),
             nodes,
             context,
@@ -294,6 +297,13 @@ impl Cluster {
         self.find_node(node)
             .map_err(|name| ClusterError::UnknownNode(name).to_string())
     }
+}
+
+fn exempt_from_proxy(nodes: &[Arc<ClusterNode>]) -> ProxyExemption {
+    let addresses = nodes
+        .iter()
+        .flat_map(|it| [it.location.listen, it.location.probe]);
+    ProxyExemption::new(BTreeSet::from_iter(addresses.map(|it| it.ip())))
 }
 
 /// Collects the mounts of the run's containers. Only nodes with their own network can have one.

@@ -18,6 +18,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use tribunal_nemesis::context::clocks::Skew;
 use tribunal_nemesis::fabric::switch::NodeNetwork;
+use tribunal_targets::target::no_proxy;
 use tribunal_targets::target::reaper::{PendingReaper, Reaper};
 use tribunal_targets::{Launch, NodeSpec};
 
@@ -189,20 +190,7 @@ pub(super) fn build_command(
     marks: [(&str, &str); 2],
 ) -> io::Result<(Command, Option<PendingReaper>, LogStart)> {
     std::fs::create_dir_all(&spec.data)?;
-    for (path, content) in &launch.files {
-        if let Some(folder) = path.parent() {
-            std::fs::create_dir_all(folder)?;
-        }
-        // Before this restart, the node may have replaced the file with a symbolic link to a path
-        // outside the run directory.
-        if path.is_symlink() {
-            std::fs::remove_file(path)?;
-        }
-        // Another node in the same directory may be reading the file.
-        if !path.is_file() || std::fs::read(path).ok().as_deref() != Some(content.as_bytes()) {
-            std::fs::write(path, content)?;
-        }
-    }
+    write_files(launch)?;
     let (stdout, stderr, log_start) = logs.open_for_append()?;
     let with_path =
         |path: &PathBuf, e: io::Error| io::Error::new(e.kind(), format!("{}: {e}", path.display()));
@@ -217,9 +205,20 @@ pub(super) fn build_command(
             .map_err(|e| with_path(path, e))?,
         None => stdout,
     };
+    // A node that speaks through its standard streams expects pipes for all three, as Maelstrom gives it.
+    let stderr = match launch.stdout {
+        Some(_) => {
+            let (reader, writer) = io::pipe()?;
+            logs.copy_to(stderr, reader.into())?;
+            Stdio::from(writer)
+        }
+        None => stderr.into(),
+    };
     let mut command = Command::new(program);
     if launch.container.is_some() {
         command.env_clear();
+    } else {
+        command.envs(no_proxy::variables());
     }
     command
         .args(&launch.args)
@@ -239,6 +238,24 @@ pub(super) fn build_command(
         PendingReaper::insert(&mut command)?
     };
     Ok((command, reaper, log_start))
+}
+
+fn write_files(launch: &Launch) -> io::Result<()> {
+    for (path, content) in &launch.files {
+        if let Some(folder) = path.parent() {
+            std::fs::create_dir_all(folder)?;
+        }
+        // Before this restart, the node may have replaced the file with a symbolic link to a path
+        // outside the run directory.
+        if path.is_symlink() {
+            std::fs::remove_file(path)?;
+        }
+        // Another node in the same directory may be reading the file.
+        if !path.is_file() || std::fs::read(path).ok().as_deref() != Some(content.as_bytes()) {
+            std::fs::write(path, content)?;
+        }
+    }
+    Ok(())
 }
 
 /// Where a node runs: on a loopback address, or in its own network namespace.

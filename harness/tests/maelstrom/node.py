@@ -9,11 +9,13 @@ and again until it is acknowledged.
 """
 import json
 import os
+import stat
 import subprocess
 import sys
 import threading
 import time
 
+assert all(stat.S_ISFIFO(os.fstat(it).st_mode) for it in range(3)), "Maelstrom gives a node three pipes"
 workload, mistake = sys.argv[1], (sys.argv[2:] or [""])[0]
 lock = threading.RLock()
 me, peers, next_id = "", [], 0

@@ -15,6 +15,7 @@
 //! | `login` | the credentials that a worker keeps across connections |
 //! | [`assertion_files`] | the files to which assertions inside nodes and clients write |
 //! | [`network`] | the delay or loss of single messages, for targets whose messages the controller routes |
+//! | `no_proxy` | exempts the nodes from the user's HTTP proxy |
 //! | [`program`] | finds installed programs and their versions |
 //! | `reaper` | keeps all processes of a node or an adapter together |
 //! | `tls` | TLS settings of clients |
@@ -31,6 +32,8 @@ mod limits;
 mod lock_clients;
 mod login;
 pub mod network;
+#[doc(hidden)]
+pub mod no_proxy;
 pub mod program;
 #[doc(hidden)]
 pub mod reaper;

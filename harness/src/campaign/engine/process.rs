@@ -15,6 +15,7 @@ use tokio::sync::watch;
 
 use super::trial::{Execution, NOT_BEGUN, TrialExecutor, TrialRequest, TrialResult};
 use crate::cluster::CleanupGuard;
+use crate::cluster::guard::LEFT_BEHIND;
 use crate::program::child::die_with_parent;
 use crate::program::secrets;
 use crate::suite::{self, plan::Plan};
@@ -119,13 +120,16 @@ async fn run_tribunal(arguments: Vec<OsString>, mut stop: watch::Receiver<bool>)
         }
     };
     let output = output.map_err(|e| format!("cannot wait for the run: {e}"))?;
+    let text = String::from_utf8_lossy(&output.stderr);
+    for line in text.lines().filter(|it| it.starts_with(LEFT_BEHIND)) {
+        note!("{line}");
+    }
     // The signal arrived before the child had installed its handler.
     if output.stdout.is_empty() && output.status.signal() == Some(Signal::SIGTERM as i32) {
         return Err(NOT_BEGUN.to_owned());
     }
     serde_json::from_slice(&output.stdout).map_err(|_| {
         // Without a result, the error or else the last line of standard error is the best explanation.
-        let text = String::from_utf8_lossy(&output.stderr);
         let error = text.lines().rfind(|line| line.starts_with("error"));
         let last = error.or_else(|| text.lines().rfind(|line| !line.trim().is_empty()));
         last.unwrap_or("the run exited without any output")

@@ -6,10 +6,8 @@
 //! | `start` | forks the reaper and its program |
 //! | `process` | the reaper itself, `tribunal reap` |
 //! | `shared_memory` | removes the program's System V segments |
-//! | `shared_files` | removes its files in `/dev/shm` |
 
 mod process;
-mod shared_files;
 mod shared_memory;
 mod start;
 

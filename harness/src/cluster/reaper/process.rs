@@ -13,7 +13,6 @@ use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::unistd::{Pid, getpgid};
 
-use super::shared_files::OwnedFiles;
 use super::shared_memory::OwnedSegments;
 use crate::cluster::procfs::{self, ProcessSnapshot, REAPER_ARGUMENTS, kill_together};
 
@@ -45,7 +44,6 @@ struct ReaperProcess {
     /// The daemons that have got SIGTERM.
     terminated: BTreeSet<u32>,
     segments: OwnedSegments,
-    files: OwnedFiles,
 }
 
 impl ReaperProcess {
@@ -62,7 +60,6 @@ impl ReaperProcess {
                 SfdFlags::SFD_NONBLOCK,
             )?,
             segments: OwnedSegments::default(),
-            files: OwnedFiles::new(),
         })
     }
 
@@ -79,7 +76,7 @@ impl ReaperProcess {
         let status = self.status.ok_or(Errno::ECHILD)?;
         self.channel.write_all(&status.to_be_bytes())?;
         // Shared memory survives a crash, and the node's next process may rely on that.
-        if self.segments.has_any() || self.files.has_any() {
+        if self.segments.has_any() {
             let mut closed = [PollFd::new(self.channel.as_fd(), PollFlags::POLLIN)];
             while poll(&mut closed, PollTimeout::NONE) == Err(Errno::EINTR) {}
         }
@@ -142,7 +139,6 @@ impl ReaperProcess {
             let child = unsafe { libc::waitpid(-1, &raw mut status, libc::WNOHANG | libc::__WALL) };
             if child <= 0 {
                 self.segments.claim_new(&reaped);
-                self.files.claim_new();
                 return Ok(child == 0);
             }
             reaped.push(child.cast_unsigned());

@@ -94,6 +94,7 @@ impl Adapter {
         let mut command = Command::new(program);
         command
             .args(args)
+            .envs(crate::target::no_proxy::variables())
             .envs(env.iter().map(|(name, value)| (name, value)))
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())

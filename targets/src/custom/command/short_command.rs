@@ -169,6 +169,7 @@ fn build_command(argv: &[String], env: &[(String, String)]) -> io::Result<Comman
     let mut command = Command::new(program);
     command
         .args(args)
+        .envs(crate::target::no_proxy::variables())
         .envs(env.iter().map(|(name, value)| (name, value)))
         .env(MARK.0, MARK.1)
         .stdin(Stdio::null())
