@@ -8,8 +8,11 @@ use std::process::{Command, Stdio};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use flate2::read::GzDecoder;
+use serde_json::{Value as Json, json};
 
 use crate::common::{text_of, wait_until};
+
+mod every_option;
 
 /// Every secret has these letters, which no encoding changes.
 const PLANTED: &str = "Pl4nted";
@@ -98,9 +101,14 @@ impl Project {
 
 /// Searches all files but the suite. The data that a report embeds is decoded first.
 fn assert_no_secret_below(path: &Path) {
-    if path.is_symlink() || path.ends_with("suite.yaml") {
+    if path.is_symlink() || !(path.is_dir() || path.is_file()) || path.ends_with("suite.yaml") {
         return;
     }
+    assert!(
+        !path.to_string_lossy().contains(PLANTED),
+        "{}",
+        path.display()
+    );
     if path.is_dir() {
         for entry in fs::read_dir(path).unwrap() {
             assert_no_secret_below(&entry.unwrap().path());
@@ -322,5 +330,60 @@ runs:
             !text.lines().any(|line| line.trim().starts_with("::")),
             "{text}"
         );
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_saved_failure_identifies_its_settings_without_secrets_or_paths() {
+    // The bug needs the second value of each setting.
+    let script = r#"[ -f "$FILE" ] && [ "$VERSION ${DB_PASSWORD#*-} ${URL##*/}" = '3.10 second 2' ] && bug=drops-writes
+        exec python3 -S "$0" "${bug:-none}" "$@""#;
+    let store = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/rare_paths.py");
+    let options = json!({
+        "command": ["sh", "-c", script, store, "{{node.host}}", "{{node.port}}"],
+        "env": { "FILE": "{{vary.file}}", "VERSION": "{{vary.version}}", "DB_PASSWORD": "{{vary.word}}", "URL": "{{vary.url}}" },
+        "vary": {
+            "file": ["{{suite.dir}}/missing", "{{suite.dir}}/suite.yaml"],
+            "version": "VERSIONS",
+            "word": ["Pl4nted-first", "Pl4nted-second"],
+            "url": ["db://a:{{env.LOGIN}}@db/1", "db://a:{{env.LOGIN}}@db/2"],
+        },
+        "drawn": { "file": "{{suite.dir}}/suite.yaml", "version": "3.10", "word": "Pl4nted-second", "url": "db://a:{{env.LOGIN}}@db/2" },
+        "client": { "adapter": ["python3", "-S", store, "none"], "operations": ["read", "write"] },
+    });
+    let mut suite = json!({ "runs": [{
+        "target": { "type": "command", "options": options }, "workload": "register", "nodes": 1, "nemesis": "none",
+        "clients": 2, "rate": 200, "time": "500ms", "timeout": "30s", "recovery": "30s", "ready": "60s",
+    }] });
+    let render = |suite: &Json| suite.to_string().replace("\"VERSIONS\"", "[3.1, 3.10]");
+    let project = Project::new(&render(&suite));
+    project.run("run suite.yaml", &[1]);
+    project.run("shrink runs/suite/latest --trials 1 --confirm 1", &[0]);
+    assert_no_secret_below(project.folder.path());
+
+    let file = fs::read_dir(project.path("suite.failures"))
+        .unwrap()
+        .next()
+        .unwrap()
+        .unwrap();
+    let saved = fs::read_to_string(file.path()).unwrap();
+    assert_eq!(
+        serde_yaml::from_str::<Json>(&saved).unwrap()["settings"],
+        json!({ "file": "{{suite.dir}}/suite.yaml", "version": "3.10", "word": "*** #2", "url": "db://a:{{env.LOGIN}}@db/2" })
+    );
+    drop(project);
+    suite["runs"][0]["target"]["options"]["drawn"] = json!({});
+    for (words, code, part) in [(2, 1, "STILL FAILS"), (1, 64, "no longer lists word")] {
+        suite["runs"][0]["target"]["options"]["vary"]["word"]
+            .as_array_mut()
+            .unwrap()
+            .truncate(words);
+        let checkout = Project::new(&render(&suite));
+        fs::create_dir(checkout.path("suite.failures")).unwrap();
+        fs::write(checkout.path("suite.failures/a.failure.yaml"), &saved).unwrap();
+        let text = checkout.run("replay suite.failures/a.failure.yaml", &[code]);
+        assert!(text.contains(part), "{text}");
+        assert_no_secret_below(checkout.folder.path());
     }
 }

@@ -242,7 +242,7 @@ impl Problem {
     }
 
     /// Such as `needs a partition and a crash of db`.
-    pub(crate) fn describe_triggers(&self) -> String {
+    fn describe_triggers(&self) -> String {
         let mut texts = Vec::from_iter(self.triggers.iter().map(|it| it.description.as_str()));
         texts.dedup();
         match (texts.is_empty(), self.is_shrunk) {

@@ -37,7 +37,7 @@ pub(crate) struct Scenario {
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub(crate) shape: Map<String, Json>,
     pub(crate) nemesis: NemesisPlan,
-    /// The values of the target's `vary` that are not the first ones.
+    /// The labels of the values of the target's `vary` that are not the first ones.
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     pub(crate) settings: Map<String, Json>,
 }
@@ -48,7 +48,7 @@ impl Scenario {
         Self {
             load: Some(Load::of(plan)),
             shape: plan.workload.drawn_options(),
-            settings: VariedSettings::of(&plan.target.options).drawn,
+            settings: VariedSettings::of(&plan.target.options).drawn(),
             nemesis: plan.nemesis.clone(),
         }
     }

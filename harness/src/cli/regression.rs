@@ -32,6 +32,14 @@ pub(super) fn prepare_regression(
     current: Option<(&Plan, &PlanOrigin)>,
 ) -> Result<Regression, CliError> {
     if let Some((plan, origin)) = current {
+        if let Some((name, label)) =
+            suite::vary::find_unknown_label(&plan.target.options, &failure.settings)
+        {
+            return Err(usage!(
+                "{}: the suite's `vary` no longer lists {name} = {label}; list it again, or change `settings` in this file",
+                file.display()
+            ));
+        }
         failure.compare_with_suite(plan, origin);
     }
     let plan = current.map(|(plan, origin)| failure.to_plan(plan, origin));

@@ -154,7 +154,7 @@ fn find_suite_change(case: &ReplayCase) -> Option<Gap> {
     (current.workload).set_options(&recorded.workload.drawn_options());
     VariedSettings::set_drawn(
         &mut current.target.options,
-        &VariedSettings::of(&recorded.target.options).drawn,
+        &VariedSettings::of(&recorded.target.options).drawn(),
     );
     let options = |plan: &Plan| {
         plan.workload

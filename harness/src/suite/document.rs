@@ -3,6 +3,7 @@
 use std::cell::OnceCell;
 use std::path::Path;
 
+use saphyr_parser::{Event, Parser, ScalarStyle};
 use serde_json::{Map, Value as Json};
 use serde_yaml::Value as Yaml;
 use tribunal_results::options::forms::describe;
@@ -65,6 +66,27 @@ impl Document {
         } else {
             Err(document.located_error(problems))
         }
+    }
+
+    /// The same document, in which numbers, booleans and nulls are the texts that spell them.
+    pub(super) fn with_scalars_as_text(&self) -> Option<Json> {
+        let (offsets, mut quoted, mut end) = (byte_offsets(&self.text), String::new(), 0);
+        for event in Parser::new_from_str(&self.text) {
+            if let (Event::Scalar(text, ScalarStyle::Plain, _, None), span) = event.ok()?
+                && let Ok(Yaml::Number(_) | Yaml::Bool(_) | Yaml::Null) = yaml::parse(&text)
+                && let Some(&start) = offsets.get(span.start.index())
+                && !text.is_empty()
+                && self.text[start..].starts_with(&*text)
+            {
+                quoted.extend([self.text.get(end..start)?, "'", &text, "'"]);
+                end = start + text.len();
+            }
+        }
+        Some(
+            Self::parse(&self.file, &(quoted + &self.text[end..]))
+                .ok()?
+                .root,
+        )
     }
 
     /// The position of a value, as `FILE:LINE`.

@@ -13,6 +13,7 @@ use super::error::SuiteProblem;
 use super::locate::{PathSegment, ValuePath};
 use crate::program::secrets::{self, GENERATED_PREFIX, VERBATIM_KEY};
 
+pub(super) const SUITE_DIR_VARIABLE: &str = "suite.dir";
 /// The prefix of the comment in a stored plan that gives the path of the suite with its secrets.
 const SOURCE_COMMENT: &str = "# Secrets are read from the environment, or else from: ";
 

@@ -10,8 +10,8 @@ use serde::Deserialize;
 use serde_json::Value as Json;
 use tribunal_results::options;
 use tribunal_results::options::forms::As;
-use tribunal_results::template;
 use tribunal_targets::System;
+use tribunal_targets::custom::command::settings::fill;
 
 use super::catalogue::Catalogue;
 use super::document::{Document, expect_mapping};
@@ -23,6 +23,7 @@ use super::overrides::LoadSettings;
 use super::plan::Plan;
 use super::setting::Setting;
 use super::suggest::advise_on_path;
+use super::vary::WrittenSettings;
 use super::{Overrides, compose, environment, expand, resolve};
 use crate::program::secrets;
 
@@ -128,20 +129,21 @@ fn read_suite(
         SuiteError::for_whole_file("command line", problem.title, "see --help")
     })?;
     let text = source.read_suite_text()?;
-    let mut document = text.parse()?;
+    let (mut document, written) = text.parse()?;
     for file in environment::parse_source_comments(&text.yaml) {
         // Open the original suite only if a secret is missing. The deterministic machine gets a
         // copy of every file that is opened in its trial run, and would get this one, too.
         let is_needed = environment::has_unset_secret(&text.yaml) && file.is_file();
         let original = is_needed.then(|| SuiteSource::File(file.clone()).read_suite_text());
         let original = original.and_then(|text| text.ok()?.parse().ok());
-        environment::recover_secrets(&text.yaml, &file, original.map(|document| document.root));
+        environment::recover_secrets(&text.yaml, &file, original.map(|(it, _)| it.root));
     }
     let file = match source {
         SuiteSource::File(path) => std::path::absolute(path).ok(),
         _ => None,
     };
     let unresolved = environment::expand_variables(&mut document.root, file.as_deref());
+    written.add_labels(&mut document.root);
     let mut unset = SuiteProblems::default();
     unresolved
         .problems
@@ -385,13 +387,14 @@ struct SuiteText {
 }
 
 impl SuiteText {
-    fn parse(&self) -> Result<Document, SuiteError> {
+    fn parse(&self) -> Result<(Document, WrittenSettings), SuiteError> {
         let mut document = Document::parse(&self.file, &self.yaml)?;
+        let written = WrittenSettings::read(&mut document);
         if let Some(dir) = &self.dir {
             secrets::mark_public(&dir.display().to_string());
             substitute_suite_dir(&mut document.root, dir);
         }
-        Ok(document)
+        Ok((document, written))
     }
 }
 
@@ -482,24 +485,11 @@ fn default_suite_name(path: &Path) -> String {
     }
 }
 
-const SUITE_DIR_VARIABLE: &str = "suite.dir";
-
 /// Replaces `{{suite.dir}}` in all strings of a document.
 pub(crate) fn substitute_suite_dir(value: &mut Json, dir: &Path) {
-    match value {
-        Json::String(text) => {
-            let lookup =
-                |name: &str| (name == SUITE_DIR_VARIABLE).then(|| dir.display().to_string());
-            *text = template::substitute(text, lookup);
-        }
-        Json::Array(items) => items
-            .iter_mut()
-            .for_each(|item| substitute_suite_dir(item, dir)),
-        Json::Object(map) => map
-            .values_mut()
-            .for_each(|value| substitute_suite_dir(value, dir)),
-        _ => {}
-    }
+    fill(value, &mut |name| {
+        (name == environment::SUITE_DIR_VARIABLE).then(|| dir.display().to_string())
+    });
 }
 
 #[cfg(test)]

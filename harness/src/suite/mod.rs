@@ -23,6 +23,7 @@
 //! | `load` | reads a suite from a file, or a built-in one |
 //! | `document`, `locate` | text → JSON, and the place of each value |
 //! | `environment` | `{{env.NAME}}`, and the secrets of stored plans |
+//! | `vary` | the spelling and the labels of varied settings |
 //! | `expand` | defaults and matrices → one draft per run |
 //! | `resolve` | draft → plan, checked, with `auto` replaced by faults |
 //! | `name`, `naming`, [`seed`] | names, selection and seeds |
@@ -72,6 +73,7 @@ pub(crate) mod size;
 mod suggest;
 pub(crate) mod system_profile;
 pub mod topology;
+pub(crate) mod vary;
 mod versions;
 mod write;
 

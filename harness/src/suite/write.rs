@@ -90,7 +90,7 @@ pub(super) fn render_steps(steps: &[ScheduleStep], indent: &str) -> String {
         let json = serde_json::to_value(step).unwrap_or_default();
         if let StepAction::Given { injection } = &step.act {
             // A line break would end the comment.
-            let description = injection.what.replace(['\n', '\r'], " ");
+            let description = injection.what.replace(needs_escape, " ");
             let _ = writeln!(text, "{indent}# {description}");
         }
         let _ = writeln!(
@@ -144,7 +144,7 @@ pub(crate) fn render_inline(value: &Json) -> String {
     }
 }
 
-/// Quotes a text if YAML would read it as something else. JSON strings are valid YAML.
+/// Quotes a text if YAML would read it as something else.
 fn render_scalar(text: &str) -> String {
     let is_plain_name = |c: char| c.is_ascii_alphanumeric() || "_-.".contains(c);
     let begins = text.starts_with(|c: char| c.is_ascii_alphabetic());
@@ -152,7 +152,20 @@ fn render_scalar(text: &str) -> String {
     if is_word || is_duration_literal(text) {
         return text.to_owned();
     }
-    Json::from(text).to_string()
+    let mut quoted = String::new();
+    for c in Json::from(text).to_string().chars() {
+        if needs_escape(c) {
+            let _ = write!(quoted, "\\u{:04x}", u32::from(c));
+        } else {
+            quoted.push(c);
+        }
+    }
+    quoted
+}
+
+/// Whether YAML refuses a character, or reads it as a line break. JSON escapes only some of these.
+fn needs_escape(c: char) -> bool {
+    c.is_control() || "\u{2028}\u{2029}\u{feff}\u{fffe}\u{ffff}".contains(c)
 }
 
 fn is_keyword(text: &str) -> bool {
@@ -192,5 +205,13 @@ mod tests {
         let again: Vec<ScheduleStep> = serde_json::from_value(yaml["schedule"].clone()).unwrap();
         assert_eq!(again, read);
         assert!(text.contains("{at: 1500ms, hold: 1s, type: kill, nodes: [n1, \"yes\", "));
+    }
+
+    #[test]
+    fn every_character_survives_a_round_trip() {
+        let value = json!([String::from_iter(
+            ('\0'..='\u{10100}').flat_map(|c| [c, ' '])
+        )]);
+        assert!(serde_yaml::from_str::<Json>(&render_inline(&value)).unwrap() == value);
     }
 }

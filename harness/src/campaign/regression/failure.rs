@@ -118,7 +118,7 @@ pub(crate) struct SavedFailure {
     #[serde(default, skip_serializing_if = "Map::is_empty")]
     workload: Map<String, Json>,
     #[serde(default, skip_serializing_if = "Map::is_empty")]
-    settings: Map<String, Json>,
+    pub(crate) settings: Map<String, Json>,
     /// The random faults, if no schedule repeats the failure.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     nemesis: Option<NemesisPlan>,

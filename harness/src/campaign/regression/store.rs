@@ -206,12 +206,16 @@ pub(super) fn parse(file: &Path) -> anyhow::Result<SavedFailure> {
     Ok(failure)
 }
 
-fn with_suite_dir(failure: SavedFailure, suite: &str) -> anyhow::Result<SavedFailure> {
+fn with_suite_dir(mut failure: SavedFailure, suite: &str) -> anyhow::Result<SavedFailure> {
+    // Labels stay as the suite wrote them.
+    let settings = std::mem::take(&mut failure.settings);
     let mut fields = serde_json::to_value(failure)?;
     if let Some(dir) = suite_file(suite).as_deref().and_then(Path::parent) {
         suite::substitute_suite_dir(&mut fields, dir);
     }
-    Ok(serde_json::from_value(fields)?)
+    let mut failure: SavedFailure = serde_json::from_value(fields)?;
+    failure.settings = settings;
+    Ok(failure)
 }
 
 /// Turns the suite's directory back into its variable, as in the command of a fault.

@@ -194,11 +194,7 @@ impl SearchReport<'_> {
         };
         let of_problem = |problem: &Problem| {
             let symptom = problem.symptoms.first().map_or("", |it| &it.anomaly);
-            let name = format!(
-                "{}: {symptom}, {}",
-                problem.plan,
-                problem.describe_triggers()
-            );
+            let name = format!("{}: {symptom}, {}", problem.plan, problem.describe_needs());
             let (class, claim) = (ResultClass::Violation, problem.example.clone());
             let (mut info, mut verdict) = case(name, class, claim, problem.runs.first());
             info.reproduce = tribunal_results::run::replay(&info.directory);

@@ -18,10 +18,10 @@ fn label(name: &str, value: &Json) -> String {
 impl TestedSettings {
     /// `options` are those of the plan's target. A setting that was not `drawn` has its first value.
     pub(super) fn add_run(&mut self, options: &Json, drawn: &Map<String, Json>, faults: &[String]) {
-        for (name, values) in VariedSettings::of(options).vary {
-            if let Some(value) = drawn.get(&name).or(values.first()) {
+        for (name, values) in VariedSettings::of(options).labels() {
+            if let Some(value) = drawn.get(name).or(values.first()) {
                 self.0
-                    .entry(label(&name, value))
+                    .entry(label(name, value))
                     .or_default()
                     .extend(faults.iter().cloned());
             }
@@ -32,8 +32,8 @@ impl TestedSettings {
     pub(super) fn find_gap(&self, options: &Json) -> Option<Gap> {
         let all_faults = BTreeSet::from_iter(self.0.values().flatten().cloned());
         let mut untested = Vec::new();
-        for (name, values) in VariedSettings::of(options).vary {
-            for setting in values.iter().map(|value| label(&name, value)) {
+        for (name, values) in VariedSettings::of(options).labels() {
+            for setting in values.iter().map(|value| label(name, value)) {
                 match self.0.get(&setting) {
                     None => untested.push(setting),
                     Some(faults) if *faults != all_faults => {

@@ -63,7 +63,7 @@ pub(super) fn shorter_schedules(case: &ReplayCase) -> Vec<Candidate> {
 
 /// The plans in which one more of the nodes' settings has its first value.
 pub(super) fn plans_with_fewer_settings(plan: &Plan) -> Vec<Candidate> {
-    let drawn = VariedSettings::of(&plan.target.options).drawn;
+    let drawn = VariedSettings::of(&plan.target.options).drawn();
     let reset = |name: &String| {
         let (mut shipped, mut others) = (plan.clone(), drawn.clone());
         others.remove(name);

@@ -21,15 +21,16 @@ mod find;
 mod registry;
 mod unescape;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::PipeWriter;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::{LazyLock, Mutex, MutexGuard, Weak};
 
-use serde_json::Value as Json;
+use serde_json::{Map, Value as Json};
 use tribunal_results::template;
 use tribunal_results::text::{byte_prefix, cut};
+use tribunal_targets::custom::command::settings::{DRAWN, VARY, VARY_LABELS, VariedSettings, fill};
 
 pub(crate) use self::files::mask_files;
 use self::find::ArgumentScanner;
@@ -242,7 +243,7 @@ fn visit_strings(
     value: &mut Json,
     path: &str,
     key: &str,
-    visitor: &mut impl FnMut(&mut String, &TextPosition<'_>),
+    visitor: &mut dyn FnMut(&mut String, &TextPosition<'_>),
 ) {
     match value {
         Json::String(text) => {
@@ -277,10 +278,81 @@ fn visit_strings(
             }
         }
         Json::Object(map) => {
-            for (key, value) in map.iter_mut().filter(|(key, _)| *key != VERBATIM_KEY) {
-                visit_strings(value, &format!("{path}.{key}"), key, visitor);
+            let secret_settings = find_secret_settings(map);
+            for (key, value) in map {
+                let path = &format!("{path}.{key}");
+                match (key.as_str(), value, &secret_settings) {
+                    (VERBATIM_KEY, ..) | (VARY_LABELS, _, Some(_)) => {}
+                    (VARY | DRAWN, Json::Object(settings), Some(secret)) => {
+                        for (name, values) in settings {
+                            let key = if secret.contains(name) {
+                                "secret"
+                            } else {
+                                name
+                            };
+                            visit_alternatives(values, &format!("{path}.{name}"), key, visitor);
+                        }
+                    }
+                    (_, value, _) => visit_strings(value, path, key, visitor),
+                }
             }
         }
         _ => {}
     }
+}
+
+/// Visits the values of a varied setting. Each may be an argument, but none follows another.
+fn visit_alternatives(
+    value: &mut Json,
+    path: &str,
+    key: &str,
+    visitor: &mut dyn FnMut(&mut String, &TextPosition<'_>),
+) {
+    match value {
+        Json::String(text) => {
+            let secrets = ArgumentScanner::default().scan_argument(key, text);
+            visitor(
+                text,
+                &TextPosition {
+                    path,
+                    key,
+                    previous: "",
+                    secrets,
+                },
+            );
+        }
+        Json::Array(items) => {
+            for (index, item) in items.iter_mut().enumerate() {
+                visit_alternatives(item, &format!("{path}[{index}]"), key, visitor);
+            }
+        }
+        _ => visit_strings(value, path, key, visitor),
+    }
+}
+
+/// The varied settings that an option uses as a secret, as in `--password {{vary.login}}`. `None` without `vary`.
+fn find_secret_settings(options: &Map<String, Json>) -> Option<BTreeSet<String>> {
+    /// A character for private use, which encloses the number of a setting.
+    const MARK: char = '\u{e000}';
+    let names = Vec::from_iter(VariedSettings::names_in(options)?);
+    let others = options.iter().filter(|(key, _)| *key != VARY);
+    let mut marked = Json::from_iter(others.map(|(key, value)| (key, value.clone())));
+    fill(&mut marked, &mut |variable| {
+        let name = variable.strip_prefix("vary.")?;
+        Some(format!(
+            "{MARK}{}{MARK}",
+            names.iter().position(|it| *it == name)?
+        ))
+    });
+    let mut secret = BTreeSet::new();
+    visit_strings(&mut marked, "", "", &mut |text, position| {
+        let numbers = position
+            .secrets
+            .iter()
+            .flat_map(|it| text[it.clone()].split(MARK).skip(1).step_by(2));
+        secret.extend(
+            numbers.filter_map(|it| names.get(it.parse::<usize>().ok()?).copied().cloned()),
+        );
+    });
+    Some(secret)
 }

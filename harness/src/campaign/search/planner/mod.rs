@@ -256,16 +256,14 @@ impl<'a> Planner<'a> {
             .kinds()
             .map(FaultType::of)
             .eq([FaultType::Partition]);
-        let drawn = VariedSettings::of(&plan.target.options)
-            .vary
-            .into_iter()
-            .filter_map(|(name, values)| {
-                let value = self
-                    .generator
-                    .sampler
-                    .one_of(&format!("vary.{name} {is_cut}"), &values)?;
-                (*value != values[0]).then(|| (name, value.clone()))
-            });
+        let settings = VariedSettings::of(&plan.target.options);
+        let drawn = settings.labels().filter_map(|(name, values)| {
+            let value = self
+                .generator
+                .sampler
+                .one_of(&format!("vary.{name} {is_cut}"), &values)?;
+            (*value != values[0]).then(|| (name.clone(), value.clone()))
+        });
         VariedSettings::set_drawn(&mut plan.target.options, &drawn.collect());
     }
 

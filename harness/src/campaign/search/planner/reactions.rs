@@ -111,8 +111,11 @@ impl ReactionPlanner {
     ) -> Option<Scenario> {
         let mut rounds = list_rounds(space);
         // The leader is cut off with each value of a varied setting.
-        let settings = VariedSettings::of(&space.original.target.options).vary;
-        let values = settings.values().map(Vec::len).fold(1, usize::max);
+        let settings = VariedSettings::of(&space.original.target.options);
+        let values = settings
+            .labels()
+            .map(|(_, it)| it.len())
+            .fold(1, usize::max);
         let count_turns = |it: &RoundAtGroup<'_>| {
             let is_cut =
                 it.round.is_plain_failover() && it.key.strike.fault == FaultType::Partition;
