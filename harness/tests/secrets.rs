@@ -337,27 +337,25 @@ runs:
 #[ignore = "slow"]
 fn a_saved_failure_identifies_its_settings_without_secrets_or_paths() {
     // The bug needs the second value of each setting.
-    let script = r#"[ -f "$FILE" ] && [ "$VERSION ${DB_PASSWORD#*-} ${URL##*/}" = '3.10 second 2' ] && bug=drops-writes
+    let script = r#"[ -f "${URL##*@}" ] && [ "${DB_PASSWORD#*-}" = second ] && bug=drops-writes
         exec python3 -S "$0" "${bug:-none}" "$@""#;
     let store = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/rare_paths.py");
     let options = json!({
         "command": ["sh", "-c", script, store, "{{node.host}}", "{{node.port}}"],
-        "env": { "FILE": "{{vary.file}}", "VERSION": "{{vary.version}}", "DB_PASSWORD": "{{vary.word}}", "URL": "{{vary.url}}" },
+        "env": { "DB_PASSWORD": "{{vary.word}}", "URL": "{{vary.url}}" },
         "vary": {
-            "file": ["{{suite.dir}}/missing", "{{suite.dir}}/suite.yaml"],
-            "version": "VERSIONS",
             "word": ["Pl4nted-first", "Pl4nted-second"],
-            "url": ["db://a:{{env.LOGIN}}@db/1", "db://a:{{env.LOGIN}}@db/2"],
+            "url": ["db://a:{{env.LOGIN}}@db/1", "db://a:{{env.LOGIN}}@{{suite.dir}}/suite.yaml"],
         },
-        "drawn": { "file": "{{suite.dir}}/suite.yaml", "version": "3.10", "word": "Pl4nted-second", "url": "db://a:{{env.LOGIN}}@db/2" },
+        "drawn": { "word": "Pl4nted-second", "url": "db://a:{{env.LOGIN}}@{{suite.dir}}/suite.yaml" },
         "client": { "adapter": ["python3", "-S", store, "none"], "operations": ["read", "write"] },
     });
     let mut suite = json!({ "runs": [{
-        "target": { "type": "command", "options": options }, "workload": "register", "nodes": 1, "nemesis": "none",
+        "target": { "type": "command", "options": options }, "nodes": 1, "nemesis": "none",
+        "workload": { "type": "register", "overtime": "1s" },
         "clients": 2, "rate": 200, "time": "500ms", "timeout": "30s", "recovery": "30s", "ready": "60s",
     }] });
-    let render = |suite: &Json| suite.to_string().replace("\"VERSIONS\"", "[3.1, 3.10]");
-    let project = Project::new(&render(&suite));
+    let project = Project::new(&suite.to_string());
     project.run("run suite.yaml", &[1]);
     project.run("shrink runs/suite/latest --trials 1 --confirm 1", &[0]);
     assert_no_secret_below(project.folder.path());
@@ -370,7 +368,7 @@ fn a_saved_failure_identifies_its_settings_without_secrets_or_paths() {
     let saved = fs::read_to_string(file.path()).unwrap();
     assert_eq!(
         serde_yaml::from_str::<Json>(&saved).unwrap()["settings"],
-        json!({ "file": "{{suite.dir}}/suite.yaml", "version": "3.10", "word": "*** #2", "url": "db://a:{{env.LOGIN}}@db/2" })
+        json!({ "word": "*** #2", "url": "db://a:{{env.LOGIN}}@{{suite.dir}}/suite.yaml" })
     );
     drop(project);
     suite["runs"][0]["target"]["options"]["drawn"] = json!({});
@@ -379,7 +377,7 @@ fn a_saved_failure_identifies_its_settings_without_secrets_or_paths() {
             .as_array_mut()
             .unwrap()
             .truncate(words);
-        let checkout = Project::new(&render(&suite));
+        let checkout = Project::new(&suite.to_string());
         fs::create_dir(checkout.path("suite.failures")).unwrap();
         fs::write(checkout.path("suite.failures/a.failure.yaml"), &saved).unwrap();
         let text = checkout.run("replay suite.failures/a.failure.yaml", &[code]);

@@ -237,13 +237,12 @@ fn split_exits(record: &RunRecord) -> (NodeExits<'_>, NodeExits<'_>) {
     died.partition(|(_, event)| was_node_or_run_started(&event.node, record))
 }
 
-/// Removes the first exit that a suspension of the controller may have caused, and describes it. Later exits
-/// go with it, since they may follow from the loss of that node.
+/// Removes the exits that a suspension of the controller may have caused, and describes the first.
 fn take_undecided_exits(exits: &mut NodeExits<'_>, record: &RunRecord) -> Option<String> {
     let suspensions = Suspensions::of(&record.history);
     let first = exits
         .iter()
-        .position(|(time, _)| suspensions.reaction_periods().any(|it| it.contains(time)))?;
+        .position(|(time, _)| suspensions.may_explain(*time))?;
     let exit = exits.drain(first..).next()?;
     Some(Suspensions::explain(&describe_exit(exit).sentence))
 }
@@ -467,10 +466,12 @@ fn crash_pattern<'a>(
 }
 
 /// Whether a log line must not be treated as a crash: the suite declares it harmless, or it is the
-/// output of an assertion, which the checker `assertions` judges.
+/// output of an assertion, which the checker `assertions` judges. A gap may quote a crash that is undecided.
 fn is_exempt(line: &str, assume: &Assumptions) -> bool {
     let harmless = assume.harmless_patterns.iter().map(String::as_str);
-    find_pattern(line, harmless).is_some() || AssertionLine::of(line).is_some()
+    find_pattern(line, harmless).is_some()
+        || AssertionLine::of(line).is_some()
+        || LogGap::parse(line).is_some()
 }
 
 /// The first pattern that occurs in the line at the start of a word.

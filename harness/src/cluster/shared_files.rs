@@ -7,11 +7,13 @@
 //! A private `/dev/shm` would need a namespace, and would hide the files that nodes share with other programs.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::Metadata;
 use std::io::{self, PipeWriter};
 use std::os::fd::AsFd as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::inotify::{AddWatchFlags as Mask, InitFlags, Inotify};
@@ -28,6 +30,8 @@ const SCANS_MAX: u8 = 8;
 enum Creator {
     /// The name is new, but may be a link to an older file.
     Unconfirmed,
+    /// It was opened at once. A new file is empty, so its creator must also write it or set its size.
+    OpenedFile,
     HoldsFile,
     Unknown,
     /// A process of the run, which created the file with this inode.
@@ -143,8 +147,9 @@ impl SharedFiles {
                 Creator::Run(_) => return,
                 // After `link`, the removal of the older name comes between the two events.
                 Creator::Unconfirmed if event == Mask::IN_OPEN && is_consecutive => {
-                    Creator::HoldsFile
+                    Creator::OpenedFile
                 }
+                Creator::OpenedFile if event == Mask::IN_MODIFY => Creator::HoldsFile,
                 Creator::HoldsFile if !is_close => Creator::HoldsFile,
                 _ => Creator::Unknown,
             };
@@ -183,7 +188,7 @@ impl SharedFiles {
                 continue;
             };
             // Only root sees the files that the processes of other users hold.
-            let is_exclusive = inode.nlink() == 1
+            let is_exclusive = is_new_file(&inode)
                 && (geteuid().is_root() || inode.uid() == geteuid().as_raw())
                 && !held_by_others.contains(&inode.ino());
             // The creator may have closed the file during the scan.
@@ -220,6 +225,14 @@ impl SharedFileTracker {
         }
         left
     }
+}
+
+/// A special file, or a link to a file in a subdirectory, can have the same events as a new file.
+fn is_new_file(file: &Metadata) -> bool {
+    /// Enough for a scan on a busy machine. Older kernels do not record when a file was created.
+    const AGE_MAX: Duration = Duration::from_secs(5);
+    let age = file.created().ok().and_then(|it| it.elapsed().ok());
+    file.is_file() && file.nlink() == 1 && age.is_none_or(|it| it <= AGE_MAX)
 }
 
 /// The inodes of the files in the directory that these processes have opened or mapped.

@@ -58,8 +58,6 @@ pub fn conclude(plan: &Plan, judgement: &Judgement, execution: &ExecutionOutcome
     withdraw_effects_of_full_disk(plan, &mut judgement, execution);
     withdraw_effects_of_suspension(plan, &mut judgement);
     if let Some(settings) = VariedSettings::of(&plan.target.options).describe() {
-        // A saved failure may have a value that the suite no longer lists, and that has no label.
-        let settings = crate::program::secrets::mask_secrets(&settings);
         let anomalies = judgement
             .verdicts
             .iter_mut()

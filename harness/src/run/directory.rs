@@ -165,6 +165,7 @@ fn machine_facts(plan: &Plan) -> BTreeMap<String, String> {
     let versions = versions.filter(|[(_, old), (_, new)]| has_upgrade && old != new);
     let versions = versions.map(|[(_, old), (_, new)]| format!("{old} → {new}"));
     if let Some(tested) = versions.or_else(|| plan.with_target(Target::installed)?.ok()?) {
+        let tested = secrets::mask_secrets(&tested);
         insert(TESTED_PRODUCT_KEY, tested);
     }
     if let Some(suffix) = super::load::random_key_suffix(plan) {

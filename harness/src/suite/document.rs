@@ -74,7 +74,8 @@ impl Document {
         for event in Parser::new_from_str(&self.text) {
             if let (Event::Scalar(text, ScalarStyle::Plain, _, None), span) = event.ok()?
                 && let Ok(Yaml::Number(_) | Yaml::Bool(_) | Yaml::Null) = yaml::parse(&text)
-                && let Some(&start) = offsets.get(span.start.index())
+                // The span may begin with an anchor.
+ && let Some(&start) = offsets.get(span.end.index().saturating_sub(text.len()))
                 && !text.is_empty()
                 && self.text[start..].starts_with(&*text)
             {

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value as Json};
 use tribunal_results::template;
-use tribunal_targets::custom::command::settings::{VARY, VARY_LABELS, VariedSettings, to_text};
+use tribunal_targets::custom::command::settings::{
+    DRAWN, VARY, VARY_LABELS, VariedSettings, to_text,
+};
 
 use super::document::Document;
 use super::environment::SUITE_DIR_VARIABLE;
@@ -28,6 +30,7 @@ impl WrittenSettings {
                 }
             }
         }
+        targets.iter_mut().for_each(|it| list_drawn_values(it));
         Self(targets.into_iter().map(|it| it.clone()).collect())
     }
 
@@ -52,6 +55,17 @@ impl WrittenSettings {
             if !labels.is_empty() || target.get(VARY_LABELS).is_some() {
                 target[VARY_LABELS] = labels.into();
             }
+        }
+    }
+}
+
+/// Adds the drawn values that `vary` lacks, such as those of an older saved failure, so that they get labels.
+fn list_drawn_values(target: &mut Json) {
+    for (name, value) in target[DRAWN].as_object().cloned().unwrap_or_default() {
+        if let Some(Json::Array(values)) = target[VARY].get_mut(&name)
+            && !values.contains(&value)
+        {
+            values.push(value);
         }
     }
 }
@@ -107,4 +121,43 @@ fn list_values(target: &mut Json) -> impl Iterator<Item = &mut Json> {
     settings
         .filter_map(|(_, values)| values.as_array_mut())
         .flatten()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_label_is_the_written_value_without_what_any_option_uses_as_a_secret() {
+        for (arguments, values, expected) in [
+            (
+                "'{{vary.v}}'",
+                "3.10, 3.9, 0x10, *n, true",
+                json!(["3.10", 3.9, "0x10", "1.50", true]),
+            ),
+            ("--password, '{{vary.v}}'", "a, b", json!(["***", "*** #2"])),
+            ("'db://{{vary.v}}@host'", "'u:a'", json!(["***"])),
+            (
+                "'{{vary.v}}'",
+                "'db://u:a@host'",
+                json!(["db://u:***@host"]),
+            ),
+            (
+                "'{{vary.v}}'",
+                "[--password, a]",
+                json!([["--password", "***"]]),
+            ),
+            ("'{{vary.v}}'", "--auth, plain", json!(["--auth", "plain"])),
+        ] {
+            let yaml = format!(
+                "n: &n 1.50\ntarget:\n options:\n  command: [{arguments}]\n  vary:\n   v: [{values}]"
+            );
+            let mut document = Document::parse("suite", &yaml).unwrap();
+            WrittenSettings::read(&mut document).add_labels(&mut document.root);
+            let settings = VariedSettings::of(&document.root["target"]["options"]);
+            assert_eq!(json!(settings.labels().next().unwrap().1), expected);
+        }
+    }
 }

@@ -164,7 +164,7 @@ fn check_option(run: &Json) -> bool {
 }
 
 #[test]
-#[ignore = "needs the servers of the built-in targets"]
+#[ignore = "long: needs the servers of the built-in targets"]
 fn no_text_option_reveals_its_secret_in_a_run_or_a_search() {
     let schema: Json = serde_json::from_str(SCHEMA).unwrap();
     let mut options = Vec::new();

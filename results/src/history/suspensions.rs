@@ -6,29 +6,49 @@
 use std::ops::RangeInclusive;
 
 use super::times::{SESSION_MIN, STALL_EXIT_DELAY};
-use crate::{Call, History, MachineStall, Nanos};
+use crate::{Call, History, MachineStall, Nanos, NodeState};
 
 /// The reason code of a verdict that a stall has left undecided.
 pub const MACHINE_STALLED: &str = "machine-stood-still";
 
 #[derive(Clone, Debug, Default)]
-pub struct Suspensions(Vec<(Nanos, Nanos)>);
+pub struct Suspensions {
+    periods: Vec<(Nanos, Nanos)>,
+    /// When a node first exited in reaction to one. Any later crash may follow from the loss of that node.
+    first_exit: Option<Nanos>,
+}
 
 impl Suspensions {
     pub fn of(history: &History) -> Self {
         let stalls = history.standstills().iter();
         let long =
             stalls.filter(|(_, it)| it.what == MachineStall::PROCESSOR && it.lasted >= SESSION_MIN);
-        Self(
-            long.map(|(end, it)| (end.saturating_sub(it.lasted), *end))
-                .collect(),
-        )
+        let periods = long
+            .map(|(end, it)| (end.saturating_sub(it.lasted), *end))
+            .collect();
+        let mut suspensions = Self {
+            periods,
+            first_exit: None,
+        };
+        let exits = history
+            .node_events()
+            .iter()
+            .filter(|(_, it)| it.state == NodeState::Died);
+        suspensions.first_exit = exits
+            .map(|(time, _)| *time)
+            .find(|time| suspensions.may_explain(*time));
+        suspensions
+    }
+
+    /// Whether a time is in one of the [reaction periods](Self::reaction_periods).
+    pub fn may_explain(&self, time: Nanos) -> bool {
+        self.reaction_periods().any(|it| it.contains(&time))
     }
 
     /// Whether a call was pending during a suspension, or within `grace` after one.
     pub fn overlaps(&self, call: &Call, grace: Nanos) -> bool {
         let completed = call.completed.map_or(Nanos::MAX, |it| it.time);
-        self.0
+        self.periods
             .iter()
             .any(|(from, to)| *from <= completed && call.invoked.time <= to.saturating_add(grace))
     }
@@ -36,9 +56,10 @@ impl Suspensions {
     /// The times at which an exit or a fatal message may be a reaction to a suspension.
     pub fn reaction_periods(&self) -> impl Iterator<Item = RangeInclusive<Nanos>> {
         let delay_max = STALL_EXIT_DELAY.as_nanos() as Nanos;
-        self.0
+        self.periods
             .iter()
             .map(move |(from, to)| *from..=to.saturating_add(delay_max.min(to - from)))
+            .chain(self.first_exit.map(|time| time..=Nanos::MAX))
     }
 
     /// Says why a symptom is undecided.

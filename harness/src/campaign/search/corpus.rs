@@ -17,6 +17,7 @@ use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::history::points::FaultCoverage;
 
 use crate::campaign::scenario::{Scenario, remove_coverage_options};
+use crate::program::secrets::mask_secrets;
 use crate::suite::plan::{Plan, node_names};
 
 /// The version of an entry's format, and of the wording of behaviours.
@@ -105,9 +106,17 @@ fn storable_part(mut nemesis: NemesisPlan) -> NemesisPlan {
     nemesis
 }
 
+fn has_no_secret(fault: &impl Serialize) -> bool {
+    let text = json!(fault).to_string();
+    mask_secrets(&text) == text
+}
+
 impl CorpusEntry {
     pub(super) fn new(original: &Plan, mut scenario: Scenario, behaviours: Vec<String>) -> Self {
         scenario.nemesis = storable_part(scenario.nemesis);
+        // Masking could make an option invalid, and with it the whole entry.
+        scenario.nemesis.faults.retain(has_no_secret);
+        scenario.nemesis.schedule.retain(has_no_secret);
         Self {
             version: VERSION,
             run: run_name(original),

@@ -284,14 +284,7 @@ fn visit_strings(
                 match (key.as_str(), value, &secret_settings) {
                     (VERBATIM_KEY, ..) | (VARY_LABELS, _, Some(_)) => {}
                     (VARY | DRAWN, Json::Object(settings), Some(secret)) => {
-                        for (name, values) in settings {
-                            let key = if secret.contains(name) {
-                                "secret"
-                            } else {
-                                name
-                            };
-                            visit_alternatives(values, &format!("{path}.{name}"), key, visitor);
-                        }
+                        visit_settings(settings, (path, key), secret, visitor);
                     }
                     (_, value, _) => visit_strings(value, path, key, visitor),
                 }
@@ -301,8 +294,32 @@ fn visit_strings(
     }
 }
 
-/// Visits the values of a varied setting. Each may be an argument, but none follows another.
-fn visit_alternatives(
+/// Visits the lists of values in `vary`, or the single values in `drawn`.
+fn visit_settings(
+    settings: &mut Map<String, Json>,
+    (path, option): (&str, &str),
+    secret: &BTreeSet<String>,
+    visitor: &mut dyn FnMut(&mut String, &TextPosition<'_>),
+) {
+    for (name, value) in settings {
+        let key = if secret.contains(name) {
+            "secret"
+        } else {
+            name
+        };
+        match value {
+            Json::Array(items) if option == VARY => {
+                for (index, item) in items.iter_mut().enumerate() {
+                    visit_setting(item, &format!("{path}.{name}[{index}]"), key, visitor);
+                }
+            }
+            _ => visit_setting(value, &format!("{path}.{name}"), key, visitor),
+        }
+    }
+}
+
+/// Visits one value of a varied setting. It may be an argument, but does not follow the previous value.
+fn visit_setting(
     value: &mut Json,
     path: &str,
     key: &str,
@@ -321,11 +338,6 @@ fn visit_alternatives(
                 },
             );
         }
-        Json::Array(items) => {
-            for (index, item) in items.iter_mut().enumerate() {
-                visit_alternatives(item, &format!("{path}[{index}]"), key, visitor);
-            }
-        }
         _ => visit_strings(value, path, key, visitor),
     }
 }
@@ -339,10 +351,9 @@ fn find_secret_settings(options: &Map<String, Json>) -> Option<BTreeSet<String>>
     let mut marked = Json::from_iter(others.map(|(key, value)| (key, value.clone())));
     fill(&mut marked, &mut |variable| {
         let name = variable.strip_prefix("vary.")?;
-        Some(format!(
-            "{MARK}{}{MARK}",
-            names.iter().position(|it| *it == name)?
-        ))
+        let number = names.iter().position(|it| *it == name)?;
+        // A value may also be `USER:PASSWORD`.
+        Some(format!("{MARK}{number}{MARK}:{MARK}{number}{MARK}"))
     });
     let mut secret = BTreeSet::new();
     visit_strings(&mut marked, "", "", &mut |text, position| {
