@@ -78,6 +78,7 @@ mod staleness;
 mod threads;
 mod transactions;
 mod types;
+mod unclear_answers;
 mod undecided;
 mod verifier;
 mod wakeup;

@@ -40,7 +40,8 @@ public class Client {
         if (f.equals("read") && status == 200) return "\"ok\",\"value\":" + Long.parseLong(reply.body().trim());
         if (f.equals("read") && status == 404) return "\"ok\",\"value\":null";
         if (status == 200) return "\"ok\"";
-        return (status == 409 ? "\"fail\"" : "\"info\"") + ",\"error\":\"status " + status + "\"";
+        if (status == 409) return "\"fail\",\"error\":\"precondition-failed\"";
+        return "\"info\",\"error\":\"status " + status + "\"";
     }
 
     public static void main(String[] args) throws IOException {

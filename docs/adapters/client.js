@@ -28,8 +28,8 @@ async function main() {
     for await (const chunk of reply) text += chunk;
     const status = reply.statusCode;
     if (status === 404 && name === "read") return null;
-    // The value did not match, so the request certainly had no effect.
-    if (status === 409) throw new Failed("status 409");
+    // The key had another value. With this code, the checker verifies that.
+    if (status === 409) throw new Failed("precondition-failed");
     if (status !== 200) throw new Error("status " + status);
     if (name !== "read") return null;
     // Number("") is 0, which would be a wrong answer.

@@ -20,4 +20,4 @@ runs:
             operations:
               read: { method: GET, path: "/{{key}}", absent: [404], value: "" }
               write: { method: PUT, path: "/{{key}}", body: "{{value}}" }
-              cas: { method: POST, path: "/{{key}}", body: "{{from}} {{to}}", fail: [409] }
+              cas: { method: POST, path: "/{{key}}", body: "{{from}} {{to}}", refused: [409] }

@@ -21,7 +21,7 @@ defaults:
           operations:
             read: { method: GET, path: "/{{key}}", absent: [404], value: "" }
             write: { method: PUT, path: "/{{key}}", body: "{{value}}" }
-            cas: { method: POST, path: "/{{key}}", body: "{{from}} {{to}}", fail: [409] }
+            cas: { method: POST, path: "/{{key}}", body: "{{from}} {{to}}", refused: [409] }
   versions: { old: "1", new: "2" }
 runs:
   - name: upgrade

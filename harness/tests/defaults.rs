@@ -2,7 +2,9 @@
 
 use std::process::{Child, Command, Stdio};
 
+use serde_json::{Value as Json, json};
 use tribunal::suite::Catalogue;
+use tribunal_targets::target::shape::Hosting;
 
 use crate::common::{Run, exit, wait_until};
 
@@ -23,8 +25,8 @@ const PROMISES_LESS: [(&str, &[&str]); 8] = [
     // Both document stale reads (docs/findings.md).
     ("nats", &["register", "causal"]),
     ("zookeeper", &["register"]),
-    // Its default mode has no locks.
-    ("redis", &["lock", "mutex", "fenced-mutex"]),
+    // Redlock has neither a queue nor fencing tokens.
+    ("redis", &["lock", "fenced-mutex"]),
 ];
 
 /// Whether a system is right under a workload. What custom operations mean only one of them knows.
@@ -73,35 +75,104 @@ fn a_workload_needs_no_more_than_a_target_and_a_time() {
     pass(&Run::new(), &plain(&chosen, "3s"));
 }
 
-#[test]
-#[ignore = "long: runs each workload on each reference system that fits it"]
-fn each_workload_passes_on_each_system_that_fits_it() {
-    let pairs = pairs();
-    assert!(pairs.len() > 30, "{pairs:?}");
-    pass(&Run::new(), &plain(&pairs, "3s"));
+/// Modes that promise less than these workloads ask.
+const WEAKER_MODES: &[(&str, &str, &[&str])] = &[];
+
+/// The default options of a target, and each other value of an option that is a flag or a choice.
+fn list_modes(target: &str) -> Vec<Json> {
+    fn list_choices(option: &Json, root: &Json) -> Vec<Json> {
+        if let Some(path) = option["$ref"].as_str() {
+            return list_choices(root.pointer(&path[1..]).unwrap(), root);
+        }
+        let items = |key: &str| option[key].as_array().into_iter().flatten();
+        let flags = [json!(true), json!(false)]
+            .into_iter()
+            .filter(|_| option["type"] == "boolean");
+        let nested = items("oneOf")
+            .chain(items("anyOf"))
+            .flat_map(|it| list_choices(it, root));
+        items("enum")
+            .chain(option.get("const"))
+            .cloned()
+            .chain(flags)
+            .chain(nested)
+            .collect()
+    }
+    let mut definitions = serde_json::Map::new();
+    let schema = tribunal_targets::find(target)
+        .unwrap()
+        .options_schema()
+        .unwrap_or_default();
+    let options = schema.properties.clone();
+    schema.into_json(&mut definitions);
+    let root = json!({ "$defs": definitions });
+    let mut modes = vec![json!({})];
+    for (name, option) in options {
+        let others = list_choices(&option, &root)
+            .into_iter()
+            .filter(|it| *it != option["default"]);
+        modes.extend(others.map(|it| json!({ &name: it })));
+    }
+    modes
+}
+
+/// Expects each workload to pass in each mode of these targets, unless the suite is refused.
+fn pass_in_each_mode(hosting: Hosting) {
+    let (run, mut wrong, mut passed) = (Run::new(), Vec::new(), 0);
+    let suite = run.folder().join("mode.yaml");
+    for (workload, target) in pairs_with(|it| {
+        tribunal_targets::find(it)
+            .is_some_and(|it| it.hosting() == hosting && it.carries_lines().is_none())
+    }) {
+        for mode in list_modes(target) {
+            let text = mode.to_string();
+            if WEAKER_MODES
+                .iter()
+                .any(|it| it.0 == target && text.contains(it.1) && it.2.contains(&workload))
+            {
+                continue;
+            }
+            let mut plan = json!({ "target": { "type": target, "options": mode }, "workload": workload, "time": "2s", "ready": "2min" });
+            if hosting == Hosting::Installed {
+                let is_single =
+                    target == "mariadb" || (target == "redis" && mode.get("mode").is_none());
+                plan["nodes"] = json!(if is_single { 1 } else { 3 });
+            }
+            std::fs::write(&suite, json!({ "runs": [plan] }).to_string()).unwrap();
+            let mut command = Command::new(env!("CARGO_BIN_EXE_tribunal"));
+            let output = command
+                .args(["run", "-q", "--out"])
+                .arg(run.folder())
+                .arg(&suite)
+                .output()
+                .unwrap();
+            passed += usize::from(output.status.success());
+            if !matches!(output.status.code(), Some(0 | 64)) {
+                let text = String::from_utf8_lossy(&output.stdout);
+                wrong.push(format!(
+                    "{workload} on {target} {mode}: {}",
+                    text.trim().lines().next().unwrap_or_default()
+                ));
+            }
+        }
+    }
+    assert!(
+        wrong.is_empty() && passed > 30,
+        "{passed} passed\n{}",
+        wrong.join("\n")
+    );
 }
 
 #[test]
-#[ignore = "long: runs each workload on each installed system that fits it"]
-fn each_installed_system_passes_each_of_its_workloads() {
-    let mut runs = Vec::new();
-    for (name, options, nodes) in [
-        ("etcd", "", 3),
-        ("redis", "", 1),
-        ("zookeeper", "", 3),
-        ("nats", "", 3),
-        ("postgres", "", 3),
-        // Its default level loses updates (findings/mariadb-lost-update).
-        ("mariadb", "isolation: serializable", 1),
-        ("rabbitmq", "", 3),
-    ] {
-        let target =
-            format!("{{ type: {name}, options: {{ {options} }} }}, nodes: {nodes}, ready: 2min");
-        for (workload, _) in pairs_with(|it| it == name) {
-            runs.extend(plain(&[(workload, &target)], "3s"));
-        }
-    }
-    pass(&Run::new(), &runs);
+#[ignore = "long: runs each workload in each mode of each reference system"]
+fn each_reference_system_passes_its_workloads_in_each_mode() {
+    pass_in_each_mode(Hosting::Native);
+}
+
+#[test]
+#[ignore = "long: runs each workload in each mode of each installed system"]
+fn each_installed_system_passes_its_workloads_in_each_mode() {
+    pass_in_each_mode(Hosting::Installed);
 }
 
 /// A database that is there before and after all runs.

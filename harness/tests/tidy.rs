@@ -1,5 +1,6 @@
 //! Rules about the source that no compiler checks: layering, registration, module docs, sizes.
 
+mod sentences;
 mod untyped;
 
 use std::collections::{BTreeMap, BTreeSet};

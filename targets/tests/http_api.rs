@@ -108,8 +108,8 @@ async fn a_login_outlives_processes_and_is_repeated_when_it_expires() {
             "/login/3",
             "/buy | authorization: Bearer t1 | cookie: a=1",
             "/buy | authorization: Bearer t1 | cookie: c=\"x y\"",
-            "/login/3",
-            "/buy | authorization: Bearer t2",
+            "/login/3 | cookie: c=\"x y\"",
+            "/buy | authorization: Bearer t2 | cookie: c=\"x y\"",
         ]
     );
     assert_eq!(
@@ -486,4 +486,22 @@ async fn a_range_is_a_result_only_if_it_has_all_members() {
         let code = outcome.reason().map(|reason| reason.code.as_str());
         assert_eq!(code, (!is_whole).then_some("bad-answer"), "{script}");
     }
+}
+
+#[tokio::test]
+async fn a_login_that_rejects_its_old_cookie_keeps_the_others() {
+    let script = r#"
+        200 | Set-Cookie: session=1; Path=/ | {"auth": {"access": "t1"}}
+        401 | Set-Cookie: seen=5; Path=/ | 0
+        401 | 0
+        200 | {"auth": {"access": "t2"}}
+        200 | 7"#;
+    let (mut session, requests) = start(WITH_LOGIN, script).await;
+    for expected in ["fail status-401", "7"] {
+        assert_eq!(call(&mut session, "buy", json!({})).await, expected);
+    }
+    assert_eq!(
+        received(requests)[4],
+        "/buy | authorization: Bearer t2 | cookie: seen=5"
+    );
 }

@@ -132,8 +132,14 @@ pub(super) fn describe_unanswered(history: &History, spec: &CustomSpec) -> Optio
 /// Describes why the history is too little for a pass; `None` if it is enough.
 pub(super) fn describe_insufficiency(history: &History, spec: &CustomSpec) -> Option<String> {
     // Operations that failed come first, since they explain why others were never invoked.
-    let mut reasons: Vec<String> = find_unsuccessful(history, spec).into_values().collect();
-    reasons.sort_by_key(|reason| !reason.contains(" never succeeded "));
+    let mut unsuccessful = Vec::from_iter(find_unsuccessful(history, spec));
+    unsuccessful.sort_by_cached_key(|(name, _)| {
+        history
+            .calls()
+            .iter()
+            .all(|it| it.operation.name() != *name)
+    });
+    let mut reasons = Vec::from_iter(unsuccessful.into_iter().map(|(_, text)| text));
     reasons.extend(describe_unanswered(history, spec));
     if !history.calls().iter().any(Call::is_ok) && reasons.is_empty() {
         reasons.push("no operation succeeded".into());

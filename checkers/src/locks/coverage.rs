@@ -11,6 +11,7 @@ use tribunal_results::{
 };
 
 use super::late_grants::{GrantKind, find_late_grants};
+use super::omissions::{find_bare_renewals, find_missing_tokens};
 use crate::findings::explain::{end_time, format_seconds, pluralize};
 use crate::history::disturbances::Disturbances;
 
@@ -31,6 +32,8 @@ fn add_gaps(verdict: Verdict, record: &RunRecord, kind: GrantKind) -> Verdict {
     }
     let gaps = [
         find_late_grants(record, kind),
+        find_bare_renewals(record),
+        find_missing_tokens(&record.history),
         find_short_holds(record),
         find_idle_restarts(&record.history),
         find_losses(record),

@@ -6,6 +6,7 @@ pub mod leases;
 #[doc(hidden)]
 pub mod losses;
 pub mod mutual_exclusion;
+mod omissions;
 pub mod reentrancy;
 pub mod semaphore;
 pub mod wakeup;

@@ -328,7 +328,7 @@ impl SemaphoreFold {
         let grant = PermitGrant {
             call: index,
             owner: self.owner_id(call),
-            token: grant.map(|grant| grant.token),
+            token: grant.and_then(|grant| grant.fencing()),
             // No permits count as held if the lease may have expired before the answer arrived.
             certain: if until > now { u64::from(*permits) } else { 0 },
             unreleased: (*permits).into(),

@@ -159,29 +159,8 @@ pub fn is_traceback(line: &str, assume: &Assumptions) -> bool {
 }
 
 fn check_record(record: &RunRecord, _: Budget) -> Verdict {
-    let assume = &record.assume;
-    let has_started = |log: &&NodeLog| was_node_or_run_started(&log.node, record);
     let restarted = restarts::count_exits(&record.history, SelfExit::is_restarted);
-    // Only a process that failed can have announced its exit with a fatal message.
-    let failed = restarts::count_exits(&record.history, |exit| exit == SelfExit::Restart);
-    let (mut crashes, mut caveats) = (Vec::new(), restarts::describe_exits(&record.history));
-    for log in record.logs.iter().filter(has_started) {
-        let stall_exits = &restarts::list_exits_after_stall(&record.history, &log.node);
-        let excuses = restarts::ExitExcuses {
-            restart_policy: failed.contains_key(&log.node),
-            stall_exits,
-        };
-        caveats.extend(excuses.describe_stall_exits(&log.node));
-        let detail = SymptomDetail::LoggedCrash {
-            node: log.node.clone(),
-        };
-        let logged = find_crashes(log, assume, &record.faults, excuses);
-        let order = order_logged_crashes(log, record);
-        crashes.extend(logged.map(|crash| (order, crash, detail.clone())));
-        if excuses.has_any() {
-            caveats.extend(describe_deliberate_exits(log, assume));
-        }
-    }
+    let (mut crashes, mut caveats) = examine_logs(record);
     caveats.extend(describe_tracebacks(record));
     let (mut served, unserved) = split_exits(record);
     let undecided = take_undecided_exits(&mut served, record);
@@ -228,6 +207,38 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
     verdict.with_gaps(caveats.into_iter().map(to_gap))
 }
 
+/// A crash, after its place in the order of time.
+type OrderedCrash = ((Nanos, u8), Anomaly, SymptomDetail);
+
+/// The logged crashes, and the descriptions of excused exits and lines.
+fn examine_logs(record: &RunRecord) -> (Vec<OrderedCrash>, Vec<String>) {
+    let assume = &record.assume;
+    let has_started = |log: &&NodeLog| was_node_or_run_started(&log.node, record);
+    // Only a process that failed can have announced its exit with a fatal message.
+    let failed = restarts::count_exits(&record.history, |exit| exit == SelfExit::Restart);
+    let (mut crashes, mut caveats) = (Vec::new(), restarts::describe_exits(&record.history));
+    for log in record.logs.iter().filter(has_started) {
+        let stall_exits = &restarts::list_exits_after_stall(&record.history, &log.node);
+        let excuses = restarts::ExitExcuses {
+            restart_policy: failed.contains_key(&log.node),
+            has_survived: restarts::has_survived(&record.history, &log.node),
+            stall_exits,
+        };
+        caveats.extend(excuses.describe_stall_exits(&log.node));
+        let detail = SymptomDetail::LoggedCrash {
+            node: log.node.clone(),
+        };
+        let logged = find_crashes(log, assume, &record.faults, excuses);
+        let order = order_logged_crashes(log, record);
+        let earlier = crashes.len();
+        crashes.extend(logged.map(|crash| (order, crash, detail.clone())));
+        if excuses.has_any() && crashes.len() == earlier {
+            caveats.extend(describe_excused_lines(log, assume));
+        }
+    }
+    (crashes, caveats)
+}
+
 type NodeExits<'a> = Vec<&'a (Nanos, NodeEvent)>;
 
 /// The unexpected exits after the node or the run had started, and the earlier ones.
@@ -248,9 +259,7 @@ fn take_undecided_exits(exits: &mut NodeExits<'_>, record: &RunRecord) -> Option
 }
 
 /// Later crashes often only follow from the first.
-fn sort_crashes(
-    mut crashes: Vec<((Nanos, u8), Anomaly, SymptomDetail)>,
-) -> (Vec<Anomaly>, Vec<Option<SymptomDetail>>) {
+fn sort_crashes(mut crashes: Vec<OrderedCrash>) -> (Vec<Anomaly>, Vec<Option<SymptomDetail>>) {
     crashes.sort_by_key(|(order, ..)| *order);
     crashes
         .into_iter()
@@ -283,8 +292,8 @@ fn count_lines(record: &RunRecord) -> usize {
         .fold(0, usize::saturating_add)
 }
 
-/// Describes the lines of a restarted node that would count as crashes without its restart policy.
-fn describe_deliberate_exits(log: &NodeLog, assume: &Assumptions) -> Option<String> {
+/// Describes the lines that would count as crashes without an excuse.
+fn describe_excused_lines(log: &NodeLog, assume: &Assumptions) -> Option<String> {
     let mut lines = log.lines.iter().filter(|line| is_crash(line, assume));
     let first: String = strip_colours(lines.next()?)
         .trim()
@@ -490,11 +499,10 @@ fn find_pattern<'a>(line: &str, patterns: impl IntoIterator<Item = &'a str>) -> 
 
 /// Describes a crash or an exit for lack of disk space, unless a fault may have filled the disk.
 fn find_full_host_disk(anomalies: &[Anomaly], record: &RunRecord) -> Option<String> {
-    if anomalies.is_empty()
-        || record
-            .faults
-            .iter()
-            .any(|it| FaultType::of(it) == FaultType::DiskFull)
+    if record
+        .faults
+        .iter()
+        .any(|it| FaultType::of(it) == FaultType::DiskFull)
     {
         return None;
     }
@@ -863,5 +871,53 @@ mod tests {
             "NONFATAL",
         ];
         assert_eq!(verdict(&lines).anomalies, []);
+    }
+
+    #[test]
+    fn a_mere_level_of_a_node_that_lives_and_serves_is_a_gap() {
+        let judge = |line: &str, ending: &str, state: &str| {
+            let text = format!(
+                r#"{{"format":"tribunal-history","version":2,"nodes":["n1"]}}
+{{"index":0,"time":1,"process":0,"node":"n1","type":"invoke","f":"read","key":1}}
+{{"index":1,"time":2,"process":0,"node":"n1","type":"{ending}","f":"read","key":1}}
+{{"index":2,"time":3,"process":"nemesis","node":"n1","type":"info","f":"node","value":{{"state":"{state}"}}}}
+"#
+            );
+            let mut record = RunRecord::from(
+                tribunal_results::history::journal::read(text.as_bytes())
+                    .unwrap()
+                    .history,
+            );
+            record.logs.push(NodeLog {
+                node: "n1".into(),
+                lines: vec![line.into()],
+            });
+            record.assume.crash_patterns.push("FATAL corrupt".into());
+            let verdict = CrashLogChecker.check(&record, Budget::default());
+            (
+                verdict.names().any(|it| it == "crash"),
+                verdict.gaps().len(),
+            )
+        };
+        for line in ["  fatal: true", "FATAL lost a connection"] {
+            assert_eq!(judge(line, "ok", "stopped"), (false, 1));
+            assert_eq!(judge(line, "ok", "died"), (true, 0));
+            assert_eq!(judge(line, "fail", "stopped"), (true, 0));
+        }
+        for line in [
+            "FATAL corrupt page",
+            "FATAL: ThreadSanitizer",
+            "panic: connection refused",
+        ] {
+            assert_eq!(judge(line, "ok", "stopped"), (true, 0), "{line}");
+        }
+        assert_eq!(
+            judge(
+                "FATAL:  the database system is starting up",
+                "ok",
+                "stopped"
+            ),
+            (false, 0)
+        );
     }
 }

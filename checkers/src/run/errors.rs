@@ -5,13 +5,16 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use tribunal_results::history::suspensions::{MACHINE_STALLED, Suspensions};
-use tribunal_results::history::timeline::FaultLog;
-use tribunal_results::history::times::DEFAULT_RECOVERY;
+use tribunal_results::history::timeline::{FaultLog, LeaderClaims};
+use tribunal_results::history::times::{DEFAULT_RECOVERY, LEADER_REPORT_DELAY};
+use tribunal_results::operation::client_failure::ClientFailure;
+use tribunal_results::operation::reply::ReplyShape;
 use tribunal_results::operation::test_command::TestCommand;
 use tribunal_results::text::{clip, join, list_first};
 use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::{Anomaly, Call, History, Nanos, OperationKind, Reason, RunRecord, Verdict};
 
+use super::error_words::{ErrorWords, names_mistake};
 use crate::checker::{Budget, define_checker};
 use crate::findings::explain::{format_seconds, pluralize};
 use crate::history::disturbances::Disturbances;
@@ -36,23 +39,10 @@ const NOT_SENT: &[&str] = &["not-sent", "not-supported", "no-adapter", "no-worke
 const NO_ERRORS: &[&str] = &[
     Reason::REFUSAL, "precondition-failed", "key-does-not-exist", "key-already-exists", "txn-conflict",
     "status-409", "status-412", "status-421", "status-423", "moved", "ask", "readonly",
-    "open", "bad-answer", "adapter-protocol", crate::locks::losses::LOCK_LOST,
+    "open", "bad-answer", "adapter-protocol", Reason::AMBIGUOUS_ANSWER, crate::locks::losses::LOCK_LOST,
 ];
-/// Adapters have their own words. These mark the answer of a follower, or a conflict.
-#[rustfmt::skip]
-const DECLINE_WORDS: &[&str] = &[
-    "leader", "follower", "redirect", "not primary", "not master", "conflict", "busy", "deadlock",
-    "could not serialize",
-];
-/// These mark errors that an overloaded machine or an idle connection can cause.
-#[rustfmt::skip]
-const TRANSIENT_WORDS: &[&str] = &[
-    "timeout", "timed out", "deadline", "never returned", "no answer", "unavailable", "connect",
-    "econn", "refused", "closed", "broken pipe", "hang up", "eof", "adapter",
-    "overload", "too many requests", "try again",
-];
-/// Apart from reads, the operations that no state of the data makes fail.
-const UNCONDITIONAL: &[&str] = &["write", "add", "append", "increment", "enqueue"];
+/// Apart from server errors, the codes that a correct system on a busy machine can cause.
+const OUTAGES: &[&str] = &["no-connection", "adapter-ended", Reason::DECLINED];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ErrorClass {
@@ -61,6 +51,8 @@ enum ErrorClass {
     NotSent,
     /// A correct system may give this error, so it is never a violation.
     Excusable,
+    /// Only a word in its text suggests the answer of a follower, or a conflict.
+    PresumedDecline,
     /// The operation had worked again after a fault, but the time for recovery had not passed.
     Relapse,
     Unexpected,
@@ -72,8 +64,19 @@ struct CallError<'h> {
     class: ErrorClass,
 }
 
+/// Whether the node of a call followed another one. Claims are recorded late.
+fn is_at_follower(call: &Call, claims: &LeaderClaims) -> bool {
+    let times = [
+        call.invoked.time,
+        call.invoked.time.saturating_add(LEADER_REPORT_DELAY),
+    ];
+    call.node
+        .as_ref()
+        .is_some_and(|node| times.iter().any(|it| claims.is_follower(node, *it)))
+}
+
 /// Classifies a failed or indeterminate call by itself; `None` if it is an ordinary answer.
-fn classify_error(call: &Call, reason: &Reason) -> Option<ErrorClass> {
+fn classify_error(call: &Call, reason: &Reason, claims: &LeaderClaims) -> Option<ErrorClass> {
     use OperationKind::{Acquire, AcquirePermits, Custom, TableTxn, Txn};
     let (code, kind) = (reason.code.as_str(), call.operation.kind());
     if NO_ERRORS.contains(&code)
@@ -83,35 +86,52 @@ fn classify_error(call: &Call, reason: &Reason) -> Option<ErrorClass> {
         return None;
     }
     if NOT_SENT.contains(&code) {
-        let is_invalid = reason.text.starts_with(Reason::INVALID_REQUEST);
+        let is_invalid = ClientFailure::of(reason) == Some(ClientFailure::InvalidRequest);
         return Some(if is_invalid {
             ErrorClass::InvalidRequest
         } else {
             ErrorClass::NotSent
         });
     }
-    let text = reason.to_string().to_lowercase().replace(['-', '_'], " ");
-    let has_any = |words: &[&str]| words.iter().any(|word| text.contains(word));
-    let is_unconditional = UNCONDITIONAL.contains(&kind.name())
+    let text = reason.to_string();
+    let (words, is_mistake) = (ErrorWords::of(&text), names_mistake(&text));
+    // A set may refuse to remove an element that it lacks.
+    let is_unconditional = ReplyShape::of(kind) == ReplyShape::Update
+        || kind == OperationKind::Add
         || (call.operation.is_read_only() && !matches!(kind, Txn | TableTxn | Custom));
     let may_be_declined = call.is_fail() && !is_unconditional;
+    let has_ordinary_status = reason.http_status().is_some_and(|it| it != 500);
     Some(match code {
         "status-500" | "crash"
-            if has_any(DECLINE_WORDS) || (may_be_declined && !call.operation.is_read_only()) =>
+            if words.is_decline() || (may_be_declined && !call.operation.is_read_only()) =>
         {
             ErrorClass::Excusable
         }
         "status-500" | "crash" => ErrorClass::Unexpected,
-        _ if has_any(DECLINE_WORDS) => return None,
-        _ if code.starts_with("status-5") || code == "no-connection" => ErrorClass::Excusable,
+        _ if is_mistake
+            && (may_be_declined || code.starts_with("status-") || OUTAGES.contains(&code)) =>
+        {
+            ErrorClass::Excusable
+        }
+        _ if is_mistake => ErrorClass::Unexpected,
+        _ if ErrorWords::of(code).is_decline() => return None,
+        _ if (words.is_decline() || (call.is_fail() && has_ordinary_status))
+            && is_at_follower(call, claims) =>
+        {
+            return None;
+        }
+        _ if !words.is_decline() && (code.starts_with("status-5") || OUTAGES.contains(&code)) => {
+            ErrorClass::Excusable
+        }
         // A request for a busy lock may wait until it times out. Custom operations decline by refusals.
         _ if matches!(kind, Acquire | AcquirePermits) || (may_be_declined && kind != Custom) => {
             return None;
         }
+        _ if words.is_decline() => ErrorClass::PresumedDecline,
         _ if may_be_declined
-            || reason.http_status().is_some_and(|it| it != 500)
+            || has_ordinary_status
             || code.starts_with("status-")
-            || has_any(TRANSIENT_WORDS) =>
+            || words.is_transient() =>
         {
             ErrorClass::Excusable
         }
@@ -157,7 +177,7 @@ fn find_errors(record: &RunRecord) -> Vec<CallError<'_>> {
     let probed = history.probed_node();
     // Until then the system may still be starting.
     let mut first_write = probed.map(|_| first_call);
-    let mut errors = Vec::new();
+    let (claims, mut errors) = (LeaderClaims::of(history), Vec::new());
     for call in calls() {
         let (name, from) = (call.operation.name(), call.invoked.time);
         let to = call.completed.map_or(Nanos::MAX, |stamp| stamp.time);
@@ -187,7 +207,7 @@ fn find_errors(record: &RunRecord) -> Vec<CallError<'_>> {
         };
         let is_recovering = calm_since > 0 && from <= deadline.saturating_add(extension);
 
-        let class = match classify_error(call, reason) {
+        let class = match classify_error(call, reason, &claims) {
             None => continue,
             Some(class)
                 if class == ErrorClass::InvalidRequest || reason.code == "not-supported" =>
@@ -197,6 +217,7 @@ fn find_errors(record: &RunRecord) -> Vec<CallError<'_>> {
             Some(_) if from < start || (is_recovering && (!has_served || has_old_connection)) => {
                 continue;
             }
+            Some(ErrorClass::PresumedDecline) if is_recovering => continue,
             Some(_) if is_recovering => ErrorClass::Relapse,
             Some(ErrorClass::Unexpected)
                 if !has_served || is_near_election(history, start, from, recovery) =>
@@ -231,7 +252,7 @@ fn count_by_code<'e, 'h>(
 /// Quotes an error on one line, without the list of variables that follows an invalid request.
 fn quote(reason: &Reason) -> String {
     let mut text = join(reason.to_string().split_whitespace(), " ");
-    if reason.text.starts_with(Reason::INVALID_REQUEST) {
+    if ClientFailure::of(reason) == Some(ClientFailure::InvalidRequest) {
         text.truncate(text.find("; ").unwrap_or(text.len()));
     }
     clip(&text, QUOTED_MAX).into_owned()
@@ -239,7 +260,7 @@ fn quote(reason: &Reason) -> String {
 
 /// The gaps for calls that were never sent, and for errors outside faults.
 pub(super) fn find_gaps(record: &RunRecord) -> impl Iterator<Item = Gap> {
-    use ErrorClass::{Excusable, InvalidRequest, NotSent, Relapse, Unexpected};
+    use ErrorClass::{Excusable, InvalidRequest, NotSent, PresumedDecline, Relapse, Unexpected};
     let errors = find_errors(record);
     let find_gap = |kind, classes: &[ErrorClass], noun, label| {
         let counts = count_by_code(&errors, classes);
@@ -276,6 +297,12 @@ pub(super) fn find_gaps(record: &RunRecord) -> impl Iterator<Item = Gap> {
             &[Excusable, Unexpected],
             "error",
             "outside faults",
+        ),
+        find_gap(
+            GapKind::Unchecked,
+            &[PresumedDecline],
+            "error",
+            "excused only by a word such as `leader` or `conflict`",
         ),
         find_gap(
             GapKind::Hazard,
@@ -401,7 +428,20 @@ mod tests {
                 "fail not-sent cannot build the request: x",
                 Some(InvalidRequest),
             ),
-            ("write", "fail status-503 NOT_LEADER", None),
+            (
+                "write",
+                "fail status-503 NOT_LEADER",
+                Some(ErrorClass::PresumedDecline),
+            ),
+            ("write", "fail not-leader", None),
+            ("write", "info unknown no leaderboard", Some(Unexpected)),
+            ("write", "info unknown KeyError: leader", Some(Unexpected)),
+            (
+                "write",
+                "info status-500 NameError: conflict",
+                Some(Unexpected),
+            ),
+            ("write", "info ambiguous-answer", None),
             ("write", "info status-307", None),
             ("write", "fail txn-conflict", None),
             ("cas", "fail mismatch", None),
@@ -479,6 +519,25 @@ mod tests {
                 check_record(&build_record(&events, None), Budget::default()).validity,
                 expected
             );
+        }
+    }
+
+    #[test]
+    fn a_definite_status_of_a_known_follower_is_no_error() {
+        let claim = json!({ "time": 0, "process": "nemesis", "node": "n1", "type": "info", "f": "leader", "value": { "leads": true } });
+        for (node, ending, count) in [
+            ("n2", "fail status-503", 0),
+            ("n1", "fail status-503", 1),
+            ("n2", "info status-503", 1),
+            ("n2", "fail no-connection", 1),
+        ] {
+            let events = [
+                vec![claim.clone()],
+                call(1, "n1", "write", "ok"),
+                call(2, node, "write", ending),
+            ];
+            assert_eq!(classes(&events).len(), count, "{node} {ending}");
+            assert_eq!(classes(&events[1..]), [Excusable]);
         }
     }
 }

@@ -4,6 +4,8 @@ pub mod assertions;
 pub mod crash_log;
 pub mod echo;
 #[doc(hidden)]
+pub mod error_words;
+#[doc(hidden)]
 pub mod errors;
 pub mod evidence;
 mod exceptions;
@@ -19,5 +21,7 @@ mod replica_rounds;
 mod restarts;
 pub mod stats;
 pub mod test_commands;
+#[doc(hidden)]
+pub mod unclear_answers;
 
 pub use self::obligations::{durability, read_back, recovery};

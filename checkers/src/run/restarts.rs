@@ -8,8 +8,9 @@ use std::collections::BTreeMap;
 
 use tribunal_results::history::fault::{SelfExit, StallExit};
 use tribunal_results::text::output::strip_colours;
-use tribunal_results::{History, NodeId};
+use tribunal_results::{Call, History, NodeId, NodeState};
 
+use super::error_words::names_mistake;
 use crate::findings::explain;
 
 /// Crash patterns that are only the severity of a log message.
@@ -56,17 +57,19 @@ const STALL_ERRORS: [&str; 7] = [
 /// How much of a line identifies it in the output of an exit, where long lines are cut. In characters.
 const COMPARED_MAX: usize = 200;
 
-/// Why a node may have exited on purpose.
+/// Why a node's fatal messages may be no crash.
 #[derive(Clone, Copy)]
 pub(super) struct ExitExcuses<'a> {
     /// It failed, and was restarted by its policy.
     pub(super) restart_policy: bool,
+    /// It never exited by itself, and the system served.
+    pub(super) has_survived: bool,
     pub(super) stall_exits: &'a [StallExit<'a>],
 }
 
 impl ExitExcuses<'_> {
     pub(super) const fn has_any(self) -> bool {
-        self.restart_policy || !self.stall_exits.is_empty()
+        self.has_survived || self.restart_policy || !self.stall_exits.is_empty()
     }
 
     pub(super) fn describe_stall_exits(self, node: &NodeId) -> Option<String> {
@@ -82,8 +85,8 @@ impl ExitExcuses<'_> {
         })
     }
 
-    /// Whether a crash pattern in the first of `lines` only announces a deliberate exit. A panic
-    /// does so only if it names the cause.
+    /// Whether a crash pattern in the first of `lines` is a mere level, or announces a deliberate exit. A
+    /// panic does so only if it names the cause.
     pub(super) fn cover(self, pattern: &str, lines: &[String]) -> bool {
         let panic = PANICS.iter().find(|(known, _)| *known == pattern);
         let is_stall = lines
@@ -94,9 +97,12 @@ impl ExitExcuses<'_> {
             let names = |errors: &[&str]| errors.iter().any(|error| line.contains(error));
             names(&CONNECTION_ERRORS) || (is_stall && names(&STALL_ERRORS))
         };
-        (self.restart_policy || is_stall)
-            && (SEVERITIES.contains(&pattern)
-                || panic.is_some_and(|(_, length)| lines.iter().take(*length).any(names_cause)))
+        let may_have_exited = self.restart_policy || is_stall;
+        let Some((_, length)) = panic else {
+            return SEVERITIES.contains(&pattern) && (may_have_exited || self.has_survived);
+        };
+        let message = || lines.iter().take(*length);
+        may_have_exited && message().any(names_cause) && !message().any(|it| names_mistake(it))
     }
 }
 
@@ -146,4 +152,17 @@ pub(super) fn list_exits_after_stall<'a>(
         .iter()
         .filter(|(_, it)| it.node == *node);
     events.filter_map(|(_, it)| StallExit::of(it)).collect()
+}
+
+/// Whether a node never died or hung, and the system served clients in the second half of their calls.
+pub(super) fn has_survived(history: &History, node: &NodeId) -> bool {
+    let mut events = history.node_events().iter();
+    let mut recent = history
+        .calls()
+        .iter()
+        .rev()
+        .take(history.calls().len().div_ceil(2));
+    !events.any(|(_, it)| {
+        it.node == *node && matches!(it.state, NodeState::Died | NodeState::Unresponsive)
+    }) && recent.any(Call::is_ok)
 }

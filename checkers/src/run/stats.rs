@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use tribunal_results::history::endpoint::CLIENTS;
 use tribunal_results::history::timeline::FaultLog;
+use tribunal_results::operation::client_failure::ClientFailure;
 use tribunal_results::record::REFUSALS;
 use tribunal_results::verdict::OutcomeCounts;
 use tribunal_results::verdict::gap::{Gap, GapKind};
@@ -11,6 +12,7 @@ use tribunal_results::verdict::reasons::LOST_EVIDENCE;
 use tribunal_results::{Call, History, Nanos, OperationKind, Outcome, Reason, RunRecord, Verdict};
 
 use super::errors::find_gaps;
+use super::unclear_answers::{find_ambiguous_answers, find_contradicted_refusals};
 use crate::checker::{Budget, define_checker};
 use crate::findings::explain;
 
@@ -52,28 +54,11 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
     let mut verdict = if counts.is_empty() {
         Verdict::unknown(NAME, "vacuous", "no operation was invoked")
     } else if !never.is_empty() {
-        let is_never = |kind| counts.get(&kind).is_some_and(|counts| counts.ok == 0);
-        let text = match ErrorCounts::from_history(&record.history, is_never)
-            .most_common()
-            .join("; ")
-        {
-            reasons if reasons.is_empty() => String::new(),
-            reasons => format!("; errors: {reasons}"),
-        };
-        let unknown = counts.iter().filter(|(kind, counts)| {
-            let errors = ErrorCounts::from_history(&record.history, |other| other == **kind);
-            errors.count(UNSUPPORTED) == counts.total()
-        });
-        let unknown: Vec<&str> = unknown.map(|(kind, _)| kind.name()).collect();
-        let advice = match unknown.is_empty() {
-            true => String::new(),
-            false => format!(
-                "; the client does not support {}: list the supported operations in its `operations`",
-                unknown.join(", ")
-            ),
-        };
-        let text = format!("never successful: {}{text}{advice}", never.join(", "));
-        Verdict::unknown(NAME, "insufficient", text)
+        Verdict::unknown(
+            NAME,
+            "insufficient",
+            describe_unsuccessful(&record.history, &counts, &never),
+        )
     } else if let Some(malformed) = malformed {
         let example = errors.format_example(BAD_ANSWER).unwrap_or_default();
         let text = format!("{malformed} had an invalid format: {example}");
@@ -95,10 +80,39 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
     if let Some(example) = errors.format_example(BAD_ANSWER) {
         verdict = verdict.figure("bad-answers", example);
     }
-    let verdict = add_refusals(verdict, &record.history).with_gaps(find_gaps(record));
+    let verdict = add_refusals(verdict, &record.history)
+        .with_gaps(find_gaps(record))
+        .with_gaps(find_ambiguous_answers(&record.history))
+        .with_gaps(find_contradicted_refusals(&record.history));
     let unparsable = errors.count(BAD_ANSWER) + errors.count(ADAPTER_PROTOCOL);
     let verdict = add_client_problems(verdict, &record.history, unparsable as usize);
     add_outcome_figures(verdict, counts).figure("operations", total)
+}
+
+/// Names the operations that `never` succeeded, with their errors.
+fn describe_unsuccessful(
+    history: &History,
+    counts: &BTreeMap<OperationKind, OutcomeCounts>,
+    never: &[String],
+) -> String {
+    let mut text = format!("never successful: {}", never.join(", "));
+    let is_never = |kind| counts.get(&kind).is_some_and(|counts| counts.ok == 0);
+    let reasons = ErrorCounts::from_history(history, is_never).most_common();
+    if !reasons.is_empty() {
+        text += &format!("; errors: {}", reasons.join("; "));
+    }
+    let unknown = counts.iter().filter(|(kind, counts)| {
+        ErrorCounts::from_history(history, |other| other == **kind).count(UNSUPPORTED)
+            == counts.total()
+    });
+    let unknown: Vec<&str> = unknown.map(|(kind, _)| kind.name()).collect();
+    if !unknown.is_empty() {
+        text += &format!(
+            "; the client does not support {}: list the supported operations in its `operations`",
+            unknown.join(", ")
+        );
+    }
+    text
 }
 
 /// Mentions unparsable answers and killed adapters. The other checkers allow for their calls, which
@@ -112,7 +126,7 @@ fn add_client_problems(mut verdict: Verdict, history: &History, unparsable: usiz
         .iter()
         .filter_map(|call| call.outcome.reason());
     if let killed @ 1.. = reasons
-        .filter(|reason| reason.text.ends_with(Reason::ADAPTER_KILLED))
+        .filter(|reason| ClientFailure::of(reason) == Some(ClientFailure::KilledAdapter))
         .count()
     {
         let adapters = explain::pluralize(killed, "adapter");
@@ -182,7 +196,8 @@ fn describe_unparsable_answers(record: &RunRecord) -> Option<String> {
 }
 
 /// Whether a call got an answer that the client could not parse.
-pub(super) fn is_unparsable(call: &Call) -> bool {
+#[doc(hidden)]
+pub fn is_unparsable(call: &Call) -> bool {
     matches!(&call.outcome, Outcome::Fail(reason) | Outcome::Info(reason)
         if [BAD_ANSWER, ADAPTER_PROTOCOL].contains(&&*reason.code))
 }

@@ -453,19 +453,10 @@ fn judge_as_planned(
     let trust = Trust::given(args.programs.trust);
     let is_partial = trust == Trust::Untrusted && programs::note_untrusted_programs(plan);
     let judgement = runtime.block_on(child::judge_in_child(dir, &limited, trust));
-    // A run that was interrupted or killed keeps the result class `Interrupted` when it is checked
-    // again.
-    let interrupted = info.class == ResultClass::Interrupted;
-    let ending = ExecutionOutcome {
-        error: info.error.clone(),
-        interrupted,
-        link_gaps: record::read_link_gaps(dir),
-        local_endpoint: record::read_local_endpoint(dir),
-        ..ExecutionOutcome::default()
-    };
+    let ending = ExecutionOutcome::read(dir, &info);
     let mut verdict = judge::conclude(plan, &judgement, &ending);
     crate::run::use_display_names(plan, &info, &mut verdict);
-    if !interrupted {
+    if !ending.interrupted {
         info.class = verdict.class;
     }
     if args.json {

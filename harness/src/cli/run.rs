@@ -21,7 +21,7 @@ use crate::campaign::engine::{Jobs, TrialEngine};
 use crate::campaign::fix_verdict::FixVerdict;
 use crate::campaign::regression::{FailureStore, is_failure_file, write_source};
 use crate::campaign::shard::ShardManifest;
-use crate::cluster::LISTENS_ELSEWHERE;
+use crate::judge::Diagnosis;
 use crate::judge::programs::probe_programs;
 use crate::program::pages::map_large_allocations;
 use crate::run::status::StatusDisplay;
@@ -396,8 +396,8 @@ async fn execute_plans(
             github::end_group();
         }
         let finished = finished?;
-        let error = finished.info.error.as_deref().unwrap_or_default();
-        unreachable.extend(error.contains(LISTENS_ELSEWHERE).then_some(stated));
+        let is_unreachable = Diagnosis::of(&finished.verdict) == Some(Diagnosis::WrongAddress);
+        unreachable.extend(is_unreachable.then_some(stated));
         report_run(args, &finished)?;
         if let (Some(corpus), ResultClass::Violation) = (corpus, finished.verdict.class) {
             corpus.keep(&plan, &finished.verdict)?;

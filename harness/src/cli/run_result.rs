@@ -13,11 +13,11 @@ use tribunal_results::{Anomaly, ResultClass, RunVerdict, Validity};
 
 use super::output::{BAD, Block, GOOD, NextStep, OutputDetail, UNSURE, relative_to_cwd};
 use crate::campaign::symptom::list_model_signatures;
+use crate::judge::Diagnosis;
 use crate::judge::pass::PassSummary;
 use crate::record;
 use crate::run::RunOutcome;
 use crate::run::directory::system_name;
-use crate::run::single_client::RECURS_ALONE;
 
 /// Maximum number of facts (steps of the explanation) of an anomaly. The report has all of them.
 const FACTS_MAX: usize = 6;
@@ -174,7 +174,7 @@ impl<'a> RunResult<'a> {
             block.add_line(format!("  · {fact}"));
         }
         // An expected anomaly needs no diagnosis, and the typical causes need faults or concurrency.
-        let is_explained = self.verdict.claim.contains(RECURS_ALONE);
+        let is_explained = Diagnosis::of(self.verdict) == Some(Diagnosis::OneClient);
         if (self.verdict.class != ResultClass::Violation || is_explained) && !is_full {
             return;
         }

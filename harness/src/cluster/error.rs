@@ -6,10 +6,8 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use nix::errno::Errno;
 use tribunal_results::{NodeId, NodeState};
-
-/// Precedes the addresses of a node that does not listen where it is probed.
-pub(crate) const LISTENS_ELSEWHERE: &str = "it listens only on ";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnreadyNode {
@@ -20,6 +18,8 @@ pub struct UnreadyNode {
     pub log: PathBuf,
     /// The line of the node's log that reports "address already in use", if there is one.
     pub taken: Option<String>,
+    /// Whether it listens, but not where it is probed.
+    pub listens_elsewhere: bool,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -81,6 +81,10 @@ pub enum ClusterError {
 }
 
 impl ClusterError {
+    pub(crate) fn is_wrong_address(&self) -> bool {
+        matches!(self, Self::NotReady { nodes, .. } if nodes.iter().any(|it| it.listens_elsewhere))
+    }
+
     /// Builds the error for a spawn that failed with "not found". The missing file is either the
     /// program or `/dev/null`, its standard input.
     pub(super) fn file_not_found(node: NodeId, program: PathBuf) -> Self {
@@ -120,7 +124,7 @@ fn not_ready_advice(nodes: &[UnreadyNode]) -> String {
     if let Some(line) = nodes.iter().find_map(|node| node.taken.as_deref()) {
         return address_in_use_advice(line);
     }
-    let refused = |node: &UnreadyNode| node.detail.contains("Connection refused");
+    let refused = |node: &UnreadyNode| node.detail.contains(Errno::ECONNREFUSED.desc());
     let advice = if nodes.iter().any(refused) {
         "nothing listens there: pass the node both its host and its port, and make it listen \
          on that host, not on 127.0.0.1. If the node just needs longer, raise `ready:` or `recovery:` in \

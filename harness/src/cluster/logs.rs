@@ -10,6 +10,7 @@ use std::time::{Duration, SystemTime};
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use tribunal_checkers::run::crash_log::is_crash;
+use tribunal_checkers::run::error_words::names_mistake;
 use tribunal_checkers::run::logged_error::find_error;
 use tribunal_results::Assumptions;
 use tribunal_results::text::output::{find_own_frame, strip_colours};
@@ -213,11 +214,29 @@ impl NodeLogFiles {
         }
     }
 
+    fn read_output(&self, since: LogStart) -> [String; 2] {
+        self.flush();
+        [(&self.stderr, since.stderr), (&self.stdout, since.stdout)]
+            .map(|(path, since)| read_plain_tail(path, since, DUMP_BYTES_MAX).unwrap_or_default())
+    }
+
+    /// Whether the last error after `since` is a programming mistake, and no fatal message names another cause.
+    pub(super) fn ends_with_mistake(&self, since: LogStart) -> bool {
+        let is_mistake = |text: &String| {
+            find_error(&Vec::from_iter(text.lines()))
+                .last()
+                .is_some_and(|it| names_mistake(it))
+        };
+        let texts = self.read_output(since);
+        let is_deliberate = |text: &String| {
+            !is_mistake(text) && text.lines().any(|it| is_crash(it, &Assumptions::default()))
+        };
+        texts.iter().any(is_mistake) && !texts.iter().any(is_deliberate)
+    }
+
     /// The lines after `since` that match a built-in crash pattern.
     pub(super) fn quote_crash_lines(&self, since: LogStart) -> String {
-        self.flush();
-        let texts = [(&self.stderr, since.stderr), (&self.stdout, since.stdout)]
-            .map(|(path, since)| read_plain_tail(path, since, DUMP_BYTES_MAX).unwrap_or_default());
+        let texts = self.read_output(since);
         let assume = Assumptions::default();
         let crashes = texts
             .iter()

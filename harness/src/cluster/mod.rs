@@ -77,7 +77,6 @@ pub(crate) use self::bypass::explain_bypass;
 pub(crate) use self::channels::{ChannelFindings, Suspicion};
 pub(crate) use self::client_processes::ClientProcesses;
 pub use self::container::unpack_images;
-pub(crate) use self::error::LISTENS_ELSEWHERE;
 pub use self::error::{ClusterError, UnreadyNode};
 pub use self::guard::{CleanupGuard, guard_main};
 pub(crate) use self::logs::{find_address_conflict, last_log_lines};

@@ -327,7 +327,10 @@ impl ClusterNode {
                     status,
                     exit,
                     self.disk_failed_since(disk_before),
-                    log_at_stall.filter(|_| self.has_given_up_on_disk(disk_before, exit)),
+                    log_at_stall.filter(|since| {
+                        self.has_given_up_on_disk(disk_before, exit)
+                            && !self.logs.ends_with_mistake(*since)
+                    }),
                 ),
                 Err(error) => {
                     // This is no crash of the system. The audit makes it a harness error.

@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use nix::errno::Errno;
 use tokio::time::{sleep, timeout};
 use tribunal_results::NodeState;
 use tribunal_results::text::list_first;
 use tribunal_targets::Status;
 use tribunal_targets::node::service::lifecycle::{HealthCheck, StartCondition};
 
-use super::error::{ClusterError, LISTENS_ELSEWHERE, UnreadyNode};
+use super::error::{ClusterError, UnreadyNode};
 use super::idle::IdleDetector;
 use super::node::ClusterNode;
 use super::process_status::ProcessStatus;
@@ -276,7 +277,8 @@ impl ClusterNode {
 
     /// Says where a node listens that was never ready, and refuses its probes.
     pub(super) fn describe_other_listeners(&self, status: &ProcessStatus) -> Option<String> {
-        let is_refusing = !status.past.was_ready && status.detail.contains("Connection refused");
+        let is_refusing =
+            !status.past.was_ready && status.detail.contains(Errno::ECONNREFUSED.desc());
         let pid = status
             .pid
             .filter(|_| is_refusing && self.location.listener_inode().is_none())?;
@@ -291,14 +293,16 @@ impl ClusterNode {
                 .filter(|it| inodes.contains(&it.inode))
                 .map(|it| it.local),
         );
-        (!own.is_empty()).then(|| format!("{LISTENS_ELSEWHERE}{}", list_first(own, 4)))
+        (!own.is_empty()).then(|| format!("it listens only on {}", list_first(own, 4)))
     }
 
     pub(super) fn describe_unready(&self) -> UnreadyNode {
         let status = self.status.borrow();
+        let listeners = self.describe_other_listeners(&status);
         UnreadyNode {
+            listens_elsewhere: listeners.is_some(),
             node: self.id().clone(),
-            detail: match self.describe_other_listeners(&status) {
+            detail: match listeners {
                 Some(text) => format!("{text}; {}", self.describe_delay(&status)),
                 None => self.describe_delay(&status),
             },

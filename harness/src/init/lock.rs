@@ -79,7 +79,8 @@ defaults:
         adapter: [@STARTER@, "{{suite.dir}}/@ADAPTER@"]
         operations: [try-acquire, release]
   # If the lock ends with a connection, or the library renews it, write `held_until: session`.
-  workload: { type: mutex, held_until: lease }
+  # `renews_lease` says that a `renew` without an answer starts the lease again.
+  workload: { type: mutex, held_until: lease, renews_lease: true }
 runs:
   - { name: load, nemesis: none }
   - { name: faults, nemesis: auto }

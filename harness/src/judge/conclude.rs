@@ -1,11 +1,13 @@
 //! Derives the result class of a run and its claim (the sentence that summarizes the result) from
 //! the checkers' verdicts and from how the run ended.
 
+use nix::errno::Errno;
 use serde::{Deserialize, Serialize};
 use tribunal_checkers::consistency::convergence::UNREAD_FOLLOWERS;
 use tribunal_checkers::custom::RULES;
 use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::history::suspensions::MACHINE_STALLED;
+use tribunal_results::run::{RunDir, RunInfo};
 use tribunal_results::text::join;
 use tribunal_results::verdict::gap::{BROKEN_SETUP, Gap, GapKind, classify};
 use tribunal_results::verdict::gates::{self, GateOutcome};
@@ -14,8 +16,10 @@ use tribunal_results::{Anomaly, ResultClass, RunVerdict, Signature, Validity, Ve
 use tribunal_targets::custom::command::settings::VariedSettings;
 
 use super::child::Judgement;
+use super::diagnosis::Diagnosis;
 use super::pass::PassSummary;
 use super::plan_gaps::{find_plan_gaps, is_missing_reaction, local_traffic_gap};
+use crate::record;
 use crate::suite::plan::{Plan, WorkloadType};
 
 /// The checker whose verdict also holds the gaps of the run as a whole.
@@ -27,6 +31,9 @@ pub(crate) const FAULT_AUDIT: &str = "fault-audit";
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExecutionOutcome {
     pub error: Option<String>,
+    /// The cause of the error, if it is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub diagnosis: Option<Diagnosis>,
     pub interrupted: bool,
     /// The anomaly at which the nodes were paused, if they were.
     pub frozen: Option<FrozenRun>,
@@ -42,6 +49,23 @@ pub struct ExecutionOutcome {
     /// A Unix socket or a named pipe through which replicas may have talked instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub local_endpoint: Option<String>,
+}
+
+impl ExecutionOutcome {
+    /// How a stored run ended. One that was interrupted or killed keeps that result when it is checked again.
+    pub(crate) fn read(dir: &RunDir, info: &RunInfo) -> Self {
+        Self {
+            error: info.error.clone(),
+            diagnosis: info
+                .error
+                .as_ref()
+                .and_then(|_| Diagnosis::of(&record::read(dir).ok()?.1)),
+            interrupted: info.class == ResultClass::Interrupted,
+            link_gaps: record::read_link_gaps(dir),
+            local_endpoint: record::read_local_endpoint(dir),
+            ..Self::default()
+        }
+    }
 }
 
 /// A run whose nodes are paused at the first anomaly.
@@ -91,6 +115,9 @@ pub fn conclude(plan: &Plan, judgement: &Judgement, execution: &ExecutionOutcome
         gates,
         ..RunVerdict::default()
     };
+    if let Some(diagnosis) = execution.diagnosis {
+        diagnosis.add_to(&mut verdict);
+    }
     let (workload, target) = (&plan.workload.workload, &plan.target.target);
     let signatures = Signature::of(&verdict, workload, target, plan.target.bug.as_deref());
     verdict.signatures = signatures.iter().map(Signature::to_string).collect();
@@ -118,8 +145,8 @@ fn withdraw_effects_of_full_disk(
     // An error may quote the log of a node whose disk a fault has filled.
     let has_fault = plan.nemesis.has_fault(FaultType::DiskFull);
     let own_error = execution.error.as_ref().filter(|error| {
-        error.contains("No space left on device")
-            && (!has_fault || error.contains("cannot write the history"))
+        error.contains(Errno::ENOSPC.desc())
+            && (!has_fault || execution.diagnosis == Some(Diagnosis::LostHistory))
     });
     let mut reasons = judgement
         .verdicts

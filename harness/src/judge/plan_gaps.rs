@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::Value as Json;
 use tribunal_nemesis::FaultRequirement;
 use tribunal_nemesis::schedule::{FaultPlan, ScheduleStep};
+use tribunal_results::history::fault::Shortfall;
 use tribunal_results::history::points::uncovered_figure;
 use tribunal_results::text::join;
 use tribunal_results::verdict::gap::{Gap, GapKind};
@@ -138,9 +139,11 @@ fn find_skipped_steps(plan: &Plan, evidence: &Evidence) -> Vec<Gap> {
 
 /// Whether the gap says that a fault has ended before the event which the suite has asked for.
 pub(super) fn is_missing_reaction(plan: &Plan, gap: &Gap) -> bool {
-    let fault = (gap.subject.as_ref()).and_then(|it| it.strip_prefix("incomplete "));
     let mut steps = plan.nemesis.schedule.iter();
-    demands_steps(plan) && steps.any(|it| Some(it.act.fault()) == fault && it.has_until())
+    demands_steps(plan)
+        && steps.any(|it| {
+            gap.subject == Some(Shortfall::Incomplete.subject(it.act.fault())) && it.has_until()
+        })
 }
 
 /// What the machine must provide for a fault that the suite itself lists.

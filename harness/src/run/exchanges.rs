@@ -2,13 +2,30 @@
 
 use std::collections::BTreeMap;
 
-use tribunal_results::{Anomaly, Call, History};
+use tribunal_checkers::Checker as _;
+use tribunal_checkers::run::stats::{StatsChecker, is_unparsable};
+use tribunal_checkers::run::unclear_answers::{ambiguity_subject, is_ambiguous};
+use tribunal_results::verdict::gap::Gap;
+use tribunal_results::{Anomaly, Call, History, OperationKind, ResultClass, RunVerdict};
 use tribunal_targets::target::exchanges::Exchange;
 
 use super::redact::quote_masked;
 
 /// The terminal shows eight lines below a headline.
 const QUOTED_CALLS_MAX: usize = 6;
+
+fn find_ambiguous_operation(gap: &Gap) -> Option<OperationKind> {
+    OperationKind::ALL
+        .into_iter()
+        .find(|it| gap.subject == Some(ambiguity_subject(*it)))
+}
+
+pub(super) fn has_ambiguous_answers(verdict: &RunVerdict) -> bool {
+    verdict
+        .gaps()
+        .iter()
+        .any(|it| find_ambiguous_operation(it).is_some())
+}
 
 pub(super) struct ExchangeQuoter<'a> {
     pub(super) history: &'a History,
@@ -41,9 +58,50 @@ impl ExchangeQuoter<'_> {
         ))
     }
 
-    pub(super) fn quote_last_failure(&self, operation: &str) -> Option<String> {
-        let mut calls = self.history.calls().iter();
-        self.quote_call(calls.rfind(|it| it.operation.name() == operation && !it.is_ok())?)
+    fn quote_last(&self, is_wanted: impl Fn(&Call) -> bool) -> Option<String> {
+        self.quote_call(self.history.calls().iter().rfind(|it| is_wanted(it))?)
+    }
+
+    /// Adds an example to each gap for ambiguous answers, and to a claim that unreadable answers or a
+    /// `failed_operation` decide.
+    pub(super) fn explain_failures(
+        &self,
+        verdict: &mut RunVerdict,
+        failed_operation: Option<&str>,
+    ) {
+        let gaps = verdict.gaps();
+        let deciding = gaps.first().filter(|it| it.is_required);
+        let quote_ambiguous = |gap: &Gap| {
+            let kind = find_ambiguous_operation(gap)?;
+            self.quote_last(|it| it.operation.kind() == kind && is_ambiguous(it))
+        };
+        let example = match failed_operation {
+            _ if !matches!(
+                verdict.class,
+                ResultClass::Insufficient | ResultClass::Inconclusive
+            ) =>
+            {
+                None
+            }
+            Some(name) => self.quote_last(|it| it.operation.name() == name && !it.is_ok()),
+            None if deciding
+                .is_some_and(|it| it.subject.as_deref() == Some(StatsChecker.name())) =>
+            {
+                self.quote_last(|it| is_unparsable(it) || is_ambiguous(it))
+            }
+            None => deciding.and_then(quote_ambiguous),
+        };
+        verdict
+            .claim
+            .extend(example.map(|it| format!("\n    {it}")));
+        for checker in &mut verdict.verdicts {
+            checker.edit_gaps(|gaps| {
+                for gap in gaps.iter_mut().filter(|it| Some(&**it) != deciding) {
+                    let example = quote_ambiguous(gap);
+                    gap.text.extend(example.map(|it| format!(", as in {it}")));
+                }
+            });
+        }
     }
 
     /// One line for each of the anomaly's first and last calls.

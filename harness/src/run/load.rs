@@ -50,7 +50,7 @@ pub(super) fn open_clients(
         )),
     };
     let mut addresses: Vec<_> = nodes.iter().map(locate).collect::<Result<_, _>>()?;
-    let timeout = plan.timeout.0;
+    let (timeout, renews_lease) = (plan.timeout.0, plan.workload.settings().renews_lease);
     let (target, all_nodes) = (system.target.clone(), Arc::from(addresses.as_slice()));
     let mut routes: BTreeMap<String, Vec<(usize, NodeId)>> = BTreeMap::new();
     for (operation, group) in plan.custom_options().iter().flat_map(CustomOptions::groups) {
@@ -76,6 +76,7 @@ pub(super) fn open_clients(
             },
         )
         .with_encoding(encoding)
+        .with_renewed_leases(renews_lease)
         .with_exchange_log(exchanges.clone(), origin)
         .with_lock_clients(Arc::clone(&locks))
     };

@@ -67,7 +67,7 @@ mod redact;
 mod report;
 mod requests;
 mod resources;
-pub(crate) mod single_client;
+mod single_client;
 pub mod stalls;
 pub mod status;
 mod steps;

@@ -91,6 +91,12 @@ impl RunResources {
         }
     }
 
+    pub(super) fn has_lost_history(&self) -> bool {
+        self.recording
+            .as_ref()
+            .is_some_and(|it| it.recorder.is_lost())
+    }
+
     /// The fabric, if it is open and logs requests.
     pub(super) fn logging_fabric(&self) -> Option<Arc<Fabric>> {
         let network = self.network.as_ref().filter(|_| self.logs_requests)?;

@@ -13,7 +13,7 @@ use tribunal_results::verdict::is_liveness_checker;
 use tribunal_results::{History, ResultClass, RunVerdict, Verdict};
 
 use super::context::{ActiveRun, PhaseTimer, RunContext};
-use super::exchanges::ExchangeQuoter;
+use super::exchanges::{ExchangeQuoter, has_ambiguous_answers};
 use super::leftovers::LeftoverRegister;
 use super::recorded::{RecordedRun, RecordingKind};
 use super::resources::unless_stopped;
@@ -24,9 +24,6 @@ use super::{directory, load};
 use crate::suite::plan::Plan;
 use crate::{judge, record};
 
-/// Follows the name of the anomaly in the claim, if the try was successful.
-pub(crate) const RECURS_ALONE: &str =
-    "occurs even with one client, one call at a time and no fault";
 const LOAD_TIME: HumanDuration = HumanDuration::millis(1_000);
 /// The try is given up after this time, which includes the start of the nodes.
 const TIME_LIMIT: Duration = Duration::from_secs(15);
@@ -46,7 +43,7 @@ impl ClientDiagnosis {
         recorded: &RecordedRun,
         verdict: &mut RunVerdict,
     ) {
-        let has_subject = verdict.headline().is_some() || recorded.failed_operation.is_some();
+        let has_subject = verdict.class != ResultClass::Pass || has_ambiguous_answers(verdict);
         if !has_subject || recorded.exchanges.is_empty() || !run.plan.expect.is_empty() {
             return;
         }
@@ -58,12 +55,7 @@ impl ClientDiagnosis {
             exchanges: &recorded.exchanges,
             lines: &self.lines,
         };
-        if verdict.class == ResultClass::Insufficient
-            && let Some(operation) = &recorded.failed_operation
-            && let Some(line) = quoter.quote_last_failure(operation)
-        {
-            verdict.claim += &format!("\n    {line}");
-        }
+        quoter.explain_failures(verdict, recorded.failed_operation.as_deref());
         let first = verdict.verdicts.iter().find(|it| !it.anomalies.is_empty());
         let suspect = first.filter(|it| {
             verdict.class == ResultClass::Violation && begins_without_fault(it, &journal.history)
@@ -77,8 +69,8 @@ impl ClientDiagnosis {
                     tracing::warn!("cannot try one client: {error:#}");
                     None
                 });
-            is_in_claim =
-                repeated.is_some() || found.anomalies[0].candidate_text().lines.is_empty();
+            let recurs_alone = repeated.is_some();
+            is_in_claim = recurs_alone || found.anomalies[0].candidate_text().lines.is_empty();
             let lines = match repeated {
                 Some(lines) => [lines, vec![format!("with all clients: {}", verdict.claim)]],
                 None => [
@@ -86,6 +78,9 @@ impl ClientDiagnosis {
                     quoter.quote_anomaly(&found.anomalies[0]),
                 ],
             };
+            if recurs_alone {
+                judge::Diagnosis::OneClient.add_to(verdict);
+            }
             if is_in_claim {
                 verdict.claim = lines.concat().join("\n    ");
             }
@@ -145,7 +140,8 @@ impl ClientDiagnosis {
             lines: &self.lines,
         };
         let mut lines = vec![format!(
-            "{} {RECURS_ALONE}; either the suite's client or the system is wrong",
+            "{} occurs even with one client, one call at a time and no fault; \
+             either the suite's client or the system is wrong",
             anomaly.name
         )];
         for line in quoter.quote_anomaly(anomaly) {

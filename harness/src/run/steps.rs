@@ -36,7 +36,7 @@ use super::status::StatusDisplay;
 use super::switch_trigger::SwitchTrigger;
 use super::{baseline, redact, requests};
 use crate::cluster::{ClusterError, pending_heals};
-use crate::judge::{ExecutionOutcome, FrozenRun, LiveCheckProcess};
+use crate::judge::{Diagnosis, ExecutionOutcome, FrozenRun, LiveCheckProcess};
 use crate::program::secrets;
 use crate::suite::plan::Plan;
 use crate::suite::seed;
@@ -146,6 +146,14 @@ async fn tear_down(
     // run, so it does not count as an interruption.
     let interrupted = *run.context.stop.borrow();
     run.status.phase("stopping nodes");
+    let cluster_error = result.as_ref().err().and_then(|it| it.downcast_ref());
+    let diagnosis = if cluster_error.is_some_and(ClusterError::is_wrong_address) {
+        Some(Diagnosis::WrongAddress)
+    } else {
+        resources
+            .has_lost_history()
+            .then_some(Diagnosis::LostHistory)
+    };
     let mut problems = phases.measure("teardown", resources.release(run.dir)).await;
     problems.extend(pending_heals::heal_own_faults());
     let error = result.err().map(|e| format!("{e:#}"));
@@ -157,6 +165,7 @@ async fn tear_down(
     }
     ExecutionOutcome {
         error,
+        diagnosis,
         interrupted,
         frozen,
         ..ExecutionOutcome::default()

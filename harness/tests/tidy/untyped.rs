@@ -50,7 +50,7 @@ const EXCEPTIONS: [(&str, usize); 12] = [
 struct UntypedLines(BTreeSet<usize>);
 
 /// The variable, field or method that gives an expression its meaning.
-fn subject(expr: &Expr) -> String {
+pub(super) fn subject(expr: &Expr) -> String {
     match expr {
         Expr::Path(it) => it.path.segments.last().unwrap().ident.to_string(),
         Expr::Field(syn::ExprField {
@@ -68,7 +68,7 @@ fn subject(expr: &Expr) -> String {
     }
 }
 
-fn text(expr: &Expr) -> Option<String> {
+pub(super) fn text(expr: &Expr) -> Option<String> {
     match expr {
         Expr::Lit(syn::ExprLit {
             lit: Lit::Str(it), ..

@@ -352,6 +352,30 @@ pub const INCOMPLETE: &str = "incomplete";
 /// disturbs the system, but does not count as tested.
 #[doc(hidden)]
 pub const ABANDONED: &str = "abandoned";
+/// How a fault fell short of its description.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Shortfall {
+    /// See [`ABANDONED`].
+    Abandoned,
+    /// See [`INCOMPLETE`].
+    Incomplete,
+}
+
+impl Shortfall {
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Abandoned => ABANDONED,
+            Self::Incomplete => INCOMPLETE,
+        }
+    }
+
+    /// The subject of the gap for a type of fault.
+    pub fn subject(self, fault: &str) -> String {
+        format!("{} {fault}", self.name())
+    }
+}
+
 /// The key in a proof for the damaged files that a node had not changed since its first start.
 #[doc(hidden)]
 pub const LOST_SETUP: &str = "lost_setup";

@@ -228,13 +228,15 @@ impl Operation {
                 })
             }
             Self::Request { .. } => Answer::Ticket(parser.parse_field("ticket")?),
-            Self::Acquire { .. }
-            | Self::TryAcquire { .. }
-            | Self::Renew {
-                token: LockGrant::NO_TOKEN,
-                ..
-            } => parser.parse_grant()?,
-            Self::Renew { .. } => Answer::Grant(parser.parse()?),
+            Self::Acquire { .. } | Self::TryAcquire { .. } => parser.parse_grant()?,
+            // Without a lease, a renewal does not say how long the lock is held.
+            Self::Renew { token, .. } if *token != LockGrant::NO_TOKEN => {
+                match parser.parse_field::<Option<u64>>("lease_ms")? {
+                    Some(_) => Answer::Grant(parser.parse()?),
+                    None => parser.parse_grant().map(|_| Answer::Done)?,
+                }
+            }
+            Self::Renew { .. } => parser.parse_grant()?,
             Self::Write { .. }
             | Self::Cas { .. }
             | Self::Release { .. }
@@ -248,10 +250,7 @@ impl Operation {
             Self::Add { .. } | Self::Remove { .. } => {
                 parser.as_bool().map_or(Answer::Done, Answer::Flag)
             }
-            Self::AcquirePermits { .. } => match parser.parse_field::<Option<u64>>("token")? {
-                Some(_) => Answer::Grant(parser.parse()?),
-                None => Answer::Done,
-            },
+            Self::AcquirePermits { .. } => parser.parse_permits()?,
             Self::Contains { .. } => Answer::Flag(parser.parse()?),
             Self::Elements { .. } | Self::Members { .. } | Self::Drain { .. } => match value {
                 Some(EventValue::Text(text)) if text != "null" => {
@@ -404,6 +403,15 @@ impl EventValueParser<'_> {
                  neither",
                 self.kind
             )),
+        }
+    }
+
+    /// Without a token or a lease, the answer to a request for permits repeats its argument.
+    fn parse_permits(&self) -> Result<Answer, String> {
+        let term = |name| self.parse_field::<Option<u64>>(name);
+        match term("token")?.or(term("lease_ms")?) {
+            Some(_) => self.parse_grant(),
+            None => Ok(Answer::Done),
         }
     }
 

@@ -1,10 +1,14 @@
 //! The operations of clients, and their outcomes.
 //!
-//! Operations belong to data types, not to workloads. To add one, add a row to `operations!`, and its
-//! JSON form to `json.rs` and `FORMAT.md`.
+//! Operations belong to data types, not to workloads. To add one, add a row to `operations!`, its JSON
+//! form to `json.rs` and `FORMAT.md`, and the meaning of its replies to `reply.rs`.
 
+#[doc(hidden)]
+pub mod client_failure;
 pub mod micro;
 pub mod outcome;
+#[doc(hidden)]
+pub mod reply;
 #[doc(hidden)]
 pub mod resource;
 pub mod scalar;

@@ -101,9 +101,17 @@ impl Reason {
     /// The end of the text of a timeout after which the client's adapter was killed.
     pub const ADAPTER_KILLED: &str = "the adapter was killed";
 
-    /// The start of the text of a `not-sent` failure that the suite causes, whatever the system does.
+    /// The code of an update that the state of its object did not allow. Checkers judge that as an observation.
     #[doc(hidden)]
-    pub const INVALID_REQUEST: &str = "cannot build the request: ";
+    pub const PRECONDITION_FAILED: &str = "precondition-failed";
+
+    /// The code of an update that the system turned down, although every state allows it.
+    #[doc(hidden)]
+    pub const DECLINED: &str = "declined";
+
+    /// The code of a reply that neither confirms nor refuses an update.
+    #[doc(hidden)]
+    pub const AMBIGUOUS_ANSWER: &str = "ambiguous-answer";
 
     /// Creates the reason of a [refusal](Self::REFUSAL), with the application's answer.
     pub fn refusal(answer: &Json) -> Self {

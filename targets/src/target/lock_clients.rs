@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 
 use tribunal_results::history::holds::HeldUntil;
-use tribunal_results::{Answer, LockGrant, Outcome};
+use tribunal_results::{Answer, LockGrant, Operation, Outcome};
 
 use super::lock_mutex;
 
@@ -57,6 +57,63 @@ impl LockClients {
                 Outcome::Ok(grant.fencing().map_or(Answer::Done, unlimited))
             }
             other => other,
+        }
+    }
+}
+
+/// What a renewal means if its answer has no lease.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum RenewalLease {
+    Unknown,
+    /// The lease of the client's last grant, in milliseconds. A client holds one lock at a time.
+    OfGrant(Option<u64>),
+}
+
+impl RenewalLease {
+    pub(super) fn complete(&mut self, operation: &Operation, mut outcome: Outcome) -> Outcome {
+        if let (Self::OfGrant(known), Outcome::Ok(answer)) = (self, &mut outcome) {
+            match (operation, &*answer, *known) {
+                (
+                    Operation::TryAcquire { .. }
+                    | Operation::Acquire {
+                        ticket: Some(_), ..
+                    },
+                    Answer::Grant(grant),
+                    _,
+                ) => {
+                    *known = Some(grant.lease_ms);
+                }
+                (&Operation::Renew { token, .. }, Answer::Done, Some(lease_ms)) => {
+                    *answer = Answer::Grant(LockGrant { token, lease_ms });
+                }
+                _ => {}
+            }
+        }
+        outcome
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::target::example_operation;
+
+    #[test]
+    fn a_renewal_gets_the_lease_of_its_grant_only_if_the_suite_says_so() {
+        let grant = Outcome::Ok(Answer::Grant(LockGrant {
+            token: 7,
+            lease_ms: 500,
+        }));
+        let (renew, bare) = (
+            example_operation(r#"renew a {"token":7}"#),
+            Outcome::Ok(Answer::Done),
+        );
+        for (mut meaning, expected) in [
+            (RenewalLease::Unknown, &bare),
+            (RenewalLease::OfGrant(None), &grant),
+        ] {
+            meaning.complete(&example_operation("try-acquire a"), grant.clone());
+            assert_eq!(meaning.complete(&renew, bare.clone()), *expected);
         }
     }
 }

@@ -4,16 +4,17 @@
     allow(dead_code, reason = "only the HTTP client logs in")
 )]
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
 use serde_json::{Value as Json, json};
 use tribunal_results::Reason;
+use tribunal_results::operation::client_failure::ClientFailure;
 
 /// A shorter value is ordinary data, such as a user's name, which refusals must still show.
 const TOKEN_LENGTH_MIN: usize = 16;
 /// Some servers change a cookie with each response, and each secret slows down the masking.
 const TOKENS_MAX: usize = 50;
-const REJECTED: &str = "the login failed: ";
 
 #[doc(hidden)]
 pub type SharedLogin = Arc<Mutex<LoginState>>;
@@ -27,6 +28,8 @@ pub struct LoginState {
     pub(crate) fields: Json,
     #[cfg(feature = "http")]
     pub(crate) cookies: cookie_store::CookieStore,
+    /// The names of the cookies that a login has set.
+    pub(crate) own_cookies: BTreeSet<String>,
     /// Credentials that the harness must still learn to mask.
     pub(crate) new_credentials: Vec<Json>,
     tokens_noted: usize,
@@ -34,13 +37,23 @@ pub struct LoginState {
 }
 
 impl LoginState {
-    /// Forgets the last login. Returns the process number of the first, which may name an account.
+    /// Forgets the fields of the last login. Returns the process number of the first, which may name an account.
     pub(crate) fn begin_login(&mut self, process: u64) -> u64 {
         let first = *self.first_process.get_or_insert(process);
         self.fields = json!({ "process": first });
-        #[cfg(feature = "http")]
-        self.cookies.clear();
         first
+    }
+
+    #[cfg(feature = "http")]
+    pub(crate) fn remove_own_cookies(&mut self) {
+        let own = self
+            .cookies
+            .iter_any()
+            .filter(|it| self.own_cookies.contains(it.name()));
+        for cookie in Vec::from_iter(own.cloned()) {
+            self.cookies
+                .remove(&String::from(&cookie.domain), &cookie.path, cookie.name());
+        }
     }
 
     pub(crate) const fn may_be_token(value: &str) -> bool {
@@ -57,10 +70,10 @@ impl LoginState {
 
     /// The reason for which an operation is not sent after the system has rejected the login.
     pub(crate) fn rejection(text: &str) -> Reason {
-        Reason::new("not-sent", format!("{REJECTED}{text}"))
+        Reason::new("not-sent", ClientFailure::RejectedLogin.describe(text))
     }
 
     pub fn is_rejection(reason: &Reason) -> bool {
-        reason.text.starts_with(REJECTED)
+        ClientFailure::of(reason) == Some(ClientFailure::RejectedLogin)
     }
 }

@@ -11,7 +11,7 @@ use tribunal_results::{Operation, Outcome, Reason};
 
 use super::exchanges::{ExchangeLog, capture_exchange};
 use super::limits::limit_depth;
-use super::lock_clients::{AdapterState, LockClients};
+use super::lock_clients::{AdapterState, LockClients, RenewalLease};
 use super::register_encoding::RegisterEncoding;
 use super::{Client, ClientSpec, SharedLogin, System, Target, lock_mutex, unknown};
 
@@ -26,6 +26,7 @@ pub struct Session {
     login: SharedLogin,
     encoding: RegisterEncoding,
     locks: Arc<LockClients>,
+    renewal: RenewalLease,
     exchanges: Option<(Arc<ExchangeLog>, Instant)>,
 }
 
@@ -40,6 +41,7 @@ impl Session {
             login: SharedLogin::default(),
             encoding: RegisterEncoding::default(),
             locks: Arc::default(),
+            renewal: RenewalLease::Unknown,
             exchanges: None,
         }
     }
@@ -59,6 +61,16 @@ impl Session {
         Self { locks, ..self }
     }
 
+    /// Sets whether a renewal without a lease means the lease of its grant.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn with_renewed_leases(mut self, is_stated: bool) -> Self {
+        if is_stated {
+            self.renewal = RenewalLease::OfGrant(None);
+        }
+        self
+    }
+
     /// Keeps requests and responses in a log, with their times since `origin`.
     #[doc(hidden)]
     #[must_use]
@@ -74,6 +86,7 @@ impl Session {
         Self {
             context: self.context,
             login: self.login,
+            renewal: self.renewal,
             ..to
         }
     }
@@ -168,6 +181,7 @@ impl Session {
             // An idle adapter would keep its session and its locks. One that takes too long is killed.
             let _ = timeout(limit, client.close()).await;
         }
+        let outcome = self.renewal.complete(operation, outcome);
         self.encoding
             .decode(operation, locks.apply_promise(outcome))
     }

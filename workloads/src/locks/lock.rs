@@ -52,6 +52,8 @@ const WRAP_UP_MAX: Nanos = 500_000_000;
 pub(crate) struct Options {
     /// What ends a hold besides its release.
     held_until: HeldUntil,
+    /// Whether a renewal whose answer has no lease starts the lease of its grant again.
+    renews_lease: bool,
     /// The number of locks.
     locks: usize,
     /// Makes some locks busier than others: the nth has the weight `1/n^skew`.
@@ -94,6 +96,7 @@ impl Default for Options {
     fn default() -> Self {
         Self {
             held_until: HeldUntil::default(),
+            renews_lease: false,
             locks: 3,
             skew: KeySkew::default(),
             idle: None,

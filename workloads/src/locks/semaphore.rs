@@ -307,7 +307,7 @@ impl Generator for SemaphoreProbe {
             (false, Outcome::Ok(answer)) => {
                 self.denials = 0;
                 self.tokens.push(match answer {
-                    Answer::Grant(grant) => Some(grant.token),
+                    Answer::Grant(grant) => grant.fencing(),
                     _ => None,
                 });
                 self.is_releasing = self.tokens.len() >= PROBE_PERMITS_MAX;

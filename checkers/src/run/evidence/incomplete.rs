@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use tribunal_results::FaultSpan;
+use tribunal_results::history::fault::Shortfall;
 use tribunal_results::history::holds::HolderStrike;
 use tribunal_results::verdict::gap::{Gap, GapKind};
 
@@ -12,9 +13,9 @@ pub(super) fn find_gaps(spans: &[FaultSpan]) -> Vec<Gap> {
     for span in spans {
         if let Some(reason) = span.shortfall() {
             let outcome = if span.is_abandoned() {
-                "abandoned"
+                Shortfall::Abandoned
             } else {
-                "incomplete"
+                Shortfall::Incomplete
             };
             found.entry((&span.fault, outcome)).or_insert((0, reason)).0 += 1;
         }
@@ -23,7 +24,10 @@ pub(super) fn find_gaps(spans: &[FaultSpan]) -> Vec<Gap> {
         .into_iter()
         .map(|((fault, outcome), (count, reason))| {
             let total = spans.iter().filter(|span| span.fault == *fault).count();
-            let text = format!("{fault} was {outcome} ({count} of {total}): {reason}");
+            let text = format!(
+                "{fault} was {} ({count} of {total}): {reason}",
+                outcome.name()
+            );
             // The fault did its part if the lock of a struck holder stayed blocked.
             let has_blocked_lock = spans
                 .iter()
@@ -38,7 +42,7 @@ pub(super) fn find_gaps(spans: &[FaultSpan]) -> Vec<Gap> {
                 },
                 text,
             )
-            .with_subject(format!("{outcome} {fault}"))
+            .with_subject(outcome.subject(fault))
         });
     gaps.collect()
 }

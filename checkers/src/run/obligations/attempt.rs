@@ -3,6 +3,8 @@
 use tribunal_results::history::timeline::is_served;
 use tribunal_results::{Operation, OperationKind, Outcome, Reason};
 
+use crate::run::error_words::ErrorWords;
+
 /// The codes of failures in the client, which did not send the operation.
 const NOT_SENT: [&str; 2] = ["no-adapter", "no-worker"];
 
@@ -50,10 +52,7 @@ pub(super) fn is_throttled(reason: &Reason) -> bool {
 
 /// An adapter may report the timeout of its library in its own words.
 pub(super) fn is_timeout(reason: &Reason) -> bool {
-    let text = reason.to_string().to_lowercase();
-    ["timeout", "timed out", "deadline"]
-        .iter()
-        .any(|word| text.contains(word))
+    ErrorWords::of(&reason.to_string()).is_timeout()
 }
 
 pub(super) fn is_unsent(reason: &Reason) -> bool {
@@ -61,7 +60,7 @@ pub(super) fn is_unsent(reason: &Reason) -> bool {
 }
 
 pub(super) fn is_unparsable(reason: &Reason) -> bool {
-    ["bad-answer", "adapter-protocol"].contains(&&*reason.code)
+    ["bad-answer", "adapter-protocol", Reason::AMBIGUOUS_ANSWER].contains(&&*reason.code)
 }
 
 /// Whether a correct system may keep such an operation waiting.

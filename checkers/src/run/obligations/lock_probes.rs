@@ -83,7 +83,7 @@ pub(super) fn continue_lock_probe(
             planned.push(Operation::ReleasePermits {
                 key,
                 permits,
-                token: grant.map(|grant| grant.token),
+                token: grant.and_then(|grant| grant.fencing()),
             });
             if planned.len() < wanted as usize {
                 return Some(call.operation.clone());

@@ -40,8 +40,6 @@ const MEASURED_GAPS: [&str; 4] = [
     "busy machine",
     "indeterminate operations",
 ];
-/// Begins the subject of a fault that the machine could not inject.
-pub(super) const SKIPPED: &str = "skipped ";
 const PLAIN_LENGTH_MAX: usize = 24;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -194,8 +192,14 @@ impl TestConditions {
     }
 }
 
-/// What the faults of a trial did not do or could not reach: the text of each gap, by its subject.
-pub(super) fn list_fault_gaps(plan: &Plan, verdict: &RunVerdict) -> BTreeMap<String, String> {
+pub(super) struct FaultGap {
+    pub(super) text: String,
+    /// Whether the machine could not inject the fault.
+    pub(super) is_skipped: bool,
+}
+
+/// What the faults of a trial did not do or could not reach, by subject.
+pub(super) fn list_fault_gaps(plan: &Plan, verdict: &RunVerdict) -> BTreeMap<String, FaultGap> {
     let of_run = verdict
         .verdicts
         .iter()
@@ -208,7 +212,15 @@ pub(super) fn list_fault_gaps(plan: &Plan, verdict: &RunVerdict) -> BTreeMap<Str
                 GapKind::Unchecked | GapKind::UnusedFault | GapKind::UnavailableFault
             )
         })
-        .filter_map(|gap| Some((gap.subject?, gap.text)))
+        .filter_map(|gap| {
+            Some((
+                gap.subject?,
+                FaultGap {
+                    text: gap.text,
+                    is_skipped: false,
+                },
+            ))
+        })
         .filter(|(subject, _)| !MEASURED_GAPS.contains(&subject.as_str()));
     // A machine without FUSE or ptrace skips every fault that needs them.
     let evidence = &verdict.evidence;
@@ -221,8 +233,11 @@ pub(super) fn list_fault_gaps(plan: &Plan, verdict: &RunVerdict) -> BTreeMap<Str
     });
     let skipped = skipped.map(|(name, reason)| {
         (
-            format!("{SKIPPED}{name}"),
-            format!("{name} was skipped: {reason}"),
+            format!("skipped {name}"),
+            FaultGap {
+                text: format!("{name} was skipped: {reason}"),
+                is_skipped: true,
+            },
         )
     });
     reported.chain(skipped).collect()

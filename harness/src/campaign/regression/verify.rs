@@ -15,7 +15,7 @@ use tribunal_results::report::text::{counted, small_percent};
 use tribunal_results::run::RunDir;
 use tribunal_results::{FaultPhase, History, ResultClass, RunVerdict};
 
-use super::conditions::{SKIPPED, list_fault_gaps};
+use super::conditions::{FaultGap, list_fault_gaps};
 use super::failure::{Measurement, SavedFailure};
 use super::points::{PointSweep, hash_point, serving_points};
 use super::promise::describe_unchecked;
@@ -364,9 +364,11 @@ impl Verification<'_> {
     fn check_gaps(&mut self, plan: &Plan, verdict: &RunVerdict) -> Result<(), String> {
         let conditions = &self.failure.conditions;
         let gaps = list_fault_gaps(plan, verdict).into_iter();
-        for (subject, text) in gaps.filter(|(it, _)| !conditions.gaps.contains(it)) {
+        for (subject, FaultGap { text, is_skipped }) in
+            gaps.filter(|(it, _)| !conditions.gaps.contains(it))
+        {
             // An older file does not say whether the failure occurred despite this gap.
-            if conditions.settings.is_empty() && !subject.starts_with(SKIPPED) {
+            if conditions.settings.is_empty() && !is_skipped {
                 self.shown_gaps.entry(subject).or_insert(text);
                 continue;
             }

@@ -8,7 +8,7 @@ use tribunal_results::run::RunDir;
 
 use super::{SearchOptions, SearchTrial, write_suite};
 use crate::campaign::engine::{Flow, TrialEngine, TrialRequest};
-use crate::cluster::LISTENS_ELSEWHERE;
+use crate::judge::Diagnosis;
 use crate::judge::plan_gaps::UNPROXIED_PORT;
 use crate::program::clock::RunClock;
 use crate::record;
@@ -65,7 +65,8 @@ impl SearchOptions {
             if let Some(run) = last.and_then(|it| it.run.as_ref())
                 && run.verdict.evidence.total.ok == 0
             {
-                self.drop_plans_like(index, run.verdict.claim.contains(LISTENS_ELSEWHERE), engine);
+                let is_unreachable = Diagnosis::of(&run.verdict) == Some(Diagnosis::WrongAddress);
+                self.drop_plans_like(index, is_unreachable, engine);
             }
             index += 1;
         }

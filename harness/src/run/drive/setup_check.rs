@@ -14,9 +14,9 @@ use crate::suite::plan::{Plan, WorkloadType};
 
 /// The errors that mean a mistake in the suite or the adapter, which no election cures.
 #[rustfmt::skip]
-const PERMANENT_ERRORS: [&str; 8] = [
+const PERMANENT_ERRORS: [&str; 9] = [
     "bad-answer", "adapter-protocol", "not-supported", "status-400", "status-401", "status-404",
-    "status-405", "status-415",
+    "status-405", "status-415", Reason::AMBIGUOUS_ANSWER,
 ];
 /// How long a system may give only those errors.
 const PERMANENT_ERROR_TIME: Duration = Duration::from_secs(3);

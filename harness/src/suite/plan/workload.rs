@@ -37,6 +37,7 @@ pub(crate) enum WorkloadType {
 /// The options that the harness needs to know, where they are set. The workload reports invalid ones.
 pub(crate) struct WorkloadSettings {
     pub(crate) held_until: HeldUntil,
+    pub(crate) renews_lease: bool,
     pub(crate) is_eventual: bool,
     pub(crate) calls_return: Option<bool>,
     pub(crate) keys: Option<u64>,
@@ -54,6 +55,7 @@ impl WorkloadSettings {
     pub(crate) fn read(options: &Json) -> Self {
         Self {
             held_until: HeldUntil::deserialize(&options["held_until"]).unwrap_or_default(),
+            renews_lease: options["renews_lease"] == true,
             is_eventual: options["eventual"] == true,
             calls_return: options["liveness"]["calls_return"].as_bool(),
             keys: options["keys"].as_u64(),

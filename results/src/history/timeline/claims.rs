@@ -1,5 +1,6 @@
 //! Which nodes claimed to lead, according to their own status.
 
+use crate::history::endpoint::group_name;
 use crate::{History, LeaderEvent, Nanos, NodeId};
 
 /// The time for which a node claimed to lead. The terms of several nodes may overlap.
@@ -55,6 +56,14 @@ impl LeaderClaims {
     /// The terms that include this time, the oldest first.
     pub fn at(&self, time: Nanos) -> impl Iterator<Item = &Term> {
         self.open_at(time).iter().map(|at| &self.terms[*at])
+    }
+
+    /// Whether another node of its group claimed to lead at this time, and this one did not.
+    pub fn is_follower(&self, node: &NodeId, time: Nanos) -> bool {
+        self.at(time).all(|it| it.node != *node)
+            && self
+                .at(time)
+                .any(|it| group_name(&it.node) == group_name(node))
     }
 
     pub fn terms_of(&self, node: &str) -> Vec<&Term> {

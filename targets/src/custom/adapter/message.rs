@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
+use tribunal_results::operation::reply::ReplySource;
 use tribunal_results::{Operation, Outcome, Reason, Scalar};
 
 use crate::target::{ClientSpec, quote_start, unknown};
@@ -167,12 +168,9 @@ impl AdapterResponse {
             // `tribunal adapter test` checks this.
             AdapterOutcome::Fail => Outcome::Fail(self.reason()),
             AdapterOutcome::Info => unknown(operation, self.reason()),
-            AdapterOutcome::Ok => match operation.parse_answer(self.value.clone()) {
-                Ok(answer) => Outcome::Ok(answer),
-                // The adapter reported success, so a mutation took effect. If its result cannot be
-                // parsed, it is indeterminate, never `fail`.
-                Err(error) => unknown(operation, Reason::new("bad-answer", error)),
-            },
+            AdapterOutcome::Ok => {
+                operation.read_reply(self.value.clone(), ReplySource::Acknowledged)
+            }
         }
     }
 }

@@ -13,6 +13,7 @@ use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tribunal_results::assertion::OUTPUT_VARIABLE;
+use tribunal_results::operation::client_failure::ClientFailure;
 use tribunal_results::text::cut;
 use tribunal_results::{Operation, Outcome, Reason};
 
@@ -175,11 +176,11 @@ impl Adapter {
         let response = timeout(limit, self.read_response_to(id))
             .await
             .unwrap_or_else(|_| {
-                let text = format!(
-                    "the adapter did not respond to `open` within {limit:?}; {}",
-                    Reason::ADAPTER_KILLED
-                );
-                Err(Reason::new("no-connection", text))
+                let text = format!("the adapter did not respond to `open` within {limit:?}");
+                Err(Reason::new(
+                    "no-connection",
+                    ClientFailure::KilledAdapter.describe(text),
+                ))
             })?;
         self.is_broken = false;
         Ok(response)
@@ -522,7 +523,7 @@ impl Client for AdapterClient {
     fn explain_timeout(&self, reason: Reason) -> Reason {
         Reason::new(
             reason.code,
-            format!("{}; {}", reason.text, Reason::ADAPTER_KILLED),
+            ClientFailure::KilledAdapter.describe(reason.text),
         )
     }
 

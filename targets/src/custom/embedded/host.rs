@@ -5,12 +5,15 @@ use std::net::SocketAddr;
 use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
 
+use serde::Deserialize as _;
 use serde_json::{Value as Json, json};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::process::{ChildStdin, ChildStdout, Command};
 use tokio::sync::Mutex;
+use tribunal_results::{Answer, Operation, OperationKind, Outcome};
 
+use crate::custom::adapter::message::AdapterResponse;
 use crate::node::wire::{LineReader, NextLine};
 
 #[derive(Debug)]
@@ -133,15 +136,28 @@ async fn serve_client(stream: TcpStream, script: Arc<Mutex<Script>>) -> io::Resu
 
 /// The request that releases what `response` has granted, if anything.
 fn release_for(mut request: Json, response: &Json) -> Option<Json> {
-    match request["f"].as_str().filter(|_| response["type"] == "ok")? {
-        "acquire" | "try-acquire" => {
-            request["f"] = "release".into();
-            request["value"] = Json::Null;
-        }
-        "acquire-permits" => request["f"] = "release-permits".into(),
+    let kind = OperationKind::from_name(request["f"].as_str()?)?;
+    let release = match kind {
+        OperationKind::Acquire | OperationKind::TryAcquire => OperationKind::Release,
+        OperationKind::AcquirePermits => OperationKind::ReleasePermits,
         _ => return None,
+    };
+    let argument = Some(request["value"].clone()).filter(|it| !it.is_null());
+    let operation =
+        Operation::parse(kind, Option::deserialize(&request["key"]).ok()?, argument).ok()?;
+    let Outcome::Ok(answer) = AdapterResponse::deserialize(response)
+        .ok()?
+        .outcome(&operation)
+    else {
+        return None;
+    };
+    request["f"] = release.name().into();
+    if release == OperationKind::Release {
+        request["value"] = Json::Null;
     }
-    if let Some(token) = response["value"]["token"].as_u64() {
+    if let Answer::Grant(grant) = answer
+        && let Some(token) = grant.fencing()
+    {
         request["value"]["token"] = token.into();
     }
     Some(request)

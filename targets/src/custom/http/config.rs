@@ -8,8 +8,9 @@ use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer};
 use serde::de::{MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value as Json;
+use tribunal_results::operation::reply::{ReplyShape, ReplySource};
 use tribunal_results::options::OptionError;
-use tribunal_results::{Operation, OperationKind, template};
+use tribunal_results::{Operation, OperationKind, Outcome, template};
 
 use super::fill::{self, TemplateScope};
 use super::resource_config::ResourceConfig;
@@ -17,10 +18,6 @@ use super::tls::HttpTls;
 
 /// The error if this build has no HTTP client.
 pub(crate) const NO_HTTP: &str = "this build has no HTTP client; build with the feature `http`";
-
-/// The operations that a server may refuse with `false` in the body.
-pub(super) const REFUSABLE_OPERATIONS: [&str; 5] =
-    ["cas", "acquire", "try-acquire", "renew", "release"];
 
 pub(crate) fn check_json_pointer(pointer: &str) -> Result<(), String> {
     match pointer.is_empty() || pointer.starts_with('/') {
@@ -81,15 +78,19 @@ pub(super) struct RequestConfig {
     /// Statuses that mean success.
     #[serde(default = "default_ok_statuses")]
     pub(super) ok: Vec<u16>,
-    /// Statuses that mean success without a value: the result is null. For `release` and `renew`,
-    /// they mean that the client does not hold the lock.
+    /// Statuses that mean success without a value: the result is null. For `cas` and the
+    /// operations of locks, an error status here is a refusal.
     #[serde(default)]
     pub(super) absent: Vec<u16>,
     /// Statuses that guarantee that the operation had no effect. Unlisted ones are indeterminate.
     #[serde(default)]
     pub(super) fail: Vec<u16>,
+    /// Statuses that mean that the object's state did not allow the operation: a `cas` found another
+    /// value, or a lock is taken or not held. Checkers verify that.
+    #[serde(default)]
+    pub(super) refused: Vec<u16>,
     /// A JSON pointer to the value in the answer's body; `""` is the whole body, which reads return
-    /// by default. For `cas` and the operations of locks, `false` or 0 there means a refusal.
+    /// by default. For an update, `true` or `false` there says whether it took effect.
     pub(super) value: Option<String>,
     /// A fixed result to report when the operation succeeds, for results that the response body
     /// does not contain, such as the lease duration of a lock. A string in it may be a variable of the
@@ -281,24 +282,44 @@ impl HttpConfig {
             }
             call.check_answer(kind)
                 .map_err(|reason| refuse("answer", reason))?;
-            if let Some(status) = call.fail.iter().find(|s| call.ok.contains(s)) {
-                return Err(refuse(
-                    "fail",
-                    format!("status {status} is listed in both `ok` and `fail`"),
-                ));
-            }
+            call.check_statuses(kind)
+                .map_err(|(field, reason)| refuse(field, reason))?;
         }
         Ok(())
     }
 }
 
+/// `None` for a custom operation.
+fn reply_shape(name: &str) -> Option<ReplyShape> {
+    OperationKind::from_name(name).map(ReplyShape::of)
+}
+
 impl RequestConfig {
+    /// Returns the first invalid list of statuses, and the reason.
+    fn check_statuses(&self, kind: &str) -> Result<(), (&'static str, String)> {
+        for (field, statuses) in [("fail", &self.fail), ("refused", &self.refused)] {
+            if let Some(status) = statuses.iter().find(|it| self.ok.contains(it)) {
+                return Err((
+                    field,
+                    format!("status {status} is listed in both `ok` and `{field}`"),
+                ));
+            }
+        }
+        if !self.refused.is_empty() && reply_shape(kind).is_some_and(|it| !it.is_refusable()) {
+            return Err((
+                "refused",
+                format!("`{kind}` has no precondition; list these statuses in `fail`"),
+            ));
+        }
+        Ok(())
+    }
+
     /// Checks that the fixed result in the option `answer` is valid for operations of this kind.
     pub(super) fn check_answer(&self, kind: &str) -> Result<(), String> {
         let Some(answer) = &self.answer else {
             return Ok(());
         };
-        if self.value.is_some() && !REFUSABLE_OPERATIONS.contains(&kind) {
+        if self.value.is_some() && !reply_shape(kind).is_some_and(ReplyShape::is_refusable) {
             return Err("give either `answer` or `value`, not both".into());
         }
         if answer.to_string().contains("{{") {
@@ -313,9 +334,12 @@ impl RequestConfig {
         // For some operations, the form of the answer depends on the argument.
         let operation = OperationKind::from_name(kind)
             .and_then(|kind| Operation::parse(kind, Some("k".into()), None).ok());
-        operation.map_or(Ok(()), |operation| {
-            operation.parse_answer(Some(answer.clone())).map(drop)
-        })
+        let outcome =
+            operation.map(|it| it.read_reply(Some(answer.clone()), ReplySource::Acknowledged));
+        match outcome.as_ref().and_then(Outcome::reason) {
+            Some(reason) => Err(reason.to_string()),
+            None => Ok(()),
+        }
     }
 }
 

@@ -52,7 +52,20 @@ impl RequestSender {
         )))
     }
 
+    /// Keeps the cookies, as a browser does, since they may hold what a causal session has seen. Only if the
+    /// system rejects the login with them, the client tries without those that an earlier login has set.
     pub(super) async fn perform_login(&mut self, process: u64) -> Result<(), Reason> {
+        let is_repeated = !lock_mutex(&self.login).own_cookies.is_empty();
+        match self.send_login(process).await {
+            Err(reason) if is_repeated && LoginState::is_rejection(&reason) => {
+                lock_mutex(&self.login).remove_own_cookies();
+                self.send_login(process).await
+            }
+            result => result,
+        }
+    }
+
+    async fn send_login(&mut self, process: u64) -> Result<(), Reason> {
         let endpoint = Arc::clone(&self.endpoint);
         let process = lock_mutex(&self.login).begin_login(process);
         let mut redirect_note = String::new();

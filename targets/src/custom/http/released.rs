@@ -125,6 +125,7 @@ impl From<HttpApi> for HttpConfig {
                     answer,
                     headers,
                     next: None,
+                    refused: Vec::new(),
                 },
             )
         };
@@ -146,11 +147,13 @@ impl From<HttpConfig> for HttpApi {
                 body,
                 ok,
                 absent,
-                fail,
+                mut fail,
+                refused,
                 value,
                 answer,
                 ..
             } = call;
+            fail.extend(refused);
             // Of the common methods, POST promises the least.
             let method = HttpMethod::deserialize(Json::from(method.0)).unwrap_or(HttpMethod::Post);
             (

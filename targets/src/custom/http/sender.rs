@@ -9,6 +9,7 @@ use http_body_util::Full;
 use hyper::body::Bytes;
 use hyper::{Request, header};
 use tribunal_results::Operation;
+use tribunal_results::operation::client_failure::ClientFailure;
 
 use super::coding::{content_type_of, keep_supported_codings};
 use super::config::{HeaderTemplates, HttpConfig};
@@ -66,10 +67,7 @@ pub(super) struct RequestSender {
 }
 
 fn invalid_request(error: impl std::fmt::Display) -> Failure {
-    Failure::not_sent(format!(
-        "{}{error}",
-        tribunal_results::Reason::INVALID_REQUEST
-    ))
+    Failure::not_sent(ClientFailure::InvalidRequest.describe(error))
 }
 
 /// The text to log. The credentials of a login stay variables, since not all of them can be masked.
@@ -189,6 +187,9 @@ impl RequestSender {
                     .all(|known| known.value() != cookie.value())
                 {
                     login.note_token(cookie.value());
+                }
+                if !login.is_valid && login.own_cookies.len() < COOKIES_MAX {
+                    login.own_cookies.insert(cookie.name().to_owned());
                 }
                 let store = &mut login.cookies;
                 let is_known = store.iter_any().any(|known| known.name() == cookie.name());

@@ -29,7 +29,7 @@ fn resolve_path(path: &str, reference: &str) -> Option<String> {
 
 /// A response, with the path of its request.
 pub(super) struct ResponseVariables<'a> {
-    path: &'a str,
+    pub(super) path: &'a str,
     pub(super) headers: &'a HeaderMap,
     pub(super) body: Json,
 }

@@ -244,6 +244,11 @@ impl Configured for Redis {
         Ok(Some(parse_name_and_version(&version).unwrap_or(version)))
     }
 
+    /// Whoever knows the value of a key can delete it.
+    fn knows_holders(&self) -> bool {
+        false
+    }
+
     fn understands(&self, nodes: &[NodeId]) -> Result<Vec<OperationKind>, OptionError> {
         self.options.check(nodes)?;
         let (store, locks) = OPERATIONS.split_at(5);

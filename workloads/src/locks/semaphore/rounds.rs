@@ -212,7 +212,7 @@ impl Generator for SemaphoreRounds {
             (Operation::AcquirePermits { permits, .. }, Outcome::Ok(answer)) => {
                 worker.hold = Some(HeldPermits {
                     token: match answer {
-                        Answer::Grant(grant) => Some(grant.token),
+                        Answer::Grant(grant) => grant.fencing(),
                         _ => None,
                     },
                     permits: *permits,

@@ -4,6 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
+use tribunal_results::operation::client_failure::ClientFailure;
 use tribunal_results::operation::resource::ResourceOperation::{self, *};
 use tribunal_results::text::unquoted;
 use tribunal_results::{Operation, Reason, template};
@@ -133,10 +134,10 @@ impl ResourceSender<'_> {
         arguments: &ResourceArguments,
     ) -> Result<ResourceExchange, Failure> {
         if arguments.value > VALUE_MAX {
-            return Err(Failure::not_sent(format!(
-                "{}a run can write at most {VALUE_MAX} values",
-                Reason::INVALID_REQUEST
-            )));
+            let text = format!("a run can write at most {VALUE_MAX} values");
+            return Err(Failure::not_sent(
+                ClientFailure::InvalidRequest.describe(text),
+            ));
         }
         let (method, path, body) = self.config.request_parts(layout, kind);
         let (mut headers, mut shown) = (HeaderTemplates::new(), format!("{method} {path}"));

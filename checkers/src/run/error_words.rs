@@ -1,0 +1,114 @@
+//! Recognizes the words in which libraries describe errors.
+
+use heck::ToSnakeCase as _;
+
+/// These mark the answer of a follower, or a conflict.
+#[rustfmt::skip]
+const DECLINES: &[&str] = &[
+    "leader", "leadership", "leaderless", "notleader", "noleader", "follower", "redirect", "not primary",
+    "not the primary", "not writable primary", "not master", "conflict", "busy", "ebusy", "deadlock",
+    "could not serialize",
+];
+const TIMEOUTS: &[&str] = &[
+    "timeout",
+    "time out",
+    "timed out",
+    "timedout",
+    "etimedout",
+    "deadline",
+];
+/// Like timeouts, these mark errors that an overloaded machine or an idle connection can cause.
+#[rustfmt::skip]
+const DISRUPTIONS: &[&str] = &[
+    "never returned", "no answer", "unavailable", "connect", "connectivity", "disconnect", "reconnect", "econnreset",
+    "econnrefused", "econnaborted", "enotconn", "epipe", "refused", "closed", "broken pipe", "hang up",
+    "eof", "fetch failed", "overload", "too many requests", "try again",
+];
+const ENDINGS: &[&str] = &["", "s", "ed", "ing", "ion", "ions"];
+/// The exceptions that only a mistake in a program raises.
+#[rustfmt::skip]
+const MISTAKES: &[&str] = &[
+    "AttributeError", "ImportError", "IndexError", "KeyError", "ModuleNotFoundError", "NameError",
+    "RecursionError", "TypeError", "UnboundLocalError", "ZeroDivisionError", "ReferenceError",
+    "NoMethodError", "ArithmeticException", "ArrayIndexOutOfBoundsException", "ClassCastException",
+    "ConcurrentModificationException", "IndexOutOfBoundsException", "NullPointerException",
+    "StringIndexOutOfBoundsException", "IndexOutOfRangeException", "InvalidCastException",
+    "NullReferenceException",
+];
+/// Go and Rust describe such mistakes in a panic.
+#[rustfmt::skip]
+const MISTAKE_MESSAGES: &[&str] = &[
+    "nil pointer dereference", "index out of range", "slice bounds out of range", "entry in nil map",
+    "integer divide by zero", "interface conversion", "index out of bounds", "on a `None` value",
+];
+/// The Fetch standard reports network errors as a `TypeError`.
+const NETWORK_TYPE_ERRORS: &[&str] = &["TypeError: fetch failed", "TypeError: terminated"];
+
+/// Whether an error names a programming mistake, which no other word in it excuses.
+pub fn names_mistake(text: &str) -> bool {
+    let has_any = |parts: &[&str]| parts.iter().any(|it| text.contains(it));
+    let mut names = text.split(|c: char| !c.is_alphanumeric());
+    has_any(MISTAKE_MESSAGES)
+        || (names.any(|it| MISTAKES.contains(&it)) && !has_any(NETWORK_TYPE_ERRORS))
+}
+
+/// The words of an error in lower case, between spaces. `NotLeaderException` has three.
+pub(super) struct ErrorWords(String);
+
+impl ErrorWords {
+    pub(super) fn of(text: &str) -> Self {
+        let text = if names_mistake(text) { "" } else { text };
+        Self(format!(" {} ", text.to_snake_case().replace('_', " ")))
+    }
+
+    pub(super) fn is_decline(&self) -> bool {
+        self.has_any(DECLINES)
+    }
+
+    pub(super) fn is_timeout(&self) -> bool {
+        self.has_any(TIMEOUTS)
+    }
+
+    pub(super) fn is_transient(&self) -> bool {
+        self.is_timeout() || self.has_any(DISRUPTIONS)
+    }
+
+    fn has_any(&self, phrases: &[&str]) -> bool {
+        let mut matches = phrases.iter().flat_map(|it| self.0.match_indices(it));
+        matches.any(|(at, phrase)| {
+            let ending = self.0[at + phrase.len()..]
+                .split(' ')
+                .next()
+                .unwrap_or_default();
+            self.0[..at].ends_with(' ') && ENDINGS.contains(&ending)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_whole_words_count_and_none_beside_a_mistake() {
+        let declines = "NotLeaderException|NOT_LEADER|lost leadership|redirected|SQLITE_BUSY|WriteConflict|DuplicateKeyError: conflict";
+        let transients = "read ECONNRESET|EOFError|unexpected EOF|SocketTimeoutException|RemoteDisconnected|\
+            ConnectionResetError|BrokenPipeError|TypeError: fetch failed|ETIMEDOUT|Overloaded";
+        let neither = "no leaderboard|x instanceof y|busybox|unclosed file|adapter.py|KeyError: 'leader'|\
+            AttributeError: no attribute 'connect'|java.lang.NullPointerException: timeout|index out of range in leader.go";
+        for (texts, expected) in [
+            (declines, (true, false)),
+            (transients, (false, true)),
+            (neither, (false, false)),
+        ] {
+            for text in texts.split('|') {
+                let words = ErrorWords::of(text);
+                assert_eq!(
+                    (words.is_decline(), words.is_transient()),
+                    expected,
+                    "{text}"
+                );
+            }
+        }
+    }
+}

@@ -1,0 +1,219 @@
+//! What a system's reply to an operation means. HTTP clients, adapters and scripts share this reading.
+
+use serde_json::{Map, Value as Json};
+
+use super::{Answer, LockGrant, Operation, OperationKind, Outcome, Reason};
+use crate::Scalar;
+use crate::text::clip;
+
+/// The maximum length of a quoted value, in characters.
+const QUOTED_MAX: usize = 200;
+
+/// Which replies confirm an operation, which refuse it, and which data they carry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReplyShape {
+    /// The result itself, so that no value is a flag.
+    Data,
+    /// The acknowledgement of an update that every state of the object allows.
+    Update,
+    /// Like `Update`, but a boolean says whether the set has changed.
+    SetUpdate,
+    /// A flag that says whether the state of the object allowed the update.
+    Conditional,
+    /// Like `Conditional`, or else a token and a lease.
+    Grant,
+}
+
+impl ReplyShape {
+    pub const fn of(kind: OperationKind) -> Self {
+        use OperationKind as K;
+        match kind {
+            K::Read
+            | K::Elements
+            | K::Contains
+            | K::Members
+            | K::Count
+            | K::Dequeue
+            | K::Drain
+            | K::Pop
+            | K::Generate
+            | K::Balances
+            | K::Advance
+            | K::Rows
+            | K::Txn
+            | K::TableTxn
+            | K::Request
+            | K::Custom => Self::Data,
+            K::Write | K::Append | K::Increment | K::Enqueue | K::Push => Self::Update,
+            K::Add | K::Remove => Self::SetUpdate,
+            K::Cas | K::Release | K::ReleasePermits | K::GuardedWrite | K::Transfer => {
+                Self::Conditional
+            }
+            K::Acquire | K::TryAcquire | K::Renew | K::AcquirePermits => Self::Grant,
+        }
+    }
+
+    /// Whether a correct system refuses the operation in some states of its object.
+    pub const fn is_refusable(self) -> bool {
+        matches!(self, Self::Conditional | Self::Grant)
+    }
+}
+
+/// What is known about a reply before its value is read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReplySource {
+    /// An adapter's `ok`, or a status that the suite lists as a success. Null stands for no value.
+    Acknowledged,
+    /// A part of a response that the suite selects.
+    Selected {
+        /// Whether the suite names a status for refusals, so that the value need not be a flag.
+        has_refusal_status: bool,
+    },
+}
+
+/// What a reply says about the effect of an update.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Effect {
+    Confirmed,
+    Refused,
+    Unclear,
+}
+
+impl Operation {
+    /// The outcome of this operation, given the value of a reply that reports no error.
+    #[doc(hidden)]
+    pub fn read_reply(&self, value: Option<Json>, source: ReplySource) -> Outcome {
+        let shape = ReplyShape::of(self.kind());
+        let shown = value.as_ref().unwrap_or(&Json::Null);
+        let quote = || clip(&shown.to_string(), QUOTED_MAX).into_owned();
+        match self.read_effect(shown, source) {
+            Effect::Confirmed => {}
+            Effect::Refused if shape.is_refusable() => {
+                return Outcome::Fail(Reason::new(Reason::PRECONDITION_FAILED, quote()));
+            }
+            Effect::Refused => return Outcome::Fail(Reason::new(Reason::DECLINED, quote())),
+            Effect::Unclear => {
+                let text = format!(
+                    "{} neither confirms nor refuses the {}",
+                    quote(),
+                    self.kind()
+                );
+                return Outcome::Info(Reason::new(Reason::AMBIGUOUS_ANSWER, text));
+            }
+        }
+        let answer = match shape {
+            ReplyShape::Grant if parse_flag(shown).is_some() => Ok(Answer::Done),
+            _ => self.parse_answer(value.map(|it| self.normalize(it))),
+        };
+        answer.map_or_else(|error| self.unreadable(error), Outcome::Ok)
+    }
+
+    /// The reply reported no error, so an update may have taken effect.
+    fn unreadable(&self, error: String) -> Outcome {
+        let reason = Reason::new("bad-answer", error);
+        if self.kind().mutates() {
+            Outcome::Info(reason)
+        } else {
+            Outcome::Fail(reason)
+        }
+    }
+
+    fn read_effect(&self, value: &Json, source: ReplySource) -> Effect {
+        use Effect::{Confirmed, Refused, Unclear};
+        use ReplyShape::{Conditional, Data, Grant, SetUpdate, Update};
+        let confirmed_if = |is_clear: bool| if is_clear { Confirmed } else { Unclear };
+        let is_acknowledged = source == ReplySource::Acknowledged;
+        let is_zero = *value == 0 || *value == "0";
+        match (ReplyShape::of(self.kind()), parse_flag(value)) {
+            (Data, _) | (_, Some(true)) => Confirmed,
+            _ if value.is_null() => confirmed_if(is_acknowledged),
+            (Update | SetUpdate, None) => confirmed_if(is_acknowledged || !is_empty_list(value)),
+            // Adapters pass on what their libraries return, such as the number of new fields.
+            (SetUpdate, Some(false)) => confirmed_if(is_acknowledged),
+            (Update, Some(false)) if is_zero => confirmed_if(is_acknowledged),
+            (Update, Some(false)) if is_acknowledged => Unclear,
+            (_, Some(false)) if is_zero && self.may_leave_zero() => Unclear,
+            (_, Some(false)) => Refused,
+            (shape @ (Conditional | Grant), None) => {
+                let can_refuse_otherwise = source
+                    != ReplySource::Selected {
+                        has_refusal_status: false,
+                    };
+                let fields = || value.as_object().into_iter().flat_map(Map::values);
+                let has_denial = is_empty_list(value) || fields().any(|it| *it == false);
+                let terms = || {
+                    ["token", "lease_ms"]
+                        .into_iter()
+                        .filter_map(|it| value.get(it))
+                };
+                confirmed_if(if shape == Grant && terms().any(|it| !it.is_null()) {
+                    can_refuse_otherwise || !(has_denial || terms().any(Json::is_null))
+                } else {
+                    can_refuse_otherwise && !has_denial
+                })
+            }
+        }
+    }
+
+    /// Whether 0 may be the state of the object, and not a count of changes.
+    fn may_leave_zero(&self) -> bool {
+        match self {
+            Self::Cas { from, to, .. } => [from, to].contains(&&Scalar::Int(0)),
+            Self::GuardedWrite { value, .. } => *value == Scalar::Int(0),
+            Self::Transfer { .. } | Self::AcquirePermits { .. } | Self::ReleasePermits { .. } => {
+                true
+            }
+            _ => false,
+        }
+    }
+
+    /// Converts a value to its form in histories.
+    fn normalize(&self, mut value: Json) -> Json {
+        match (self, &mut value) {
+            (Self::Custom { .. } | Self::Generate { .. }, _) => {}
+            (Self::Count { .. }, count) => restore_number(count),
+            (Self::Contains { .. }, flag) => {
+                *flag = parse_flag(flag).map_or(flag.clone(), Json::Bool)
+            }
+            (Self::Balances { .. }, Json::Array(accounts)) => {
+                let pairs = accounts.iter_mut().filter_map(Json::as_array_mut);
+                pairs.flatten().for_each(restore_number);
+            }
+            (_, Json::Object(fields)) => fields.values_mut().for_each(restore_number),
+            _ => {}
+        }
+        if let (Self::Renew { token, .. }, Json::Object(fields)) = (self, &mut value)
+            && *token != LockGrant::NO_TOKEN
+        {
+            fields.retain(|_, it| !it.is_null());
+            fields.entry("token").or_insert((*token).into());
+        }
+        value
+    }
+}
+
+fn is_empty_list(value: &Json) -> bool {
+    value.as_array().is_some_and(Vec::is_empty)
+}
+
+/// Systems say whether an update took effect with a boolean, or with the number of changed rows.
+fn parse_flag(value: &Json) -> Option<bool> {
+    match value {
+        Json::Bool(flag) => Some(*flag),
+        _ if *value == 1 || *value == "1" => Some(true),
+        _ if *value == 0 || *value == "0" => Some(false),
+        Json::String(text) => text.to_ascii_lowercase().parse().ok(),
+        _ => None,
+    }
+}
+
+/// Replaces the text of an integer by that integer.
+pub fn restore_number(value: &mut Json) {
+    if let Some(text) = value.as_str()
+        && let Ok(number) = text.parse::<serde_json::Number>()
+        && !number.is_f64()
+        && number.to_string() == text
+    {
+        *value = number.into();
+    }
+}
