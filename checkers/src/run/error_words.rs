@@ -1,6 +1,7 @@
 //! Recognizes the words in which libraries describe errors.
 
 use heck::ToSnakeCase as _;
+use tribunal_results::text::join;
 
 /// These mark the answer of a follower, or a conflict.
 #[rustfmt::skip]
@@ -9,20 +10,18 @@ const DECLINES: &[&str] = &[
     "not the primary", "not writable primary", "not master", "conflict", "busy", "ebusy", "deadlock",
     "could not serialize",
 ];
-const TIMEOUTS: &[&str] = &[
-    "timeout",
-    "time out",
-    "timed out",
-    "timedout",
-    "etimedout",
-    "deadline",
-];
+const TIMEOUTS: &[&str] = &["timeout", "time out", "timed out", "deadline"];
 /// Like timeouts, these mark errors that an overloaded machine or an idle connection can cause.
 #[rustfmt::skip]
 const DISRUPTIONS: &[&str] = &[
-    "never returned", "no answer", "unavailable", "connect", "connectivity", "disconnect", "reconnect", "econnreset",
-    "econnrefused", "econnaborted", "enotconn", "epipe", "refused", "closed", "broken pipe", "hang up",
-    "eof", "fetch failed", "overload", "too many requests", "try again",
+    "never returned", "no answer", "unavailable", "connect", "connectivity", "disconnect", "reconnect", "connector",
+    "epipe", "refused", "closed", "broken pipe", "hang up",
+    "eof", "overload", "too many requests", "try again",
+];
+/// The words within constants such as `WSAECONNRESET`, which have no separators.
+#[rustfmt::skip]
+const CONSTANT_PARTS: [(&str, &str); 4] = [
+    ("CONN", "connect"), ("TIMEOUT", "timeout"), ("TIMEDOUT", "timeout"), ("TRYAGAIN", "try again"),
 ];
 const ENDINGS: &[&str] = &["", "s", "ed", "ing", "ion", "ions"];
 /// The exceptions that only a mistake in a program raises.
@@ -33,16 +32,21 @@ const MISTAKES: &[&str] = &[
     "NoMethodError", "ArithmeticException", "ArrayIndexOutOfBoundsException", "ClassCastException",
     "ConcurrentModificationException", "IndexOutOfBoundsException", "NullPointerException",
     "StringIndexOutOfBoundsException", "IndexOutOfRangeException", "InvalidCastException",
-    "NullReferenceException",
+    "NullReferenceException", "KeyNotFoundException", "AssertionError", "NotImplementedError", "RangeError",
 ];
-/// Go and Rust describe such mistakes in a panic.
+/// Go, Rust and JavaScript describe such mistakes in these words.
 #[rustfmt::skip]
 const MISTAKE_MESSAGES: &[&str] = &[
     "nil pointer dereference", "index out of range", "slice bounds out of range", "entry in nil map",
     "integer divide by zero", "interface conversion", "index out of bounds", "on a `None` value",
+    "Cannot read properties of", " with overflow",
 ];
 /// The Fetch standard reports network errors as a `TypeError`.
-const NETWORK_TYPE_ERRORS: &[&str] = &["TypeError: fetch failed", "TypeError: terminated"];
+const NETWORK_TYPE_ERRORS: &[&str] = &[
+    "TypeError: fetch failed",
+    "TypeError: terminated",
+    "TypeError: error sending request",
+];
 
 /// Whether an error names a programming mistake, which no other word in it excuses.
 pub fn names_mistake(text: &str) -> bool {
@@ -58,7 +62,15 @@ pub(super) struct ErrorWords(String);
 impl ErrorWords {
     pub(super) fn of(text: &str) -> Self {
         let text = if names_mistake(text) { "" } else { text };
-        Self(format!(" {} ", text.to_snake_case().replace('_', " ")))
+        let parts = NETWORK_TYPE_ERRORS
+            .iter()
+            .map(|it| (*it, "connect"))
+            .chain(CONSTANT_PARTS);
+        let implied = join(parts.filter(|it| text.contains(it.0)).map(|it| it.1), " ");
+        Self(format!(
+            " {} {implied} ",
+            text.to_snake_case().replace('_', " ")
+        ))
     }
 
     pub(super) fn is_decline(&self) -> bool {
@@ -93,9 +105,11 @@ mod tests {
     fn only_whole_words_count_and_none_beside_a_mistake() {
         let declines = "NotLeaderException|NOT_LEADER|lost leadership|redirected|SQLITE_BUSY|WriteConflict|DuplicateKeyError: conflict";
         let transients = "read ECONNRESET|EOFError|unexpected EOF|SocketTimeoutException|RemoteDisconnected|\
-            ConnectionResetError|BrokenPipeError|TypeError: fetch failed|ETIMEDOUT|Overloaded";
+            ConnectionResetError|BrokenPipeError|TypeError: fetch failed|ETIMEDOUT|Overloaded|\
+            ZCONNECTIONLOSS|ESOCKETTIMEDOUT|TRYAGAIN|ClientConnectorError|TypeError: terminated";
         let neither = "no leaderboard|x instanceof y|busybox|unclosed file|adapter.py|KeyError: 'leader'|\
-            AttributeError: no attribute 'connect'|java.lang.NullPointerException: timeout|index out of range in leader.go";
+            AttributeError: no attribute 'connect'|java.lang.NullPointerException: timeout|index out of range in leader.go|\
+            AssertionError: two leaders|Cannot read properties of undefined (reading 'leader')";
         for (texts, expected) in [
             (declines, (true, false)),
             (transients, (false, true)),

@@ -42,7 +42,7 @@ const NO_ERRORS: &[&str] = &[
     "open", "bad-answer", "adapter-protocol", Reason::AMBIGUOUS_ANSWER, crate::locks::losses::LOCK_LOST,
 ];
 /// Apart from server errors, the codes that a correct system on a busy machine can cause.
-const OUTAGES: &[&str] = &["no-connection", "adapter-ended", Reason::DECLINED];
+const OUTAGES: &[&str] = &["no-connection", "adapter-ended"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ErrorClass {
@@ -108,9 +108,7 @@ fn classify_error(call: &Call, reason: &Reason, claims: &LeaderClaims) -> Option
             ErrorClass::Excusable
         }
         "status-500" | "crash" => ErrorClass::Unexpected,
-        _ if is_mistake
-            && (may_be_declined || code.starts_with("status-") || OUTAGES.contains(&code)) =>
-        {
+        _ if is_mistake && (may_be_declined || has_ordinary_status || OUTAGES.contains(&code)) => {
             ErrorClass::Excusable
         }
         _ if is_mistake => ErrorClass::Unexpected,

@@ -10,7 +10,7 @@ use tribunal_results::history::fault::{SelfExit, StallExit};
 use tribunal_results::text::output::strip_colours;
 use tribunal_results::{Call, History, NodeId, NodeState};
 
-use super::error_words::names_mistake;
+use super::error_words::{ErrorWords, names_mistake};
 use crate::findings::explain;
 
 /// Crash patterns that are only the severity of a log message.
@@ -154,15 +154,23 @@ pub(super) fn list_exits_after_stall<'a>(
     events.filter_map(|(_, it)| StallExit::of(it)).collect()
 }
 
-/// Whether a node never died or hung, and the system served clients in the second half of their calls.
+/// Whether a node never died or hung, the system served, and the node still answered in the last half of its calls.
 pub(super) fn has_survived(history: &History, node: &NodeId) -> bool {
     let mut events = history.node_events().iter();
-    let mut recent = history
-        .calls()
-        .iter()
-        .rev()
-        .take(history.calls().len().div_ceil(2));
+    let own = Vec::from_iter(
+        history
+            .calls()
+            .iter()
+            .filter(|it| it.node.as_ref() == Some(node)),
+    );
+    // A follower answers with refusals.
+    let is_answered = |call: &&Call| {
+        call.outcome
+            .reason()
+            .is_none_or(|it| call.is_fail() && !ErrorWords::of(&it.code).is_transient())
+    };
     !events.any(|(_, it)| {
         it.node == *node && matches!(it.state, NodeState::Died | NodeState::Unresponsive)
-    }) && recent.any(Call::is_ok)
+    }) && history.calls().iter().any(Call::is_ok)
+        && (own.is_empty() || own[own.len() / 2..].iter().any(is_answered))
 }

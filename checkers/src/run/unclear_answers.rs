@@ -37,7 +37,7 @@ pub(super) fn find_ambiguous_answers(history: &History) -> impl Iterator<Item = 
             "{count} of {total} answers to {kind} count as indeterminate: {}",
             first.outcome.reason()?.text
         );
-        let remedy = "let `value` select, or the adapter return, `true` or `false`";
+        let remedy = "select or return a flag that says whether it took effect, or no value";
         let gap = Gap::new(GapKind::Unchecked, text).with_subject(ambiguity_subject(kind));
         Some(gap.with_remedy(remedy).required_if(count > successes))
     })

@@ -105,10 +105,6 @@ impl Reason {
     #[doc(hidden)]
     pub const PRECONDITION_FAILED: &str = "precondition-failed";
 
-    /// The code of an update that the system turned down, although every state allows it.
-    #[doc(hidden)]
-    pub const DECLINED: &str = "declined";
-
     /// The code of a reply that neither confirms nor refuses an update.
     #[doc(hidden)]
     pub const AMBIGUOUS_ANSWER: &str = "ambiguous-answer";

@@ -88,10 +88,9 @@ impl Operation {
         let quote = || clip(&shown.to_string(), QUOTED_MAX).into_owned();
         match self.read_effect(shown, source) {
             Effect::Confirmed => {}
-            Effect::Refused if shape.is_refusable() => {
+            Effect::Refused => {
                 return Outcome::Fail(Reason::new(Reason::PRECONDITION_FAILED, quote()));
             }
-            Effect::Refused => return Outcome::Fail(Reason::new(Reason::DECLINED, quote())),
             Effect::Unclear => {
                 let text = format!(
                     "{} neither confirms nor refuses the {}",
@@ -124,34 +123,39 @@ impl Operation {
         let confirmed_if = |is_clear: bool| if is_clear { Confirmed } else { Unclear };
         let is_acknowledged = source == ReplySource::Acknowledged;
         let is_zero = *value == 0 || *value == "0";
+        let has_refusal_status = source
+            == ReplySource::Selected {
+                has_refusal_status: true,
+            };
+        let has_denial = value
+            .as_object()
+            .into_iter()
+            .flat_map(Map::values)
+            .any(|it| *it == false);
+        let terms = || {
+            ["token", "lease_ms"]
+                .into_iter()
+                .filter_map(|it| value.get(it))
+        };
         match (ReplyShape::of(self.kind()), parse_flag(value)) {
             (Data, _) | (_, Some(true)) => Confirmed,
             _ if value.is_null() => confirmed_if(is_acknowledged),
-            (Update | SetUpdate, None) => confirmed_if(is_acknowledged || !is_empty_list(value)),
+            // This may mean "not stored", but also "not new".
+            (Update, Some(false)) if !is_zero => Unclear,
             // Adapters pass on what their libraries return, such as the number of new fields.
-            (SetUpdate, Some(false)) => confirmed_if(is_acknowledged),
-            (Update, Some(false)) if is_zero => confirmed_if(is_acknowledged),
-            (Update, Some(false)) if is_acknowledged => Unclear,
-            (_, Some(false)) if is_zero && self.may_leave_zero() => Unclear,
+            (Update | SetUpdate, _) if is_acknowledged => Confirmed,
+            (Update | SetUpdate, Some(false)) => Unclear,
+            // A library may return a count of changes, or an error code.
+            (Conditional, _) if is_zero && is_acknowledged => Unclear,
+            _ if is_zero && self.may_leave_zero() => Unclear,
             (_, Some(false)) => Refused,
-            (shape @ (Conditional | Grant), None) => {
-                let can_refuse_otherwise = source
-                    != ReplySource::Selected {
-                        has_refusal_status: false,
-                    };
-                let fields = || value.as_object().into_iter().flat_map(Map::values);
-                let has_denial = is_empty_list(value) || fields().any(|it| *it == false);
-                let terms = || {
-                    ["token", "lease_ms"]
-                        .into_iter()
-                        .filter_map(|it| value.get(it))
-                };
-                confirmed_if(if shape == Grant && terms().any(|it| !it.is_null()) {
-                    can_refuse_otherwise || !(has_denial || terms().any(Json::is_null))
-                } else {
-                    can_refuse_otherwise && !has_denial
-                })
+            _ if is_empty_list(value) => Unclear,
+            _ if has_refusal_status => Confirmed,
+            (Update | SetUpdate, None) => confirmed_if(!has_denial),
+            (Grant, None) if terms().any(|it| !it.is_null()) => {
+                confirmed_if(is_acknowledged || !(has_denial || terms().any(Json::is_null)))
             }
+            (Conditional | Grant, None) => confirmed_if(is_acknowledged && !has_denial),
         }
     }
 

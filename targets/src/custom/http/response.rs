@@ -15,6 +15,8 @@ const NOT_REFUSALS: [u16; 7] = [408, 421, 425, 429, 444, 460, 499];
 /// Conflict, Gone and Precondition Failed describe a lock. Other failures may come from a follower or a
 /// proxy that does not know it.
 const NOT_HELD: [u16; 3] = [409, 410, 412];
+/// With Locked, the statuses with which a server refuses an update.
+const CONFLICTS: [u16; 4] = [409, 410, 412, 423];
 /// The maximum length of a quoted body, in characters.
 const QUOTED_MAX: usize = 200;
 
@@ -107,9 +109,10 @@ impl RequestConfig {
     }
 
     pub(super) fn selection_source(&self) -> ReplySource {
-        let mut failures = self.fail.iter().chain(&self.absent);
         ReplySource::Selected {
-            has_refusal_status: !self.refused.is_empty() || failures.any(|it| may_be_refusal(*it)),
+            has_refusal_status: !self.refused.is_empty()
+                || !self.absent.is_empty()
+                || self.fail.iter().any(|it| CONFLICTS.contains(it)),
         }
     }
 

@@ -47,7 +47,7 @@ fn assert_is_stored(operation: &Operation, outcome: &Outcome) {
 fn symbol(outcome: &Outcome) -> char {
     match (outcome, outcome.reason().map(|it| it.code.as_str())) {
         (Outcome::Ok(_), _) => '+',
-        (Outcome::Fail(_), Some("precondition-failed" | "declined")) => '-',
+        (Outcome::Fail(_), Some("precondition-failed")) => '-',
         (Outcome::Info(_), Some("ambiguous-answer")) => '?',
         (_, Some("bad-answer")) => '!',
         _ => panic!("{outcome:?}"),
@@ -59,10 +59,10 @@ const VALUES: [&str; 8] = ["true", "false", "0", "1", "\"1\"", "null", "[]", "{}
 /// The outcomes of the `VALUES`, and then of no value. The columns: `value: /v`; the same with `fail: [409]`;
 /// the value as the whole body of a request without options; an adapter's `ok`.
 const TABLE: &str = r#"
-    write k 5; append k 5; increment k 5; enqueue k 5; push k 5   | +-?++??+! | +-?++??+! | +++++++++ | +?+++++++
+    write k 5; append k 5; increment k 5; enqueue k 5; push k 5   | +??++??+! | +??++??+! | +++++++++ | +?+++++++
     add k 5; remove k 5                                           | +??++??+! | +??++??+! | +++++++++ | +++++++++
-    cas k [2,3]; release a; release a {"token":7}                 | +--++???! | +--++??+! | +++++++++ | +--+++?++
-    guarded-write a {"value":5,"token":7}                         | +--++???! | +--++??+! | +++++++++ | +--+++?++
+    cas k [2,3]; release a; release a {"token":7}                 | +--++???! | +--++??+! | +++++++++ | +-?+++?++
+    guarded-write a {"value":5,"token":7}                         | +--++???! | +--++??+! | +++++++++ | +-?+++?++
     cas k [2,0]; transfer k {"from":1,"to":2,"amount":5}          | +-?++???! | +-?++??+! | +++++++++ | +-?+++?++
     acquire-permits s {"permits":1}; release-permits s {"permits":1} | +-?++???! | +-?++??+! | +++++++++ | +-?+++?++
     try-acquire a; acquire a; acquire a {"ticket":3}              | +--++???! | +--++??+! | +++++++++ | +--+++?++
@@ -96,7 +96,7 @@ fn each_operation_reads_each_value_as_the_table_says() {
             untested.retain(|it| *it != operation.kind());
             let mut descriptions = vec![
                 (json!({ "value": "/v" }), flag),
-                (json!({ "value": "/v", "fail": [421, 503] }), flag),
+                (json!({ "value": "/v", "fail": [400, 403, 421, 503] }), flag),
                 (json!({ "answer": "{{body.v}}" }), flag),
                 (json!({ "value": "/v", "fail": [409] }), beside_status),
             ];
@@ -176,8 +176,8 @@ const EXAMPLES: &str = r#"
     {"absent":[404]} | contains k 5 | 404 | ok no
     {"refused":[403],"fail":[409]} | release a | 409 | fail status-409
     {"value":""} | cas k1 [1,2] | 200 {"ok":false} | info ambiguous-answer
-    {"value":"","fail":[409]} | cas k1 [1,2] | 200 {"ok":false} | info ambiguous-answer
-    {"value":"","fail":[409]} | cas k1 [1,2] | 200 {"value":2} | ok
+    {"value":""} | write k1 5 | 200 {"ok":false} | info ambiguous-answer
+    {"value":"","fail":[409]} | cas k1 [1,2] | 200 {"value":2,"deleted":false} | ok
     {"value":""} | cas k1 [1,2] | 204 | info ambiguous-answer
     {"value":""} | try-acquire a | 200 {"token":"7","lease_ms":"500"} | ok token 7, lease 500 ms
     {"value":""} | try-acquire a | 200 {"ok":false,"token":7} | info ambiguous-answer
