@@ -140,3 +140,21 @@ fn the_lease_of_a_permit_counts_without_a_token() {
     };
     assert_eq!([count(300), count(600)], [1, 0]);
 }
+
+#[test]
+fn an_unlisted_404_for_a_written_key_prevents_a_pass() {
+    for (write, expected) in [
+        ("0 1 2 write 5 ok", Some(true)),
+        ("0 1 9 write 5 ok", None),
+        ("0 1 2 write 5 info timeout", None),
+    ] {
+        assert_eq!(
+            find_gap(
+                "stats",
+                "missing objects",
+                &format!("{write}; 1 3 4 read null fail status-404")
+            ),
+            expected
+        );
+    }
+}

@@ -76,7 +76,18 @@ fn a_workload_needs_no_more_than_a_target_and_a_time() {
 }
 
 /// Modes that promise less than these workloads ask.
-const WEAKER_MODES: &[(&str, &str, &[&str])] = &[];
+#[rustfmt::skip]
+const WEAKER_MODES: &[(&str, &str, &[&str])] = &[
+    ("database", "read-uncommitted", &["register", "causal", "bank"]),
+    ("database", "read-committed", &["register", "causal", "bank"]),
+    ("etcd", "serializable", &["register", "causal"]),
+    ("mariadb", "read-uncommitted", &["bank", "phantoms"]),
+    ("mariadb", "read-committed", &["bank"]),
+    ("postgres", "read-committed", &["bank"]),
+    // Their repeatable read is weaker than its name (docs/findings.md).
+    ("mariadb", "{}", &["list-append", "rw-register", "phantoms", "bank"]),
+    ("postgres", "repeatable-read", &["list-append", "rw-register", "phantoms"]),
+];
 
 /// The default options of a target, and each other value of an option that is a flag or a choice.
 fn list_modes(target: &str) -> Vec<Json> {

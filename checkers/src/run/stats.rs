@@ -12,7 +12,9 @@ use tribunal_results::verdict::reasons::LOST_EVIDENCE;
 use tribunal_results::{Call, History, Nanos, OperationKind, Outcome, Reason, RunRecord, Verdict};
 
 use super::errors::find_gaps;
-use super::unclear_answers::{find_ambiguous_answers, find_contradicted_refusals};
+use super::unclear_answers::{
+    find_ambiguous_answers, find_contradicted_refusals, find_missing_objects,
+};
 use crate::checker::{Budget, define_checker};
 use crate::findings::explain;
 
@@ -83,6 +85,7 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
     let verdict = add_refusals(verdict, &record.history)
         .with_gaps(find_gaps(record))
         .with_gaps(find_ambiguous_answers(&record.history))
+        .with_gaps(find_missing_objects(&record.history))
         .with_gaps(find_contradicted_refusals(&record.history));
     let unparsable = errors.count(BAD_ANSWER) + errors.count(ADAPTER_PROTOCOL);
     let verdict = add_client_problems(verdict, &record.history, unparsable as usize);

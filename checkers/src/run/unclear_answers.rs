@@ -4,11 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rustc_hash::FxHashMap;
 use tribunal_results::history::timeline::is_served;
+use tribunal_results::text::clip;
 use tribunal_results::verdict::gap::{Gap, GapKind};
-use tribunal_results::{Call, History, Operation, OperationKind, Reason, Scalar};
+use tribunal_results::{Call, History, Nanos, Operation, OperationKind, Reason, Scalar};
 
-use crate::findings::explain::format_seconds;
+use crate::findings::explain::{end_time, format_seconds};
 use crate::history::stream::{CallEvent, moments};
+
+/// The maximum length of a quoted error, in characters.
+const QUOTED_MAX: usize = 40;
 
 /// The subject of the gap for the ambiguous answers to an operation.
 pub fn ambiguity_subject(operation: OperationKind) -> String {
@@ -125,12 +129,54 @@ pub(super) fn find_contradicted_refusals(history: &History) -> Option<Gap> {
         format_seconds(first.invoked.time)
     );
     let remedy = format!(
-        "if `{}` always means another value, list the status in `refused`, or fail with `precondition-failed`",
-        first.outcome.reason()?.code
+        "if `{}` always means another value, list the status in `refused`, or fail with exactly `precondition-failed`",
+        clip(&first.outcome.reason()?.to_string(), QUOTED_MAX)
     );
     Some(
         Gap::new(GapKind::Unchecked, text)
             .with_subject("refused cas")
             .with_remedy(remedy),
+    )
+}
+
+/// A required gap if a node did not find an object that it had updated, and the suite does not say what that means.
+pub(super) fn find_missing_objects(history: &History) -> Option<Gap> {
+    let is_not_found = |call: &Call| {
+        call.operation.is_read_only()
+            && call
+                .outcome
+                .reason()
+                .is_some_and(|it| it.code == "status-404")
+    };
+    let first_fault = history.fault_events().next().map_or(Nanos::MAX, |it| it.0);
+    let calls = history
+        .calls()
+        .iter()
+        .take_while(|it| end_time(it) < first_fault);
+    let has_deletes = calls.clone().any(
+        |it| matches!(&it.operation, Operation::Write { value, .. } if *value == Scalar::null()),
+    );
+    if has_deletes || !calls.clone().any(is_not_found) {
+        return None;
+    }
+    let mut updated = FxHashMap::default();
+    let read = calls.into_iter().find(|call| {
+        let place = (&call.node, call.operation.key());
+        if call.is_ok() && !call.operation.is_read_only() {
+            updated.entry(place).or_insert(end_time(call));
+        }
+        is_not_found(call)
+            && updated
+                .get(&place)
+                .is_some_and(|it| *it < call.invoked.time)
+    })?;
+    let text = format!(
+        "p{}'s {} got status 404 after an acknowledged update, which was not judged",
+        read.process, read.operation
+    );
+    let gap = Gap::new(GapKind::Unchecked, text).with_subject("missing objects");
+    Some(
+        gap.with_remedy("if 404 means that there is no value, write `absent: [404]`")
+            .required(),
     )
 }

@@ -127,10 +127,9 @@ impl Operation {
             == ReplySource::Selected {
                 has_refusal_status: true,
             };
-        let has_denial = value
-            .as_object()
-            .into_iter()
-            .flat_map(Map::values)
+        let fields = value.as_object().into_iter().flat_map(Map::values);
+        let has_denial = fields
+            .chain(value.as_array().into_iter().flatten())
             .any(|it| *it == false);
         let terms = || {
             ["token", "lease_ms"]

@@ -111,7 +111,6 @@ impl RequestConfig {
     pub(super) fn selection_source(&self) -> ReplySource {
         ReplySource::Selected {
             has_refusal_status: !self.refused.is_empty()
-                || !self.absent.is_empty()
                 || self.fail.iter().any(|it| CONFLICTS.contains(it)),
         }
     }

@@ -169,6 +169,7 @@ const EXAMPLES: &str = r#"
     {"absent":[404],"fail":[409]} | release a | 409 | fail status-409
     {} | release a | 409 | info status-409
     {} | release a | 204 | ok
+    {"value":""} | write k1 5 | 200 [false,"full"] | info ambiguous-answer
     {"refused":[409]} | cas k1 [1,2] | 409 | fail precondition-failed
     {"fail":[409]} | cas k1 [1,2] | 409 | fail status-409
     {"absent":[404]} | cas k1 [1,2] | 404 | fail precondition-failed
