@@ -25,7 +25,9 @@ use crate::judge::Diagnosis;
 use crate::judge::programs::probe_programs;
 use crate::program::pages::map_large_allocations;
 use crate::run::status::StatusDisplay;
-use crate::run::{ControllerRuntimes, Measuring, RunContext, RunOutcome, execute_with};
+use crate::run::{
+    ControllerRuntimes, LocalMachine, Measuring, RunContext, RunOutcome, execute_with,
+};
 use crate::suite::known::KnownIssue;
 use crate::suite::plan::Plan;
 use crate::suite::setting::Setting;
@@ -390,7 +392,8 @@ async fn execute_plans(
         let origin = origins.get(&(plan.suite.clone(), plan.name.clone()));
         let measuring = choose_measuring(args, origin.filter(|_| !stored.contains(plan)));
         let (stated, mut plan) = (plan, plan.clone());
-        let finished = execute_with(&mut plan, measuring, &run_context, &status).await;
+        let finished =
+            execute_with(&LocalMachine, &mut plan, measuring, &run_context, &status).await;
         drop(status);
         if is_human {
             github::end_group();

@@ -3,6 +3,7 @@
 //! | module | what it does |
 //! |---|---|
 //! | `processes` | starts and stops all nodes of a run, and exposes them to faults |
+//! | `nodes` | the interface through which a run waits for nodes |
 //! | `node`, `process_status` | one node and the state of its process |
 //! | `launch` | prepares and starts the process of a node |
 //! | `startup` | starts nodes in the order of their dependencies, and waits for them |
@@ -50,6 +51,7 @@ mod launch;
 mod logs;
 mod mount;
 mod node;
+mod nodes;
 mod ownership;
 pub(crate) mod pending_heals;
 mod process_status;
@@ -75,11 +77,12 @@ pub use self::addresses::{AddressBlock, AddressLayout, NODES_MAX};
 pub use self::bypass::BypassMonitor;
 pub(crate) use self::bypass::explain_bypass;
 pub(crate) use self::channels::{ChannelFindings, Suspicion};
-pub(crate) use self::client_processes::ClientProcesses;
+pub(crate) use self::client_processes::{AdapterProcesses, Adapters, Impairment};
 pub use self::container::unpack_images;
 pub use self::error::{ClusterError, UnreadyNode};
 pub use self::guard::{CleanupGuard, guard_main};
 pub(crate) use self::logs::{find_address_conflict, last_log_lines};
+pub(crate) use self::nodes::Nodes;
 pub use self::ownership::{
     OrphanProcess, ProcfsSocketOwners, hold, is_held, is_running, orphans, started,
 };

@@ -147,7 +147,23 @@ impl Trust {
 
 /// Like [`in_child`], for a plan that may not be trusted.
 pub(crate) async fn judge_in_child(dir: &RunDir, plan: &Plan, trust: Trust) -> Judgement {
-    let mut judgement = collect_judgement(dir, plan, trust).await;
+    finish_judgement(collect_judgement(dir, plan, trust).await, dir, plan)
+}
+
+/// Judges on this thread, without limits.
+#[cfg(test)]
+pub(crate) fn judge_in_place(dir: &RunDir, plan: &Plan) -> Judgement {
+    let mut judgement = Judgement::default();
+    let report = |message| {
+        judgement.apply_message(message);
+        Ok(())
+    };
+    judge_and_report(dir, plan, Trust::Trusted, report).unwrap();
+    finish_judgement(judgement, dir, plan)
+}
+
+fn finish_judgement(mut judgement: Judgement, dir: &RunDir, plan: &Plan) -> Judgement {
+    omit_unused_lock_features(&mut judgement, plan);
     if super::unsettled::marker_file(dir).exists() {
         judgement
             .verdicts
@@ -220,7 +236,6 @@ async fn collect_judgement(dir: &RunDir, plan: &Plan, trust: Trust) -> Judgement
         };
         mark_unfinished(&mut judgement, dir, plan, cause.map(add_retry_hint));
     }
-    omit_unused_lock_features(&mut judgement, plan);
     judgement
 }
 
@@ -264,7 +279,6 @@ async fn judge_in_thread(dir: &RunDir, plan: &Plan, trust: Trust) -> Judgement {
             result.err().map(|_| timeout_reason(plan)),
         );
     }
-    omit_unused_lock_features(&mut judgement, plan);
     judgement
 }
 

@@ -1,19 +1,16 @@
 //! The one clock of a run. All recorded times are from this clock, so they can be compared.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use tokio::time::Instant;
 use tribunal_results::Nanos;
 
-/// A monotonic clock that counts nanoseconds since it was started.
+/// A monotonic clock that counts nanoseconds since it was started. It follows tokio's clock, which tests can pause.
 #[derive(Clone, Copy, Debug)]
 pub struct RunClock(Instant);
 
 impl RunClock {
     /// Starts a clock at 0.
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "only this clock may call `Instant::now`, so that all times are comparable"
-    )]
     pub fn start() -> Self {
         Self(Instant::now())
     }
@@ -24,8 +21,8 @@ impl RunClock {
     }
 
     /// Converts a time on this clock to an `Instant`, for timers.
-    pub fn moment(&self, at: Nanos) -> Instant {
-        self.0 + Duration::from_nanos(at)
+    pub fn moment(&self, at: Nanos) -> std::time::Instant {
+        self.0.into_std() + Duration::from_nanos(at)
     }
 }
 

@@ -14,8 +14,8 @@ use tribunal_results::{Answer, Call, History, LockGrant, Nanos, NodeId, NodeStat
 use tribunal_workloads::Generator;
 use walkdir::WalkDir;
 
-use super::context::ActiveRun;
 use super::drive::ClientDriver;
+use super::environment::ActiveRun;
 use super::obligations::{ObligationMonitor, measure_agreement, ok_and_total_counts};
 use super::recorded::{RecordedRun, ShelvedRecord};
 use super::resources::RunningSystem;
@@ -64,8 +64,10 @@ pub(super) async fn drive(
     (clients, monitor): (&mut ClientDriver, &ObligationMonitor),
     generator: &mut dyn Generator,
 ) -> BaselineObservations {
-    let (fabric, mut stop) = (system.fabric, run.context.stop.clone());
-    system.bypass.begin_baseline().await;
+    let (fabric, mut stop) = (&system.fabric, run.context.stop.clone());
+    if let Some(bypass) = system.bypass {
+        bypass.begin_baseline().await;
+    }
     let start = system.recorder.clock().now();
     let works_since = || {
         system
@@ -77,9 +79,14 @@ pub(super) async fn drive(
         TIME[usize::from(ok_and_total_counts(system.recorder).1 < CALLS_MIN)]
             + Duration::from_nanos(works_since().saturating_sub(start))
     };
+    let search = async {
+        system.bypass?.search_closely().await;
+        Some(())
+    };
     tokio::select! {
+        biased;
         () = clients.run_for_at_least(Duration::ZERO, time, generator, &mut stop) => {}
-        () = system.bypass.search_closely() => {}
+        Some(()) = search => {}
     }
     let load_end = system.recorder.clock().now();
     let may_lag =
@@ -100,7 +107,7 @@ async fn has_violation(run: ActiveRun<'_>) -> bool {
     if !run.plan.expect.is_empty() || run.context.fail_fast {
         return false;
     }
-    let verdicts = judge::in_child(run.dir, run.plan).await.verdicts;
+    let verdicts = run.judge().await.verdicts;
     verdicts.iter().any(|verdict| !verdict.anomalies.is_empty())
 }
 

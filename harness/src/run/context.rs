@@ -1,7 +1,6 @@
 //! The inputs of a run besides its plan, its outcome, and the timing of its phases.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 
 use anyhow::Context as _;
 use tokio::runtime::{Builder, Handle, Runtime};
@@ -9,12 +8,9 @@ use tokio::sync::watch;
 use tribunal_nemesis::fabric::switch::PrivateNetwork;
 use tribunal_results::RunVerdict;
 use tribunal_results::run::{RunDir, RunInfo};
-use tribunal_targets::target::exchanges::ExchangeLog;
 
-use super::status::StatusDisplay;
 use crate::program::clock::RunClock;
 use crate::program::new_runtime;
-use crate::suite::plan::Plan;
 
 const FABRIC_THREADS_MAX: usize = 2;
 
@@ -36,40 +32,6 @@ pub struct RunContext {
     pub fabric: Handle,
     /// The network namespace of this process, which a network switch needs, or why there is none.
     pub private: Result<PrivateNetwork, String>,
-}
-
-#[derive(Clone, Copy)]
-pub(super) struct ActiveRun<'a> {
-    pub(super) plan: &'a Plan,
-    pub(super) dir: &'a RunDir,
-    pub(super) context: &'a RunContext,
-    pub(super) status: &'a StatusDisplay,
-    /// The random suffix that is appended to every key after a hyphen, to separate the data of
-    /// different runs.
-    pub(super) key_suffix: Option<&'a str>,
-    pub(super) exchanges: Option<&'a Arc<ExchangeLog>>,
-}
-
-impl<'a> ActiveRun<'a> {
-    pub(super) fn new(
-        plan: &'a Plan,
-        dir: &'a RunDir,
-        info: &'a RunInfo,
-        context: &'a RunContext,
-        status: &'a StatusDisplay,
-    ) -> Self {
-        Self {
-            plan,
-            dir,
-            context,
-            status,
-            exchanges: None,
-            key_suffix: info
-                .machine
-                .get(crate::record::KEY_SUFFIX)
-                .map(String::as_str),
-        }
-    }
 }
 
 /// A finished run, whatever its result.

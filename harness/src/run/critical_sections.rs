@@ -21,6 +21,7 @@ use tribunal_results::{Answer, LockGrant, Nanos, NodeId, Operation, OperationKin
 use tribunal_targets::target::LockClients;
 
 use self::holder_control::ActiveStrike;
+use crate::cluster::{AdapterProcesses, Adapters};
 use crate::program::clock::RunClock;
 use crate::program::lock;
 
@@ -41,6 +42,7 @@ pub struct CriticalSections {
     /// Changes whenever a client is paused or continues.
     changed: watch::Sender<u64>,
     pub(super) clients: Arc<LockClients>,
+    adapters: Arc<dyn Adapters>,
     can_renew: bool,
 }
 
@@ -193,6 +195,7 @@ impl CriticalSections {
             state: Mutex::default(),
             changed: watch::Sender::new(0),
             clients: Arc::default(),
+            adapters: Arc::new(AdapterProcesses),
             can_renew: false,
         }
     }
@@ -203,6 +206,10 @@ impl CriticalSections {
             can_renew,
             ..self
         }
+    }
+
+    pub(super) fn with_adapters(self, adapters: Arc<dyn Adapters>) -> Self {
+        Self { adapters, ..self }
     }
 
     pub fn changes(&self) -> watch::Receiver<u64> {

@@ -10,8 +10,8 @@ use tribunal_results::options::HumanDuration;
 use tribunal_results::report::text::counted;
 use tribunal_results::text::{clip, join};
 
-use super::context::ActiveRun;
 use super::drive::{SetupCheck, SetupFailure};
+use super::environment::ActiveRun;
 use super::node_names;
 use super::recorded::{RecordedRun, SetupStage};
 use super::requests::ObservedRequests;

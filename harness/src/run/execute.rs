@@ -5,10 +5,12 @@ use tribunal_nemesis::fabric::FabricKind;
 use tribunal_results::RunVerdict;
 use tribunal_results::run::{RunDir, RunInfo};
 
-use super::context::{ActiveRun, PhaseTimer, RunContext, RunOutcome};
+use super::context::{PhaseTimer, RunContext, RunOutcome};
 use super::directory::{self, DiskReserve};
+use super::environment::{ActiveRun, Environment};
 use super::fabric_choice::{find_doubt, has_certain_violation, keep_proxies, prefers_switch};
 use super::leftovers::LeftoverRegister;
+use super::local::LocalMachine;
 use super::recorded::{RecordedRun, RecordingKind, SetupStage, ShelvedRecord};
 use super::report::{judge_record, write_report};
 use super::single_client::ClientDiagnosis;
@@ -41,7 +43,14 @@ pub async fn execute(
     context: &RunContext,
     status: &StatusDisplay,
 ) -> anyhow::Result<RunOutcome> {
-    execute_with(&mut plan.clone(), Measuring::Nothing, context, status).await
+    execute_with(
+        &LocalMachine,
+        &mut plan.clone(),
+        Measuring::Nothing,
+        context,
+        status,
+    )
+    .await
 }
 
 /// What a run measures before step 2.
@@ -71,6 +80,7 @@ impl Measuring {
 /// Like [`execute`], and sets the derived settings in `plan`. If the system fails while it is measured,
 /// that record is judged instead.
 pub(crate) async fn execute_with(
+    environment: &dyn Environment,
     plan: &mut Plan,
     measuring: Measuring,
     context: &RunContext,
@@ -83,12 +93,16 @@ pub(crate) async fn execute_with(
     let leftovers =
         LeftoverRegister::begin(&dir).context("cannot create the run's `leftovers` file")?;
     logging::to_file(&dir.log());
-    let mut execution = Execution {
-        plan,
+    let site = RunSite {
+        environment,
         dir: &dir,
-        info: &mut info,
         context,
         status,
+    };
+    let mut execution = Execution {
+        site,
+        plan,
+        info: &mut info,
         phases: &mut phases,
     };
     let diagnosis = measuring.client_diagnosis();
@@ -103,7 +117,7 @@ pub(crate) async fn execute_with(
         frozen = recorded.ending.frozen.is_some();
 
         // Step 6: judge.
-        let run = ActiveRun::new(plan, &dir, &info, context, status);
+        let run = site.begin(plan, &info);
         verdict = judge_record(run, &mut recorded, diagnosis, &mut phases).await;
 
         // Step 7: report.
@@ -139,13 +153,33 @@ enum PlanningOutcome {
     OnlyBaseline,
 }
 
-/// A run, between the creation of its directory and its verdict.
-struct Execution<'a> {
-    plan: &'a mut Plan,
+/// What all recordings of a run share.
+#[derive(Clone, Copy)]
+struct RunSite<'a> {
+    environment: &'a dyn Environment,
     dir: &'a RunDir,
-    info: &'a mut RunInfo,
     context: &'a RunContext,
     status: &'a StatusDisplay,
+}
+
+impl<'a> RunSite<'a> {
+    fn begin(self, plan: &'a Plan, info: &'a RunInfo) -> ActiveRun<'a> {
+        ActiveRun::new(
+            self.environment,
+            plan,
+            self.dir,
+            info,
+            self.context,
+            self.status,
+        )
+    }
+}
+
+/// A run, between the creation of its directory and its verdict.
+struct Execution<'a> {
+    site: RunSite<'a>,
+    plan: &'a mut Plan,
+    info: &'a mut RunInfo,
     phases: &'a mut PhaseTimer,
 }
 
@@ -153,7 +187,7 @@ impl Execution<'_> {
     /// Writes the plan again, with a new key suffix.
     fn write_plan(&mut self) -> anyhow::Result<()> {
         let started = self.info.started.clone();
-        *self.info = directory::write_plan(self.plan, self.context, started, self.dir)?;
+        *self.info = directory::write_plan(self.plan, self.site.context, started, self.site.dir)?;
         Ok(())
     }
 
@@ -170,7 +204,7 @@ impl Execution<'_> {
             }
         };
         if let Some(baseline) = baseline {
-            let run = ActiveRun::new(&baseline, self.dir, self.info, self.context, self.status);
+            let run = self.site.begin(&baseline, self.info);
             let may_abandon = baseline.may_use_switch(&origin);
             let first = record_here(run, RecordingKind::Baseline, may_abandon, self.phases).await;
             let mut recorded = self
@@ -179,14 +213,16 @@ impl Execution<'_> {
             let Some(profile) = recorded.profile.take() else {
                 return Ok(PlanningOutcome::BaselineFailed(recorded.into()));
             };
-            baseline::replace_record(self.dir, &profile)?;
+            baseline::replace_record(self.site.dir, &profile)?;
             origin.profile = Some(profile);
         }
         if !has_run {
             return Ok(PlanningOutcome::OnlyBaseline);
         }
         if let Some(text) = self.plan.derive_settings(&origin) {
-            self.status.remark(&format!("{}: {text}", self.plan.name));
+            self.site
+                .status
+                .remark(&format!("{}: {text}", self.plan.name));
         }
         self.plan.allow_for_unknown_timers(&origin);
         self.write_plan()?;
@@ -219,7 +255,7 @@ impl Execution<'_> {
     /// With `may_spawn`, a child process records the run if this one lacks the switch that it needs.
     async fn record_run(&mut self, may_spawn: bool, may_abandon: bool) -> RecordedRun {
         let info = self.info.clone();
-        let run = ActiveRun::new(self.plan, self.dir, &info, self.context, self.status);
+        let run = self.site.begin(self.plan, &info);
         if run.plan.deterministic.is_some() {
             return RecordedRun {
                 ending: deterministic::run_in_machine(run, self.phases, self.info).await,
@@ -241,7 +277,7 @@ impl Execution<'_> {
         mut first: RecordedRun,
         origin: &PlanOrigin,
     ) -> anyhow::Result<RecordedRun> {
-        let run = ActiveRun::new(&plan, self.dir, self.info, self.context, self.status);
+        let run = self.site.begin(&plan, self.info);
         let baseline = origin.profile.as_ref();
         let doubt = match plan.may_use_switch(origin) {
             true => find_doubt(run, kind, &first, baseline).await,
@@ -253,24 +289,27 @@ impl Execution<'_> {
             keep_proxies(&mut first, None, baseline);
             return Ok(first);
         };
-        self.status.phase(&format!("{doubt}; trying the switch"));
+        self.site
+            .status
+            .phase(&format!("{doubt}; trying the switch"));
         let (mut with_proxies, mut moved) = (self.shelve()?, plan.clone());
         moved.move_to_switch(origin);
         self.plan.move_to_switch(origin);
         // Nodes may keep the keys of the first recording outside of their data directories.
         self.write_plan()?;
-        let run = ActiveRun::new(&moved, self.dir, self.info, self.context, self.status);
+        let run = self.site.begin(&moved, self.info);
         let mut second = record_on_switch(run, kind, self.phases).await;
         // A further recording might see what this one has written.
         let is_final =
             first.is_abandoned && second.stage == SetupStage::Working && plan.may_inherit_state();
         if first.is_abandoned && !is_final && !prefers_switch(kind, &first, &second) {
-            self.status
+            self.site
+                .status
                 .phase("the attempt on the switch failed; trying proxies again");
             let on_switch = self.shelve()?;
             self.plan.clone_from(&with_proxies.plan);
             self.write_plan()?;
-            let run = ActiveRun::new(&plan, self.dir, self.info, self.context, self.status);
+            let run = self.site.begin(&plan, self.info);
             first = record_here(run, kind, false, self.phases).await;
             if has_certain_violation(run, &first).await {
                 keep_proxies(&mut first, Some(second), baseline);
@@ -281,7 +320,7 @@ impl Execution<'_> {
         }
         if is_final || prefers_switch(kind, &first, &second) {
             let line = format!("using `fabric: switch`, since {doubt}");
-            self.status.remark(&format!("{}: {line}", plan.name));
+            self.site.status.remark(&format!("{}: {line}", plan.name));
             if let Some(profile) = &mut second.profile {
                 profile.fabric_choice = Some(line);
             }
@@ -294,7 +333,7 @@ impl Execution<'_> {
 
     fn shelve(&self) -> anyhow::Result<ShelvedAttempt> {
         Ok(ShelvedAttempt {
-            record: ShelvedRecord::take(self.dir)?,
+            record: ShelvedRecord::take(self.site.dir)?,
             plan: self.plan.clone(),
             info: self.info.clone(),
         })
@@ -304,8 +343,8 @@ impl Execution<'_> {
         *self.plan = attempt.plan;
         self.write_plan()?;
         *self.info = attempt.info;
-        record::write_info(self.dir, self.info)?;
-        attempt.record.restore(self.dir)
+        record::write_info(self.site.dir, self.info)?;
+        attempt.record.restore(self.site.dir)
     }
 }
 

@@ -6,17 +6,17 @@
 
 use tribunal_results::verdict::is_liveness_checker;
 
-use super::context::ActiveRun;
+use super::environment::ActiveRun;
 use super::recorded::{RecordedRun, RecordingKind, SetupStage};
 use crate::cluster::{Suspicion, explain_bypass};
-use crate::judge::{self, plan_gaps::unproxied_gap};
+use crate::judge::plan_gaps::unproxied_gap;
 use crate::suite::system_profile::SystemProfile;
 
 /// Blocked traffic can make a node of a failed set-up exit, but it is no excuse for a wrong result of a
 /// system that must tolerate faults of links.
 pub(super) async fn has_certain_violation(run: ActiveRun<'_>, first: &RecordedRun) -> bool {
     let has_failed = first.has_failed() || first.network_doubt.is_some();
-    let verdicts = || async { judge::in_child(run.dir, run.plan).await.verdicts };
+    let verdicts = || async { run.judge().await.verdicts };
     first.profile.is_none()
         && first.stage > SetupStage::NotStarted
         && run.plan.breaks_peer_links()

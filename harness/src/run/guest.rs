@@ -14,14 +14,16 @@ use tribunal_results::Nanos;
 use tribunal_results::run::RunDir;
 
 use super::breakpoint;
-use super::context::{ActiveRun, PhaseTimer, RunContext};
+use super::context::{PhaseTimer, RunContext};
 use super::deterministic::interleavings::InterleavingProcess;
 use super::deterministic::{
     ENDING, GuestReport, LOOKUPS, extract_variables, uses_external_programs,
 };
+use super::environment::ActiveRun;
 use super::fabric_choice::keep_proxies;
 use super::leftovers::LeftoverRegister;
 use super::load::build_triggers;
+use super::local::LocalMachine;
 use super::logging;
 use super::resources::RunResources;
 use super::status::StatusDisplay;
@@ -110,6 +112,7 @@ async fn record_plan(
     logging::to_file(&dir.log());
     let mut phases = PhaseTimer::start();
     let run = ActiveRun {
+        environment: &LocalMachine,
         plan,
         dir,
         context,
@@ -184,7 +187,7 @@ impl Guest {
         let run = ActiveRun { plan, ..run };
         // The preparation records events, so the run may already fork there.
         let triggers = build_triggers(plan);
-        reseed_at_forks(&triggers, system.fabric);
+        reseed_at_forks(&triggers, &system.fabric);
         let Some(load) = prepare_load(run, &system, phases).await? else {
             return Ok(());
         };

@@ -17,9 +17,9 @@ use tribunal_workloads::{
     Generator, ObjectNames, SystemFacts, Workload, WorkloadContext, WorkloadGenerators,
 };
 
-use super::context::ActiveRun;
 use super::critical_sections::CriticalSections;
 use super::drive::ClientDriver;
+use super::environment::ActiveRun;
 use super::node_names;
 use super::resources::RunningSystem;
 use crate::program::clock::nanos;
@@ -95,7 +95,7 @@ pub(super) fn open_clients(
         .map(|options| options.node_arguments())
         .unwrap_or_default();
     clients.routing.routes = routes;
-    clients.cluster = Some(Arc::clone(system.cluster));
+    clients.cluster = Some(Arc::clone(&system.cluster));
     Ok(clients)
 }
 

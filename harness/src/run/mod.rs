@@ -2,7 +2,7 @@
 //!
 //! To follow a run, read in this order:
 //!
-//! 1. start: `execute`, which lists all steps; `steps`, `directory`, `resources`, `network`; then `processes`
+//! 1. start: `execute`, which lists all steps; `steps`, `directory`, `resources`, `local`; then `processes`
 //!    and `node` in [`cluster`](crate::cluster)
 //! 2. clients: `load`, [`drive`], [`recorder`]
 //! 3. faults: `conduct` in `nemesis/src/schedule`; `node_monitors`
@@ -16,7 +16,8 @@
 //! | `fabric_choice`, `switch_trigger`, `switch_process`, `switch_child` | moves a run to the switch if the proxies do not suffice |
 //! | `context` | the inputs and outcome of a run; runtimes; phase timing |
 //! | `directory` | the run directory, with plan and `run.json` |
-//! | `resources` | opens the record and the network, starts the nodes, and releases them all |
+//! | `resources` | opens the record, deploys the nodes, waits for them, and releases everything |
+//! | `environment`, `local` | the interface to the machine of the nodes; its implementation with processes |
 //! | `network` | links between nodes and clients, and their addresses |
 //! | `load`, [`drive`] | clients and generators; invokes operations and records their completions |
 //! | `probe` | finds out what an HTTP resource supports |
@@ -49,12 +50,14 @@ pub mod deterministic;
 mod diagnosis;
 pub(crate) mod directory;
 pub mod drive;
+pub(crate) mod environment;
 mod exchanges;
 mod execute;
 mod fabric_choice;
 pub(crate) mod guest;
 pub mod leftovers;
 mod load;
+mod local;
 pub mod logging;
 pub mod messages;
 mod network;
@@ -83,6 +86,7 @@ pub use self::execute::execute;
 pub(crate) use self::execute::{Measuring, execute_with};
 pub use self::load::program;
 pub(crate) use self::load::workload_context;
+pub(crate) use self::local::LocalMachine;
 pub(crate) use self::recorded::RecordingKind;
 pub(crate) use self::switch_child::SwitchRecording;
 pub use crate::judge::{ExecutionOutcome, FrozenRun};

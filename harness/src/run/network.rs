@@ -13,7 +13,7 @@ use tribunal_results::run::RunDir;
 use tribunal_results::{NodeEvent, NodeId};
 use tribunal_targets::{NodeSpec, Router, System, Target};
 
-use super::context::ActiveRun;
+use super::environment::ActiveRun;
 use super::messages::{FabricJournal, LineJournal};
 use crate::cluster::{AddressBlock, ClusterSetup, ProcfsSocketOwners};
 use crate::program::clock::RunClock;

@@ -14,7 +14,7 @@ use tribunal_targets::target::{LoginState, Session};
 use tribunal_targets::{ClientSpec, Router as _};
 use tribunal_workloads::ObjectNames;
 
-use super::context::ActiveRun;
+use super::environment::ActiveRun;
 use super::resources::RunningSystem;
 use crate::program::secrets;
 

@@ -3,8 +3,9 @@
 use tribunal_results::run::{RunDir, RunInfo};
 use tribunal_results::{ResultClass, RunVerdict};
 
-use super::context::{ActiveRun, PhaseTimer};
+use super::context::PhaseTimer;
 use super::directory;
+use super::environment::ActiveRun;
 use super::recorded::RecordedRun;
 use super::requests;
 use super::single_client::ClientDiagnosis;
@@ -26,7 +27,7 @@ pub(super) async fn judge_record(
         ending.error.get_or_insert(text);
     }
     run.status.phase("judging");
-    let judgement = phases.measure("judge", judge::in_child(dir, plan)).await;
+    let judgement = phases.measure("judge", run.judge()).await;
     let mut verdict = judge::conclude(plan, &judgement, ending);
     diagnosis
         .annotate_verdict(run, recorded, &mut verdict)

@@ -5,7 +5,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Context as _;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tribunal_nemesis::FaultContext;
@@ -18,21 +17,17 @@ use tribunal_results::{EventBody, FaultEvent, NodeEvent, NodeId, Process};
 use tribunal_targets::System;
 use tribunal_targets::node::service::lifecycle::StartCondition;
 
-use super::assertions::AssertionCollector;
-use super::context::{ActiveRun, PhaseTimer};
+use super::context::PhaseTimer;
 use super::critical_sections::CriticalSections;
 use super::drive::{SetupCheck, SetupFailure};
-use super::network::RunNetwork;
+use super::environment::{ActiveRun, Deployment, DeploymentFindings, Startup};
 use super::node_names;
 use super::recorder::Recorder;
 use super::stalls::StallMonitor;
-use super::switch_trigger::{SwitchTrigger, await_stuck_startup};
-use crate::cluster::{BypassMonitor, ChannelFindings, Cluster, ClusterError};
+use super::switch_trigger::SwitchTrigger;
+use crate::cluster::{Adapters, BypassMonitor, ChannelFindings, ClusterError, Nodes};
 use crate::program::clock::{RunClock, nanos};
-use crate::program::secrets::mask_secrets;
-use crate::record::logs::LogClock;
 use crate::suite::plan::Plan;
-use crate::suite::seed;
 use crate::suite::system_profile::is_peer_link;
 
 const FAULT_QUEUE_MAX: usize = 1024;
@@ -46,15 +41,11 @@ pub(super) struct RunResources {
     logs_requests: bool,
     recording: Option<Recording>,
     stalls: Option<StallMonitor>,
-    network: Option<RunNetwork>,
-    log_clock: Option<LogClock>,
-    assertions: Option<AssertionCollector>,
-    nodes: Option<(Arc<Cluster>, BypassMonitor)>,
+    deployment: Option<Box<dyn Deployment>>,
     setup_check: Option<Arc<SetupCheck>>,
     has_started: bool,
     /// Set if the start-up may be given up in favour of the switch.
     trigger: Option<SwitchTrigger>,
-    abandoned: Option<String>,
 }
 
 /// What a recording has shown of the set-up, before its teardown.
@@ -67,6 +58,8 @@ pub(super) struct SetupFindings {
     pub(super) channels: ChannelFindings,
     pub(super) are_links_idle: bool,
     pub(super) has_connected_across_cut: bool,
+    /// The fabric, if it is open and logs requests.
+    pub(super) logging_fabric: Option<Arc<Fabric>>,
 }
 
 /// A system whose nodes are ready.
@@ -74,9 +67,10 @@ pub(super) struct RunningSystem<'a> {
     pub(super) target: System,
     pub(super) recorder: &'a Arc<Recorder>,
     pub(super) stalls: &'a StallMonitor,
-    pub(super) fabric: &'a Arc<Fabric>,
-    pub(super) cluster: &'a Arc<Cluster>,
-    pub(super) bypass: &'a BypassMonitor,
+    pub(super) fabric: Arc<Fabric>,
+    pub(super) cluster: Arc<dyn Nodes>,
+    pub(super) adapters: Arc<dyn Adapters>,
+    pub(super) bypass: Option<&'a BypassMonitor>,
     pub(super) setup_check: Option<Arc<SetupCheck>>,
     /// Where the nemesis reports faults. The record cannot end before all clones are dropped.
     pub(super) fault_reports: mpsc::Sender<FaultEvent>,
@@ -97,12 +91,6 @@ impl RunResources {
             .is_some_and(|it| it.recorder.is_lost())
     }
 
-    /// The fabric, if it is open and logs requests.
-    pub(super) fn logging_fabric(&self) -> Option<Arc<Fabric>> {
-        let network = self.network.as_ref().filter(|_| self.logs_requests)?;
-        Some(Arc::clone(&network.fabric))
-    }
-
     /// Opens the record and the network, and starts the nodes. Returns `None` if the user stops the
     /// run, or the start-up is abandoned.
     pub(super) async fn start(
@@ -117,77 +105,56 @@ impl RunResources {
         let ids: Vec<NodeId> = node_names(plan).into_iter().map(Into::into).collect();
         let (recording, reports) = Recording::create(plan, dir)?;
         let recorder = &self.recording.insert(recording).recorder;
-        let stalls =
-            StallMonitor::watch(recorder, dir).context("cannot monitor this machine for stalls")?;
-        let stalls = self.stalls.insert(stalls);
-        self.log_clock = start_log_clock(plan, dir, recorder)?;
+        let stalls = self.stalls.insert(StallMonitor::watch(recorder));
         status.watch(recorder, plan);
         status.phase(&describe_startup(&target, &ids));
-        let network = RunNetwork::open(run, &target, &ids, *recorder.clock()).await?;
-        let network = &*self.network.insert(network);
-        network.fabric.set_secret_mask(mask_secrets);
-        if self.logs_requests {
-            network.fabric.start_request_log(recorder.clock().moment(0));
-        }
-        target.attach(
-            Arc::clone(&network.fabric) as _,
-            seed::stream(plan.seed, "target"),
-        );
-        if plan.assertions {
-            let collector = AssertionCollector::start(dir, &ids, *recorder.clock());
-            self.assertions = Some(collector);
-        }
-        let setup = network.cluster_setup(target.clone(), plan, dir, &ids, reports.nodes)?;
-        let (nodes, abandoned, trigger) = (&mut self.nodes, &mut self.abandoned, self.trigger);
-        let started = async {
-            // No node starts before the monitor exists.
-            let fabric = Some(Arc::clone(&network.fabric));
-            let cluster = Cluster::prepare(setup, fabric, plan.restart_patience()).await?;
-            let is_inspected = plan.breaks_peer_links() || trigger.is_some();
-            let bypass = BypassMonitor::new(&cluster, is_inspected.then_some(plan));
-            let (cluster, bypass) = &*nodes.insert((cluster, bypass));
-            let mut stop = run.context.stop.clone();
-            let interrupted = async {
-                let stuck = await_stuck_startup(trigger.map(|_| plan), cluster, bypass);
-                *abandoned = unless_stopped(&mut stop, stuck).await;
-            };
-            let is_ready = start_nodes(run, (cluster, bypass), stalls, interrupted).await?;
-            if is_ready && trigger == Some(SwitchTrigger::BeforeLoad) && plan.breaks_peer_links() {
-                *abandoned = bypass.find_reason_for_switch().await;
-            }
-            anyhow::Ok((is_ready && abandoned.is_none()).then_some((cluster, bypass)))
+        let startup = Startup {
+            target: target.clone(),
+            clock: *recorder.clock(),
+            events: reports.nodes,
+            stalls,
+            logs_requests: self.logs_requests,
+            trigger: self.trigger,
         };
-        let started = phases.measure("startup", started).await?;
+        let deployment = self.deployment.insert(run.environment.new_deployment());
+        let started = phases
+            .measure("startup", deployment.start(run, startup))
+            .await?;
         self.has_started = started.is_some();
         self.setup_check = SetupCheck::for_plan(plan).map(Arc::new);
-        Ok(started.map(|(cluster, bypass)| RunningSystem {
-            bypass,
-            setup_check: self.setup_check.clone(),
+        Ok(started.map(|deployed| RunningSystem {
             target,
             recorder,
             stalls,
-            fabric: &network.fabric,
-            cluster,
+            fabric: deployed.fabric,
+            cluster: deployed.nodes,
+            adapters: deployed.adapters,
+            bypass: deployed.bypass,
+            setup_check: self.setup_check.clone(),
             fault_reports: reports.faults,
         }))
     }
 
     pub(super) async fn inspect_setup(&self, plan: &Plan) -> SetupFindings {
-        let are_links_idle = plan.breaks_peer_links()
-            && (self.network.iter()).all(|it| !it.fabric.used_links().iter().any(is_peer_link));
+        let DeploymentFindings {
+            fabric,
+            abandoned,
+            channels,
+        } = match &self.deployment {
+            Some(deployment) => deployment.inspect().await,
+            None => DeploymentFindings::default(),
+        };
         SetupFindings {
             has_started: self.has_started,
             failure: self.setup_check.as_ref().and_then(|check| check.failure()),
-            are_links_idle,
-            has_connected_across_cut: self
-                .network
-                .iter()
-                .any(|it| it.fabric.has_connected_across_cut()),
-            abandoned: self.abandoned.clone(),
-            channels: match &self.nodes {
-                Some((_, bypass)) => bypass.collect_findings().await,
-                None => ChannelFindings::default(),
-            },
+            are_links_idle: plan.breaks_peer_links()
+                && fabric
+                    .iter()
+                    .all(|it| !it.used_links().iter().any(is_peer_link)),
+            has_connected_across_cut: fabric.iter().any(|it| it.has_connected_across_cut()),
+            logging_fabric: fabric.filter(|_| self.logs_requests),
+            abandoned,
+            channels,
         }
     }
 
@@ -195,16 +162,8 @@ impl RunResources {
     pub(super) async fn release(self, dir: &RunDir) -> Vec<String> {
         let mut problems = Vec::new();
         drop(self.stalls);
-        if let Some((cluster, bypass)) = self.nodes {
-            problems.extend(bypass.end().await);
-            problems.extend(cluster.stop().await);
-        }
-        drop(self.log_clock);
-        if let Some(assertions) = self.assertions {
-            problems.extend(assertions.finish());
-        }
-        if let Some(network) = self.network {
-            problems.extend(network.close(dir).await);
+        if let Some(deployment) = self.deployment {
+            problems.extend(deployment.stop(dir).await);
         }
         if let Some(recording) = self.recording {
             problems.extend(recording.finish().await);
@@ -227,8 +186,8 @@ impl RunningSystem<'_> {
     ) -> FaultContext {
         let context = FaultContext {
             nodes: self.cluster.ids().to_vec(),
-            processes: Arc::<Cluster>::clone(self.cluster),
-            fabric: Arc::clone(self.fabric),
+            processes: Arc::clone(&self.cluster) as _,
+            fabric: Arc::clone(&self.fabric),
             clients: Arc::<CriticalSections>::clone(sections),
             tasks: FaultTasks::default(),
             roles: ClusterRoles::default(),
@@ -247,68 +206,6 @@ impl RunningSystem<'_> {
         let address = |node: &NodeId| Some((node.clone(), self.cluster.address(node)?));
         self.cluster.ids().iter().filter_map(address).collect()
     }
-}
-
-/// In the deterministic machine, a further thread would change what stored runs replay.
-fn start_log_clock(
-    plan: &Plan,
-    dir: &RunDir,
-    recorder: &Recorder,
-) -> anyhow::Result<Option<LogClock>> {
-    let start = || LogClock::start(dir, &node_names(plan), *recorder.clock());
-    plan.deterministic
-        .is_none()
-        .then(start)
-        .transpose()
-        .context("cannot follow the logs of the nodes")
-}
-
-/// Returns whether all nodes became ready before `interrupted` completed.
-async fn start_nodes(
-    ActiveRun { plan, status, .. }: ActiveRun<'_>,
-    (cluster, bypass): (&Arc<Cluster>, &BypassMonitor),
-    stalls: &mut StallMonitor,
-    interrupted: impl Future<Output = ()>,
-) -> anyhow::Result<bool> {
-    let warning = async {
-        // In the deterministic machine, a further timer would change what stored runs replay.
-        if plan.deterministic.is_none() && plan.hosting().is_described() {
-            status.warn(&format!(
-                "{}: {}",
-                plan.name,
-                cluster.detect_wrong_address().await
-            ));
-        }
-        std::future::pending().await
-    };
-    let interrupted = async {
-        tokio::select! {
-            biased;
-            () = interrupted => {}
-            () = warning => {}
-        }
-    };
-    let (mut interrupted, mut is_interrupted) = (std::pin::pin!(interrupted), false);
-    let noted = async {
-        interrupted.as_mut().await;
-        is_interrupted = true;
-    };
-    let patience = plan.restart_patience();
-    cluster.start_nodes(plan.ready.0, (noted, patience)).await?;
-    if is_interrupted {
-        return Ok(false);
-    }
-    bypass.start_searches();
-    (stalls.watch_nodes(cluster)).context("cannot monitor the CPU")?;
-    let is_ready = tokio::select! {
-        biased;
-        () = interrupted => Ok(false),
-        result = wait_ready(cluster, stalls, cluster.startup_limit(plan.ready.0)) => result.map(|()| true),
-        error = cluster.detect_restart_loop(patience) => Err(error),
-    };
-    bypass.count_setup_connections().await;
-    cluster.sync_setup();
-    Ok(is_ready?)
 }
 
 /// Names the phase in which nodes start, with the waits that a Compose file asks for.
@@ -377,6 +274,7 @@ impl Recording {
         let reports = tokio::spawn(async move {
             loop {
                 let mut body = tokio::select! {
+                    biased;
                     Some(event) = node_events.recv() => EventBody::Node(event),
                     Some(event) = fault_events.recv() => EventBody::Fault(event),
                     else => return,
@@ -409,7 +307,7 @@ impl Recording {
 /// Waits until all nodes are ready after the last heal, and until Compose services that were
 /// restarted stay up. Time in which this machine stalled does not count.
 pub(super) async fn wait_recovered(
-    cluster: &Cluster,
+    cluster: &dyn Nodes,
     stalls: &StallMonitor,
     recovery: Duration,
 ) -> Result<(), ClusterError> {
@@ -423,14 +321,14 @@ pub(super) async fn wait_recovered(
 }
 
 /// Waits until all nodes are ready. Time in which this machine stalled does not count.
-async fn wait_ready(
-    cluster: &Cluster,
+pub(super) async fn wait_ready(
+    cluster: &dyn Nodes,
     stalls: &StallMonitor,
     within: Duration,
 ) -> Result<(), ClusterError> {
     let since = stalls.now();
     let left = || stalls.left(since, within);
-    let wait = |within| cluster.wait_ready(cluster.ids(), within);
+    let wait = |within| cluster.wait_all_ready(within);
     wait_in_rounds(within, left, wait).await
 }
 

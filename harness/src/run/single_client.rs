@@ -12,7 +12,8 @@ use tribunal_results::text::join;
 use tribunal_results::verdict::is_liveness_checker;
 use tribunal_results::{History, ResultClass, RunVerdict, Verdict};
 
-use super::context::{ActiveRun, PhaseTimer, RunContext};
+use super::context::{PhaseTimer, RunContext};
+use super::environment::ActiveRun;
 use super::exchanges::{ExchangeQuoter, has_ambiguous_answers};
 use super::leftovers::LeftoverRegister;
 use super::recorded::{RecordedRun, RecordingKind};
@@ -110,12 +111,12 @@ impl ClientDiagnosis {
         let (dir, info) = directory::create_run_directory(&plan, run.context)?;
         let leftovers = LeftoverRegister::begin(&dir)?;
         let status = StatusDisplay::new(&plan.name, true);
-        let recorded =
-            record_briefly(ActiveRun::new(&plan, &dir, &info, run.context, &status)).await;
+        let run = ActiveRun::new(run.environment, &plan, &dir, &info, run.context, &status);
+        let recorded = record_briefly(run).await;
         let verdicts = if recorded.has_failed() || recorded.ending.interrupted {
             Vec::new()
         } else {
-            judge::in_child(&dir, &plan).await.verdicts
+            run.judge().await.verdicts
         };
         let journal = record::history(&dir.history());
         if let Err(error) = leftovers

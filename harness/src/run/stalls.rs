@@ -35,7 +35,7 @@ pub struct StallMonitor {
     probes: [Arc<StallProbe>; 2],
     timer: AbortHandle,
     /// Dropping this ends the thread that probes the disk.
-    _disk: Sender<()>,
+    disk: Option<Sender<()>>,
     /// Dropping the sender ends the thread that measures starvation.
     nodes: Option<(Arc<StarvationMonitor>, Sender<()>)>,
 }
@@ -143,14 +143,34 @@ fn stall_period(due: Nanos, now: Nanos) -> Option<(Nanos, Nanos)> {
 }
 
 impl StallMonitor {
-    /// Begins to watch the processors, and the disk of the run directory.
-    pub fn watch(recorder: &Arc<Recorder>, dir: &RunDir) -> std::io::Result<Self> {
+    /// Begins to watch the controller's timers.
+    pub fn watch(recorder: &Arc<Recorder>) -> Self {
         let [processor, disk] =
             [MachineStall::PROCESSOR, "disk"].map(|resource| StallProbe::new(resource, recorder));
+        let probe = Arc::clone(&processor);
+        let timer = tokio::spawn(async move {
+            loop {
+                probe.start_action(PROBE_INTERVAL);
+                tokio::time::sleep(PROBE_INTERVAL).await;
+                probe.finish_action();
+            }
+        });
+        Self {
+            recorder: Arc::clone(recorder),
+            probes: [processor, disk],
+            timer: timer.abort_handle(),
+            disk: None,
+            nodes: None,
+        }
+    }
+
+    /// Begins to watch the disk of the run directory.
+    pub fn watch_disk(&mut self, dir: &RunDir) -> std::io::Result<()> {
+        let [_, disk] = &self.probes;
         // The file has no name, and is removed when it is closed.
         let file = tempfile::tempfile_in(dir.path())?;
         let (stop_disk, stop_signal) = channel::<()>();
-        let probe = Arc::clone(&disk);
+        let probe = Arc::clone(disk);
         // A write to a stalled disk cannot be interrupted, so this thread is never joined.
         std::thread::Builder::new()
             .name("disk-pulse".into())
@@ -165,21 +185,8 @@ impl StallMonitor {
                     }
                 }
             })?;
-        let probe = Arc::clone(&processor);
-        let timer = tokio::spawn(async move {
-            loop {
-                probe.start_action(PROBE_INTERVAL);
-                tokio::time::sleep(PROBE_INTERVAL).await;
-                probe.finish_action();
-            }
-        });
-        Ok(Self {
-            recorder: Arc::clone(recorder),
-            probes: [processor, disk],
-            timer: timer.abort_handle(),
-            _disk: stop_disk,
-            nodes: None,
-        })
+        self.disk = Some(stop_disk);
+        Ok(())
     }
 
     /// Begins to measure how long the nodes of a cluster wait for a processor.
@@ -268,7 +275,7 @@ mod tests {
     async fn a_stalled_runtime_is_recorded_and_extends_the_deadline() {
         let (dir, recorder) = recorder();
         let run = RunDir::at(dir.path());
-        let stalls = StallMonitor::watch(&recorder, &run).unwrap();
+        let stalls = StallMonitor::watch(&recorder);
         // The first tick has begun.
         tokio::time::sleep(Duration::from_millis(20)).await;
         let since = stalls.now();

@@ -16,10 +16,11 @@ use tribunal_workloads::{SystemFacts, WorkloadGenerators};
 
 use super::baseline::BaselineObservations;
 use super::bursts::BurstyLoad;
-use super::context::{ActiveRun, PhaseTimer};
+use super::context::PhaseTimer;
 use super::critical_sections::CriticalSections;
 use super::diagnosis::{WorkingSystem, diagnose};
 use super::drive::ClientDriver;
+use super::environment::ActiveRun;
 use super::load::{
     build_generators, build_preparation, build_triggers, open_clients, overtime_max, system_facts,
     workload_context,
@@ -85,12 +86,12 @@ pub(super) async fn finish_recording(
     result: anyhow::Result<()>,
     frozen: Option<FrozenRun>,
 ) -> RecordedRun {
-    let (findings, fabric) = (
-        resources.inspect_setup(run.plan).await,
-        resources.logging_fabric(),
-    );
+    let findings = resources.inspect_setup(run.plan).await;
     let ending = tear_down(resources, run, phases, result, frozen).await;
-    let observed = fabric.map(|fabric| fabric.take_request_log());
+    let observed = findings
+        .logging_fabric
+        .as_ref()
+        .map(|fabric| fabric.take_request_log());
     diagnose(run, findings, (ending, observed.unwrap_or_default()))
 }
 
@@ -193,7 +194,11 @@ pub(super) async fn prepare_load(
         .available
         .contains(&OperationKind::Renew);
     let sections = CriticalSections::new(*system.recorder.clock());
-    let sections = Arc::new(sections.with_terms(plan.held_until(), can_renew));
+    let sections = Arc::new(
+        sections
+            .with_terms(plan.held_until(), can_renew)
+            .with_adapters(Arc::clone(&system.adapters)),
+    );
     let fault_context = system.fault_context(plan, &sections).await;
     fault_context.limit_waits(plan.restart_patience(), stop.clone());
     if plan.nemesis.needs().contains(&FaultRequirement::Disk) {
@@ -369,8 +374,8 @@ async fn settle(
     phases.measure("finale", finale).await?;
     drop(monitors);
     // A node that is not ready is still being probed.
-    if is_ready {
-        unless_stopped(&mut stop, system.bypass.watch_idle_nodes()).await;
+    if is_ready && let Some(bypass) = system.bypass {
+        unless_stopped(&mut stop, bypass.watch_idle_nodes()).await;
     }
     Ok(())
 }
@@ -390,7 +395,7 @@ fn monitor_recovery(
         setup_check: system.setup_check.clone(),
         obligations: Arc::clone(&monitor) as _,
     }));
-    tasks.spawn(monitor.report_late_nodes(Arc::clone(system.cluster), plan.recovery.0));
+    tasks.spawn(monitor.report_late_nodes(Arc::clone(&system.cluster), plan.recovery.0));
     if plan.recovery_policy().demands_returns {
         // Faults usually last until the last call has ended, but now that call waits for their end.
         let (time, time_is_up, monitor) = (
@@ -486,7 +491,7 @@ async fn heal_and_wait_ready(
         anyhow::bail!("not every node could be healed");
     }
     let since = system.stalls.now();
-    let ready = wait_recovered(system.cluster, system.stalls, plan.recovery.0);
+    let ready = wait_recovered(&*system.cluster, system.stalls, plan.recovery.0);
     let Some(Err(e)) = unless_stopped(stop, ready).await else {
         return Ok(true);
     };

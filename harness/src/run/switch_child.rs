@@ -7,7 +7,9 @@ use tokio::sync::watch;
 use tribunal_nemesis::fabric::switch::{self, PrivateNetwork};
 use tribunal_results::run::RunDir;
 
-use super::context::{ActiveRun, ControllerRuntimes, PhaseTimer, RunContext};
+use super::context::{ControllerRuntimes, PhaseTimer, RunContext};
+use super::environment::ActiveRun;
+use super::local::LocalMachine;
 use super::recorded::{RecordedRun, RecordingKind, SetupStage};
 use super::status::StatusDisplay;
 use super::steps::record_here;
@@ -73,7 +75,7 @@ impl SwitchRecording {
             private: Ok(private),
         };
         let status = StatusDisplay::new(&plan.name, self.is_quiet);
-        let run = ActiveRun::new(&plan, dir, &info, &context, &status);
+        let run = ActiveRun::new(&LocalMachine, &plan, dir, &info, &context, &status);
         let mut recorded = scheduler.block_on(record_here(run, self.kind, false, phases));
         status.phase("done");
         // The hashes in the log must not leave this process. The controller deletes it if the run passes.

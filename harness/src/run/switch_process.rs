@@ -12,7 +12,8 @@ use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
 use tokio::process::Command;
 
-use super::context::{ActiveRun, PhaseTimer};
+use super::context::PhaseTimer;
+use super::environment::ActiveRun;
 use super::recorded::{RecordedRun, RecordingKind};
 use super::resources::unless_stopped;
 use crate::program::child::die_with_parent;

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use tribunal_results::NodeId;
 
 use super::control::Fabric;
-use super::links::link::Port;
+use super::links::link::{Port, Transport};
 use crate::lock_mutex;
 
 /// A link on which `from` has opened a connection or sent a datagram.
@@ -30,6 +30,15 @@ impl Fabric {
             ports: lock_mutex(&link.ports).clone(),
         });
         links.filter(|link| !link.ports.is_empty()).collect()
+    }
+
+    /// Records a connection on a link without sockets.
+    #[doc(hidden)]
+    pub fn mark_used(&self, from: &NodeId, to: &NodeId) {
+        let pair = (from.clone(), to.clone());
+        if let Some((link, address)) = self.links.get(&pair).zip(self.addresses.get(&pair)) {
+            link.record_port(Transport::Tcp, address.port());
+        }
     }
 
     /// The node to which the proxy at this address leads.

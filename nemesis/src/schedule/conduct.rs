@@ -385,6 +385,7 @@ impl NemesisRunner {
                 .await;
         };
         tokio::select! {
+            biased;
             _ = async { tokio::join!(held, fault.wait_for_effect(injection, &self.context)) } => {}
             () = self.admission.wait_for_preemption(id) => {}
             () = self.triggers.wait_for_suspension() => {}

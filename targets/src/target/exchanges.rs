@@ -80,7 +80,7 @@ pub(super) async fn capture_exchange(
     };
     let exchange = Arc::new(Mutex::new(Exchange {
         process,
-        time: origin.elapsed().as_nanos() as Nanos,
+        time: tokio::time::Instant::from_std(*origin).elapsed().as_nanos() as Nanos,
         ..Exchange::default()
     }));
     let _pending = PendingExchange(log, Arc::clone(&exchange));

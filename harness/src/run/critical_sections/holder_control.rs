@@ -1,42 +1,22 @@
 //! Freezes, kills or cuts off the adapter of a client that is paused inside its critical section.
 //!
-//! [`StruckHolder`] decides when. This module has the signals, the fabric and the timers.
+//! [`StruckHolder`] decides when. This module has the timers.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use nix::sys::signal::Signal;
 use tribunal_nemesis::context::{Clients as _, HolderAction, HolderControl};
 use tribunal_nemesis::fabric::Fabric;
 use tribunal_nemesis::{FaultContext, Pending};
 use tribunal_results::Operation;
 use tribunal_results::history::holds::{HeldUntil, HolderStrike};
 use tribunal_results::history::times::REACTION_MAX;
-use tribunal_targets::target::{AdapterState, LockClients};
+use tribunal_targets::target::AdapterState;
 
 use super::strikes::{StrikePhase, StrikeTerms, StruckHolder};
 use super::{CriticalSections, TAKEOVER_WAIT_MAX};
-use crate::cluster::ClientProcesses;
+use crate::cluster::Impairment;
 use crate::program::lock;
-
-/// Dropping this undoes the fault.
-#[derive(Debug)]
-enum Impairment {
-    Frozen(ClientProcesses),
-    CutOff(Arc<Fabric>, Arc<LockClients>, u64),
-}
-
-impl Drop for Impairment {
-    fn drop(&mut self) {
-        match self {
-            Self::Frozen(processes) => processes.send(Signal::SIGCONT),
-            Self::CutOff(fabric, clients, process) => {
-                fabric.isolate_client(None);
-                clients.set_state(*process, None);
-            }
-        }
-    }
-}
 
 #[derive(Debug)]
 pub(super) struct ActiveStrike {
@@ -124,26 +104,26 @@ impl CriticalSections {
         action: HolderAction,
         process: u64,
         fabric: &Arc<Fabric>,
-    ) -> Result<Option<Impairment>, &'static str> {
+    ) -> Result<Impairment, &'static str> {
         let Some(AdapterState::Running(pid)) = self.clients.state(process) else {
             return Err("the client is not an adapter");
         };
-        let processes = ClientProcesses::find(pid);
+        let (impairment, clients) = (
+            self.adapters.impair(action, pid, fabric),
+            Arc::clone(&self.clients),
+        );
         Ok(match action {
-            HolderAction::Pause => {
-                processes.send(Signal::SIGSTOP);
-                Some(Impairment::Frozen(processes))
-            }
+            HolderAction::Pause => impairment,
             HolderAction::Kill => {
-                self.clients.set_state(process, Some(AdapterState::Killed));
-                processes.send(Signal::SIGKILL);
-                None
+                clients.set_state(process, Some(AdapterState::Killed));
+                impairment
             }
             HolderAction::Partition => {
-                self.clients.set_state(process, Some(AdapterState::CutOff));
-                fabric.isolate_client(Some(Arc::new(processes)));
-                let clients = Arc::clone(&self.clients);
-                Some(Impairment::CutOff(Arc::clone(fabric), clients, process))
+                clients.set_state(process, Some(AdapterState::CutOff));
+                Impairment::undone_by(move || {
+                    drop(impairment);
+                    clients.set_state(process, None);
+                })
             }
         })
     }
@@ -181,7 +161,7 @@ impl HolderControl for CriticalSections {
         state.strike = Some(ActiveStrike {
             token,
             holder: StruckHolder::new(terms, record.clone()),
-            impairment: self.impair(action, record.process, &context.fabric)?,
+            impairment: Some(self.impair(action, record.process, &context.fabric)?),
         });
         if action == HolderAction::Kill {
             // Its thread goes on as a new client.
@@ -207,8 +187,7 @@ impl HolderControl for CriticalSections {
             let lease = self.lease(token).map_or(Duration::MAX, |(lease, _)| lease);
             self.with_strike(token, |it| {
                 it.holder.heal(now);
-                it.impairment
-                    .take_if(|it| matches!(it, Impairment::CutOff(..)));
+                it.impairment.take_if(|_| it.holder.is_cut_off());
             })?;
             self.finish_phase(token, StrikePhase::Reconnected).await;
             if self.resume_holder(token) {

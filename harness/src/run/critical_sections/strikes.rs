@@ -67,6 +67,10 @@ impl StruckHolder {
         &self.record
     }
 
+    pub(super) fn is_cut_off(&self) -> bool {
+        self.terms.action == HolderAction::Partition
+    }
+
     /// How long to wait from `now` for the end of `phase`; `None` if there is no such wait now.
     pub(super) fn time_limit(&self, phase: StrikePhase, now: Nanos) -> Option<Duration> {
         let notice_time = match phase {
@@ -162,7 +166,7 @@ impl StruckHolder {
     }
 
     pub(super) fn heal(&mut self, now: Nanos) {
-        if self.terms.action == HolderAction::Partition && self.record.taken_at.is_some() {
+        if self.is_cut_off() && self.record.taken_at.is_some() {
             let due = now.saturating_add(nanos(self.terms.patience));
             self.record.notice_due.get_or_insert(due);
         }

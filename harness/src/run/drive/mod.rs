@@ -40,7 +40,7 @@ pub(super) use self::setup_check::{SetupCheck, SetupFailure};
 pub(super) use self::steering::Steering;
 pub use self::worker::SessionFactory;
 use self::worker::{WorkerReport, WorkerRequest, cannot_start};
-use crate::cluster::Cluster;
+use crate::cluster::Nodes;
 use crate::program::clock::nanos;
 use crate::program::secrets;
 use crate::run::critical_sections::CriticalSections;
@@ -105,7 +105,7 @@ pub struct ClientDriver {
     /// Whether the main workload runs, whose operations may be redirected, replaced or delayed.
     pub(super) is_under_load: bool,
     /// Its durable set-ups last until each node has served a call.
-    pub(super) cluster: Option<Arc<Cluster>>,
+    pub(super) cluster: Option<Arc<dyn Nodes>>,
     serving_nodes: BTreeSet<NodeId>,
 }
 
@@ -490,7 +490,7 @@ impl ClientDriver {
         {
             self.cluster
                 .iter()
-                .for_each(|it| it.extend_setups(|id| is_first || *id == node));
+                .for_each(|it| it.extend_setups(&|id| is_first || *id == node));
         }
         if let Some(proposal) = self.find_completed(proposal, &outcome) {
             self.free_thread(&proposal, (process, &outcome, now), generator);

@@ -17,8 +17,8 @@ use tribunal_workloads::custom::CustomOptions;
 use tribunal_workloads::generator::Generator;
 
 use crate::judge::programs::needs_catch_up;
-use crate::run::context::ActiveRun;
 use crate::run::drive::ClientDriver;
+use crate::run::environment::ActiveRun;
 use crate::run::recorder::Recorder;
 use crate::run::resources::{RunningSystem, unless_stopped};
 

@@ -11,7 +11,6 @@ use tribunal_checkers::consistency::convergence::has_converged;
 use tribunal_checkers::run::obligations::{CATCH_UP_FACTOR, ProbeScope};
 use tribunal_checkers::run::recovery::Waiter;
 use tribunal_checkers::with_initial;
-use tribunal_nemesis::Processes as _;
 use tribunal_results::history::times::{DEADLINE_MARGIN, FINALE_TIMEOUT, REREAD_PAUSE};
 use tribunal_results::{Nanos, NodeId, NodeState, RunRecord};
 use tribunal_workloads::SystemFacts;
@@ -19,8 +18,8 @@ use tribunal_workloads::generator::Generator;
 
 use super::catch_up::{FIRST_PAUSE, PAUSE_MAX, read_history};
 use super::monitor::ObligationMonitor;
-use crate::run::context::ActiveRun;
 use crate::run::drive::ClientDriver;
+use crate::run::environment::ActiveRun;
 use crate::run::load::build_generators;
 use crate::run::recorder::{OperationTotals, Recorder};
 use crate::run::resources::{RunningSystem, unless_stopped};

@@ -17,7 +17,7 @@ use tribunal_results::history::timeline::Timeline;
 use tribunal_results::{HistoryEvent, Nanos, NodeId};
 
 use super::evidence::EvidenceTracker;
-use crate::cluster::Cluster;
+use crate::cluster::Nodes;
 use crate::program::clock::{RunClock, nanos};
 use crate::program::lock;
 use crate::run::drive::Steering;
@@ -157,7 +157,7 @@ impl ObligationMonitor {
     /// Records each node that does not become ready in time, before another fault can cure it.
     pub(in crate::run) async fn report_late_nodes(
         self: Arc<Self>,
-        cluster: Arc<Cluster>,
+        cluster: Arc<dyn Nodes>,
         recovery: Duration,
     ) {
         let limit = nanos(cluster.recovery_limit(recovery));

@@ -18,16 +18,15 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
-use tribunal_nemesis::Processes as _;
 use tribunal_results::history::endpoint::group_name;
 use tribunal_results::history::replica::ReplicaRound;
 use tribunal_results::{Nanos, NodeId, NodeState};
 use tribunal_targets::System;
 
 use super::monitor::ObligationMonitor;
-use crate::cluster::Cluster;
+use crate::cluster::Nodes;
 use crate::record;
-use crate::run::context::ActiveRun;
+use crate::run::environment::ActiveRun;
 use crate::run::resources::{RunningSystem, unless_stopped};
 
 /// The bounds of the pause between two rounds while nothing waits for them.
@@ -57,7 +56,7 @@ impl ReplicaMonitor {
     ) -> Self {
         let mut sampler = ReplicaSampler {
             target: system.target.clone(),
-            cluster: Arc::clone(system.cluster),
+            cluster: Arc::clone(&system.cluster),
             monitor: Arc::clone(monitor),
             nodes: system.status_addresses(),
             path: record::replicas_file(run.dir),
@@ -88,7 +87,7 @@ impl ReplicaMonitor {
 
 struct ReplicaSampler {
     target: System,
-    cluster: Arc<Cluster>,
+    cluster: Arc<dyn Nodes>,
     monitor: Arc<ObligationMonitor>,
     nodes: Vec<(NodeId, SocketAddr)>,
     path: PathBuf,

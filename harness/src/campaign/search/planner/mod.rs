@@ -25,6 +25,8 @@ mod relay;
 mod rounds;
 mod sampler;
 mod schedule;
+#[cfg(test)]
+mod simulation_tests;
 mod single_faults;
 mod space;
 #[cfg(test)]

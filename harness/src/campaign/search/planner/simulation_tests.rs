@@ -1,0 +1,47 @@
+//! The runs that a search plans, against the model in virtual time.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use super::Planner;
+use crate::campaign::search::behaviour::BehaviourCoverage;
+use crate::run::Measuring;
+use crate::simulation::{Case, Simulation};
+
+/// Searches each model for this long, or until the first violation.
+fn check_searches(seeds: Range<u64>, time: Duration) {
+    let mut mistakes = Vec::new();
+    for seed in seeds {
+        let simulation = Simulation::new(Case::draw(seed));
+        let (plan, origin) = simulation.measure();
+        let (mut planner, mut left) = (Planner::new(&plan, &origin, seed), time);
+        while !left.is_zero() {
+            let (trial, description) = planner.next_run(&BehaviourCoverage::default(), left);
+            let run = simulation.run(trial, Measuring::Nothing);
+            planner.record_history(&run.plan, &run.history);
+            planner.record_verdict(&run.plan, &run.verdict);
+            let spent = Duration::from_nanos(run.history.end().unwrap().time);
+            left = left.saturating_sub(if run.verdict.headline().is_some() {
+                left
+            } else {
+                spent
+            });
+            mistakes.extend(
+                run.find_mistake(true)
+                    .map(|it| format!("{it}\n  {description}")),
+            );
+        }
+    }
+    assert!(mistakes.is_empty(), "{}", mistakes.join("\n"));
+}
+
+#[test]
+fn the_runs_of_a_search_are_judged_correctly() {
+    check_searches(0..3, Duration::from_secs(60));
+}
+
+#[test]
+#[ignore = "long: simulates 100 searches"]
+fn the_runs_of_many_searches_are_judged_correctly() {
+    check_searches(3..103, Duration::from_secs(120));
+}

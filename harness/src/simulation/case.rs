@@ -1,0 +1,219 @@
+//! One simulated test: a system, its defect, a suite, and the stalls of the machine.
+
+use rand::seq::IndexedRandom as _;
+use rand::{RngExt as _, SeedableRng as _};
+use rand_pcg::Pcg64Mcg;
+use serde_json::{Value as Json, json};
+use tribunal_results::OperationKind;
+use tribunal_results::history::fault_type::FaultType;
+use tribunal_results::history::holds::HeldUntil;
+
+/// A time or a duration.
+pub(super) type Millis = u64;
+
+#[rustfmt::skip]
+const SIMULATED_FAULTS: [FaultType; 11] = [
+    FaultType::Kill, FaultType::KillStarting, FaultType::Terminate, FaultType::Restart, FaultType::Pause,
+    FaultType::Partition, FaultType::Delay, FaultType::Hold, FaultType::KillHolder, FaultType::PauseHolder,
+    FaultType::PartitionHolder,
+];
+pub(super) const PERMITS: usize = 3;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Service {
+    Register,
+    Set,
+    Counter,
+    /// A set whose followers answer reads from a replica that lags.
+    EventualSet,
+    Lock(HeldUntil),
+    Semaphore,
+}
+
+/// A *takeover* is an election, or a restart of the leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Defect {
+    /// A takeover loses the last updates, and all locks.
+    Forgets,
+    /// A deposed leader answers reads from its own replica.
+    StaleReads,
+    /// A follower that was away never catches up.
+    StopsReplicating,
+    /// After the first takeover, every update gets this status, for ever or until the next takeover.
+    Jams { status: u16, is_curable: bool },
+    /// A node that was killed never becomes ready again.
+    HangsAtStart,
+    /// The end of one session frees the locks of all.
+    FreesAll,
+    /// The library confirms each renewal by itself.
+    NeverNotices,
+    /// After a takeover, some requests fail although they have got the lock, which ends with their client.
+    Leaks,
+    /// A release does not check the owner.
+    CarelessRelease,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Case {
+    pub(super) seed: u64,
+    pub(super) service: Service,
+    pub(super) defect: Option<Defect>,
+    pub(super) nodes: usize,
+    /// Whether followers forward requests, or refuse them.
+    pub(super) forwards: bool,
+    pub(super) reports_roles: bool,
+    /// Whether a request waits for a leader, or is refused.
+    pub(super) queues: bool,
+    pub(super) latency: Millis,
+    pub(super) startup: Millis,
+    pub(super) election: Millis,
+    /// For how long a new leader answers updates with status 429.
+    pub(super) throttling: Millis,
+    pub(super) lag: Millis,
+    /// The length of a lease or a session.
+    pub(super) lease: Millis,
+    /// The time between two stalls of the machine, and their length.
+    pub(super) stalls: Option<(Millis, Millis)>,
+    pub(super) recovery: Option<Millis>,
+    pub(super) clients: Option<usize>,
+    pub(super) forbids_errors: bool,
+    /// Empty for `auto`.
+    pub(super) faults: Vec<FaultType>,
+    pub(super) spares_majority: bool,
+}
+
+fn pick<T: Clone>(rng: &mut Pcg64Mcg, choices: &[T]) -> T {
+    choices.choose(rng).unwrap().clone()
+}
+
+impl Service {
+    pub(super) const fn operations(self) -> &'static [OperationKind] {
+        use OperationKind as K;
+        match self {
+            Self::Register => &[K::Read, K::Write, K::Cas],
+            Self::Set | Self::EventualSet => &[K::Members, K::Add],
+            Self::Counter => &[K::Count, K::Increment],
+            Self::Lock(HeldUntil::Release) => &[K::TryAcquire, K::Release],
+            Self::Lock(_) => &[K::TryAcquire, K::Renew, K::Release],
+            Self::Semaphore => &[K::AcquirePermits, K::ReleasePermits],
+        }
+    }
+
+    fn draw_defect(self, rng: &mut Pcg64Mcg) -> Defect {
+        let jams = Defect::Jams {
+            status: pick(rng, &[403, 429, 503]),
+            is_curable: rng.random(),
+        };
+        let own: &[Defect] = match self {
+            Self::Register => &[Defect::Forgets, Defect::StaleReads],
+            Self::Set | Self::Counter | Self::Semaphore => &[Defect::Forgets],
+            Self::EventualSet => &[Defect::Forgets, Defect::StopsReplicating],
+            Self::Lock(HeldUntil::Session) => &[Defect::FreesAll, Defect::NeverNotices],
+            Self::Lock(HeldUntil::Release) => &[Defect::Forgets, Defect::Leaks],
+            Self::Lock(_) => &[Defect::Forgets, Defect::CarelessRelease],
+        };
+        pick(
+            rng,
+            &[own, own, own, &[jams, jams, Defect::HangsAtStart]].concat(),
+        )
+    }
+}
+
+impl Case {
+    pub(crate) fn draw(seed: u64) -> Self {
+        use FaultType::{Hold, Kill, KillHolder, Partition, PartitionHolder, Pause, PauseHolder};
+        use Service::{Counter, EventualSet, Lock, Register, Semaphore, Set};
+        let rng = &mut Pcg64Mcg::seed_from_u64(seed);
+        let locks = [HeldUntil::Lease, HeldUntil::Session, HeldUntil::Release].map(Lock);
+        let service = pick(
+            rng,
+            &[
+                &[Register, Register, Set, Counter, EventualSet, Semaphore],
+                &locks[..],
+            ]
+            .concat(),
+        );
+        let nodes = pick(rng, &[1, 3, 3]);
+        let listed: &[&[FaultType]] = match service {
+            Lock(HeldUntil::Session) => {
+                &[&[KillHolder], &[PauseHolder], &[PartitionHolder], &[Kill]]
+            }
+            Lock(HeldUntil::Lease) => &[&[Hold], &[Kill, Pause]],
+            _ if nodes == 1 => &[&[Kill], &[Kill, Pause]],
+            _ => &[&[Kill], &[Partition, Pause]],
+        };
+        Self {
+            seed,
+            service,
+            defect: rng.random_bool(0.5).then(|| service.draw_defect(rng)),
+            nodes,
+            forwards: rng.random(),
+            reports_roles: rng.random(),
+            queues: rng.random(),
+            latency: pick(rng, &[1, 5, 40]),
+            startup: pick(rng, &[100, 500, 4_000]),
+            election: pick(rng, &[200, 1_500, 8_000, 30_000]),
+            throttling: pick(rng, &[0, 0, 0, 3_000]),
+            lag: pick(rng, &[100, 700, 2_500]),
+            lease: pick(rng, &[500, 2_000, 6_000]),
+            stalls: rng.random_bool(0.25).then(|| {
+                (
+                    rng.random_range(3_000..20_000),
+                    pick(rng, &[300, 800, 3_000]),
+                )
+            }),
+            recovery: pick(rng, &[None, Some(5_000), Some(15_000)]),
+            clients: pick(rng, &[None, Some(4)]),
+            forbids_errors: rng.random(),
+            faults: if rng.random() {
+                pick(rng, listed).to_vec()
+            } else {
+                Vec::new()
+            },
+            spares_majority: nodes > 1 && rng.random(),
+        }
+    }
+
+    pub(super) fn to_suite(&self) -> Json {
+        let mut workload = match self.service {
+            Service::Register => json!({ "type": "register" }),
+            Service::Set => json!({ "type": "set", "eventual": false }),
+            Service::EventualSet => json!({ "type": "convergence" }),
+            Service::Counter => json!({ "type": "counter" }),
+            Service::Lock(held_until) => json!({ "type": "mutex", "held_until": held_until }),
+            Service::Semaphore => {
+                json!({ "type": "semaphore", "permits": PERMITS, "queue": false })
+            }
+        };
+        workload["errors"] = json!(if self.forbids_errors {
+            "violation"
+        } else {
+            "gap"
+        });
+        let names = |is_wanted: &dyn Fn(&FaultType) -> bool| {
+            Vec::from_iter(
+                tribunal_nemesis::ALL
+                    .iter()
+                    .map(|it| it.name())
+                    .filter(|it| is_wanted(&FaultType::of(it))),
+            )
+        };
+        let faults = if self.faults.is_empty() {
+            json!([{ "type": "auto", "except": names(&|it| !SIMULATED_FAULTS.contains(it)) }])
+        } else {
+            json!(names(&|it| self.faults.contains(it)))
+        };
+        let budget = if self.spares_majority {
+            "minority"
+        } else {
+            "any"
+        };
+        let mut run = json!({
+            "target": "model", "workload": workload, "nemesis": { "faults": faults, "budget": budget },
+            "nodes": self.nodes, "seed": self.seed, "rate": 40, "fabric": "proxy",
+            "clients": self.clients, "recovery": self.recovery.map(|it| format!("{it}ms")),
+        });
+        run.as_object_mut().unwrap().retain(|_, it| !it.is_null());
+        json!({ "suite": "simulation", "runs": [run] })
+    }
+}

@@ -1,0 +1,361 @@
+//! The model as a target, and the path of a request from its client to the leader and back.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+use std::{fmt, io};
+
+use serde_json::Value as Json;
+use tokio::time::sleep;
+use tribunal_nemesis::context::HolderAction;
+use tribunal_nemesis::fabric::Fabric;
+use tribunal_results::history::holds::{HeldUntil, is_loss};
+use tribunal_results::options::OptionError;
+use tribunal_results::{Answer, NodeId, NodeState, Operation, OperationKind, Outcome, Reason};
+use tribunal_targets::target::shape::{Hosting, SystemShape};
+use tribunal_targets::target::unknown;
+use tribunal_targets::{Client, ClientSpec, Launch, NodeSpec, Pending, Status, Target};
+
+use super::case::{Case, Defect, Millis, Service};
+use super::locks::{Session, count_permits};
+use super::world::{Sighting, State, World};
+use crate::cluster::{Adapters, Impairment};
+use crate::program::lock;
+
+/// How long a server keeps a request that waits for a leader.
+const QUEUE_TIME: Duration = Duration::from_secs(2);
+
+#[derive(Clone)]
+pub(super) struct ModelTarget {
+    pub(super) case: Case,
+    /// The nodes of the current recording.
+    pub(super) world: Arc<Mutex<Weak<World>>>,
+}
+
+impl ModelTarget {
+    fn world(&self) -> Arc<World> {
+        lock(&self.world).upgrade().unwrap()
+    }
+}
+
+impl fmt::Debug for ModelTarget {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.case.fmt(formatter)
+    }
+}
+
+impl Target for ModelTarget {
+    fn name(&self) -> &'static str {
+        "model"
+    }
+
+    fn about(&self) -> &'static str {
+        "a simulated system"
+    }
+
+    fn claims(&self) -> &'static str {
+        "what its workload checks"
+    }
+
+    fn operations(&self) -> &'static [OperationKind] {
+        self.case.service.operations()
+    }
+
+    fn check_options(&self, _: &Json) -> Result<(), OptionError> {
+        Ok(())
+    }
+
+    fn configured(&self, _: &Json) -> Option<Result<Arc<dyn Target>, OptionError>> {
+        Some(Ok(Arc::new(self.clone())))
+    }
+
+    fn hosting(&self) -> Hosting {
+        Hosting::Commands
+    }
+
+    fn system_shape(&self, _: &Json) -> SystemShape {
+        let mut shape = SystemShape::default();
+        shape.client.has_adapter = true;
+        shape
+    }
+
+    /// Otherwise keys get a random suffix, without which the workload would not replace orphaned locks.
+    fn starts_empty(&self, _: &Json) -> bool {
+        self.case.service != Service::Lock(HeldUntil::Release)
+    }
+
+    fn knows_holders(&self, _: &Json) -> bool {
+        false
+    }
+
+    fn names_leader(&self, _: &Json) -> bool {
+        self.case.reports_roles
+    }
+
+    fn launch(&self, _: &NodeSpec) -> Launch {
+        Launch::default()
+    }
+
+    fn status(&self, _: SocketAddr) -> Pending<'_, io::Result<Status>> {
+        Box::pin(async { Err(io::ErrorKind::Unsupported.into()) })
+    }
+
+    fn status_of<'a>(&'a self, node: &'a NodeId, _: SocketAddr) -> Pending<'a, io::Result<Status>> {
+        Box::pin(async {
+            self.world()
+                .report_status(node)
+                .ok_or(io::ErrorKind::ConnectionRefused.into())
+        })
+    }
+
+    fn open<'a>(&'a self, spec: &'a ClientSpec) -> Pending<'a, Result<Box<dyn Client>, Reason>> {
+        let world = self.world();
+        let (node, pid) = (world.index(&spec.node), world.lock().new_pid());
+        world.lock().locks.sessions.insert(
+            pid,
+            Session {
+                node,
+                ..Session::default()
+            },
+        );
+        Box::pin(async move { Ok(Box::new(ModelClient { world, node, pid }) as _) })
+    }
+}
+
+impl Adapters for ModelTarget {
+    fn impair(&self, action: HolderAction, pid: u32, _: &Arc<Fabric>) -> Impairment {
+        let world = self.world();
+        world.lock().locks.sessions.entry(pid).and_modify(|it| {
+            it.impairment = Some(action);
+            it.beliefs.clear();
+        });
+        Impairment::undone_by(move || {
+            if let Some(session) = world
+                .lock()
+                .locks
+                .sessions
+                .get_mut(&pid)
+                .filter(|_| action != HolderAction::Kill)
+            {
+                session.impairment = None;
+                session.restored_at = (action == HolderAction::Partition).then(|| world.now());
+            }
+            world.changed.notify_waiters();
+        })
+    }
+}
+
+struct ModelClient {
+    world: Arc<World>,
+    node: usize,
+    pid: u32,
+}
+
+/// An outcome, with the effect of the defect that it shows.
+type Reply = (Outcome, Option<Sighting>);
+
+fn reject(status: u16) -> Outcome {
+    Outcome::Fail(Reason::new(format!("status-{status}"), ""))
+}
+
+impl World {
+    /// Waits until a message has arrived. As with TCP, a lost one is sent again.
+    async fn transmit(&self, from: usize, to: usize) {
+        loop {
+            match self.send(from, to) {
+                Some(delay) => {
+                    return sleep(delay + Duration::from_millis(self.case.latency)).await;
+                }
+                None => self.changed.notified().await,
+            }
+        }
+    }
+
+    /// `None` if the node exits before it has answered.
+    async fn handle(
+        self: Arc<Self>,
+        index: usize,
+        client: u32,
+        operation: Operation,
+    ) -> Option<Reply> {
+        let pid = self.lock().nodes[index].pid;
+        let is_gone = |it: &State| it.nodes[index].pid != pid;
+        let can_run = |it: &State| is_gone(it) || it.nodes[index].state == NodeState::Ready;
+        self.transmit(self.case.nodes, index).await;
+        if self.case.queues && !self.reads_locally(&self.lock(), index, &operation) {
+            let _ = tokio::time::timeout(
+                QUEUE_TIME,
+                self.wait_until(|it| is_gone(it) || it.nodes[index].reaches_leader),
+            )
+            .await;
+        }
+        self.wait_until(can_run).await;
+        let reply = Some(self.lock())
+            .filter(|it| !is_gone(it))
+            .map(|mut it| self.answer(&mut it, index, client, &operation))?;
+        self.transmit(index, self.case.nodes).await;
+        (!is_gone(&self.lock())).then_some(reply)
+    }
+
+    fn reads_locally(&self, state: &State, index: usize, operation: &Operation) -> bool {
+        let is_deposed =
+            self.case.defect == Some(Defect::StaleReads) && state.nodes[index].claims_to_lead;
+        operation.is_read_only()
+            && index != state.leader
+            && (is_deposed || self.case.service == Service::EventualSet)
+    }
+
+    fn answer(&self, state: &mut State, index: usize, client: u32, operation: &Operation) -> Reply {
+        let (case, now, node) = (&self.case, self.now(), state.nodes[index].clone());
+        if self.reads_locally(state, index, operation) {
+            let outcome = state.store.apply(operation, node.synced);
+            let is_stuck = case.defect == Some(Defect::StopsReplicating)
+                && node.was_away
+                && outcome != state.store.apply(operation, now);
+            return (outcome, is_stuck.then_some(Sighting::StaleReplica));
+        } else if !node.reaches_leader {
+            return (reject(503), None);
+        } else if index != state.leader && !case.forwards {
+            return (reject(421), None);
+        }
+        if let Some(takeover) = state.takeovers.last().filter(|_| !operation.is_read_only()) {
+            match case.defect {
+                Some(Defect::Jams { status, is_curable })
+                    if !is_curable || state.takeovers.len() == 1 =>
+                {
+                    return (reject(status), Some(Sighting::JammedUpdate));
+                }
+                _ if now < takeover + case.throttling => return (reject(429), None),
+                _ => {}
+            }
+        }
+        if !matches!(case.service, Service::Lock(_) | Service::Semaphore) {
+            return (state.store.apply(operation, now), None);
+        }
+        let is_leaked = state.locks.is_leaked(operation.key().unwrap());
+        (
+            state.locks.apply(case, client, operation, now),
+            is_leaked.then_some(Sighting::LeakedLock),
+        )
+    }
+}
+
+impl ModelClient {
+    async fn call(&self, operation: &Operation) -> Reply {
+        let world = &self.world;
+        let impairment = |it: &State| it.locks.sessions[&self.pid].impairment;
+        sleep(Duration::from_millis(1)).await;
+        world
+            .wait_until(|it| impairment(it) != Some(HolderAction::Pause))
+            .await;
+        if world.case.defect == Some(Defect::NeverNotices)
+            && operation.kind() == OperationKind::Renew
+        {
+            let locks = &world.lock().locks;
+            let restored_at = locks.sessions[&self.pid]
+                .restored_at
+                .filter(|_| !locks.is_held_by(self.pid));
+            return (
+                Outcome::Ok(Answer::Done),
+                restored_at.map(|it| Sighting::FalseClaim(world.now() - it)),
+            );
+        }
+        world.wait_until(|it| impairment(it).is_none()).await;
+        if !matches!(
+            world.lock().nodes[self.node].state,
+            NodeState::Ready | NodeState::Paused
+        ) {
+            return (Outcome::Fail(Reason::new("no-connection", "")), None);
+        }
+        // The request goes on if its client gives up.
+        let reply = tokio::spawn(Arc::clone(world).handle(self.node, self.pid, operation.clone()));
+        reply
+            .await
+            .unwrap()
+            .unwrap_or_else(|| (unknown(operation, Reason::new("connection-lost", "")), None))
+    }
+
+    fn give_up_permits(&self, release: &Operation) {
+        let mut state = self.world.lock();
+        let beliefs = &mut state.locks.sessions.get_mut(&self.pid).unwrap().beliefs;
+        beliefs
+            .extract_if(.., |it| Some(&it.0) == release.key())
+            .take(count_permits(release))
+            .for_each(drop);
+    }
+
+    /// Follows what the clients believe about their locks, and returns what is wrong with that.
+    fn update_beliefs(
+        &self,
+        operation: &Operation,
+        outcome: &Outcome,
+        invoked: Millis,
+    ) -> Option<Sighting> {
+        let (case, now, sessions) = (
+            &self.world.case,
+            self.world.now(),
+            &mut self.world.lock().locks.sessions,
+        );
+        let (session, lock) = (sessions.get_mut(&self.pid)?, operation.key()?);
+        if is_loss(outcome) {
+            return std::mem::take(&mut session.is_robbed).then_some(Sighting::StolenLock);
+        }
+        let is_request = matches!(
+            operation.kind(),
+            OperationKind::TryAcquire | OperationKind::AcquirePermits
+        );
+        if !is_request || outcome.reason().is_some() {
+            return None;
+        }
+        (session.is_robbed, session.restored_at) = (false, None);
+        let until = match case.service {
+            Service::Lock(HeldUntil::Session) => return None,
+            Service::Lock(HeldUntil::Lease) => invoked + case.lease * 9 / 10,
+            _ => Millis::MAX,
+        };
+        session
+            .beliefs
+            .retain(|it| case.capacity() > 1 || it.0 != *lock);
+        session
+            .beliefs
+            .extend(vec![(lock.clone(), until); count_permits(operation)]);
+        let held = sessions
+            .values()
+            .flat_map(|it| &it.beliefs)
+            .filter(|it| it.0 == *lock && now < it.1);
+        (held.count() > case.capacity()).then_some(Sighting::SecondHolder)
+    }
+}
+
+impl Client for ModelClient {
+    fn invoke<'a>(&'a mut self, operation: &'a Operation) -> Pending<'a, Outcome> {
+        Box::pin(async {
+            let invoked = self.world.now();
+            if matches!(
+                operation.kind(),
+                OperationKind::Release | OperationKind::ReleasePermits
+            ) {
+                self.give_up_permits(operation);
+            }
+            let (outcome, sighting) = self.call(operation).await;
+            let sighting = self
+                .update_beliefs(operation, &outcome, invoked)
+                .or(sighting);
+            self.world
+                .lock()
+                .sightings
+                .extend(sighting.map(|it| (self.world.now(), it)));
+            outcome
+        })
+    }
+
+    fn pid(&self) -> Option<u32> {
+        Some(self.pid)
+    }
+}
+
+impl Drop for ModelClient {
+    fn drop(&mut self) {
+        self.world.lock().locks.close(self.pid);
+    }
+}

@@ -1,0 +1,170 @@
+//! Locks and semaphores, and the sessions of their clients.
+
+use std::collections::BTreeMap;
+
+use tribunal_nemesis::context::HolderAction;
+use tribunal_results::history::holds::{HeldUntil, LOCK_LOST};
+use tribunal_results::{Answer, LockGrant, Operation, Outcome, Reason, Scalar};
+
+use super::case::{Case, Defect, Millis, PERMITS, Service};
+
+/// An open client.
+#[derive(Debug, Default)]
+pub(super) struct Session {
+    pub(super) node: usize,
+    pub(super) impairment: Option<HolderAction>,
+    /// When its last impairment ended.
+    pub(super) restored_at: Option<Millis>,
+    /// Each permit that it believes to hold, and until when.
+    pub(super) beliefs: Vec<(Scalar, Millis)>,
+    /// Whether a defect has taken its lock.
+    pub(super) is_robbed: bool,
+}
+
+#[derive(Debug)]
+struct Permit {
+    lock: Scalar,
+    owner: u32,
+    ends: Millis,
+    is_leaked: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Locks {
+    /// By the process id of the client.
+    pub(super) sessions: BTreeMap<u32, Session>,
+    permits: Vec<Permit>,
+    /// How many of the next grants leak.
+    pub(super) leaks: usize,
+}
+
+impl Case {
+    pub(super) fn capacity(&self) -> usize {
+        if self.service == Service::Semaphore {
+            PERMITS
+        } else {
+            1
+        }
+    }
+}
+
+pub(super) const fn count_permits(operation: &Operation) -> usize {
+    match operation {
+        Operation::AcquirePermits { permits, .. } | Operation::ReleasePermits { permits, .. } => {
+            *permits as usize
+        }
+        _ => 1,
+    }
+}
+
+impl Locks {
+    pub(super) fn apply(
+        &mut self,
+        case: &Case,
+        owner: u32,
+        operation: &Operation,
+        now: Millis,
+    ) -> Outcome {
+        self.expire(case, now);
+        let (lock, count) = (operation.key().unwrap(), count_permits(operation));
+        let leased = Answer::Grant(LockGrant {
+            token: LockGrant::NO_TOKEN,
+            lease_ms: case.lease,
+        });
+        let (grant, ends, not_held) = match case.service {
+            Service::Lock(HeldUntil::Lease) => {
+                (leased, now + case.lease, Reason::PRECONDITION_FAILED)
+            }
+            Service::Lock(HeldUntil::Session) => (Answer::Done, now + case.lease, LOCK_LOST),
+            _ => (Answer::Done, Millis::MAX, Reason::PRECONDITION_FAILED),
+        };
+        let fail = |code| Outcome::Fail(Reason::new(code, ""));
+        match operation {
+            Operation::TryAcquire { .. } | Operation::AcquirePermits { .. } => {
+                if self.permits.iter().filter(|it| it.lock == *lock).count() + count
+                    > case.capacity()
+                {
+                    return fail("held");
+                }
+                let is_leaked = self.leaks > 0;
+                self.leaks -= usize::from(is_leaked);
+                self.permits.extend((0..count).map(|_| Permit {
+                    lock: lock.clone(),
+                    owner,
+                    ends,
+                    is_leaked,
+                }));
+                if is_leaked {
+                    fail("cancelled")
+                } else {
+                    Outcome::Ok(grant)
+                }
+            }
+            Operation::Renew { .. } => {
+                let own = self
+                    .permits
+                    .iter_mut()
+                    .find(|it| it.lock == *lock && it.owner == owner);
+                own.map_or(fail(not_held), |permit| {
+                    permit.ends = ends;
+                    Outcome::Ok(grant)
+                })
+            }
+            _ => {
+                let is_careless = case.defect == Some(Defect::CarelessRelease);
+                let own = self.permits.extract_if(.., |it| {
+                    it.lock == *lock && (it.owner == owner || is_careless)
+                });
+                if own.take(count).count() > 0 {
+                    Outcome::Ok(Answer::Done)
+                } else {
+                    fail(not_held)
+                }
+            }
+        }
+    }
+
+    fn expire(&mut self, case: &Case, now: Millis) {
+        let expired = self.permits.extract_if(.., |it| it.ends <= now).count();
+        if expired > 0 && case.defect == Some(Defect::FreesAll) {
+            self.forget();
+        }
+    }
+
+    pub(super) fn forget(&mut self) {
+        for permit in self.permits.drain(..) {
+            self.sessions
+                .entry(permit.owner)
+                .and_modify(|it| it.is_robbed = true);
+        }
+    }
+
+    /// Extends the sessions of the running clients at these nodes.
+    pub(super) fn keep_alive(&mut self, until: Millis, is_served: impl Fn(usize) -> bool) {
+        for permit in &mut self.permits {
+            if self
+                .sessions
+                .get(&permit.owner)
+                .is_some_and(|it| it.impairment.is_none() && is_served(it.node))
+            {
+                permit.ends = until;
+            }
+        }
+    }
+
+    pub(super) fn is_leaked(&self, lock: &Scalar) -> bool {
+        self.permits
+            .iter()
+            .any(|it| it.lock == *lock && it.is_leaked)
+    }
+
+    pub(super) fn is_held_by(&self, owner: u32) -> bool {
+        self.permits.iter().any(|it| it.owner == owner)
+    }
+
+    pub(super) fn close(&mut self, client: u32) {
+        self.sessions.remove(&client);
+        self.permits
+            .retain(|it| !(it.is_leaked && it.owner == client));
+    }
+}

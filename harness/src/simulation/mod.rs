@@ -1,0 +1,24 @@
+//! Runs the real controller, from the suite to the verdict, in paused time against a model whose truth is known.
+//!
+//! | module | what it does |
+//! |---|---|
+//! | `case` | draws the model's traits and defect, the suite and the machine's stalls from a seed |
+//! | `world` | the nodes: their processes, links and elections |
+//! | `store`, `locks` | the data and the locks that they serve |
+//! | `client` | the target and its clients |
+//! | `machine` | the environment of a run, and the stalls |
+//! | `oracle` | what the verdict must be |
+//!
+//! Disks, clocks, packets and connections are not simulated. The model shares no rule with the checkers.
+
+mod case;
+mod client;
+mod locks;
+mod machine;
+mod oracle;
+mod store;
+mod tests;
+mod world;
+
+pub(crate) use self::case::Case;
+pub(crate) use self::machine::Simulation;

@@ -1,0 +1,238 @@
+//! Compares a verdict with the truth. Its proofs are naive, and share no code with the checkers.
+
+use tempfile::TempDir;
+use tribunal_results::history::fault_type::FaultReach;
+use tribunal_results::history::holds::HeldUntil;
+use tribunal_results::verdict::is_liveness_checker;
+use tribunal_results::{
+    Answer, Call, History, Operation, Outcome, ResultClass, RunVerdict, Scalar,
+};
+
+use super::case::{Case, Defect, Millis, Service};
+use super::world::Sighting;
+use crate::suite::plan::Plan;
+
+pub(crate) struct SimulatedRun {
+    pub(super) case: Case,
+    pub(crate) plan: Plan,
+    pub(crate) verdict: RunVerdict,
+    pub(crate) history: History,
+    pub(super) sightings: Vec<(Millis, Sighting)>,
+    pub(super) folder: TempDir,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Expectation {
+    Pass,
+    /// The system is correct, but the run may lack evidence.
+    NoViolation,
+    /// The system is correct, but slower than the suite allows.
+    NoWrongAnswer,
+    /// No client has provably seen the defect.
+    Unknown,
+    NoPass,
+    /// With one of these anomalies.
+    Violation(&'static [&'static str]),
+}
+
+fn precedes(first: &Call, second: &Call) -> bool {
+    first.is_ok()
+        && first
+            .completed
+            .is_some_and(|it| it.time < second.invoked.time)
+}
+
+const fn written_value(call: &Call) -> Option<&Scalar> {
+    match &call.operation {
+        Operation::Write { value, .. }
+        | Operation::Add { value, .. }
+        | Operation::Cas { to: value, .. } => Some(value),
+        _ => None,
+    }
+}
+
+/// Whether a read lacks one of the `updates` of its object that was acknowledged before it began.
+fn misses_update(read: &Call, updates: &[&Call]) -> bool {
+    let mut earlier = updates.iter().filter(|it| precedes(it, read));
+    match (&read.operation, &read.outcome) {
+        (Operation::Read { .. }, Outcome::Ok(Answer::Value(value))) => {
+            let sources = Vec::from_iter(
+                updates
+                    .iter()
+                    .filter(|it| written_value(it) == value.as_ref()),
+            );
+            earlier.any(|newer| sources.iter().all(|it| precedes(it, newer)))
+        }
+        (_, Outcome::Ok(Answer::Values(values))) => {
+            earlier.any(|it| !values.contains(written_value(it).unwrap()))
+        }
+        (_, Outcome::Ok(Answer::Value(Some(Scalar::Int(count))))) => {
+            let least = updates.iter().map(|it| match it.operation {
+                Operation::Increment { by, .. } if by < 0 || precedes(it, read) => by,
+                _ => 0,
+            });
+            *count < least.sum()
+        }
+        _ => false,
+    }
+}
+
+impl SimulatedRun {
+    fn has_missed_update(&self) -> bool {
+        self.history.by_key().any(|(_, object)| {
+            let calls = object.calls().iter().filter(|it| !it.is_fail());
+            let (reads, updates): (Vec<_>, Vec<_>) =
+                calls.partition(|it| it.operation.is_read_only());
+            // A replica may lag, but not at the end.
+            let judged = if self.case.service == Service::EventualSet {
+                1
+            } else {
+                usize::MAX
+            };
+            reads
+                .iter()
+                .rev()
+                .take(judged)
+                .any(|it| misses_update(it, &updates))
+        })
+    }
+
+    fn times_of(&self, sighting: Sighting) -> impl Iterator<Item = Millis> {
+        self.sightings
+            .iter()
+            .filter(move |it| it.1 == sighting)
+            .map(|it| it.0)
+    }
+
+    /// For how long clients saw this between two faults.
+    fn longest_streak(&self, sighting: Sighting) -> Millis {
+        let faults = self.history.fault_spans();
+        let is_calm = |from: Millis, to: Millis| {
+            faults
+                .iter()
+                .all(|it| it.end() / 1_000_000 < from || to < it.from / 1_000_000)
+        };
+        let times = Vec::from_iter(self.times_of(sighting));
+        let streaks = times.chunk_by(|a, b| b - a < 1_000 && is_calm(*a, *b));
+        streaks
+            .map(|it| it[it.len() - 1] - it[0])
+            .max()
+            .unwrap_or(0)
+    }
+
+    fn keeps_limits(&self) -> bool {
+        let case = &self.case;
+        let election = if case.nodes > 1 { case.election } else { 0 };
+        let session = if case.service == Service::Lock(HeldUntil::Session) {
+            case.lease
+        } else {
+            0
+        };
+        let lag = if case.service == Service::EventualSet {
+            case.lag
+        } else {
+            0
+        };
+        let slowest = case.startup.max(election + case.throttling + session + lag);
+        u128::from(slowest) < self.plan.recovery.0.as_millis() * 9 / 10
+    }
+
+    pub(super) fn expectation(&self) -> Expectation {
+        use Expectation::{NoPass, NoViolation, NoWrongAnswer, Pass, Unknown, Violation};
+        let (is_steady, recovery) = (
+            self.case.stalls.is_none(),
+            self.plan.recovery.0.as_millis() as Millis,
+        );
+        let has_seen = |sighting| self.times_of(sighting).next().is_some();
+        // A stall, or another violation that ends the run, can leave a deadline undecided.
+        let overdue = |names| {
+            if is_steady && self.keeps_limits() {
+                Violation(names)
+            } else {
+                NoPass
+            }
+        };
+        let strikes_only_holders = self
+            .history
+            .fault_spans()
+            .iter()
+            .all(|it| it.fault_type().reach() == FaultReach::Holders);
+        match self.case.defect {
+            None if !self.keeps_limits() => NoWrongAnswer,
+            None if is_steady => Pass,
+            None => NoViolation,
+            Some(_) if has_seen(Sighting::SecondHolder) => {
+                Violation(&["double-hold", "over-grant"])
+            }
+            Some(Defect::Forgets | Defect::StaleReads) if self.has_missed_update() => {
+                match self.case.service {
+                    Service::Register => Violation(&["stale-read", "not-linearizable"]),
+                    Service::Counter => Violation(&["out-of-bounds"]),
+                    Service::Set => Violation(&["lost-element"]),
+                    _ => NoPass,
+                }
+            }
+            Some(Defect::StopsReplicating)
+                if self.longest_streak(Sighting::StaleReplica) > recovery =>
+            {
+                NoPass
+            }
+            Some(Defect::Jams {
+                status: 503,
+                is_curable: false,
+            }) if has_seen(Sighting::JammedUpdate) => overdue(&["not-serving", "unreadable"]),
+            Some(Defect::Jams {
+                is_curable: false, ..
+            }) if has_seen(Sighting::JammedUpdate) => NoPass,
+            Some(Defect::Jams { .. }) if self.longest_streak(Sighting::JammedUpdate) > recovery => {
+                NoPass
+            }
+            Some(Defect::HangsAtStart) if has_seen(Sighting::HungNode) => {
+                overdue(&["not-recovered"])
+            }
+            Some(Defect::FreesAll) if has_seen(Sighting::StolenLock) && strikes_only_holders => {
+                NoPass
+            }
+            Some(Defect::Leaks) if self.longest_streak(Sighting::LeakedLock) > recovery * 2 / 5 => {
+                NoPass
+            }
+            Some(_)
+                if self.sightings.iter().any(
+                    |it| matches!(it.1, Sighting::FalseClaim(time) if time > recovery + 5),
+                ) =>
+            {
+                overdue(&["double-hold"])
+            }
+            Some(_) => Unknown,
+        }
+    }
+
+    /// Describes a wrong verdict, and keeps its run directory. A single trial of a search need not pass.
+    pub(crate) fn find_mistake(self, is_trial: bool) -> Option<String> {
+        let (class, expected) = (self.verdict.class, self.expectation());
+        let is_right = match expected {
+            _ if class == ResultClass::HarnessError => false,
+            Expectation::Pass if !is_trial => class == ResultClass::Pass,
+            Expectation::Pass | Expectation::NoViolation => class != ResultClass::Violation,
+            Expectation::NoWrongAnswer => self
+                .verdict
+                .verdicts
+                .iter()
+                .all(|it| it.anomalies.is_empty() || is_liveness_checker(&it.checker)),
+            Expectation::Unknown => true,
+            Expectation::NoPass => class != ResultClass::Pass,
+            Expectation::Violation(names) => self
+                .verdict
+                .anomalies()
+                .any(|it| names.contains(&&*it.name)),
+        };
+        (!is_right).then(|| {
+            let (RunVerdict { reason, claim, .. }, case) = (&self.verdict, &self.case);
+            format!(
+                "seed {}: expected {expected:?}, found {reason}: {claim}\n  {case:?}\n  {}",
+                case.seed,
+                self.folder.keep().display()
+            )
+        })
+    }
+}
