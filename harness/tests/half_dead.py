@@ -29,8 +29,6 @@ if sys.argv[3:]:
         with restarts.open("a") as file:
             file.write(".")
     pathlib.Path("started").touch()
-    if mode == "unready" and restarts.read_text() == ".":
-        signal.pause()
     server = socket.create_server((sys.argv[3], int(sys.argv[4])))
     while True:
         server.accept()[0].close()

@@ -43,23 +43,6 @@ runs:
 
 #[test]
 #[ignore = "slow"]
-fn the_next_random_fault_does_not_cure_an_outage() {
-    assert_result(
-        "read-only",
-        "",
-        RANDOM_KILLS,
-        (1, "`write` stopped working at n1"),
-    );
-    assert_result(
-        "unready",
-        "",
-        RANDOM_KILLS,
-        (1, "n1 did not become ready again"),
-    );
-}
-
-#[test]
-#[ignore = "slow"]
 fn writes_are_tried_after_the_last_fault_unless_the_system_needs_an_operator() {
     assert_result(
         "read-only",

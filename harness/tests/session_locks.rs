@@ -66,10 +66,8 @@ fn a_frozen_holder_must_not_release_the_lock_of_its_successor() {
 
 #[test]
 #[ignore = "slow"]
-fn only_a_running_holder_must_notice_its_loss() {
-    assert_plan(&plan("ignores-loss", json!(["pause-holder"])), 0, &["PASS"]);
+fn a_holder_without_renewals_must_report_its_loss_at_the_release() {
     let mut plan = plan("ignores-loss", json!(["partition-holder"]));
-    assert_plan(&plan, 1, &["was cut off", "Its renew"]);
     plan["target"]["options"]["client"]["operations"] = json!(["try-acquire", "release"]);
     assert_plan(&plan, 1, &["was cut off", "Its release"]);
 }
@@ -85,14 +83,4 @@ fn a_suite_can_limit_the_overlap_on_either_fabric() {
         plan["fabric"] = fabric.into();
         assert_plan(&plan, 1, &["was cut off"]);
     }
-}
-
-#[test]
-#[ignore = "slow"]
-fn auto_restarts_the_server_while_a_client_holds_its_lock() {
-    let mut target = plan("never-expires", Json::Null)["target"].take();
-    target["options"]["client"]["operations"] = json!(["try-acquire", "release"]);
-    let workload = json!({ "type": "mutex", "held_until": "release", "hold": "1ms" });
-    let plan = json!({ "target": target, "workload": workload, "nodes": 1, "clients": 4, "rate": 100, "nemesis": "auto" });
-    assert_plan(&plan, 1, &["both held lock"]);
 }

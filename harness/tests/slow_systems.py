@@ -13,7 +13,7 @@ from http.client import HTTPConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 host, port, mode, *store = sys.argv[1:]
-serves_at = time.monotonic() + (13 if mode == "slow-election" and os.path.exists("log") else 0)
+serves_at = 0.0
 log, lock = open("log", "a+b", buffering=0), threading.Lock()
 first_request = threading.Event()
 log.seek(0)

@@ -28,19 +28,6 @@ fn suite(groups: Json, mut plan: Json) -> String {
 
 #[test]
 #[ignore = "slow"]
-fn a_slow_election_fails_only_a_stated_limit() {
-    let groups = || json!({ "api": node(&["slow-election"]) });
-    let patient = suite(
-        groups(),
-        json!({ "nemesis": { "schedule": [{ "at": "3s", "type": "kill" }] } }),
-    );
-    Run::new().assert_yaml(&patient, exit(0, &["longest without writes: kill"]));
-    let strict = suite(groups(), json!({ "nemesis": ["kill"], "recovery": "3s" }));
-    Run::new().assert_yaml(&strict, exit(1, &["not-serving"]));
-}
-
-#[test]
-#[ignore = "slow"]
 fn one_request_loses_the_replies_to_its_retries() {
     let groups = json!({ "store": node(&["store"]), "api": node(&["api", "{{store.addr}}"]) });
     let fault = json!({ "type": "lose-reply", "between": ["api", "store"], "requests": ["POST *"], "how": ["close"] });

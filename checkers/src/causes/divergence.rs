@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use tribunal_results::history::timeline::{Disturbances, Periods};
 use tribunal_results::history::times::DISAGREEMENT_MIN;
 use tribunal_results::{Anomaly, Call, History, Nanos, OperationKind, Verdict};
 
@@ -9,7 +10,6 @@ use crate::consistency::replicas::agree::describe_difference;
 use crate::consistency::replicas::settle::settle_time;
 use crate::consistency::replicas::{ReplicaObservation, ReplicatedObject, group_by_object};
 use crate::findings::explain::{elide_middle, end_time, format_seconds};
-use crate::history::disturbances::Disturbances;
 
 /// The last reads of an object at one node, which all returned the same state.
 struct ReadStreak<'a> {
@@ -28,7 +28,7 @@ pub(super) fn lead_with_divergence(history: &History, verdict: &mut Verdict) {
     if !verdict.anomalies.iter().any(is_wrong_read) {
         return;
     }
-    let disturbances = Disturbances::new(history);
+    let disturbances = Disturbances::of(history).all;
     let diverged: Vec<_> = group_by_object(history)
         .iter()
         .filter_map(|object| Some((object.key, describe_divergence(object, &disturbances)?)))
@@ -58,10 +58,7 @@ fn is_read(call: &Call) -> bool {
 
 /// Describes two nodes that returned different states up to their last reads. Their streaks must
 /// overlap, because an indeterminate update may take effect between any two reads.
-fn describe_divergence(
-    object: &ReplicatedObject<'_>,
-    disturbances: &Disturbances,
-) -> Option<String> {
+fn describe_divergence(object: &ReplicatedObject<'_>, disturbances: &Periods) -> Option<String> {
     let updated = settle_time(object, 0, 0)?;
     let mut streaks: BTreeMap<&str, ReadStreak<'_>> = BTreeMap::new();
     for (call, state) in object

@@ -3,19 +3,19 @@
 
 use std::collections::BTreeMap;
 
+use tribunal_results::history::timeline::{Disturbances, Periods};
 use tribunal_results::history::times::REQUEST_LINGER_TIME;
 use tribunal_results::{
     Answer, Call, History, Nanos, NodeState, OperationKind, Outcome, RunRecord,
 };
 
 use crate::findings::explain::end_time;
-use crate::history::disturbances::Disturbances;
 
 pub(super) struct QueueEvidence<'a> {
     record: &'a RunRecord,
-    disturbances: Disturbances,
+    disturbances: Periods,
     /// The periods in which no node had a process.
-    outages: Disturbances,
+    outages: Periods,
     /// Whether the run's final wait for hidden elements was cut short, or mostly a stall of the machine.
     is_wait_incomplete: bool,
 }
@@ -28,7 +28,7 @@ fn is_empty_answer(call: &Call) -> bool {
     is_dequeue(call) && call.outcome == Outcome::Ok(Answer::Value(None))
 }
 
-fn find_outages(history: &History) -> Disturbances {
+fn find_outages(history: &History) -> Periods {
     let (mut states, mut outages, mut since) = (BTreeMap::new(), Vec::new(), None);
     for (time, event) in history.node_events() {
         outages.extend(since.map(|since| (since, *time)));
@@ -38,7 +38,7 @@ fn find_outages(history: &History) -> Disturbances {
             .all(|state| *state == NodeState::Killed)
             .then_some(*time);
     }
-    Disturbances::from_periods(outages)
+    Periods::new(outages)
 }
 
 fn is_wait_complete(history: &History) -> bool {
@@ -54,7 +54,7 @@ impl<'a> QueueEvidence<'a> {
     pub(super) fn new(record: &'a RunRecord) -> Self {
         Self {
             record,
-            disturbances: Disturbances::new(&record.history),
+            disturbances: Disturbances::of(&record.history).all,
             outages: find_outages(&record.history),
             is_wait_incomplete: record.is_run && !is_wait_complete(&record.history),
         }

@@ -1,6 +1,5 @@
 //! Representations of a history for the checkers: interned values, columns, and a stream of events.
 
-pub(crate) mod disturbances;
 pub(crate) mod followers;
 pub(crate) mod intern;
 pub mod normal;

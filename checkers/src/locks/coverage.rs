@@ -5,6 +5,7 @@ use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::history::holds::{
     HeldUntil, HoldLimits, HolderStrike, are_locks_hosted, is_loss,
 };
+use tribunal_results::history::timeline::Disturbances;
 use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::{
     Answer, History, Nanos, NodeState, OperationKind, Outcome, RunRecord, Validity, Verdict,
@@ -13,7 +14,6 @@ use tribunal_results::{
 use super::late_grants::{GrantKind, find_late_grants};
 use super::omissions::{find_bare_renewals, find_missing_tokens};
 use crate::findings::explain::{end_time, format_seconds, pluralize};
-use crate::history::disturbances::Disturbances;
 
 pub(super) fn add_lock_gaps(verdict: Verdict, record: &RunRecord) -> Verdict {
     add_gaps(verdict, record, GrantKind::Lock)
@@ -38,7 +38,7 @@ fn add_gaps(verdict: Verdict, record: &RunRecord, kind: GrantKind) -> Verdict {
         find_idle_restarts(&record.history),
         find_losses(record),
         find_open_sessions(&record.history),
-        find_untested_notice(&record.history),
+        find_undecided_notice(&record.history).or_else(|| find_untested_notice(&record.history)),
         find_unaware_holder(&record.history),
         find_repeated_takeovers(&record.history),
     ];
@@ -53,18 +53,12 @@ fn find_losses(record: &RunRecord) -> Option<Gap> {
     if count == 0 {
         return None;
     }
-    let disturbances = Disturbances::new(&record.history);
-    let first_fault = record
-        .history
-        .fault_events()
-        .next()
-        .map_or(Nanos::MAX, |(time, _)| time);
-    let follows_fault = |since: Nanos, time: Nanos| {
-        let start = since.saturating_sub(record.recovery.unwrap_or(Nanos::MAX));
-        first_fault <= time && !disturbances.is_calm(start, time)
-    };
+    let (disturbances, grace) = (
+        Disturbances::of(&record.history),
+        record.recovery.unwrap_or(Nanos::MAX),
+    );
     let mut last_successes = FxHashMap::default();
-    let (mut expiries, mut is_unexplained) = (FxHashMap::default(), false);
+    let (mut expiries, mut unexplained) = (FxHashMap::default(), None);
     for call in calls {
         let holder = (call.process, call.operation.key());
         if let Outcome::Ok(Answer::Grant(grant)) = &call.outcome {
@@ -78,20 +72,30 @@ fn find_losses(record: &RunRecord) -> Option<Gap> {
         if call.is_ok() {
             last_successes.insert(holder, call.invoked.time);
         }
-        is_unexplained |= is_loss(&call.outcome)
-            && !follows_fault(
-                last_successes.get(&holder).copied().unwrap_or(0),
-                end_time(call),
+        let is_unexplained = is_loss(&call.outcome)
+            && !disturbances.reaches(
+                call.process,
+                (
+                    last_successes.get(&holder).copied().unwrap_or(0),
+                    end_time(call),
+                ),
+                grace,
             )
             && expiries
                 .get(&holder)
                 .is_none_or(|expiry| end_time(call) < *expiry);
+        unexplained = unexplained.or(is_unexplained.then_some(call));
     }
     let text = format!(
-        "{} reported a lost lock, which others may have held meanwhile",
-        pluralize(count, "call")
+        "{} reported a lost lock, which others may have held meanwhile{}",
+        pluralize(count, "call"),
+        unexplained.map_or(String::new(), |it| format!(
+            "; no fault could reach p{} at {}",
+            it.process,
+            format_seconds(end_time(it))
+        ))
     );
-    Some(Gap::new(GapKind::Unchecked, text).required_if(record.is_run && is_unexplained))
+    Some(Gap::new(GapKind::Unchecked, text).required_if(record.is_run && unexplained.is_some()))
 }
 
 /// A gap if holds were not judged, because their sessions may have ended before the grant arrived.
@@ -123,7 +127,7 @@ fn find_repeated_takeovers(history: &History) -> Option<Gap> {
     if HeldUntil::of(history) != HeldUntil::Session {
         return None;
     }
-    let disturbances = Disturbances::new(history);
+    let disturbances = Disturbances::of(history);
     let (mut grants, mut latest, mut losses) = (
         FxHashMap::default(),
         FxHashMap::default(),
@@ -135,7 +139,9 @@ fn find_repeated_takeovers(history: &History) -> Option<Gap> {
             grants.insert((call.process, lock), call.invoked.time);
             latest.insert(lock, call.process);
         }
-        let calm_since = disturbances.calm_since(end_time(call));
+        let calm_since = disturbances
+            .last_end(call.process, end_time(call))
+            .unwrap_or(0);
         kind == OperationKind::Release
             && grants.remove(&(call.process, lock)) >= Some(calm_since)
             && call.is_fail()
@@ -184,6 +190,24 @@ fn find_unaware_holder(history: &History) -> Option<Gap> {
         Gap::new(GapKind::Hazard, text)
             .with_subject("unaware holder")
             .with_remedy(remedy),
+    )
+}
+
+/// A required gap if a holder never gave up a lock that it had lost, and a stall or another fault postponed
+/// its deadline beyond its last claim.
+fn find_undecided_notice(history: &History) -> Option<Gap> {
+    let faults = history.fault_spans();
+    let text = faults.iter().filter_map(HolderStrike::of).find_map(|strike| {
+        let claimed = strike.find_last_claim(history)?.invoked.time;
+        (claimed > strike.notice_due? && !strike.has_noticed(history)).then_some(format!(
+            "p{} still claimed lock {} {} after another client had got it, but a stall of this machine or another fault postponed its deadline",
+            strike.process, strike.lock, format_seconds(claimed.saturating_sub(strike.taken_at?)),
+        ))
+    })?;
+    let gap = Gap::new(GapKind::Undecided, text).with_subject("unnoticed loss");
+    Some(
+        gap.with_remedy("repeat the run on an idle machine")
+            .required(),
     )
 }
 

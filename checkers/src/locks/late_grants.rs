@@ -5,13 +5,13 @@
 //! under way. But that takes a long delay, so a run does not pass if no fault explains one.
 
 use rustc_hash::FxHashMap;
+use tribunal_results::history::timeline::Disturbances;
 use tribunal_results::history::times::GRANT_DELAY_MIN;
 use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::{Call, Nanos, Operation, OperationKind, RunRecord, Scalar};
 
 use super::holds::{LeaseClockDrift, call_by_index, token_and_lease};
 use crate::findings::explain::{end_time, format_seconds, pluralize};
-use crate::history::disturbances::Disturbances;
 use crate::history::stream::{CallEvent, moments};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -62,7 +62,7 @@ pub(super) fn find_late_grants(record: &RunRecord, kind: GrantKind) -> Option<Ga
     let mut late = LateGrants {
         record,
         clocks,
-        disturbances: Disturbances::new(history),
+        disturbances: Disturbances::of(history),
         limit: match kind {
             GrantKind::Lock => 1,
             GrantKind::Permits => record.assume.permits.into(),
@@ -155,8 +155,10 @@ impl<'a> LateGrants<'a> {
         self.first_overlap.get_or_insert((key, now));
         let invocations = holds.iter().map(|hold| hold.call.invoked.time);
         let from = invocations.min().unwrap_or(now);
+        let is_reached =
+            |hold: &ApparentHold| self.disturbances.reaches(hold.call.process, (from, now), 0);
         self.has_unexplained_overlap |=
-            self.disturbances.is_calm(from, now) && self.record.history.stood_still(from, now) == 0;
+            !holds.iter().any(is_reached) && self.record.history.stood_still(from, now) == 0;
     }
 
     fn into_gap(self) -> Option<Gap> {

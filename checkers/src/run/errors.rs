@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use tribunal_results::history::suspensions::{MACHINE_STALLED, Suspensions};
-use tribunal_results::history::timeline::{FaultLog, LeaderClaims};
+use tribunal_results::history::timeline::{Disturbances, LeaderClaims};
 use tribunal_results::history::times::{DEFAULT_RECOVERY, LEADER_REPORT_DELAY};
 use tribunal_results::operation::client_failure::ClientFailure;
 use tribunal_results::operation::reply::ReplyShape;
@@ -17,7 +17,6 @@ use tribunal_results::{Anomaly, Call, History, Nanos, OperationKind, Reason, Run
 use super::error_words::{ErrorWords, names_mistake};
 use crate::checker::{Budget, define_checker};
 use crate::findings::explain::{format_seconds, pluralize};
-use crate::history::disturbances::Disturbances;
 
 define_checker! {
     ErrorsChecker, "errors";
@@ -137,19 +136,6 @@ fn classify_error(call: &Call, reason: &Reason, claims: &LeaderClaims) -> Option
     })
 }
 
-/// The periods of faults, and the changes of nodes' states, after the first call at `start`.
-fn find_disturbances(history: &History, start: Nanos) -> Disturbances {
-    let faults = FaultLog::of(history);
-    let nodes = history.node_events().iter().map(|(time, _)| (*time, *time));
-    Disturbances::from_periods(
-        faults
-            .periods()
-            .chain(nodes)
-            .filter(|(_, to)| *to > start)
-            .collect(),
-    )
-}
-
 /// Calls are in the order of their invocations, so a later one may have completed first.
 fn keep_earliest<K: Ord>(times: &mut BTreeMap<K, Nanos>, key: K, time: Nanos) {
     let earliest = times.entry(key).or_insert(time);
@@ -167,7 +153,7 @@ fn find_errors(record: &RunRecord) -> Vec<CallError<'_>> {
     let (history, recovery) = (&record.history, record.recovery.unwrap_or(DEFAULT_RECOVERY));
     let calls = || history.calls().iter().filter(|call| call.is_recorded());
     let first_call = calls().next().map_or(0, |call| call.invoked.time);
-    let disturbances = find_disturbances(history, first_call);
+    let disturbances = Disturbances::of(history);
     // When each operation first succeeded; and when it did so at each node, after each disturbance.
     let (mut started, mut served) = (BTreeMap::new(), BTreeMap::new());
     // When each client last began a call. Its connection may be broken until it has used it again.
@@ -179,7 +165,7 @@ fn find_errors(record: &RunRecord) -> Vec<CallError<'_>> {
     for call in calls() {
         let (name, from) = (call.operation.name(), call.invoked.time);
         let to = call.completed.map_or(Nanos::MAX, |stamp| stamp.time);
-        let calm_since = disturbances.calm_since(to);
+        let calm_since = disturbances.last_end(call.process, to).unwrap_or(0);
         let place = (name, &call.node, calm_since);
         let has_old_connection = last_calls
             .insert(call.process, from)
@@ -216,6 +202,8 @@ fn find_errors(record: &RunRecord) -> Vec<CallError<'_>> {
                 continue;
             }
             Some(ErrorClass::PresumedDecline) if is_recovering => continue,
+            // A request may time out while it waits for the lock of a struck holder.
+            Some(ErrorClass::Excusable) if !disturbances.all.is_calm(from, to) => continue,
             Some(_) if is_recovering => ErrorClass::Relapse,
             Some(ErrorClass::Unexpected)
                 if !has_served || is_near_election(history, start, from, recovery) =>

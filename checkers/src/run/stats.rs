@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use tribunal_results::history::endpoint::CLIENTS;
 use tribunal_results::history::timeline::FaultLog;
 use tribunal_results::operation::client_failure::ClientFailure;
 use tribunal_results::record::REFUSALS;
 use tribunal_results::verdict::OutcomeCounts;
 use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::verdict::reasons::LOST_EVIDENCE;
-use tribunal_results::{Call, History, Nanos, OperationKind, Outcome, Reason, RunRecord, Verdict};
+use tribunal_results::{Call, History, OperationKind, Outcome, Reason, RunRecord, Verdict};
 
 use super::errors::find_gaps;
 use super::unclear_answers::{
@@ -178,9 +177,9 @@ fn add_outcome_figures(
 fn describe_unparsable_answers(record: &RunRecord) -> Option<String> {
     let faults = FaultLog::of(&record.history);
     let overlaps_fault = |call: &Call| {
-        let end = call.completed.map_or(Nanos::MAX, |stamp| stamp.time);
-        let mut reaching = faults.reaching(CLIENTS, call.invoked.time..=end);
-        reaching.any(|span| span.fault_type().can_damage_answers())
+        faults
+            .reaching(call)
+            .any(|span| span.fault_type().can_damage_answers())
     };
     let mut unexplained = record.history.calls().iter().filter_map(|call| {
         let (Outcome::Fail(reason) | Outcome::Info(reason)) = &call.outcome else {

@@ -51,7 +51,7 @@ pub(super) trait HistoryObserver: std::fmt::Debug + Send + Sync {
 pub struct Recorder {
     clock: RunClock,
     shared: Arc<SharedRecorderState>,
-    observer: OnceLock<Arc<dyn HistoryObserver>>,
+    observers: OnceLock<Vec<Arc<dyn HistoryObserver>>>,
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
@@ -118,7 +118,7 @@ impl Recorder {
         Ok(Self {
             clock,
             shared,
-            observer: OnceLock::new(),
+            observers: OnceLock::new(),
             threads: Mutex::new(vec![writer, syncer]),
         })
     }
@@ -133,9 +133,9 @@ impl Recorder {
         let _ = self.shared.triggers.set(triggers);
     }
 
-    /// Passes every event from now on to the observer. Only the first call has an effect.
-    pub(super) fn set_observer(&self, observer: Arc<dyn HistoryObserver>) {
-        let _ = self.observer.set(observer);
+    /// Passes every event from now on to the observers. Only the first call has an effect.
+    pub(super) fn set_observers(&self, observers: Vec<Arc<dyn HistoryObserver>>) {
+        let _ = self.observers.set(observers);
     }
 
     pub fn totals(&self) -> &OperationTotals {
@@ -185,7 +185,7 @@ impl Recorder {
             node,
             body,
         };
-        if let Some(observer) = self.observer.get() {
+        for observer in self.observers.get().into_iter().flatten() {
             observer.observe(&event);
         }
         if state.error.is_some() {

@@ -128,6 +128,14 @@ impl StallProbe {
     }
 }
 
+/// What remains of a time limit. Stalls extend it, to at most [`EXTENSION_MAX`] times its length.
+pub(super) fn time_left(limit: Duration, elapsed: Nanos, stalled: Nanos) -> Duration {
+    let extended = limit.saturating_add(Duration::from_nanos(stalled));
+    extended
+        .min(limit.saturating_mul(EXTENSION_MAX))
+        .saturating_sub(Duration::from_nanos(elapsed))
+}
+
 fn record_stall(recorder: &Recorder, resource: &str, lasted: Nanos) {
     let resource = resource.into();
     let stall = MachineStall {
@@ -215,12 +223,10 @@ impl StallMonitor {
         self.recorder.clock().now()
     }
 
-    /// The time remaining of the limit `bound`, which started at `from`. Stalls extend the limit,
-    /// to at most [`EXTENSION_MAX`] times its length.
+    /// The time remaining of the limit `bound`, which started at `from`. See [`time_left`].
     pub fn left(&self, from: Nanos, bound: Duration) -> Duration {
         let (now, stalled) = self.stalled_since(from);
-        let due = (from + nanos(bound) + stalled).min(from + nanos(bound * EXTENSION_MAX));
-        Duration::from_nanos(due.saturating_sub(now))
+        time_left(bound, now.saturating_sub(from), stalled)
     }
 
     /// The time since `from`, not counting stalls.

@@ -221,7 +221,7 @@ pub(super) async fn prepare_load(
             .transpose()?
             .unwrap_or_default();
     }
-    let mut clients = open_clients(run, system, &fault_context, sections)?;
+    let mut clients = open_clients(run, system, &fault_context, Arc::clone(&sections))?;
     let progress = ObligationMonitor::new(plan, *system.recorder.clock());
     let mut generators = build_generators(plan, &facts)?;
     let monitor = Arc::clone(&progress);
@@ -229,7 +229,9 @@ pub(super) async fn prepare_load(
     generators.main = Box::new(bursty);
     clients.setup_check.clone_from(&system.setup_check);
     clients.steering = Some(Arc::clone(&progress.steering));
-    system.recorder.set_observer(Arc::clone(&progress) as _);
+    system
+        .recorder
+        .set_observers(vec![Arc::clone(&progress) as _, sections]);
     run.status.phase("connecting clients");
     let connected = unless_stopped(&mut stop, clients.connected());
     phases.measure("connect", connected).await.transpose()?;

@@ -91,7 +91,8 @@ impl Service {
         use OperationKind as K;
         match self {
             Self::Register => &[K::Read, K::Write, K::Cas],
-            Self::Set | Self::EventualSet => &[K::Members, K::Add],
+            Self::Set => &[K::Members, K::Add],
+            Self::EventualSet => &[K::Members, K::Add, K::Read, K::Write],
             Self::Counter => &[K::Count, K::Increment],
             Self::Lock(HeldUntil::Release) => &[K::TryAcquire, K::Release],
             Self::Lock(_) => &[K::TryAcquire, K::Renew, K::Release],

@@ -126,7 +126,7 @@ impl Adapters for ModelTarget {
     fn impair(&self, action: HolderAction, pid: u32, _: &Arc<Fabric>) -> Impairment {
         let world = self.world();
         world.lock().locks.sessions.entry(pid).and_modify(|it| {
-            it.impairment = Some(action);
+            (it.impairment, it.was_impaired) = (Some(action), true);
             it.beliefs.clear();
         });
         Impairment::undone_by(move || {

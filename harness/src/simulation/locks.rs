@@ -13,11 +13,12 @@ use super::case::{Case, Defect, Millis, PERMITS, Service};
 pub(super) struct Session {
     pub(super) node: usize,
     pub(super) impairment: Option<HolderAction>,
+    pub(super) was_impaired: bool,
     /// When its last impairment ended.
     pub(super) restored_at: Option<Millis>,
     /// Each permit that it believes to hold, and until when.
     pub(super) beliefs: Vec<(Scalar, Millis)>,
-    /// Whether a defect has taken its lock.
+    /// Whether a defect has taken its lock, and no fault of its own could explain that.
     pub(super) is_robbed: bool,
 }
 
@@ -135,7 +136,7 @@ impl Locks {
         for permit in self.permits.drain(..) {
             self.sessions
                 .entry(permit.owner)
-                .and_modify(|it| it.is_robbed = true);
+                .and_modify(|it| it.is_robbed = !it.was_impaired);
         }
     }
 

@@ -127,11 +127,10 @@ impl Simulation {
                 &context,
                 &status,
             ));
-            let outcome = tokio::time::timeout(RUN_TIME_MAX, run)
-                .await
-                .expect("the run does not end")
-                .unwrap();
-            (plan, outcome, folder)
+            let Ok(outcome) = tokio::time::timeout(RUN_TIME_MAX, run).await else {
+                panic!("the run does not end: {}", folder.keep().display());
+            };
+            (plan, outcome.unwrap(), folder)
         };
         std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread()

@@ -158,6 +158,8 @@ impl SimulatedRun {
             .iter()
             .all(|it| it.fault_type().reach() == FaultReach::Holders);
         match self.case.defect {
+            // A replica that lags beyond the limit cannot be told from one that has lost an update.
+            None if !self.keeps_limits() && self.case.service == Service::EventualSet => Unknown,
             None if !self.keeps_limits() => NoWrongAnswer,
             None if is_steady => Pass,
             None => NoViolation,

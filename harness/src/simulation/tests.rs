@@ -1,24 +1,29 @@
-use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::case::Case;
 use super::machine::Simulation;
 use crate::program::clock::RunClock;
+use tribunal_results::{ResultClass, RunVerdict};
 
 fn check_seeds(seeds: Range<u64>) {
     let (clock, mut simulated) = (RunClock::start(), 0);
-    let (mut counts, mut mistakes) = (BTreeMap::<_, u32>::new(), 0);
+    let mut mistakes = 0;
     for seed in seeds.clone() {
         let run = Simulation::new(Case::draw(seed)).run_suite();
         simulated += run.history.end().unwrap().time;
-        let defect = format!("{:?}", run.case.defect);
-        *counts
-            .entry(format!(
-                "{defect}: expected {:?}, found {:?}",
-                run.expectation(),
-                run.verdict.class
-            ))
-            .or_default() += 1;
+        let (
+            Case {
+                service,
+                defect,
+                stalls,
+                ..
+            },
+            class,
+        ) = (&run.case, run.verdict.class);
+        println!(
+            "{seed}: {service:?}, {defect:?}, stalls {stalls:?}: {:?} -> {class:?}",
+            run.expectation()
+        );
         mistakes += run
             .find_mistake(false)
             .inspect(|it| println!("{it}"))
@@ -27,15 +32,48 @@ fn check_seeds(seeds: Range<u64>) {
     }
     let rate = (seeds.end - seeds.start) as f64 * 1e9 / clock.now() as f64;
     println!(
-        "{counts:#?}\nseeds {seeds:?}: {rate:.1} runs per second, {} times real time",
+        "seeds {seeds:?}: {rate:.1} runs per second, {} times real time",
         simulated / clock.now()
     );
     assert_eq!(mistakes, 0, "to repeat a seed, see CONTRIBUTING.md");
 }
 
+/// A new trait must be drawn after the others, so that these seeds keep their meaning.
+fn assert_results(cases: &[(u64, ResultClass, &str)]) {
+    for (seed, class, words) in cases {
+        let run = Simulation::new(Case::draw(*seed)).run_suite();
+        let RunVerdict { reason, claim, .. } = &run.verdict;
+        assert!(
+            run.verdict.class == *class && format!("{reason}: {claim}").contains(words),
+            "seed {seed}: {reason}: {claim}"
+        );
+        assert_eq!(run.find_mistake(false), None);
+    }
+}
+
 #[test]
-fn a_sample_of_models_is_judged_correctly() {
-    check_seeds(0..30);
+fn a_sample_of_defects_is_found() {
+    use ResultClass::{Insufficient, Violation};
+    assert_results(&[
+        (11, Violation, "not-recovered"),
+        (21, Violation, "liveness"),
+        (62, Violation, "read"),
+        (198, Violation, "double-hold"),
+        (966, Violation, "liveness"),
+        (1118, Violation, "not-serving"),
+        (2742, Violation, "double-hold"),
+        (100, Insufficient, "no fault could reach"),
+        (1136, Insufficient, "worked before a fault"),
+        (1878, Insufficient, "after a client had been replaced"),
+    ]);
+}
+
+/// These start slowly, throttle, elect for 30 s, or have followers that refuse requests.
+#[test]
+fn a_sample_of_correct_models_passes() {
+    assert_results(
+        &[153, 407, 449, 1226, 1325, 1471, 1976].map(|it| (it, ResultClass::Pass, "nothing wrong")),
+    );
 }
 
 #[test]
@@ -49,4 +87,17 @@ fn fresh_seeds_are_judged_correctly() {
     let first = variable("SIMULATION_SEED")
         .unwrap_or_else(|| jiff::Timestamp::now().as_second().unsigned_abs());
     check_seeds(first..first + variable("SIMULATION_RUNS").unwrap_or(2_000));
+}
+
+#[test]
+fn a_seed_repeats_its_calls_and_faults() {
+    for seed in [1, 2] {
+        let [first, second] =
+            [seed; 2].map(|it| Simulation::new(Case::draw(it)).run_suite().history);
+        assert!(first.calls() == second.calls(), "seed {seed}");
+        let [first, second] = [first, second]
+            .map(|it| Vec::from_iter(it.fault_spans().iter().map(|it| (it.from, it.end()))));
+        assert!(!first.is_empty());
+        assert_eq!(first, second);
+    }
 }

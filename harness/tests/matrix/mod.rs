@@ -16,7 +16,7 @@ fn run_matrix(options: &[&str]) {
 #[test]
 #[ignore = "slow"]
 fn a_sample_of_systems_and_suites_is_judged_correctly() {
-    run_matrix(&["--sample", "2", "--jobs", "2"]);
+    run_matrix(&["--sample", "--jobs", "2"]);
 }
 
 #[test]

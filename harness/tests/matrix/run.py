@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Crosses the traits of server.py with the options of suites, so that every pair of values occurs.
 
-Each row runs twice. The correct system must pass, and the one with the row's defect must not pass.
+Each row runs twice. The correct system must pass, and the one with the row's defect must be a violation.
 """
 import argparse
 import itertools
@@ -30,6 +30,11 @@ DIMENSIONS = {
     "recovery": ["20s", None],
     "command": ["run", "search"],
 }
+SAMPLE = [
+    {"workload": "lease", "failover": "quick", "command": "run"},
+    {"workload": "register", "defect": "forgets", "command": "run"},
+    {"workload": "set", "command": "search"},
+]
 REQUESTS = {
     "register": {"read": "", "write": "/{{value}}", "cas": "/{{from}}/{{to}}"},
     "set": {"members": "", "add": "/{{value}}"},
@@ -87,6 +92,14 @@ def build_suite(row):
     return {"runs": [{**run, **{name: row[name] for name in ("clients", "recovery") if row[name]}}]}
 
 
+def list_exit_codes(row):
+    if row["defect"] == "none":
+        return [0]
+    # Any fault may end a session, and a crashed client may keep a lock without a lease for ever.
+    is_uncertain = (row["workload"], row["defect"]) in [("session", "regrants"), ("release", "wedges")]
+    return [1, 2, 3] if is_uncertain else [1]
+
+
 def is_judged_correctly(number, row):
     folder = options.out / f"{number}-{row['defect']}"
     folder.mkdir(parents=True, exist_ok=True)
@@ -95,7 +108,7 @@ def is_judged_correctly(number, row):
     command = [options.tribunal, row["command"], folder / "suite.yaml", "--seed", str(number), "--out", folder, *limits]
     done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
     (folder / "output.txt").write_text(done.stdout)
-    is_right = done.returncode in ((0,) if row["defect"] == "none" else (1, 2, 3))
+    is_right = done.returncode in list_exit_codes(row)
     print("right" if is_right else "WRONG", f"row {number}, exit code {done.returncode}:", *row.values(), flush=True)
     if not is_right:
         print(done.stdout, file=sys.stderr)
@@ -106,12 +119,12 @@ if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("tribunal")
     parser.add_argument("out", type=Path)
-    parser.add_argument("--sample", type=int, help="run only this many rows, chosen with a fixed seed")
+    parser.add_argument("--sample", action="store_true", help="run only a lock, a register and a search")
     parser.add_argument("--rows", type=int, nargs="+", help="run only these rows")
     parser.add_argument("--jobs", type=int, default=4)
     options = parser.parse_args()
     rows = [it for it in enumerate(list_rows()) if not options.rows or it[0] in options.rows]
-    rows = random.Random(1).sample(rows, options.sample) if options.sample else rows
+    rows = [next(it for it in rows if wanted.items() <= it[1].items()) for wanted in SAMPLE] if options.sample else rows
     trials = [(number, {**row, "defect": defect}) for number, row in rows for defect in ("none", row["defect"])]
     results = list(ThreadPoolExecutor(options.jobs).map(lambda it: is_judged_correctly(*it), trials))
     print(f"{sum(results)} of {len(results)} right")

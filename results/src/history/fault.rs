@@ -345,6 +345,10 @@ pub struct FaultSpan {
     pub proof: Vec<Json>,
 }
 
+/// The key in a proof for the holder of a lock that the fault has struck.
+#[doc(hidden)]
+pub const HOLDER: &str = "holder";
+
 /// The key in a proof that says how the fault fell short of its description, as when a wait ran out.
 #[doc(hidden)]
 pub const INCOMPLETE: &str = "incomplete";

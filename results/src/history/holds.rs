@@ -9,7 +9,7 @@
 //! | the client reports `lock-lost` | its last confirmation, unless it is held until the release |
 //! | with sessions: no release succeeds | its grant if a fault may have ended the session, or else the first failure |
 //! | the granting node exits, and locks end with nodes | the last call that the node acknowledged |
-//! | a fault strikes the holder | its last claim, if that is [overdue](HolderStrike::notice_due); otherwise the end of its lease, if it has one and was not killed |
+//! | a fault strikes the holder | its last claim, if that is [overdue](HolderStrike::is_overdue); otherwise the end of its lease, if it has one and was not killed |
 //!
 //! The first two rows do not excuse the successor of a struck holder, unless a fault or a stall intervened. Only
 //! the stale holder can have taken its lock.
@@ -19,17 +19,16 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::fault::{FaultSpan, HOLDS_CLIENT_LOCKS, NodeState};
+pub use super::fault::HOLDER;
+use super::fault::{FaultSpan, HOLDS_CLIENT_LOCKS, MachineStall, NodeState, covered};
 use super::fault_type::FaultType;
-use super::timeline::NodeRecovery;
+use super::timeline::{Disturbances, Periods};
 use super::times::SESSION_MIN;
 use super::{Call, EventStamp, History};
 use crate::{Answer, LockGrant, Nanos, Operation, OperationKind, Outcome, Reason, Scalar};
 
 /// The error code with which a holder reports that it has lost its lock.
 pub const LOCK_LOST: &str = Reason::LOCK_LOST;
-/// The key of a [`HolderStrike`] in the proof of a fault.
-pub const HOLDER: &str = "holder";
 
 /// What ends a hold besides its release.
 #[derive(
@@ -123,7 +122,7 @@ pub struct HolderStrike {
     pub successor: Option<(u64, Nanos)>,
     /// Whether the holder was asked with `renew` meanwhile.
     pub is_asked: bool,
-    /// By when a holder that kept running had to know of its loss.
+    /// By when a holder that kept running had to know of its loss, if the machine did not stall.
     pub notice_due: Option<Nanos>,
 }
 
@@ -136,9 +135,32 @@ impl HolderStrike {
             .find_map(|it| Self::deserialize(it.get(HOLDER)?).ok())
     }
 
-    /// The last call with which a running holder claimed the lock: a renewal if it was asked, or else its release.
+    /// Whether the holder had to know of its loss at this time. The run and the checkers both ask this.
+    pub fn is_overdue(&self, time: Nanos, stalls: &[(Nanos, MachineStall)]) -> bool {
+        self.notice_due
+            .is_some_and(|due| time > due.saturating_add(stalled_time(stalls, self.at, time)))
+    }
+
+    /// The last call with which a running holder claimed the lock.
     pub fn find_last_claim<'h>(&self, history: &'h History) -> Option<&'h Call> {
         self.notice_due?;
+        let answers = self
+            .list_answers(history)
+            .take_while(|it| !is_loss(&it.outcome));
+        answers.filter(|it| it.is_ok()).last()
+    }
+
+    /// Whether the holder no longer claimed the lock in the end.
+    pub fn has_noticed(&self, history: &History) -> bool {
+        self.list_answers(history).any(|it| is_loss(&it.outcome))
+            || self
+                .list_answers(history)
+                .last()
+                .is_some_and(|it| !it.is_ok())
+    }
+
+    /// The calls that say whether the holder believes in its lock: renewals if it was asked, or else its release.
+    fn list_answers<'h>(&self, history: &'h History) -> impl Iterator<Item = &'h Call> {
         let calls = history.calls();
         let later = calls
             .iter()
@@ -149,10 +171,25 @@ impl HolderStrike {
         } else {
             OperationKind::Release
         };
-        let hold = own.take_while(|it| !requests_lock(it) && !is_loss(&it.outcome));
-        hold.filter(|it| it.is_ok() && it.operation.kind() == kind)
-            .last()
+        let hold = own.take_while(|it| !requests_lock(it));
+        // A loss that only the release reveals was not noticed in time.
+        hold.filter(move |it| {
+            it.operation.kind() == kind || (is_loss(&it.outcome) && permit_change(it) == 0)
+        })
     }
+}
+
+/// For how long between two times the machine stalled so that sessions could end.
+pub fn stalled_time(stalls: &[(Nanos, MachineStall)], from: Nanos, to: Nanos) -> Nanos {
+    let long = stalls
+        .iter()
+        .filter(|(_, it)| it.is_of_machine() && it.lasted >= SESSION_MIN);
+    covered(
+        long.map(|(end, it)| (end.saturating_sub(it.lasted), *end))
+            .collect(),
+        from,
+        to,
+    )
 }
 
 /// Whether the call asks for a new hold of a lock, unlike a re-entry.
@@ -224,30 +261,35 @@ impl HoldReports {
     }
 }
 
-#[derive(Debug)]
-struct Disturbance {
-    from: Nanos,
-    until: Nanos,
-    /// The only client that it could reach, if it could not reach all.
-    victim: Option<u64>,
+/// When faults and stalls of the machine may have ended sessions.
+#[derive(Debug, Default)]
+struct SessionRisks {
+    disturbances: Disturbances,
+    stalls: Periods,
+    grace: Nanos,
 }
 
-impl Disturbance {
-    fn list(history: &History, faults: &[FaultSpan]) -> Vec<Self> {
+impl SessionRisks {
+    fn of(history: &History) -> Self {
         let SessionGrace(grace) = SessionGrace::of(history);
-        let stalls = history.standstills().iter();
         // A processor that is merely shared delays a renewal, but cannot break a connection.
-        let stalls = stalls.map(|(end, it)| Self {
-            from: end.saturating_sub(it.lasted),
-            until: end.saturating_add(if it.is_of_machine() { grace } else { it.lasted }),
-            victim: None,
+        let stalls = history.standstills().iter().map(|(end, it)| {
+            let aftermath = if it.is_of_machine() { grace } else { it.lasted };
+            (end.saturating_sub(it.lasted), end.saturating_add(aftermath))
         });
-        let faults = faults.iter().map(|fault| Self {
-            from: fault.from,
-            until: NodeRecovery::find_ready_time(fault, history).saturating_add(grace),
-            victim: HolderStrike::of(fault).map(|it| it.process),
-        });
-        stalls.chain(faults).collect()
+        Self {
+            disturbances: Disturbances::of(history),
+            stalls: Periods::new(stalls.collect()),
+            grace,
+        }
+    }
+
+    fn reach(&self, grant: &Call, end: Nanos) -> bool {
+        let start = grant.invoked.time;
+        !self.stalls.is_calm(start, end)
+            || self
+                .disturbances
+                .reaches(grant.process, (start, end), self.grace)
     }
 }
 
@@ -259,8 +301,7 @@ pub struct HoldLimits {
     scanned: usize,
     promise: HeldUntil,
     has_losses: bool,
-    /// When faults and stalls of the machine may have ended sessions.
-    disturbances: Vec<Disturbance>,
+    risks: SessionRisks,
     strikes: Vec<(FaultType, HolderStrike)>,
     /// The positions of the first `indexed` calls, by client and lock. Most histories never need them.
     positions: HashMap<(u64, Option<Scalar>), Vec<usize>>,
@@ -295,10 +336,12 @@ impl HoldLimits {
         self.strike_of(grant, &reports).map(|(_, strike)| strike)
     }
 
-    /// Whether a running holder has lost its lock, and nothing else kept it from noticing that.
+    /// Whether a running holder has lost its lock, and was seen to notice that.
     pub fn has_tested_notice(&mut self, history: &History) -> bool {
         self.update(history);
-        self.strikes.iter().any(|(_, it)| it.notice_due.is_some())
+        self.strikes
+            .iter()
+            .any(|(_, it)| it.notice_due.is_some() && it.has_noticed(history))
     }
 
     fn collect_reports(&mut self, history: &History, grant: &Call) -> HoldReports {
@@ -345,19 +388,17 @@ impl HoldLimits {
         self.promise = HeldUntil::of(history);
         let mut faults = history.fault_spans();
         faults.retain(|it| it.skipped.is_none());
-        self.disturbances = Disturbance::list(history, &faults);
+        self.risks = SessionRisks::of(history);
         let parse = |fault: &FaultSpan| {
             let mut strike = HolderStrike::of(fault)?;
             let lasts_until = |a: &FaultSpan, b: &FaultSpan| a.to.is_none_or(|end| end > b.from);
-            let mut stalls = history
-                .machine_stalls()
-                .filter(|(end, _)| (fault.from..fault.end()).contains(end));
-            if stalls.any(|(_, it)| it.lasted >= SESSION_MIN)
-                || faults
-                    .iter()
-                    .any(|it| it.id != fault.id && lasts_until(it, fault) && lasts_until(fault, it))
+            if faults
+                .iter()
+                .any(|it| it.id != fault.id && lasts_until(it, fault) && lasts_until(fault, it))
             {
                 (strike.successor, strike.notice_due) = (None, None);
+            } else if stalled_time(history.standstills(), fault.from, fault.end()) > 0 {
+                strike.successor = None;
             }
             Some((fault.fault_type(), strike))
         };
@@ -394,7 +435,7 @@ impl HoldLimits {
                 find_lease_end(grant).filter(|_| relies_on_lease && !promise.ignores_leases());
             let claimed = strike.find_last_claim(history).map(|it| it.invoked.time);
             return claimed
-                .filter(|_| claimed > strike.notice_due)
+                .filter(|it| strike.is_overdue(*it, history.standstills()))
                 .max(leased)
                 .unwrap_or(grant.invoked.time);
         }
@@ -402,14 +443,7 @@ impl HoldLimits {
         let is_successor = successors
             .any(|(process, time)| process == grant.process && reports.includes(grant, time));
         let is_open = promise == HeldUntil::Session && !reports.is_released;
-        let reaches_hold = |it: &Disturbance| {
-            it.from < reports.end
-                && grant.invoked.time <= it.until
-                && it.victim.is_none_or(|it| it == grant.process)
-        };
-        if !is_successor
-            && (reports.is_lost || (is_open && self.disturbances.iter().any(reaches_hold)))
-        {
+        if !is_successor && (reports.is_lost || (is_open && self.risks.reach(grant, reports.end))) {
             reports.confirmed
         } else {
             reports.failed.filter(|_| is_open).unwrap_or(Nanos::MAX)

@@ -11,6 +11,7 @@
 //!
 //! The number of permits comes from the option `permits`, or else from the target.
 
+mod leftovers;
 mod rounds;
 
 use rounds::{SemaphoreRounds, is_not_held};
@@ -21,6 +22,7 @@ use tribunal_results::history::holds::HeldUntil;
 use tribunal_results::options::{DurationRange, OptionError};
 use tribunal_results::{Answer, Assumptions, Nanos, Operation, OperationKind, Outcome, Scalar};
 
+use self::leftovers::{CountedLoad, LeftoverPermits};
 use super::latency::{DEFAULT_HOLD, GrantLatency};
 use super::stall::can_vary_stalls;
 use crate::generator::{
@@ -204,8 +206,12 @@ impl TypedWorkload for SemaphoreWorkload {
                 ))
             },
         );
-        let finale = probe_recent_semaphores(keys.recent(), context);
-        context.with_rate_and_time_limits(seed, keys, finale)
+        let leftovers = LeftoverPermits::default();
+        let finale = Sequence::new(vec![
+            Box::new(leftovers.clone()),
+            Box::new(probe_recent_semaphores(keys.recent(), context)),
+        ]);
+        context.with_rate_and_time_limits(seed, CountedLoad(keys, leftovers), finale)
     }
 }
 

@@ -2,13 +2,13 @@
 
 use rustc_hash::FxHashSet;
 use tribunal_results::Nanos;
+use tribunal_results::history::timeline::Periods;
 use tribunal_results::history::times::RESUBSCRIBE_TIME;
 use tribunal_results::operation::watch::{Delivery, Notice, returned_position};
 
 use super::parse::{Feed, has_start};
 use super::writes::{DueWrite, WriteIndex, happened_by};
 use crate::findings::explain::{end_time, format_seconds, pluralize};
-use crate::history::disturbances::Disturbances;
 
 /// A kind of operation counts as broken if it never worked in this many attempts.
 const ATTEMPTS_MIN: usize = 5;
@@ -91,7 +91,7 @@ pub(super) fn count_unplaced_deletes(feed: &Feed<'_>, is_numbered: bool) -> usiz
 pub(super) fn count_unseen(
     feed: &Feed<'_>,
     writes: &WriteIndex<'_, '_>,
-    disturbances: &Disturbances,
+    disturbances: &Periods,
 ) -> Result<usize, String> {
     let Some(first) = feed.streams.first() else {
         return Ok(0);

@@ -7,6 +7,7 @@
 use rustc_hash::{FxHashMap, FxHashSet};
 use tribunal_results::history::endpoint::CLIENTS;
 use tribunal_results::history::fault_type::FaultEffect;
+use tribunal_results::history::timeline::{Disturbances, Periods};
 use tribunal_results::history::times::STALL_RECORDING_DELAY;
 use tribunal_results::operation::watch::{Delivery, EventOrder, Notice, Subscription};
 use tribunal_results::{Call, FaultSpan, History, Nanos};
@@ -16,7 +17,6 @@ use super::parse::{EventStream, owed_since};
 use super::writes::{DueWrite, WriteIndex, happened_by};
 use crate::findings::contradiction::ProvenFinding;
 use crate::findings::explain::{end_time, format_seconds, node_suffix};
-use crate::history::disturbances::Disturbances;
 
 /// What a session has received, and the oldest write that it lacks.
 struct Backlog<'c, 'f, 'a> {
@@ -115,8 +115,8 @@ impl<'c, 'f, 'a> Backlog<'c, 'f, 'a> {
 pub(super) struct SilenceCheck<'a> {
     history: &'a History,
     faults: Vec<FaultSpan>,
-    pub(super) disturbances: Disturbances,
-    severing: Disturbances,
+    pub(super) disturbances: Periods,
+    severing: Periods,
     /// How many subscriptions were given up after a fault may have severed their connection.
     pub(super) severed: usize,
     /// The reason code and the description of the first wait that is neither a violation nor harmless.
@@ -133,8 +133,8 @@ impl<'a> SilenceCheck<'a> {
         let severing = severing.map(FaultSpan::period);
         Self {
             history,
-            disturbances: Disturbances::new(history),
-            severing: Disturbances::from_periods(severing.collect()),
+            disturbances: Disturbances::of(history).all,
+            severing: Periods::new(severing.collect()),
             faults,
             severed: 0,
             undecided: None,

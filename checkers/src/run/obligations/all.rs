@@ -11,6 +11,7 @@ use super::objects::Objects;
 use super::obligation::{CompletedCall, Obligations};
 use super::operations::Operations;
 use super::policy::RecoveryPolicy;
+use super::rejections::Rejections;
 use super::replicas::Replicas;
 use super::service::Service;
 
@@ -23,6 +24,7 @@ pub(super) struct AllObligations {
     pub(super) replicas: Replicas,
     pub(super) clients: Clients,
     pub(super) majority: Option<Majority>,
+    pub(super) rejections: Option<Rejections>,
     background: Option<BackgroundWork>,
     calls: Calls,
 }
@@ -38,6 +40,9 @@ impl AllObligations {
             replicas: Replicas::new(policy.limit),
             clients: Clients::new(policy.limit),
             majority: Majority::new(policy),
+            rejections: policy
+                .demands_progress
+                .then(|| Rejections::new(policy.limit)),
             background: catch_up.map(BackgroundWork::new),
             calls: Calls(Arc::clone(policy)),
         }
@@ -54,6 +59,7 @@ impl AllObligations {
             &self.calls,
         ];
         all.into_iter()
+            .chain(self.rejections.as_ref().map(|it| it as _))
             .chain(self.background.as_ref().map(|work| work as _))
             .chain(self.majority.as_ref().map(|majority| majority as _))
     }
@@ -69,6 +75,7 @@ impl AllObligations {
             &mut self.calls,
         ];
         all.into_iter()
+            .chain(self.rejections.as_mut().map(|it| it as _))
             .chain(self.background.as_mut().map(|work| work as _))
             .chain(self.majority.as_mut().map(|majority| majority as _))
     }
@@ -76,6 +83,7 @@ impl AllObligations {
     /// Adds what one kind of obligation must know from another.
     pub(super) fn annotate(&self, call: &mut CompletedCall<'_>) {
         call.is_busy_lock = self.locks.is_busy(call.operation, call.outcome);
+        call.is_claimed_lock = self.locks.is_claimed(call);
         call.may_be_blamed =
             self.operations.may_blame(call) || self.locks.has_outage(call.operation);
     }

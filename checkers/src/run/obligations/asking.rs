@@ -24,6 +24,16 @@ impl MissingKinds {
         use OperationKind::{Add, Enqueue, Increment, Transfer, Write};
         let operations = &tracker.owed.operations;
         let mut names = Vec::from_iter(operations.list_missing(wait).map(str::to_owned));
+        let rejected = tracker
+            .owed
+            .rejections
+            .iter()
+            .flat_map(|it| it.list_awaited(wait));
+        names.extend(
+            rejected
+                .filter(|it| it.1 + ASK_DELAY <= wait.now)
+                .map(|it| it.0.clone()),
+        );
         // An update that was never tried before a fault cannot be shown to have stopped working.
         let is_early = tracker.first_invocation.is_some_and(|start| {
             (start + ASK_DELAY..start + ASK_DELAY + OFFER_TIME).contains(&wait.now)

@@ -3,7 +3,10 @@
 //! A lock counts as a semaphore with one permit. A denied request is an outage unless [`Claims`]
 //! explain it.
 
+mod cures;
 mod gaps;
+mod requests;
+mod unused;
 mod waiters;
 
 use std::collections::BTreeMap;
@@ -15,18 +18,20 @@ use tribunal_results::history::timeline::is_served;
 use tribunal_results::history::times::REPORTED_OUTAGE_MIN;
 use tribunal_results::{
     Answer, FaultEvent, FaultPhase, Nanos, NodeEvent, NodeState, Operation, OperationKind, Outcome,
-    Reason, Scalar,
+    Scalar,
 };
 
+use self::cures::Cures;
+use self::unused::UnusedSemaphores;
 use self::waiters::FreeTimes;
-use super::attempt::{is_timeout, is_unparsable, is_unsent};
+use super::attempt::{Attempt, is_timeout, is_unparsable, is_unsent};
 use super::claims::Claims;
 use super::ledger::UNREACHED;
 use super::obligation::{
     CompletedCall, Invocation, MILLISECOND, Obligations, SECOND, Wait, Waiter,
 };
 use super::outage::{Outage, Subject};
-use super::periods::QuietPeriod;
+use super::periods::{QuietPeriod, Stalls};
 use super::policy::RecoveryPolicy;
 use super::streak::Streak;
 use crate::findings::explain::format_seconds;
@@ -51,6 +56,8 @@ pub(super) struct Locks {
     early_faults: usize,
     /// The longest time before any fault for which a free lock was denied, with its index.
     longest_idle_denial: Option<(Nanos, usize)>,
+    cures: Cures,
+    unused: UnusedSemaphores,
     /// The highest value of any guarded write.
     pub(super) last_written: i64,
 }
@@ -125,7 +132,7 @@ impl Lock {
 }
 
 impl Locks {
-    pub(super) const fn new(policy: Arc<RecoveryPolicy>) -> Self {
+    pub(super) fn new(policy: Arc<RecoveryPolicy>) -> Self {
         Self {
             policy,
             all: Vec::new(),
@@ -135,6 +142,8 @@ impl Locks {
             has_seen_expiry: false,
             early_faults: 0,
             longest_idle_denial: None,
+            cures: Cures::default(),
+            unused: UnusedSemaphores::default(),
             last_written: 0,
         }
     }
@@ -223,6 +232,16 @@ impl Locks {
         has_deadline && !is_error(outcome) && lock.is_some_and(|lock| lock.failures.is_none())
     }
 
+    /// See [`CompletedCall::is_claimed_lock`].
+    pub(super) fn is_claimed(&self, call: &CompletedCall<'_>) -> bool {
+        matches!(
+            (call.outcome, call.attempt),
+            (Outcome::Fail(_), Attempt::Succeeded)
+        ) && self
+            .find_requested(call.operation)
+            .is_some_and(|it| it.claims.held_at(call.invoked, self.lease()) >= self.capacity(it))
+    }
+
     /// Whether the operation asks for a lock whose denials nothing explains.
     pub(super) fn has_outage(&self, operation: &Operation) -> bool {
         self.find_requested(operation)
@@ -242,113 +261,6 @@ impl Locks {
     fn ends_session(&self, call: &CompletedCall<'_>) -> bool {
         self.policy.locks.held_until == HeldUntil::Session
             && matches!(call.outcome, Outcome::Info(_))
-    }
-
-    fn record_grant(&mut self, index: usize, call: &CompletedCall<'_>, permits: u32) {
-        let (lease, goal) = (self.lease(), self.probed_permits(&self.all[index]));
-        let capacity = self.capacity(&self.all[index]);
-        if self.all[index]
-            .claims
-            .shows_expiry(call, capacity.saturating_sub(permits), lease)
-        {
-            self.has_seen_expiry = true;
-            self.stop_renewals(None, call.completed);
-        }
-        let lock = &mut self.all[index];
-        // A request that waits this long may get the permit that its own client has just lost.
-        let is_late = lock.is_semaphore
-            && lock.claims.held_by(call.process) > 0
-            && call.completed - call.invoked > lease / 2;
-        if capacity == 1 {
-            lock.claims.displace(call, self.policy.limit);
-        }
-        lock.claims.add_grant(
-            call,
-            permits,
-            lease,
-            self.policy.locks.clients_may_renew && !self.has_seen_expiry,
-        );
-        (lock.granted, lock.denied_at) = (Some((call.invoked, call.completed)), None);
-        lock.changed_at = call.completed;
-        lock.free.end(call.completed);
-        lock.failures
-            .take_if(|_| lock.claims.held_at(call.invoked, lease) >= lock.needed);
-        if is_late {
-            lock.denied_at = Some(call.invoked);
-        } else if lock.claims.unavailable_to(call, lease) >= goal {
-            (lock.proven_at, lock.failures) = (Some(call.invoked), None);
-            lock.proven_permits = lock.claims.held_by(call.process);
-        }
-        self.can_try |= call.operation.kind() == OperationKind::TryAcquire;
-    }
-
-    fn record_denial(
-        &mut self,
-        index: usize,
-        call: &CompletedCall<'_>,
-        permits: u32,
-        reason: &Reason,
-    ) {
-        let (lease, capacity) = (self.lease(), self.capacity(&self.all[index]));
-        let (grace_end, pause_max) = (
-            call.period.map(|period| self.grace_end(period)),
-            self.awaited_lease(),
-        );
-        let (ends_session, lock) = (self.ends_session(call), &mut self.all[index]);
-        let needed = lock
-            .claims
-            .held_at(call.invoked, lease)
-            .saturating_add(permits);
-        lock.free.record_denial(call);
-        // A streak that nobody followed has ended. Probes pause for up to two leases after a timeout.
-        lock.failures.take_if(|streak| {
-            let pause = pause_max.filter(|_| is_timeout(&streak.last_error));
-            call.invoked > streak.span.1 + 2 * (SECOND + pause.unwrap_or(0))
-        });
-        let is_explained =
-            needed > capacity || Some(call.invoked) < grace_end || call.invoked < lock.changed_at;
-        if is_explained && !is_error(call.outcome) {
-            (lock.denied_at, lock.failures) = (Some(call.invoked), None);
-        } else if call.period.is_some() {
-            let before = lock.failures.as_ref().map_or(1, |_| lock.needed);
-            (lock.denied_at, lock.needed) = (
-                None,
-                if is_error(call.outcome) {
-                    before
-                } else {
-                    before.max(needed)
-                },
-            );
-            // A request that times out may have got the lock, for the length of another session.
-            lock.failures
-                .take_if(|it| ends_session && is_timeout(reason) && !is_timeout(&it.last_error));
-            Streak::record(&mut lock.failures, call, call.completed);
-            let time = lock.failures.as_ref().map_or(0, Streak::duration);
-            if time >= REPORTED_OUTAGE_MIN
-                && call.last_heal.is_none()
-                && self.lease.is_some()
-                && !is_error(call.outcome)
-            {
-                self.longest_idle_denial = self.longest_idle_denial.max(Some((time, index)));
-            }
-        }
-        let kind = call.operation.kind();
-        let is_pending = match call.outcome {
-            // A node that holds its clients' locks releases a grant that comes too late.
-            Outcome::Info(_) => !self.policy.locks.end_with_nodes && !ends_session,
-            outcome => kind == OperationKind::Acquire && is_error(outcome),
-        };
-        if is_pending {
-            // A request that stays in a queue gets its lease after all the others.
-            let is_queued = (is_timeout(reason) && call.period.is_some())
-                || matches!(kind, OperationKind::Request | OperationKind::Acquire);
-            let granted_by = if is_queued {
-                lock.claims.expiry(lease)
-            } else {
-                0
-            };
-            lock.claims.add_unconfirmed(call, permits, granted_by);
-        }
     }
 
     fn find_outage(&self, lock: &Lock, period: &QuietPeriod) -> Option<Outage> {
@@ -420,6 +332,7 @@ impl Obligations for Locks {
         let Some((key, _)) = requested(call.operation).filter(|_| self.policy.has_read_back) else {
             return;
         };
+        self.cures.begin_call(call);
         let index = *self.indexes.entry(key.clone()).or_insert_with(|| {
             self.all.push(Lock {
                 key: key.clone(),
@@ -445,6 +358,7 @@ impl Obligations for Locks {
         let Some(&index) = call.operation.key().and_then(|key| self.indexes.get(key)) else {
             return Vec::new();
         };
+        self.cures.end_call(index, call);
         if let Outcome::Ok(Answer::Grant(grant)) = call.outcome {
             self.lease = self
                 .lease
@@ -511,6 +425,7 @@ impl Obligations for Locks {
     }
 
     fn end_period(&mut self, period: &QuietPeriod) -> Vec<Outage> {
+        let unused = std::mem::take(&mut self.unused).into_outage(&self.policy, period);
         let judged = self
             .all
             .iter()
@@ -524,10 +439,16 @@ impl Obligations for Locks {
         let is_early = period.end.is_some() && judged.clone().any(is_skipped);
         let outages = judged
             .filter_map(|lock| self.find_outage(lock, period))
+            .chain(unused)
             .collect();
+        self.cures.end_period();
         self.early_faults += usize::from(is_early);
         self.all.iter_mut().for_each(|lock| lock.failures = None);
         outages
+    }
+
+    fn is_violated(&self, stalls: &Stalls) -> bool {
+        self.unused.is_violated(&self.policy, stalls)
     }
 
     /// The end of the load does not wait, because probes follow it.
@@ -563,6 +484,7 @@ impl Obligations for Locks {
         wait.waiter == Waiter::NextFault
             && wait.period.follows_fault()
             && wait.delays_faults
+            && !self.unused.is_overdue(&self.policy, wait.stalls)
             && self.all.iter().filter(is_requested).any(is_awaited)
     }
 }

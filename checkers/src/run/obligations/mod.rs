@@ -9,6 +9,7 @@
 //! | `nodes` | each node | its readiness check | it is ready |
 //! | `service` | the system | the workload | some call is served |
 //! | `operations`, `parts` | each kind of operation, at nodes, keys and clients | one from the workload, out of turn | it succeeds |
+//! | `rejections` | each kind of operation | the workload | it is not throttled for ever; a required gap |
 //! | `background` | counters, jobs, queues, logs, feeds | the workload | accepted work is done |
 //! | `objects`, `ledger` | each written object | a read at each node | it is answered, current, and the same everywhere |
 //! | `locks`, `claims` | each lock and semaphore | an acquisition (`lock_probes`) | it is granted unless somebody may hold it |
@@ -51,6 +52,7 @@ mod probes;
 pub mod read_back;
 mod recent;
 pub mod recovery;
+mod rejections;
 #[doc(hidden)]
 pub mod replica_progress;
 mod replicas;

@@ -68,6 +68,8 @@ pub(super) struct CompletedCall<'a> {
     pub(super) period: Option<&'a QuietPeriod>,
     /// Whether it was denied a lock whose holder will lose it, so that it shows no outage.
     pub(super) is_busy_lock: bool,
+    /// Whether it was denied a lock that a client may hold, with or without a deadline.
+    pub(super) is_claimed_lock: bool,
     /// Whether a failure of this call could count towards a violation.
     pub(super) may_be_blamed: bool,
     /// The start of the current quiet period, and the last heal.

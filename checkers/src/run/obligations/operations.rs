@@ -441,15 +441,30 @@ impl OperationProgress {
             .any(|span| stalls.running_time(span) >= duration)
     }
 
-    /// A node at which the operation should be tried next, because it keeps failing at the others.
+    /// A node at which the operation should be tried next: it keeps failing at the others, or that node's
+    /// clients have stopped trying it during an outage.
     pub(super) fn find_detour(&self, now: Nanos) -> Option<&NodeId> {
-        let streak = self.overall.streak.as_ref()?;
         let is_old = |time: Nanos| now.saturating_sub(time) >= DETOUR_INTERVAL;
-        if self.is_served_by_each_node
-            || self.is_tied_to_session
-            || streak.failures < 3
-            || !is_old(streak.span.0)
-        {
+        if self.is_tied_to_session {
+            return None;
+        }
+        if self.is_served_by_each_node {
+            let is_neglected = |it: &AttemptSeries| {
+                it.outstanding == 0
+                    && is_old(it.last_completion)
+                    && it
+                        .streak
+                        .as_ref()
+                        .is_some_and(|it| it.duration() >= REPORTED_OUTAGE_MIN)
+            };
+            return self
+                .nodes
+                .iter()
+                .find(|it| is_neglected(it.1))
+                .map(|it| it.0);
+        }
+        let streak = self.overall.streak.as_ref()?;
+        if streak.failures < 3 || !is_old(streak.span.0) {
             return None;
         }
         let idle = self

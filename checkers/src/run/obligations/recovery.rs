@@ -93,6 +93,13 @@ pub(super) fn judge(record: &RunRecord, tracker: &ProgressTracker) -> Verdict {
         find_interrupted_outage(tracker)
             .into_iter()
             .chain(tracker.owed.clients.gap())
+            .chain(
+                tracker
+                    .owed
+                    .rejections
+                    .as_ref()
+                    .and_then(|it| it.gap.clone()),
+            )
             .chain((tracker.owed.majority.as_ref()).and_then(|it| it.find_gap(&tracker.stalls))),
     );
     match tracker.owed.service.first_latency {

@@ -31,7 +31,7 @@ struct Silence {
     failures: Option<Streak>,
     /// Until the last period, clients may be waiting for the lock of one that crashed.
     failures_without_locks: Option<Streak>,
-    has_indeterminate_call: bool,
+    last_indeterminate: Option<Nanos>,
     outstanding: BTreeMap<u64, Nanos>,
     answer: Option<(Nanos, Nanos)>,
 }
@@ -77,7 +77,7 @@ impl Obligations for Service {
                 (self.last_answer, self.unanswered) = (Some(call.completed), None);
                 silence.answer = silence.answer.or(call.period.map(|_| (call.invoked, end)));
             }
-            Some(_) if call.is_busy_lock => {
+            Some(_) if call.is_busy_lock || call.is_claimed_lock => {
                 self.unanswered = None;
                 if silence.answer.is_none() {
                     (silence.failures, silence.failures_without_locks) = (None, None);
@@ -93,7 +93,9 @@ impl Obligations for Service {
                     Streak::record(&mut self.unanswered, call, call.completed);
                 }
                 if silence.answer.is_none() && !is_unsent(reason) && !means_busy(call, reason) {
-                    silence.has_indeterminate_call |= matches!(call.outcome, Outcome::Info(_));
+                    if let Outcome::Info(_) = call.outcome {
+                        silence.last_indeterminate = Some(end);
+                    }
                     Streak::record(&mut silence.failures, call, end);
                     if !is_acquisition(call.operation.kind()) {
                         Streak::record(&mut silence.failures_without_locks, call, end);
@@ -142,7 +144,7 @@ impl Obligations for Service {
             None => format!("none of {} was acknowledged", pluralize(count, "operation")),
         };
         // Followers may reject everything, and the leader may have no client.
-        let is_proven = silence.has_indeterminate_call
+        let is_proven = silence.last_indeterminate >= Some(span.0 + waited / 2)
             || failures
                 .as_ref()
                 .is_none_or(|streak| streak.has_tried(&self.policy.nodes));

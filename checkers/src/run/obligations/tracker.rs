@@ -92,8 +92,10 @@ impl ProgressTracker {
         let last_successes: FxHashMap<_, _> = final_calls
             .map(|call| (&call.operation, call.invoked.index))
             .collect();
+        let last_fault = history.fault_events().last().map_or(0, |it| it.0);
         let stays_unreadable = |call: &Call| {
-            call.invoked.index > *last_successes.get(&call.operation).unwrap_or(&load_end)
+            call.invoked.time >= last_fault
+                && call.invoked.index > *last_successes.get(&call.operation).unwrap_or(&load_end)
         };
         let mut tracker = Self::new(policy);
         for (end, stall) in history.standstills() {
@@ -267,6 +269,7 @@ impl ProgressTracker {
             completed: time,
             period: period.as_ref(),
             is_busy_lock: false,
+            is_claimed_lock: false,
             may_be_blamed: false,
             quiet_since: self.period.as_ref().map(|period| period.start),
             last_heal: self.disruptions.last_heal,

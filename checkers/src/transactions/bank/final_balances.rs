@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tribunal_results::history::timeline::Disturbances;
 use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::{Call, History, Nanos, OperationKind, Scalar};
 
@@ -13,7 +14,6 @@ use super::ledger::TransferLedger;
 use crate::findings::contradiction::ProvenFinding;
 use crate::findings::explain::{describe_return, end_time, format_seconds, pluralize};
 use crate::findings::tally::{self, RankedFindings};
-use crate::history::disturbances::Disturbances;
 
 /// With this many different wrong answers from one node, the bank is not at rest.
 const CHANGING_MIN: usize = 3;
@@ -49,7 +49,7 @@ pub(super) fn check_final_balances(
         return unchecked("no read preceded the first transfer");
     };
     let mut ledger = TransferLedger::default();
-    let mut idle_since = Disturbances::new(history).calm_since(Nanos::MAX);
+    let mut idle_since = Disturbances::of(history).all.calm_since(Nanos::MAX);
     for call in [&initial.call].into_iter().chain(transfers) {
         ledger.observe(&call.operation, &call.outcome);
         idle_since = idle_since.max(end_time(call));

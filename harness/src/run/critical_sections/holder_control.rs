@@ -8,15 +8,17 @@ use std::time::Duration;
 use tribunal_nemesis::context::{Clients as _, HolderAction, HolderControl};
 use tribunal_nemesis::fabric::Fabric;
 use tribunal_nemesis::{FaultContext, Pending};
-use tribunal_results::Operation;
-use tribunal_results::history::holds::{HeldUntil, HolderStrike};
+use tribunal_results::history::holds::{HeldUntil, HolderStrike, stalled_time};
 use tribunal_results::history::times::REACTION_MAX;
+use tribunal_results::{EventBody, HistoryEvent, Operation};
 use tribunal_targets::target::AdapterState;
 
 use super::strikes::{StrikePhase, StrikeTerms, StruckHolder};
 use super::{CriticalSections, TAKEOVER_WAIT_MAX};
 use crate::cluster::Impairment;
 use crate::program::lock;
+use crate::run::recorder::HistoryObserver;
+use crate::run::stalls::time_left;
 
 #[derive(Debug)]
 pub(super) struct ActiveStrike {
@@ -60,10 +62,21 @@ impl CriticalSections {
     async fn finish_phase(&self, token: u64, phase: StrikePhase) {
         let limit =
             || self.with_strike(token, |it| it.holder.time_limit(phase, self.clock.now()))?;
-        if let Some(time) = limit() {
+        let (start, Some(time)) = (self.clock.now(), limit()) else {
+            return;
+        };
+        let remaining = || {
+            let now = self.clock.now();
+            let stalled =
+                self.with_strike(token, |it| stalled_time(&it.holder.stalls, start, now))?;
+            limit()
+                .and(Some(time_left(time, now - start, stalled)))
+                .filter(|it| !it.is_zero())
+        };
+        while let Some(time) = remaining() {
             self.wait_until(time, || limit().is_none()).await;
-            self.with_strike(token, |it| it.holder.end_phase(phase));
         }
+        self.with_strike(token, |it| it.holder.end_phase(phase));
     }
 
     /// Ends the holder's pause. Returns whether the driver has held back a call, which it now sends.
@@ -126,6 +139,16 @@ impl CriticalSections {
                 })
             }
         })
+    }
+}
+
+impl HistoryObserver for CriticalSections {
+    fn observe(&self, event: &HistoryEvent) {
+        if let EventBody::Machine(stall) = &event.body
+            && let Some(strike) = &mut lock(&self.state).strike
+        {
+            strike.holder.stalls.push((event.time, stall.clone()));
+        }
     }
 }
 

@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use tribunal_nemesis::context::HolderAction;
-use tribunal_results::history::holds::{HolderStrike, LOCK_LOST};
-use tribunal_results::{Nanos, Operation, Outcome};
+use tribunal_results::history::holds::{HolderStrike, LOCK_LOST, stalled_time};
+use tribunal_results::{MachineStall, Nanos, Operation, Outcome};
 
 use super::{TAKEOVER_WAIT_MAX, TAKEOVER_WAIT_MIN, is_acquisition, lock_name};
 use crate::program::clock::nanos;
@@ -49,6 +49,8 @@ pub(super) struct StruckHolder {
     asked_at: Nanos,
     /// Whether the holder has noticed its loss, has ended, or has claimed the lock too late.
     is_decided: bool,
+    /// The stalls of the machine since the strike.
+    pub(super) stalls: Vec<(Nanos, MachineStall)>,
 }
 
 impl StruckHolder {
@@ -59,6 +61,7 @@ impl StruckHolder {
             last_grant: None,
             asked_at: record.at,
             is_decided: false,
+            stalls: Vec::new(),
             record,
         }
     }
@@ -80,7 +83,12 @@ impl StruckHolder {
             StrikePhase::Resuming => return Some(TAKEOVER_WAIT_MIN),
             StrikePhase::Isolated => self.terms.overlap_max.unwrap_or_default(),
             StrikePhase::Reconnected => {
-                let left = Duration::from_nanos(self.record.notice_due?.saturating_sub(now));
+                let due = self.record.notice_due?.saturating_add(stalled_time(
+                    &self.stalls,
+                    self.record.at,
+                    now,
+                ));
+                let left = Duration::from_nanos(due.saturating_sub(now));
                 // A holder that is unsure now may claim the lock again when it has reconnected.
                 left.max(self.terms.patience * u32::from(self.record.is_asked))
             }
@@ -151,7 +159,7 @@ impl StruckHolder {
         let is_grant = is_acquisition(operation) && outcome.reason().is_none();
         if process == record.process {
             self.is_decided |= match outcome {
-                Outcome::Ok(_) => record.notice_due.is_some_and(|due| self.asked_at > due),
+                Outcome::Ok(_) => record.is_overdue(self.asked_at, &self.stalls),
                 Outcome::Fail(reason) => matches!(&*reason.code, LOCK_LOST | "precondition-failed"),
                 Outcome::Info(_) => true,
             };

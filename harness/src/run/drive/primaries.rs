@@ -42,6 +42,12 @@ impl Outcomes {
         served.max().map(|(_, node)| node)
     }
 
+    /// Whether the last server has failed much more often since then than this node has.
+    fn may_have_moved_to(&self, node: usize) -> bool {
+        self.last_server()
+            .is_some_and(|it| self.at(it).failures >= self.at(node).failures + FOLLOWER_REFUSALS)
+    }
+
     /// Records a call, and returns whether the node has proven to be a follower.
     fn record(&mut self, node: usize, call: u64, error: Option<&Reason>) -> bool {
         let is_served_elsewhere = self.last_server().is_some();
@@ -141,7 +147,11 @@ impl Primaries {
         };
         let mut keys = class.keys.iter();
         let of_key = keys.find(|(key, _)| Some(key) == operation.key());
+        let latest = class.overall.last_server();
         match of_key {
+            Some((_, outcomes)) if latest.is_some_and(|it| outcomes.may_have_moved_to(it)) => {
+                latest
+            }
             Some((_, outcomes)) if outcomes.last_server().is_some() => {
                 outcomes.choose(home, current)
             }

@@ -30,6 +30,13 @@ struct Tries {
     successful: u64,
 }
 
+/// The numbers of all tries, and of the successful ones.
+fn sum_tries(kinds: &BTreeMap<String, Tries>) -> (u64, u64) {
+    kinds
+        .values()
+        .fold((0, 0), |sum, it| (sum.0 + it.total, sum.1 + it.successful))
+}
+
 #[derive(Debug)]
 pub(super) struct EvidenceTracker {
     floor: EvidenceFloor,
@@ -164,14 +171,22 @@ impl EvidenceTracker {
             .unwrap_or_default()
     }
 
-    fn can_gain_evidence(&self) -> bool {
-        let sum = |kinds: &BTreeMap<String, Tries>| {
-            kinds.values().fold((0, 0), |sum, tries| {
-                (sum.0 + tries.total, sum.1 + tries.successful)
-            })
+    /// Whether further faults would only take the overtime that operations need.
+    pub(super) fn needs_calm(&self) -> bool {
+        self.is_making_up() || (self.next_check > Some(0) && !self.lacks_faults())
+    }
+
+    fn lacks_faults(&self) -> bool {
+        let (injected, effective) = sum_tries(&self.faults);
+        let is_lacking = |it: &Tries| {
+            it.successful < self.floor.faults_of_each && it.total - it.successful < FAULT_TRIES_MAX
         };
-        let ((calls, successes), (injected, effective)) =
-            (sum(&self.operations), sum(&self.faults));
+        self.faults.values().any(is_lacking)
+            || (self.needs_any_fault && effective == 0 && injected < FAULT_TRIES_MAX)
+    }
+
+    fn can_gain_evidence(&self) -> bool {
+        let (calls, successes) = sum_tries(&self.operations);
         if successes == 0 {
             return calls < OPERATION_TRIES_MAX;
         }
@@ -191,11 +206,7 @@ impl EvidenceTracker {
                 .operations
                 .values()
                 .any(|tries| tries.successful == 0 && is_promising(tries))
-            || self.faults.values().any(|tries| {
-                tries.successful < self.floor.faults_of_each
-                    && tries.total - tries.successful < FAULT_TRIES_MAX
-            })
-            || (self.needs_any_fault && effective == 0 && injected < FAULT_TRIES_MAX)
+            || self.lacks_faults()
             || (self.calls.len() < EVENTS_MAX && lacks_observations())
     }
 }

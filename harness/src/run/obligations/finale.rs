@@ -155,6 +155,16 @@ pub(in crate::run) async fn run_final_operations(
     loop {
         let (ok, total) = ok_and_total_counts(system.recorder);
         clients.run_for(time_limit, &mut *generator, stop).await;
+        // The final operations of a lock stay at one node, which may be a follower. Probes try all nodes.
+        if plan.takes_locks() && ok_and_total_counts(system.recorder).0 == ok {
+            probe(
+                monitor,
+                clients,
+                (ProbeScope::All, monitor.clock.now()),
+                stop,
+            )
+            .await;
+        }
         let (new_ok, new_total) = ok_and_total_counts(system.recorder);
         // Done if an operation succeeded, or if the generator had none.
         let is_done = new_ok > ok || new_total == total;

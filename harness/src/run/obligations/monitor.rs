@@ -186,11 +186,11 @@ impl HistoryObserver for ObligationMonitor {
 
 impl ProgressSource for ObligationMonitor {
     fn delays_next_fault(&self, waited: Duration) -> bool {
+        if lock(&self.evidence).needs_calm() {
+            return true;
+        }
         lock(&self.evidence).observe_wait(waited);
-        // On a busy machine, restarts would take most of the overtime.
-        let is_making_up = lock(&self.evidence).is_making_up();
-        is_making_up
-            || self.poll_wait(Waiter::NextFault, waited)
+        self.poll_wait(Waiter::NextFault, waited)
             || (waited < OBSERVATION_WAIT && lock(&self.coverage).has_unobserved_strike())
     }
 

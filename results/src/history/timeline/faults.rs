@@ -1,11 +1,10 @@
 //! When each fault was active, and whom it could reach.
 
 use std::collections::HashMap;
-use std::ops::RangeInclusive;
 
-use crate::history::endpoint::CLIENTS;
+use crate::history::fault::HOLDER;
 use crate::history::fault_type::FaultReach;
-use crate::{FaultEvent, FaultPhase, FaultSpan, History, Nanos, NodeId};
+use crate::{Call, FaultEvent, FaultPhase, FaultSpan, History, Nanos, NodeId};
 
 #[derive(Debug, Default)]
 pub struct FaultLog {
@@ -56,15 +55,14 @@ impl FaultLog {
         self.injected().map(FaultSpan::period)
     }
 
-    /// The faults that could affect a node, or the [`CLIENTS`], at any of these times. Clients are not told
-    /// apart: each may talk to any node, and wait for the lock of any other.
-    pub fn reaching(
-        &self,
-        endpoint: &str,
-        during: RangeInclusive<Nanos>,
-    ) -> impl Iterator<Item = &FaultSpan> {
+    /// The faults that were active during a call, and could reach its client.
+    pub fn reaching(&self, call: &Call) -> impl Iterator<Item = &FaultSpan> {
         self.injected().filter(move |span| {
-            span.from <= *during.end() && *during.start() <= span.end() && span.can_reach(endpoint)
+            call.completed.is_none_or(|it| span.from <= it.time)
+                && call.invoked.time <= span.end()
+                && span
+                    .list_struck_clients()
+                    .is_none_or(|it| it.contains(&call.process))
         })
     }
 }
@@ -90,18 +88,17 @@ impl FaultSpan {
         self.endpoints().any(|it| **it == *endpoint)
     }
 
-    /// What happens to a node also affects its peers, the nodes that depend on it, and their clients.
-    fn can_reach(&self, endpoint: &str) -> bool {
-        let is_client_link = |(from, to): &(NodeId, NodeId)| [&**from, &**to].contains(&CLIENTS);
-        match self.fault_type().reach() {
-            FaultReach::Holders => endpoint == CLIENTS,
-            FaultReach::Links
-                if !self.links.is_empty() && self.links.iter().all(is_client_link) =>
-            {
-                self.strikes(endpoint)
-            }
-            FaultReach::Nodes | FaultReach::Links | FaultReach::Anything => true,
-        }
+    /// The only clients that it could reach; `None` for all. What happens to a node or a link also affects the
+    /// peers and dependants, and a library may talk to any of them.
+    pub(super) fn list_struck_clients(&self) -> Option<Vec<u64>> {
+        let paused = self
+            .proof
+            .iter()
+            .filter_map(|it| it["clients"].as_array())
+            .flatten();
+        let holders = paused.chain(self.proof.iter().map(|it| &it[HOLDER]));
+        let clients = Vec::from_iter(holders.filter_map(|it| it["process"].as_u64()));
+        (self.fault_type().reach() == FaultReach::Holders && !clients.is_empty()).then_some(clients)
     }
 }
 

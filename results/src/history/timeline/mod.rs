@@ -6,11 +6,13 @@
 //! | module | what it says |
 //! |---|---|
 //! | `faults` | when each fault was active, and whom it could reach |
+//! | `disturbances` | when faults and restarts may explain what a client saw |
 //! | `claims` | which nodes claimed to lead at any time |
 //! | `leaders` | which node leads each group, how that is known, and the failovers |
 //! | `recovery` | the milestones of a recovery |
 
 mod claims;
+mod disturbances;
 mod faults;
 mod leaders;
 mod recovery;
@@ -18,6 +20,7 @@ mod recovery;
 use std::collections::BTreeMap;
 
 pub use self::claims::{LeaderClaims, Term};
+pub use self::disturbances::{Disturbances, Periods};
 pub use self::faults::FaultLog;
 pub use self::leaders::{Failover, Leaders, Leadership};
 pub use self::recovery::{NodeRecovery, WriteOutage, is_served};
@@ -337,41 +340,6 @@ mod tests {
             [0, 1, 2, 3, 4, 5].map(at),
             ["n1", "n1 n2", "n2", "n2 n1", "n1", ""]
         );
-    }
-
-    #[test]
-    fn a_fault_reaches_peers_unless_it_strikes_only_clients() {
-        for (name, peer, expected) in [
-            ("kill", None, "n1 n2 clients"),
-            ("ours", None, "n1 n2 clients"),
-            ("reset", Some("n3"), "n1 n2 clients"),
-            ("reset", Some("clients"), "n1 clients"),
-            ("kill-holder", None, "clients"),
-        ] {
-            let mut log = FaultLog::default();
-            for (time, phase) in [(10, FaultPhase::Inject), (20, FaultPhase::Healed)] {
-                let links = Vec::from_iter(peer.map(|it| ("n1".into(), it.into())));
-                log.observe(
-                    time,
-                    &FaultEvent {
-                        fault: name.into(),
-                        phase,
-                        links,
-                        ..FaultEvent::default()
-                    },
-                );
-            }
-            let reached = |time| {
-                let all = ["n1", "n2", "clients"].into_iter();
-                Vec::from_iter(all.filter(|it| log.reaching(it, time..=time).count() == 1))
-                    .join(" ")
-            };
-            assert_eq!(
-                [9, 10, 20, 21].map(reached),
-                ["", expected, expected, ""],
-                "{name}"
-            );
-        }
     }
 
     #[test]

@@ -56,11 +56,6 @@ pub struct NodeRecovery {
 }
 
 impl NodeRecovery {
-    /// Only [`ready`](Self::ready), which needs no calls; the end of time if the fault was never healed.
-    pub fn find_ready_time(fault: &FaultSpan, history: &History) -> Nanos {
-        ready_time(history, &Vec::from_iter(&fault.nodes), fault.end())
-    }
-
     /// `None` if the fault was never healed.
     pub fn after(fault: &FaultSpan, history: &History) -> Option<Self> {
         let mut victims = Vec::from_iter(fault.endpoints().filter(|it| ***it != *CLIENTS));

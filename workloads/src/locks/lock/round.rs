@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 use tribunal_checkers::locks::losses::LOCK_LOST;
+use tribunal_results::history::holds::HeldUntil;
 use tribunal_results::{
     Answer, LockGrant, Nanos, Operation, OperationKind, Outcome, Reason, Scalar,
 };
@@ -322,6 +323,8 @@ struct HolderStep {
 
 /// The pause before retrying a release that did not reach the lock manager.
 const RETRY_PAUSE: Nanos = 50_000_000;
+/// Without a lease, the retries outlast a restart, with growing pauses. With one, there is a single retry.
+const RETRIES_MAX: u32 = 20;
 
 /// A lock that a thread believes it holds, and the thread's remaining actions.
 #[derive(Clone, Debug, PartialEq)]
@@ -333,7 +336,9 @@ pub(super) struct HeldLock {
     /// The re-entry count: acquisitions that are not released yet.
     entries: u32,
     script: VecDeque<HolderStep>,
-    release_retried: bool,
+    release_retries: u32,
+    /// Whether nothing but a release frees the lock while its client lives.
+    needs_release: bool,
     probes_entry_count: bool,
     owes_extra_release: bool,
     stall: Option<StallPlan>,
@@ -372,7 +377,11 @@ impl HeldLock {
             lease_end: now.saturating_add(lease),
             entries: 1,
             script: script.iter().map(step).collect(),
-            release_retried: false,
+            release_retries: 0,
+            needs_release: matches!(
+                parameters.options.held_until,
+                HeldUntil::Release | HeldUntil::Session
+            ),
             probes_entry_count: parameters.probes_entry_count,
             owes_extra_release: false,
             stall: plan.stall,
@@ -474,18 +483,19 @@ impl HeldLock {
                 self.entries = self.entries.saturating_sub(1);
                 if self.entries == 0 && std::mem::take(&mut self.owes_extra_release) {
                     self.skip_to_release(now);
-                    (self.lease_end, self.release_retried) = (now, true);
+                    (self.lease_end, self.release_retries) = (now, RETRIES_MAX);
                 }
             }
             (Operation::Release { .. }, Outcome::Fail(reason)) => {
-                // If a release did not reach the lock manager, retry it once. After that, give up
-                // and let the lease expire.
-                if is_rejected_by_manager(reason) || self.release_retried {
+                let is_insistent = self.needs_release && is_unavailable(reason);
+                if is_rejected_by_manager(reason)
+                    || self.release_retries >= if is_insistent { RETRIES_MAX } else { 1 }
+                {
                     self.script.clear();
                 } else {
-                    self.release_retried = true;
+                    self.release_retries += 1;
                     self.script.push_front(HolderStep {
-                        at: now + RETRY_PAUSE,
+                        at: now + RETRY_PAUSE * Nanos::from(self.release_retries),
                         action: HolderAction::Leave,
                     });
                 }
@@ -528,6 +538,11 @@ impl HeldLock {
 
 const fn millis_to_nanos(ms: u64) -> Nanos {
     ms.saturating_mul(1_000_000)
+}
+
+fn is_unavailable(reason: &Reason) -> bool {
+    ["no-connection", "not-sent"].contains(&&*reason.code)
+        || matches!(reason.http_status(), Some(429 | 503))
 }
 
 /// Whether the lock manager refused the request, as opposed to never receiving it.

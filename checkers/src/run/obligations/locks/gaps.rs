@@ -1,6 +1,8 @@
 //! What a run did not show about the availability of its locks.
 
 use tribunal_results::Nanos;
+use tribunal_results::history::holds::HeldUntil;
+use tribunal_results::history::times::REPORTED_OUTAGE_MIN;
 use tribunal_results::verdict::gap::{Gap, GapKind};
 
 use super::{Lock, Locks};
@@ -15,6 +17,34 @@ impl Locks {
             format_seconds(lock.free.longest_wait?)
         );
         Some(Gap::new(GapKind::Hazard, text).with_subject("sleeping waiter"))
+    }
+
+    /// For how long a correct system may deny a lock that no client holds.
+    pub(super) fn patience_for_leak(&self, lock: &Lock) -> Nanos {
+        let terms = self.policy.locks;
+        match terms.held_until {
+            _ if terms.end_with_nodes || !terms.clients_may_renew => Nanos::MAX,
+            HeldUntil::NodeExit => Nanos::MAX,
+            HeldUntil::Session if self.cures.lost_at >= lock.granted.map(|it| it.0) => Nanos::MAX,
+            // A new leader may start each lease again, and some systems notice its end late.
+            _ if self.lease() < Nanos::MAX => self.lease().saturating_add(self.policy.limit / 4),
+            _ => REPORTED_OUTAGE_MIN,
+        }
+    }
+
+    fn find_cure(&self) -> Option<Gap> {
+        let (index, (from, to)) = self.cures.first?;
+        let text = format!(
+            "{} was denied from {} to {}, although no client held it, and was granted only after a client had been replaced",
+            self.all.get(index)?.name(),
+            format_seconds(from),
+            format_seconds(to),
+        );
+        let gap = Gap::new(GapKind::Hazard, text).with_subject("leaked lock");
+        Some(
+            gap.with_remedy("check whether a request that fails can keep the lock")
+                .required(),
+        )
     }
 
     fn find_idle_denial(&self) -> Option<Gap> {
@@ -80,6 +110,7 @@ impl Locks {
         .or(partial)
         .into_iter()
         .chain(for_leases)
+        .chain(self.find_cure())
         .chain(self.find_idle_denial())
         .chain(self.find_sleeping_waiter())
         .collect()
