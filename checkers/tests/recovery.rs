@@ -373,3 +373,35 @@ fn the_errors_of_followers_do_not_hide_that_of_a_stalled_leader() {
         "{facts:?}"
     );
 }
+
+#[test]
+fn lasting_rejections_prevent_a_pass_but_are_no_violation() {
+    type IsRejected = fn(u64, usize) -> bool;
+    let cases: [(IsRejected, bool); 5] = [
+        (|ms, _| ms > 2_000, true),
+        (|ms, _| ms > 3_000, true),
+        (|ms, node| ms > 2_000 && node == 1, true),
+        (|ms, _| (2_000..4_000).contains(&ms), false),
+        (|_, node| node > 0, false),
+    ];
+    for (index, (is_rejected, expected)) in cases.into_iter().enumerate() {
+        for code in ["status-429", Reason::REFUSAL] {
+            let events = simulate(0, |ms, is_write, node| {
+                register_call(
+                    is_write,
+                    (is_write && is_rejected(ms, node)).then_some(code),
+                )
+            });
+            let verdict = judge(events, &policy());
+            let has_gap = verdict
+                .gaps()
+                .iter()
+                .any(|it| it.text.contains("worked before a fault"));
+            assert_eq!(
+                (verdict.anomalies.len(), has_gap),
+                (0, expected),
+                "{index}: {code}"
+            );
+        }
+    }
+}

@@ -10,7 +10,6 @@
 //! | [`record`] | the files of a run directory, read and written |
 //! | [`campaign`] | many runs: repeated, proved, replayed, shrunk, compared |
 //! | [`explore`] | runs reference nodes in virtual time, through thousands of schedules |
-//! | `simulation` | tests the controller in virtual time, against a model |
 //! | [`init`] | generates the first files for a test of your own system |
 //! | `serve` | local web pages for browsing runs (feature `serve`) |
 //! | [`cli`] | the command line and its exit codes |
@@ -34,8 +33,6 @@ pub mod record;
 pub mod run;
 #[cfg(feature = "serve")]
 pub mod serve;
-#[cfg(test)]
-mod simulation;
 pub mod suite;
 pub mod test;
 mod vm;

@@ -184,12 +184,9 @@ fn find_errors(record: &RunRecord) -> Vec<CallError<'_>> {
             || (calm_since == 0 && probed.is_some() && call.node.as_ref() == probed);
         // A busy machine explains that the first success is late, but no error after it.
         let deadline = calm_since.saturating_add(recovery);
-        let extension = if has_served {
-            0
-        } else {
-            history.stood_still(calm_since, deadline)
-        };
-        let is_recovering = calm_since > 0 && from <= deadline.saturating_add(extension);
+        let extension = (!has_served).then(|| history.stood_still(calm_since, deadline));
+        let is_recovering =
+            calm_since > 0 && from <= deadline.saturating_add(extension.unwrap_or(0));
 
         let class = match classify_error(call, reason, &claims) {
             None => continue,
@@ -202,9 +199,9 @@ fn find_errors(record: &RunRecord) -> Vec<CallError<'_>> {
                 continue;
             }
             Some(ErrorClass::PresumedDecline) if is_recovering => continue,
+            Some(_) if is_recovering => ErrorClass::Relapse,
             // A request may time out while it waits for the lock of a struck holder.
             Some(ErrorClass::Excusable) if !disturbances.all.is_calm(from, to) => continue,
-            Some(_) if is_recovering => ErrorClass::Relapse,
             Some(ErrorClass::Unexpected)
                 if !has_served || is_near_election(history, start, from, recovery) =>
             {

@@ -363,11 +363,8 @@ async fn execute_plans(
             break;
         }
         if let Some(first) = unreachable.iter().find(|it| it.starts_like(plan)) {
-            note!(
-                "{}: not run, since it starts like {}",
-                plan.name,
-                first.name
-            );
+            let (name, first) = (&plan.name, &first.name);
+            note!("{name}: not run, since it starts like {first}");
             continue;
         }
         let run_context = RunContext {

@@ -36,6 +36,7 @@
 //! | [`leftovers`] | lists what could outlive a run, and removes it |
 //! | [`status`], [`logging`] | the progress display, and the log |
 //! | [`deterministic`], `guest`, `breakpoint` | runs in the deterministic machine: on the host, and inside |
+//! | `simulation` | tests all of this in virtual time, against a model |
 
 // Internal to the command line. Tests in Rust use `tribunal::Test`.
 #![doc(hidden)]
@@ -70,6 +71,8 @@ mod redact;
 mod report;
 mod requests;
 mod resources;
+#[cfg(test)]
+pub(crate) mod simulation;
 mod single_client;
 pub mod stalls;
 pub mod status;

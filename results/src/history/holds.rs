@@ -153,10 +153,7 @@ impl HolderStrike {
     /// Whether the holder no longer claimed the lock in the end.
     pub fn has_noticed(&self, history: &History) -> bool {
         self.list_answers(history).any(|it| is_loss(&it.outcome))
-            || self
-                .list_answers(history)
-                .last()
-                .is_some_and(|it| !it.is_ok())
+            || self.list_answers(history).last().is_some_and(Call::is_fail)
     }
 
     /// The calls that say whether the holder believes in its lock: renewals if it was asked, or else its release.

@@ -34,8 +34,6 @@ impl<'a> Attempt<'a> {
             // A client that crashed may hold a lock for ever, and adapters have their own words for
             // "busy". Whether a lock can still be acquired is an obligation of its own.
             Outcome::Fail(_) if is_acquisition(kind) && !is_outage => Self::Succeeded,
-            // No state of a register explains that.
-            _ if kind == OperationKind::Write => Self::Failed(reason),
             _ if is_served(outcome) => Self::Declined,
             Outcome::Info(_) if may_block(kind) && !is_outage => Self::Uninformative,
             _ => Self::Failed(reason),

@@ -89,19 +89,12 @@ pub(super) fn judge(record: &RunRecord, tracker: &ProgressTracker) -> Verdict {
             Verdict::valid(NAME, ready).with_gap(Gap::new(GapKind::UnprovenObligation, text))
         }
     };
-    let verdict = verdict.with_gaps(
-        find_interrupted_outage(tracker)
-            .into_iter()
-            .chain(tracker.owed.clients.gap())
-            .chain(
-                tracker
-                    .owed
-                    .rejections
-                    .as_ref()
-                    .and_then(|it| it.gap.clone()),
-            )
-            .chain((tracker.owed.majority.as_ref()).and_then(|it| it.find_gap(&tracker.stalls))),
-    );
+    let (owed, stalls) = (&tracker.owed, &tracker.stalls);
+    let verdict = verdict
+        .with_gaps(find_interrupted_outage(tracker))
+        .with_gaps(owed.clients.gap())
+        .with_gaps(owed.rejections.as_ref().and_then(|it| it.find_gap(stalls)))
+        .with_gaps(owed.majority.as_ref().and_then(|it| it.find_gap(stalls)));
     match tracker.owed.service.first_latency {
         Some(latency) => verdict.figure("first-answer-ms", latency / MILLISECOND),
         None => verdict,

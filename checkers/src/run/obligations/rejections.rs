@@ -1,102 +1,145 @@
-//! An operation that worked before a fault must not be throttled for ever afterwards.
+//! An operation that worked before a fault must not be rejected for ever afterwards.
 //!
-//! A correct server may throttle for any time, and an ambiguous answer may be a success. So such *rejections* are
-//! no outage. But the run waits for their end, and does not pass without it.
+//! A correct server may throttle or refuse a write for any time, and an ambiguous answer may be a success. So such
+//! *rejections* are no outage. But the run waits for their end, and does not pass without it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tribunal_results::history::timeline::is_served;
 use tribunal_results::verdict::gap::{Gap, GapKind};
-use tribunal_results::{Nanos, Reason};
+use tribunal_results::{Nanos, NodeId, OperationKind, Reason};
 
 use super::attempt::{is_throttled, kind_name};
 use super::obligation::{CompletedCall, Obligations, Wait};
 use super::outage::{Outage, describe_last_error};
-use super::periods::QuietPeriod;
+use super::periods::{QuietPeriod, Stalls};
 use super::streak::Streak;
 use crate::findings::explain::{format_seconds, pluralize};
 
-#[derive(Debug)]
+/// Fewer rejections in a row are normal under a rate limit.
+const REJECTIONS_MIN: u64 = 3;
+
+#[derive(Debug, Default)]
 pub(super) struct Rejections {
     limit: Nanos,
-    /// The kinds of operations that have been served.
+    /// The kinds of operations that have succeeded.
     kinds: BTreeMap<String, KindState>,
     /// One kind may need the result of another, as a compare-and-set does.
     last_rejection: Nanos,
-    pub(super) gap: Option<Gap>,
+    /// The streaks that no success has ended, with their kind, and whether it never worked again.
+    unended: Vec<(String, Streak, bool)>,
 }
 
 #[derive(Debug, Default)]
 struct KindState {
-    /// Whether it has been served in this quiet period.
-    is_served: bool,
-    /// The rejections of this period since then.
-    streak: Option<Streak>,
+    /// Whether it has worked in this quiet period.
+    has_worked: bool,
+    streaks: BTreeMap<NodeId, Streak>,
+    /// The nodes at which it succeeded before the first fault.
+    servers: BTreeSet<NodeId>,
 }
 
 impl Rejections {
-    pub(super) const fn new(limit: Nanos) -> Self {
+    pub(super) fn new(limit: Nanos) -> Self {
         Self {
             limit,
-            kinds: BTreeMap::new(),
-            last_rejection: 0,
-            gap: None,
+            ..Self::default()
         }
     }
 
     /// The kinds that are still rejected, with the time of their last attempt.
     pub(super) fn list_awaited(&self, wait: &Wait<'_>) -> impl Iterator<Item = (&String, Nanos)> {
         self.kinds.iter().filter_map(move |(name, kind)| {
-            let (first, last) = kind.streak.as_ref()?.span;
-            let is_open =
-                !kind.is_served && self.gap.is_none() && wait.is_before_deadline(first, self.limit);
-            (is_open && wait.expects_attempt(self.last_rejection)).then_some((name, last))
+            let is_open = |it: &&Streak| {
+                let is_expected = match kind.has_worked {
+                    true => it.span.0 <= wait.since && wait.expects_attempt(it.span.1),
+                    false => wait.expects_attempt(self.last_rejection),
+                };
+                is_expected && wait.is_before_deadline(it.span.0, self.limit)
+            };
+            let last = kind
+                .streaks
+                .values()
+                .filter(is_open)
+                .map(|it| it.span.1)
+                .max()?;
+            self.find_gap(wait.stalls).is_none().then_some((name, last))
         })
+    }
+
+    pub(super) fn find_gap(&self, stalls: &Stalls) -> Option<Gap> {
+        let (name, streak, _) = self
+            .unended
+            .iter()
+            .find(|(_, it, is_final)| *is_final || stalls.running_time(it.span) >= self.limit)?;
+        let text = format!(
+            "`{name}` worked before a fault, but not in {} from {} to {}{}",
+            pluralize(streak.failures as usize, "attempt"),
+            format_seconds(streak.span.0),
+            format_seconds(streak.span.1),
+            describe_last_error(Some(&streak.last_error)),
+        );
+        let gap = Gap::new(GapKind::Hazard, text).with_subject("lasting rejections");
+        Some(
+            gap.with_remedy("if that is a rate limit, lower `rate` or raise `recovery`")
+                .required(),
+        )
     }
 }
 
 impl Obligations for Rejections {
     fn end_call(&mut self, call: &CompletedCall<'_>) -> Vec<Outage> {
         let name = kind_name(call.operation);
-        let is_rejection = |it: &Reason| is_throttled(it) || it.code == Reason::AMBIGUOUS_ANSWER;
-        let served = KindState {
-            is_served: call.period.is_some(),
-            streak: None,
+        if call.outcome.reason().is_none() && !self.kinds.contains_key(name) {
+            self.kinds.insert(name.to_owned(), KindState::default());
+        }
+        let Some((kind, period)) = self.kinds.get_mut(name).zip(call.period) else {
+            return Vec::new();
         };
-        match (self.kinds.get_mut(name), call.period) {
-            (None, _) if is_served(call.outcome) => {
-                drop(self.kinds.insert(name.to_owned(), served))
-            }
-            (Some(kind), Some(_)) if is_served(call.outcome) => *kind = served,
-            (Some(kind), Some(period))
-                if period.follows_fault() && call.outcome.reason().is_some_and(is_rejection) =>
+        if !period.follows_fault() {
+            kind.servers
+                .extend(call.outcome.reason().is_none().then(|| call.node.clone()));
+            return Vec::new();
+        }
+        let is_rejected = match (call.outcome.reason(), call.operation.kind()) {
+            (None, _) => false,
+            (Some(reason), _)
+                if is_throttled(reason) || reason.code == Reason::AMBIGUOUS_ANSWER =>
             {
-                Streak::record(&mut kind.streak, call, call.completed);
-                self.last_rejection = call.completed;
+                true
             }
-            _ => {}
+            _ if !is_served(call.outcome) => return Vec::new(),
+            // A store that cannot write still finds that a value differs.
+            (_, OperationKind::Cas) => return Vec::new(),
+            // No state of a register explains a refused write.
+            (_, kind) => kind == OperationKind::Write,
+        };
+        let mut streak = kind.streaks.remove(call.node);
+        if is_rejected {
+            Streak::record(&mut streak, call, call.completed);
+            kind.streaks.extend(Some(call.node.clone()).zip(streak));
+            self.last_rejection = call.completed;
+        } else {
+            kind.has_worked = true;
+            // The other nodes may be followers.
+            kind.streaks.retain(|node, _| {
+                call.may_be_blamed
+                    && kind.servers.contains(node)
+                    && kind.servers.contains(call.node)
+            });
         }
         Vec::new()
     }
 
     fn end_period(&mut self, period: &QuietPeriod) -> Vec<Outage> {
         for (name, kind) in &mut self.kinds {
-            let KindState { is_served, streak } = std::mem::take(kind);
-            let is_final = period.end.is_none() && !is_served;
-            if let Some(streak) = streak.filter(|it| is_final || it.duration() >= self.limit) {
-                let text = format!(
-                    "`{name}` worked before a fault, but not in {} from {} to {}{}",
-                    pluralize(streak.failures as usize, "attempt"),
-                    format_seconds(streak.span.0),
-                    format_seconds(streak.span.1),
-                    describe_last_error(Some(&streak.last_error)),
-                );
-                let gap = Gap::new(GapKind::Hazard, text).with_subject("lasting rejections");
-                self.gap.get_or_insert(
-                    gap.with_remedy("if that is a rate limit, lower `rate` or raise `recovery`")
-                        .required(),
-                );
-            }
+            let is_final = !std::mem::take(&mut kind.has_worked) && period.end.is_none();
+            let streaks = std::mem::take(&mut kind.streaks);
+            let long = streaks.into_values().filter(|it| {
+                it.failures >= REJECTIONS_MIN && (is_final || it.duration() >= self.limit)
+            });
+            self.unended
+                .extend(long.map(|it| (name.clone(), it, is_final)));
         }
         Vec::new()
     }

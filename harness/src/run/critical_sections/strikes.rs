@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tribunal_nemesis::context::HolderAction;
 use tribunal_results::history::holds::{HolderStrike, LOCK_LOST, stalled_time};
+use tribunal_results::history::times::STALL_RECORDING_DELAY;
 use tribunal_results::{MachineStall, Nanos, Operation, Outcome};
 
 use super::{TAKEOVER_WAIT_MAX, TAKEOVER_WAIT_MIN, is_acquisition, lock_name};
@@ -159,7 +160,10 @@ impl StruckHolder {
         let is_grant = is_acquisition(operation) && outcome.reason().is_none();
         if process == record.process {
             self.is_decided |= match outcome {
-                Outcome::Ok(_) => record.is_overdue(self.asked_at, &self.stalls),
+                Outcome::Ok(_) => record.is_overdue(
+                    self.asked_at.saturating_sub(STALL_RECORDING_DELAY),
+                    &self.stalls,
+                ),
                 Outcome::Fail(reason) => matches!(&*reason.code, LOCK_LOST | "precondition-failed"),
                 Outcome::Info(_) => true,
             };

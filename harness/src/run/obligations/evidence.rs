@@ -42,6 +42,8 @@ pub(super) struct EvidenceTracker {
     floor: EvidenceFloor,
     /// Whether some fault must take effect, even if the floor asks for none of each kind.
     needs_any_fault: bool,
+    /// A step that waits postpones the end of the run, so it must not wait for that end.
+    has_schedule: bool,
     operations: BTreeMap<String, Tries>,
     faults: BTreeMap<String, Tries>,
     calls: Vec<HistoryEvent>,
@@ -78,6 +80,7 @@ impl EvidenceTracker {
             floor: plan.evidence.clone(),
             // More time adds no step to a schedule.
             needs_any_fault: plan.nemesis.has_auto_faults() && !plan.nemesis.faults.is_empty(),
+            has_schedule: !plan.nemesis.schedule.is_empty(),
             operations: declared
                 .map(|name| (name.clone(), Tries::default()))
                 .collect(),
@@ -173,7 +176,8 @@ impl EvidenceTracker {
 
     /// Whether further faults would only take the overtime that operations need.
     pub(super) fn needs_calm(&self) -> bool {
-        self.is_making_up() || (self.next_check > Some(0) && !self.lacks_faults())
+        self.is_making_up()
+            || (!self.has_schedule && self.next_check > Some(0) && !self.lacks_faults())
     }
 
     fn lacks_faults(&self) -> bool {

@@ -12,8 +12,10 @@ use crate::{History, Nanos, NodeState};
 pub struct Disturbances {
     /// Those that could reach any client.
     pub all: Periods,
-    /// Those that could reach every client.
+    /// The faults and the changes of nodes' states that could reach every client.
     shared: Periods,
+    /// The times from a node's restart until it is ready.
+    restarts: Periods,
     /// The faults that struck only some holders of locks, by client.
     own: BTreeMap<u64, Periods>,
 }
@@ -21,21 +23,25 @@ pub struct Disturbances {
 impl Disturbances {
     /// Ignores the start-up, which ends before the first call, and the teardown.
     pub fn of(history: &History) -> Self {
-        let (mut shared, mut starting) = (Vec::new(), BTreeMap::new());
-        for (time, event) in history.node_events() {
+        let first_call = history.calls().iter().find(|it| it.is_recorded());
+        let events = history
+            .node_events()
+            .iter()
+            .filter(|(time, _)| first_call.is_none_or(|it| *time > it.invoked.time));
+        let (mut shared, mut restarts, mut starting) = (Vec::new(), Vec::new(), BTreeMap::new());
+        for (time, event) in events {
             let is_teardown = event.state == NodeState::Stopped && SelfExit::of(event).is_none();
-            let since = starting
-                .remove(&event.node)
-                .or((!is_teardown).then_some(*time));
-            shared.extend(since.map(|since| (since, *time)));
+            shared.extend((!is_teardown).then_some((*time, *time)));
+            restarts.extend(starting.remove(&event.node).map(|since| (since, *time)));
             if event.state == NodeState::Starting {
                 starting.insert(&event.node, *time);
             }
         }
-        shared.extend(starting.into_values().map(|since| (since, Nanos::MAX)));
-        let first_call = history.calls().iter().find(|it| it.is_recorded());
-        shared.retain(|(_, end)| first_call.is_none_or(|it| *end > it.invoked.time));
-        let (mut all, mut own) = (shared.clone(), BTreeMap::<_, Vec<_>>::new());
+        restarts.extend(starting.into_values().map(|since| (since, Nanos::MAX)));
+        let (mut all, mut own) = (
+            [&shared[..], &restarts].concat(),
+            BTreeMap::<_, Vec<_>>::new(),
+        );
         for fault in FaultLog::of(history).injected() {
             all.push(fault.period());
             match fault.list_struck_clients() {
@@ -48,6 +54,7 @@ impl Disturbances {
         Self {
             all: Periods::new(all),
             shared: Periods::new(shared),
+            restarts: Periods::new(restarts),
             own: own
                 .into_iter()
                 .map(|(client, it)| (client, Periods::new(it)))
@@ -56,6 +63,7 @@ impl Disturbances {
     }
 
     /// When the disturbances end that have begun by `time`, and could reach this client; `None` if there are none.
+    /// Only the two ends of a restart count, since the other nodes may work again between them.
     pub fn last_end(&self, client: u64, time: Nanos) -> Option<Nanos> {
         let own = self.own.get(&client).and_then(|it| it.last_end(time));
         own.max(self.shared.last_end(time))
@@ -64,6 +72,7 @@ impl Disturbances {
     /// Whether one could reach this client between two times, or up to `grace` before.
     pub fn reaches(&self, client: u64, (from, to): (Nanos, Nanos), grace: Nanos) -> bool {
         self.last_end(client, to)
+            .max(self.restarts.last_end(to))
             .is_some_and(|end| from <= end.saturating_add(grace))
     }
 }

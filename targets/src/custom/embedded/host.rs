@@ -172,16 +172,16 @@ mod tests {
         let request = |f: &str, value: Json| json!({ "f": f, "key": "a", "value": value });
         let acquire = request("try-acquire", Json::Null);
         assert_eq!(
-            release_for(acquire.clone(), &json!({ "type": "fail" })),
+            release_for(acquire.clone(), &json!({ "id": 1, "type": "fail" })),
             None
         );
-        let ok = json!({ "type": "ok" });
+        let ok = json!({ "id": 1, "type": "ok" });
         assert_eq!(release_for(request("read", Json::Null), &ok), None);
         assert_eq!(
             release_for(acquire, &ok),
             Some(request("release", Json::Null))
         );
-        let granted = json!({ "type": "ok", "value": { "token": 7 } });
+        let granted = json!({ "id": 1, "type": "ok", "value": { "token": 7 } });
         assert_eq!(
             release_for(
                 request("acquire-permits", json!({ "permits": 2 })),

@@ -79,11 +79,13 @@ impl Cures {
         }
     }
 
-    /// `patience` is how long the system may take to free the lock by itself.
-    pub(super) fn record_grant(&mut self, lock: usize, patience: Nanos) {
+    /// `patience` is how long the system may take to free the lock by itself. A closed client may keep it for `lease`.
+    pub(super) fn record_grant(&mut self, lock: usize, patience: Nanos, lease: Nanos) {
         self.denials.remove(&lock);
         let is_cured = |(from, to): &(Nanos, Nanos)| {
-            to.saturating_sub(*from) >= patience && *to <= self.replaced_at + OFFER_TIME
+            to.saturating_sub(*from) >= patience
+                && *from < self.replaced_at
+                && *to <= self.replaced_at + lease + OFFER_TIME
         };
         self.first = self
             .first

@@ -26,8 +26,11 @@ impl Locks {
             _ if terms.end_with_nodes || !terms.clients_may_renew => Nanos::MAX,
             HeldUntil::NodeExit => Nanos::MAX,
             HeldUntil::Session if self.cures.lost_at >= lock.granted.map(|it| it.0) => Nanos::MAX,
-            // A new leader may start each lease again, and some systems notice its end late.
-            _ if self.lease() < Nanos::MAX => self.lease().saturating_add(self.policy.limit / 4),
+            // A new leader may start each lease again, and some systems notice its end late. But clients are
+            // replaced after half of the limit.
+            _ if self.lease() < Nanos::MAX => {
+                self.lease().min(self.policy.limit / 8) + self.policy.limit / 4
+            }
             _ => REPORTED_OUTAGE_MIN,
         }
     }

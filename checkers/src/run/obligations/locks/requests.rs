@@ -11,8 +11,11 @@ use crate::run::obligations::streak::Streak;
 
 impl Locks {
     pub(super) fn record_grant(&mut self, index: usize, call: &CompletedCall<'_>, permits: u32) {
-        self.cures
-            .record_grant(index, self.patience_for_leak(&self.all[index]));
+        self.cures.record_grant(
+            index,
+            self.patience_for_leak(&self.all[index]),
+            self.awaited_lease().unwrap_or(0),
+        );
         let (lease, goal) = (self.lease(), self.probed_permits(&self.all[index]));
         let capacity = self.capacity(&self.all[index]);
         if self.all[index]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::Planner;
 use crate::campaign::search::behaviour::BehaviourCoverage;
 use crate::run::Measuring;
-use crate::simulation::{Case, Simulation};
+use crate::run::simulation::{Case, Simulation};
 
 /// Searches each model for this long, or until the first violation.
 fn check_searches(seeds: Range<u64>, time: Duration) {

@@ -139,10 +139,8 @@ impl SimulatedRun {
 
     pub(super) fn expectation(&self) -> Expectation {
         use Expectation::{NoPass, NoViolation, NoWrongAnswer, Pass, Unknown, Violation};
-        let (is_steady, recovery) = (
-            self.case.stalls.is_none(),
-            self.plan.recovery.0.as_millis() as Millis,
-        );
+        let is_steady = self.case.stalls.is_none();
+        let recovery = self.plan.recovery.0.as_millis() as Millis;
         let has_seen = |sighting| self.times_of(sighting).next().is_some();
         // A stall, or another violation that ends the run, can leave a deadline undecided.
         let overdue = |names| {

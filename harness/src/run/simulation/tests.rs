@@ -1,3 +1,5 @@
+//! Fixed seeds for each change, and fresh ones for the nightly job.
+
 use std::ops::Range;
 
 use super::case::Case;
@@ -91,7 +93,7 @@ fn fresh_seeds_are_judged_correctly() {
 
 #[test]
 fn a_seed_repeats_its_calls_and_faults() {
-    for seed in [1, 2] {
+    for seed in [21, 100] {
         let [first, second] =
             [seed; 2].map(|it| Simulation::new(Case::draw(it)).run_suite().history);
         assert!(first.calls() == second.calls(), "seed {seed}");
