@@ -308,10 +308,13 @@ impl OperationProgress {
     /// Returns the outages that last until the end of the period.
     fn end_period(&mut self, period: &QuietPeriod) -> Vec<Outage> {
         let duration_min = REPORTED_OUTAGE_MIN.min(self.limit);
+        // The next fault may come before a node is tried again that failed only while all did.
+        let resumed = period.end.and(self.overall.answered).map_or(0, |it| it.0);
         // An outage at all nodes makes those at single nodes redundant.
         let mut outages = match self.find_outage(None, &self.overall, period, self.limit) {
             Some(outage) => vec![outage],
             None => (self.judged_series())
+                .filter(|(_, series)| series.last_failure >= resumed)
                 .filter_map(|(node, series)| self.find_outage(node, series, period, duration_min))
                 .collect(),
         };

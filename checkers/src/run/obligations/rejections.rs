@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tribunal_results::history::timeline::is_served;
 use tribunal_results::verdict::gap::{Gap, GapKind};
-use tribunal_results::{Nanos, NodeId, OperationKind, Reason};
+use tribunal_results::{Nanos, NodeId, OperationKind, Outcome, Reason};
 
-use super::attempt::{is_throttled, kind_name};
+use super::attempt::{is_outage, is_throttled, kind_name};
 use super::obligation::{CompletedCall, Obligations, Wait};
 use super::outage::{Outage, describe_last_error};
 use super::periods::{QuietPeriod, Stalls};
@@ -26,6 +26,8 @@ pub(super) struct Rejections {
     kinds: BTreeMap<String, KindState>,
     /// One kind may need the result of another, as a compare-and-set does.
     last_rejection: Nanos,
+    /// The code of the last release that a node rejected. For a request, it cannot mean that the lock is taken.
+    release_error: Option<String>,
     /// The streaks that no success has ended, with their kind, and whether it never worked again.
     unended: Vec<(String, Streak, bool)>,
 }
@@ -90,6 +92,13 @@ impl Rejections {
 impl Obligations for Rejections {
     fn end_call(&mut self, call: &CompletedCall<'_>) -> Vec<Outage> {
         let name = kind_name(call.operation);
+        if let (OperationKind::Release | OperationKind::ReleasePermits, Outcome::Fail(reason)) =
+            (call.operation.kind(), call.outcome)
+            && !is_served(call.outcome)
+            && !is_outage(reason)
+        {
+            self.release_error = Some(reason.code.clone());
+        }
         if call.outcome.reason().is_none() && !self.kinds.contains_key(name) {
             self.kinds.insert(name.to_owned(), KindState::default());
         }
@@ -105,6 +114,13 @@ impl Obligations for Rejections {
             (None, _) => false,
             (Some(reason), _)
                 if is_throttled(reason) || reason.code == Reason::AMBIGUOUS_ANSWER =>
+            {
+                true
+            }
+            (Some(reason), _)
+                if call.is_claimed_lock
+                    && !call.is_busy_lock
+                    && self.release_error.as_ref() == Some(&reason.code) =>
             {
                 true
             }

@@ -112,6 +112,16 @@ impl EvidenceTracker {
             });
         }
         let (tries, is_success) = match &event.body {
+            EventBody::Complete(operation, outcome)
+                if outcome
+                    .reason()
+                    .is_some_and(|it| it.http_status() == Some(429)) =>
+            {
+                self.operations
+                    .entry(operation.name().to_owned())
+                    .or_default();
+                return;
+            }
             EventBody::Complete(operation, outcome) => (
                 Some(
                     self.operations

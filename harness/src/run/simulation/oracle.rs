@@ -120,6 +120,11 @@ impl SimulatedRun {
             .unwrap_or(0)
     }
 
+    /// After a stall, a request may have timed out, and so may hold the lock.
+    fn has_shown_leak(&self, recovery: Millis) -> bool {
+        self.case.stalls.is_none() && self.longest_streak(Sighting::LeakedLock) > recovery * 2 / 5
+    }
+
     fn keeps_limits(&self) -> bool {
         let case = &self.case;
         let election = if case.nodes > 1 { case.election } else { 0 };
@@ -193,9 +198,7 @@ impl SimulatedRun {
             Some(Defect::FreesAll) if has_seen(Sighting::StolenLock) && strikes_only_holders => {
                 NoPass
             }
-            Some(Defect::Leaks) if self.longest_streak(Sighting::LeakedLock) > recovery * 2 / 5 => {
-                NoPass
-            }
+            Some(Defect::Leaks) if self.has_shown_leak(recovery) => NoPass,
             Some(_)
                 if self.sightings.iter().any(
                     |it| matches!(it.1, Sighting::FalseClaim(time) if time > recovery + 5),

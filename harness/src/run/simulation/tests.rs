@@ -66,7 +66,8 @@ fn a_sample_of_defects_is_found() {
         (2742, Violation, "double-hold"),
         (100, Insufficient, "no fault could reach"),
         (1136, Insufficient, "worked before a fault"),
-        (1878, Insufficient, "after a client had been replaced"),
+        (1878, Insufficient, "until a client was replaced"),
+        (4285, Insufficient, "worked before a fault"),
     ]);
 }
 
@@ -74,7 +75,7 @@ fn a_sample_of_defects_is_found() {
 #[test]
 fn a_sample_of_correct_models_passes() {
     assert_results(
-        &[153, 407, 449, 1226, 1325, 1471, 1976].map(|it| (it, ResultClass::Pass, "nothing wrong")),
+        &[153, 449, 1226, 1325, 1471, 5321].map(|it| (it, ResultClass::Pass, "nothing wrong")),
     );
 }
 

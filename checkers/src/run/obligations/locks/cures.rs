@@ -59,9 +59,16 @@ impl Cures {
         lock: usize,
         call: &CompletedCall<'_>,
         is_explained: bool,
+        patience: Nanos,
     ) {
         if is_explained {
-            self.streaks.remove(&lock);
+            // An indeterminate request explains the denials after it, but not those before.
+            let is_hidden = |(from, to): &(Nanos, Nanos)| {
+                to.saturating_sub(*from) >= patience && self.lost_at > Some(*from)
+            };
+            self.first = self
+                .first
+                .or(Some(lock).zip(self.streaks.remove(&lock).filter(is_hidden)));
         }
         match call.outcome {
             Outcome::Fail(reason) if self.busy_codes.contains(&reason.code) && !is_explained => {

@@ -38,7 +38,7 @@ impl Locks {
     fn find_cure(&self) -> Option<Gap> {
         let (index, (from, to)) = self.cures.first?;
         let text = format!(
-            "{} was denied from {} to {}, although no client held it, and was granted only after a client had been replaced",
+            "{} was denied from {} to {}, although no client held it, until a client was replaced",
             self.all.get(index)?.name(),
             format_seconds(from),
             format_seconds(to),

@@ -66,6 +66,7 @@ impl Locks {
             call.period.map(|period| self.grace_end(period)),
             self.awaited_lease(),
         );
+        let patience = self.patience_for_leak(&self.all[index]);
         let (ends_session, lock) = (self.ends_session(call), &mut self.all[index]);
         let needed = lock
             .claims
@@ -105,7 +106,7 @@ impl Locks {
             }
         }
         self.cures
-            .record_denial(index, call, lock.failures.is_none());
+            .record_denial(index, call, lock.failures.is_none(), patience);
         if lock.is_semaphore && lock.granted.is_none() && !is_explained && self.lease.is_some() {
             self.unused.record_denial(call);
         }
