@@ -134,6 +134,24 @@ fn locks_are_a_violation_exactly_if_a_permit_has_leaked() {
 }
 
 #[test]
+fn a_release_that_frees_nothing_is_a_gap_although_the_lease_ends() {
+    for (denials, expected) in [(5, false), (45, true)] {
+        let (mut run, lock) = (Run::new(1, |_| {}), Scalar::Int(1));
+        let acquire = Operation::TryAcquire { lock: lock.clone() };
+        let grant = Outcome::Ok(Answer::Grant(LockGrant {
+            token: 1,
+            lease_ms: 500,
+        }));
+        run.answer(acquire.clone(), &grant);
+        run.answer(Operation::Release { lock, token: 1 }, &DONE);
+        (0..denials).for_each(|_| run.answer(acquire.clone(), &fail("held")));
+        run.answer(acquire, &grant);
+        let (_, text) = run.judge();
+        assert_eq!(text.contains("no client held it"), expected, "{text}");
+    }
+}
+
+#[test]
 fn a_lock_that_may_rightly_be_held_is_a_gap() {
     for (lease_ms, may_renew, expected) in [
         (LockGrant::UNLIMITED, false, "for ever"),

@@ -5,7 +5,7 @@ use tribunal_checkers::run::recovery::{
 };
 use tribunal_results::{
     Answer, EventBody, FaultEvent, FaultPhase, History, HistoryEvent, MachineStall, Operation,
-    Outcome, Process, Reason, RunRecord, Scalar, Validity, Verdict,
+    OperationKind, Outcome, Process, Reason, RunRecord, Scalar, Validity, Verdict,
 };
 
 use crate::random::Lcg;
@@ -372,6 +372,42 @@ fn the_errors_of_followers_do_not_hide_that_of_a_stalled_leader() {
         facts.contains(&"Calls at n1 failed; last error: stalled".to_owned()),
         "{facts:?}"
     );
+}
+
+#[test]
+fn only_the_data_excuses_an_update_that_is_refused_for_ever() {
+    let key = Scalar::Int(1);
+    let transfer = serde_json::json!({ "from": 1, "to": 2, "amount": 5 });
+    let guarded = serde_json::json!({ "value": 1, "token": 7 });
+    for (kind, argument, is_excused) in [
+        (OperationKind::Increment, 1.into(), false),
+        (OperationKind::Append, 1.into(), false),
+        (OperationKind::Enqueue, 1.into(), false),
+        (OperationKind::Add, 1.into(), false),
+        (OperationKind::Transfer, transfer, false),
+        (OperationKind::GuardedWrite, guarded, false),
+        (OperationKind::Remove, 1.into(), true),
+        (OperationKind::Cas, serde_json::json!([1, 2]), true),
+    ] {
+        let update = Operation::parse(kind, Some(key.clone()), Some(argument)).unwrap();
+        // A correct system refuses two of five updates.
+        for is_jammed in [false, true] {
+            let events = simulate(0, |ms, is_write, _| {
+                let is_refused = (is_jammed && ms > 2_000) || ms % 100 >= 60;
+                let (_, outcome) = register_call(true, is_refused.then_some("precondition-failed"));
+                if is_write {
+                    (update.clone(), outcome)
+                } else {
+                    register_call(false, None)
+                }
+            });
+            let gaps = judge(events, &policy()).gaps();
+            let has_gap = gaps
+                .iter()
+                .any(|it| it.text.contains("worked before a fault"));
+            assert_eq!(has_gap, is_jammed && !is_excused, "{kind}");
+        }
+    }
 }
 
 #[test]

@@ -1,8 +1,8 @@
 //! Answers whose meaning the suite does not state are gaps.
 
 use serde_json::{Value as Json, json};
-use tribunal_results::RunRecord;
 use tribunal_results::history::journal;
+use tribunal_results::{RunRecord, Validity};
 
 use crate::random::check;
 
@@ -49,6 +49,9 @@ fn a_plain_refusal_is_a_gap_only_if_the_value_certainly_matched() {
     for (calls, expected) in [
         ("1 20 30 cas [5,6] fail status-409", Some(false)),
         ("1 20 30 cas [5,6] fail mismatch", Some(false)),
+        ("1 20 30 cas [5,6] fail refusal", Some(false)),
+        ("1 20 30 cas [5,6] fail key-does-not-exist", Some(false)),
+        ("1 20 30 cas [5,6] fail txn-conflict", None),
         ("1 20 30 cas [4,6] fail status-409", None),
         ("1 9 30 cas [5,6] fail status-409", None),
         ("1 20 30 cas [5,6] fail status-503", None),
@@ -100,6 +103,22 @@ fn a_renewal_without_a_lease_prevents_a_pass_if_the_verdict_depends_on_it() {
             expected,
             "{calls}"
         );
+    }
+}
+
+#[test]
+fn a_refusal_within_a_lease_without_a_token_is_undecided() {
+    let grant =
+        r#"0 1 2 try-acquire null ok {"lease_ms":500}; 0 3 4 renew null ok {"lease_ms":500}"#;
+    for operation in ["release", "renew"] {
+        for (at, expected) in [(100, Validity::Unknown), (600, Validity::Valid)] {
+            let calls = format!("{grant}; 0 {at} {at} {operation} null fail precondition-failed");
+            assert_eq!(
+                check("leases", &record(&calls)).validity,
+                expected,
+                "{calls}"
+            );
+        }
     }
 }
 

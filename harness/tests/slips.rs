@@ -31,6 +31,33 @@ fn results_and_refusals_are_read_from_the_body() {
 }
 
 #[test]
+fn a_new_login_begins_a_new_causal_session() {
+    let suite = suite_with("/raw/", "/private/")
+        .replace(": register", ": causal")
+        .replace(
+            "http:",
+            "http:\n            login: { method: PUT, path: /kv/login }",
+        );
+    let run = Run::new();
+    run.assert_yaml(&suite, exit(0, &[]));
+    let file = std::fs::read(run.latest("slips").join("history.jsonl")).unwrap();
+    let history = tribunal_results::history::journal::read(&file[..])
+        .unwrap()
+        .history;
+    let mut logged_out = Vec::new();
+    for call in history.calls() {
+        assert!(!logged_out.contains(&call.process), "{call}");
+        let reason = call.outcome.reason();
+        logged_out.extend(
+            reason
+                .filter(|it| it.code == "status-401")
+                .map(|_| call.process),
+        );
+    }
+    assert!(!logged_out.is_empty());
+}
+
+#[test]
 fn a_wrong_path_recurs_with_one_client_and_shows_no_secret() {
     let (run, secret) = (Run::new(), "Zx81kQp0vLm27Rt5");
     let suite = suite_with("/raw/{{key}}", &["/row/{{key}}?password=", secret].concat());

@@ -29,8 +29,8 @@ define_checker! {
     anomalies: &["lease-cut-short", "expired-lease-honoured"],
     blind_to: "leases that end too early or too late by less than the response latency plus the \
                allowed clock drift; expired leases that are honoured while no other client is \
-               granted the lock; wrongly refused releases and renewals, if grants have no tokens or \
-               the error code is not `precondition-failed`",
+               granted the lock; wrongly refused releases and renewals, if the error code is not \
+               `precondition-failed`; without tokens, they leave the verdict unknown",
     check: |record, _| stream::fold(LeasesFold::new(&record.assume), &record.history),
     fold: |assume, _| Box::new(LeasesFold::new(assume)),
 }
@@ -44,6 +44,8 @@ struct LeasesFold {
     releasing: FxHashMap<(usize, u64), usize>,
     renewed: usize,
     refused: usize,
+    /// The refusals within a lease that has no token.
+    unjudged: usize,
     other_failures: usize,
     /// For each lock, how many of its lapses (periods in which an expired lease was still honoured)
     /// have already been checked.
@@ -71,6 +73,7 @@ impl LeasesFold {
             releasing: FxHashMap::default(),
             renewed: 0,
             refused: 0,
+            unjudged: 0,
             other_failures: 0,
             lapses: Vec::new(),
             findings: Vec::new(),
@@ -91,9 +94,6 @@ impl LeasesFold {
         else {
             return None;
         };
-        if token == LockGrant::NO_TOKEN {
-            return None;
-        }
         let hold = match (event, change) {
             (CallEvent::Called(_), Some(HoldChange::ReleaseInvoked(at))) => {
                 self.releasing.insert((lock_index, call.process), at);
@@ -112,8 +112,9 @@ impl LeasesFold {
         }
         let at = hold.or_else(|| lock.active_hold(call.process, token))?;
         let lease = lock.holds.get(at)?;
-        lease.token.filter(|held| *held == token)?;
-        self.refused += 1;
+        if lease.token.unwrap_or(LockGrant::NO_TOKEN) != token {
+            return None;
+        }
         let now = holds::completion_point(call);
         // An earlier release may have ended the hold.
         let may_be_released = lease
@@ -121,6 +122,12 @@ impl LeasesFold {
             .is_some_and(|release_invoked| release_invoked < holds::invocation_point(call));
         // The refusal is wrong only if it completed before the earliest end of the lease.
         let live = !may_be_released && now.0 < lease.leased_until;
+        // Without a token, the system may know the holder by a connection that has been replaced.
+        if lease.token.is_none() {
+            self.unjudged += usize::from(live);
+            return None;
+        }
+        self.refused += 1;
         let CallEvent::Returned(refused) = event else {
             return None;
         };
@@ -214,6 +221,12 @@ impl HistoryFold for LeasesFold {
             };
             let anomalies = holds::describe_listed_findings(self.findings.iter(), describe_finding);
             Verdict::proven(NAME, anomalies, self.findings.len() as u64)
+        } else if self.unjudged > 0 {
+            let text = format!(
+                "{} of a holder got `{NOT_HELD}` within its lease, which cannot be judged without tokens",
+                explain::pluralize(self.unjudged, "call")
+            );
+            Verdict::unknown(NAME, "insufficient", text)
         } else if self.renewed + self.refused == 0 {
             let text = "no renewal was accepted, and no renewal or release was refused with \
                         `precondition-failed`";

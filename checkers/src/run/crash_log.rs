@@ -899,7 +899,11 @@ mod tests {
                 verdict.gaps().len(),
             )
         };
-        for line in ["  fatal: true", "FATAL lost a connection"] {
+        for line in [
+            "  fatal: true",
+            "FATAL lost a connection",
+            "Error: no query after a fatal error.",
+        ] {
             assert_eq!(judge(line, "ok", "stopped"), (false, 1));
             assert_eq!(judge(line, "ok", "died"), (true, 0));
             assert_eq!(judge(line, "fail", "stopped"), (true, 0));
@@ -907,6 +911,7 @@ mod tests {
         for line in [
             "FATAL corrupt page",
             "FATAL: ThreadSanitizer",
+            "fatal error: concurrent map writes",
             "panic: connection refused",
         ] {
             assert_eq!(judge(line, "ok", "stopped"), (true, 0), "{line}");

@@ -10,18 +10,20 @@ const DECLINES: &[&str] = &[
     "not the primary", "not writable primary", "not master", "conflict", "busy", "ebusy", "deadlock",
     "could not serialize",
 ];
-const TIMEOUTS: &[&str] = &["timeout", "time out", "timed out", "deadline"];
+const TIMEOUTS: &[&str] = &["timeout", "time out", "timed out", "etimedout", "deadline"];
 /// Like timeouts, these mark errors that an overloaded machine or an idle connection can cause.
 #[rustfmt::skip]
 const DISRUPTIONS: &[&str] = &[
     "never returned", "no answer", "unavailable", "connect", "connectivity", "disconnect", "reconnect", "connector",
     "epipe", "refused", "closed", "broken pipe", "hang up",
-    "eof", "overload", "too many requests", "try again",
+    "eof", "overload", "too many requests", "try again", "incomplete read", "cancel", "cancelled",
+    "econnrefused", "econnreset", "econnaborted", "enotconn",
 ];
 /// The words within constants such as `WSAECONNRESET`, which have no separators.
 #[rustfmt::skip]
-const CONSTANT_PARTS: [(&str, &str); 4] = [
+const CONSTANT_PARTS: [(&str, &str); 5] = [
     ("CONN", "connect"), ("TIMEOUT", "timeout"), ("TIMEDOUT", "timeout"), ("TRYAGAIN", "try again"),
+    ("EOFError", "eof"),
 ];
 const ENDINGS: &[&str] = &["", "s", "ed", "ing", "ion", "ions"];
 /// The exceptions that only a mistake in a program raises.
@@ -33,13 +35,14 @@ const MISTAKES: &[&str] = &[
     "ConcurrentModificationException", "IndexOutOfBoundsException", "NullPointerException",
     "StringIndexOutOfBoundsException", "IndexOutOfRangeException", "InvalidCastException",
     "NullReferenceException", "KeyNotFoundException", "AssertionError", "NotImplementedError", "RangeError",
+    "LookupError", "NoSuchMethodError", "NoSuchFieldError", "NoClassDefFoundError", "AbstractMethodError",
 ];
 /// Go, Rust and JavaScript describe such mistakes in these words.
 #[rustfmt::skip]
 const MISTAKE_MESSAGES: &[&str] = &[
     "nil pointer dereference", "index out of range", "slice bounds out of range", "entry in nil map",
     "integer divide by zero", "interface conversion", "index out of bounds", "on a `None` value",
-    "Cannot read properties of", " with overflow",
+    "Cannot read properties of", " with overflow", "runtime error: ", "on closed channel", "of closed channel",
 ];
 /// The Fetch standard reports network errors as a `TypeError`.
 const NETWORK_TYPE_ERRORS: &[&str] = &[
@@ -106,10 +109,13 @@ mod tests {
         let declines = "NotLeaderException|NOT_LEADER|lost leadership|redirected|SQLITE_BUSY|WriteConflict|DuplicateKeyError: conflict";
         let transients = "read ECONNRESET|EOFError|unexpected EOF|SocketTimeoutException|RemoteDisconnected|\
             ConnectionResetError|BrokenPipeError|TypeError: fetch failed|ETIMEDOUT|Overloaded|\
-            ZCONNECTIONLOSS|ESOCKETTIMEDOUT|TRYAGAIN|ClientConnectorError|TypeError: terminated";
+            ZCONNECTIONLOSS|ESOCKETTIMEDOUT|TRYAGAIN|ClientConnectorError|TypeError: terminated|\
+            {error,econnrefused}|:etimedout|SSLEOFError|http.client.IncompleteRead|context canceled";
         let neither = "no leaderboard|x instanceof y|busybox|unclosed file|adapter.py|KeyError: 'leader'|\
             AttributeError: no attribute 'connect'|java.lang.NullPointerException: timeout|index out of range in leader.go|\
-            AssertionError: two leaders|Cannot read properties of undefined (reading 'leader')";
+            AssertionError: two leaders|Cannot read properties of undefined (reading 'leader')|\
+            panic: send on closed channel|runtime error: hash of unhashable type leader|LookupError: leader|\
+            NoSuchMethodError: Client.connect()|NoClassDefFoundError: com/x/Connection";
         for (texts, expected) in [
             (declines, (true, false)),
             (transients, (false, true)),

@@ -2,13 +2,12 @@
 //! are calls that were never sent.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tribunal_results::history::suspensions::{MACHINE_STALLED, Suspensions};
 use tribunal_results::history::timeline::{Disturbances, LeaderClaims};
 use tribunal_results::history::times::{DEFAULT_RECOVERY, LEADER_REPORT_DELAY};
 use tribunal_results::operation::client_failure::ClientFailure;
-use tribunal_results::operation::reply::ReplyShape;
 use tribunal_results::operation::test_command::TestCommand;
 use tribunal_results::text::{clip, join, list_first};
 use tribunal_results::verdict::gap::{Gap, GapKind};
@@ -74,9 +73,23 @@ fn is_at_follower(call: &Call, claims: &LeaderClaims) -> bool {
         .is_some_and(|node| times.iter().any(|it| claims.is_follower(node, *it)))
 }
 
+/// The codes that the suite calls definite. Only updates show them, since a read is `fail` after any error.
+fn list_definite_codes(history: &History) -> BTreeSet<&str> {
+    let calls = history.calls().iter();
+    calls
+        .filter(|it| it.is_fail() && it.operation.kind().mutates())
+        .filter_map(|it| Some(&*it.outcome.reason()?.code))
+        .collect()
+}
+
 /// Classifies a failed or indeterminate call by itself; `None` if it is an ordinary answer.
-fn classify_error(call: &Call, reason: &Reason, claims: &LeaderClaims) -> Option<ErrorClass> {
-    use OperationKind::{Acquire, AcquirePermits, Custom, TableTxn, Txn};
+fn classify_error(
+    call: &Call,
+    reason: &Reason,
+    claims: &LeaderClaims,
+    definite_codes: &BTreeSet<&str>,
+) -> Option<ErrorClass> {
+    use OperationKind::{Acquire, AcquirePermits, Custom};
     let (code, kind) = (reason.code.as_str(), call.operation.kind());
     if NO_ERRORS.contains(&code)
         || code.starts_with("status-3")
@@ -94,12 +107,9 @@ fn classify_error(call: &Call, reason: &Reason, claims: &LeaderClaims) -> Option
     }
     let text = reason.to_string();
     let (words, is_mistake) = (ErrorWords::of(&text), names_mistake(&text));
-    // A set may refuse to remove an element that it lacks.
-    let is_unconditional = ReplyShape::of(kind) == ReplyShape::Update
-        || kind == OperationKind::Add
-        || (call.operation.is_read_only() && !matches!(kind, Txn | TableTxn | Custom));
-    let may_be_declined = call.is_fail() && !is_unconditional;
+    let may_be_declined = call.is_fail() && !call.operation.is_unconditional();
     let has_ordinary_status = reason.http_status().is_some_and(|it| it != 500);
+    let is_definite = call.is_fail() && definite_codes.contains(code);
     Some(match code {
         "status-500" | "crash"
             if words.is_decline() || (may_be_declined && !call.operation.is_read_only()) =>
@@ -112,7 +122,7 @@ fn classify_error(call: &Call, reason: &Reason, claims: &LeaderClaims) -> Option
         }
         _ if is_mistake => ErrorClass::Unexpected,
         _ if ErrorWords::of(code).is_decline() => return None,
-        _ if (words.is_decline() || (call.is_fail() && has_ordinary_status))
+        _ if (words.is_decline() || (is_definite && has_ordinary_status))
             && is_at_follower(call, claims) =>
         {
             return None;
@@ -162,6 +172,7 @@ fn find_errors(record: &RunRecord) -> Vec<CallError<'_>> {
     // Until then the system may still be starting.
     let mut first_write = probed.map(|_| first_call);
     let (claims, mut errors) = (LeaderClaims::of(history), Vec::new());
+    let definite_codes = list_definite_codes(history);
     for call in calls() {
         let (name, from) = (call.operation.name(), call.invoked.time);
         let to = call.completed.map_or(Nanos::MAX, |stamp| stamp.time);
@@ -188,7 +199,7 @@ fn find_errors(record: &RunRecord) -> Vec<CallError<'_>> {
         let is_recovering =
             calm_since > 0 && from <= deadline.saturating_add(extension.unwrap_or(0));
 
-        let class = match classify_error(call, reason, &claims) {
+        let class = match classify_error(call, reason, &claims, &definite_codes) {
             None => continue,
             Some(class)
                 if class == ErrorClass::InvalidRequest || reason.code == "not-supported" =>
@@ -357,12 +368,12 @@ mod tests {
     use super::ErrorClass::{Excusable, InvalidRequest, NotSent, Unexpected};
     use super::*;
 
-    /// A write or a compare-and-set at this second, which ends as in `info timeout some text`.
+    /// A call of a register at this second, which ends as in `info timeout some text`.
     fn call(second: u64, node: &str, name: &str, ending: &str) -> Vec<Json> {
-        let value = if name == "cas" {
-            json!([1, 2])
-        } else {
-            json!(1)
+        let value = match name {
+            "cas" => json!([1, 2]),
+            "read" => Json::Null,
+            _ => json!(1),
         };
         let invoke = json!({ "time": second * 1_000_000_000, "process": second, "node": node,
             "type": "invoke", "f": name, "key": "k", "value": value });
@@ -521,6 +532,15 @@ mod tests {
             ];
             assert_eq!(classes(&events).len(), count, "{node} {ending}");
             assert_eq!(classes(&events[1..]), [Excusable]);
+        }
+        for (ending, count) in [("fail status-503", 0), ("fail status-502", 1)] {
+            let events = [
+                vec![claim.clone()],
+                call(1, "n1", "write", "ok"),
+                call(2, "n2", "write", "fail status-503"),
+                call(3, "n2", "read", ending),
+            ];
+            assert_eq!(classes(&events).len(), count, "{ending}");
         }
     }
 }

@@ -15,6 +15,8 @@ use crate::findings::explain;
 
 /// Crash patterns that are only the severity of a log message.
 const SEVERITIES: [&str; 2] = ["FATAL", "fatal:"];
+/// Crash patterns that a runtime follows with a colon. Without one, they are words of an ordinary message.
+const HEADINGS: [&str; 2] = ["fatal error", "Fatal error"];
 /// Crash patterns of an unhandled error, each with the number of lines that its message takes.
 const PANICS: [(&str, usize); 3] = [("panic:", 1), ("Fatal error", 1), ("panicked at", 2)];
 /// How common clients report that a server is unreachable, in lower case.
@@ -88,6 +90,13 @@ impl ExitExcuses<'_> {
     /// Whether a crash pattern in the first of `lines` is a mere level, or announces a deliberate exit. A
     /// panic does so only if it names the cause.
     pub(super) fn cover(self, pattern: &str, lines: &[String]) -> bool {
+        let is_heading = |line: &String| line.contains(&format!("{pattern}:"));
+        if self.has_survived
+            && HEADINGS.contains(&pattern)
+            && !lines.first().is_some_and(is_heading)
+        {
+            return true;
+        }
         let panic = PANICS.iter().find(|(known, _)| *known == pattern);
         let is_stall = lines
             .first()

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rustc_hash::FxHashMap;
-use tribunal_results::history::timeline::is_served;
 use tribunal_results::text::clip;
 use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::{Call, History, Nanos, Operation, OperationKind, Reason, Scalar};
@@ -105,6 +104,8 @@ pub(super) fn find_contradicted_refusals(history: &History) -> Option<Gap> {
     let others = history.calls().iter().filter(|it| !is_cas(it));
     let general = BTreeSet::from_iter(others.filter_map(|it| Some(&it.outcome.reason()?.code)));
     let is_specific = |reason: &Reason| match reason.http_status() {
+        // The checkers verify the first, and the second says that it means contention.
+        _ if [Reason::PRECONDITION_FAILED, "txn-conflict"].contains(&&*reason.code) => false,
         Some(409 | 412) => true,
         Some(408 | 421 | 429 | 500..) => false,
         _ => {
@@ -113,10 +114,7 @@ pub(super) fn find_contradicted_refusals(history: &History) -> Option<Gap> {
         }
     };
     let is_refusal = |call: &Call| {
-        is_cas(call)
-            && call.is_fail()
-            && !is_served(&call.outcome)
-            && call.outcome.reason().is_some_and(is_specific)
+        is_cas(call) && call.is_fail() && call.outcome.reason().is_some_and(is_specific)
     };
     let total = history.calls().iter().filter(|it| is_refusal(it)).count();
     let found = (total > 0).then(|| find_needless_refusals(history, is_refusal))?;

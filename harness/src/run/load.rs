@@ -23,7 +23,7 @@ use super::environment::ActiveRun;
 use super::node_names;
 use super::resources::RunningSystem;
 use crate::program::clock::nanos;
-use crate::suite::plan::{Plan, client_nodes, nodes_of_group};
+use crate::suite::plan::{Plan, WorkloadType, client_nodes, nodes_of_group};
 use crate::suite::seed;
 
 /// Letters and digits that are not easily confused.
@@ -95,6 +95,7 @@ pub(super) fn open_clients(
         .map(|options| options.node_arguments())
         .unwrap_or_default();
     clients.routing.routes = routes;
+    clients.has_sessions = plan.workload.kind() == WorkloadType::Causal;
     clients.cluster = Some(Arc::clone(&system.cluster));
     Ok(clients)
 }

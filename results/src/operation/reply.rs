@@ -8,6 +8,15 @@ use crate::text::clip;
 
 /// The maximum length of a quoted value, in characters.
 const QUOTED_MAX: usize = 200;
+/// Fields that say whether a request has worked. Like all words here, they can only make a reply unclear.
+#[rustfmt::skip]
+const OUTCOME_FIELDS: [&str; 8] = ["ok", "success", "succeeded", "accepted", "applied", "swapped", "released", "renewed"];
+/// The same for a request for a lock. After a release, they are rightly false.
+const GRANT_FIELDS: [&str; 3] = ["acquired", "granted", "locked"];
+const ERROR_FIELDS: [&str; 2] = ["error", "errors"];
+/// The only words that confirm an update, unless refusals have a status.
+#[rustfmt::skip]
+const CONFIRMATIONS: [&str; 9] = ["ok", "success", "done", "created", "updated", "stored", "added", "removed", "deleted"];
 
 /// Which replies confirm an operation, which refuse it, and which data they carry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,6 +89,17 @@ enum Effect {
 }
 
 impl Operation {
+    /// Whether a correct system serves this operation in every state of its object. A set may refuse to remove
+    /// an element that it lacks.
+    #[doc(hidden)]
+    pub fn is_unconditional(&self) -> bool {
+        use OperationKind::{Add, Custom, TableTxn, Txn};
+        let kind = self.kind();
+        ReplyShape::of(kind) == ReplyShape::Update
+            || kind == Add
+            || (self.is_read_only() && !matches!(kind, Txn | TableTxn | Custom))
+    }
+
     /// The outcome of this operation, given the value of a reply that reports no error.
     #[doc(hidden)]
     pub fn read_reply(&self, value: Option<Json>, source: ReplySource) -> Outcome {
@@ -139,6 +159,7 @@ impl Operation {
         match (ReplyShape::of(self.kind()), parse_flag(value)) {
             (Data, _) | (_, Some(true)) => Confirmed,
             _ if value.is_null() => confirmed_if(is_acknowledged),
+            (shape, _) if reports_failure(value, shape) => Unclear,
             // This may mean "not stored", but also "not new".
             (Update, Some(false)) if !is_zero => Unclear,
             // Adapters pass on what their libraries return, such as the number of new fields.
@@ -149,12 +170,34 @@ impl Operation {
             _ if is_zero && self.may_leave_zero() => Unclear,
             (_, Some(false)) => Refused,
             _ if is_empty_list(value) => Unclear,
+            (Grant, _) if !is_acknowledged && terms().map(Json::is_null).min() == Some(true) => {
+                Unclear
+            }
             _ if has_refusal_status => Confirmed,
-            (Update | SetUpdate, None) => confirmed_if(!has_denial),
+            (Update | SetUpdate, None) => {
+                let mut statuses = ["status", "result"].iter().filter_map(|it| value.get(it));
+                let may_be_error = |it| self.may_be_error(it);
+                confirmed_if(!(has_denial || may_be_error(value) || statuses.any(may_be_error)))
+            }
             (Grant, None) if terms().any(|it| !it.is_null()) => {
                 confirmed_if(is_acknowledged || !(has_denial || terms().any(Json::is_null)))
             }
             (Conditional | Grant, None) => confirmed_if(is_acknowledged && !has_denial),
+        }
+    }
+
+    /// Whether a value may name an error, and not be a version or the object's new state.
+    fn may_be_error(&self, value: &Json) -> bool {
+        match value {
+            _ if self.value().as_ref() == Some(value) => false,
+            Json::Number(number) => {
+                number.as_f64() < Some(0.0) && self.kind() != OperationKind::Increment
+            }
+            Json::String(text) => {
+                !text.contains(|it: char| it.is_ascii_digit())
+                    && !CONFIRMATIONS.iter().any(|it| text.eq_ignore_ascii_case(it))
+            }
+            _ => false,
         }
     }
 
@@ -193,6 +236,25 @@ impl Operation {
         }
         value
     }
+}
+
+/// Whether a field of the reply contradicts its success.
+fn reports_failure(value: &Json, shape: ReplyShape) -> bool {
+    value
+        .as_object()
+        .into_iter()
+        .flatten()
+        .any(|(name, field)| {
+            let is_in = |names: &[&str]| names.iter().any(|it| name.eq_ignore_ascii_case(it));
+            let is_unset = field.is_null() || parse_flag(field) == Some(false);
+            if is_in(&ERROR_FIELDS) {
+                !(is_unset || *field == "" || is_empty_list(field))
+            } else {
+                is_unset
+                    && (is_in(&OUTCOME_FIELDS)
+                        || (shape == ReplyShape::Grant && is_in(&GRANT_FIELDS)))
+            }
+        })
 }
 
 fn is_empty_list(value: &Json) -> bool {

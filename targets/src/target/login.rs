@@ -24,6 +24,8 @@ pub type SharedLogin = Arc<Mutex<LoginState>>;
 pub struct LoginState {
     /// False until the login is complete, and after the system has rejected its credentials.
     pub(crate) is_valid: bool,
+    /// Whether the system has ended a login since the session last asked.
+    pub(crate) has_expired: bool,
     /// The fields of the login's responses.
     pub(crate) fields: Json,
     #[cfg(feature = "http")]

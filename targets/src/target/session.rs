@@ -192,6 +192,12 @@ impl Session {
         std::mem::take(&mut lock_mutex(&self.login).new_credentials)
     }
 
+    /// Whether the system has ended the login since the last call.
+    #[doc(hidden)]
+    pub fn take_logout(&mut self) -> bool {
+        std::mem::take(&mut lock_mutex(&self.login).has_expired)
+    }
+
     /// Switches to a new process number, and discards the connection and the context.
     pub fn renumber(&mut self, process: u64) {
         self.client = None;

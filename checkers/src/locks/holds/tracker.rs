@@ -477,7 +477,10 @@ impl LockHolds {
     /// Returns the index of the client's hold with this token. Returns `None` if the client has
     /// invoked a release that may have ended that hold.
     pub(crate) fn active_hold(&self, process: u64, token: u64) -> Option<usize> {
-        let at = self.entries.get((process, token))?.hold;
+        let at = match token {
+            LockGrant::NO_TOKEN => *self.tokenless.get(&process)?.last()?,
+            _ => self.entries.get((process, token))?.hold,
+        };
         let hold = self.holds.get(at)?;
         hold.release_invoked.is_none().then_some(at)
     }

@@ -9,11 +9,11 @@ use tribunal_results::history::timeline::is_served;
 use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::{Nanos, NodeId, OperationKind, Outcome, Reason};
 
-use super::attempt::{is_outage, is_throttled, kind_name};
+use super::attempt::{Attempt, is_outage, is_throttled, kind_name};
 use super::obligation::{CompletedCall, Obligations, Wait};
 use super::outage::{Outage, describe_last_error};
 use super::periods::{QuietPeriod, Stalls};
-use super::streak::Streak;
+use super::streak::{Refusals, Streak};
 use crate::findings::explain::{format_seconds, pluralize};
 
 /// Fewer rejections in a row are normal under a rate limit.
@@ -37,6 +37,7 @@ struct KindState {
     /// Whether it has worked in this quiet period.
     has_worked: bool,
     streaks: BTreeMap<NodeId, Streak>,
+    refusals: Refusals,
     /// The nodes at which it succeeded before the first fault.
     servers: BTreeSet<NodeId>,
 }
@@ -105,6 +106,10 @@ impl Obligations for Rejections {
         let Some((kind, period)) = self.kinds.get_mut(name).zip(call.period) else {
             return Vec::new();
         };
+        let is_usual_refusal = matches!(
+            kind.refusals.assess(call.node, call.attempt),
+            Attempt::Declined
+        );
         if !period.follows_fault() {
             kind.servers
                 .extend(call.outcome.reason().is_none().then(|| call.node.clone()));
@@ -127,8 +132,17 @@ impl Obligations for Rejections {
             _ if !is_served(call.outcome) => return Vec::new(),
             // A store that cannot write still finds that a value differs.
             (_, OperationKind::Cas) => return Vec::new(),
-            // No state of a register explains a refused write.
-            (_, kind) => kind == OperationKind::Write,
+            // No checker verifies these refusals.
+            (_, OperationKind::Transfer | OperationKind::GuardedWrite) => {
+                if is_usual_refusal {
+                    return Vec::new();
+                }
+                true
+            }
+            (Some(reason), _) => {
+                call.operation.is_unconditional()
+                    && !(call.operation.is_read_only() && reason.code == "key-does-not-exist")
+            }
         };
         let mut streak = kind.streaks.remove(call.node);
         if is_rejected {
@@ -150,6 +164,7 @@ impl Obligations for Rejections {
     fn end_period(&mut self, period: &QuietPeriod) -> Vec<Outage> {
         for (name, kind) in &mut self.kinds {
             let is_final = !std::mem::take(&mut kind.has_worked) && period.end.is_none();
+            kind.refusals.end_period();
             let streaks = std::mem::take(&mut kind.streaks);
             let long = streaks.into_values().filter(|it| {
                 it.failures >= REJECTIONS_MIN && (is_final || it.duration() >= self.limit)

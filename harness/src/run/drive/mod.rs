@@ -104,6 +104,8 @@ pub struct ClientDriver {
     pub(super) setup_check: Option<Arc<SetupCheck>>,
     /// Whether the main workload runs, whose operations may be redirected, replaced or delayed.
     pub(super) is_under_load: bool,
+    /// Whether each process is judged as one session, which a new login may end.
+    pub(super) has_sessions: bool,
     /// Its durable set-ups last until each node has served a call.
     pub(super) cluster: Option<Arc<dyn Nodes>>,
     serving_nodes: BTreeSet<NodeId>,
@@ -138,6 +140,7 @@ impl ClientDriver {
             steering: None,
             setup_check: None,
             is_under_load: false,
+            has_sessions: false,
             cluster: None,
             serving_nodes: BTreeSet::new(),
         };
@@ -421,7 +424,12 @@ impl ClientDriver {
         // A worker has one operation at a time, so this does not wait.
         if worker.requests.send(request).await.is_err() {
             let outcome = Outcome::Fail(Reason::new("no-worker", "the client's task has exited"));
-            self.record_completion((thread, Err(outcome)), generator);
+            let report = WorkerReport {
+                thread,
+                outcome: Err(outcome),
+                is_logged_out: false,
+            };
+            self.record_completion(report, generator);
         }
     }
 
@@ -459,7 +467,11 @@ impl ClientDriver {
 
     fn record_completion(
         &mut self,
-        (thread, outcome): WorkerReport,
+        WorkerReport {
+            thread,
+            outcome,
+            is_logged_out,
+        }: WorkerReport,
         generator: &mut dyn Generator,
     ) {
         let worker = self.workers.get_mut(thread);
@@ -494,6 +506,9 @@ impl ClientDriver {
         }
         if let Some(proposal) = self.find_completed(proposal, &outcome) {
             self.free_thread(&proposal, (process, &outcome, now), generator);
+        }
+        if self.has_sessions && is_logged_out {
+            self.threads.give_back(thread, true);
         }
         if !has_worker {
             self.workers[thread].requests = self.spawn_worker(thread, None);

@@ -15,9 +15,13 @@ const ADAPTER_DOWN_CODES: [&str; 2] = ["no-adapter", "adapter-ended"];
 /// How many times a client tries to start its adapter, which may exit if its server is not ready yet.
 const CONNECT_ATTEMPTS: usize = 3;
 
-/// A thread index and the outcome of that thread's operation. `Err` holds the outcome to record if
-/// the worker task has died.
-pub(super) type WorkerReport = (usize, Result<Outcome, Outcome>);
+/// How the operation of a thread has ended.
+pub(super) struct WorkerReport {
+    pub(super) thread: usize,
+    /// `Err` holds the outcome to record if the worker task has died.
+    pub(super) outcome: Result<Outcome, Outcome>,
+    pub(super) is_logged_out: bool,
+}
 
 /// The index of the node, the process, the operation, and what sets its deadline.
 pub(super) type WorkerRequest = (usize, u64, Operation, Option<Arc<Steering>>);
@@ -60,6 +64,7 @@ pub(super) fn spawn_worker(
                 thread,
                 report: report.clone(),
                 outcome: None,
+                is_logged_out: false,
             };
             let deadline = steering
                 .as_ref()
@@ -67,7 +72,7 @@ pub(super) fn spawn_worker(
             // The first poll writes the request to a connected adapter, since its pipe is empty.
             let call = session.perform_until(&operation, deadline);
             let (outcome, ()) = tokio::join!(biased; call, async { sections.sent(process) });
-            reply.outcome = Some(outcome);
+            (reply.outcome, reply.is_logged_out) = (Some(outcome), session.take_logout());
             register_credentials(&mut session);
         }
     });
@@ -101,6 +106,7 @@ struct WorkerReportGuard {
     thread: usize,
     report: mpsc::Sender<WorkerReport>,
     outcome: Option<Outcome>,
+    is_logged_out: bool,
 }
 
 impl Drop for WorkerReportGuard {
@@ -109,6 +115,10 @@ impl Drop for WorkerReportGuard {
             Outcome::Info(Reason::new("client-panicked", "the client's code panicked"))
         });
         // The channel has room for one report of each thread, and is closed only after the run.
-        let _closed = self.report.try_send((self.thread, outcome));
+        let _closed = self.report.try_send(WorkerReport {
+            thread: self.thread,
+            outcome,
+            is_logged_out: self.is_logged_out,
+        });
     }
 }

@@ -86,7 +86,7 @@ pub(super) struct RequestConfig {
     #[serde(default)]
     pub(super) fail: Vec<u16>,
     /// Statuses that mean that the object's state did not allow the operation: a `cas` found another
-    /// value, or a lock is taken or not held. Checkers verify that.
+    /// value, or a lock is taken or not held. Checkers verify that of a `cas`, and of a lease.
     #[serde(default)]
     pub(super) refused: Vec<u16>,
     /// A JSON pointer to the value in the answer's body; `""` is the whole body, which reads return

@@ -45,15 +45,16 @@ impl RequestSender {
         if self.endpoint.api.login.as_ref().is_none_or(Vec::is_empty) {
             return Ok(());
         }
-        lock_mutex(&self.login).is_valid = false;
+        let mut login = lock_mutex(&self.login);
+        (login.is_valid, login.has_expired) = (false, true);
         Err(Failure::Refused(Reason::new(
             format!("status-{status}"),
             "the client logs in again",
         )))
     }
 
-    /// Keeps the cookies, as a browser does, since they may hold what a causal session has seen. Only if the
-    /// system rejects the login with them, the client tries without those that an earlier login has set.
+    /// Keeps the cookies, as a browser does. Only if the system rejects the login with them, the client tries
+    /// without those that an earlier login has set.
     pub(super) async fn perform_login(&mut self, process: u64) -> Result<(), Reason> {
         let is_repeated = !lock_mutex(&self.login).own_cookies.is_empty();
         match self.send_login(process).await {

@@ -2,6 +2,7 @@
 
 use hyper::header::HeaderMap;
 use serde_json::{Value as Json, json};
+use tribunal_results::operation::reply::ReplyShape;
 use tribunal_results::options::decode;
 use tribunal_results::{EventBody, HistoryEvent, Operation, OperationKind, Outcome, Process};
 
@@ -131,6 +132,43 @@ fn each_operation_reads_each_value_as_the_table_says() {
     assert_eq!(untested, []);
 }
 
+#[test]
+fn a_reply_that_reports_its_failure_confirms_no_update() {
+    let operations = table_rows::<5>(TABLE)
+        .into_iter()
+        .flat_map(|[it, ..]| it.split("; "));
+    for operation in operations.map(|it| example_operation(it.trim())) {
+        let shape = ReplyShape::of(operation.kind());
+        for (field, is_failure) in [
+            (r#""ok":false"#, true),
+            (r#""ok":0"#, true),
+            (r#""Success":"false""#, true),
+            (r#""ok":null"#, true),
+            (r#""error":"busy""#, true),
+            (r#""errors":[1]"#, true),
+            (r#""locked":false"#, shape == ReplyShape::Grant),
+            (r#""ok":true,"error":null,"errors":[]"#, false),
+        ] {
+            let body = format!(r#"{{{field},"lease_ms":5}}"#);
+            let line = format!(r#"{{"id":1,"type":"ok","value":{body}}}"#);
+            let adapter = AdapterResponse::read(line.as_bytes()).unwrap();
+            let http = json!({ "value": "", "fail": [409] });
+            let outcomes = [
+                adapter.outcome(&operation),
+                respond(http, &operation, 200, &body),
+            ];
+            let is_unclear = outcomes.map(|it| symbol(&it) == '?');
+            assert_eq!(
+                is_unclear[1],
+                is_failure && shape != ReplyShape::Data,
+                "{operation}: {body}"
+            );
+            // A false field of any name may be the flag of a conditional update.
+            assert!(is_unclear[0] || !is_unclear[1], "{operation}: {body}");
+        }
+    }
+}
+
 const EXAMPLES: &str = r#"
     {"absent":[404],"value":"/v"} | read k1 | 200 {"v":5} | ok 5
     {"absent":[404],"value":"/v"} | read k1 | 404 no | ok nothing
@@ -170,6 +208,14 @@ const EXAMPLES: &str = r#"
     {} | release a | 409 | info status-409
     {} | release a | 204 | ok
     {"value":""} | write k1 5 | 200 [false,"full"] | info ambiguous-answer
+    {"value":"/status"} | write k1 5 | 200 {"status":"rejected"} | info ambiguous-answer
+    {"value":""} | add k1 5 | 200 {"result":"rejected"} | info ambiguous-answer
+    {"value":""} | write k1 5 | 200 -1 | info ambiguous-answer
+    {"value":""} | increment k1 5 | 200 -1 | ok
+    {"value":""} | write k1 5 | 200 OK | ok
+    {"value":"/etag"} | write k1 5 | 200 {"etag":"a7f"} | ok
+    {"value":"","fail":[409]} | write k1 5 | 200 written | ok
+    {"value":"","fail":[409]} | try-acquire a | 200 {"token":null} | info ambiguous-answer
     {"refused":[409]} | cas k1 [1,2] | 409 | fail precondition-failed
     {"fail":[409]} | cas k1 [1,2] | 409 | fail status-409
     {"absent":[404]} | cas k1 [1,2] | 404 | fail precondition-failed

@@ -1,6 +1,6 @@
 //! What the answer to a request shows about its lock.
 
-use tribunal_results::history::times::REPORTED_OUTAGE_MIN;
+use tribunal_results::history::times::{GRANT_DELAY_MIN, REPORTED_OUTAGE_MIN};
 use tribunal_results::{OperationKind, Outcome, Reason};
 
 use super::unused::UnusedSemaphores;
@@ -97,7 +97,10 @@ impl Locks {
                 .take_if(|it| ends_session && is_timeout(reason) && !is_timeout(&it.last_error));
             Streak::record(&mut lock.failures, call, call.completed);
             let time = lock.failures.as_ref().map_or(0, Streak::duration);
-            if time >= REPORTED_OUTAGE_MIN
+            // If a release frees nothing, the denials end with the lease.
+            let outlasts_release =
+                lock.outstanding == 0 && time >= (lease / 2).max(GRANT_DELAY_MIN);
+            if (time >= REPORTED_OUTAGE_MIN || outlasts_release)
                 && call.last_heal.is_none()
                 && self.lease.is_some()
                 && !is_error(call.outcome)
