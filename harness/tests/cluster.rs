@@ -511,14 +511,14 @@ impl Controller {
         until("the controller holds its cluster", || held.exists()).await;
         let held: Json = serde_json::from_slice(&std::fs::read(held).unwrap()).unwrap();
         let pid = |what: &str| u32::try_from(held[what].as_u64().unwrap()).unwrap();
-        let guards: Vec<_> = children(process.id())
-            .into_iter()
-            .filter(|&pid| comm(pid) == "tribunal")
-            .collect();
-        assert_eq!(guards.len(), 1);
+        let guards = || {
+            let children = children(process.id()).into_iter();
+            Vec::from_iter(children.filter(|&pid| comm(pid) == "tribunal"))
+        };
+        until("the reapers have their own name", || guards().len() == 1).await;
         Self {
+            guard: guards()[0],
             process,
-            guard: guards[0],
             pids: ["running", "paused", "apart", "escaped"].map(pid),
             lock: held["lock"].as_str().unwrap().parse().unwrap(),
         }

@@ -30,8 +30,8 @@ runs:
 #[test]
 fn faults_reach_the_backends_of_a_daemon_and_none_outlives_the_run() {
     let run = Run::new();
-    let settings =
-        "time: 2s, nemesis: { schedule: [{ at: 200ms, type: pause }, { at: 1s, type: kill }] }";
+    let settings = "time: 2s, nemesis: { schedule: [{ at: 200ms, type: pause },
+        { when: { healed: pause, after: 300ms }, type: kill }] }";
     run.assert_run(&suite(&run, "", settings), &[], exit(0, &[]));
     assert_eq!(processes_of(&run), [""; 0]);
 }
