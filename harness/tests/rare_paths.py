@@ -23,6 +23,9 @@ class Handler(socketserver.StreamRequestHandler):
                 syncer.join(1 if bug.startswith(("gives-up", "SIG", "exit")) else None)
                 if syncer.is_alive() and bug.startswith("SIG"):
                     signal.raise_signal(signal.Signals[bug])
+                if syncer.is_alive() and bug == "exit 1 with a typo":
+                    sys.excepthook(NameError, NameError("name 'logger' is not defined"), None)
+                    os._exit(1)
                 if syncer.is_alive() and bug.startswith("exit"):
                     _, code, message = bug.split(" ", 2)
                     print(message, os.getpid(), "\nmain.run()\n\tmain.go:1" * 15_000, flush=True)

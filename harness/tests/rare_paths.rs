@@ -83,11 +83,7 @@ fn a_stalled_disk_excuses_only_a_deliberate_exit() {
             1,
             "crash: FATAL: bad checksum",
         ),
-        (
-            "exit 1 NameError: name 'log' is not defined",
-            1,
-            "exited unexpectedly",
-        ),
+        ("exit 1 with a typo", 1, "exited unexpectedly"),
         ("exit 2 and panic later", 1, "crash: panic: lock timeout"),
     ] {
         Run::new().assert_yaml(&build_suite(&[end], "proxy", &nemesis), exit(code, &[text]));

@@ -219,9 +219,11 @@ fn examine_logs(record: &RunRecord) -> (Vec<OrderedCrash>, Vec<String>) {
     let (mut crashes, mut caveats) = (Vec::new(), restarts::describe_exits(&record.history));
     for log in record.logs.iter().filter(has_started) {
         let stall_exits = &restarts::list_exits_after_stall(&record.history, &log.node);
+        let restart_policy = failed.contains_key(&log.node);
+        let has_exited = restart_policy || !stall_exits.is_empty();
         let excuses = restarts::ExitExcuses {
-            restart_policy: failed.contains_key(&log.node),
-            has_survived: restarts::has_survived(&record.history, &log.node),
+            restart_policy,
+            has_survived: !has_exited && restarts::has_survived(&record.history, &log.node),
             stall_exits,
         };
         caveats.extend(excuses.describe_stall_exits(&log.node));
