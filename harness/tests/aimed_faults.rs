@@ -54,7 +54,7 @@ fn a_power_failure_undoes_a_rename_that_was_not_synced() {
 }
 
 #[test]
-#[ignore = "needs FUSE"]
+#[ignore = "long: finds and replays one more crash point"]
 fn a_crash_between_two_renames_is_found_and_replayed() {
     let run = Run::new();
     assert!(find_bug(&run, "store", "no-journal").contains(" s  crash of n1 "));

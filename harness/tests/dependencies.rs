@@ -70,7 +70,7 @@ fn programs_reach_servers_by_their_urls() {
 }
 
 #[test]
-#[ignore = "needs MariaDB, etcd, NATS, RabbitMQ and network namespaces"]
+#[ignore = "long: restarts four more ready-made servers"]
 fn the_other_servers_start_and_restart() {
     let groups =
         ["mariadb", "etcd", "nats", "rabbitmq"].map(|name| (name, json!({ "system": name })));

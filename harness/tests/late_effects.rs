@@ -46,7 +46,7 @@ fn mutex() -> (Json, Json) {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "long: repeats a defect of the simulation with processes"]
 fn a_hold_finds_a_release_that_ignores_the_owner() {
     let step = json!({ "schedule": [{ "at": "200ms", "type": "hold" }] });
     assert_result(&mutex(), CARELESS, &json!(["hold"]), 1, "both held lock");

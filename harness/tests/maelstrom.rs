@@ -109,7 +109,7 @@ fn identifiers_are_unique_and_large_ones_differ_to_the_last_digit() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "long: one more workload of Maelstrom"]
 fn what_is_broadcast_reaches_everybody_and_nothing_else_does() {
     let lost: &[&str] = &[
         "lost-element",
@@ -157,7 +157,7 @@ fn sets_only_grow() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "long: one more workload of Maelstrom"]
 fn counters_count_each_addition_once() {
     let wrong: &[&str] = &[
         "unexplained-value",
@@ -227,7 +227,7 @@ fn transactions_on_lists_are_strictly_serializable() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "long: one more workload of Maelstrom"]
 fn transactions_on_registers_are_strictly_serializable() {
     let wrong: &[&str] = &[
         "lost-update",
@@ -244,7 +244,7 @@ fn transactions_on_registers_are_strictly_serializable() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "long: one more workload of Maelstrom"]
 fn logs_lose_nothing_and_keep_their_order() {
     judge(
         "kafka",

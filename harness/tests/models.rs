@@ -70,7 +70,7 @@ fn a_rule_names_the_order_that_was_charged_twice() {
 }
 
 #[test]
-#[ignore = "needs node and go"]
+#[ignore = "long: runs three more example models"]
 fn the_public_models_accept_a_right_system_and_reject_a_broken_one() {
     for name in ["ledger", "promises", "stream"] {
         let (_, text) = run_example(name);

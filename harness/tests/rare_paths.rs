@@ -145,7 +145,7 @@ fn a_search_names_the_setting_that_a_bug_needs_and_saves_it() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "long: shrinks a run with two settings"]
 fn shrinking_resets_only_the_setting_that_a_bug_does_not_need() {
     let mut suite: Json = serde_json::from_str(&build_suite(
         &["none", "drops-writes"],

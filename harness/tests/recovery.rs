@@ -84,7 +84,7 @@ fn a_stuck_client_is_replaced_and_named() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "long: repeats a rule of the checkers with processes"]
 fn a_replica_may_catch_up_for_longer_than_the_settling_time_but_must_not_stop() {
     let store = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/slow_replica.py");
     for (limit, code, expected) in [(1_000, 0, "nothing wrong"), (5, 1, "diverged")] {
@@ -221,7 +221,7 @@ runs:
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "long: repeats a rule of the checkers with processes"]
 fn each_leased_lock_must_be_granted_again() {
     let requests = r#"try-acquire: { method: POST, path: "/lock/{{key}}/{{process}}", value: "", fail: [409] },
             release: { method: POST, path: "/unlock/{{key}}/{{process}}", fail: [409] }"#;

@@ -75,7 +75,7 @@ fn the_quick_steps_of_the_tutorial_do_what_they_say() {
 }
 
 #[test]
-#[ignore = "needs PostgreSQL, Redis and their Python clients"]
+#[ignore = "long: searches one more example"]
 fn a_search_finds_the_lost_order_of_the_shop() {
     // Among all faults, the search needs minutes of both processors to reach this one.
     let suite = read_doc("tutorial/shop/shop.yaml")
@@ -136,7 +136,7 @@ fn pages_quote_their_examples_exactly() {
 }
 
 #[test]
-#[ignore = "slow"]
+#[ignore = "long: runs one more example"]
 fn the_lock_service_reuses_tokens_until_it_is_fixed() {
     let settings = [
         "workload: lock",
