@@ -483,33 +483,37 @@ fn count_final_reads(history: &History, injected: &[&FaultSpan]) -> u64 {
         return 0;
     }
     let healed = injected.iter().filter_map(|span| span.to).max();
-    let answers = history.calls().iter().filter_map(|call| call.completed);
-    let last = answers.map(|stamp| stamp.time).max().unwrap_or(0);
-    let since = healed.unwrap_or(last / FINAL_PHASE_START.1 * FINAL_PHASE_START.0);
-    let answered = |wanted: fn(&Operation) -> bool| {
-        let late = |call: &&Call| call.is_ok() && call.invoked.time >= since;
-        history
+    let has_reads = history.calls().iter().any(|it| it.operation.is_read_only());
+    let wanted = history.calls().iter().filter(|call| match call.operation {
+        _ if has_reads => call.operation.is_read_only(),
+        Operation::Acquire { .. }
+        | Operation::TryAcquire { .. }
+        | Operation::AcquirePermits { .. }
+        | Operation::Generate { .. }
+        | Operation::Dequeue { .. }
+        | Operation::Custom { .. } => true,
+        _ => false,
+    });
+    let end = match wanted.clone().next_back() {
+        // Its wait for a lease may fill the whole final phase.
+        Some(last)
+            if matches!(
+                last.operation,
+                Operation::Acquire { .. } | Operation::AcquirePermits { .. }
+            ) =>
+        {
+            Some(last.invoked.time)
+        }
+        _ => history
             .calls()
             .iter()
-            .filter(late)
-            .filter(|call| wanted(&call.operation))
-            .count() as u64
+            .filter_map(|it| Some(it.completed?.time))
+            .max(),
     };
-    let is_read = |call: &Call| call.operation.is_read_only();
-    if history.calls().iter().any(is_read) {
-        return answered(Operation::is_read_only);
-    }
-    answered(|operation| {
-        matches!(
-            operation,
-            Operation::Acquire { .. }
-                | Operation::TryAcquire { .. }
-                | Operation::AcquirePermits { .. }
-                | Operation::Generate { .. }
-                | Operation::Dequeue { .. }
-                | Operation::Custom { .. }
-        )
-    })
+    let since = healed.unwrap_or(end.unwrap_or(0) / FINAL_PHASE_START.1 * FINAL_PHASE_START.0);
+    wanted
+        .filter(|it| it.is_ok() && it.invoked.time >= since)
+        .count() as u64
 }
 
 #[cfg(test)]
@@ -532,6 +536,21 @@ mod tests {
             missing.contains("final operations ok: 0 (min 1)"),
             "{missing}"
         );
+    }
+
+    #[test]
+    fn a_wait_for_a_lock_at_the_end_hides_no_final_grant() {
+        for (invoked, ending, expected) in [(950, "ok", 2), (950, "fail", 1), (1_900, "fail", 0)] {
+            let text = format!(
+                r#"{{"format":"tribunal-history","version":2}}
+{{"index":0,"time":900,"process":0,"type":"invoke","f":"acquire","key":"a"}}
+{{"index":1,"time":910,"process":0,"type":"ok","f":"acquire","key":"a"}}
+{{"index":2,"time":{invoked},"process":1,"type":"invoke","f":"acquire","key":"b"}}
+{{"index":3,"time":2000,"process":1,"type":"{ending}","f":"acquire","key":"b"}}"#
+            );
+            let journal = tribunal_results::history::journal::read(text.as_bytes()).unwrap();
+            assert_eq!(count_final_reads(&journal.history, &[]), expected, "{text}");
+        }
     }
 
     #[test]
