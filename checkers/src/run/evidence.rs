@@ -36,7 +36,8 @@ define_checker! {
 
 /// The point at which the final phase of a run without faults begins, as a fraction (numerator,
 /// denominator) of the run's duration. Operations that are invoked later count as final. The
-/// duration ends at the last answer, so it excludes the time that nodes take to stop.
+/// duration ends at the last answer, so it excludes the time that nodes take to stop. If the last
+/// request may wait for a lock, it ends when that request begins.
 const FINAL_PHASE_START: (Nanos, Nanos) = (9, 10);
 
 fn check_record(record: &RunRecord, _: Budget) -> Verdict {
