@@ -16,6 +16,7 @@ mod cache_model;
 mod cache_oracle;
 mod catching_up;
 mod causes;
+mod client_uses;
 mod clocks;
 mod collision;
 mod collisions;

@@ -1,9 +1,13 @@
 //! The prober and the checkers together, against simulated systems whose defects are known.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use tribunal_checkers::run::read_back::ReadBackGoal;
+use serde_json::json;
+use tribunal_checkers::run::obligations::{ObjectReads, judge_obligations};
+use tribunal_checkers::run::read_back::{ReadAttempt, ReadBackGoal, WriteLedger};
 use tribunal_checkers::run::recovery::Waiter;
+use tribunal_results::verdict::gap::Gap;
 use tribunal_results::{
     Answer, EventBody, LockGrant, Nanos, NodeState, Operation, Outcome, Reason, Scalar, Validity,
 };
@@ -431,5 +435,167 @@ fn the_next_fault_does_not_cure_a_stuck_lock() {
         });
         assert_eq!(validity == Validity::Invalid, is_stuck, "{text}");
         assert!(is_stuck || !text.contains("began before"), "{text}");
+    }
+}
+
+#[test]
+fn a_lock_without_a_lease_is_probed_and_excused_only_by_a_possible_holder() {
+    let acquire = Operation::TryAcquire {
+        lock: Scalar::Int(1),
+    };
+    for (last, expected) in [
+        (fail("held"), Validity::Invalid),
+        (timeout(), Validity::Valid),
+    ] {
+        let mut run = Run::new(1, |_| {});
+        run.answer(acquire.clone(), &DONE);
+        run.answer(
+            Operation::Release {
+                lock: Scalar::Int(1),
+                token: LockGrant::NO_TOKEN,
+            },
+            &DONE,
+        );
+        run.answer(acquire.clone(), &last);
+        let (validity, text) = run.finish(&mut |_, _, _, _| fail("held"));
+        assert_eq!(validity, expected, "{text}");
+    }
+}
+
+#[test]
+fn each_permit_that_is_still_held_explains_a_denial() {
+    let mut run = Run::new(1, |policy| policy.locks.permits = 2);
+    for process in 0..2 {
+        run.process = process;
+        run.answer(
+            Operation::AcquirePermits {
+                key: Scalar::Int(1),
+                permits: 1,
+            },
+            &DONE,
+        );
+    }
+    let (validity, text) = run.finish(&mut |_, _, _, _| fail("held"));
+    assert_eq!(validity, Validity::Valid, "{text}");
+}
+
+#[test]
+fn a_single_key_is_blamed_only_if_the_operation_was_reliable() {
+    for (warm_up, is_blamed) in [(DONE, true), (fail("busy"), false)] {
+        let mut run = Run::new(1, |_| {});
+        for turn in 0..20 {
+            run.answer(write(1, turn), &warm_up);
+            run.answer(write(2, turn), &DONE);
+        }
+        run.fault();
+        for turn in 0..60 {
+            run.answer(write(1, turn), &fail("busy"));
+            run.answer(write(2, turn), &DONE);
+            run.now += LIMIT / 30;
+        }
+        let (_, text) = run.judge();
+        assert_eq!(
+            text.contains("`write` stopped working for"),
+            is_blamed,
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn a_call_is_awaited_beyond_the_limit() {
+    let run = Run::new(1, |_| {});
+    let is_overdue = |now| run.prober.tracker().is_call_overdue(0, now);
+    assert_eq!([LIMIT, 2 * LIMIT].map(is_overdue), [false, true]);
+}
+
+#[test]
+fn a_poll_lacks_a_message_only_if_it_has_passed_its_offset() {
+    let custom = |name: &str, value| Operation::Custom {
+        name: name.into(),
+        value,
+    };
+    let mut ledger = WriteLedger::new(ReadBackGoal::Visible);
+    let sent = Outcome::Ok(Answer::Custom(json!({ "offset": 5 })));
+    ledger.record(
+        1,
+        0,
+        &custom("send", json!({ "key": "a", "msg": 1 })),
+        &sent,
+    );
+    for (offset, expected) in [(3, ReadAttempt::Partial(5)), (6, ReadAttempt::Lacks(1))] {
+        let polled = Outcome::Ok(Answer::Custom(json!({ "msgs": { "a": [[offset, 2]] } })));
+        assert_eq!(
+            ledger.assess(&custom("poll", json!({ "offsets": { "a": 0 } })), &polled),
+            [(0, expected)]
+        );
+    }
+}
+
+/// Reads each written register back, as a suite's own operations would.
+#[derive(Debug)]
+struct RegisterReads;
+
+impl ObjectReads for RegisterReads {
+    fn reads_after(&self, operation: &Operation, _: &Outcome) -> Vec<Operation> {
+        let key = operation.key().filter(|_| !self.is_read(operation));
+        Vec::from_iter(key.map(|key| Operation::Read { key: key.clone() }))
+    }
+
+    fn is_read(&self, operation: &Operation) -> bool {
+        operation.is_read_only()
+    }
+
+    fn gaps(&self) -> Vec<Gap> {
+        Vec::new()
+    }
+}
+
+#[test]
+fn a_suites_own_read_must_work_only_if_it_has_since_the_last_write() {
+    for (earlier, is_required) in [(fail("gone"), false), (value(Some(1)), true)] {
+        let mut run = Run::new(1, |policy| {
+            policy.object_reads = Some(Arc::new(RegisterReads))
+        });
+        run.answer(write(1, 1), &DONE);
+        run.answer(read(1), &earlier);
+        run.fault();
+        run.answer(read(1), &fail("gone"));
+        let [_, read_back, _] = judge_obligations(&run.to_record(), run.policy);
+        assert_eq!(
+            read_back.validity == Validity::Unknown,
+            is_required,
+            "{read_back:?}"
+        );
+    }
+}
+
+#[test]
+fn an_outage_is_open_once_it_has_lasted() {
+    let mut run = Run::new(1, |_| {});
+    run.answer(write(1, 1), &DONE);
+    run.fault();
+    for (pause, is_open) in [(0, false), (LIMIT, true)] {
+        run.now += pause;
+        run.answer(write(1, 2), &fail("busy"));
+        assert_eq!(run.prober.has_open_outage(), is_open);
+    }
+}
+
+#[test]
+fn only_a_counter_that_changes_after_the_fault_shows_a_working_system() {
+    let key = || Scalar::Int(1);
+    for (reads, is_awaited) in [(&[1, 1][..], true), (&[1, 2], false)] {
+        let mut run = Run::new(1, |policy| policy.catch_up = Some(LIMIT));
+        run.answer(Operation::Increment { key: key(), by: 1 }, &DONE);
+        run.fault();
+        (0..3).for_each(|_| run.answer(Operation::Increment { key: key(), by: 1 }, &DONE));
+        for count in reads {
+            run.answer(Operation::Count { key: key() }, &value(Some(*count)));
+        }
+        assert_eq!(
+            run.prober.poll_wait(Waiter::NextFault, run.now, run.now),
+            is_awaited
+        );
     }
 }

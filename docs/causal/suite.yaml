@@ -6,12 +6,7 @@ runs:
       type: command
       options:
         command: [python3, "{{suite.dir}}/store.py", "{{node.id}}", "{{node.addr}}", "{{peers:$addr}}"]
-        client:
-          http:
-            login: []     # each client keeps its cookies
-            operations:
-              read: { method: GET, path: "/kv/{{key}}", value: /value, fail: [503] }
-              write: { method: PUT, path: "/kv/{{key}}", body: '{"value": {{json:value}}}', fail: [503] }
+        client: { adapter: [python3, "{{suite.dir}}/client.py"], operations: [read, write] }
     workload: causal
     nodes: 3
     nemesis: auto

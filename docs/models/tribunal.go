@@ -7,13 +7,17 @@ package main
 
 import (
 	"bufio"
+	adapterContext "context"
 	"encoding/json"
 	adapterErrors "errors"
 	"fmt"
+	adapterRand "math/rand"
 	"os"
 	"reflect"
 	"runtime/debug"
+	adapterSync "sync"
 	adapterSyscall "syscall"
+	adapterTime "time"
 )
 
 // Any matches any value in an expected result, such as a timestamp.
@@ -207,6 +211,12 @@ type AdapterOperation struct {
 	Key     string // an integer key is in decimal
 	Value   json.RawMessage
 	Process uint64 // the number of the client
+
+	Context adapterContext.Context // ends when the call is cancelled
+	Wait    adapterTime.Duration   // how long a request for a lock may block
+	Shared  bool                   // whether it asks for a shared hold
+	Local   map[string]any         // keeps a lock's handle, for example, between the calls of this process on this key
+	Session map[string]string      // keeps its entries between the calls of this process, even at another node
 }
 
 // Args decodes Value, which holds the arguments, into the value that target points to.
@@ -227,10 +237,17 @@ type adapterRequest struct {
 	ID         uint64
 	Type, F    string
 	Key, Value json.RawMessage
+	Supports   []string
+	WaitMS     int64 `json:"wait_ms"`
+	Shared     bool
+	Cancel     *float64
+	Session    map[string]string
+	hasProcess bool
 }
 
 func (r adapterRequest) operation() AdapterOperation {
-	op := AdapterOperation{Name: r.F, Value: r.Value, Process: r.Process}
+	op := AdapterOperation{Name: r.F, Value: r.Value, Process: r.Process, Shared: r.Shared, Session: r.Session}
+	op.Context, op.Wait = adapterContext.Background(), adapterTime.Duration(r.WaitMS)*adapterTime.Millisecond
 	if json.Unmarshal(r.Key, &op.Key) != nil {
 		op.Key = string(r.Key)
 	}
@@ -239,6 +256,56 @@ func (r adapterRequest) operation() AdapterOperation {
 		decode(r.Value, &op)
 	}
 	return op
+}
+
+// adapterCalls is what concurrent calls share.
+type adapterCalls struct {
+	adapterSync.Mutex
+	locals    map[uint64]map[string]map[string]any // by process and key
+	latencies map[string][]adapterTime.Duration    // those of the last calls of each operation
+}
+
+// perform makes a call, and cancels it after the requested fraction of a recent latency.
+func (c *adapterCalls) perform(request adapterRequest, extras adapterAnswer, invoke func(AdapterOperation) (any, error)) (any, error) {
+	op, latency, start := request.operation(), adapterTime.Millisecond, adapterTime.Now()
+	c.Lock()
+	if c.locals[op.Process] == nil {
+		c.locals[op.Process] = map[string]map[string]any{}
+	}
+	locals := c.locals[op.Process]
+	if op.Local = locals[op.Key]; op.Local == nil {
+		op.Local = map[string]any{}
+	}
+	if recent := c.latencies[op.Name]; len(recent) > 0 {
+		latency = recent[adapterRand.Intn(len(recent))]
+	}
+	c.Unlock()
+	var timer *adapterTime.Timer
+	if request.Cancel != nil {
+		var cancel func()
+		op.Context, cancel = adapterContext.WithCancel(op.Context)
+		timer = adapterTime.AfterFunc(adapterTime.Duration(*request.Cancel*float64(latency)), cancel)
+	}
+	value, err := invoke(op)
+	isCancelled := timer != nil && !timer.Stop()
+	c.Lock()
+	defer c.Unlock()
+	if len(op.Local) > 0 {
+		locals[op.Key] = op.Local
+	}
+	if len(op.Session) > 0 {
+		extras["session"] = op.Session
+	}
+	if isCancelled {
+		extras["cancelled"] = true
+		// Libraries report a cancellation with errors of their own.
+		if answer := new(adapterAnswer); err != nil && !adapterErrors.As(err, &answer) {
+			err = &adapterAnswer{"type": "info", "error": map[string]any{"code": "cancelled", "text": err.Error()}}
+		}
+	} else if c.latencies[op.Name] = append(c.latencies[op.Name], adapterTime.Since(start)); len(c.latencies[op.Name]) > 50 {
+		c.latencies[op.Name] = c.latencies[op.Name][1:]
+	}
+	return value, err
 }
 
 // ServeAdapter performs Tribunal's operations until it has no more.
@@ -251,12 +318,19 @@ func ServeAdapter[Client any](invoke func(Client, AdapterOperation) (any, error)
 		connect = func(node AdapterNode) (Client, error) { return any(node).(Client), nil }
 	}
 	var client *Client
-	serveAdapterRequests(func(request adapterRequest) (any, error) {
+	calls := adapterCalls{locals: map[uint64]map[string]map[string]any{}, latencies: map[string][]adapterTime.Duration{}}
+	serveAdapterRequests(func(request adapterRequest, extras adapterAnswer) (any, error) {
 		if request.Type == "invoke" {
 			if client == nil {
 				return nil, adapterErrors.New("not connected")
 			}
-			return invoke(*client, request.operation())
+			return calls.perform(request, extras, func(op AdapterOperation) (any, error) { return invoke(*client, op) })
+		}
+		calls.Lock()
+		delete(calls.locals, request.Process)
+		calls.Unlock()
+		if request.Type == "close" && request.hasProcess {
+			return nil, nil
 		}
 		if previous := client; previous != nil {
 			client = nil
@@ -267,18 +341,30 @@ func ServeAdapter[Client any](invoke func(Client, AdapterOperation) (any, error)
 				_ = closer.Close() // The connection may be broken already.
 			}
 		}
-		if request.Type == "open" {
-			opened, err := connect(request.AdapterNode)
-			if err != nil {
-				return nil, err
-			}
-			client = &opened
+		if request.Type != "open" {
+			return nil, nil
 		}
-		return nil, nil
+		opened, err := connect(request.AdapterNode)
+		if err != nil {
+			return nil, err
+		}
+		client = &opened
+		return adapterSupported(request.Supports, "reuse", "share", "cancel", "wait", "readers"), nil
 	})
 }
 
-func serveAdapterRequests(perform func(adapterRequest) (any, error)) {
+func adapterSupported(requested []string, known ...string) (both []string) {
+	for _, word := range requested {
+		for _, other := range known {
+			if word == other {
+				both = append(both, word)
+			}
+		}
+	}
+	return both
+}
+
+func serveAdapterRequests(perform func(request adapterRequest, extras adapterAnswer) (any, error)) {
 	// The answers move to a private descriptor, out of reach of loggers, C libraries and child processes.
 	descriptor, err := adapterSyscall.Dup(1)
 	if err != nil || adapterSyscall.Dup3(2, 1, 0) != nil {
@@ -286,40 +372,53 @@ func serveAdapterRequests(perform func(adapterRequest) (any, error)) {
 	}
 	adapterSyscall.CloseOnExec(descriptor)
 	input, output := bufio.NewReader(os.Stdin), os.NewFile(uintptr(descriptor), "answers")
-	hasPanicked := false
-	attempt := func(request adapterRequest) (value any, err error) {
+	var firstPanic adapterSync.Once
+	attempt := func(request adapterRequest, extras adapterAnswer) (value any, err error) {
 		defer func() {
 			if failure := recover(); failure != nil {
 				err = fmt.Errorf("panic: %v", failure)
-				if !hasPanicked {
-					fmt.Fprintf(os.Stderr, "%v\n%s", err, debug.Stack())
-				}
-				hasPanicked = true
+				firstPanic.Do(func() { fmt.Fprintf(os.Stderr, "%v\n%s", err, debug.Stack()) })
 			}
 		}()
 		err = adapterErrors.New("panic: nil") // before Go 1.21, recover does not show panic(nil)
-		return perform(request)
+		return perform(request, extras)
 	}
-	var request adapterRequest
+	respond := func(request adapterRequest) {
+		fields := adapterAnswer{"id": request.ID}
+		value, err := attempt(request, fields)
+		response := &adapterAnswer{"type": "ok", "value": value}
+		if err != nil && !adapterErrors.As(err, &response) {
+			response = &adapterAnswer{"type": "info", "error": err.Error()}
+		}
+		for name, field := range *response {
+			fields[name] = field
+		}
+		text, err := json.Marshal(fields)
+		if err != nil {
+			reason := map[string]any{"code": "bad-answer", "text": "the result is not JSON: " + err.Error()}
+			text = encode(adapterAnswer{"id": request.ID, "type": "info", "error": reason})
+		}
+		fmt.Fprintf(output, "%s\n", text) // A file serializes its writes.
+	}
+	var opened adapterRequest
 	for {
 		line, err := input.ReadBytes('\n')
 		if err != nil {
 			return
 		}
 		// An operation that names no process has that of `open`.
-		request = adapterRequest{AdapterNode: AdapterNode{Process: request.Process}}
+		request := adapterRequest{AdapterNode: AdapterNode{Process: opened.Process}, Session: map[string]string{}}
+		var named struct{ Process *uint64 }
 		decode(line, &request)
-		value, err := attempt(request)
-		response := &adapterAnswer{"type": "ok", "value": value}
-		if err != nil && !adapterErrors.As(err, &response) {
-			response = &adapterAnswer{"type": "info", "error": err.Error()}
+		decode(line, &named)
+		request.hasProcess = named.Process != nil
+		if request.Type == "open" {
+			opened = request
 		}
-		(*response)["id"] = request.ID
-		text, err := json.Marshal(response)
-		if err != nil {
-			reason := map[string]any{"code": "bad-answer", "text": "the result is not JSON: " + err.Error()}
-			text = encode(adapterAnswer{"id": request.ID, "type": "info", "error": reason})
+		if request.Type == "invoke" && adapterSupported(opened.Supports, "share") != nil {
+			go respond(request)
+		} else {
+			respond(request)
 		}
-		fmt.Fprintf(output, "%s\n", text)
 	}
 }

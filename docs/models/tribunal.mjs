@@ -183,18 +183,28 @@ export class Refused extends Error {
  */
 
 /**
- * The operation that an adapter must perform. `args` are the arguments of a custom operation, and `process` is the
- * number of the client.
- * @typedef {{ name: string, key: any, value: any, args: any, process: number | undefined }} Invocation
+ * The operation that an adapter must perform.
+ * @typedef {object} Invocation
+ * @property {string} name
+ * @property {any} key
+ * @property {any} value
+ * @property {any} args The arguments of a custom operation.
+ * @property {number | undefined} process The number of the client.
+ * @property {number} wait_ms How long a request for a lock may block.
+ * @property {boolean} shared Whether it asks for a shared hold.
+ * @property {AbortSignal} signal Aborted when the call is cancelled.
+ * @property {Record<string, any>} local Keeps a lock's handle, for example, between the calls of this process on this key.
+ * @property {any} session The JSON value that this process last assigned here, even at another node.
  */
 
 /**
  * The answer for an exception. For a likely mistake in the code, adds its place, and prints its stack once.
  * @param {any} error
  * @param {Set<string>} shown
+ * @param {boolean} isCancelled
  * @returns {object}
  */
-function answerError(error, shown) {
+function answerError(error, shown, isCancelled) {
   if (error instanceof Failed) return { type: "fail", error: error.message };
   if (error instanceof Refused) return { type: "refused", value: error.value };
   let text = `${String(error)}${error?.cause ? `: ${error.cause}` : ""}`;
@@ -205,9 +215,50 @@ function answerError(error, shown) {
     const place = error.stack?.match(/^ +at .*?([^/ (]+:\d+):\d+\)?$/m)?.[1] ?? "an unknown place";
     if (!shown.has(place)) console.error(error.stack);
     shown.add(place);
-    text += `, at ${place}`;
+    return { type: "info", error: { code: "unknown", text: `${text}, at ${place}` } };
   }
-  return { type: "info", error: { code: error?.code === "bad-answer" ? error.code : "unknown", text } };
+  // Libraries report an abort with errors of their own.
+  const code = isCancelled ? "cancelled" : "unknown";
+  return { type: "info", error: { code: error?.code === "bad-answer" ? error.code : code, text } };
+}
+
+/**
+ * Makes a call, and cancels it after this fraction of one of the `latencies`.
+ * @param {(signal: AbortSignal) => unknown} call
+ * @param {number | undefined} fraction
+ * @param {number[]} latencies Those of the last such calls, in milliseconds.
+ * @param {{ cancelled?: boolean }} extras
+ */
+async function callAndCancel(call, fraction, latencies, extras) {
+  const [controller, start] = [new AbortController(), performance.now()];
+  const due = start + (fraction ?? 0) * (latencies[Math.floor(Math.random() * latencies.length)] ?? 1);
+  let isOver = false;
+  // Timers count whole milliseconds, and many calls take less.
+  const schedule = () => (due - performance.now() > 1 ? setTimeout(check, due - performance.now() - 1) : setImmediate(check));
+  function check() {
+    if (isOver) return;
+    if (performance.now() < due) return void schedule();
+    extras.cancelled = true;
+    controller.abort();
+  }
+  if (fraction !== undefined) schedule();
+  try {
+    return await call(controller.signal);
+  } finally {
+    isOver = true;
+    if (!extras.cancelled && latencies.push(performance.now() - start) > 50) latencies.shift();
+  }
+}
+
+/**
+ * @template Key, Value
+ * @param {Map<Key, Value>} map
+ * @param {Key} key
+ * @param {Value} initial
+ */
+function getOrInsert(map, key, initial) {
+  if (!map.has(key)) map.set(key, initial);
+  return map.get(key) ?? initial;
 }
 
 /**
@@ -224,42 +275,70 @@ export async function serveAdapter(invoke, connect) {
   process.stdout.write = process.stderr.write.bind(process.stderr);
   // Loggers that bypass the stream ask for its descriptor. The stream of a file needs that itself.
   if (process.stdout instanceof Socket) Object.assign(process.stdout, { fd: 2 });
-  /** @type {{ client: any, process: number } | undefined} */
-  let session;
-  const shown = new Set();
+  /** @type {{ client: any, process: number, supports: string[], locals: Map<number, Map<any, object>> } | undefined} */
+  let opened;
+  const [shown, latencies] = [new Set(), new Map()];
+
+  /**
+   * @param {any} request
+   * @param {{ cancelled?: boolean, session?: unknown }} extras Gets further fields of the answer.
+   */
+  async function performOperation(request, extras) {
+    if (!opened) throw new Error("not connected");
+    const { key, process = opened.process, wait_ms = 0, shared = false, session = null } = request;
+    const isCustom = request.f === "custom";
+    const { name, value } = isCustom ? request.value : { name: request.f, value: request.value };
+    const [client, locals] = [opened.client, getOrInsert(opened.locals, process, new Map())];
+    const op = { name, key, value, args: isCustom ? value : {}, process, wait_ms, shared, session, local: locals.get(key) ?? {} };
+    const call = (/** @type {AbortSignal} */ signal) => invoke(client, Object.assign(op, { signal }));
+    try {
+      return { type: "ok", value: (await callAndCancel(call, request.cancel, getOrInsert(latencies, name, []), extras)) ?? null };
+    } finally {
+      if (Object.keys(op.local).length) locals.set(key, op.local);
+      if (op.session != null) extras.session = op.session;
+    }
+  }
 
   /** @param {any} request */
-  async function perform(request) {
-    if (request.type === "invoke") {
-      if (!session) throw new Error("not connected");
-      const isCustom = request.f === "custom";
-      const { name, value } = isCustom ? request.value : { name: request.f, value: request.value };
-      const op = { name, key: request.key, value, args: isCustom ? value : {}, process: request.process ?? session.process };
-      return { type: "ok", value: (await invoke(session.client, op)) ?? null };
+  async function openOrClose(request) {
+    if (request.type === "close" && "process" in request) {
+      opened?.locals.delete(request.process);
+      return { type: "ok" };
     }
-    const client = session?.client;
-    session = undefined;
+    const client = opened?.client;
+    opened = undefined;
     try {
       await (client?.close ?? client?.end)?.call(client);
     } catch {
       // The connection may be broken already.
     }
-    if (request.type === "open") session = { client: connect ? await connect(request) : request, process: request.process };
-    return { type: "ok" };
+    if (request.type !== "open") return { type: "ok" };
+    const supports = ["reuse", "share", "cancel", "wait", "readers"].filter((it) => request.supports?.includes(it));
+    opened = { client: connect ? await connect(request) : request, process: request.process, supports, locals: new Map() };
+    return { type: "ok", ...(request.supports && { value: supports }) };
   }
 
-  for await (const line of createInterface({ input: process.stdin })) {
-    const request = JSON.parse(line);
-    const response = await perform(request).catch((error) => answerError(error, shown));
+  /** @param {any} request */
+  async function respond(request) {
+    /** @type {{ id: number, cancelled?: boolean }} */
+    const extras = { id: request.id };
+    const performed = request.type === "invoke" ? performOperation(request, extras) : openOrClose(request);
+    const response = await performed.catch((error) => answerError(error, shown, extras.cancelled ?? false));
     let text;
     try {
       // JSON would drop a function, and a read without a value means that the key is absent.
       if ("value" in response && toJson(response.value) === undefined) throw new TypeError("the result is not JSON");
-      text = toJson({ id: request.id, ...response });
+      text = toJson({ ...extras, ...response });
     } catch (error) {
       text = JSON.stringify({ id: request.id, type: "info", error: { code: "bad-answer", text: String(error) } });
     }
     await new Promise((resolve) => write(`${text}\n`, resolve));
+  }
+
+  for await (const line of createInterface({ input: process.stdin })) {
+    const request = JSON.parse(line);
+    const responded = respond(request);
+    if (request.type !== "invoke" || !opened?.supports.includes("share")) await responded;
   }
   process.exit(0);
 }

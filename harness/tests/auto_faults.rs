@@ -84,7 +84,12 @@ fn the_link_from_an_adapter_to_a_single_server_gets_faults() {
             "auto",
             "delay half-open partition refuse reset stall throttle",
         ),
-        ("mutex", "auto", slowdowns),
+        (
+            "mutex",
+            "auto",
+            "delay half-open partition refuse reset stall throttle",
+        ),
+        ("{ type: mutex, held_until: release }", "auto", slowdowns),
         (
             "register",
             "{ type: auto, except: [lose-reply] }",

@@ -22,6 +22,7 @@ mod check;
 mod checker_coverage;
 mod choice;
 mod cli;
+mod client_uses;
 mod cluster;
 mod colours;
 mod command;

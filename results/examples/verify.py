@@ -37,6 +37,7 @@ class Call:  # an operation, from its invocation to its completion
     def __init__(self, invoked: dict[str, Value], completed: dict[str, Value]) -> None:
         self.event, self.client, self.f = invoked["index"], invoked["process"], invoked["f"]
         self.key, self.asked = invoked.get("key"), invoked.get("value")
+        self.shared: bool = invoked.get("usage", {}).get("shared", False)
         self.ok, self.failed = completed["type"] == "ok", completed["type"] == "fail"
         self.answer = completed.get("value", self.asked) if self.ok else None
         self.end, self.since, self.until = completed["index"], invoked["time"], completed["time"]
@@ -234,7 +235,8 @@ class History:
         if way == "overlap":
             held = {call if "permits" in call.f else call.owner: call.takes for call, *_ in self.order}
             moments = {(fact["key"], fact["values"][0]) for fact in facts}
-            return len(moments) == 1 and sum(held.values()) > self.assume.get("permits", 1)
+            has_writer = not all(call.shared for call, *_ in self.order)
+            return len(moments) == 1 and has_writer and sum(held.values()) > self.assume.get("permits", 1)
         return way == "impossible" and len(facts) == 1
 
 

@@ -5,8 +5,9 @@ use serde_json::{Value as Json, json};
 
 use crate::RunVerdict;
 use crate::history::event::EventLine;
-use crate::history::journal::JournalHeader;
+use crate::history::journal::{JournalHeader, USAGE};
 use crate::history::message::{MessageJournalHeader, MessageLine};
+use crate::history::usage::CallUsage;
 use crate::run::RunInfo;
 use crate::verdict::reasons::{self, ReasonScope};
 
@@ -32,7 +33,7 @@ pub fn published(anomalies: &[&str]) -> Vec<PublishedSchema> {
             "event",
             "history-event.json",
             "each line after the header of history.jsonl",
-            schema_for!(EventLine),
+            event_schema(),
         ),
         (
             "header",
@@ -72,6 +73,16 @@ pub fn published(anomalies: &[&str]) -> Vec<PublishedSchema> {
         schema,
     };
     schemas.into_iter().map(publish).collect()
+}
+
+fn event_schema() -> Schema {
+    let (mut schema, mut usage) = (schema_for!(EventLine), schema_for!(CallUsage));
+    usage.remove("$schema");
+    usage.remove("title");
+    if let Some(Json::Object(properties)) = schema.get_mut("properties") {
+        properties.insert(USAGE.into(), usage.into());
+    }
+    schema
 }
 
 /// The schema of a verdict, with the valid values of codes and names enumerated.

@@ -66,6 +66,12 @@ pub struct SystemFacts {
     /// Whether clients use a library that may renew their leases by itself.
     #[doc(hidden)]
     pub clients_may_renew: bool,
+    /// Whether a client outlives an indeterminate call, and so keeps its session.
+    #[doc(hidden)]
+    pub keeps_clients: bool,
+    /// The lengths of a busy and an idle period, for a workload that idles by itself.
+    #[doc(hidden)]
+    pub bursts: Option<(Nanos, Nanos)>,
     /// Whether clients can delete a register.
     #[doc(hidden)]
     pub has_delete: bool,
@@ -92,6 +98,8 @@ impl SystemFacts {
             holds_requests: false,
             loses_replies: false,
             clients_may_renew: false,
+            keeps_clients: false,
+            bursts: None,
             has_delete: false,
             awaits_convergence: false,
         }

@@ -3,11 +3,13 @@
 //! | module | what it does |
 //! |---|---|
 //! | `candidates` | selects the faults that may have caused an anomaly |
+//! | `client_use` | names the interrupted call that a kept client had before |
 //! | `divergence` | finds replicas that disagree to the end |
 //! | `faults` | describes the timing of a fault |
 //! | `lost_setup` | names the lost files of a first start |
 
 mod candidates;
+mod client_use;
 mod divergence;
 mod faults;
 mod lost_setup;
@@ -17,6 +19,7 @@ use tribunal_results::verdict::symptom::SymptomDetail;
 use tribunal_results::{Anomaly, History, Verdict};
 
 use self::candidates::find_candidates;
+use self::client_use::describe_client_use;
 use self::divergence::lead_with_divergence;
 use self::faults::FaultInterval;
 use self::lost_setup::describe_lost_setup;
@@ -51,7 +54,8 @@ impl<'a> FaultsAndLeaders<'a> {
         let mut candidates = Vec::new();
         for (anomaly, detail) in verdict.anomalies.iter_mut().zip(details) {
             let rivals = self.describe_rival_leaders(anomaly);
-            anomaly.facts.extend(rivals);
+            let client_use = describe_client_use(self.history, anomaly);
+            anomaly.facts.extend(rivals.into_iter().chain(client_use));
             if matches!(verdict.checker.as_str(), "crash-log" | "recovery")
                 && let Some(hint) = describe_lost_setup(self.history, anomaly)
             {

@@ -8,7 +8,7 @@ use tribunal_results::history::holds::{
 use tribunal_results::history::timeline::Disturbances;
 use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::{
-    Answer, History, Nanos, NodeState, OperationKind, Outcome, RunRecord, Validity, Verdict,
+    Answer, Call, History, Nanos, NodeState, OperationKind, Outcome, RunRecord, Validity, Verdict,
 };
 
 use super::late_grants::{GrantKind, find_late_grants};
@@ -49,7 +49,10 @@ fn add_gaps(verdict: Verdict, record: &RunRecord, kind: GrantKind) -> Verdict {
 /// so a run does not pass if neither a fault nor a lease can explain one.
 fn find_losses(record: &RunRecord) -> Option<Gap> {
     let calls = record.history.calls();
-    let count = calls.iter().filter(|call| is_loss(&call.outcome)).count();
+    // The repetition of a cancelled release may find that the first attempt has worked.
+    let reports_loss =
+        |call: &Call| is_loss(&call.outcome) && !record.history.usage(call).is_cancelled;
+    let count = calls.iter().filter(|call| reports_loss(call)).count();
     if count == 0 {
         return None;
     }
@@ -72,7 +75,7 @@ fn find_losses(record: &RunRecord) -> Option<Gap> {
         if call.is_ok() {
             last_successes.insert(holder, call.invoked.time);
         }
-        let is_unexplained = is_loss(&call.outcome)
+        let is_unexplained = reports_loss(call)
             && !disturbances.reaches(
                 call.process,
                 (
@@ -145,6 +148,7 @@ fn find_repeated_takeovers(history: &History) -> Option<Gap> {
         kind == OperationKind::Release
             && grants.remove(&(call.process, lock)) >= Some(calm_since)
             && call.is_fail()
+            && !history.usage(call).is_cancelled
             && latest.get(&lock) != Some(&call.process)
             && losses.insert(call.process, calm_since) == Some(calm_since)
     })?;

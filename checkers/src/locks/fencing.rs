@@ -93,6 +93,11 @@ enum FencingViolation {
     },
 }
 
+/// Readers may share a token, so only those of exclusive holds must increase.
+fn ordered_token(hold: &LockHold) -> Option<u64> {
+    hold.token.filter(|_| !hold.is_shared)
+}
+
 impl LockTokens {
     fn on_hold_change(
         &mut self,
@@ -103,7 +108,7 @@ impl LockTokens {
     ) {
         let past = self
             .past
-            .highest_ranked_at(lock, now, |hold| hold.token)
+            .highest_ranked_at(lock, now, ordered_token)
             .map(|(_, hold)| hold);
         self.past.apply_change(lock, change, now);
         match change {
@@ -129,8 +134,8 @@ impl LockTokens {
             return;
         };
         // `None` compares as less than every token.
-        let token = |hold_index: usize| lock.holds.get(hold_index).and_then(|hold| hold.token);
-        let Some(own) = hold.token else {
+        let token = |hold_index: usize| lock.holds.get(hold_index).and_then(ordered_token);
+        let Some(own) = ordered_token(hold) else {
             self.largest
                 .push(self.largest.last().copied().unwrap_or(hold_index));
             return;

@@ -26,6 +26,7 @@ struct Lease {
     earliest_end: Nanos,
     /// Its late answers. A timely renewal proves the hold, which is then judged from its start.
     late_answers: usize,
+    is_shared: bool,
 }
 
 /// A hold as its client sees it.
@@ -34,6 +35,7 @@ struct ApparentHold<'a> {
     permits: u64,
     until: Nanos,
     is_late: bool,
+    is_shared: bool,
 }
 
 struct LateGrants<'a> {
@@ -111,6 +113,8 @@ impl<'a> LateGrants<'a> {
         };
         let earlier = self.leases.remove(&(key, call.process));
         let earlier = earlier.filter(|lease| extends && lease.token == token);
+        let is_shared =
+            (earlier.as_ref()).map_or(self.record.history.usage(call).is_shared, |it| it.is_shared);
         let (earlier_end, late_answers) =
             earlier.map_or((0, 0), |lease| (lease.earliest_end, lease.late_answers));
         let end = self.clocks.earliest_expiry(call.invoked.time, lease_ms);
@@ -129,6 +133,7 @@ impl<'a> LateGrants<'a> {
             token,
             earliest_end,
             late_answers,
+            is_shared,
         };
         self.leases.insert((key, call.process), lease);
         let hold = ApparentHold {
@@ -136,6 +141,7 @@ impl<'a> LateGrants<'a> {
             permits,
             until,
             is_late,
+            is_shared,
         };
         self.add_hold(key, hold, now);
     }
@@ -148,7 +154,11 @@ impl<'a> LateGrants<'a> {
         }
         holds.push(hold);
         let permits: u64 = holds.iter().map(|hold| hold.permits).sum();
-        if permits <= self.limit || !holds.iter().any(|hold| hold.is_late) {
+        let is_reader = |hold: &ApparentHold| hold.is_shared;
+        if permits <= self.limit
+            || !holds.iter().any(|hold| hold.is_late)
+            || holds.iter().all(is_reader)
+        {
             return;
         }
         self.overlaps += 1;

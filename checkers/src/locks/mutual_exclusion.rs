@@ -3,7 +3,8 @@
 //! Leases are measured by the clock of the history, shortened by the allowed drift
 //! ([`Assumptions::clock_drift_ppm`]). Sometimes the system acknowledges a call after the caller's
 //! lease has certainly expired. The time between the expiry and that call does not count as held.
-//! Whether the system may acknowledge such a call is left to the checker `leases`.
+//! Whether the system may acknowledge such a call is left to the checker `leases`. Shared holds may overlap
+//! each other.
 
 use rustc_hash::FxHashSet;
 use tribunal_results::history::holds::HeldUntil;
@@ -36,12 +37,31 @@ define_checker! {
 
 struct MutualExclusionFold {
     tracker: HoldTracker,
-    /// For each lock, the index of the hold that is known to last the longest.
-    live: Vec<Option<usize>>,
+    live: Vec<LongestHolds>,
     overlaps: bool,
     /// Releases that should have been refused. Each has the index of the lock, the index of the
     /// release in the history, and whether the client had ever held the lock with that token.
     foreign: Vec<(usize, usize, bool)>,
+}
+
+/// The indices of the exclusive and of the shared hold of a lock that are known to last the longest.
+#[derive(Clone, Copy, Default)]
+struct LongestHolds([Option<usize>; 2]);
+
+impl LongestHolds {
+    fn iter(self) -> impl Iterator<Item = usize> {
+        self.0.into_iter().flatten()
+    }
+
+    fn add(&mut self, lock: &LockHolds, index: usize) {
+        let until = |at: usize| lock.holds.get(at).map(holds::LockHold::certain_until);
+        if let Some(hold) = lock.holds.get(index).filter(|it| it.is_certain()) {
+            let longest = &mut self.0[usize::from(hold.is_shared)];
+            if longest.and_then(until) < until(index) {
+                *longest = Some(index);
+            }
+        }
+    }
 }
 
 struct OverlappingHolds<'b> {
@@ -61,9 +81,9 @@ impl MutualExclusionFold {
     }
 
     /// Whether the hold that `change` began or extended overlaps another hold. Normally it only has
-    /// to be compared with `live`, the hold that ends last. But a late answer to a renewal extends
+    /// to be compared with `live`, the holds that end last. But a late answer to a renewal extends
     /// a hold over a past period, in which it may overlap any other hold.
-    fn has_overlap(&self, lock: &LockHolds, live: Option<usize>, change: HoldChange) -> bool {
+    fn has_overlap(&self, lock: &LockHolds, live: LongestHolds, change: HoldChange) -> bool {
         let others = match change {
             HoldChange::Began(_) => 0..0,
             HoldChange::Extended { hold, before } => match lock.holds.get(hold) {
@@ -79,7 +99,7 @@ impl MutualExclusionFold {
             return false;
         };
         let overlap = |other: usize| other != at && lock.first_overlap(other, at).is_some();
-        live.is_some_and(overlap) || others.into_iter().any(overlap)
+        live.iter().chain(others).any(overlap)
     }
 
     fn foreign_release_anomaly(
@@ -98,7 +118,8 @@ impl HistoryFold for MutualExclusionFold {
         let Some((id, change)) = self.tracker.apply_event(history, event) else {
             return;
         };
-        self.live.resize(self.tracker.locks.len(), None);
+        self.live
+            .resize(self.tracker.locks.len(), LongestHolds::default());
         let (CallEvent::Called(index) | CallEvent::Returned(index)) = event;
         match change {
             Some(HoldChange::ReleaseCompleted(ReleaseOutcome::NeverGranted)) => {
@@ -111,13 +132,9 @@ impl HistoryFold for MutualExclusionFold {
                 let Some((lock, live)) = self.tracker.locks.get(id).zip(self.live.get(id)) else {
                     return;
                 };
-                let overlaps = self.overlaps || self.has_overlap(lock, *live, change);
-                let until = |at: usize| lock.holds.get(at).map(holds::LockHold::certain_until);
-                let certain = lock.holds.get(at).is_some_and(holds::LockHold::is_certain);
-                let longer = live.and_then(until) < until(at);
-                self.overlaps = overlaps;
-                if let Some(live) = self.live.get_mut(id).filter(|_| certain && longer) {
-                    *live = Some(at);
+                self.overlaps = self.overlaps || self.has_overlap(lock, *live, change);
+                if let Some(live) = self.live.get_mut(id) {
+                    live.add(lock, at);
                 }
             }
             _ => {}
@@ -198,9 +215,9 @@ fn find_double_holds(lock: &LockHolds) -> Vec<OverlappingHolds<'_>> {
     let lapsed: FxHashSet<usize> = lock.lapses.iter().map(|lapse| lapse.hold).collect();
     let mut pairs = Vec::new();
     // Sweep over the holds in order of their starts. Among earlier holds whose lease never lapsed,
-    // only the one that ends last has to be compared: a hold that overlaps any of them also
-    // overlaps that one.
-    let mut longest: Option<usize> = None;
+    // only those that end last have to be compared: a hold that overlaps any of them also
+    // overlaps one of those.
+    let mut longest = LongestHolds::default();
     let mut with_lapse: Vec<usize> = Vec::new();
     let until = |at: usize| lock.holds.get(at).map(holds::LockHold::certain_until);
     for (second, hold) in lock.holds.iter().enumerate() {
@@ -210,7 +227,7 @@ fn find_double_holds(lock: &LockHolds) -> Vec<OverlappingHolds<'_>> {
         with_lapse.retain(|at| until(*at) > Some(hold.from));
         // A hold whose lease lapsed has gaps, so it does not cover the holds that end before it.
         // Compare with each such hold individually.
-        let mut others = longest.into_iter().chain(with_lapse.iter().copied());
+        let mut others = longest.iter().chain(with_lapse.iter().copied());
         if let Some(first) = others.find(|first| lock.first_overlap(*first, second).is_some()) {
             pairs.push(OverlappingHolds {
                 lock,
@@ -220,8 +237,8 @@ fn find_double_holds(lock: &LockHolds) -> Vec<OverlappingHolds<'_>> {
         }
         if lapsed.contains(&second) {
             with_lapse.push(second);
-        } else if longest.and_then(until) < Some(hold.certain_until()) {
-            longest = Some(second);
+        } else {
+            longest.add(lock, second);
         }
     }
     pairs
@@ -240,10 +257,13 @@ fn describe_double_hold(
     let subject = if first.process == second.process {
         format!("p{} held lock {name} twice", first.process)
     } else {
-        format!(
-            "p{} and p{} both held lock {name}",
-            first.process, second.process
-        )
+        let role =
+            |hold: &holds::LockHold| match (hold.is_shared, first.is_shared || second.is_shared) {
+                (true, _) => format!("reader p{}", hold.process),
+                (false, true) => format!("writer p{}", hold.process),
+                (false, false) => format!("p{}", hold.process),
+            };
+        format!("{} and {} both held lock {name}", role(first), role(second))
     };
     let (from, to) = (
         explain::format_seconds(at.0),

@@ -201,6 +201,7 @@ fn find_errors(record: &RunRecord) -> Vec<CallError<'_>> {
 
         let class = match classify_error(call, reason, &claims, &definite_codes) {
             None => continue,
+            Some(_) if history.usage(call).is_given_up(&call.outcome) => continue,
             Some(class)
                 if class == ErrorClass::InvalidRequest || reason.code == "not-supported" =>
             {

@@ -23,5 +23,6 @@ pub mod stats;
 pub mod test_commands;
 #[doc(hidden)]
 pub mod unclear_answers;
+mod uses;
 
 pub use self::obligations::{durability, read_back, recovery};

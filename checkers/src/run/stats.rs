@@ -14,6 +14,7 @@ use super::errors::find_gaps;
 use super::unclear_answers::{
     find_ambiguous_answers, find_contradicted_refusals, find_missing_objects,
 };
+use super::uses::find_untested_uses;
 use crate::checker::{Budget, define_checker};
 use crate::findings::explain;
 
@@ -83,6 +84,7 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
     }
     let verdict = add_refusals(verdict, &record.history)
         .with_gaps(find_gaps(record))
+        .with_gaps(find_untested_uses(&record.history))
         .with_gaps(find_ambiguous_answers(&record.history))
         .with_gaps(find_missing_objects(&record.history))
         .with_gaps(find_contradicted_refusals(&record.history));
@@ -213,6 +215,7 @@ impl<'h> ErrorCounts<'h> {
         for call in history.calls() {
             if let (true, Outcome::Fail(reason) | Outcome::Info(reason)) =
                 (wanted(call.operation.kind()), &call.outcome)
+                && !history.usage(call).is_given_up(&call.outcome)
             {
                 errors.entry(&*reason.code).or_insert((0, reason)).0 += 1;
             }

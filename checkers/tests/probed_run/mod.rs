@@ -2,8 +2,10 @@
 
 use tribunal_checkers::run::obligations::{ProbeOptions, ProbeScope, Prober, judge_obligations};
 use tribunal_checkers::run::recovery::RecoveryPolicy;
+use tribunal_results::history::HistoryBuilder;
+use tribunal_results::history::usage::CallUsage;
 use tribunal_results::{
-    Answer, EventBody, FaultEvent, FaultPhase, History, HistoryEvent, Nanos, NodeEvent, NodeState,
+    Answer, EventBody, FaultEvent, FaultPhase, HistoryEvent, Nanos, NodeEvent, NodeState,
     Operation, Outcome, Process, Reason, RunRecord, Scalar, Validity,
 };
 
@@ -19,6 +21,9 @@ pub(crate) struct Run {
     pub(crate) policy: RecoveryPolicy,
     pub(crate) prober: Prober,
     pub(crate) events: Vec<HistoryEvent>,
+    /// That of each event, and of the next ones.
+    usages: Vec<CallUsage>,
+    pub(crate) usage: CallUsage,
     pub(crate) now: Nanos,
     pub(crate) process: u64,
 }
@@ -46,6 +51,8 @@ impl Run {
             prober: Prober::new(policy.clone(), options),
             policy,
             events: Vec::new(),
+            usages: Vec::new(),
+            usage: CallUsage::default(),
             now: 0,
             process: 0,
         }
@@ -60,7 +67,8 @@ impl Run {
             node: node.map(Into::into),
             body,
         };
-        self.prober.observe(&event);
+        self.prober.observe_with_usage(&event, self.usage);
+        self.usages.push(self.usage);
         self.events.push(event);
     }
 
@@ -127,10 +135,15 @@ impl Run {
     }
 
     pub(crate) fn to_record(&self) -> RunRecord {
+        let mut history = HistoryBuilder::default();
+        for (index, event) in self.events.iter().enumerate() {
+            let usage = self.usages.get(index).copied().unwrap_or_default();
+            history.push_with_usage(event.clone(), usage).unwrap();
+        }
         let mut record = RunRecord {
             recovery: Some(LIMIT),
             is_run: true,
-            ..History::from_events(self.events.clone()).unwrap().into()
+            ..history.finish().into()
         };
         record.assume.permits = self.policy.locks.permits;
         record
@@ -140,9 +153,10 @@ impl Run {
     pub(crate) fn judge(self) -> (Validity, String) {
         let record = self.to_record();
         let verdicts = judge_obligations(&record, self.policy);
-        let texts = verdicts
-            .each_ref()
-            .map(|verdict| format!("{} {:?}", verdict.summary, verdict.gaps()));
+        let texts = verdicts.each_ref().map(|verdict| {
+            let names = Vec::from_iter(verdict.anomalies.iter().map(|it| &it.name));
+            format!("{names:?} {} {:?}", verdict.summary, verdict.gaps())
+        });
         (
             verdicts
                 .iter()

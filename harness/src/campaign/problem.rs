@@ -143,6 +143,9 @@ pub(crate) struct Problem {
     /// The values of `vary` that are left after shrinking, other than the first ones.
     #[serde(default, skip_serializing_if = "serde_json::Map::is_empty")]
     pub(crate) settings: serde_json::Map<String, serde_json::Value>,
+    /// The uses of the client that are left after shrinking, in words.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) client_uses: Vec<String>,
     /// Whether trials have shown that it occurs with the triggers alone.
     pub(crate) is_shrunk: bool,
     pub(crate) failure_count: u64,
@@ -245,6 +248,7 @@ impl Problem {
     fn describe_triggers(&self) -> String {
         let mut texts = Vec::from_iter(self.triggers.iter().map(|it| it.description.as_str()));
         texts.dedup();
+        texts.extend(self.client_uses.iter().map(String::as_str));
         match (texts.is_empty(), self.is_shrunk) {
             (true, true) => "needs no fault".into(),
             (true, false) => "seen without an effective fault (not shrunk)".into(),

@@ -5,9 +5,10 @@ use serde_json::{Map, Value as Json};
 use tribunal_nemesis::schedule::{FaultPlan, NemesisPlan};
 use tribunal_results::options::HumanDuration;
 use tribunal_targets::custom::command::settings::VariedSettings;
+use tribunal_targets::target::uses::ClientUses;
 
 use crate::suite::AIMED_HOLD;
-use crate::suite::plan::Plan;
+use crate::suite::plan::{CLIENT_USES, Plan};
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Load {
@@ -97,6 +98,10 @@ impl Scenario {
         let shape =
             Vec::from_iter(self.shape.iter().chain(&self.settings).map(
                 |(name, value)| match value {
+                    _ if name == CLIENT_USES => format!(
+                        "uses {}",
+                        ClientUses::deserialize(value).unwrap_or_default()
+                    ),
                     Json::Object(_) => name.clone(),
                     Json::String(text) => format!("{name} {text}"),
                     _ => format!("{name} {value}"),

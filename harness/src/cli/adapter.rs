@@ -12,6 +12,7 @@ use tribunal_targets::custom::adapter::exam::{
     AdapterCheck, AdapterCheckOutcome, AdapterTestOptions,
 };
 use tribunal_targets::target::program;
+use tribunal_targets::target::uses::ClientUse;
 
 use super::stop::{self, SignalStreams};
 use super::{CliError, CliResult, exit, output};
@@ -59,6 +60,10 @@ struct AdapterTestArgs {
     /// The operations that the adapter must support, as in `operations` of the suite [default: try all]
     #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = parse_operation)]
     operations: Vec<OperationKind>,
+    /// Also test these uses, as in `supports` of the suite: reuse, share, cancel, wait, readers. The last
+    /// two need `--server`
+    #[arg(long, value_name = "WORDS", value_delimiter = ',')]
+    supports: Vec<ClientUse>,
     /// Program of the adapter, and its arguments
     #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
     program: Vec<String>,
@@ -85,7 +90,7 @@ pub(super) fn run_adapter_test(args: &AdapterArgs) -> CliResult {
         server: test.server,
     };
     let runtime = stop::new_runtime()?;
-    let Some(checks) = runtime.block_on(run_checks(&options, &test.operations))? else {
+    let Some(checks) = runtime.block_on(run_checks(&options, test))? else {
         return Ok(exit::INTERRUPTED);
     };
     let count = |predicate: fn(&AdapterCheckOutcome) -> bool| {
@@ -107,13 +112,13 @@ pub(super) fn run_adapter_test(args: &AdapterArgs) -> CliResult {
 /// Runs the checks, then kills all processes of the adapter. `None` if a signal interrupted them.
 async fn run_checks(
     options: &AdapterTestOptions,
-    declared: &[OperationKind],
+    test: &AdapterTestArgs,
 ) -> Result<Option<Vec<AdapterCheck>>, CliError> {
     let mut signals = SignalStreams::new().context("cannot listen for signals")?;
     let guard = CleanupGuard::start().await.map_err(anyhow::Error::new)?;
-    let mark = [guard.mark()];
+    let (mark, supports) = ([guard.mark()], test.supports.iter().copied().collect());
     let result = tokio::select! {
-        result = options.run_with_operations(&mark, declared, print_check) => Some(result),
+        result = options.run_with_uses(&mark, &test.operations, &supports, print_check) => Some(result),
         _ = signals.next() => None,
     };
     if let Some(problem) = guard.end().await {

@@ -11,6 +11,7 @@ use tribunal_results::NodeId;
 use tribunal_results::run::RunDir;
 use tribunal_targets::NodeSpec;
 use tribunal_targets::custom::embedded;
+use tribunal_targets::target::uses::ClientUse;
 
 use super::{CliResult, exit, stop};
 use crate::run::{RecordingKind, SwitchRecording, deterministic, guest};
@@ -134,13 +135,16 @@ pub(super) fn record_on_switch(args: SwitchRecordArgs) -> CliResult {
 pub(super) struct HostScriptArgs {
     node: String,
     address: SocketAddr,
+    #[arg(long)]
+    supports: Vec<ClientUse>,
     #[arg(last = true)]
     command: Vec<String>,
 }
 
 /// Exits as the script does; after a signal, with the code that a shell would give.
 pub(super) fn host_script(args: &HostScriptArgs) -> CliResult {
-    let host = embedded::host_script(&args.node, args.address, &args.command, |line| {
+    let supports = args.supports.iter().copied().collect();
+    let host = embedded::host_script(&args.node, args.address, &args.command, supports, |line| {
         say!("{line}")
     });
     let status = stop::new_runtime()?.block_on(host).map_err(|e| usage!(e))?;

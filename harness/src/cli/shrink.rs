@@ -208,6 +208,9 @@ pub(super) fn print_outcome(case: &ReplayCase, shrunk: &ShrinkOutcome) {
         minutes(shrunk.took)
     );
     say!("{} occurred in {}", case.sought, shrunk.describe_rate());
+    if let uses @ [_, ..] = &shrunk.list_needed_uses()[..] {
+        say!("it needs {}", uses.join(" and "));
+    }
     if shrunk.rate.hits == 0 && shrunk.rate.trials > 0 {
         say!("no suite reproduced the anomaly often enough, not even the recorded one");
     }

@@ -78,6 +78,8 @@ defaults:
       client:
         adapter: [@STARTER@, "{{suite.dir}}/@ADAPTER@"]
         operations: [try-acquire, release]
+        # Threads share a client, and wait for locks. For more, see docs/how-to/client-library.md.
+        supports: [share, wait]
   # If the lock ends with a connection, or the library renews it, write `held_until: session`.
   # `renews_lease` says that a `renew` without an answer starts the lease again.
   workload: { type: mutex, held_until: lease, renews_lease: true }
@@ -94,31 +96,26 @@ from tribunal import Failed, serve_adapter
 LEASE_MS = 1000
 
 
-class Client:
-    def __init__(self, node):
-        # The environment variable TRIBUNAL_ADDRS lists all nodes, as Redlock needs.
-        self.server = redis.Redis(node.host, node.port, socket_timeout=node.timeout_ms / 1000)
-        self.locks = {}
-
-    def invoke(self, op):
-        if op.name == "try-acquire":
-            lock = self.server.lock(op.key, timeout=LEASE_MS / 1000)
-            if not lock.acquire(blocking=False):
-                raise Failed("held")
-            self.locks[op.key] = lock
-            return {"lease_ms": LEASE_MS}
-        if op.name != "release":
-            raise Failed("not-supported")
-        try:
-            self.locks.pop(op.key).release()
-        except (KeyError, redis.exceptions.LockNotOwnedError):
-            raise Failed("precondition-failed") from None
-
-    def close(self):
-        self.server.close()
+def connect(node):
+    # The environment variable TRIBUNAL_ADDRS lists all nodes, as Redlock needs.
+    return redis.Redis(node.host, node.port, socket_timeout=node.timeout_ms / 1000, retry=None)
 
 
-serve_adapter(Client.invoke, Client)
+def invoke(server, op):
+    if op.name == "try-acquire":
+        op.local.lock = server.lock(op.key, timeout=LEASE_MS / 1000)
+        if not op.local.lock.acquire(blocking=op.wait > 0, blocking_timeout=op.wait):
+            raise Failed("held")
+        return {"lease_ms": LEASE_MS}
+    if op.name != "release":
+        raise Failed("not-supported")
+    try:
+        op.local.lock.release()
+    except (AttributeError, redis.exceptions.LockError):
+        raise Failed("precondition-failed") from None
+
+
+serve_adapter(invoke, connect)
 "#;
 
 const NODE: &str = r#"// Calls the lock of redis-semaphore. Replace it with your own library.
@@ -130,21 +127,20 @@ const LEASE_MS = 1000;
 
 function connect(node) {
   // The environment variable TRIBUNAL_ADDRS lists all nodes, as Redlock needs.
-  const server = new Redis(node.port, node.host, { commandTimeout: node.timeout_ms, retryStrategy: null });
-  return { server, locks: new Map(), close: () => server.disconnect() };
+  const server = new Redis(node.port, node.host, { commandTimeout: node.timeout_ms });
+  return { server, close: () => server.disconnect() };
 }
 
-async function invoke({ server, locks }, op) {
+async function invoke({ server }, op) {
   if (op.name === "try-acquire") {
-    const lock = new Mutex(server, op.key, { lockTimeout: LEASE_MS, refreshInterval: 0, acquireAttemptsLimit: 1 });
-    if (!(await lock.tryAcquire())) throw new Failed("held");
-    locks.set(op.key, lock);
+    const wait = op.wait_ms ? { acquireTimeout: op.wait_ms } : { acquireAttemptsLimit: 1 };
+    op.local.lock = new Mutex(server, op.key, { lockTimeout: LEASE_MS, refreshInterval: 0, ...wait });
+    if (!(await op.local.lock.tryAcquire())) throw new Failed("held");
     return { lease_ms: LEASE_MS };
   }
   if (op.name !== "release") throw new Failed("not-supported");
-  const lock = locks.get(op.key);
-  if (!locks.delete(op.key)) throw new Failed("precondition-failed");
-  await lock.release();
+  if (!op.local.lock) throw new Failed("precondition-failed");
+  await op.local.lock.release();
 }
 
 serveAdapter(invoke, connect);

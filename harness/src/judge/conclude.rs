@@ -3,6 +3,7 @@
 
 use nix::errno::Errno;
 use serde::{Deserialize, Serialize};
+use tribunal_checkers::collections::watch::ENDED_SUBSCRIPTIONS;
 use tribunal_checkers::consistency::convergence::UNREAD_FOLLOWERS;
 use tribunal_checkers::custom::RULES;
 use tribunal_results::history::fault_type::FaultType;
@@ -268,6 +269,10 @@ fn add_run_gaps(
     let forbidden = plan.workload.common_options().forbid_gaps;
     for verdict in verdicts {
         verdict.edit_gaps(|gaps| {
+            // Servers may close subscriptions. Only a library can promise to open them again.
+            gaps.retain(|it| {
+                it.subject.as_deref() != Some(ENDED_SUBSCRIPTIONS) || plan.has_client_library()
+            });
             for gap in gaps {
                 gap.is_required |= forbidden.contains(&gap.kind)
                     || is_missing_reaction(plan, gap)

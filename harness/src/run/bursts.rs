@@ -7,7 +7,7 @@ use tribunal_workloads::generator::{Completion, Generator, GeneratorContext, Off
 
 use crate::program::clock::nanos;
 use crate::suite::common_options::Bursts;
-use crate::suite::plan::Plan;
+use crate::suite::plan::{Plan, WorkloadType};
 
 /// A workload whose clock stands still while it is idle, so that it has nothing to catch up on.
 pub(super) struct BurstyLoad<F> {
@@ -22,18 +22,23 @@ pub(super) struct BurstyLoad<F> {
     skipped: Cell<Nanos>,
 }
 
+/// The lengths of a busy and an idle period. The workload `watch` applies them itself, to its writers.
+pub(super) fn find_periods(plan: &Plan) -> Option<(Nanos, Nanos)> {
+    let Bursts { busy, idle } = plan.workload.common_options().bursts?;
+    // A failure before and one after an idle period must not add up to an outage.
+    let policy = plan.recovery_policy();
+    let catch_up = policy
+        .catch_up
+        .filter(|_| plan.workload.kind() != WorkloadType::Watch);
+    let limit = policy.limit.min(catch_up.unwrap_or(Nanos::MAX));
+    Some((nanos(busy.0), nanos(idle.0).min(limit / 2)))
+}
+
 impl<F: Fn() -> bool> BurstyLoad<F> {
     pub(super) fn new(workload: Box<dyn Generator>, plan: &Plan, is_needed: F) -> Self {
-        let bursts = plan.workload.common_options().bursts;
-        let periods = bursts.map(|Bursts { busy, idle }| {
-            // A failure before and one after an idle period must not add up to an outage.
-            let policy = plan.recovery_policy();
-            let limit = policy.limit.min(policy.catch_up.unwrap_or(Nanos::MAX));
-            (nanos(busy.0), nanos(idle.0).min(limit / 2))
-        });
         Self {
             workload,
-            periods,
+            periods: find_periods(plan).filter(|_| plan.workload.kind() != WorkloadType::Watch),
             is_needed,
             started_at: OnceCell::new(),
             idle_since: Cell::new(None),
@@ -55,13 +60,13 @@ impl<F: Fn() -> bool> BurstyLoad<F> {
     }
 }
 
-/// Whether the client then has a lock or a subscription, which could expire while it is idle.
+/// Whether the client then has a lock, which could expire while it is idle.
 fn opens_session(operation: &Operation) -> bool {
     use OperationKind::{Acquire, AcquirePermits, Request, TryAcquire};
     matches!(
         operation.kind(),
         Request | Acquire | TryAcquire | AcquirePermits
-    ) || operation.name() == "subscribe"
+    )
 }
 
 impl<F: Fn() -> bool + Send> Generator for BurstyLoad<F> {

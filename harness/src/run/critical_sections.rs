@@ -8,8 +8,9 @@
 
 mod holder_control;
 mod strikes;
+mod waiters;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -18,9 +19,10 @@ use tribunal_nemesis::Pending;
 use tribunal_nemesis::context::{ClientPause, Clients, HolderControl, LockHolder};
 use tribunal_results::history::holds::HeldUntil;
 use tribunal_results::{Answer, LockGrant, Nanos, NodeId, Operation, OperationKind, Outcome};
-use tribunal_targets::target::LockClients;
+use tribunal_targets::target::{AdapterState, LockClients};
 
 use self::holder_control::ActiveStrike;
+use self::waiters::LockWaiter;
 use crate::cluster::{AdapterProcesses, Adapters};
 use crate::program::clock::RunClock;
 use crate::program::lock;
@@ -44,6 +46,8 @@ pub struct CriticalSections {
     pub(super) clients: Arc<LockClients>,
     adapters: Arc<dyn Adapters>,
     can_renew: bool,
+    /// Whether faults pause only the clients that have an adapter to themselves.
+    spares_shared_adapters: bool,
 }
 
 #[derive(Debug, Default)]
@@ -61,6 +65,9 @@ struct CriticalSectionState {
     takeovers: BTreeMap<u64, Takeover>,
     has_released_late: bool,
     strike: Option<ActiveStrike>,
+    waiters: BTreeMap<u64, LockWaiter>,
+    /// The processes whose last request was for a shared hold. For a victim, that before the fault counts.
+    readers: BTreeSet<u64>,
 }
 
 /// The end of a pause that has outlasted its lease.
@@ -197,6 +204,7 @@ impl CriticalSections {
             clients: Arc::default(),
             adapters: Arc::new(AdapterProcesses),
             can_renew: false,
+            spares_shared_adapters: false,
         }
     }
 
@@ -210,6 +218,13 @@ impl CriticalSections {
 
     pub(super) fn with_adapters(self, adapters: Arc<dyn Adapters>) -> Self {
         Self { adapters, ..self }
+    }
+
+    pub(super) fn sparing_shared_adapters(self, spares_shared_adapters: bool) -> Self {
+        Self {
+            spares_shared_adapters,
+            ..self
+        }
     }
 
     pub fn changes(&self) -> watch::Receiver<u64> {
@@ -263,8 +278,15 @@ impl CriticalSections {
         operation: &Operation,
         outcome: &Outcome,
     ) {
-        let mut state = lock(&self.state);
-        if let Some(strike) = &mut state.strike {
+        let mut guard = lock(&self.state);
+        let state = &mut *guard;
+        let waiting_since = state.waiters.remove(&process).map(|it| it.since);
+        if let Some(strike) = state
+            .strike
+            .as_mut()
+            .filter(|it| !it.holder.is_behind(waiting_since))
+            .filter(|it| !it.holder.shares_with(process, &state.readers))
+        {
             let now = self.clock.now();
             strike.holder.completed(process, operation, outcome, now);
         }
@@ -284,10 +306,13 @@ impl CriticalSections {
         };
         let key = (process, inside.lock.clone());
         state.inside.insert(key, inside.clone());
+        let is_spared = || {
+            self.spares_shared_adapters && self.clients.state(process) == Some(AdapterState::Shared)
+        };
         let Some(request) = state
             .requests
             .iter_mut()
-            .find(|request| request.remaining > 0)
+            .find(|request| request.remaining > 0 && !is_spared())
         else {
             return;
         };
@@ -301,7 +326,7 @@ impl CriticalSections {
             renewal: build_renewal(operation, outcome),
             blocked: None,
         });
-        drop(state);
+        drop(guard);
         self.notify_change();
     }
 

@@ -11,14 +11,16 @@ use tribunal_results::history::endpoint::CLIENTS;
 use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::{InitialState, NodeId};
 use tribunal_targets::target::Session;
+use tribunal_targets::target::uses::ClientUse;
 use tribunal_targets::{ClientSpec, Router as _, System};
 use tribunal_workloads::custom::CustomOptions;
 use tribunal_workloads::{
     Generator, ObjectNames, SystemFacts, Workload, WorkloadContext, WorkloadGenerators,
 };
 
+use super::bursts::find_periods;
 use super::critical_sections::CriticalSections;
-use super::drive::ClientDriver;
+use super::drive::{ClientDriver, UsagePlan};
 use super::environment::ActiveRun;
 use super::node_names;
 use super::resources::RunningSystem;
@@ -82,8 +84,9 @@ pub(super) fn open_clients(
     };
     let workload = plan.parts.workload(&plan.workload.workload);
     let moves_after = workload.and_then(|load| load.moves_after(&plan.workload.own_options()));
-    let mut clients = ClientDriver::start(
-        plan.clients,
+    let usage = UsagePlan::new(plan, &workload_context(plan).available);
+    let mut clients = ClientDriver::start_with_usage(
+        (plan.clients, usage),
         nodes,
         moves_after,
         Arc::clone(system.recorder),
@@ -128,6 +131,8 @@ fn planned_facts(plan: &Plan, names: ObjectNames) -> SystemFacts {
     facts.loses_replies = plan.nemesis.has_fault(FaultType::LoseReply);
     facts.has_delete = plan.register_encoding().has_delete;
     facts.clients_may_renew = plan.has_client_library();
+    facts.keeps_clients = plan.client_uses().has(ClientUse::Reuse);
+    facts.bursts = find_periods(plan);
     facts
 }
 

@@ -18,6 +18,7 @@ use std::time::Duration;
 use serde::Serialize;
 use tribunal_nemesis::schedule::{EventSource, StepTriggers};
 use tribunal_results::history::journal::{JournalHeader, JournalWriter};
+use tribunal_results::history::usage::CallUsage;
 use tribunal_results::{
     EventBody, FaultPhase, HistoryEvent, Nanos, NodeId, NodeState, Outcome, Process,
 };
@@ -43,7 +44,7 @@ pub struct OperationTotals {
 
 /// Sees each event as it is recorded.
 pub(super) trait HistoryObserver: std::fmt::Debug + Send + Sync {
-    fn observe(&self, event: &HistoryEvent);
+    fn observe(&self, event: &HistoryEvent, usage: CallUsage);
 }
 
 /// Timestamps events and writes them to the history.
@@ -163,7 +164,17 @@ impl Recorder {
 
     /// Records an event, and returns its time. After an [`error`](Self::error), events are dropped:
     /// no thread would empty the buffer.
-    pub fn record(&self, process: Process, node: Option<NodeId>, mut body: EventBody) -> Nanos {
+    pub fn record(&self, process: Process, node: Option<NodeId>, body: EventBody) -> Nanos {
+        self.record_with_usage(process, node, body, CallUsage::default())
+    }
+
+    pub(super) fn record_with_usage(
+        &self,
+        process: Process,
+        node: Option<NodeId>,
+        mut body: EventBody,
+        usage: CallUsage,
+    ) -> Nanos {
         redact::mask_event(&mut body);
         self.notify_triggers(node.as_ref(), &body);
         self.update_totals(&body);
@@ -186,12 +197,12 @@ impl Recorder {
             body,
         };
         for observer in self.observers.get().into_iter().flatten() {
-            observer.observe(&event);
+            observer.observe(&event, usage);
         }
         if state.error.is_some() {
             return time;
         }
-        if let Err(e) = state.journal.append(&event) {
+        if let Err(e) = state.journal.append_with_usage(&event, usage) {
             drop(state);
             self.shared
                 .record_error(&format!("cannot serialize an event: {e}"));

@@ -184,6 +184,7 @@ fn plan_for_one_client(original: &Plan) -> Option<Plan> {
     plan.nemesis = NemesisPlan::default();
     plan.time = plan.time.min(LOAD_TIME);
     plan.workload.prepare_for_one_client();
+    plan.use_clients_plainly();
     let starts_afresh = !plan.may_inherit_state() && plan.judge.initial.is_none();
     (starts_afresh && load::program(&plan).is_ok()).then_some(plan)
 }

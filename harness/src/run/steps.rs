@@ -101,6 +101,7 @@ async fn record_baseline(mut resources: RunResources, run: ActiveRun<'_>) -> Rec
     // The nodes are set up for the faults, which may slow them down. But none strikes their first start.
     let mut calm = run.plan.clone();
     calm.nemesis = schedule::NemesisPlan::default();
+    calm.use_clients_plainly();
     let result = async {
         if let Some(system) = resources.start(run, phases).await?
             && let Some(mut load) =
@@ -193,10 +194,10 @@ pub(super) async fn prepare_load(
     let can_renew = workload_context(plan)
         .available
         .contains(&OperationKind::Renew);
-    let sections = CriticalSections::new(*system.recorder.clock());
     let sections = Arc::new(
-        sections
+        CriticalSections::new(*system.recorder.clock())
             .with_terms(plan.held_until(), can_renew)
+            .sparing_shared_adapters(plan.strikes_adapters())
             .with_adapters(Arc::clone(&system.adapters)),
     );
     let fault_context = system.fault_context(plan, &sections).await;

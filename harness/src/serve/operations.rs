@@ -373,8 +373,10 @@ fn timeline_operation<'a>(
         asked: format!("{kind} {key}").trim_end().to_owned().into(),
         ..TimelineOperation::default()
     };
-    if let Some((operation, outcome)) = file.and_then(|file| entry.read(file)) {
-        drawn.asked = operation.to_string().into();
+    if let Some(file) = file
+        && let Some((operation, outcome)) = entry.read(file)
+    {
+        drawn.asked = entry.read_usage(file).label(&operation).into();
         if let Some(outcome) = outcome {
             drawn.ended = outcome.to_string().into();
             let reason = outcome.reason().map(|reason| reason.text.clone());

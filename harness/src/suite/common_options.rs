@@ -6,6 +6,7 @@ use serde_json::Value as Json;
 use tribunal_results::options::forms::{As, PositiveDurationFormat};
 use tribunal_results::options::{HumanDuration, OptionError, decode};
 use tribunal_results::verdict::gap::GapKind;
+use tribunal_targets::target::uses::ClientUses;
 
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -19,6 +20,8 @@ pub(crate) struct CommonOptions {
     pub(crate) overtime: Option<HumanDuration>,
     /// Makes clients alternate between busy and idle periods.
     pub(crate) bursts: Option<Bursts>,
+    /// Limits the run to some of the uses that the client `supports`.
+    pub(crate) client_uses: Option<ClientUses>,
     /// The liveness properties to check.
     pub(crate) liveness: Liveness,
     /// The names of the options that a search has chosen. `tribunal search` writes this option.
@@ -49,7 +52,7 @@ pub(crate) struct Bursts {
 #[serde(
     default,
     deny_unknown_fields,
-    expecting = "a mapping with `progress`, `calls_return` or `majority`"
+    expecting = "a mapping with `progress`, `calls_return`, `majority` or `wake_within`"
 )]
 pub(crate) struct Liveness {
     /// Whether everything that worked before a fault must work again after it.
@@ -62,6 +65,8 @@ pub(crate) struct Liveness {
     /// Whether a run may pass although its faults left no majority to judge. `tribunal search` writes
     /// this option, and demands that another of its runs judges one.
     pub(crate) may_lack_majority: bool,
+    /// How long a request may wait for a lock that is free, without faults. The default is `recovery`.
+    pub(crate) wake_within: Option<HumanDuration>,
 }
 
 impl Default for Liveness {
@@ -71,6 +76,7 @@ impl Default for Liveness {
             calls_return: false,
             majority: false,
             may_lack_majority: false,
+            wake_within: None,
         }
     }
 }

@@ -198,6 +198,13 @@ impl Plan {
         if self.held_until() == HeldUntil::Session && !origin.is_stated(Setting::Recovery) {
             self.allow_recovery(REACTION_MAX);
         }
+        // A lock without a lease may rightly end with its client's connection.
+        if origin.is_auto
+            && self.takes_locks()
+            && origin.profile.as_ref().is_none_or(|it| it.lease.is_none())
+        {
+            self.spare_client_link();
+        }
         let original = self.clone();
         if let Some(profile) = &origin.profile {
             profile.apply(self, origin);

@@ -57,6 +57,7 @@ impl Plan {
         }
         policy.majority_of = liveness.majority.then(|| self.replicas());
         policy.may_lack_majority = liveness.may_lack_majority;
+        policy.wake_limit = liveness.wake_within.map(|it| nanos(it.0));
         policy
     }
 

@@ -33,6 +33,7 @@
 //! | `fabric_choice` | whether a plan may move to the switch, and what that changes |
 //! | `overrides` | options of the command line that replace those of the suite |
 //! | [`plan`], [`topology`], `liveness`, `common_options` | the fields of a run |
+//! | `client_uses` | how a run uses its clients |
 //! | `fields` | the keys that a struct parses |
 //! | [`catalogue`] | the names that suites may use |
 //! | `compose` | the Compose project of a plan, without its secrets |
@@ -45,6 +46,7 @@
 //! | [`profiles`], [`known`] | other files: options of `tribunal run`, and known issues |
 
 pub mod catalogue;
+pub(crate) mod client_uses;
 pub(crate) mod common_options;
 pub(crate) mod compose;
 mod derive;

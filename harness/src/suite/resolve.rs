@@ -289,6 +289,7 @@ impl<'a> Resolver<'a> {
             };
             self.report_problem(SuiteProblem::new(title).help(help).at(field_path(field)));
         }
+        self.check_client_uses(plan, &supported);
         self.check_options(plan, supported, workload);
         if let Err(title) = plan.topology.check(&nodes, target.shape) {
             self.report_problem(SuiteProblem::new(title).at(field_path("topology")));

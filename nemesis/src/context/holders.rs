@@ -25,6 +25,14 @@ pub trait HolderControl: Send + Sync {
         context: &FaultContext,
     ) -> Result<HolderStrike, String>;
 
+    /// Pauses a holder until another client waits for its lock, and strikes that one.
+    fn strike_waiter<'a>(
+        &'a self,
+        token: u64,
+        action: HolderAction,
+        context: &'a FaultContext,
+    ) -> Pending<'a, Result<HolderStrike, String>>;
+
     /// Waits until another client has the lock, for as long as a lease or a session may last.
     fn wait_for_successor(&self, token: u64) -> Pending<'_, ()>;
 

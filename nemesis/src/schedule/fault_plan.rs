@@ -5,6 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
+use tribunal_results::history::endpoint::CLIENTS;
 use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::options::{HumanDuration, OptionsSchema, decode};
 
@@ -88,6 +89,7 @@ pub enum FaultSetting {
     OutlastLease(bool),
     Startup(HumanDuration),
     Requests(&'static str),
+    Waiter(bool),
     AutoLacks(Vec<&'static str>),
 }
 
@@ -180,9 +182,20 @@ impl FaultPlan {
         self.options["name"].as_str().unwrap_or(&self.fault)
     }
 
-    /// Whether the two have one label, and aim at the same requests.
+    /// Whether the two have one label, and aim at the same requests or clients.
     pub fn is_same_kind(&self, other: &Self) -> bool {
-        self.label() == other.label() && self.options["requests"] == other.options["requests"]
+        self.label() == other.label()
+            && self.options["requests"] == other.options["requests"]
+            && self.strikes_waiter() == other.strikes_waiter()
+    }
+
+    /// Whether `auto` has aimed it at the link between clients and their server.
+    pub fn is_on_client_link(&self) -> bool {
+        self.is_from_auto() && matches!(self.victims(), Victims::Between(_, end) if end == CLIENTS)
+    }
+
+    pub fn strikes_waiter(&self) -> bool {
+        self.options["waiter"] == true
     }
 
     /// Whether it is a command that leaves nothing to heal, such as a leadership transfer.

@@ -21,6 +21,7 @@ use std::io::{self, Write};
 
 use crate::history::event::{EventBody, HistoryEvent, Process};
 use crate::history::journal::{JournalHeader, JournalWriter};
+use crate::history::usage::CallUsage;
 use crate::{Call, FaultEvent, History, LeaderEvent, Nanos, NodeEvent};
 
 earlier_names!(export);
@@ -101,7 +102,16 @@ pub fn write(
     output: &mut dyn Write,
     exported: &ExportedHistory<'_>,
 ) -> Result<(), ExportError> {
-    (format.write)(output, exported)
+    let history = exported.history;
+    let mut calls = history.calls().iter();
+    match calls.find(|it| history.usage(it).is_shared && format.name != JSONL.name) {
+        Some(call) => Err(ExportError::inexpressible(
+            call,
+            format.name,
+            "it has no shared holds",
+        )),
+        None => (format.write)(output, exported),
+    }
 }
 
 const FLUSH_THRESHOLD_BYTES: usize = 1 << 18;
@@ -116,7 +126,11 @@ static JSONL: ExportFormat = ExportFormat {
 fn write_jsonl(output: &mut dyn Write, exported: &ExportedHistory<'_>) -> Result<(), ExportError> {
     let mut journal = JournalWriter::new(exported.header)?;
     for event in ExportEvents::of(exported.history) {
-        journal.append(&to_history_event(journal.next_index(), event))?;
+        let usage = match event {
+            ExportEvent::Invoke(call) | ExportEvent::Complete(call) => exported.history.usage(call),
+            _ => CallUsage::default(),
+        };
+        journal.append_with_usage(&to_history_event(journal.next_index(), event), usage)?;
         if journal.pending_bytes() > FLUSH_THRESHOLD_BYTES {
             output.write_all(&journal.take())?;
         }

@@ -1,10 +1,13 @@
 //! Pairs invocations with completions, and checks the rules of a [`History`].
 
+use std::sync::Arc;
+
 use rustc_hash::FxHashMap;
 
 use crate::NodeId;
 use crate::history::event::{EventBody, HistoryEvent, Process};
 use crate::history::long::{CompactCalls, LongHistory};
+use crate::history::usage::CallUsage;
 use crate::history::{Call, EventStamp, History, HistoryError};
 use crate::operation::{Operation, OperationKind, Outcome, Reason};
 
@@ -130,6 +133,25 @@ impl HistoryBuilder {
             (process, body) => self.add_nemesis_event(process, body, stamp),
         }
         .map_err(|reason| HistoryError { index, reason })
+    }
+
+    /// Like [`push`](Self::push), for an event of a call with this usage.
+    #[doc(hidden)]
+    pub fn push_with_usage(
+        &mut self,
+        event: HistoryEvent,
+        usage: CallUsage,
+    ) -> Result<(), HistoryError> {
+        let (Process::Client(process), false) = (event.process, usage.is_plain()) else {
+            return self.push(event);
+        };
+        let (invocation, usage) = match self.outstanding_call(process) {
+            Some(call) => (call.event(), usage.with_request(self.history.usage(call))),
+            None => (event.index, usage.requested()),
+        };
+        self.push(event)?;
+        Arc::make_mut(&mut self.history.usages).insert(invocation, usage);
+        Ok(())
     }
 
     fn add_nemesis_event(

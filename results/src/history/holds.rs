@@ -8,6 +8,7 @@
 //! |---|---|
 //! | the client reports `lock-lost` | its last confirmation, unless it is held until the release |
 //! | with sessions: no release succeeds | its grant if a fault may have ended the session, or else the first failure |
+//! | a call is indeterminate, and its client is kept | that call, since the client's next process may enter the lock again |
 //! | the granting node exits, and locks end with nodes | the last call that the node acknowledged |
 //! | a fault strikes the holder | its last claim, if that is [overdue](HolderStrike::is_overdue); otherwise the end of its lease, if it has one and was not killed |
 //!
@@ -109,7 +110,7 @@ pub fn is_loss(outcome: &Outcome) -> bool {
     matches!(outcome, Outcome::Fail(reason) if reason.code == LOCK_LOST)
 }
 
-/// A fault that has struck the process of a lock's holder.
+/// A fault that has struck the process of a lock's holder, or of a client that waits for it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HolderStrike {
     pub process: u64,
@@ -124,6 +125,9 @@ pub struct HolderStrike {
     pub is_asked: bool,
     /// By when a holder that kept running had to know of its loss, if the machine did not stall.
     pub notice_due: Option<Nanos>,
+    /// Whether the client was still waiting. Only later requests then count for `taken_at`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_waiter: bool,
 }
 
 impl HolderStrike {
@@ -217,6 +221,8 @@ struct HoldReports {
     confirmed: Nanos,
     /// The first release that did not succeed, or the call after which the client was gone.
     failed: Option<Nanos>,
+    /// The indeterminate call after which the client lived on, for other processes.
+    orphaned: Option<Nanos>,
     /// When the last of these calls ended.
     end: Nanos,
     is_released: bool,
@@ -225,19 +231,27 @@ struct HoldReports {
 
 impl HoldReports {
     /// `later` has the client's further calls on this lock.
-    fn collect<'h>(grant: &Call, later: impl Iterator<Item = &'h Call>) -> Self {
+    fn collect<'h>(history: &History, grant: &Call, later: impl Iterator<Item = &'h Call>) -> Self {
         let mut held = permit_change(grant);
         let mut reports = Self {
             confirmed: grant.invoked.time,
             failed: None,
+            orphaned: None,
             end: Nanos::MAX,
             is_released: false,
             is_lost: false,
         };
         for call in later.take_while(|it| !requests_lock(it)) {
             reports.end = call.completed.map_or(Nanos::MAX, |it| it.time);
-            // The resource accepts a write from a former holder until it has seen a newer token.
-            if call.is_ok() && call.operation.kind() != OperationKind::GuardedWrite {
+            let usage = history.usage(call);
+            reports.orphaned =
+                (usage.kept_client().filter(|_| call.is_info())).map(|_| call.invoked.time);
+            // The resource accepts a write from a former holder until it has seen a newer token. A cancelled
+            // release also succeeds if its repetition finds that the lock is not held.
+            if call.is_ok()
+                && !usage.is_cancelled
+                && call.operation.kind() != OperationKind::GuardedWrite
+            {
                 (reports.confirmed, held) = (call.invoked.time, held + permit_change(call));
             } else if call.is_info() || permit_change(call) < 0 {
                 reports.failed.get_or_insert(call.invoked.time);
@@ -362,6 +376,7 @@ impl HoldLimits {
         let earlier =
             own.partition_point(|it| calls.get(*it).is_some_and(|it| it.invoked <= grant.invoked));
         HoldReports::collect(
+            history,
             grant,
             own.iter().skip(earlier).filter_map(|it| calls.get(*it)),
         )
@@ -407,11 +422,14 @@ impl HoldLimits {
             true => last_sign_of_life(history, grant),
             false => Nanos::MAX,
         };
+        let orphaned =
+            (history.has_usages()).then(|| self.collect_reports(history, grant).orphaned);
+        let limit = at_node.min(orphaned.flatten().unwrap_or(Nanos::MAX));
         let has_events = self.has_losses || !self.strikes.is_empty();
         match promise {
-            HeldUntil::Release => at_node,
-            HeldUntil::Lease | HeldUntil::NodeExit if !has_events => at_node,
-            _ => at_node.min(self.limit_at_client(promise, history, grant)),
+            HeldUntil::Release => limit,
+            HeldUntil::Lease | HeldUntil::NodeExit if !has_events => limit,
+            _ => limit.min(self.limit_at_client(promise, history, grant)),
         }
     }
 

@@ -14,9 +14,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json};
 
 use crate::Assumptions;
-use crate::history::event::{EventLine, HistoryEvent, process_of};
+use crate::history::event::{EventBody, EventLine, HistoryEvent, process_of};
 use crate::history::ignored::IgnoredFields;
 use crate::history::long::LongHistory;
+use crate::history::usage::CallUsage;
 use crate::history::{History, HistoryBuilder};
 use fast_path::FastLineReader;
 
@@ -32,6 +33,9 @@ pub const LINE_BYTES_MAX: usize = 16 << 20;
 /// A history with more calls than this is stored as a compact [`LongHistory`], if all of its calls
 /// are on registers.
 pub(crate) const LONG_HISTORY_CALLS: usize = 1 << 20;
+
+/// The field of an event that has its [`CallUsage`].
+pub(crate) const USAGE: &str = "usage";
 
 /// The first line of a history file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
@@ -90,7 +94,32 @@ impl JournalWriter {
     /// # Errors
     /// If serialization fails, which should never happen. Nothing is added then.
     pub fn append(&mut self, event: &HistoryEvent) -> serde_json::Result<()> {
-        append_json_line(&mut self.pending, &event.to_line())?;
+        self.append_with_usage(event, CallUsage::default())
+    }
+
+    /// Like [`append`](Self::append), for an event of a call with this usage.
+    #[doc(hidden)]
+    pub fn append_with_usage(
+        &mut self,
+        event: &HistoryEvent,
+        usage: CallUsage,
+    ) -> serde_json::Result<()> {
+        #[derive(Serialize)]
+        struct LineWithUsage {
+            #[serde(flatten)]
+            line: EventLine,
+            usage: CallUsage,
+        }
+        let usage = match event.body {
+            EventBody::Invoke(_) => usage.requested(),
+            _ => usage.reported(),
+        };
+        let line = event.to_line();
+        if usage.is_plain() {
+            append_json_line(&mut self.pending, &line)?;
+        } else {
+            append_json_line(&mut self.pending, &LineWithUsage { line, usage })?;
+        }
         self.next = event.index.saturating_add(1);
         Ok(())
     }
@@ -334,19 +363,24 @@ impl JournalReader {
         }
         // Try to deserialize the line directly, which is fast but rejects unknown fields. If that
         // fails, parse it into a JSON tree, from which unknown fields can be removed.
-        let line: EventLine = parse_json_line(line).or_else(|reason| {
+        let (line, usage) = parse_event_line(line).or_else(|reason| {
             self.parse_ignoring_unknown_fields(line)
                 .unwrap_or(Err(reason))
         })?;
         let process = process_of(&line.process)?;
         let event = HistoryEvent::from_line(line, self.builder.outstanding(process))?;
-        self.builder.push(event).map_err(|e| e.reason)
+        (self.builder.push_with_usage(event, usage)).map_err(|e| e.reason)
     }
 
     /// Parses a line after removing its unknown fields. Returns `None` if it has none.
-    fn parse_ignoring_unknown_fields(&mut self, line: &[u8]) -> Option<Result<EventLine, String>> {
+    fn parse_ignoring_unknown_fields(
+        &mut self,
+        line: &[u8],
+    ) -> Option<Result<(EventLine, CallUsage), String>> {
         let fields: Map<String, Json> = serde_json::from_slice(line).ok()?;
-        let is_known = |(name, _): &(String, Json)| EventLine::FIELDS.contains(&name.as_str());
+        let is_known = |(name, _): &(String, Json)| {
+            name == USAGE || EventLine::FIELDS.contains(&name.as_str())
+        };
         let (known, unknown): (Map<String, Json>, Map<String, Json>) =
             fields.into_iter().partition(is_known);
         for name in unknown.keys() {
@@ -362,8 +396,7 @@ impl JournalReader {
             self.ignored_fields
                 .count_field(name, format_args!("line {}", self.lines));
         }
-        (!unknown.is_empty())
-            .then(|| EventLine::deserialize(Json::Object(known)).map_err(|e| e.to_string()))
+        (!unknown.is_empty()).then(|| split_usage(known))
     }
 
     const fn error_at_line(&self, reason: String) -> ReadError {
@@ -449,6 +482,22 @@ fn check_line_length(length: usize) -> Result<usize, String> {
         ..=LINE_BYTES_MAX => Ok(length),
         _ => Err(format!("the line is longer than {LINE_BYTES_MAX} bytes")),
     }
+}
+
+/// Parses the line of an event, which must have no unknown field.
+fn parse_event_line(line: &[u8]) -> Result<(EventLine, CallUsage), String> {
+    let plain = parse_json_line(line).map(|line| (line, CallUsage::default()));
+    plain.or_else(|reason| match serde_json::from_slice::<Map<_, _>>(line) {
+        Ok(fields) if fields.contains_key(USAGE) => split_usage(fields),
+        _ => Err(reason),
+    })
+}
+
+fn split_usage(mut fields: Map<String, Json>) -> Result<(EventLine, CallUsage), String> {
+    let usage = fields.remove(USAGE).map(CallUsage::deserialize).transpose();
+    let usage = usage.map_err(|e| format!("invalid `{USAGE}`: {e}"))?;
+    let line = EventLine::deserialize(Json::Object(fields)).map_err(|e| e.to_string())?;
+    Ok((line, usage.unwrap_or_default()))
 }
 
 fn parse_header(line: &[u8]) -> Result<JournalHeader, String> {

@@ -34,9 +34,12 @@ pub mod suspensions;
 pub mod timeline;
 #[doc(hidden)]
 pub mod times;
+#[doc(hidden)]
+pub mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::Arc;
 
 use crate::history::event::HistoryEvent;
 use crate::history::fault::{FaultEvent, FaultSpan, LeaderEvent, MachineStall, NodeEvent, covered};
@@ -196,6 +199,8 @@ pub struct History {
     leaders: Vec<(Nanos, LeaderEvent)>,
     end: Option<EventStamp>,
     probed_node: Option<NodeId>,
+    /// By the index of the call's invocation.
+    usages: Arc<BTreeMap<u64, usage::CallUsage>>,
 }
 
 impl History {
@@ -302,6 +307,7 @@ impl History {
             leaders: self.leaders.clone(),
             end: self.end,
             probed_node: self.probed_node.clone(),
+            usages: Arc::clone(&self.usages),
         }
     }
 

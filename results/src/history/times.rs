@@ -50,6 +50,10 @@ pub const RESUBSCRIBE_TIME: Nanos = 2_500 * MILLISECOND;
 pub const OFFER_TIME: Nanos = SECOND;
 /// Failures up to the end of a period are reported if they have lasted this long.
 pub const REPORTED_OUTAGE_MIN: Nanos = SECOND;
+/// A wait for a free lock is reported if it has lasted this long. Correct libraries that poll took up to 0.7 s.
+pub const REPORTED_SLEEP_MIN: Nanos = 2 * SECOND;
+/// A client that crashes after a call of this length may have taken the delay for an outage.
+pub const SLOW_CALL: Nanos = 250 * MILLISECOND;
 /// A step that Tribunal has drawn waits for the end of an outage that has lasted this long, since it
 /// might cure it. Shorter ones are the unfinished recoveries at which such steps aim.
 pub const OPEN_OUTAGE_MIN: Nanos = 2 * SECOND;

@@ -23,7 +23,7 @@ use super::{NODE_MAX, ReportError, RunReport, TEXT_MAX};
 use crate::assertion::AssertionLine;
 use crate::history::fault::{FaultSpan, LeaderEvent, MachineStall, NodeEvent};
 use crate::history::journal::index::NameInterner;
-use crate::{Anomaly, Call, Nanos, OperationKind, Verdict};
+use crate::{Anomaly, Call, History, Nanos, OperationKind, Verdict};
 
 const CALLS_MAX: usize = 200_000;
 /// The maximum size of the embedded data, in bytes of base64.
@@ -225,7 +225,7 @@ pub(super) fn build_page_data<'a>(
     let end = report.history.end().map_or(0, |stamp| stamp.time);
     let mut texts = NameInterner::default();
     let lanes = lane_count(report.info.clients, calls.iter().map(|call| call.process));
-    let calls = encode_call_columns(calls, end, lanes, &mut texts);
+    let calls = encode_call_columns(calls, report.history, lanes, &mut texts);
     let injected = spans.iter().filter(|span| span.skipped.is_none());
     PageData {
         end,
@@ -266,34 +266,34 @@ pub fn lane_count(clients: usize, processes: impl Iterator<Item = u64>) -> u64 {
 
 fn encode_call_columns(
     calls: &[&Call],
-    end: Nanos,
+    history: &History,
     lanes: u64,
     texts: &mut NameInterner,
 ) -> CallColumns {
     let mut columns = CallColumns::default();
     for call in calls {
-        columns.push(&timeline_operation(call, end, lanes), texts);
+        columns.push(&timeline_operation(call, history, lanes), texts);
     }
     columns
 }
 
 /// Converts a call to the script's format. A call that never completed extends to the end of the
 /// record.
-fn timeline_operation<'a>(call: &'a Call, end: Nanos, lanes: u64) -> TimelineOperation<'a> {
+fn timeline_operation<'a>(call: &'a Call, history: &History, lanes: u64) -> TimelineOperation<'a> {
     let reason = call.outcome.reason().map_or("", |reason| &reason.text);
     let key = call.operation.key().map(ToString::to_string);
     TimelineOperation {
         index: call.invoked.index,
         returned: call.completed.map(|stamp| stamp.index),
         from: call.invoked.time,
-        until: call.completed.map_or(end, |stamp| stamp.time),
+        until: (call.completed.or(history.end())).map_or(0, |stamp| stamp.time),
         outcome: call.outcome.event_type().outcome_number(),
         kind: kind_number(call.operation.kind()),
         lane: call.process % lanes,
         process: call.process,
         node: call.node.as_deref().unwrap_or("").into(),
         key: key.unwrap_or_default().into(),
-        asked: call.operation.to_string().into(),
+        asked: history.usage(call).label(&call.operation).into(),
         ended: call.outcome.to_string().into(),
         reason: reason.into(),
     }

@@ -340,6 +340,16 @@ mod tests {
     }
 
     #[test]
+    fn the_reason_of_a_result_follows_the_kind_of_its_gap() {
+        for (kind, reason) in [
+            (GapKind::Undecided, "unknown"),
+            (GapKind::Hazard, "insufficient"),
+        ] {
+            assert_eq!(Gap::new(kind, "").reason(), reason);
+        }
+    }
+
+    #[test]
     fn gaps_survive_a_file_and_old_caveats_become_gaps() {
         let gap = Gap::new(GapKind::Errors, "a").with_remedy("b");
         let old = r#"{"checker":"c","validity":"valid","summary":"","figures":{"caveat":"a (b)"}}"#;

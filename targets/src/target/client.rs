@@ -11,6 +11,7 @@ use std::time::Duration;
 use serde_json::Value as Json;
 use tokio::io::{AsyncWrite, AsyncWriteExt as _, ReadBuf};
 use tokio::net::TcpStream;
+use tribunal_results::history::usage::CallUsage;
 use tribunal_results::{Answer, NodeId, Operation, Outcome, Reason};
 
 use crate::node::Status;
@@ -45,6 +46,22 @@ pub trait Client: Send {
     /// Sends an operation and waits for the answer. The caller applies the timeout: dropping the
     /// future closes the connection, and the outcome is then indeterminate.
     fn invoke<'a>(&'a mut self, operation: &'a Operation) -> Pending<'a, Outcome>;
+
+    /// Like [`invoke`](Self::invoke), for a call that may wait or be cancelled. Notes in `usage` whether it was.
+    #[doc(hidden)]
+    fn invoke_as<'a>(
+        &'a mut self,
+        operation: &'a Operation,
+        _usage: &'a mut CallUsage,
+    ) -> Pending<'a, Outcome> {
+        self.invoke(operation)
+    }
+
+    /// Hands the new connection over to a client that outlives its process.
+    #[doc(hidden)]
+    fn keep(&mut self, _is_shared: bool) -> Option<Arc<dyn KeptClient>> {
+        None
+    }
 
     /// Called on each new connection. Continues the worker's login, or performs one.
     #[doc(hidden)]
@@ -87,6 +104,21 @@ pub trait Client: Send {
     /// answer, nor after the node has closed it.
     fn is_usable(&mut self) -> bool {
         true
+    }
+}
+
+/// A client library's object, which is used again after errors. Dropping it closes it.
+#[doc(hidden)]
+pub trait KeptClient: Send + Sync {
+    /// The access of one process. Dropping that during a call closes a client that is not shared.
+    fn attach(self: Arc<Self>, process: u64) -> Box<dyn Client>;
+
+    /// Whether its connections have ended.
+    fn is_closed(&self) -> bool;
+
+    /// Whether further processes may attach.
+    fn is_usable(&self) -> bool {
+        !self.is_closed()
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use tribunal_results::history::holds::HeldUntil;
 use tribunal_results::{Answer, LockGrant, Operation, Outcome};
@@ -13,6 +14,8 @@ use super::lock_mutex;
 pub enum AdapterState {
     /// With its process id.
     Running(u32),
+    /// It also serves other processes, which a fault must not strike.
+    Shared,
     /// Its calls do not time out, since that would kill it.
     CutOff,
     /// No other adapter may continue in its name.
@@ -23,6 +26,7 @@ pub enum AdapterState {
 pub struct LockClients {
     pub held_until: HeldUntil,
     states: Mutex<BTreeMap<u64, AdapterState>>,
+    has_victim: AtomicBool,
 }
 
 impl LockClients {
@@ -42,6 +46,15 @@ impl LockClients {
             Some(state) => lock_mutex(&self.states).insert(process, state),
             None => lock_mutex(&self.states).remove(&process),
         };
+    }
+
+    /// Whether a fault has struck a holder or a waiter, whose lock may therefore stay taken for long.
+    pub fn has_victim(&self) -> bool {
+        self.has_victim.load(Ordering::Relaxed)
+    }
+
+    pub fn set_has_victim(&self, has_victim: bool) {
+        self.has_victim.store(has_victim, Ordering::Relaxed);
     }
 
     /// Removes a lease that the promise ignores, so that the workload and the checkers agree on that.

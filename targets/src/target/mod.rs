@@ -10,6 +10,8 @@
 //! | `exchanges` | the requests and responses of calls |
 //! | `session` | [`Session`]: a worker's connections, with timeouts |
 //! | `register_encoding` | deletes and large values, as clients get them |
+//! | `uses` | the ways in which a client may be used |
+//! | `kept_clients` | the clients that outlive a process |
 //! | `limits` | the length of quoted errors, and the depth of results |
 //! | `lock_clients` | what sessions share with the faults that strike lock holders |
 //! | `login` | the credentials that a worker keeps across connections |
@@ -27,6 +29,7 @@ pub(crate) mod dependency;
 #[doc(hidden)]
 pub mod exchanges;
 mod interface;
+mod kept_clients;
 mod limits;
 #[doc(hidden)]
 mod lock_clients;
@@ -43,14 +46,20 @@ mod session;
 pub mod shape;
 #[cfg(feature = "tls")]
 pub(crate) mod tls;
+#[doc(hidden)]
+pub mod uses;
 
 use tribunal_results::Assumptions;
 use tribunal_results::support::{GOLDEN_GAMMA, mix_bits};
 
+#[doc(hidden)]
+pub use client::KeptClient;
 pub use client::{Client, ClientSpec, Failure, Pending, Probe, unknown};
 pub(crate) use client::{error_reply_to_outcome, peek_readable, write_request};
 pub use configured::{Configured, Facts, Typed};
 pub use interface::{System, Target};
+#[doc(hidden)]
+pub use kept_clients::{ClientGroup, KeptClients};
 #[doc(hidden)]
 pub use limits::quote_start;
 #[cfg(feature = "http")]

@@ -1,19 +1,21 @@
 //! A worker's session with its node, which spans a sequence of connections.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use serde_json::Value as Json;
 use tokio::time::{sleep, timeout};
-use tribunal_results::history::holds::HeldUntil;
+use tribunal_results::history::holds::{HeldUntil, LOCK_LOST};
+use tribunal_results::history::usage::{ABANDONED, CallUsage};
 use tribunal_results::operation::watch::WatchOperation;
-use tribunal_results::{Operation, Outcome, Reason};
+use tribunal_results::{Answer, Operation, OperationKind, Outcome, Reason};
 
 use super::exchanges::{ExchangeLog, capture_exchange};
+use super::kept_clients::{ClientGroup, NumberedClient};
 use super::limits::limit_depth;
 use super::lock_clients::{AdapterState, LockClients, RenewalLease};
 use super::register_encoding::RegisterEncoding;
-use super::{Client, ClientSpec, SharedLogin, System, Target, lock_mutex, unknown};
+use super::{Client, ClientSpec, Pending, SharedLogin, System, Target, lock_mutex, unknown};
 
 /// A worker's access to its node. Connects on demand, applies timeouts, and never mistakes a late
 /// answer for that of a later operation.
@@ -21,6 +23,12 @@ pub struct Session {
     target: System,
     spec: ClientSpec,
     client: Option<Box<dyn Client>>,
+    /// Set if the run keeps its clients.
+    group: Option<ClientGroup>,
+    /// The kept client to which `client` is attached.
+    kept: Option<NumberedClient>,
+    /// The replaced client that the next connection tries again.
+    retried: Option<u64>,
     /// The last context that a node returned.
     context: Option<Json>,
     login: SharedLogin,
@@ -37,6 +45,9 @@ impl Session {
             target: target.into(),
             spec,
             client: None,
+            group: None,
+            kept: None,
+            retried: None,
             context: None,
             login: SharedLogin::default(),
             encoding: RegisterEncoding::default(),
@@ -59,6 +70,13 @@ impl Session {
     #[must_use]
     pub fn with_lock_clients(self, locks: Arc<LockClients>) -> Self {
         Self { locks, ..self }
+    }
+
+    /// Uses the kept clients of a group, instead of a new client for each process.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_client_group(self, group: Option<ClientGroup>) -> Self {
+        Self { group, ..self }
     }
 
     /// Sets whether a renewal without a lease means the lease of its grant.
@@ -103,9 +121,26 @@ impl Session {
     /// The connection failed or timed out.
     pub async fn try_connect(&mut self) -> Result<(), Reason> {
         if self.client.is_none() {
-            self.client = Some(open_with_timeout(&*self.target, &self.spec, &self.login).await?);
+            self.client = Some(self.open().await?);
         }
         Ok(())
+    }
+
+    async fn open(&mut self) -> Result<Box<dyn Client>, Reason> {
+        self.kept = None;
+        let open = open_with_timeout(&*self.target, &self.spec, &self.login);
+        let mut client = match &self.group {
+            None => open.await?,
+            Some(group) => {
+                let kept = match self.retried.take().and_then(|it| group.find_replaced(it)) {
+                    Some(replaced) => replaced,
+                    None => group.find_or_open(&self.spec.node, open).await?,
+                };
+                Arc::clone(&self.kept.insert(kept).client).attach(self.spec.process)
+            }
+        };
+        self.context.iter().cloned().for_each(|c| client.resume(c));
+        Ok(client)
     }
 
     /// Performs an operation and returns its outcome. Takes at most the operation's timeout, plus
@@ -122,68 +157,113 @@ impl Session {
         operation: &Operation,
         deadline: Option<impl Future<Output = ()>>,
     ) -> Outcome {
-        let (locks, process) = (&self.locks, self.spec.process);
-        if locks.state(process) == Some(AdapterState::Killed) {
-            // The dying adapter must not return to the pool.
-            if let Some(mut client) = self.client.take() {
-                let _ = timeout(self.spec.timeout, client.close()).await;
-            }
-            return Outcome::Info(Reason::new(
-                "client-killed",
-                "a fault has killed the client",
-            ));
+        let usage = &mut CallUsage::default();
+        self.perform_as(operation, usage, deadline, std::future::pending())
+            .await
+    }
+
+    /// Like [`perform_until`](Self::perform_until), and completes `usage`. A wait comes on top of the timeout,
+    /// unless it is `abandoned`.
+    #[doc(hidden)]
+    pub async fn perform_as(
+        &mut self,
+        operation: &Operation,
+        usage: &mut CallUsage,
+        deadline: Option<impl Future<Output = ()>>,
+        abandoned: impl Future<Output = ()>,
+    ) -> Outcome {
+        let outcome = self.call(operation, usage, deadline, abandoned).await;
+        usage.client = self.kept.as_ref().map(|it| it.number);
+        usage.is_closed = self.kept.as_ref().is_some_and(|it| it.client.is_closed());
+        if self.client.is_none() {
+            self.kept = None;
         }
-        let is_cut_off = || locks.state(process) == Some(AdapterState::CutOff);
+        outcome
+    }
+
+    async fn call(
+        &mut self,
+        operation: &Operation,
+        usage: &mut CallUsage,
+        deadline: Option<impl Future<Output = ()>>,
+        abandoned: impl Future<Output = ()>,
+    ) -> Outcome {
+        let (locks, process) = (Arc::clone(&self.locks), self.spec.process);
+        let is_in_state = |state| locks.state(process) == Some(state);
         // Taken out of `self`, so that the connection is closed if this future is dropped.
-        let mut client = match self.client.take().and_then(keep_if_usable) {
+        let client = self.client.take();
+        if is_in_state(AdapterState::Killed) {
+            return report_kill(client, self.spec.timeout).await;
+        }
+        let mut client = match client.and_then(keep_if_usable) {
             Some(client) => client,
-            None => match open_with_timeout(&*self.target, &self.spec, &self.login).await {
-                Ok(mut client) => {
-                    self.context.iter().cloned().for_each(|c| client.resume(c));
-                    client
-                }
+            None => match self.open().await {
+                Ok(client) => client,
                 // Without a connection, the operation was never sent.
                 Err(reason) => return Outcome::Fail(reason),
             },
         };
+        if !is_in_state(AdapterState::CutOff) {
+            let shared = self
+                .group
+                .as_ref()
+                .filter(|it| it.is_shared)
+                .map(|_| AdapterState::Shared);
+            locks.set_state(process, shared.or(client.pid().map(AdapterState::Running)));
+        }
         let changed = strip_checker_fields(operation).or_else(|| self.encoding.encode(operation));
         let sent = changed.as_ref().unwrap_or(operation);
         let limit = client.time_for(sent).unwrap_or(self.spec.timeout);
+        let limit = limit.saturating_add(Duration::from_millis(usage.wait_ms));
         let node = &self.spec.node;
+        // Some libraries restart a wait whenever the queue moves. If we gave up, they would get the lock for nobody.
+        let may_wait = usage.wait_ms > 0;
+        let is_excused = || is_in_state(AdapterState::CutOff) || (may_wait && locks.has_victim());
         let expired = async {
-            while is_cut_off() {
-                sleep(limit).await;
-            }
-            sleep(limit).await;
+            sleep_without_excuse(limit, is_excused).await;
             let Some(deadline) = deadline else {
                 return Reason::new("timeout", format!("no answer from {node} within {limit:?}"));
             };
             deadline.await;
             Reason::new(Reason::NEVER_RETURNED, format!("no answer from {node}"))
         };
-        let log = self.exchanges.as_ref();
+        let call = invoke_to_the_end(&mut *client, sent, usage);
         let outcome = tokio::select! {
             biased;
-            outcome = capture_exchange(log, process, client.invoke(sent)) => limit_depth(sent, outcome),
+            outcome = capture_exchange(self.exchanges.as_ref(), process, call) => limit_depth(sent, outcome),
             // The request may still be in flight. Returning drops the client and its connection.
             reason = expired => return unknown(operation, client.explain_timeout(reason)),
+            () = abandoned => return Outcome::Info(Reason::new(ABANDONED, "the run no longer waited for it")),
         };
         if let Some(context) = client.context() {
             self.context = Some(context.clone());
         }
-        // After `info`, a late answer could arrive on this connection, so it is not reused.
+        // After `info`, a late answer could arrive on this connection, so only a kept client is used again.
         if !matches!(outcome, Outcome::Info(_)) {
-            if !is_cut_off() {
-                locks.set_state(process, client.pid().map(AdapterState::Running));
-            }
             self.client = keep_if_usable(client);
-        } else if locks.held_until == HeldUntil::Session {
+        } else if is_in_state(AdapterState::Killed) {
+            return report_kill(Some(client), self.spec.timeout).await;
+        } else if locks.held_until == HeldUntil::Session && self.kept.is_none() {
             // An idle adapter would keep its session and its locks. One that takes too long is killed.
-            let _ = timeout(limit, client.close()).await;
+            let _ = timeout(self.spec.timeout, client.close()).await;
         }
         let outcome = self.renewal.complete(operation, outcome);
         self.encoding
             .decode(operation, locks.apply_promise(outcome))
+    }
+
+    /// Makes the next process use a new client, if the one with this number is still the current one.
+    #[doc(hidden)]
+    pub async fn replace_client(&mut self, number: u64) {
+        if let Some(group) = &self.group {
+            group.replace(&self.spec.node, number).await;
+        }
+    }
+
+    /// Makes the next process use a client that was replaced.
+    #[doc(hidden)]
+    pub const fn retry_client(&mut self, number: u64) {
+        self.retried = Some(number);
     }
 
     /// The credentials that a login has returned since the last call.
@@ -200,7 +280,7 @@ impl Session {
 
     /// Switches to a new process number, and discards the connection and the context.
     pub fn renumber(&mut self, process: u64) {
-        self.client = None;
+        (self.client, self.kept) = (None, None);
         self.context = None;
         self.locks.set_state(self.spec.process, None);
         self.spec.process = process;
@@ -224,6 +304,51 @@ async fn open_with_timeout(
             spec.node
         );
         Err(Reason::new("no-connection", text))
+    })
+}
+
+/// Sleeps for `limit`, and again if there was an excuse at its start or its end.
+async fn sleep_without_excuse(limit: Duration, is_excused: impl Fn() -> bool) {
+    loop {
+        let was_excused = is_excused();
+        sleep(limit).await;
+        if !was_excused && !is_excused() {
+            return;
+        }
+    }
+}
+
+/// The dying adapter must not be used again.
+async fn report_kill(client: Option<Box<dyn Client>>, limit: Duration) -> Outcome {
+    if let Some(mut client) = client {
+        let _ = timeout(limit, client.close()).await;
+    }
+    let reason = Reason::new("client-killed", "a fault has killed the client");
+    Outcome::Info(reason)
+}
+
+/// Invokes an operation. A release that a cancellation has interrupted is repeated, as an application must do.
+fn invoke_to_the_end<'a>(
+    client: &'a mut dyn Client,
+    operation: &'a Operation,
+    usage: &'a mut CallUsage,
+) -> Pending<'a, Outcome> {
+    if usage.cancel.is_none() || operation.kind() != OperationKind::Release {
+        return client.invoke_as(operation, usage);
+    }
+    Box::pin(async move {
+        let first = client.invoke_as(operation, usage).await;
+        if !usage.is_interrupted(&first) {
+            return first;
+        }
+        match client.invoke(operation).await {
+            // The library claims that the first attempt has worked.
+            Outcome::Fail(reason) if reason.code == Reason::PRECONDITION_FAILED => {
+                Outcome::Ok(Answer::Done)
+            }
+            Outcome::Fail(reason) if reason.code != LOCK_LOST => Outcome::Info(reason),
+            outcome => outcome,
+        }
     })
 }
 

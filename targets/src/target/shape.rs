@@ -4,9 +4,12 @@
 
 use std::collections::BTreeMap;
 
+use serde::Deserialize as _;
 use serde_json::Value as Json;
 use tribunal_results::history::endpoint::group_of;
 use tribunal_results::template;
+
+use super::uses::ClientUses;
 
 /// Where the nodes of a system come from.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -63,6 +66,7 @@ pub struct ClientShape {
     pub has_adapter: bool,
     /// The operations that the suite lists.
     pub operations: Vec<String>,
+    pub supports: ClientUses,
     pub http: Option<HttpShape>,
 }
 
@@ -109,6 +113,7 @@ impl SystemShape {
             client: ClientShape {
                 has_adapter: !client["adapter"].is_null(),
                 operations: texts(&client["operations"]),
+                supports: ClientUses::deserialize(&client["supports"]).unwrap_or_default(),
                 http: (client["http"].is_object()).then(|| HttpShape::read(&client["http"])),
             },
             lists_members: !options["members"].is_null(),

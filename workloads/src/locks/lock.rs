@@ -205,7 +205,8 @@ impl Options {
             clients_may_renew: context.system.clients_may_renew,
             latency: GrantLatency::new(self.hold, context.time_limit),
             // A system that gets random names has no fixed set of locks.
-            replaces_orphans: self.held_until != HeldUntil::Session
+            replaces_orphans: (self.held_until != HeldUntil::Session
+                || context.system.keeps_clients)
                 && *context.object_names() != ObjectNames::default(),
             options: self,
         }

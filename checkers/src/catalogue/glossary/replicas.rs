@@ -153,6 +153,34 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
         example: example!("read-back", "unreadable-after-restart"),
     },
     AnomalyEntry {
+        name: "leaked-lock",
+        what: "After a call was cancelled, its lock was not granted within the allowed time, although \
+               no client held it. This is a liveness failure, not a wrong result.",
+        cause: "A request that goes on after its caller has given up; a release that forgets its \
+                token before it has reached the server.",
+        example: example!("read-back", "leaked-lock-after-cancellation"),
+    },
+    AnomalyEntry {
+        name: "sleeping-waiter",
+        what: "A request waited for longer than allowed although its lock was free, and no fault was \
+               active. This is a liveness failure, not a wrong result.",
+        cause: "A notification that arrives before its waiter listens; waiters that wait for each other.",
+        example: example!("read-back", "sleeping-waiter-on-a-free-lock"),
+    },
+    AnomalyEntry {
+        name: "stuck-client",
+        what: "The calls of a client that supports `reuse` kept failing for longer than allowed, while \
+               those of another client succeeded at the same node.",
+        cause: "A library that does not reconnect, or whose pool has lost all its connections.",
+        example: example!("recovery", "stuck-client-beside-a-working-one"),
+    },
+    AnomalyEntry {
+        name: "client-crash",
+        what: "The process of a client that supports `reuse` exited, although there had been no outage.",
+        cause: "An exception in a background task of the library, as after a cancelled or slow call.",
+        example: example!("recovery", "client-crash-without-an-outage"),
+    },
+    AnomalyEntry {
         name: "never-visible",
         what: "A node still did not return an acknowledged write after the recovery time limit \
                had passed. The consistency model allows stale reads, but not forever.",

@@ -5,6 +5,7 @@ use tribunal_results::Nanos;
 use tribunal_results::history::timeline::Periods;
 use tribunal_results::history::times::RESUBSCRIBE_TIME;
 use tribunal_results::operation::watch::{Delivery, Notice, returned_position};
+use tribunal_results::verdict::gap::{Gap, GapKind};
 
 use super::parse::{Feed, has_start};
 use super::writes::{DueWrite, WriteIndex, happened_by};
@@ -62,6 +63,27 @@ pub(super) fn describe_untested(feed: &Feed<'_>, is_numbered: bool) -> Option<St
         .any(|stream| stream.subscription.delivery == Delivery::Latest);
     (is_latest && is_numbered && unplaced.count() > deletes)
         .then(|| "`delivery: latest` can be checked only if each put returns its position".into())
+}
+
+/// A hazard if subscriptions were closed. Subscribers then resume, which an application may not do.
+pub(super) fn find_ended_subscriptions<'f, 'a: 'f>(
+    feeds: impl Iterator<Item = &'f Feed<'a>>,
+) -> Option<Gap> {
+    let notices = feeds
+        .flat_map(|feed| &feed.streams)
+        .flat_map(|stream| &stream.notices);
+    let ends = Vec::from_iter(
+        notices
+            .filter(|it| it.1 == Notice::Closed)
+            .map(|it| end_time(it.0)),
+    );
+    let text = format!(
+        "{} ended without being asked to, the first at {}",
+        pluralize(ends.len(), "subscription"),
+        format_seconds(*ends.iter().min()?)
+    );
+    let gap = Gap::new(GapKind::Hazard, text).with_subject(super::ENDED_SUBSCRIPTIONS);
+    Some(gap.with_remedy("check whether the library promises to subscribe again by itself"))
 }
 
 /// Counts the acknowledged deletes of a feed whose deletes have no positions. If some have one, the

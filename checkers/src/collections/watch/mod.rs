@@ -49,6 +49,10 @@ define_checker! {
     check: check_record,
 }
 
+/// The subject of the gap about subscriptions that ended by themselves.
+#[doc(hidden)]
+pub const ENDED_SUBSCRIPTIONS: &str = "ended subscriptions";
+
 const ANOMALIES: [&str; 9] = [
     "phantom-event",
     "inconsistent-position",
@@ -156,6 +160,7 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
     }
     let verdict = findings.into_verdict_or(NAME, || totals.verdict(&unparsable, silence));
     verdict
+        .with_gaps(coverage::find_ended_subscriptions(feeds.values()))
         .figure("subscriptions", totals.subscriptions)
         .figure("events", totals.events)
 }

@@ -164,7 +164,10 @@ impl<'a> FactCheck<'a> {
             Some(Operation::AcquirePermits { .. }) => self.record.assume.permits.into(),
             _ => 1,
         };
-        is_same_instant && held.into_iter().map(permit_delta).sum::<i128>() > most
+        let has_writer = held
+            .iter()
+            .any(|it| !self.record.history.usage(it).is_shared);
+        is_same_instant && has_writer && held.into_iter().map(permit_delta).sum::<i128>() > most
     }
 
     /// Whether, between the grants `first` and `second`, their client invoked enough releases to

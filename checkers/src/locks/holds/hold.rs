@@ -9,6 +9,8 @@ use super::{HistoryPoint, LeaseClockDrift, completion_point, invocation_point, t
 pub(crate) struct LockHold {
     pub(crate) process: u64,
     pub(crate) token: Option<u64>,
+    /// Whether it excludes only holds that are not shared.
+    pub(crate) is_shared: bool,
     /// The acquire or try-acquire that first returned the token.
     pub(crate) grant: usize,
     /// The call that queued the request for this hold; `None` for a try-acquire, or if the ticket

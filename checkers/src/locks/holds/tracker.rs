@@ -152,6 +152,7 @@ impl HoldTracker {
             && let Some(grant) = call_by_index(history, hold.grant)
         {
             hold.leased_until = hold.leased_until.min(self.limits.limit(history, grant));
+            hold.is_shared = history.usage(grant).is_shared;
         }
         Some((id, change))
     }
@@ -205,6 +206,9 @@ impl LockHolds {
         // Two holds of the same client do not count as overlapping if one has no token, because the
         // second grant may then be a re-entry.
         if a.process == b.process && (a.token.is_none() || b.token.is_none()) {
+            return None;
+        }
+        if a.is_shared && b.is_shared {
             return None;
         }
         let mut at = a.from.max(b.from);
@@ -506,6 +510,7 @@ fn new_hold(
     LockHold {
         process: call.process,
         token,
+        is_shared: false,
         grant: index,
         request: request.map(|request| request.place),
         requested: request.map(|request| request.invoked).or(own_invocation),

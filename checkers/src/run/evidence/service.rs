@@ -29,7 +29,7 @@ fn sum_outages(timeline: &Timeline, history: &History) -> Outages {
 }
 
 fn measure_takeover(strike: &HolderStrike, history: &History) -> Option<Outage> {
-    let taken_at = strike.taken_at?;
+    let taken_at = strike.taken_at.filter(|_| !strike.is_waiter)?;
     let claimed = strike
         .find_last_claim(history)
         .map_or(0, |it| it.invoked.time);

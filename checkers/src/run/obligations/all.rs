@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use super::background::BackgroundWork;
 use super::calls::Calls;
+use super::client_crashes::ClientCrashes;
 use super::clients::Clients;
+use super::kept_clients::KeptClients;
 use super::locks::Locks;
 use super::majority::Majority;
 use super::objects::Objects;
@@ -23,6 +25,8 @@ pub(super) struct AllObligations {
     pub(super) locks: Locks,
     pub(super) replicas: Replicas,
     pub(super) clients: Clients,
+    pub(super) kept_clients: KeptClients,
+    pub(super) crashes: ClientCrashes,
     pub(super) majority: Option<Majority>,
     pub(super) rejections: Option<Rejections>,
     background: Option<BackgroundWork>,
@@ -39,6 +43,8 @@ impl AllObligations {
             locks: Locks::new(Arc::clone(policy)),
             replicas: Replicas::new(policy.limit),
             clients: Clients::new(policy.limit),
+            kept_clients: KeptClients::new(Arc::clone(policy)),
+            crashes: ClientCrashes::new(policy.limit),
             majority: Majority::new(policy),
             rejections: policy
                 .demands_progress
@@ -49,13 +55,15 @@ impl AllObligations {
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &dyn Obligations> {
-        let all: [&dyn Obligations; 7] = [
+        let all: [&dyn Obligations; 9] = [
             &self.service,
             &self.operations,
             &self.objects,
             &self.locks,
             &self.replicas,
             &self.clients,
+            &self.kept_clients,
+            &self.crashes,
             &self.calls,
         ];
         all.into_iter()
@@ -65,13 +73,15 @@ impl AllObligations {
     }
 
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut dyn Obligations> {
-        let all: [&mut dyn Obligations; 7] = [
+        let all: [&mut dyn Obligations; 9] = [
             &mut self.service,
             &mut self.operations,
             &mut self.objects,
             &mut self.locks,
             &mut self.replicas,
             &mut self.clients,
+            &mut self.kept_clients,
+            &mut self.crashes,
             &mut self.calls,
         ];
         all.into_iter()

@@ -27,7 +27,10 @@ impl Obligations for Calls {
             last_heal: call.last_heal,
             ..QuietPeriod::default()
         };
-        let span = (call.invoked, call.completed);
+        let span = (
+            call.invoked.saturating_add(call.usage.wait()),
+            call.completed,
+        );
         vec![Outage {
             proven: call.quiet_since.map(|start| (span.0.max(start), span.1)),
             ..Outage::new(Subject::Call, symptom, span, self.0.limit, &period)

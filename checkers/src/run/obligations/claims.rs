@@ -12,6 +12,8 @@ const UNCONFIRMED_MAX: usize = 64;
 #[derive(Debug)]
 struct Claim {
     process: u64,
+    /// The kept client through which it was made, and which outlives the process.
+    client: Option<u64>,
     node: NodeId,
     permits: u32,
     since: Nanos,
@@ -21,23 +23,37 @@ struct Claim {
     is_confirmed: bool,
     /// Whether a library may renew its lease.
     is_unbounded: bool,
+    is_shared: bool,
+    /// Whether the request is still running in its client, and may be granted at any time.
+    is_running: bool,
+    /// Whether its release was invoked. A later grant then does not show that its lease has expired.
+    may_be_released: bool,
 }
 
 impl Claim {
     fn new(call: &CompletedCall<'_>, permits: u32) -> Self {
         Self {
             process: call.process,
+            client: call.usage.client,
             node: call.node.clone(),
             permits,
             since: call.completed,
             renewed: call.completed,
             is_confirmed: false,
             is_unbounded: false,
+            is_shared: call.usage.is_shared,
+            is_running: false,
+            may_be_released: false,
         }
     }
 
+    /// Whether its process or its client has ended with this call.
+    fn is_ended_by(&self, call: &CompletedCall<'_>) -> bool {
+        self.process == call.process || (call.usage.is_closed && self.client == call.usage.client)
+    }
+
     const fn end(&self, lease: Nanos) -> Nanos {
-        if self.is_unbounded {
+        if self.is_unbounded || self.is_running {
             Nanos::MAX
         } else {
             self.renewed.saturating_add(lease)
@@ -78,13 +94,14 @@ impl Claims {
         });
         let overdue = self.count(|claim| {
             claim.is_unbounded
+                && !claim.may_be_released
                 && claim.process != grant.process
                 && grant
                     .period
                     .is_some_and(|period| claim.since >= period.start)
                 && claim.renewed.saturating_add(lease) <= grant.completed
         });
-        overdue > free.saturating_sub(own)
+        !grant.usage.is_shared && overdue > free.saturating_sub(own)
     }
 
     /// Records that from `time` on, nothing renews the leases of a client, or else of any.
@@ -126,13 +143,14 @@ impl Claims {
         });
     }
 
-    /// Drops the claims that the grant of an exclusive lock refutes. An indeterminate request may still
+    /// Drops the claims that the grant of a lock refutes. An indeterminate request may still
     /// be on its way, until it has had `delay_max` without faults.
     pub(super) fn displace(&mut self, grant: &CompletedCall<'_>, delay_max: Nanos) {
         let is_reentry = matches!(grant.operation, Operation::Acquire { ticket: None, .. });
         let quiet_since = grant.period.map_or(Nanos::MAX, |period| period.start);
         self.0.retain(
             |claim| match (claim.process == grant.process, claim.is_confirmed) {
+                _ if claim.is_running || (claim.is_shared && grant.usage.is_shared) => true,
                 (true, true) => is_reentry,
                 (false, true) => claim.since >= grant.invoked,
                 (_, false) => {
@@ -149,7 +167,8 @@ impl Claims {
         permits: u32,
         granted_by: Nanos,
     ) {
-        let unconfirmed = || (0..self.0.len()).filter(|index| !self.0[*index].is_confirmed);
+        let is_unconfirmed = |claim: &Claim| !claim.is_confirmed && !claim.is_running;
+        let unconfirmed = || (0..self.0.len()).filter(|index| is_unconfirmed(&self.0[*index]));
         if let Some(oldest) = unconfirmed()
             .next()
             .filter(|_| unconfirmed().count() >= UNCONFIRMED_MAX)
@@ -165,6 +184,20 @@ impl Claims {
         });
     }
 
+    /// Adds a request that its client goes on with, although the run no longer waits for it.
+    pub(super) fn add_running(&mut self, call: &CompletedCall<'_>, permits: u32) {
+        self.0.push(Claim {
+            is_running: true,
+            ..Claim::new(call, permits)
+        });
+    }
+
+    pub(super) fn begin_release(&mut self, process: u64) {
+        for claim in self.0.iter_mut().filter(|claim| claim.process == process) {
+            claim.may_be_released = true;
+        }
+    }
+
     pub(super) fn release(&mut self, process: u64, mut permits: u32) {
         for claim in self
             .0
@@ -178,15 +211,30 @@ impl Claims {
         self.0.retain(|claim| claim.permits > 0);
     }
 
-    /// Records that a client is gone. The system then has its time for recovery to end the session.
-    pub(super) fn end_session(&mut self, process: u64) {
-        self.0.retain(|claim| claim.process != process);
+    /// Records that the client of a call is gone. The system then has its time for recovery to end the session.
+    pub(super) fn end_session(&mut self, call: &CompletedCall<'_>) {
+        self.0.retain(|claim| !claim.is_ended_by(call));
+    }
+
+    /// The same, if its locks stay until their leases end.
+    pub(super) fn end_client(&mut self, call: &CompletedCall<'_>) {
+        for claim in self.0.iter_mut().filter(|claim| claim.is_ended_by(call)) {
+            if std::mem::take(&mut claim.is_unbounded) | std::mem::take(&mut claim.is_running) {
+                claim.renewed = call.completed;
+            }
+        }
     }
 
     pub(super) fn renew(&mut self, process: u64, time: Nanos) {
         for claim in self.0.iter_mut().filter(|claim| claim.process == process) {
             claim.renewed = claim.renewed.max(time);
         }
+    }
+
+    /// Adds those claims of `other` that were made since `time`.
+    pub(super) fn add_since(&mut self, other: Self, time: Nanos) {
+        self.0
+            .extend(other.0.into_iter().filter(|claim| claim.since >= time));
     }
 
     /// Records that the process which held the locks of this node's clients has exited.

@@ -2,7 +2,7 @@
 //!
 //! A client library may keep a broken connection for ever. So a client whose calls keep failing is
 //! replaced before the deadline. If the new client works, the system has met its obligation, and the old
-//! client is reported as a gap.
+//! client is reported as a gap. Clients that promise to recover are in [`kept_clients`](super::kept_clients).
 
 use std::collections::BTreeMap;
 
@@ -103,6 +103,9 @@ impl Clients {
 
 impl Obligations for Clients {
     fn end_call(&mut self, call: &CompletedCall<'_>) -> Vec<Outage> {
+        if call.usage.client.is_some() || call.is_given_up() {
+            return Vec::new();
+        }
         let client = self.clients.entry(call.process).or_insert(Client {
             first_invocation: call.invoked,
             permits: 0,

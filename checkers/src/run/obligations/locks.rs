@@ -3,6 +3,7 @@
 //! A lock counts as a semaphore with one permit. A denied request is an outage unless [`Claims`]
 //! explain it.
 
+mod cancellations;
 mod cures;
 mod gaps;
 mod requests;
@@ -12,6 +13,7 @@ mod waiters;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use rustc_hash::FxHashSet;
 use tribunal_results::history::fault_type::FaultEffect;
 use tribunal_results::history::holds::{HeldUntil, is_loss};
 use tribunal_results::history::timeline::is_served;
@@ -21,10 +23,11 @@ use tribunal_results::{
     Scalar,
 };
 
+use self::cancellations::Cancellations;
 use self::cures::Cures;
 use self::unused::UnusedSemaphores;
 use self::waiters::FreeTimes;
-use super::attempt::{Attempt, is_timeout, is_unparsable, is_unsent};
+use super::attempt::{Attempt, is_timeout};
 use super::claims::Claims;
 use super::ledger::UNREACHED;
 use super::obligation::{
@@ -57,6 +60,10 @@ pub(super) struct Locks {
     /// The longest time before any fault for which a free lock was denied, with its index.
     longest_idle_denial: Option<(Nanos, usize)>,
     cures: Cures,
+    /// The kept clients, or else the processes, that have completed a call.
+    callers: FxHashSet<u64>,
+    last_completion: Nanos,
+    pub(super) has_seen_sleeper: bool,
     unused: UnusedSemaphores,
     /// The highest value of any guarded write.
     pub(super) last_written: i64,
@@ -68,6 +75,7 @@ pub(super) struct Lock {
     is_semaphore: bool,
     claims: Claims,
     free: FreeTimes,
+    cancellations: Cancellations,
     /// The invocation and the completion of the last grant.
     granted: Option<(Nanos, Nanos)>,
     /// The invocation of the last grant that left no permit unaccounted for.
@@ -102,6 +110,13 @@ fn is_error(outcome: &Outcome) -> bool {
         Outcome::Ok(_) => false,
         Outcome::Fail(reason) => UNREACHED.contains(&&*reason.code),
         Outcome::Info(reason) => !is_timeout(reason),
+    }
+}
+
+const fn ends_client(call: &CompletedCall<'_>) -> bool {
+    match call.usage.client {
+        Some(_) => call.usage.is_closed,
+        None => matches!(call.outcome, Outcome::Info(_)),
     }
 }
 
@@ -143,6 +158,9 @@ impl Locks {
             early_faults: 0,
             longest_idle_denial: None,
             cures: Cures::default(),
+            callers: FxHashSet::default(),
+            last_completion: 0,
+            has_seen_sleeper: false,
             unused: UnusedSemaphores::default(),
             last_written: 0,
         }
@@ -248,19 +266,18 @@ impl Locks {
             .is_some_and(|lock| lock.failures.is_some())
     }
 
+    /// Whether the operation asks for a lock that must be left to a waiter, to show whether that one sleeps.
+    pub(super) fn is_reserved(&self, operation: &Operation, now: Nanos) -> bool {
+        (self.find_requested(operation))
+            .is_some_and(|it| !it.is_semaphore && it.free.has_passed_over_waiter(now))
+    }
+
     fn find_requested(&self, operation: &Operation) -> Option<&Lock> {
         self.all.get(*self.indexes.get(requested(operation)?.0)?)
     }
 
-    fn stop_renewals(&mut self, process: Option<u64>, time: Nanos) {
-        self.all
-            .iter_mut()
-            .for_each(|lock| lock.claims.stop_renewals(process, time));
-    }
-
     fn ends_session(&self, call: &CompletedCall<'_>) -> bool {
-        self.policy.locks.held_until == HeldUntil::Session
-            && matches!(call.outcome, Outcome::Info(_))
+        self.policy.locks.held_until == HeldUntil::Session && ends_client(call)
     }
 
     fn find_outage(&self, lock: &Lock, period: &QuietPeriod) -> Option<Outage> {
@@ -285,17 +302,22 @@ impl Locks {
                 (lease, _) => format!("every lease of {} had expired", format_seconds(lease)),
             },
         );
+        let (subject, symptom) = match &lock.cancellations.suspect {
+            Some((call, _)) => (Subject::Leak, format!("after {call}, {symptom}")),
+            None => (Subject::Object, symptom),
+        };
         Some(Outage {
             key: Some(lock.key.clone()),
             write: lock.granted.map(|_| lock.changed_at),
             proven: streak.has_tried(&self.policy.nodes).then_some(streak.span),
-            ..streak.to_outage(Subject::Object, &symptom, self.policy.limit, period)
+            ..streak.to_outage(subject, &symptom, self.policy.limit, period)
         })
     }
 }
 
 impl Obligations for Locks {
     fn observe_fault(&mut self, event: &FaultEvent, since: Nanos) {
+        (self.all.iter_mut()).for_each(|it| it.excuse_recent_cancellations(self.last_completion));
         if !event.fault_type().has(FaultEffect::OnlyDelays)
             || event.fault_type().has(FaultEffect::KeepsNodesDown)
         {
@@ -329,6 +351,12 @@ impl Obligations for Locks {
         {
             self.last_written = self.last_written.max(*value);
         }
+        if let Operation::Release { lock: key, .. } | Operation::ReleasePermits { key, .. } =
+            call.operation
+            && let Some(index) = self.indexes.get(key)
+        {
+            self.all[*index].claims.begin_release(call.process);
+        }
         let Some((key, _)) = requested(call.operation).filter(|_| self.policy.has_read_back) else {
             return;
         };
@@ -339,6 +367,7 @@ impl Obligations for Locks {
                 is_semaphore: call.operation.kind() == OperationKind::AcquirePermits,
                 claims: Claims::default(),
                 free: FreeTimes::default(),
+                cancellations: Cancellations::default(),
                 granted: None,
                 proven_at: None,
                 proven_permits: 0,
@@ -352,12 +381,31 @@ impl Obligations for Locks {
             self.all.len() - 1
         });
         self.all[index].outstanding += 1;
+        self.all[index].free.begin_call(call);
     }
 
     fn end_call(&mut self, call: &CompletedCall<'_>) -> Vec<Outage> {
         let Some(&index) = call.operation.key().and_then(|key| self.indexes.get(key)) else {
             return Vec::new();
         };
+        self.last_completion = call.completed;
+        let is_first_call = self
+            .callers
+            .insert(call.usage.client.unwrap_or(call.process));
+        if requested(call.operation).is_some() {
+            let is_calm = |time: Nanos| {
+                call.is_calm_since(time, self.policy.limit)
+                    && self
+                        .cures
+                        .lost_at
+                        .is_none_or(|it| it.saturating_add(self.policy.limit) <= time)
+            };
+            let lock = &mut self.all[index];
+            self.has_seen_sleeper |=
+                lock.free
+                    .end_call(call, is_first_call, &lock.cancellations, is_calm);
+        }
+        self.all[index].note_cancellation(call);
         self.cures.end_call(index, call);
         if let Outcome::Ok(Answer::Grant(grant)) = call.outcome {
             self.lease = self
@@ -372,9 +420,11 @@ impl Obligations for Locks {
         if self.ends_session(call) {
             self.all
                 .iter_mut()
-                .for_each(|it| it.claims.end_session(call.process));
-        } else if is_indeterminate && !is_hosted {
-            self.stop_renewals(Some(call.process), call.completed);
+                .for_each(|it| it.claims.end_session(call));
+        } else if ends_client(call) && !is_hosted {
+            self.all
+                .iter_mut()
+                .for_each(|it| it.claims.end_client(call));
         }
         let (lease, lock) = (self.lease(), &mut self.all[index]);
         let released = match call.operation {
@@ -399,29 +449,10 @@ impl Obligations for Locks {
             }
             _ => {}
         }
-        let Some((_, permits)) = requested(call.operation) else {
-            return Vec::new();
-        };
-        (lock.outstanding, lock.last_request) =
-            (lock.outstanding.saturating_sub(1), call.completed);
-        let is_reentry = matches!(call.operation, Operation::Acquire { ticket: None, .. });
-        match call.outcome {
-            Outcome::Ok(_) if call.operation.kind() == OperationKind::Request => {}
-            Outcome::Ok(answer) => {
-                self.lease = self
-                    .lease
-                    .max((!matches!(answer, Answer::Grant(_))).then_some(Nanos::MAX));
-                self.record_grant(index, call, permits);
-            }
-            Outcome::Fail(reason) if is_reentry || is_unsent(reason) => {}
-            Outcome::Info(reason) if is_unparsable(reason) => {
-                lock.claims.add_unconfirmed(call, permits, 0)
-            }
-            Outcome::Fail(reason) | Outcome::Info(reason) => {
-                self.record_denial(index, call, permits, reason)
-            }
+        match requested(call.operation) {
+            Some((_, permits)) => self.end_request(index, call, permits),
+            None => Vec::new(),
         }
-        Vec::new()
     }
 
     fn end_period(&mut self, period: &QuietPeriod) -> Vec<Outage> {
@@ -437,10 +468,12 @@ impl Obligations for Locks {
                 || (lock.granted < Some((period.start, 0)) && lock.last_request >= period.start)
         };
         let is_early = period.end.is_some() && judged.clone().any(is_skipped);
-        let outages = judged
-            .filter_map(|lock| self.find_outage(lock, period))
-            .chain(unused)
-            .collect();
+        let outages = judged.filter_map(|lock| self.find_outage(lock, period));
+        let mut outages = Vec::from_iter(outages.chain(unused));
+        // The waiters of a lock that is still denied show nothing else.
+        for lock in self.all.iter_mut().filter(|it| it.failures.is_none()) {
+            outages.extend(lock.take_sleeping_waiters(&self.policy));
+        }
         self.cures.end_period();
         self.early_faults += usize::from(is_early);
         self.all.iter_mut().for_each(|lock| lock.failures = None);
@@ -481,10 +514,13 @@ impl Obligations for Locks {
                         || lock.claims.expiry(self.lease()) <= wait.period.start)
             }
         };
+        let is_recovering = || {
+            wait.period.follows_fault()
+                && !self.unused.is_overdue(&self.policy, wait.stalls)
+                && self.all.iter().filter(is_requested).any(is_awaited)
+        };
         wait.waiter == Waiter::NextFault
-            && wait.period.follows_fault()
             && wait.delays_faults
-            && !self.unused.is_overdue(&self.policy, wait.stalls)
-            && self.all.iter().filter(is_requested).any(is_awaited)
+            && (is_recovering() || self.all.iter().any(|it| it.free.has_sleeper(wait.now)))
     }
 }

@@ -327,7 +327,7 @@ impl Obligations for Majority {
         if let Some(since) = window.idle_since.get_mut(call.node) {
             *since = Some(call.completed);
         }
-        if reason.is_some_and(is_unsent) {
+        if reason.is_some_and(is_unsent) || call.is_given_up() {
             return Vec::new();
         }
         if is_failure(call) {

@@ -12,9 +12,10 @@
 //! | `rejections` | each kind of operation | the workload | it is not throttled for ever; a required gap |
 //! | `background` | counters, jobs, queues, logs, feeds | the workload | accepted work is done |
 //! | `objects`, `ledger` | each written object | a read at each node | it is answered, current, and the same everywhere |
-//! | `locks`, `claims` | each lock and semaphore | an acquisition (`lock_probes`) | it is granted unless somebody may hold it |
+//! | `locks`, `claims` | each lock and semaphore | an acquisition (`lock_probes`) | it is granted unless somebody may hold it, also to waiters |
 //! | `replicas` | each replica | its status | it advances while it is behind |
 //! | `clients` | each client | the workload | it works again; a gap if only a new client does |
+//! | `kept_clients`, `client_crashes` | each client that supports `reuse` | the workload | it keeps running, and works when another does |
 //! | `calls` | each call | the workload | it returns |
 //! | `majority`, `connectivity` | the connected majority, during faults | the workload | it acknowledges an update |
 //!
@@ -32,9 +33,11 @@ mod attempt;
 mod background;
 mod calls;
 mod claims;
+mod client_crashes;
 mod clients;
 mod connectivity;
 pub mod durability;
+mod kept_clients;
 mod ledger;
 mod lock_probes;
 mod locks;

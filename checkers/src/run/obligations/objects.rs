@@ -415,7 +415,8 @@ impl Obligations for Objects {
         }
         let written = self.policy.objects_written_by(call.operation, call.outcome);
         if written.is_empty() {
-            for read in self.policy.reads_within(call.operation) {
+            let reads = self.policy.reads_within(call.operation).into_iter();
+            for read in reads.filter(|_| !call.is_given_up()) {
                 if let Some(index) = self.indexes.get(&read) {
                     self.record_read(call, *index);
                 }

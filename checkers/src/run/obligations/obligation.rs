@@ -2,6 +2,7 @@
 
 use tribunal_results::history::replica::ReplicaRound;
 use tribunal_results::history::times::{DEADLINE_MARGIN, OFFER_TIME};
+use tribunal_results::history::usage::CallUsage;
 use tribunal_results::{FaultEvent, Nanos, NodeEvent, NodeId, Operation, Outcome};
 
 use super::attempt::Attempt;
@@ -52,6 +53,7 @@ pub(super) struct Invocation<'a> {
     pub(super) process: u64,
     pub(super) node: &'a NodeId,
     pub(super) operation: &'a Operation,
+    pub(super) usage: CallUsage,
     pub(super) time: Nanos,
     pub(super) is_quiet: bool,
 }
@@ -61,6 +63,7 @@ pub(super) struct CompletedCall<'a> {
     pub(super) node: &'a NodeId,
     pub(super) operation: &'a Operation,
     pub(super) outcome: &'a Outcome,
+    pub(super) usage: CallUsage,
     pub(super) attempt: Attempt<'a>,
     pub(super) invoked: Nanos,
     pub(super) completed: Nanos,
@@ -75,6 +78,19 @@ pub(super) struct CompletedCall<'a> {
     /// The start of the current quiet period, and the last heal.
     pub(super) quiet_since: Option<Nanos>,
     pub(super) last_heal: Option<Nanos>,
+}
+
+impl CompletedCall<'_> {
+    /// Whether the run has cancelled or abandoned it, so that its outcome says nothing about the system.
+    pub(super) fn is_given_up(&self) -> bool {
+        self.usage.is_given_up(self.outcome)
+    }
+
+    /// Whether no fault was active from `grace` before `time` until the call's completion.
+    pub(super) fn is_calm_since(&self, time: Nanos, grace: Nanos) -> bool {
+        self.quiet_since
+            .is_some_and(|start| start.saturating_add(self.last_heal.map_or(0, |_| grace)) <= time)
+    }
 }
 
 /// What waits for the system to recover.

@@ -9,6 +9,9 @@ use super::periods::{QuietPeriod, Stalls};
 use crate::findings::explain::{ERROR_LENGTH_MAX, describe_ack, end_time, format_seconds};
 
 pub(super) const NOT_SERVING: &str = "not-serving";
+pub(super) const LEAKED_LOCK: &str = "leaked-lock";
+pub(super) const SLEEPING_WAITER: &str = "sleeping-waiter";
+pub(super) const STUCK_CLIENT: &str = "stuck-client";
 /// The anomaly of a replica that stands still.
 pub const REPLICA_STUCK: &str = "replica-stuck";
 
@@ -21,6 +24,12 @@ pub(super) enum Subject {
     Operation,
     /// Access to an object or a lock.
     Object,
+    /// Access to a lock, after a call on it was cancelled.
+    Leak,
+    /// A request that waits for a free lock.
+    Waiter,
+    /// A kept client, while another one works.
+    Client,
     /// What nodes show of an object.
     Content,
     /// The same, if the workload's own checker compares the nodes at the end.
@@ -33,10 +42,13 @@ pub(super) enum Subject {
 impl Subject {
     pub(super) const fn checker(self) -> &'static str {
         match self {
-            Self::System | Self::Call | Self::Operation | Self::Convergence | Self::Majority => {
-                "recovery"
-            }
-            Self::Object => "read-back",
+            Self::System
+            | Self::Call
+            | Self::Operation
+            | Self::Convergence
+            | Self::Majority
+            | Self::Client => "recovery",
+            Self::Object | Self::Leak | Self::Waiter => "read-back",
             Self::Content => "durability",
             Self::Replica => "replica-progress",
         }
@@ -47,6 +59,9 @@ impl Subject {
             Self::System | Self::Operation | Self::Convergence | Self::Majority => NOT_SERVING,
             Self::Call => Reason::NEVER_RETURNED,
             Self::Object => "unreadable",
+            Self::Leak => LEAKED_LOCK,
+            Self::Waiter => SLEEPING_WAITER,
+            Self::Client => STUCK_CLIENT,
             Self::Content => "never-visible",
             Self::Replica => REPLICA_STUCK,
         }

@@ -65,6 +65,9 @@ pub struct RecoveryPolicy {
     /// Whether the run may pass although no fault left such a majority.
     #[doc(hidden)]
     pub may_lack_majority: bool,
+    /// How long a request may wait for a free lock without faults, if that is less than `limit`.
+    #[doc(hidden)]
+    pub wake_limit: Option<Nanos>,
 }
 
 /// How locks and semaphores are held.
@@ -128,6 +131,7 @@ impl RecoveryPolicy {
             },
             majority_of: None,
             may_lack_majority: false,
+            wake_limit: None,
         }
     }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use tribunal_results::history::replica::ReplicaRound;
+use tribunal_results::history::usage::CallUsage;
 use tribunal_results::{EventBody, HistoryEvent, Nanos, NodeId, NodeState, Operation};
 
 use super::asking::{ASK_DELAY, MissingKinds};
@@ -59,11 +60,16 @@ impl Prober {
 
     /// Records the next event.
     pub fn observe(&mut self, event: &HistoryEvent) {
+        self.observe_with_usage(event, CallUsage::default());
+    }
+
+    /// The same, with all that is known so far about the usage of the event's call.
+    pub fn observe_with_usage(&mut self, event: &HistoryEvent, usage: CallUsage) {
         let (was_quiet, now) = (self.tracker.period.is_some(), event.time);
         if self.is_probing_crash() {
             self.withheld_until = now.min(self.recent.deadline());
         }
-        self.tracker.observe_with(event, |tracker, call| {
+        self.tracker.observe_with(event, usage, |tracker, call| {
             self.recent.end_call(call);
             self.round.end_call(call, tracker);
         });
@@ -344,6 +350,36 @@ impl Prober {
         owed.clients.is_due_for_replacement(process, operation, now)
             || (owed.majority.as_ref())
                 .is_some_and(|it| it.is_client_stuck(process, operation, now))
+    }
+
+    /// Whether this kept client has failed for so long that a new one must take its place.
+    pub fn is_client_broken(&self, client: u64) -> bool {
+        self.tracker
+            .owed
+            .kept_clients
+            .is_due_for_replacement(client)
+    }
+
+    /// Whether a request has waited for a free lock for so long that longer waits may show a violation.
+    pub const fn has_seen_sleeper(&self) -> bool {
+        self.tracker.owed.locks.has_seen_sleeper
+    }
+
+    /// Whether the workload must skip this request. Newcomers would hide that a waiter is never woken.
+    pub fn is_reserved(&self, operation: &Operation, now: Nanos) -> bool {
+        self.tracker.period.is_some()
+            && Self::is_transferable(operation)
+            && self.tracker.owed.locks.is_reserved(operation, now)
+    }
+
+    /// Whether any client can make this call, since it continues no hold and no subscription.
+    pub fn is_transferable(operation: &Operation) -> bool {
+        super::kept_clients::is_transferable(operation)
+    }
+
+    /// The replaced clients that should try this operation again at this node.
+    pub fn list_broken_clients(&self, node: &NodeId, operation: &Operation) -> Vec<u64> {
+        self.tracker.owed.kept_clients.list_retries(node, operation)
     }
 
     /// Since when the run has been waiting for replicas to catch up; `None` if it need not wait.

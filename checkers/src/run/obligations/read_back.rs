@@ -7,7 +7,7 @@ use tribunal_results::{Reason, RunRecord, Verdict};
 
 pub use super::ledger::{ReadAttempt, ReadBackGoal, WriteId, WriteLedger, WrittenObject};
 use super::objects::Object;
-use super::outage::describe_last_error;
+use super::outage::{LEAKED_LOCK, SLEEPING_WAITER, describe_last_error};
 use super::policy::RecoveryPolicy;
 use super::tracker::ProgressTracker;
 use super::verdict::judge_objects;
@@ -20,7 +20,7 @@ define_checker! {
     ReadBackChecker, "read-back";
     about: "after each fault, every object with an acknowledged write can be read, and every lock \
         that nobody can hold is granted (liveness)",
-    anomalies: &["unreadable"],
+    anomalies: &["unreadable", LEAKED_LOCK, SLEEPING_WAITER],
     blind_to: "whether the results are correct; nodes that refuse to read an object that another node returns",
     check: check_record,
 }
@@ -108,8 +108,8 @@ pub(super) fn judge(record: &RunRecord, tracker: &ProgressTracker) -> Verdict {
                 .object_reads
                 .iter()
                 .flat_map(|reads| reads.gaps());
-            Verdict::valid(NAME, summary)
-                .with_gaps(gaps.chain(unreadable).chain(locks.gaps(healed)))
+            let of_locks = locks.gaps(healed, &tracker.stalls);
+            Verdict::valid(NAME, summary).with_gaps(gaps.chain(unreadable).chain(of_locks))
         }
     });
     verdict

@@ -116,6 +116,7 @@ impl RecentObjects {
             }
         }
         if call.invoked > self.killed_at
+            && !call.is_given_up()
             && let Some(mut object) = self.remove(call.operation)
         {
             object.unread_write.take_if(|end| *end <= call.invoked);

@@ -3,10 +3,11 @@
 use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::{Anomaly, NodeState, Reason, RunRecord, Verdict};
 
+use super::client_crashes::CLIENT_CRASH;
 use super::nodes::{describe_missing_node, find_late_nodes};
 use super::obligation::MILLISECOND;
 pub use super::obligation::Waiter;
-use super::outage::{NOT_SERVING, describe_last_error};
+use super::outage::{NOT_SERVING, STUCK_CLIENT, describe_last_error};
 pub use super::policy::RecoveryPolicy;
 pub use super::tracker::ProgressTracker;
 use super::verdict::{find_interrupted_outage, judge_undecided, judge_violations};
@@ -19,7 +20,7 @@ define_checker! {
     RecoveryChecker, "recovery";
     about: "after each fault, every node becomes ready, and each kind of operation and background \
         work succeeds again (liveness)",
-    anomalies: &["not-recovered", NOT_SERVING, Reason::NEVER_RETURNED],
+    anomalies: &["not-recovered", NOT_SERVING, Reason::NEVER_RETURNED, STUCK_CLIENT, CLIENT_CRASH],
     blind_to: "whether the system would recover later, and operations that only fail more often than before",
     check: check_record,
 }
@@ -38,9 +39,10 @@ pub fn check_with_policy(record: &RunRecord, policy: &RecoveryPolicy) -> Verdict
 
 pub(super) fn judge(record: &RunRecord, tracker: &ProgressTracker) -> Verdict {
     let disruptions = &tracker.disruptions;
-    let [late, excused] =
+    let [mut anomalies, excused] =
         find_late_nodes(&record.history, disruptions.healed_at(), record.recovery);
-    if let Some(verdict) = judge_violations(NAME, late, record, tracker) {
+    anomalies.extend(tracker.owed.crashes.find_anomaly(&tracker.stalls));
+    if let Some(verdict) = judge_violations(NAME, anomalies, record, tracker) {
         return verdict;
     }
     if let Some(late) = excused.first() {
@@ -93,6 +95,8 @@ pub(super) fn judge(record: &RunRecord, tracker: &ProgressTracker) -> Verdict {
     let verdict = verdict
         .with_gaps(find_interrupted_outage(tracker))
         .with_gaps(owed.clients.gap())
+        .with_gaps(owed.kept_clients.gap())
+        .with_gaps(owed.crashes.gap())
         .with_gaps(owed.rejections.as_ref().and_then(|it| it.find_gap(stalls)))
         .with_gaps(owed.majority.as_ref().and_then(|it| it.find_gap(stalls)));
     match tracker.owed.service.first_latency {

@@ -77,6 +77,7 @@ impl Obligations for Service {
                 (self.last_answer, self.unanswered) = (Some(call.completed), None);
                 silence.answer = silence.answer.or(call.period.map(|_| (call.invoked, end)));
             }
+            Some(_) if call.is_given_up() => {}
             Some(_) if call.is_busy_lock || call.is_claimed_lock => {
                 self.unanswered = None;
                 if silence.answer.is_none() {

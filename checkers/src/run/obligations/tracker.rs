@@ -7,6 +7,7 @@ use rustc_hash::FxHashMap;
 use tribunal_results::history::holds::{HeldUntil, are_locks_hosted};
 use tribunal_results::history::replica::ReplicaRound;
 use tribunal_results::history::times::DEADLINE_MARGIN;
+use tribunal_results::history::usage::CallUsage;
 use tribunal_results::{
     Call, EventBody, FaultEvent, History, HistoryEvent, Nanos, NodeEvent, NodeId, Operation,
     Outcome, Process, RunRecord,
@@ -112,7 +113,7 @@ impl ProgressTracker {
                         time,
                         call.process,
                         call.node.as_ref(),
-                        &call.operation,
+                        (&call.operation, history.usage(call)),
                     );
                 }
                 RecordedEvent::Completion(call) => {
@@ -123,7 +124,7 @@ impl ProgressTracker {
                     tracker.observe_completion(
                         time,
                         call.process,
-                        (&call.operation, &call.outcome, attempt),
+                        (&call.operation, &call.outcome, attempt, history.usage(call)),
                         |_, _| {},
                     );
                 }
@@ -142,25 +143,26 @@ impl ProgressTracker {
 
     /// Records the next event.
     pub fn observe(&mut self, event: &HistoryEvent) {
-        self.observe_with(event, |_, _| {});
+        self.observe_with(event, CallUsage::default(), |_, _| {});
     }
 
     /// Like [`observe`](Self::observe), and then passes the call that the event completes to `then`.
     pub(super) fn observe_with(
         &mut self,
         event: &HistoryEvent,
+        usage: CallUsage,
         then: impl FnOnce(&Self, &CompletedCall<'_>),
     ) {
         let time = event.time;
         match (&event.body, event.process) {
             (EventBody::Invoke(operation), Process::Client(process)) => {
-                self.observe_invocation(time, process, event.node.as_ref(), operation);
+                self.observe_invocation(time, process, event.node.as_ref(), (operation, usage));
             }
             (EventBody::Complete(operation, outcome), Process::Client(process)) => {
                 self.observe_completion(
                     time,
                     process,
-                    (operation, outcome, Attempt::of(operation, outcome)),
+                    (operation, outcome, Attempt::of(operation, outcome), usage),
                     then,
                 );
             }
@@ -230,13 +232,14 @@ impl ProgressTracker {
         time: Nanos,
         process: u64,
         node: Option<&NodeId>,
-        operation: &Operation,
+        (operation, usage): (&Operation, CallUsage),
     ) {
         let node = node.cloned().unwrap_or_default();
         let call = Invocation {
             process,
             node: &node,
             operation,
+            usage,
             time,
             is_quiet: self.period.is_some(),
         };
@@ -252,7 +255,7 @@ impl ProgressTracker {
         &mut self,
         time: Nanos,
         process: u64,
-        (operation, outcome, attempt): (&Operation, &Outcome, Attempt<'_>),
+        (operation, outcome, attempt, usage): (&Operation, &Outcome, Attempt<'_>, CallUsage),
         then: impl FnOnce(&Self, &CompletedCall<'_>),
     ) {
         let Some((invoked, node)) = self.outstanding.remove(&process) else {
@@ -264,7 +267,12 @@ impl ProgressTracker {
             node: &node,
             operation,
             outcome,
-            attempt,
+            usage,
+            attempt: if usage.is_given_up(outcome) {
+                Attempt::Uninformative
+            } else {
+                attempt
+            },
             invoked,
             completed: time,
             period: period.as_ref(),

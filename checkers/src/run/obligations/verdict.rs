@@ -31,7 +31,7 @@ fn list_outages<'t>(
             Subject::System => {
                 // While one broken object was probed, clients may have asked for nothing else.
                 let is_probed = |other: &Outage| {
-                    other.subject == Subject::Object
+                    matches!(other.subject, Subject::Object | Subject::Leak)
                         && overlaps(other)
                         && other.is_violation(&tracker.stalls)
                 };
@@ -40,7 +40,9 @@ fn list_outages<'t>(
                     || operations.any(overlaps)
                     || (outage.period.end.is_none() && has_answered && others.any(is_probed))
             }
-            Subject::Object => outage.period.end.is_some() && operations.any(overlaps),
+            Subject::Object | Subject::Leak => {
+                outage.period.end.is_some() && operations.any(overlaps)
+            }
             // The workload's own checker reports nodes that never converge.
             Subject::Convergence => {
                 outage.period.end.is_none()

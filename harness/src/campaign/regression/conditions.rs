@@ -32,7 +32,12 @@ const TARGET_OPTIONS: [&str; 10] = [
 /// The options of a workload that cannot hide a violation.
 const NEUTRAL_OPTIONS: [&str; 3] = [DRAWN_OPTIONS, "forbid_gaps", "overtime"];
 /// A suite may gain groups and operations.
-const EXTENSIBLE: [&str; 3] = ["groups.", "operations.", "workload.operations."];
+const EXTENSIBLE: [&str; 4] = [
+    "groups.",
+    "operations.",
+    "workload.operations.",
+    "supports.",
+];
 /// The subjects of gaps that a trial's operations, effective faults and steps are checked for instead.
 const MEASURED_GAPS: [&str; 4] = [
     FAULT_LIST,
@@ -88,6 +93,12 @@ impl TestConditions {
         }
         conditions.add_workload(plan);
         conditions.add_target(plan);
+        for word in plan.client_uses().words() {
+            conditions.set(&format!("supports.{word}"), json!("used"));
+        }
+        for name in plan.list_cancelled_operations() {
+            conditions.set(&format!("supports.cancel-{name}"), json!("used"));
+        }
         conditions
     }
 

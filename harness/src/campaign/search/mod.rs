@@ -145,6 +145,7 @@ struct SearchState<'a> {
     tally: SearchTally,
     options: &'a SearchOptions,
     started: usize,
+    turn: usize,
     /// One for each plan.
     planners: Vec<Planner<'a>>,
     coverage: BehaviourCoverage,
@@ -232,6 +233,24 @@ fn has_faults(plan: &Plan) -> bool {
     plan.nemesis.kinds().next().is_some()
 }
 
+/// Returns the index of the plan whose turn it is. One without faults skips most of its turns, if another
+/// runs the same test with faults.
+fn take_turn(plans: &[Plan], turn: &mut usize) -> usize {
+    const FAULT_FREE_INTERVAL: usize = 8;
+    loop {
+        let (round, index) = (*turn / plans.len(), *turn % plans.len());
+        *turn += 1;
+        let plan = &plans[index];
+        let is_same_test =
+            |it: &Plan| it.target == plan.target && it.workload.kind() == plan.workload.kind();
+        let is_covered =
+            !has_faults(plan) && plans.iter().any(|it| has_faults(it) && is_same_test(it));
+        if !is_covered || round.is_multiple_of(FAULT_FREE_INTERVAL) {
+            return index;
+        }
+    }
+}
+
 fn demands_each_fault(plan: &Plan) -> bool {
     has_faults(plan) && !plan.nemesis.has_auto_faults() && plan.evidence.faults_of_each > 0
 }
@@ -269,6 +288,7 @@ impl<'a> SearchState<'a> {
                 .collect(),
             options,
             started: 0,
+            turn: 0,
             clock: RunClock::start(),
             tally: SearchTally::default(),
             coverage: BehaviourCoverage::default(),
@@ -283,7 +303,7 @@ impl<'a> SearchState<'a> {
     /// There must be a plan.
     fn next_candidate(&mut self, time_left: Duration) -> anyhow::Result<SearchCandidate> {
         self.read_corpus()?;
-        let plan_index = self.started % self.planners.len();
+        let plan_index = take_turn(&self.options.plans, &mut self.turn);
         self.started += 1;
         let (plan, description) = self.planners[plan_index].next_run(&self.coverage, time_left);
         let file = write_suite(&self.options.out, &plan)?;
@@ -330,5 +350,27 @@ impl<'a> SearchState<'a> {
         suite
             .into_iter()
             .for_each(crate::run::directory::repair_latest_link);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_plan_without_faults_gets_few_turns_unless_it_is_the_only_test_of_its_workload() {
+        let plans = [
+            ("set", "[]"),
+            ("set", "[{ type: kill }]"),
+            ("register", "[]"),
+        ]
+        .map(|(workload, faults)| {
+            let text =
+                format!("{{ workload: {{ type: {workload} }}, nemesis: {{ faults: {faults} }} }}");
+            serde_yaml::from_str::<Plan>(&text).unwrap()
+        });
+        let (mut turn, mut counts) = (0, [0; 3]);
+        (0..34).for_each(|_| counts[take_turn(&plans, &mut turn)] += 1);
+        assert_eq!(counts, [2, 16, 16]);
     }
 }

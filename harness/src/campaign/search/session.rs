@@ -419,6 +419,7 @@ impl<'a> SearchSession<'a> {
             .ok()?;
         (self.on_event)(SearchEvent::Shrunk(case, &shrunk));
         problem.settings = Scenario::of(&shrunk.plan).settings;
+        problem.client_uses = shrunk.list_needed_uses();
         if shrunk.rate.hits > 0 {
             let steps = &shrunk.plan.nemesis.schedule;
             problem.is_shrunk = steps.len() < case.executed.len().max(2);

@@ -5,11 +5,12 @@ use std::time::Duration;
 use tribunal_results::NodeId;
 use tribunal_results::options::HumanDuration;
 use tribunal_targets::custom::command::settings::VariedSettings;
+use tribunal_targets::target::uses::{ClientUse, ClientUses};
 
 use super::race::Candidate;
 use super::{GAP, reduce, with_compact_steps};
 use crate::campaign::replay::ReplayCase;
-use crate::suite::plan::{Plan, node_names};
+use crate::suite::plan::{CLIENT_USES, Plan, node_names};
 
 /// The longer fault-free gap that is tried if the anomaly does not reproduce with `GAP`.
 const LONG_GAP: Duration = Duration::from_millis(1200);
@@ -73,6 +74,32 @@ pub(super) fn plans_with_fewer_settings(plan: &Plan) -> Vec<Candidate> {
     drawn.keys().map(reset).collect()
 }
 
+/// The plans that use the client in fewer ways, or cancel only one operation.
+pub(super) fn plans_with_fewer_uses(plan: &Plan) -> Vec<Candidate> {
+    let (uses, cancelled) = (plan.client_uses(), plan.list_cancelled_operations());
+    let mut limits = vec![("plain calls".to_owned(), ClientUses::default())];
+    limits.extend(
+        uses.words()
+            .map(|word| (format!("without `{word}`"), uses.filter(|it| it != word))),
+    );
+    for name in cancelled.iter().filter(|_| cancelled.len() > 1) {
+        limits.push((
+            format!("cancelling only {name}"),
+            uses.cancelling_only([&**name]),
+        ));
+    }
+    let mut seen = vec![uses];
+    let candidates = limits.into_iter().filter_map(|(label, limit)| {
+        let mut fewer = plan.clone();
+        fewer.workload.limit_client_uses(&limit);
+        let is_new = !seen.contains(&fewer.client_uses())
+            && (limit.has(ClientUse::Wait) || !plan.strikes_waiters());
+        seen.push(fewer.client_uses());
+        is_new.then(|| Candidate::new(label, fewer))
+    });
+    candidates.collect()
+}
+
 /// The plans that are smaller by one detail.
 pub(super) fn smaller_plans(plan: &Plan) -> Vec<Candidate> {
     let mut plans = vec![("half the run time".to_owned(), reduce::halve_time(plan))];
@@ -95,7 +122,12 @@ pub(super) fn smaller_plans(plan: &Plan) -> Vec<Candidate> {
         });
         plans.extend(fewer);
     }
-    for name in plan.workload.drawn_options().keys() {
+    for name in plan
+        .workload
+        .drawn_options()
+        .keys()
+        .filter(|it| *it != CLIENT_USES)
+    {
         let mut plain = plan.clone();
         plain.workload.reset_options(&[name]);
         plans.push((format!("the default of `{name}`"), Some(plain)));

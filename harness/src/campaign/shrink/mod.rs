@@ -6,7 +6,7 @@
 //! 1. Try the one or two faults that the record points to (`suspects`).
 //! 2. If none suffices, replay all faults, and remove them by delta debugging.
 //! 3. Confirm the smallest plan by further trials. If that fails, fall back to a larger one.
-//! 4. Reset varied settings, shorten the faults, reduce nodes, clients and operations, and confirm again.
+//! 4. Reset varied settings, drop uses of the client, shorten the faults, reduce nodes, clients and operations, and confirm again.
 //!
 //! `reduce` builds smaller plans, `candidates` lists them for steps 2 and 4, and `race` runs several of them at once.
 
@@ -30,7 +30,8 @@ use super::replay::ReplayCase;
 use super::scenario::Scenario;
 use crate::program::clock::RunClock;
 use crate::suite;
-use crate::suite::plan::Plan;
+use crate::suite::plan::{CLIENT_USES, Plan};
+use crate::suite::setting::SettingSource;
 
 pub(super) use self::race::{Candidate, Race, Threshold};
 pub(super) use self::reduce::{start_time, without_dangling_steps};
@@ -86,6 +87,15 @@ pub struct ShrinkOutcome {
 }
 
 impl ShrinkOutcome {
+    /// The uses of the client that are left, in words, unless time ran out before all were tried.
+    pub(crate) fn list_needed_uses(&self) -> Vec<String> {
+        let mut uses = self.plan.describe_client_uses();
+        uses.retain(|_| {
+            self.is_minimal || self.plan.workload.source(CLIENT_USES) == SettingSource::Drawn
+        });
+        uses
+    }
+
     pub(crate) fn describe_rate(&self) -> String {
         match self.plan.deterministic {
             _ if self.rate.trials == 0 => "the recorded run".into(),
@@ -137,6 +147,9 @@ pub(crate) async fn shrink(
     }
     state
         .reduce(candidates::plans_with_fewer_settings, state.threshold())
+        .await;
+    state
+        .reduce(candidates::plans_with_fewer_uses, state.threshold())
         .await;
     if !options.is_triage {
         state.reduce_details().await;
@@ -460,9 +473,11 @@ impl ShrinkState<'_> {
     }
 }
 
-/// The faults and varied settings, which the result names as what the bug needs.
+/// The faults, varied settings and uses of the client, which the result names as what the bug needs.
 fn count_causes(plan: &Plan) -> usize {
-    plan.nemesis.schedule.len() + Scenario::of(plan).settings.len()
+    plan.nemesis.schedule.len()
+        + Scenario::of(plan).settings.len()
+        + plan.client_uses().words().count()
 }
 
 /// Returns the plan with only these steps, at most `GAP` apart.

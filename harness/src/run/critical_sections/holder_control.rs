@@ -10,6 +10,7 @@ use tribunal_nemesis::fabric::Fabric;
 use tribunal_nemesis::{FaultContext, Pending};
 use tribunal_results::history::holds::{HeldUntil, HolderStrike, stalled_time};
 use tribunal_results::history::times::REACTION_MAX;
+use tribunal_results::history::usage::CallUsage;
 use tribunal_results::{EventBody, HistoryEvent, Operation};
 use tribunal_targets::target::AdapterState;
 
@@ -28,6 +29,14 @@ pub(super) struct ActiveStrike {
 }
 
 impl ActiveStrike {
+    pub(super) const fn new(token: u64, holder: StruckHolder, impairment: Impairment) -> Self {
+        Self {
+            token,
+            holder,
+            impairment: Some(impairment),
+        }
+    }
+
     /// Undoes the fault, and ends its waits.
     pub(super) fn cancel(&mut self) {
         self.holder.end_phase(StrikePhase::Resuming);
@@ -93,7 +102,7 @@ impl CriticalSections {
     }
 
     /// How long the lock of a struck holder may stay taken. Fails if it need not be freed.
-    fn find_patience(
+    pub(super) fn find_patience(
         &self,
         action: HolderAction,
         lease: Option<Duration>,
@@ -112,7 +121,7 @@ impl CriticalSections {
         }
     }
 
-    fn impair(
+    pub(super) fn impair(
         &self,
         action: HolderAction,
         process: u64,
@@ -125,25 +134,24 @@ impl CriticalSections {
             self.adapters.impair(action, pid, fabric),
             Arc::clone(&self.clients),
         );
-        Ok(match action {
-            HolderAction::Pause => impairment,
-            HolderAction::Kill => {
-                clients.set_state(process, Some(AdapterState::Killed));
-                impairment
+        match action {
+            HolderAction::Pause => {}
+            HolderAction::Kill => clients.set_state(process, Some(AdapterState::Killed)),
+            HolderAction::Partition => clients.set_state(process, Some(AdapterState::CutOff)),
+        }
+        clients.set_has_victim(true);
+        Ok(Impairment::undone_by(move || {
+            drop(impairment);
+            clients.set_has_victim(false);
+            if action == HolderAction::Partition {
+                clients.set_state(process, None);
             }
-            HolderAction::Partition => {
-                clients.set_state(process, Some(AdapterState::CutOff));
-                Impairment::undone_by(move || {
-                    drop(impairment);
-                    clients.set_state(process, None);
-                })
-            }
-        })
+        }))
     }
 }
 
 impl HistoryObserver for CriticalSections {
-    fn observe(&self, event: &HistoryEvent) {
+    fn observe(&self, event: &HistoryEvent, _: CallUsage) {
         if let EventBody::Machine(stall) = &event.body
             && let Some(strike) = &mut lock(&self.state).strike
         {
@@ -181,11 +189,12 @@ impl HolderControl for CriticalSections {
             patience: self.find_patience(action, victim.lease, context.recovery)?,
             overlap_max,
         };
-        state.strike = Some(ActiveStrike {
+        let impairment = self.impair(action, record.process, &context.fabric)?;
+        state.strike = Some(ActiveStrike::new(
             token,
-            holder: StruckHolder::new(terms, record.clone()),
-            impairment: Some(self.impair(action, record.process, &context.fabric)?),
-        });
+            StruckHolder::new(terms, record.clone()),
+            impairment,
+        ));
         if action == HolderAction::Kill {
             // Its thread goes on as a new client.
             state.end_pauses(at, |owner| owner == token);
@@ -194,6 +203,15 @@ impl HolderControl for CriticalSections {
             state.begin_takeover(token);
         }
         Ok(record)
+    }
+
+    fn strike_waiter<'a>(
+        &'a self,
+        token: u64,
+        action: HolderAction,
+        context: &'a FaultContext,
+    ) -> Pending<'a, Result<HolderStrike, String>> {
+        Box::pin(self.find_and_strike_waiter(token, action, context))
     }
 
     fn wait_for_successor(&self, token: u64) -> Pending<'_, ()> {

@@ -3,6 +3,7 @@
 //! A frozen holder continues at once, before its library can know of the loss. A holder that is cut off is
 //! asked with `renew` whether it has the lock, and continues once it has noticed, or should have.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tribunal_nemesis::context::HolderAction;
@@ -44,7 +45,7 @@ pub(super) struct StrikeTerms {
 pub(super) struct StruckHolder {
     terms: StrikeTerms,
     phase: StrikePhase,
-    record: HolderStrike,
+    pub(super) record: HolderStrike,
     /// The latest grant of the lock to another client.
     last_grant: Option<(u64, Nanos)>,
     asked_at: Nanos,
@@ -73,6 +74,19 @@ impl StruckHolder {
 
     pub(super) fn is_cut_off(&self) -> bool {
         self.terms.action == HolderAction::Partition
+    }
+
+    /// Whether the victim is a waiter, and a request that has waited `since` then may be ahead of it in a
+    /// queue. Its grant would not show that the lock gets past the victim.
+    pub(super) fn is_behind(&self, since: Option<Nanos>) -> bool {
+        self.record.is_waiter && since.is_some_and(|it| it <= self.record.at)
+    }
+
+    /// Whether this other process and the victim are both readers, so that its grant shows nothing.
+    pub(super) fn shares_with(&self, process: u64, readers: &BTreeSet<u64>) -> bool {
+        process != self.record.process
+            && readers.contains(&process)
+            && readers.contains(&self.record.process)
     }
 
     /// How long to wait from `now` for the end of `phase`; `None` if there is no such wait now.
@@ -110,9 +124,9 @@ impl StruckHolder {
     }
 
     fn advance(&mut self) {
-        let is_dead = self.terms.action == HolderAction::Kill;
+        let is_silent = self.terms.action == HolderAction::Kill || self.record.is_waiter;
         let is_complete = match self.phase {
-            StrikePhase::AwaitingSuccessor if is_dead => self.record.taken_at.is_some(),
+            StrikePhase::AwaitingSuccessor if is_silent => self.record.taken_at.is_some(),
             StrikePhase::AwaitingSuccessor => self.record.successor.is_some(),
             StrikePhase::Isolated => self.is_decided || !self.record.is_asked,
             StrikePhase::Reconnected => self.is_decided || self.record.notice_due.is_none(),
@@ -178,7 +192,7 @@ impl StruckHolder {
     }
 
     pub(super) fn heal(&mut self, now: Nanos) {
-        if self.is_cut_off() && self.record.taken_at.is_some() {
+        if self.is_cut_off() && self.record.taken_at.is_some() && !self.record.is_waiter {
             let due = now.saturating_add(nanos(self.terms.patience));
             self.record.notice_due.get_or_insert(due);
         }

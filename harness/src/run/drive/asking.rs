@@ -96,7 +96,7 @@ impl ClientDriver {
         None
     }
 
-    fn skip(&mut self, proposal: &Proposal, generator: &mut dyn Generator, now: Nanos) {
+    pub(super) fn skip(&mut self, proposal: &Proposal, generator: &mut dyn Generator, now: Nanos) {
         let thread = proposal.thread;
         generator.taken(&self.generator_context(now), proposal, &proposal.route);
         // The next offer goes to another thread, and so possibly to another node.

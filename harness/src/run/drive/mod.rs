@@ -2,7 +2,7 @@
 //! worker, and records its completion.
 //!
 //! One scheduler owns the generator; each thread of the workload is a `worker` task with its own
-//! session. The scheduler handles completions before new invocations. An operation that is
+//! session. The scheduler handles completions (`completion`) before new invocations. An operation that is
 //! offered for a later time is dropped, and requested again then. At the end, the scheduler waits
 //! for all outstanding operations, which the plan's timeout bounds.
 //!
@@ -13,13 +13,17 @@
 //! A fault can pause clients inside a critical section ([`CriticalSections`]). Their next
 //! operations are held back, and recorded as invoked only when the client resumes, at the latest
 //! when the time is up (`paused`).
+//!
+//! If the client supports it, calls share it, wait for locks, or are cancelled (`usage`).
 
 mod asking;
+mod completion;
 mod paused;
 mod primaries;
 mod routing;
 mod setup_check;
 mod steering;
+mod usage;
 mod worker;
 
 use std::collections::BTreeSet;
@@ -28,16 +32,18 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
 use tribunal_nemesis::context::Clients as _;
+use tribunal_results::history::usage::CallUsage;
 use tribunal_results::{EventBody, NodeId, Operation, Outcome, Process, Reason};
 use tribunal_workloads::generator::{
-    ClientThreads, Completion, Generator, GeneratorContext, Offer, Proposal, skipped_outcome,
+    ClientThreads, Completion, Generator, GeneratorContext, Offer, Proposal,
 };
 
 use self::asking::Asking;
-use self::primaries::is_about_data;
 use self::routing::Routing;
 pub(super) use self::setup_check::{SetupCheck, SetupFailure};
 pub(super) use self::steering::Steering;
+pub(super) use self::usage::UsagePlan;
+use self::usage::{ClientChange, Retries};
 pub use self::worker::SessionFactory;
 use self::worker::{WorkerReport, WorkerRequest, cannot_start};
 use crate::cluster::Nodes;
@@ -78,12 +84,18 @@ struct Worker {
     origin: Origin,
     /// The outstanding operation, with its node and process.
     outstanding: Option<(Proposal, Option<NodeId>, u64)>,
+    /// That of the outstanding call, or else of the last one.
+    usage: CallUsage,
+    /// What happens before its next call.
+    client_change: Option<ClientChange>,
 }
 
 pub struct ClientDriver {
     threads: ClientThreads,
     pub(super) routing: Routing,
     asking: Asking,
+    usage: UsagePlan,
+    retries: Retries,
     workers: Vec<Worker>,
     /// How many operations are outstanding.
     outstanding_count: usize,
@@ -121,12 +133,26 @@ impl ClientDriver {
         open: SessionFactory,
         sections: Arc<CriticalSections>,
     ) -> Self {
+        let plain = (count, UsagePlan::default());
+        Self::start_with_usage(plain, nodes, moves_after, recorder, open, sections)
+    }
+
+    pub(super) fn start_with_usage(
+        (count, usage): (usize, UsagePlan),
+        nodes: Vec<NodeId>,
+        moves_after: Option<u64>,
+        recorder: Arc<Recorder>,
+        open: SessionFactory,
+        sections: Arc<CriticalSections>,
+    ) -> Self {
         let (report, completions) = mpsc::channel(count.max(1));
         let (connects, connecting) = mpsc::channel(count.max(1));
         let mut clients = Self {
             threads: ClientThreads::new(count),
             routing: Routing::new(count, nodes, moves_after),
             asking: Asking::default(),
+            usage,
+            retries: Retries::default(),
             workers: Vec::with_capacity(count),
             outstanding_count: 0,
             held_back: Vec::new(),
@@ -150,6 +176,8 @@ impl ClientDriver {
                 requests,
                 origin: Origin::Workload,
                 outstanding: None,
+                usage: CallUsage::default(),
+                client_change: None,
             });
         }
         clients
@@ -236,6 +264,9 @@ impl ClientDriver {
                 }
                 wake_at = wake_at.min(now + asking::ATTEMPT_INTERVAL);
                 offer = self.request_offer(generator, now);
+            } else if self.has_waiters() && !*stop.borrow() {
+                self.release_for_waiters(generator, stop, now).await;
+                continue;
             }
             match offer {
                 Offer::Exhausted => {
@@ -249,6 +280,9 @@ impl ClientDriver {
                 Offer::Invoke(proposal) if proposal.at > now => {
                     self.wait_for_event(generator, stop, Some(proposal.at.min(wake_at)))
                         .await;
+                }
+                Offer::Invoke(proposal) if self.is_reserved(&proposal.operation, now) => {
+                    self.decline(&proposal, generator, stop, now).await;
                 }
                 Offer::Invoke(proposal) => self.invoke_or_hold_back(proposal, generator).await,
             }
@@ -324,7 +358,14 @@ impl ClientDriver {
             .direct(thread, &probe.operation, Some(probe.node.clone()));
         let is_stuck = probe.process.is_none()
             && prober.needs_new_client(self.threads.process(thread), &probe.operation, now);
-        self.threads.give_back(thread, has_moved || is_stuck);
+        let worker = &mut self.workers[thread];
+        worker.client_change = worker
+            .find_replacement(&prober)
+            .filter(|_| probe.process.is_none());
+        self.threads.give_back(
+            thread,
+            has_moved || is_stuck || worker.client_change.is_some(),
+        );
         self.threads.take(thread);
         prober.begin_probe(&probe, self.threads.process(thread));
         self.workers[thread].origin = Origin::Probe;
@@ -359,8 +400,11 @@ impl ClientDriver {
         let process = self.threads.process(*thread);
         let is_stuck = (self.steering.as_ref())
             .is_some_and(|it| it.prober().needs_new_client(process, operation, now));
-        self.threads
-            .give_back(*thread, has_moved || has_followed || is_stuck);
+        let has_changed = self.change_client(*thread, operation, now);
+        self.threads.give_back(
+            *thread,
+            has_moved || has_followed || is_stuck || has_changed,
+        );
     }
 
     async fn invoke_or_hold_back(&mut self, mut offered: Proposal, generator: &mut dyn Generator) {
@@ -394,14 +438,20 @@ impl ClientDriver {
     }
 
     /// Records the invocation, and returns its time.
-    fn record_invocation(&self, proposal: &Proposal) -> u64 {
-        let process = self.threads.process(proposal.thread);
+    fn record_invocation(&mut self, proposal: &Proposal) -> u64 {
+        let (process, usage) = (
+            self.threads.process(proposal.thread),
+            self.draw_usage(proposal),
+        );
         self.sections.invoked(process, &proposal.operation);
+        self.sections
+            .note_usage(process, &proposal.operation, usage);
         let (_, node) = self
             .routing
             .destination(proposal.thread, &proposal.operation);
         let body = EventBody::Invoke(proposal.operation.clone());
-        self.recorder.record(Process::Client(process), node, body)
+        self.recorder
+            .record_with_usage(Process::Client(process), node, body, usage)
     }
 
     async fn send_to_worker(&mut self, proposal: Proposal, generator: &mut dyn Generator) {
@@ -410,14 +460,16 @@ impl ClientDriver {
             self.threads.process(thread),
             self.routing.destination(thread, &proposal.operation),
         );
-        let request = (
-            node_index,
-            process,
-            proposal.operation.clone(),
-            self.steering.clone(),
-        );
         let Some(worker) = self.workers.get_mut(thread) else {
             return;
+        };
+        let request = WorkerRequest {
+            node: node_index,
+            process,
+            operation: proposal.operation.clone(),
+            usage: worker.usage,
+            client_change: worker.client_change.take(),
+            steering: self.steering.clone(),
         };
         worker.outstanding = Some((proposal, node, process));
         self.outstanding_count += 1;
@@ -427,6 +479,7 @@ impl ClientDriver {
             let report = WorkerReport {
                 thread,
                 outcome: Err(outcome),
+                usage: worker.usage,
                 is_logged_out: false,
             };
             self.record_completion(report, generator);
@@ -465,94 +518,6 @@ impl ClientDriver {
         }
     }
 
-    fn record_completion(
-        &mut self,
-        WorkerReport {
-            thread,
-            outcome,
-            is_logged_out,
-        }: WorkerReport,
-        generator: &mut dyn Generator,
-    ) {
-        let worker = self.workers.get_mut(thread);
-        let Some((proposal, node, process)) = worker.and_then(|entry| entry.outstanding.take())
-        else {
-            return;
-        };
-        self.outstanding_count -= 1;
-        let has_worker = outcome.is_ok();
-        let (Ok(outcome) | Err(outcome)) = outcome;
-        let operation = &proposal.operation;
-        self.sections
-            .completed(process, node.as_ref(), operation, &outcome);
-        let has_had_fault = self.recorder.cluster_state().has_had_fault();
-        self.routing
-            .record_outcome(thread, (operation, &outcome), has_had_fault);
-        let body = EventBody::Complete(operation.clone(), outcome.clone());
-        let now = self
-            .recorder
-            .record(Process::Client(process), node.clone(), body);
-        if let Some(check) = &self.setup_check {
-            check.record(node.as_ref(), (operation, &outcome), (now, has_had_fault));
-        }
-        let is_first = self.serving_nodes.is_empty();
-        if let Some(node) =
-            node.filter(|_| outcome.reason().is_none() && (is_first || !has_had_fault))
-            && self.serving_nodes.insert(node.clone())
-        {
-            self.cluster
-                .iter()
-                .for_each(|it| it.extend_setups(&|id| is_first || *id == node));
-        }
-        if let Some(proposal) = self.find_completed(proposal, &outcome) {
-            self.free_thread(&proposal, (process, &outcome, now), generator);
-        }
-        if self.has_sessions && is_logged_out {
-            self.threads.give_back(thread, true);
-        }
-        if !has_worker {
-            self.workers[thread].requests = self.spawn_worker(thread, None);
-        }
-    }
-
-    fn free_thread(
-        &mut self,
-        proposal: &Proposal,
-        (process, outcome, now): (u64, &Outcome, u64),
-        generator: &mut dyn Generator,
-    ) {
-        let (thread, operation) = (proposal.thread, &proposal.operation);
-        // The generator must see the completion under the old process number. Only afterwards does
-        // an indeterminate outcome give the thread a new one.
-        self.threads.give_back(thread, false);
-        let origin = std::mem::take(&mut self.workers[thread].origin);
-        let unsent;
-        let reported = match &origin {
-            Origin::Workload | Origin::Question => Some((operation, outcome)),
-            Origin::Probe => None,
-            Origin::Replaces(write) => {
-                unsent = skipped_outcome();
-                Some((write, &unsent))
-            }
-        };
-        let client = &mut self.routing.clients[thread];
-        client.invoked += u64::from(reported.is_some());
-        client.stays = client.visit.is_some()
-            && (client.stays || reported.is_some())
-            && outcome.reason().is_none_or(is_about_data);
-        if let Some((operation, outcome)) = reported {
-            let completion = Completion {
-                thread,
-                process,
-                operation,
-                outcome,
-            };
-            generator.completed(&self.generator_context(now), &completion, &proposal.route);
-        }
-        self.threads
-            .give_back(thread, matches!(outcome, Outcome::Info(_)));
-    }
-
     fn spawn_worker(
         &self,
         thread: usize,
@@ -562,7 +527,7 @@ impl ClientDriver {
         let (open, report) = (Arc::clone(&self.open), self.report.clone());
         let sections = Arc::clone(&self.sections);
         worker::spawn_worker(
-            thread,
+            (thread, self.usage.group_of(thread)),
             process,
             node,
             open,

@@ -64,6 +64,7 @@ impl Steering {
     pub(super) fn deadline_of_call(
         &self,
         operation: &Operation,
+        wait: Nanos,
     ) -> Option<impl Future<Output = ()>> {
         // A client that crashed may hold a lock for ever.
         let may_block = matches!(
@@ -71,9 +72,9 @@ impl Steering {
             OperationKind::Acquire | OperationKind::AcquirePermits
         );
         let wait_max = self.call_wait_max.filter(|_| !may_block)?;
-        let invoked = self.clock.now();
+        let invoked = self.clock.now().saturating_add(wait);
         let is_overdue = move |now: Nanos| {
-            now - invoked >= nanos(wait_max)
+            now.saturating_sub(invoked) >= nanos(wait_max)
                 || self.prober().tracker().is_call_overdue(invoked, now)
         };
         Some(async move {
@@ -81,6 +82,16 @@ impl Steering {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         })
+    }
+
+    /// Ends when requests need no longer wait for their locks; without a `steering`, never.
+    pub(super) async fn end_of_waits(steering: Option<&Self>) {
+        let Some(steering) = steering else {
+            return std::future::pending().await;
+        };
+        while !steering.is_halted.load(Ordering::Relaxed) {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
     }
 
     /// Stops awaiting calls beyond their timeout, because the run was interrupted or frozen.

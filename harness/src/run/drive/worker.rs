@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use tokio::sync::mpsc;
+use tribunal_results::history::usage::CallUsage;
 use tribunal_results::{Operation, Outcome, Reason};
-use tribunal_targets::target::{LoginState, Session};
+use tribunal_targets::target::{ClientGroup, LoginState, Session};
 
 use super::steering::Steering;
+use super::usage::ClientChange;
 use crate::program::secrets;
 use crate::run::critical_sections::CriticalSections;
 
@@ -20,11 +22,20 @@ pub(super) struct WorkerReport {
     pub(super) thread: usize,
     /// `Err` holds the outcome to record if the worker task has died.
     pub(super) outcome: Result<Outcome, Outcome>,
+    pub(super) usage: CallUsage,
     pub(super) is_logged_out: bool,
 }
 
-/// The index of the node, the process, the operation, and what sets its deadline.
-pub(super) type WorkerRequest = (usize, u64, Operation, Option<Arc<Steering>>);
+pub(super) struct WorkerRequest {
+    /// The index of the node.
+    pub(super) node: usize,
+    pub(super) process: u64,
+    pub(super) operation: Operation,
+    pub(super) usage: CallUsage,
+    pub(super) client_change: Option<ClientChange>,
+    /// It sets the deadline.
+    pub(super) steering: Option<Arc<Steering>>,
+}
 
 /// Opens a session with a node, given by its index, for a process.
 pub type SessionFactory = Arc<dyn Fn(usize, u64) -> Session + Send + Sync>;
@@ -32,7 +43,7 @@ pub type SessionFactory = Arc<dyn Fn(usize, u64) -> Session + Send + Sync>;
 /// Starts the worker task of a thread, as this process at this node. If `connect_errors` is given, the
 /// worker connects immediately and sends any failure there. Otherwise it connects on its first operation.
 pub(super) fn spawn_worker(
-    thread: usize,
+    (thread, group): (usize, Option<ClientGroup>),
     process: u64,
     mut current_node: usize,
     open: SessionFactory,
@@ -41,6 +52,7 @@ pub(super) fn spawn_worker(
     connect_errors: Option<mpsc::Sender<Reason>>,
 ) -> mpsc::Sender<WorkerRequest> {
     let (requests, mut inbox) = mpsc::channel::<WorkerRequest>(1);
+    let open = move |node, process| open(node, process).with_client_group(group.clone());
     let mut session = open(current_node, process);
     tokio::spawn(async move {
         if let Some(connect_errors) = connect_errors {
@@ -51,7 +63,18 @@ pub(super) fn spawn_worker(
             drop(connect_errors);
         }
         let mut current = process;
-        while let Some((node, process, operation, steering)) = inbox.recv().await {
+        while let Some(request) = inbox.recv().await {
+            let WorkerRequest {
+                node,
+                process,
+                operation,
+                usage,
+                client_change,
+                steering,
+            } = request;
+            if let Some(ClientChange::Replace(client)) = client_change {
+                session.replace_client(client).await;
+            }
             if node != current_node {
                 session = session.moved(open(node, process));
                 current_node = node;
@@ -60,17 +83,23 @@ pub(super) fn spawn_worker(
                 session.renumber(process);
                 current = process;
             }
+            if let Some(ClientChange::Retry(client)) = client_change {
+                session.retry_client(client);
+            }
             let mut reply = WorkerReportGuard {
                 thread,
                 report: report.clone(),
                 outcome: None,
+                usage,
                 is_logged_out: false,
             };
             let deadline = steering
                 .as_ref()
-                .and_then(|steering| steering.deadline_of_call(&operation));
+                .and_then(|steering| steering.deadline_of_call(&operation, usage.wait()));
+            let abandoned =
+                Steering::end_of_waits(steering.as_deref().filter(|_| usage.wait_ms > 0));
             // The first poll writes the request to a connected adapter, since its pipe is empty.
-            let call = session.perform_until(&operation, deadline);
+            let call = session.perform_as(&operation, &mut reply.usage, deadline, abandoned);
             let (outcome, ()) = tokio::join!(biased; call, async { sections.sent(process) });
             (reply.outcome, reply.is_logged_out) = (Some(outcome), session.take_logout());
             register_credentials(&mut session);
@@ -106,6 +135,7 @@ struct WorkerReportGuard {
     thread: usize,
     report: mpsc::Sender<WorkerReport>,
     outcome: Option<Outcome>,
+    usage: CallUsage,
     is_logged_out: bool,
 }
 
@@ -118,6 +148,7 @@ impl Drop for WorkerReportGuard {
         let _closed = self.report.try_send(WorkerReport {
             thread: self.thread,
             outcome,
+            usage: self.usage,
             is_logged_out: self.is_logged_out,
         });
     }

@@ -14,6 +14,7 @@ use tribunal_checkers::run::recovery::Waiter;
 use tribunal_nemesis::schedule::{CoverageGoal, ProgressSource, SystemState};
 use tribunal_results::history::points::CoverageTracker;
 use tribunal_results::history::timeline::Timeline;
+use tribunal_results::history::usage::CallUsage;
 use tribunal_results::{HistoryEvent, Nanos, NodeId};
 
 use super::evidence::EvidenceTracker;
@@ -176,8 +177,8 @@ impl ObligationMonitor {
 }
 
 impl HistoryObserver for ObligationMonitor {
-    fn observe(&self, event: &HistoryEvent) {
-        self.steering.prober().observe(event);
+    fn observe(&self, event: &HistoryEvent, usage: CallUsage) {
+        self.steering.prober().observe_with_usage(event, usage);
         lock(&self.coverage).observe(event);
         lock(&self.evidence).observe(event);
         self.timeline.iter().for_each(|it| lock(it).observe(event));

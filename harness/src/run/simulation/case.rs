@@ -7,6 +7,7 @@ use serde_json::{Value as Json, json};
 use tribunal_results::OperationKind;
 use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::history::holds::HeldUntil;
+use tribunal_targets::target::uses::{ClientUse, ClientUses};
 
 /// A time or a duration.
 pub(super) type Millis = u64;
@@ -51,6 +52,18 @@ pub(super) enum Defect {
     Leaks,
     /// A release does not check the owner.
     CarelessRelease,
+    /// A client never connects again once its connection was lost.
+    StaysBroken,
+    /// A client exits at one of its first calls.
+    Crashes,
+    /// The threads of a client count as one owner, which may enter a lock again.
+    SharesOwner,
+    /// A cancelled request keeps the lock that it has got.
+    LeaksOnCancel,
+    /// A waiter looks at its lock again only when its time is up.
+    MissesWakeups,
+    /// A writer does not wait for readers.
+    IgnoresReaders,
 }
 
 #[derive(Clone, Debug)]
@@ -80,6 +93,8 @@ pub(crate) struct Case {
     /// Empty for `auto`.
     pub(super) faults: Vec<FaultType>,
     pub(super) spares_majority: bool,
+    pub(super) supports: ClientUses,
+    pub(super) has_faults: bool,
 }
 
 fn pick<T: Clone>(rng: &mut Pcg64Mcg, choices: &[T]) -> T {
@@ -172,7 +187,40 @@ impl Case {
                 Vec::new()
             },
             spares_majority: nodes > 1 && rng.random(),
+            supports: ClientUses::default(),
+            has_faults: true,
         }
+    }
+
+    /// Like [`draw`](Self::draw), with a client that supports some uses, and mostly with a defect of those or none.
+    pub(super) fn draw_with_uses(seed: u64) -> Self {
+        use ClientUse::{Cancel, Readers, Reuse, Share, Wait};
+        let (mut case, rng) = (Self::draw(seed), &mut Pcg64Mcg::seed_from_u64(!seed));
+        let is_lock = matches!(case.service, Service::Lock(_));
+        let words = ClientUse::ALL
+            .into_iter()
+            .filter(|it| is_lock || *it <= Cancel);
+        case.supports = words.filter(|_| rng.random_bool(0.6)).collect();
+        let has_lease = case.service == Service::Lock(HeldUntil::Lease);
+        let defects = [
+            (Defect::StaysBroken, Reuse, true),
+            (Defect::Crashes, Reuse, !is_lock),
+            (Defect::SharesOwner, Share, is_lock),
+            (Defect::LeaksOnCancel, Cancel, is_lock && !has_lease),
+            (Defect::MissesWakeups, Wait, true),
+            (Defect::IgnoresReaders, Readers, true),
+        ];
+        let defects = Vec::from_iter(
+            defects
+                .into_iter()
+                .filter(|it| it.2 && case.supports.has(it.1))
+                .map(|it| it.0),
+        );
+        if case.defect.is_some() && rng.random_bool(0.7) {
+            case.defect = defects.choose(rng).copied();
+        }
+        case.has_faults = rng.random_bool(0.6);
+        case
     }
 
     pub(super) fn to_suite(&self) -> Json {
@@ -199,7 +247,9 @@ impl Case {
                     .filter(|it| is_wanted(&FaultType::of(it))),
             )
         };
-        let faults = if self.faults.is_empty() {
+        let faults = if !self.has_faults {
+            json!([])
+        } else if self.faults.is_empty() {
             json!([{ "type": "auto", "except": names(&|it| !SIMULATED_FAULTS.contains(it)) }])
         } else {
             json!(names(&|it| self.faults.contains(it)))

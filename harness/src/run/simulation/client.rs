@@ -1,154 +1,26 @@
-//! The model as a target, and the path of a request from its client to the leader and back.
+//! The path of a request from its client to the leader and back.
 
-use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::Arc;
 use std::time::Duration;
-use std::{fmt, io};
 
-use serde_json::Value as Json;
 use tokio::time::sleep;
 use tribunal_nemesis::context::HolderAction;
-use tribunal_nemesis::fabric::Fabric;
 use tribunal_results::history::holds::{HeldUntil, is_loss};
-use tribunal_results::options::OptionError;
-use tribunal_results::{Answer, NodeId, NodeState, Operation, OperationKind, Outcome, Reason};
-use tribunal_targets::target::shape::{Hosting, SystemShape};
+use tribunal_results::{Answer, NodeState, Operation, OperationKind, Outcome, Reason};
 use tribunal_targets::target::unknown;
-use tribunal_targets::{Client, ClientSpec, Launch, NodeSpec, Pending, Status, Target};
 
-use super::case::{Case, Defect, Millis, Service};
-use super::locks::{Session, count_permits};
+use super::case::{Defect, Millis, Service};
+use super::locks::count_permits;
 use super::world::{Sighting, State, World};
-use crate::cluster::{Adapters, Impairment};
-use crate::program::lock;
 
 /// How long a server keeps a request that waits for a leader.
 const QUEUE_TIME: Duration = Duration::from_secs(2);
 
-#[derive(Clone)]
-pub(super) struct ModelTarget {
-    pub(super) case: Case,
-    /// The nodes of the current recording.
-    pub(super) world: Arc<Mutex<Weak<World>>>,
-}
-
-impl ModelTarget {
-    fn world(&self) -> Arc<World> {
-        lock(&self.world).upgrade().unwrap()
-    }
-}
-
-impl fmt::Debug for ModelTarget {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.case.fmt(formatter)
-    }
-}
-
-impl Target for ModelTarget {
-    fn name(&self) -> &'static str {
-        "model"
-    }
-
-    fn about(&self) -> &'static str {
-        "a simulated system"
-    }
-
-    fn claims(&self) -> &'static str {
-        "what its workload checks"
-    }
-
-    fn operations(&self) -> &'static [OperationKind] {
-        self.case.service.operations()
-    }
-
-    fn check_options(&self, _: &Json) -> Result<(), OptionError> {
-        Ok(())
-    }
-
-    fn configured(&self, _: &Json) -> Option<Result<Arc<dyn Target>, OptionError>> {
-        Some(Ok(Arc::new(self.clone())))
-    }
-
-    fn hosting(&self) -> Hosting {
-        Hosting::Commands
-    }
-
-    fn system_shape(&self, _: &Json) -> SystemShape {
-        let mut shape = SystemShape::default();
-        shape.client.has_adapter = true;
-        shape
-    }
-
-    /// Otherwise keys get a random suffix, without which the workload would not replace orphaned locks.
-    fn starts_empty(&self, _: &Json) -> bool {
-        self.case.service != Service::Lock(HeldUntil::Release)
-    }
-
-    fn knows_holders(&self, _: &Json) -> bool {
-        false
-    }
-
-    fn names_leader(&self, _: &Json) -> bool {
-        self.case.reports_roles
-    }
-
-    fn launch(&self, _: &NodeSpec) -> Launch {
-        Launch::default()
-    }
-
-    fn status(&self, _: SocketAddr) -> Pending<'_, io::Result<Status>> {
-        Box::pin(async { Err(io::ErrorKind::Unsupported.into()) })
-    }
-
-    fn status_of<'a>(&'a self, node: &'a NodeId, _: SocketAddr) -> Pending<'a, io::Result<Status>> {
-        Box::pin(async {
-            self.world()
-                .report_status(node)
-                .ok_or(io::ErrorKind::ConnectionRefused.into())
-        })
-    }
-
-    fn open<'a>(&'a self, spec: &'a ClientSpec) -> Pending<'a, Result<Box<dyn Client>, Reason>> {
-        let world = self.world();
-        let (node, pid) = (world.index(&spec.node), world.lock().new_pid());
-        world.lock().locks.sessions.insert(
-            pid,
-            Session {
-                node,
-                ..Session::default()
-            },
-        );
-        Box::pin(async move { Ok(Box::new(ModelClient { world, node, pid }) as _) })
-    }
-}
-
-impl Adapters for ModelTarget {
-    fn impair(&self, action: HolderAction, pid: u32, _: &Arc<Fabric>) -> Impairment {
-        let world = self.world();
-        world.lock().locks.sessions.entry(pid).and_modify(|it| {
-            (it.impairment, it.was_impaired) = (Some(action), true);
-            it.beliefs.clear();
-        });
-        Impairment::undone_by(move || {
-            if let Some(session) = world
-                .lock()
-                .locks
-                .sessions
-                .get_mut(&pid)
-                .filter(|_| action != HolderAction::Kill)
-            {
-                session.impairment = None;
-                session.restored_at = (action == HolderAction::Partition).then(|| world.now());
-            }
-            world.changed.notify_waiters();
-        })
-    }
-}
-
-struct ModelClient {
-    world: Arc<World>,
-    node: usize,
-    pid: u32,
+/// The requests of one owner of locks.
+pub(super) struct ModelClient {
+    pub(super) world: Arc<World>,
+    pub(super) node: usize,
+    pub(super) pid: u32,
 }
 
 /// An outcome, with the effect of the defect that it shows.
@@ -243,7 +115,7 @@ impl World {
 impl ModelClient {
     async fn call(&self, operation: &Operation) -> Reply {
         let world = &self.world;
-        let impairment = |it: &State| it.locks.sessions[&self.pid].impairment;
+        let impairment = |it: &State| it.locks.sessions.get(&self.pid)?.impairment;
         sleep(Duration::from_millis(1)).await;
         world
             .wait_until(|it| impairment(it) != Some(HolderAction::Pause))
@@ -316,46 +188,38 @@ impl ModelClient {
         session
             .beliefs
             .retain(|it| case.capacity() > 1 || it.0 != *lock);
-        session
-            .beliefs
-            .extend(vec![(lock.clone(), until); count_permits(operation)]);
+        session.beliefs.extend(vec![
+            (lock.clone(), until, session.is_reader);
+            count_permits(operation)
+        ]);
         let held = sessions
             .values()
             .flat_map(|it| &it.beliefs)
             .filter(|it| it.0 == *lock && now < it.1);
-        (held.count() > case.capacity()).then_some(Sighting::SecondHolder)
-    }
-}
-
-impl Client for ModelClient {
-    fn invoke<'a>(&'a mut self, operation: &'a Operation) -> Pending<'a, Outcome> {
-        Box::pin(async {
-            let invoked = self.world.now();
-            if matches!(
-                operation.kind(),
-                OperationKind::Release | OperationKind::ReleasePermits
-            ) {
-                self.give_up_permits(operation);
-            }
-            let (outcome, sighting) = self.call(operation).await;
-            let sighting = self
-                .update_beliefs(operation, &outcome, invoked)
-                .or(sighting);
-            self.world
-                .lock()
-                .sightings
-                .extend(sighting.map(|it| (self.world.now(), it)));
-            outcome
-        })
+        (held.clone().any(|it| !it.2) && held.count() > case.capacity())
+            .then_some(Sighting::SecondHolder)
     }
 
-    fn pid(&self) -> Option<u32> {
-        Some(self.pid)
+    /// Sends one request, and notes what its reply shows.
+    pub(super) async fn request(&self, operation: &Operation, invoked: Millis) -> Outcome {
+        if matches!(
+            operation.kind(),
+            OperationKind::Release | OperationKind::ReleasePermits
+        ) {
+            self.give_up_permits(operation);
+        }
+        let (outcome, sighting) = self.call(operation).await;
+        let sighting = self
+            .update_beliefs(operation, &outcome, invoked)
+            .or(sighting);
+        sighting.into_iter().for_each(|it| self.note(it));
+        outcome
     }
-}
 
-impl Drop for ModelClient {
-    fn drop(&mut self) {
-        self.world.lock().locks.close(self.pid);
+    pub(super) fn note(&self, sighting: Sighting) {
+        self.world
+            .lock()
+            .sightings
+            .push((self.world.now(), sighting));
     }
 }

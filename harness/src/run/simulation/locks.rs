@@ -16,8 +16,12 @@ pub(super) struct Session {
     pub(super) was_impaired: bool,
     /// When its last impairment ended.
     pub(super) restored_at: Option<Millis>,
-    /// Each permit that it believes to hold, and until when.
-    pub(super) beliefs: Vec<(Scalar, Millis)>,
+    /// Each permit that it believes to hold, until when, and whether as a reader.
+    pub(super) beliefs: Vec<(Scalar, Millis, bool)>,
+    /// The process id of its library, which others may share.
+    pub(super) library: u32,
+    /// Whether its request is for a shared hold.
+    pub(super) is_reader: bool,
     /// Whether a defect has taken its lock, and no fault of its own could explain that.
     pub(super) is_robbed: bool,
 }
@@ -28,6 +32,7 @@ struct Permit {
     owner: u32,
     ends: Millis,
     is_leaked: bool,
+    is_shared: bool,
 }
 
 #[derive(Debug, Default)]
@@ -37,6 +42,8 @@ pub(super) struct Locks {
     permits: Vec<Permit>,
     /// How many of the next grants leak.
     pub(super) leaks: usize,
+    /// When each lock was last released.
+    pub(super) released_at: BTreeMap<Scalar, Millis>,
 }
 
 impl Case {
@@ -82,9 +89,8 @@ impl Locks {
         let fail = |code| Outcome::Fail(Reason::new(code, ""));
         match operation {
             Operation::TryAcquire { .. } | Operation::AcquirePermits { .. } => {
-                if self.permits.iter().filter(|it| it.lock == *lock).count() + count
-                    > case.capacity()
-                {
+                let is_shared = self.sessions.get(&owner).is_some_and(|it| it.is_reader);
+                if self.count_rivals(case, owner, lock, is_shared) + count > case.capacity() {
                     return fail("held");
                 }
                 let is_leaked = self.leaks > 0;
@@ -94,6 +100,7 @@ impl Locks {
                     owner,
                     ends,
                     is_leaked,
+                    is_shared,
                 }));
                 if is_leaked {
                     fail("cancelled")
@@ -117,12 +124,24 @@ impl Locks {
                     it.lock == *lock && (it.owner == owner || is_careless)
                 });
                 if own.take(count).count() > 0 {
+                    self.released_at.insert(lock.clone(), now);
                     Outcome::Ok(Answer::Done)
                 } else {
                     fail(not_held)
                 }
             }
         }
+    }
+
+    /// How many permits keep this owner from getting the lock.
+    fn count_rivals(&self, case: &Case, owner: u32, lock: &Scalar, is_shared: bool) -> usize {
+        let library = |owner| self.sessions.get(&owner).map(|it| it.library);
+        let excludes = |it: &&Permit| match case.defect {
+            Some(Defect::IgnoresReaders) if it.is_shared => false,
+            Some(Defect::SharesOwner) if library(it.owner) == library(owner) => false,
+            _ => it.lock == *lock && !(it.is_shared && is_shared),
+        };
+        self.permits.iter().filter(excludes).count()
     }
 
     fn expire(&mut self, case: &Case, now: Millis) {
@@ -161,6 +180,14 @@ impl Locks {
 
     pub(super) fn is_held_by(&self, owner: u32) -> bool {
         self.permits.iter().any(|it| it.owner == owner)
+    }
+
+    /// Gives back what a cancelled request has got, or else leaks it.
+    pub(super) fn clean_up(&mut self, owner: u32, leaks: bool) {
+        self.permits.retain_mut(|it| {
+            it.is_leaked |= it.owner == owner;
+            leaks || it.owner != owner
+        });
     }
 
     pub(super) fn close(&mut self, client: u32) {

@@ -11,8 +11,8 @@ use tribunal_nemesis::{Pending, Processes as _};
 use tribunal_results::run::RunDir;
 
 use super::case::Case;
-use super::client::ModelTarget;
 use super::oracle::SimulatedRun;
+use super::target::ModelTarget;
 use super::world::World;
 use crate::cluster::Nodes as _;
 use crate::judge::Judgement;

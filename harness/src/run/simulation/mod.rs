@@ -5,7 +5,7 @@
 //! | `case` | draws the model's traits and defect, the suite and the machine's stalls from a seed |
 //! | `world` | the nodes: their processes, links and elections |
 //! | `store`, `locks` | the data and the locks that they serve |
-//! | `client` | the target and its clients |
+//! | `target`, `library`, `client` | the target, its client library, and the requests that this makes |
 //! | `machine` | the environment of a run, and the stalls |
 //! | `oracle` | what the verdict must be |
 //!
@@ -13,10 +13,12 @@
 
 mod case;
 mod client;
+mod library;
 mod locks;
 mod machine;
 mod oracle;
 mod store;
+mod target;
 mod tests;
 mod world;
 

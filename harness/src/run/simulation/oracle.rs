@@ -142,6 +142,31 @@ impl SimulatedRun {
         u128::from(slowest) < self.plan.recovery.0.as_millis() * 9 / 10
     }
 
+    /// The anomaly that a defect of the library makes certain.
+    fn find_client_anomaly(&self, recovery: Millis) -> Option<&'static [&'static str]> {
+        let first_fault = self
+            .history
+            .fault_spans()
+            .first()
+            .map_or(Millis::MAX, |it| it.from / 1_000_000);
+        let is_calm = first_fault == Millis::MAX;
+        let stays_broken =
+            self.case.nodes == 1 && self.longest_streak(Sighting::BrokenClient) > 3_000;
+        let mut sightings = self
+            .sightings
+            .iter()
+            .filter(|_| self.case.stalls.is_none() && self.keeps_limits());
+        sightings.find_map(|(time, sighting)| match sighting {
+            Sighting::CrashedClient if *time < first_fault => Some(&["client-crash"][..]),
+            Sighting::LeakedLock if is_calm => Some(&["leaked-lock", "unreadable"]),
+            Sighting::Overslept(time) if is_calm && *time > recovery + 200 => {
+                Some(&["sleeping-waiter"])
+            }
+            Sighting::BrokenClient if stays_broken => Some(&["stuck-client"]),
+            _ => None,
+        })
+    }
+
     pub(super) fn expectation(&self) -> Expectation {
         use Expectation::{NoPass, NoViolation, NoWrongAnswer, Pass, Unknown, Violation};
         let is_steady = self.case.stalls.is_none();
@@ -206,7 +231,9 @@ impl SimulatedRun {
             {
                 overdue(&["double-hold"])
             }
-            Some(_) => Unknown,
+            Some(_) => self
+                .find_client_anomaly(recovery)
+                .map_or(Unknown, Violation),
         }
     }
 

@@ -5,13 +5,25 @@ use std::ops::Range;
 use super::case::Case;
 use super::machine::Simulation;
 use crate::program::clock::RunClock;
+use tribunal_results::history::fault_type::FaultType;
+use tribunal_results::history::holds::HolderStrike;
 use tribunal_results::{ResultClass, RunVerdict};
+use tribunal_targets::target::uses::ClientUse;
+
+/// Above those of the first samples, every other seed has a client that supports uses.
+fn draw_case(seed: u64) -> Case {
+    if seed > 10_000 && seed % 2 == 1 {
+        Case::draw_with_uses(seed)
+    } else {
+        Case::draw(seed)
+    }
+}
 
 fn check_seeds(seeds: Range<u64>) {
     let (clock, mut simulated) = (RunClock::start(), 0);
     let mut mistakes = 0;
     for seed in seeds.clone() {
-        let run = Simulation::new(Case::draw(seed)).run_suite();
+        let run = Simulation::new(draw_case(seed)).run_suite();
         simulated += run.history.end().unwrap().time;
         let (
             Case {
@@ -43,7 +55,7 @@ fn check_seeds(seeds: Range<u64>) {
 /// A new trait must be drawn after the others, so that these seeds keep their meaning.
 fn assert_results(cases: &[(u64, ResultClass, &str)]) {
     for (seed, class, words) in cases {
-        let run = Simulation::new(Case::draw(*seed)).run_suite();
+        let run = Simulation::new(draw_case(*seed)).run_suite();
         let RunVerdict { reason, claim, .. } = &run.verdict;
         assert!(
             run.verdict.class == *class && format!("{reason}: {claim}").contains(words),
@@ -69,6 +81,45 @@ fn a_sample_of_defects_is_found() {
         (1878, Insufficient, "until a client was replaced"),
         (4285, Insufficient, "worked before a fault"),
     ]);
+}
+
+#[test]
+fn a_sample_of_defects_of_clients_is_found() {
+    let cases = [
+        (20027, "client-crash"),
+        (20113, "stuck-client"),
+        (20057, "double-hold"),
+        (20039, "leaked-lock"),
+        (20043, "sleeping-waiter"),
+        (20093, "double-hold"),
+    ];
+    assert_results(&cases.map(|(seed, name)| (seed, ResultClass::Violation, name)));
+}
+
+/// Between them, their clients support each use.
+#[test]
+fn a_sample_of_correct_clients_passes() {
+    assert_results(&[20015, 20063].map(|it| (it, ResultClass::Pass, "nothing wrong")));
+}
+
+/// Other readers get the lock meanwhile, which does not show that the holder has lost it.
+#[test]
+fn a_struck_holder_of_a_correct_read_write_lock_gets_a_successor() {
+    for fault in [FaultType::PartitionHolder, FaultType::KillHolder] {
+        let case = Case {
+            supports: [ClientUse::Share, ClientUse::Readers].into_iter().collect(),
+            faults: vec![fault],
+            has_faults: true,
+            lease: 6_000,
+            ..draw_case(20015)
+        };
+        let run = Simulation::new(case).run_suite();
+        let faults = run.history.fault_spans();
+        let strikes = faults.iter().filter_map(HolderStrike::of);
+        let shortest = strikes.map(|it| it.taken_at.unwrap() - it.at).min();
+        assert!(shortest > Some(3_000_000_000), "{fault:?}: {shortest:?}");
+        assert_eq!(run.find_mistake(false), None);
+    }
 }
 
 /// These start slowly, throttle, elect for 30 s, or have followers that refuse requests.

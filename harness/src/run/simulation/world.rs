@@ -46,6 +46,10 @@ pub(super) enum Sighting {
     SecondHolder,
     StolenLock,
     LeakedLock,
+    BrokenClient,
+    CrashedClient,
+    /// A waiter got its lock only after that had been free for this long.
+    Overslept(Millis),
     /// A holder claimed a lock that it had lost, this long after it could reach its server again.
     FalseClaim(Millis),
 }

@@ -4,6 +4,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value as Json, json};
 use tribunal_results::history::holds::HeldUntil;
 use tribunal_results::options::HumanDuration;
+use tribunal_targets::target::uses::ClientUses;
 
 use super::WorkloadPlan;
 use crate::suite::common_options::{CommonOptions, ErrorPolicy};
@@ -12,6 +13,7 @@ use crate::suite::setting::SettingSource;
 
 /// The option of a workload that names those of its options which a search has drawn.
 pub(crate) const DRAWN_OPTIONS: &str = "drawn";
+pub(crate) const CLIENT_USES: &str = "client_uses";
 
 /// The workloads that the harness treats in a way of their own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -25,6 +27,7 @@ pub(crate) enum WorkloadType {
     Echo,
     Lock,
     Log,
+    Mutex,
     Register,
     Resource,
     Semaphore,
@@ -124,6 +127,12 @@ impl WorkloadPlan {
         if let Some(options) = self.options.as_object_mut() {
             options.retain(|name, _| !names.contains(&name.as_str()));
         }
+    }
+
+    pub(crate) fn limit_client_uses(&mut self, uses: &ClientUses) {
+        let mut drawn = self.drawn_options();
+        drawn.insert(CLIENT_USES.into(), json!(uses));
+        self.set_drawn_options(&drawn);
     }
 
     pub(crate) fn set_overtime(&mut self, time: HumanDuration) {

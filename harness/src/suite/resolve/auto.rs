@@ -100,7 +100,7 @@ struct AutoSelection {
 impl AutoSelection {
     fn new(options: &AutoOptions, groups: &[&str], support: &FaultSupport<'_>) -> Self {
         let mut selection = Self::default();
-        list_candidates()
+        list_candidates(support.has_waiters())
             .for_each(|candidate| selection.consider(&candidate, options, groups, support));
         selection
     }

@@ -5,10 +5,12 @@ use tribunal_results::operation::watch::WatchOperation;
 use tribunal_results::{OperationKind, template};
 use tribunal_targets::custom::http::fill;
 use tribunal_targets::target::shape::Hosting;
+use tribunal_targets::target::uses::ClientUse;
 use tribunal_targets::target::{RegisterEncoding, program};
 use tribunal_workloads::custom::CustomOptions;
 
 use super::{Resolver, field_path};
+use crate::suite::client_uses::NEVER_CANCELLED;
 use crate::suite::error::SuiteProblem;
 use crate::suite::locate::{EntryPart, ValuePath};
 use crate::suite::plan::{Plan, WorkloadType, node_names, nodes_of_group};
@@ -116,6 +118,48 @@ impl Resolver<'_> {
         self.check_sent_arguments(plan);
         self.check_register_options(plan);
         self.check_built_in_operations(plan, &listed)
+    }
+
+    /// Rejects uses of the client that the run could not make, or not judge.
+    pub(super) fn check_client_uses(&mut self, plan: &Plan, operations: &[OperationKind]) {
+        let (client, uses) = (plan.shape().client, plan.client_uses());
+        let mut report = |problem: SuiteProblem| {
+            self.report_problem(problem.at(client_path(plan).key("supports")))
+        };
+        let known = Vec::from_iter(client.operations.iter().map(String::as_str));
+        for name in client.supports.named_operations() {
+            if NEVER_CANCELLED.contains(&name)
+                || (name == "release" && operations.contains(&OperationKind::Acquire))
+            {
+                report(SuiteProblem::new(format!(
+                    "runs of this client never cancel `{name}`; remove it"
+                )));
+            } else if !known.is_empty() && !known.contains(&name) && !known.contains(&"custom") {
+                report(SuiteProblem::unknown_name("operation", name, &known));
+            }
+        }
+        let is_plain_mutex = plan.workload.kind() == WorkloadType::Mutex
+            && !operations
+                .iter()
+                .any(|it| matches!(it, OperationKind::Acquire | OperationKind::GuardedWrite));
+        if uses.has(ClientUse::Readers) && !is_plain_mutex {
+            let problem = SuiteProblem::new("`readers` needs the workload `mutex`");
+            report(problem.help("list only `try-acquire`, `release` and `renew` in `operations`"));
+        }
+        let blocks_script = plan.hosting() == Hosting::Embedded
+            && !uses.has(ClientUse::Share)
+            && plan.clients > plan.nodes;
+        if uses.has(ClientUse::Wait) && blocks_script {
+            let problem = SuiteProblem::new(
+                "a client that waits would block the other clients of its script",
+            );
+            report(problem.help("add `share`, or set `nodes` to the number of `clients`"));
+        }
+        if !uses.has(ClientUse::Wait) && plan.strikes_waiters() {
+            let problem =
+                SuiteProblem::new("a fault with `waiter` needs a client that supports `wait`");
+            self.report_problem(problem.at(field_path("nemesis")));
+        }
     }
 
     /// Rejects options for deletes and large values that could not be applied.

@@ -1,5 +1,7 @@
 //! Strikes the process of a client that holds a lock, until another client gets that lock.
 //!
+//! With `waiter`, it strikes a client that waits for a lock, and to which the lock may then be handed.
+//!
 //! Unlike `hold`, this also stops the threads with which a library renews a session or a lease.
 
 use rand::RngExt as _;
@@ -15,7 +17,6 @@ use crate::context::{FaultContext, HolderAction};
 use crate::fault::{
     Fault, HealOutcome, Injection, InjectionChooser, InjectionOutcome, Requirement, build_chooser,
 };
-use crate::faults::NoOptions;
 use crate::faults::process::add_shortfall;
 use crate::profile::{FaultPriority, FaultProfile};
 
@@ -51,7 +52,9 @@ pub(crate) struct HolderFault {
 
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-struct PartitionOptions {
+struct Options {
+    /// Strikes a client that waits for a lock instead. The client must support `wait`.
+    waiter: bool,
     /// How long the holder may still claim its lock after another client has got it. By default, it
     /// must only notice the loss within `recovery` after the partition.
     overlap_max: Option<HumanDuration>,
@@ -62,6 +65,8 @@ struct PartitionOptions {
 struct HolderDetail {
     token: u64,
     overlap_max: Option<HumanDuration>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    waiter: bool,
 }
 
 fn token_of(injection: &Injection) -> u64 {
@@ -98,30 +103,46 @@ impl Fault for HolderFault {
     }
 
     fn options_schema(&self) -> Option<OptionsSchema> {
+        let schema = OptionsSchema::of::<Options>();
         Some(match self.action {
-            HolderAction::Partition => OptionsSchema::of::<PartitionOptions>(),
-            _ => OptionsSchema::of::<NoOptions>(),
+            HolderAction::Partition => schema,
+            _ => schema.without(&["overlap_max"]),
         })
     }
 
     fn configured(&self, options: &Json) -> Option<Result<InjectionChooser, OptionError>> {
         let name = self.name;
-        let parsed = match self.action {
-            HolderAction::Partition => decode::<PartitionOptions>(options).map(|it| it.overlap_max),
-            _ => decode::<NoOptions>(options).map(|_| None),
-        };
-        build_chooser(parsed, move |overlap_max, _, rng| {
-            Ok(Injection {
-                fault: name.to_owned(),
-                nodes: Vec::new(),
-                links: Vec::new(),
-                what: name.replace("-holder", " the next client that gets a lock"),
-                detail: json!(HolderDetail {
-                    token: rng.random(),
-                    overlap_max: *overlap_max
-                }),
-            })
-        })
+        let parsed = decode::<Options>(options).and_then(|it| match it.overlap_max {
+            Some(_) if it.waiter || self.action != HolderAction::Partition => Err(
+                OptionError::new("overlap_max", "applies only to a holder that is cut off"),
+            ),
+            _ => Ok(it),
+        });
+        build_chooser(
+            parsed,
+            move |&Options {
+                      waiter,
+                      overlap_max,
+                  },
+                  _,
+                  rng| {
+                let victim = match waiter {
+                    true => " a client that waits for a lock",
+                    false => " the next client that gets a lock",
+                };
+                Ok(Injection {
+                    fault: name.to_owned(),
+                    nodes: Vec::new(),
+                    links: Vec::new(),
+                    what: name.replace("-holder", victim),
+                    detail: json!(HolderDetail {
+                        token: rng.random(),
+                        overlap_max,
+                        waiter
+                    }),
+                })
+            },
+        )
     }
 
     fn inject<'a>(
@@ -130,11 +151,18 @@ impl Fault for HolderFault {
         context: &'a FaultContext,
     ) -> Pending<'a, InjectionOutcome> {
         let struck = async move {
-            let HolderDetail { token, overlap_max } = injection.decode_detail()?;
+            let HolderDetail {
+                token,
+                overlap_max,
+                waiter,
+            } = injection.decode_detail()?;
             let holders = context
                 .clients
                 .holders()
                 .ok_or("the clients are not adapters")?;
+            if waiter {
+                return holders.strike_waiter(token, self.action, context).await;
+            }
             pause_next_holders(token, 1, context).await?;
             holders.strike(token, self.action, overlap_max.map(|it| it.0), context)
         };

@@ -12,8 +12,9 @@ use serde::Serialize;
 
 use super::fast_path::FastLineReader;
 pub use super::fast_path::SkimmedClientEvent;
-use super::{BoundedLineReader, LINE_BYTES_MAX, LineTermination, ReadError, parse_json_line};
+use super::{BoundedLineReader, LINE_BYTES_MAX, LineTermination, ReadError, parse_event_line};
 use crate::history::event::{EventBody, EventLine, EventType, HistoryEvent, Process, process_of};
+use crate::history::usage::CallUsage;
 use crate::history::{EventStamp, History, HistoryBuilder};
 use crate::{Nanos, Operation, OperationKind, Outcome, Scalar};
 
@@ -56,29 +57,40 @@ impl IndexedOperation {
     /// Reads the operation and its outcome from the file; `None` if the file has changed.
     pub fn read(&self, mut file: impl Read + Seek) -> Option<(Operation, Option<Outcome>)> {
         let invocation =
-            HistoryEvent::from_line(read_line_at(&mut file, self.invocation_offset)?, None).ok()?;
+            HistoryEvent::from_line(read_line_at(&mut file, self.invocation_offset)?.0, None)
+                .ok()?;
         let EventBody::Invoke(operation) = invocation.body else {
             return None;
         };
         let completion = match self.completion_offset {
             NO_OFFSET => None,
             offset => read_line_at(&mut file, offset)
-                .and_then(|line| HistoryEvent::from_line(line, Some(&operation)).ok()),
+                .and_then(|(line, _)| HistoryEvent::from_line(line, Some(&operation)).ok()),
         };
         match completion.map(|event| event.body) {
             Some(EventBody::Complete(_, outcome)) => Some((operation, Some(outcome))),
             _ => Some((operation, None)),
         }
     }
+
+    /// Reads how the call used its client.
+    #[doc(hidden)]
+    pub fn read_usage(&self, mut file: impl Read + Seek) -> CallUsage {
+        let [requested, reported] =
+            [self.invocation_offset, self.completion_offset].map(|offset| {
+                read_line_at(&mut file, offset).map_or_else(CallUsage::default, |it| it.1)
+            });
+        reported.with_request(requested)
+    }
 }
 
-fn read_line_at(file: &mut (impl Read + Seek), offset: u64) -> Option<EventLine> {
+fn read_line_at(file: &mut (impl Read + Seek), offset: u64) -> Option<(EventLine, CallUsage)> {
     file.seek(SeekFrom::Start(offset)).ok()?;
     let file = file.take(LINE_BYTES_MAX as u64);
     let mut line = Vec::new();
     let mut file = BufReader::with_capacity(1 << 10, file);
     file.read_until(b'\n', &mut line).ok()?;
-    parse_json_line(&line).ok()
+    parse_event_line(&line).ok()
 }
 
 /// Assigns a number to each distinct name. The empty name is 0.
@@ -292,7 +304,7 @@ pub fn skim(
 }
 
 fn skim_with_general_parser(line: &[u8]) -> Option<SkimmedLine<'_>> {
-    let line: EventLine = parse_json_line(line).ok()?;
+    let (line, _) = parse_event_line(line).ok()?;
     match process_of(&line.process).ok()? {
         Process::Nemesis => Some(SkimmedLine::Nemesis(
             HistoryEvent::from_line(line, None).ok()?,

@@ -298,6 +298,16 @@ mod tests {
     }
 
     #[test]
+    fn a_server_is_named_only_once_a_leader_has_had_time_to_report() {
+        let nodes = ["n1".into(), "n2".into()];
+        assert_eq!(follow("-n1 -n1 +n2").find_server(&nodes, 0), None);
+        assert_eq!(
+            follow("-n1 -n1 +n2 +n2").find_server(&nodes, 0),
+            Some("n2".into())
+        );
+    }
+
+    #[test]
     fn only_reports_show_that_a_former_leader_has_stepped_down() {
         let mut timeline = Timeline::default();
         assert!(!timeline.leaders.has_single_leader());

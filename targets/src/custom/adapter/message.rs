@@ -2,13 +2,16 @@
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
+use tribunal_results::history::usage::CallUsage;
 use tribunal_results::operation::reply::ReplySource;
 use tribunal_results::{Operation, Outcome, Reason, Scalar};
 
+use crate::target::uses::{ClientUse, ClientUses};
 use crate::target::{ClientSpec, quote_start, unknown};
 
 /// The maximum number of characters of an invalid response line that an error message quotes.
 const QUOTED_MAX: usize = 200;
+pub(super) const TOO_LONG: &str = "the adapter wrote a line that is too long";
 
 /// A request to an adapter, without its id.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -73,11 +76,76 @@ impl AdapterRequest {
     /// # Errors
     /// The request cannot be serialized.
     pub fn line(&self, id: u64) -> serde_json::Result<Vec<u8>> {
+        Request::from(self.clone()).line(id)
+    }
+}
+
+/// A request, with the fields that only some adapters get. Others may reject unknown fields.
+#[derive(Debug, Serialize)]
+pub(crate) struct Request<'a> {
+    #[serde(flatten)]
+    plain: AdapterRequest,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    supports: Vec<ClientUse>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    process: Option<u64>,
+    #[serde(flatten)]
+    usage: CallUsage,
+    /// What the last answer in this session has returned under that name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    session: Option<&'a Json>,
+}
+
+impl From<AdapterRequest> for Request<'_> {
+    fn from(plain: AdapterRequest) -> Self {
+        Self {
+            plain,
+            supports: Vec::new(),
+            process: None,
+            usage: CallUsage::default(),
+            session: None,
+        }
+    }
+}
+
+impl<'a> Request<'a> {
+    pub(crate) fn open(spec: &ClientSpec, supports: &ClientUses) -> Self {
+        Self {
+            supports: supports.words().collect(),
+            ..AdapterRequest::open(spec).into()
+        }
+    }
+
+    pub(crate) fn invoke(
+        operation: &Operation,
+        usage: &CallUsage,
+        session: Option<&'a Json>,
+    ) -> Self {
+        Self {
+            usage: usage.requested(),
+            session,
+            ..AdapterRequest::invoke(operation).into()
+        }
+    }
+
+    /// Ends one process, and keeps the client.
+    pub(crate) fn close_process(process: u64) -> Self {
+        Self::from(AdapterRequest::Close).of_process(process)
+    }
+
+    pub(crate) fn of_process(self, process: u64) -> Self {
+        Self {
+            process: Some(process),
+            ..self
+        }
+    }
+
+    pub(crate) fn line(&self, id: u64) -> serde_json::Result<Vec<u8>> {
         #[derive(Serialize)]
         struct NumberedRequest<'a> {
             id: u64,
             #[serde(flatten)]
-            request: &'a AdapterRequest,
+            request: &'a Request<'a>,
         }
         let mut line = serde_json::to_vec(&NumberedRequest { id, request: self })?;
         line.push(b'\n');
@@ -173,6 +241,54 @@ impl AdapterResponse {
             }
         }
     }
+}
+
+/// A response, with the fields that only some adapters return.
+#[derive(Debug)]
+pub(crate) struct Response {
+    pub(crate) plain: AdapterResponse,
+    pub(crate) is_cancelled: bool,
+    session: Option<Json>,
+}
+
+impl Response {
+    /// See [`AdapterResponse::read`].
+    pub(crate) fn read(line: &[u8]) -> Result<Self, String> {
+        let plain = AdapterResponse::read(line).map(|plain| Self {
+            plain,
+            is_cancelled: false,
+            session: None,
+        });
+        plain.or_else(|error| Self::read_extended(line).ok_or(error))
+    }
+
+    fn read_extended(line: &[u8]) -> Option<Self> {
+        let mut fields: serde_json::Map<String, Json> = serde_json::from_slice(line).ok()?;
+        Some(Self {
+            is_cancelled: (fields.remove("cancelled")).map_or(Some(false), |it| it.as_bool())?,
+            session: fields.remove("session"),
+            plain: AdapterResponse::read(&serde_json::to_vec(&fields).ok()?).ok()?,
+        })
+    }
+
+    /// Also updates the call's usage, and the state of its session.
+    pub(crate) fn into_outcome(
+        self,
+        operation: &Operation,
+        usage: &mut CallUsage,
+        session: &mut Option<Json>,
+    ) -> Outcome {
+        usage.is_cancelled = self.is_cancelled && usage.cancel.is_some();
+        *session = self.session.or_else(|| session.take());
+        self.plain.outcome(operation)
+    }
+}
+
+/// Whether the line is blank, or is the greeting that the Python assertion SDK prints on standard
+/// output.
+pub(super) fn is_sdk_greeting(line: &[u8]) -> bool {
+    let line = line.trim_ascii();
+    line.is_empty() || line.starts_with(b"Assertion output will be sent to: ")
 }
 
 /// Returns the text if it is one short word, which can serve as an error code.

@@ -2,81 +2,39 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use nix::sys::signal::{Signal, killpg};
-use nix::unistd::Pid;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::process::{Child, ChildStdin, ChildStdout, Command};
-use tokio::task::JoinHandle;
+use serde_json::Value as Json;
+use tokio::io::AsyncWriteExt as _;
+use tokio::process::{ChildStdin, ChildStdout};
 use tokio::time::{sleep, timeout};
 use tribunal_results::assertion::OUTPUT_VARIABLE;
+use tribunal_results::history::usage::CallUsage;
 use tribunal_results::operation::client_failure::ClientFailure;
-use tribunal_results::text::cut;
 use tribunal_results::{Operation, Outcome, Reason};
 
-use super::message::{AdapterOutcome, AdapterRequest, AdapterResponse};
+pub use super::child::AdapterProcess;
+use super::child::{OwnedProcess, StderrTail};
+use super::kept::KeptAdapter;
+use super::message::{
+    AdapterOutcome, AdapterRequest, AdapterResponse, Request, Response, TOO_LONG, is_sdk_greeting,
+};
+use super::multiplexer::Multiplexer;
 use crate::node::wire::{LineReader, NextLine};
 use crate::target::assertion_files;
 use crate::target::exchanges::{note_request, note_response};
-use crate::target::reaper::{PendingReaper, Reaper};
-use crate::target::{Client, ClientSpec, Pending, lock_mutex, unknown};
-
-/// How many bytes at the end of an adapter's standard error are kept for error messages.
-const STDERR_TAIL_MAX: usize = 1024;
-/// How long to wait for the rest of the standard error after the adapter has ended.
-const STDERR_DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
-
-/// The operating-system process of an adapter. Dropping this value kills the process and its
-/// descendants.
-#[derive(Debug)]
-pub struct AdapterProcess {
-    /// The reaper, if there is one, or else the adapter.
-    child: Mutex<Child>,
-    reaper: Option<Reaper>,
-    group: Option<Pid>,
-}
-
-impl AdapterProcess {
-    /// Kills the process and its group. The reaper then kills its other descendants.
-    pub fn kill(&self) {
-        let has_ended = self.has_ended();
-        // The group id may be reused once its leader has been reaped.
-        if let Some(group) = self.group.filter(|_| !has_ended) {
-            // The group may be gone already.
-            let _ = killpg(group, Signal::SIGKILL);
-        }
-    }
-
-    /// Whether the process has exited.
-    pub fn has_ended(&self) -> bool {
-        (self.reaper.as_ref()).map_or_else(|| self.has_child_exited(), Reaper::has_program_ended)
-    }
-
-    /// A reaper stays until it is dismissed, if the adapter has left shared memory.
-    fn has_child_exited(&self) -> bool {
-        let mut child = lock_mutex(&self.child);
-        !matches!(child.try_wait(), Ok(None))
-    }
-}
-
-impl Drop for AdapterProcess {
-    fn drop(&mut self) {
-        self.kill();
-    }
-}
+use crate::target::uses::ClientUses;
+use crate::target::{Client, ClientSpec, KeptClient, Pending, lock_mutex, unknown};
 
 /// One running adapter, which gets one request at a time.
 #[derive(Debug)]
 pub struct Adapter {
-    life: Arc<AdapterProcess>,
+    life: OwnedProcess,
     /// `None` once closed, which asks the adapter to exit.
     stdin: Option<ChildStdin>,
     lines: LineReader<ChildStdout>,
-    stderr_tail: Arc<Mutex<Vec<u8>>>,
-    stderr_reader: JoinHandle<()>,
+    stderr: StderrTail,
     last_id: u64,
     /// Whether the adapter must not be reused, because a response is still outstanding or did not
     /// match its request.
@@ -89,44 +47,12 @@ impl Adapter {
     /// # Errors
     /// The program cannot be started.
     pub fn start(argv: &[String], env: &[(String, String)]) -> io::Result<Self> {
-        let (program, args) = argv
-            .split_first()
-            .ok_or_else(|| io::Error::other("the adapter's command is empty"))?;
-        let mut command = Command::new(program);
-        command
-            .args(args)
-            .envs(crate::target::no_proxy::variables())
-            .envs(env.iter().map(|(name, value)| (name, value)))
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            // Start the adapter in its own process group, so that killing the group also kills the
-            // adapter's child processes.
-            .process_group(0)
-            .kill_on_drop(true);
-        let reaper = PendingReaper::insert(&mut command)?;
-        let mut child = command
-            .spawn()
-            .map_err(|e| io::Error::new(e.kind(), format!("cannot start {program}: {e}")))?;
-        let missing = || io::Error::other("cannot open the adapter's standard streams");
-        let stdin = child.stdin.take().ok_or_else(missing)?;
-        let stdout = child.stdout.take().ok_or_else(missing)?;
-        let stderr = child.stderr.take().ok_or_else(missing)?;
-        let stderr_tail = Arc::new(Mutex::new(Vec::new()));
-        let stderr_reader = tokio::spawn(collect_stderr_tail(stderr, Arc::clone(&stderr_tail)));
-        let reaper = reaper.map(PendingReaper::connect).transpose()?;
-        let group = reaper.as_ref().map(Reaper::first_process).or(child.id());
-        let life = AdapterProcess {
-            group: group.map(|id| Pid::from_raw(id.cast_signed())),
-            reaper,
-            child: Mutex::new(child),
-        };
+        let (life, (stdin, stdout), stderr) = AdapterProcess::spawn(argv, env)?;
         Ok(Self {
-            life: Arc::new(life),
+            life: OwnedProcess(Arc::new(life)),
             stdin: Some(stdin),
             lines: LineReader::new(stdout),
-            stderr_tail,
-            stderr_reader,
+            stderr,
             last_id: 0,
             is_broken: false,
         })
@@ -135,7 +61,7 @@ impl Adapter {
     /// Returns a handle to the adapter's operating-system process, which can kill the process or
     /// check whether it has exited.
     pub fn life(&self) -> &Arc<AdapterProcess> {
-        &self.life
+        &self.life.0
     }
 
     /// Whether the adapter is still running and has no outstanding request.
@@ -148,6 +74,10 @@ impl Adapter {
     /// # Errors
     /// The adapter has exited, or its output is not a response to this request.
     pub async fn call(&mut self, request: &AdapterRequest) -> Result<AdapterResponse, Reason> {
+        Ok(self.exchange(&request.clone().into()).await?.plain)
+    }
+
+    pub(super) async fn exchange(&mut self, request: &Request<'_>) -> Result<Response, Reason> {
         let id = self.write_request(request).await?;
         let response = self.read_response_to(id).await?;
         self.is_broken = false;
@@ -158,11 +88,11 @@ impl Adapter {
     /// the request. That delay is its own, and is never blamed on the node.
     async fn open(
         &mut self,
-        spec: &ClientSpec,
+        request: &Request<'_>,
         limit: Duration,
         start_limit: Duration,
     ) -> Result<AdapterResponse, Reason> {
-        let id = self.write_request(&AdapterRequest::open(spec)).await?;
+        let id = self.write_request(request).await?;
         if !start_limit.is_zero()
             && timeout(start_limit, self.wait_until_input_is_read())
                 .await
@@ -183,7 +113,7 @@ impl Adapter {
                 ))
             })?;
         self.is_broken = false;
-        Ok(response)
+        Ok(response.plain)
     }
 
     async fn wait_until_input_is_read(&self) {
@@ -200,7 +130,7 @@ impl Adapter {
     pub async fn call_all(&mut self, requests: &[AdapterRequest]) -> Result<(), Reason> {
         let mut ids = Vec::new();
         for request in requests {
-            ids.push(self.write_request(request).await?);
+            ids.push(self.write_request(&request.clone().into()).await?);
         }
         for id in ids {
             self.read_response_to(id).await?;
@@ -210,7 +140,7 @@ impl Adapter {
     }
 
     /// Writes a request and returns its id.
-    async fn write_request(&mut self, request: &AdapterRequest) -> Result<u64, Reason> {
+    async fn write_request(&mut self, request: &Request<'_>) -> Result<u64, Reason> {
         self.last_id += 1;
         let line = request
             .line(self.last_id)
@@ -225,36 +155,34 @@ impl Adapter {
         };
         match is_sent {
             true => Ok(self.last_id),
-            false => Err(self.collect_exit_reason().await),
+            false => Err(self.stderr.describe_exit().await),
         }
     }
 
     /// Reads the next response. Fails unless it belongs to the request `id`.
-    async fn read_response_to(&mut self, id: u64) -> Result<AdapterResponse, Reason> {
+    async fn read_response_to(&mut self, id: u64) -> Result<Response, Reason> {
         let response = self.read_response().await?;
-        if response.id == id {
+        if response.plain.id == id {
             return Ok(response);
         }
         let text = format!(
             "the adapter answered request {} instead of {id}",
-            response.id
+            response.plain.id
         );
         Err(Reason::new("adapter-protocol", text))
     }
 
-    async fn read_response(&mut self) -> Result<AdapterResponse, Reason> {
+    async fn read_response(&mut self) -> Result<Response, Reason> {
         let protocol = |text: String| Reason::new("adapter-protocol", text);
         loop {
             match self.lines.next().await {
                 Ok(NextLine::Whole(line)) if is_sdk_greeting(line) => {}
                 Ok(NextLine::Whole(line)) => {
                     note_response(&[line]);
-                    return AdapterResponse::read(line).map_err(protocol);
+                    return Response::read(line).map_err(protocol);
                 }
-                Ok(NextLine::TooLong) => {
-                    return Err(protocol("the adapter wrote a line that is too long".into()));
-                }
-                Ok(NextLine::End) | Err(_) => return Err(self.collect_exit_reason().await),
+                Ok(NextLine::TooLong) => return Err(protocol(TOO_LONG.into())),
+                Ok(NextLine::End) | Err(_) => return Err(self.stderr.describe_exit().await),
             }
         }
     }
@@ -264,48 +192,15 @@ impl Adapter {
         self.stdin = None;
     }
 
-    async fn collect_exit_reason(&mut self) -> Reason {
-        // Wait only briefly for the rest of standard error: child processes of the adapter may keep
-        // the pipe open.
-        if !self.stderr_reader.is_finished() {
-            let _all = timeout(STDERR_DRAIN_TIMEOUT, &mut self.stderr_reader).await;
-        }
-        let stderr_tail = lock_mutex(&self.stderr_tail);
-        let stderr_tail = cut::keep_tail(&stderr_tail, STDERR_TAIL_MAX);
-        let text = match stderr_tail.trim() {
-            "" => "the adapter exited without output on standard error".to_owned(),
-            stderr_tail => {
-                format!("the adapter exited; its standard error ends with: {stderr_tail}")
-            }
-        };
-        Reason::new("adapter-ended", text)
-    }
-}
-
-/// Whether the line is blank, or is the greeting that the Python assertion SDK prints on standard
-/// output.
-fn is_sdk_greeting(line: &[u8]) -> bool {
-    let line = line.trim_ascii();
-    line.is_empty() || line.starts_with(b"Assertion output will be sent to: ")
-}
-
-/// Kills the process explicitly, since the pool may still hold a reference to it.
-impl Drop for Adapter {
-    fn drop(&mut self) {
-        self.life.kill();
-    }
-}
-
-/// Reads standard error until end-of-file, and keeps enough to mask its last [`STDERR_TAIL_MAX`] bytes.
-async fn collect_stderr_tail(mut stderr: impl AsyncRead + Unpin, stderr_tail: Arc<Mutex<Vec<u8>>>) {
-    let mut chunk = [0; 512];
-    while let Ok(count @ 1..) = stderr.read(&mut chunk).await {
-        let mut stderr_tail = lock_mutex(&stderr_tail);
-        stderr_tail.extend(chunk.iter().take(count));
-        let excess = stderr_tail
-            .len()
-            .saturating_sub(STDERR_TAIL_MAX + cut::MARGIN);
-        stderr_tail.drain(..excess);
+    /// Lets the client that it has opened serve several processes.
+    pub(super) fn into_kept(self, is_shared: bool) -> Option<KeptAdapter> {
+        let requests = Multiplexer::start((self.stdin?, self.lines), self.last_id, None);
+        Some(KeptAdapter::new(
+            self.life,
+            requests,
+            self.stderr,
+            is_shared,
+        ))
     }
 }
 
@@ -329,6 +224,7 @@ pub(crate) const ADDRESSES_VARIABLE: &str = "TRIBUNAL_ADDRS";
 pub struct AdapterPool {
     command: Vec<String>,
     env: Vec<(String, String)>,
+    supports: ClientUses,
     state: Mutex<AdapterPoolState>,
 }
 
@@ -349,8 +245,14 @@ impl AdapterPool {
         Self {
             command,
             env,
+            supports: ClientUses::default(),
             state: Mutex::default(),
         }
+    }
+
+    /// Sets the uses that each adapter must confirm.
+    pub(crate) fn supporting(self, supports: ClientUses) -> Self {
+        Self { supports, ..self }
     }
 
     /// Sets environment variables for every adapter started from now on. They mark the adapter
@@ -389,13 +291,16 @@ impl AdapterPool {
                 FIRST_READ_WITHIN,
             ),
         };
-        let response = adapter.open(spec, limit, start_limit).await?;
+        let request = Request::open(spec, &self.supports);
+        let response = adapter.open(&request, limit, start_limit).await?;
         if response.ending != AdapterOutcome::Ok {
             let Reason { code, text } = response.reason();
             self.return_to_pool(adapter);
             let text = format!("{}: {code} {text}", spec.node);
             return Err(Reason::new("no-connection", text.trim_end()));
         }
+        let confirmed = self.supports.check_confirmed(response.value.as_ref());
+        confirmed.map_err(|text| Reason::new("no-adapter", text))?;
         Ok(Box::new(AdapterClient::new(adapter, Arc::clone(self))))
     }
 
@@ -444,10 +349,7 @@ impl AdapterPool {
             state.idle.clear();
             std::mem::take(&mut state.alive)
         };
-        for process in &alive {
-            process.kill();
-            process.reaper.iter().for_each(Reaper::dismiss);
-        }
+        alive.iter().for_each(|process| process.dismiss());
         for _ in 0..EXIT_POLLS {
             if alive.iter().all(|process| process.has_child_exited()) {
                 return;
@@ -469,11 +371,12 @@ async fn close_connection(mut adapter: Adapter, limit: Duration) -> Option<Adapt
 
 /// A client that uses an adapter. If no response arrives in time, the outcome is indeterminate.
 pub(super) struct AdapterClient {
-    /// The adapter that serves this client. It is `None` after a failed `close`, and during `drop`.
+    /// The adapter that serves this client. It is `None` after `keep` or a failed `close`, and during `drop`.
     adapter: Option<Adapter>,
     pool: Arc<AdapterPool>,
     /// The adapter answered `info`, so its connection must not be used again.
     is_lost: bool,
+    session: Option<Json>,
 }
 
 impl AdapterClient {
@@ -482,20 +385,22 @@ impl AdapterClient {
             adapter: Some(adapter),
             pool,
             is_lost: false,
+            session: None,
         }
     }
 
-    async fn execute_operation(&mut self, operation: &Operation) -> Outcome {
+    async fn execute_operation(&mut self, operation: &Operation, usage: &mut CallUsage) -> Outcome {
         let Some(adapter) = &mut self.adapter else {
             return Outcome::Fail(Reason::new(
                 "not-sent",
                 "the client has already released its adapter",
             ));
         };
-        match adapter.call(&AdapterRequest::invoke(operation)).await {
+        let request = Request::invoke(operation, usage, self.session.as_ref());
+        match adapter.exchange(&request).await {
             Ok(response) => {
-                self.is_lost = response.ending == AdapterOutcome::Info;
-                response.outcome(operation)
+                self.is_lost = response.plain.ending == AdapterOutcome::Info;
+                response.into_outcome(operation, usage, &mut self.session)
             }
             // The adapter may have sent the operation before it died or broke the protocol.
             Err(reason) => unknown(operation, reason),
@@ -505,11 +410,31 @@ impl AdapterClient {
 
 impl Client for AdapterClient {
     fn invoke<'a>(&'a mut self, operation: &'a Operation) -> Pending<'a, Outcome> {
-        Box::pin(self.execute_operation(operation))
+        Box::pin(async { (self.execute_operation(operation, &mut CallUsage::default())).await })
+    }
+
+    fn invoke_as<'a>(
+        &'a mut self,
+        operation: &'a Operation,
+        usage: &'a mut CallUsage,
+    ) -> Pending<'a, Outcome> {
+        Box::pin(self.execute_operation(operation, usage))
+    }
+
+    fn keep(&mut self, is_shared: bool) -> Option<Arc<dyn KeptClient>> {
+        Some(Arc::new(self.adapter.take()?.into_kept(is_shared)?))
+    }
+
+    fn context(&self) -> Option<&Json> {
+        self.session.as_ref()
+    }
+
+    fn resume(&mut self, context: Json) {
+        self.session = Some(context);
     }
 
     fn pid(&self) -> Option<u32> {
-        Some(self.adapter.as_ref()?.life.group?.as_raw().cast_unsigned())
+        self.adapter.as_ref()?.life.pid()
     }
 
     fn close(&mut self) -> Pending<'_, ()> {

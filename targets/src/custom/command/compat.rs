@@ -63,6 +63,7 @@ impl ClientOptions {
             http: self.http.map(|http| Arc::new(HttpConfig::from(http))),
             test_template: self.test_template,
             group: self.group,
+            ..ClientConfig::default()
         }
     }
 }

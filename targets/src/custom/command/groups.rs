@@ -93,7 +93,7 @@ impl GroupOptions {
         if group.count > 1 && (group.once || group.system.is_some()) {
             return refuse(
                 "count",
-                "a group with `system` or `once` has exactly one node",
+                "a group with `system` or `once` has exactly one node; for several servers, give it a `command`",
             );
         }
         let Some(system) = &group.system else {

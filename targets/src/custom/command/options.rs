@@ -16,6 +16,7 @@ use crate::custom::http::{HttpTls, NO_HTTP, check_json_pointer};
 use crate::node::NodeSpec;
 use crate::node::service::lifecycle::RestartPolicy;
 use crate::target::program;
+use crate::target::uses::ClientUses;
 
 earlier_names!(custom::command::options);
 
@@ -134,6 +135,9 @@ pub(crate) struct ClientConfig {
     #[serde(deserialize_with = "deserialize_operations")]
     #[schemars(with = "Option<Vec<String>>")]
     pub(crate) operations: Option<Vec<OperationKind>>,
+    /// How runs may use the client, besides one call at a time: `reuse`, `share`, `cancel`, `wait` and
+    /// `readers`. To cancel only some operations, write `{ cancel: [release] }`.
+    pub(crate) supports: ClientUses,
     /// The HTTP request for each operation, instead of an adapter.
     pub(crate) http: Option<Arc<HttpConfig>>,
     /// The directory that contains the tested project's own test commands. If the node runs in a
@@ -447,6 +451,12 @@ impl ClientConfig {
     }
 
     fn check(&self, variables: &TemplateVariables<'_>) -> Result<(), OptionError> {
+        if self.adapter.is_none() && !self.supports.is_empty() {
+            return Err(OptionError::new(
+                "client.supports",
+                "this option requires `adapter`",
+            ));
+        }
         let adapter = match (&self.adapter, &self.http, &self.test_template) {
             (Some(adapter), None, None) => adapter,
             (None, Some(api), None) => {
@@ -645,6 +655,8 @@ mod tests {
             status_http | { "url": "http://x", "value": "role" } | status_http.value | pointer
             client | {} | client | adapter
             client | { "adapter": ["sh", "{{node.addr}}"] } | client.adapter[1] | open
+            client | { "adapter": ["sh"], "supports": ["shared"] } | client.supports | `share`
+            client | { "test_template": ".", "supports": ["wait"] } | client.supports | adapter
             prot | 1 | prot | prot"#;
         for [field, value, path, words] in table_rows(table) {
             let error =

@@ -6,9 +6,10 @@ use serde_json::{Value as Json, json};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tribunal_results::history::usage::CallUsage;
 use tribunal_results::{Operation, Outcome, Reason};
 
-use crate::custom::adapter::message::{AdapterRequest, AdapterResponse};
+use crate::custom::adapter::message::{Request, Response};
 use crate::node::wire::{LineReader, NextLine};
 use crate::target::exchanges::{note_request, note_response};
 use crate::target::{Client, ClientSpec, Pending, unknown};
@@ -23,6 +24,7 @@ pub(super) struct ScriptClient {
     process: u64,
     /// Whether the script at the other end has ever granted this client a lock.
     has_acquired: bool,
+    session: Option<Json>,
 }
 
 impl ScriptClient {
@@ -41,44 +43,38 @@ impl ScriptClient {
                 is_broken: false,
                 process: spec.process,
                 has_acquired: false,
+                session: None,
             }),
             _ => Err(io::ErrorKind::ConnectionRefused.into()),
         }
     }
 
-    async fn call(&mut self, operation: &Operation) -> Result<AdapterResponse, Reason> {
+    async fn call(&mut self, operation: &Operation, usage: &CallUsage) -> Result<Response, Reason> {
         let lost = |e: io::Error| Reason::new("connection-lost", e.to_string());
         let protocol = |text: String| Reason::new("adapter-protocol", text);
         self.last_id += 1;
-        let mut request = json!({ "id": self.last_id });
-        if let (Some(request), Json::Object(fields)) = (
-            request.as_object_mut(),
-            json!(AdapterRequest::invoke(operation)),
-        ) {
-            request.extend(fields);
-        }
-        request["process"] = self.process.into();
-        let request = format!("{request}\n");
-        note_request(&[request.as_bytes()]);
-        self.writer
-            .write_all(request.as_bytes())
-            .await
-            .map_err(lost)?;
+        let request =
+            Request::invoke(operation, usage, self.session.as_ref()).of_process(self.process);
+        let request = request
+            .line(self.last_id)
+            .map_err(|e| protocol(e.to_string()))?;
+        note_request(&[request.as_slice()]);
+        self.writer.write_all(&request).await.map_err(lost)?;
         let response = match self.lines.next().await.map_err(lost)? {
             NextLine::Whole(line) => {
                 note_response(&[line]);
-                AdapterResponse::read(line).map_err(protocol)?
+                Response::read(line).map_err(protocol)?
             }
             NextLine::TooLong => {
                 return Err(protocol("the script wrote a line that is too long".into()));
             }
             NextLine::End => return Err(lost(io::ErrorKind::UnexpectedEof.into())),
         };
-        match response.id == self.last_id {
+        match response.plain.id == self.last_id {
             true => Ok(response),
             false => Err(protocol(format!(
                 "the script answered request {} instead of {}",
-                response.id, self.last_id
+                response.plain.id, self.last_id
             ))),
         }
     }
@@ -114,6 +110,14 @@ impl Drop for ScriptClient {
 
 impl Client for ScriptClient {
     fn invoke<'a>(&'a mut self, operation: &'a Operation) -> Pending<'a, Outcome> {
+        Box::pin(async { self.invoke_as(operation, &mut CallUsage::default()).await })
+    }
+
+    fn invoke_as<'a>(
+        &'a mut self,
+        operation: &'a Operation,
+        usage: &'a mut CallUsage,
+    ) -> Pending<'a, Outcome> {
         Box::pin(async move {
             // A restarted script could mistake the request for one of the lock's next holder.
             if !self.has_acquired && needs_lock(operation) {
@@ -121,16 +125,24 @@ impl Client for ScriptClient {
                 return Outcome::Fail(Reason::new("precondition-failed", text));
             }
             self.is_broken = true;
-            match self.call(operation).await {
+            match self.call(operation, usage).await {
                 Ok(response) => {
                     self.is_broken = false;
-                    let outcome = response.outcome(operation);
+                    let outcome = response.into_outcome(operation, usage, &mut self.session);
                     self.has_acquired |= matches!(outcome, Outcome::Ok(_)) && takes_lock(operation);
                     outcome
                 }
                 Err(reason) => unknown(operation, reason),
             }
         })
+    }
+
+    fn context(&self) -> Option<&Json> {
+        self.session.as_ref()
+    }
+
+    fn resume(&mut self, context: Json) {
+        self.session = Some(context);
     }
 
     fn is_usable(&mut self) -> bool {

@@ -1,4 +1,4 @@
-//! Runs the script of an embedded store, and passes it the requests of all clients, one at a time.
+//! Runs the script of an embedded store, and passes it the requests of all clients.
 
 use std::io;
 use std::net::SocketAddr;
@@ -9,48 +9,40 @@ use serde::Deserialize as _;
 use serde_json::{Value as Json, json};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::process::{ChildStdin, ChildStdout, Command};
+use tokio::process::Command;
 use tokio::sync::Mutex;
 use tribunal_results::{Answer, Operation, OperationKind, Outcome};
 
-use crate::custom::adapter::message::AdapterResponse;
+use crate::custom::adapter::message::{Request, Response};
+use crate::custom::adapter::multiplexer::{Multiplexer, NoAnswer};
 use crate::node::wire::{LineReader, NextLine};
+use crate::target::uses::{ClientUse, ClientUses};
 
 #[derive(Debug)]
 struct Script {
-    stdin: ChildStdin,
-    lines: LineReader<ChildStdout>,
-    last_id: u64,
-    log: fn(&str),
+    requests: Multiplexer,
+    supports: ClientUses,
+    /// Unless the script is shared, each request waits for this.
+    turn: Mutex<()>,
 }
 
 impl Script {
     /// Sends a request under an id of its own, so that a stray response never reaches another
     /// client. Other output of the script, such as a library's messages, goes to the node's log.
-    async fn call(&mut self, mut request: Json) -> io::Result<Json> {
-        self.last_id += 1;
-        let id = request.get_mut("id").ok_or(io::ErrorKind::InvalidData)?;
-        let client_id = std::mem::replace(id, self.last_id.into());
-        self.stdin
-            .write_all(format!("{request}\n").as_bytes())
-            .await?;
-        loop {
-            let line = match self.lines.next().await? {
-                NextLine::Whole(line) => line,
-                NextLine::TooLong => {
-                    let error = json!({ "code": "bad-answer", "text": "the script wrote a line that is too long" });
-                    return Ok(json!({ "id": client_id, "type": "info", "error": error }));
-                }
-                NextLine::End => return Err(io::ErrorKind::BrokenPipe.into()),
-            };
-            match serde_json::from_slice::<Json>(line) {
-                Ok(mut response) if response["id"] == self.last_id => {
-                    response["id"] = client_id;
-                    return Ok(response);
-                }
-                _ => (self.log)(&String::from_utf8_lossy(line.trim_ascii_end())),
+    async fn call(&self, mut request: Json) -> io::Result<Json> {
+        let turn = self.turn.lock().await;
+        let _turn = (!self.supports.has(ClientUse::Share)).then_some(turn);
+        let client_id = request["id"].clone();
+        let mut response = match self.requests.send(&mut request).await {
+            Ok(response) => response,
+            Err(NoAnswer::TooLong) => {
+                let error = json!({ "code": "bad-answer", "text": "the script wrote a line that is too long" });
+                json!({ "type": "info", "error": error })
             }
-        }
+            Err(_) => return Err(io::ErrorKind::BrokenPipe.into()),
+        };
+        response["id"] = client_id;
+        Ok(response)
     }
 }
 
@@ -63,6 +55,7 @@ pub async fn host_script(
     node: &str,
     address: SocketAddr,
     command: &[String],
+    supports: ClientUses,
     log: fn(&str),
 ) -> io::Result<ExitStatus> {
     let (program, arguments) = command.split_first().ok_or(io::ErrorKind::InvalidInput)?;
@@ -76,10 +69,9 @@ pub async fn host_script(
     let (stdin, stdout) =
         (child.stdin.take().zip(child.stdout.take())).ok_or(io::ErrorKind::BrokenPipe)?;
     let script = Script {
-        stdin,
-        lines: LineReader::new(stdout),
-        last_id: 0,
-        log,
+        requests: Multiplexer::start((stdin, LineReader::new(stdout)), 0, Some(log)),
+        supports,
+        turn: Mutex::default(),
     };
     tokio::select! {
         status = child.wait() => status,
@@ -90,8 +82,11 @@ pub async fn host_script(
     }
 }
 
-async fn serve_clients(mut script: Script, node: &str, address: SocketAddr) -> io::Result<()> {
-    let open = json!({ "id": 0, "type": "open", "node": node, "data_dir": std::env::current_dir()?.to_string_lossy() });
+async fn serve_clients(script: Script, node: &str, address: SocketAddr) -> io::Result<()> {
+    let mut open = json!({ "type": "open", "node": node, "data_dir": std::env::current_dir()?.to_string_lossy() });
+    if !script.supports.is_empty() {
+        open["supports"] = json!(script.supports);
+    }
     let opened = script.call(open).await?;
     if opened["type"] != "ok" {
         return Err(io::Error::other(format!(
@@ -99,34 +94,41 @@ async fn serve_clients(mut script: Script, node: &str, address: SocketAddr) -> i
             opened["error"]
         )));
     }
-    let (script, listener) = (
-        Arc::new(Mutex::new(script)),
-        TcpListener::bind(address).await?,
-    );
+    (script.supports.check_confirmed(opened.get("value"))).map_err(io::Error::other)?;
+    let (script, listener) = (Arc::new(script), TcpListener::bind(address).await?);
     loop {
-        // A client's error ends only its own connection.
-        tokio::spawn(serve_client(
-            listener.accept().await?.0,
-            Arc::clone(&script),
-        ));
+        let (stream, script) = (listener.accept().await?.0, Arc::clone(&script));
+        tokio::spawn(async move {
+            let mut process = None;
+            // A client's error ends only its own connection.
+            let _ = serve_client(stream, &script, &mut process).await;
+            if let Some(process) = process.filter(|_| !script.supports.is_empty()) {
+                let _ = script.call(json!(Request::close_process(process))).await;
+            }
+        });
     }
 }
 
-async fn serve_client(stream: TcpStream, script: Arc<Mutex<Script>>) -> io::Result<()> {
+async fn serve_client(
+    stream: TcpStream,
+    script: &Script,
+    process: &mut Option<u64>,
+) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let (reader, mut writer) = stream.into_split();
     writer.write_all(b"{}\n").await?;
     let mut lines = LineReader::new(reader);
     let mut release: Option<Json> = None;
     while let NextLine::Whole(line) = lines.next().await? {
-        let request: Json = serde_json::from_slice(line)?;
+        let request = Json::Object(serde_json::from_slice(line)?);
         if request["type"] == "abandon" {
             if let Some(release) = release.filter(|release| release["id"] == request["id"]) {
-                script.lock().await.call(release).await?;
+                script.call(release).await?;
             }
             break;
         }
-        let response = script.lock().await.call(request.clone()).await?;
+        *process = request["process"].as_u64();
+        let response = script.call(request.clone()).await?;
         release = release_for(request, &response);
         // If the client has gone, its `abandon` must still be read.
         let _ = writer.write_all(format!("{response}\n").as_bytes()).await;
@@ -145,12 +147,13 @@ fn release_for(mut request: Json, response: &Json) -> Option<Json> {
     let argument = Some(request["value"].clone()).filter(|it| !it.is_null());
     let operation =
         Operation::parse(kind, Option::deserialize(&request["key"]).ok()?, argument).ok()?;
-    let Outcome::Ok(answer) = AdapterResponse::deserialize(response)
-        .ok()?
-        .outcome(&operation)
-    else {
+    let response = Response::read(response.to_string().as_bytes()).ok()?;
+    let Outcome::Ok(answer) = response.plain.outcome(&operation) else {
         return None;
     };
+    // The release must not be cancelled.
+    (request.as_object_mut()?)
+        .retain(|name, _| ["id", "type", "key", "value", "process"].contains(&&**name));
     request["f"] = release.name().into();
     if release == OperationKind::Release {
         request["value"] = Json::Null;

@@ -14,11 +14,13 @@ use crate::custom::command::options::ClientConfig;
 use crate::node::service::Service;
 use crate::node::{Launch, NodeSpec, Status};
 use crate::target::shape::Hosting;
+use crate::target::uses::ClientUses;
 use crate::target::{Client, ClientSpec, Configured, Facts};
 
-const OPTIONS: [&str; 8] = [
+const OPTIONS: [&str; 9] = [
     "command",
     "operations",
+    "supports",
     "env",
     "files",
     "version",
@@ -29,11 +31,17 @@ const OPTIONS: [&str; 8] = [
 
 /// A script that a suite describes, in one run.
 #[derive(Debug)]
-pub struct EmbeddedStore(CommandSystem);
+pub struct EmbeddedStore(CommandSystem, ClientUses);
 
 /// Makes the script's host the node's program.
-fn hosted(script: Launch, spec: &NodeSpec) -> Launch {
-    let host = ["host-script", &spec.id, &spec.listen.to_string(), "--"].map(str::to_owned);
+fn hosted(script: Launch, spec: &NodeSpec, supports: &ClientUses) -> Launch {
+    let mut host = vec![
+        "host-script".to_owned(),
+        spec.id.to_string(),
+        spec.listen.to_string(),
+    ];
+    host.extend(supports.words().map(|word| format!("--supports={word}")));
+    host.push("--".into());
     let program = script.program.iter().map(|path| path.display().to_string());
     Launch {
         args: host.into_iter().chain(program).chain(script.args).collect(),
@@ -55,7 +63,9 @@ impl Configured for EmbeddedStore {
 
     fn options_schema() -> Option<OptionsSchema> {
         let mut client = OptionsSchema::of::<ClientConfig>();
-        client.properties.retain(|name, _| name == "operations");
+        client
+            .properties
+            .retain(|name, _| name == "operations" || name == "supports");
         let mut schema = CommandSystem::options_schema()?
             .without(&["client"])
             .merge(client);
@@ -82,12 +92,17 @@ impl Configured for EmbeddedStore {
             decode::<Vec<String>>(&operations)
                 .map_err(|e| OptionError::new("operations", e.message))?;
         }
+        let supports = options.remove("supports").map(|it| decode(&it)).transpose();
+        let supports = supports.map_err(|e| OptionError::new("supports", e.message))?;
         // `command` requires a client. This adapter is never started.
         options.insert(
             "client".into(),
             json!({ "adapter": ["true"], "operations": operations }),
         );
-        CommandSystem::configure(&options.into()).map(Self)
+        Ok(Self(
+            CommandSystem::configure(&options.into())?,
+            supports.unwrap_or_default(),
+        ))
     }
 
     fn understands(&self, nodes: &[NodeId]) -> Result<Vec<OperationKind>, OptionError> {
@@ -119,11 +134,11 @@ impl Configured for EmbeddedStore {
     }
 
     fn launch(&self, spec: &NodeSpec) -> Launch {
-        hosted(self.0.launch(spec), spec)
+        hosted(self.0.launch(spec), spec, &self.1)
     }
 
     fn launch_as(&self, spec: &NodeSpec, version: &str) -> Launch {
-        hosted(self.0.launch_as(spec, version), spec)
+        hosted(self.0.launch_as(spec, version), spec, &self.1)
     }
 
     async fn status(&self, node: Option<&NodeId>, address: SocketAddr) -> io::Result<Status> {

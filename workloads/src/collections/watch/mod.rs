@@ -29,7 +29,7 @@ use tribunal_results::{Assumptions, Nanos, OperationKind};
 
 use self::feed::SharedFeed;
 use self::subscriber::{Subscriber, SubscriberPhase};
-use self::writers::Writers;
+use self::writers::{IdlePeriods, Writers};
 use crate::ReadBackGoal;
 use crate::generator::{
     EachThread, Generator, LazyGenerator, Reserve, Seed, Sequence, Stagger, StartDelay, TimeLimit,
@@ -217,10 +217,12 @@ impl TypedWorkload for WatchWorkload {
             final_phase(SubscriberPhase::Last),
             Box::new(read_past_again(&subscribers, &options)),
         ]);
+        let until = context.time_limit;
+        let idle = (context.system.bursts).map(|(busy, idle)| IdlePeriods { busy, idle, until });
         let writers = Stagger::new(
             seed.named("rate"),
             context.rate,
-            Writers::new(&options, &feed, seed),
+            Writers::new(&options, &feed, seed).with_idle_periods(idle),
         );
         let main = Reserve::new(
             seed.named("reserve"),

@@ -18,6 +18,17 @@ pub(super) struct Writers {
     is_final: bool,
     /// When the next compaction is due; `None` before the first write.
     compact_at: Option<Nanos>,
+    idle: Option<IdlePeriods>,
+    started_at: Option<Nanos>,
+}
+
+/// When nothing is written, while the subscribers go on.
+#[derive(Clone, Copy)]
+pub(super) struct IdlePeriods {
+    pub(super) busy: Nanos,
+    pub(super) idle: Nanos,
+    /// The planned length of the main phase. Any overtime waits for writes.
+    pub(super) until: Nanos,
 }
 
 impl Writers {
@@ -29,7 +40,20 @@ impl Writers {
             may_delete: true,
             is_final: false,
             compact_at: (options.compact_ms == 0).then_some(Nanos::MAX),
+            idle: None,
+            started_at: None,
         }
+    }
+
+    pub(super) fn with_idle_periods(self, idle: Option<IdlePeriods>) -> Self {
+        Self { idle, ..self }
+    }
+
+    fn is_idle(&self, time: Nanos) -> bool {
+        let elapsed = time.saturating_sub(self.started_at.unwrap_or(time));
+        self.idle.is_some_and(|it| {
+            elapsed < it.until && elapsed % it.busy.saturating_add(it.idle) >= it.busy
+        })
     }
 
     /// Only puts, one at a time.
@@ -77,7 +101,7 @@ impl Generator for Writers {
         if self.is_final && self.feed.lock().puts.is_empty() {
             return Offer::Exhausted;
         }
-        if self.is_final && !context.all_free() {
+        if (self.is_final && !context.all_free()) || self.is_idle(context.time) {
             return Offer::Pending;
         }
         context.propose_on_free_thread(context.time, |_| {
@@ -86,6 +110,7 @@ impl Generator for Writers {
     }
 
     fn taken(&mut self, context: &GeneratorContext<'_>, proposal: &Proposal, _: &[u32]) {
+        self.started_at.get_or_insert(context.time);
         match WatchOperation::of(&proposal.operation) {
             Some(WatchOperation::Compact { position, .. }) => {
                 self.feed.lock().compacted = Some(position);

@@ -11,7 +11,9 @@ use crate::run::obligations::obligation::{CompletedCall, Invocation};
 #[derive(Debug, Default)]
 pub(super) struct Cures {
     clients: FxHashSet<u64>,
-    /// When the newest client made its first call.
+    /// Whether new processes use the clients of earlier ones.
+    keeps_clients: bool,
+    /// When the newest client made its first call, or else when the last kept one was closed.
     replaced_at: Nanos,
     /// When a client last ended or lost its lock, so that its session may have to expire.
     pub(super) lost_at: Option<Nanos>,
@@ -29,7 +31,7 @@ pub(super) struct Cures {
 
 impl Cures {
     pub(super) fn begin_call(&mut self, call: &Invocation<'_>) {
-        if self.clients.insert(call.process) {
+        if !self.keeps_clients && self.clients.insert(call.process) {
             self.replaced_at = call.time;
         }
     }
@@ -39,6 +41,13 @@ impl Cures {
             call.operation.kind(),
             OperationKind::Release | OperationKind::ReleasePermits
         );
+        self.keeps_clients |= call.usage.client.is_some();
+        if call.usage.is_closed {
+            self.replaced_at = call.completed;
+        }
+        if call.usage.is_interrupted(call.outcome) {
+            return;
+        }
         if matches!(call.outcome, Outcome::Info(_)) || is_loss(call.outcome) {
             self.lost_at = Some(call.completed);
         } else if call.outcome.reason().is_none() && call.period.is_some() {

@@ -7,15 +7,28 @@ use tribunal_results::verdict::gap::{Gap, GapKind};
 
 use super::{Lock, Locks};
 use crate::findings::explain::{format_seconds, pluralize};
+use crate::run::obligations::periods::Stalls;
 
 impl Locks {
-    fn find_sleeping_waiter(&self) -> Option<Gap> {
-        let lock = self.all.iter().max_by_key(|it| it.free.longest_wait)?;
-        let text = format!(
-            "a client gave up on {} after waiting for {} in which no client held it",
-            lock.name(),
-            format_seconds(lock.free.longest_wait?)
-        );
+    fn find_sleeping_waiter(&self, stalls: &Stalls) -> Option<Gap> {
+        let sleeps = self
+            .all
+            .iter()
+            .filter_map(|it| Some((it.free.find_longest_sleep(stalls)?, it)));
+        let text = if let Some((time, lock)) = sleeps.max_by_key(|it| it.0) {
+            format!(
+                "a client waited for {} for {} in which no client held it",
+                lock.name(),
+                format_seconds(time)
+            )
+        } else {
+            let lock = self.all.iter().max_by_key(|it| it.free.longest_wait)?;
+            format!(
+                "a client gave up on {} after waiting for {} in which no client held it",
+                lock.name(),
+                format_seconds(lock.free.longest_wait?)
+            )
+        };
         Some(Gap::new(GapKind::Hazard, text).with_subject("sleeping waiter"))
     }
 
@@ -61,7 +74,7 @@ impl Locks {
     }
 
     /// The locks that were not seen to become free.
-    pub(in crate::run::obligations) fn gaps(&self, healed: Nanos) -> Vec<Gap> {
+    pub(in crate::run::obligations) fn gaps(&self, healed: Nanos, stalls: &Stalls) -> Vec<Gap> {
         let busy = self
             .all
             .iter()
@@ -115,7 +128,7 @@ impl Locks {
         .chain(for_leases)
         .chain(self.find_cure())
         .chain(self.find_idle_denial())
-        .chain(self.find_sleeping_waiter())
+        .chain(self.find_sleeping_waiter(stalls))
         .collect()
     }
 }

@@ -1,16 +1,55 @@
 //! What the answer to a request shows about its lock.
 
 use tribunal_results::history::times::{GRANT_DELAY_MIN, REPORTED_OUTAGE_MIN};
-use tribunal_results::{OperationKind, Outcome, Reason};
+use tribunal_results::{Answer, Nanos, Operation, OperationKind, Outcome, Reason};
 
 use super::unused::UnusedSemaphores;
 use super::{Locks, is_error};
-use crate::run::obligations::attempt::is_timeout;
+use crate::run::obligations::attempt::{is_timeout, is_unparsable, is_unsent};
 use crate::run::obligations::obligation::{CompletedCall, SECOND};
+use crate::run::obligations::outage::Outage;
 use crate::run::obligations::streak::Streak;
 
 impl Locks {
-    pub(super) fn record_grant(&mut self, index: usize, call: &CompletedCall<'_>, permits: u32) {
+    /// Returns the waits for this lock that a grant has shown to be needless.
+    pub(super) fn end_request(
+        &mut self,
+        index: usize,
+        call: &CompletedCall<'_>,
+        permits: u32,
+    ) -> Vec<Outage> {
+        let lock = &mut self.all[index];
+        (lock.outstanding, lock.last_request) =
+            (lock.outstanding.saturating_sub(1), call.completed);
+        let is_reentry = matches!(call.operation, Operation::Acquire { ticket: None, .. });
+        match call.outcome {
+            Outcome::Ok(_) if call.operation.kind() == OperationKind::Request => {}
+            Outcome::Ok(answer) => {
+                self.lease = self
+                    .lease
+                    .max((!matches!(answer, Answer::Grant(_))).then_some(Nanos::MAX));
+                self.record_grant(index, call, permits);
+                return self.all[index].take_sleeping_waiters(&self.policy);
+            }
+            Outcome::Fail(reason) if is_reentry || is_unsent(reason) => {}
+            Outcome::Info(reason) if is_unparsable(reason) => {
+                lock.claims.add_unconfirmed(call, permits, 0)
+            }
+            _ if call.usage.is_interrupted(call.outcome) => {
+                self.record_interruption(index, call, permits)
+            }
+            Outcome::Info(reason) if call.is_given_up() => {
+                lock.free.end(call.invoked);
+                self.record_possible_grant(index, call, permits, reason);
+            }
+            Outcome::Fail(reason) | Outcome::Info(reason) => {
+                self.record_denial(index, call, permits, reason)
+            }
+        }
+        Vec::new()
+    }
+
+    fn record_grant(&mut self, index: usize, call: &CompletedCall<'_>, permits: u32) {
         self.cures.record_grant(
             index,
             self.patience_for_leak(&self.all[index]),
@@ -23,7 +62,7 @@ impl Locks {
             .shows_expiry(call, capacity.saturating_sub(permits), lease)
         {
             self.has_seen_expiry = true;
-            self.stop_renewals(None, call.completed);
+            (self.all.iter_mut()).for_each(|it| it.claims.stop_renewals(None, call.completed));
         }
         let lock = &mut self.all[index];
         // A request that waits this long may get the permit that its own client has just lost.
@@ -46,7 +85,7 @@ impl Locks {
             .take_if(|_| lock.claims.held_at(call.invoked, lease) >= lock.needed);
         if is_late {
             lock.denied_at = Some(call.invoked);
-        } else if lock.claims.unavailable_to(call, lease) >= goal {
+        } else if !call.usage.is_shared && lock.claims.unavailable_to(call, lease) >= goal {
             (lock.proven_at, lock.failures) = (Some(call.invoked), None);
             lock.proven_permits = lock.claims.held_by(call.process);
         }
@@ -54,7 +93,7 @@ impl Locks {
         self.can_try |= call.operation.kind() == OperationKind::TryAcquire;
     }
 
-    pub(super) fn record_denial(
+    fn record_denial(
         &mut self,
         index: usize,
         call: &CompletedCall<'_>,
@@ -131,7 +170,13 @@ impl Locks {
             Outcome::Info(_) => !self.policy.locks.end_with_nodes && !ends_session,
             outcome => kind == OperationKind::Acquire && is_error(outcome),
         };
-        if is_pending {
+        let limit = self.policy.timeout.saturating_add(call.usage.wait());
+        let is_unanswered = ["timeout", Reason::NEVER_RETURNED].contains(&&*reason.code);
+        let is_running =
+            call.is_given_up() || (is_unanswered && call.completed - call.invoked >= limit);
+        if is_pending && is_running && call.usage.kept_client().is_some() {
+            lock.claims.add_running(call, permits);
+        } else if is_pending {
             // A request that stays in a queue gets its lease after all the others.
             let is_queued = (is_timeout(reason) && call.period.is_some())
                 || matches!(kind, OperationKind::Request | OperationKind::Acquire);

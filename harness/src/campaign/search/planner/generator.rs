@@ -89,7 +89,7 @@ impl ScenarioGenerator<'_> {
     }
 
     /// Completes a scenario with a load and a shape.
-    fn draw_workload(&mut self, nemesis: NemesisPlan, time: f64) -> Scenario {
+    pub(super) fn draw_workload(&mut self, nemesis: NemesisPlan, time: f64) -> Scenario {
         let moderate = self.moderate_rate();
         let (space, sampler) = (&self.space, &mut self.sampler);
         let mut load = Load {
@@ -124,6 +124,7 @@ impl ScenarioGenerator<'_> {
                 .map(|topic| duration(sampler.log_uniform(topic, (time / 30.0, time / 3.0))));
             shape.insert("bursts".into(), json!({ "busy": busy, "idle": idle }));
         }
+        self.draw_client_uses(&nemesis, &mut shape);
         Scenario {
             load: Some(load),
             shape,
@@ -132,7 +133,7 @@ impl ScenarioGenerator<'_> {
         }
     }
 
-    fn without_random_faults(&self) -> NemesisPlan {
+    pub(super) fn without_random_faults(&self) -> NemesisPlan {
         NemesisPlan {
             faults: Vec::new(),
             ..self.space.original.nemesis.clone()

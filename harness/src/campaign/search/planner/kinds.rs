@@ -1,7 +1,6 @@
 //! The faults of a plan, grouped into the kinds among which a search chooses.
 
 use tribunal_nemesis::FaultRequirement;
-use tribunal_nemesis::faults::network::CLIENTS;
 use tribunal_nemesis::profile::{FaultClass, FaultPriority, FaultProfile, FaultScope};
 use tribunal_nemesis::schedule::{FaultPlan, Victims};
 use tribunal_results::history::endpoint::group_name;
@@ -122,9 +121,9 @@ impl FaultKind {
             scope: profile.scope,
             priority: if !first.is_from_auto() || shares_files {
                 FaultPriority::High
-            } else if is_on_client_link(first) {
+            } else if first.is_on_client_link() {
                 rank_on_client_link(first, plan)
-            } else if is_unlikely {
+            } else if is_unlikely || (requirement.is_some() && plan.has_only_ready_made_servers()) {
                 FaultPriority::Low
             } else {
                 profile.priority
@@ -176,7 +175,7 @@ impl FaultKind {
     /// Whether it splits the replies that a client library reads.
     pub(super) fn splits_replies(&self) -> bool {
         self.priority == FaultPriority::High
-            && self.choices.iter().all(|it| is_on_client_link(&it.entry))
+            && self.choices.iter().all(|it| it.entry.is_on_client_link())
     }
 
     pub(super) fn strikes_holder(&self) -> bool {
@@ -304,15 +303,13 @@ fn may_lose_locks(plan: &Plan, origin: &PlanOrigin) -> bool {
         || leases.all(|lease| lease.is_some_and(|it| it.0 <= REACTION_MAX))
 }
 
-fn is_on_client_link(entry: &FaultPlan) -> bool {
-    entry.is_from_auto() && matches!(entry.victims(), Victims::Between(_, end) if end == CLIENTS)
-}
-
-/// Aimed faults already delay the requests of clients, and lose their replies. But none splits them.
+/// Aimed faults already delay the requests of clients, and lose their replies. But none splits them. If the
+/// servers are ready-made, this link is where the user's code can fail.
 fn rank_on_client_link(entry: &FaultPlan, plan: &Plan) -> FaultPriority {
     match entry.fault_type() {
         FaultType::Stall if !plan.shape().client.has_adapter => FaultPriority::Medium,
         FaultType::Stall => FaultPriority::High,
+        _ if plan.has_only_ready_made_servers() => FaultPriority::Medium,
         _ => FaultPriority::Low,
     }
 }

@@ -7,12 +7,14 @@
 //! | `queue` | the kinds of runs, and which is due |
 //! | `generator` | draws scenarios |
 //! | `relay`, `single_faults` | a cut that follows the leader; runs with one unusual fault |
+//! | `clients` | runs that test a client library |
 //! | `rounds`, `trigger` | the tables of rounds; the events at which their faults strike |
 //! | `reactions` | runs the fixed rounds, which measure the system's timers |
 //! | `schedule`, `aim` | draws the other rounds; the victims and parameters of their faults |
 //! | `fork` | continues a deterministic run in other ways |
 
 mod aim;
+mod clients;
 mod failover;
 mod fork;
 mod generator;

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use tribunal_nemesis::profile::FaultClass;
+use tribunal_targets::target::uses::ClientUse;
 
 use super::generator::{ScenarioGenerator, TIME};
 use super::kinds::FaultKind;
@@ -11,6 +12,7 @@ use super::reactions::ReactionPlanner;
 use super::rounds::Theme;
 use super::space::ScenarioSpace;
 use crate::campaign::scenario::Scenario;
+use crate::suite::plan::WorkloadType;
 
 /// Overtaking needs hundreds of tries in many light runs at once, whose timing a heavy run beside them
 /// would spoil. So it gets turns of this length to itself, in seconds, with four times as long between them.
@@ -34,12 +36,26 @@ pub(super) enum RunKind {
     RestartsUnderLocks,
     LongAbsence,
     Overtaking,
+    /// Some uses of the client, without faults.
+    ClientUses,
+    SlowReplies,
+    LateReplies,
+    /// Each fault of a lock's holders and waiters, in turn.
+    StruckClients,
+    ClientLinkOutages,
+    IdleFeed,
 }
 
 /// What is due at the start, and whether it is due again afterwards. An entry waits for its precondition.
 /// `None` leaves the choice to the weights.
-const DUE: [(Option<RunKind>, bool); 17] = [
+const DUE: [(Option<RunKind>, bool); 23] = [
     (Some(RunKind::Stress), false),
+    (Some(RunKind::ClientUses), true),
+    (Some(RunKind::SlowReplies), true),
+    (Some(RunKind::StruckClients), false),
+    (Some(RunKind::LateReplies), false),
+    (Some(RunKind::ClientLinkOutages), false),
+    (Some(RunKind::IdleFeed), false),
     (Some(RunKind::FixedRound), true),
     (Some(RunKind::FixedRound), true),
     (Some(RunKind::SlowFailover), true),
@@ -74,7 +90,9 @@ const WEIGHTS: [(RunKind, [f64; 3]); 9] = [
 ];
 
 /// The kinds that the list of tested faults cannot vouch for, since other runs have faults of the same names.
-const REPORTED: [(RunKind, &str); 4] = [
+const REPORTED: [(RunKind, &str); 6] = [
+    (RunKind::LateReplies, "replies after a timeout"),
+    (RunKind::IdleFeed, "a feed that is idle across a fault"),
     (RunKind::Relay, "a partition that follows the leader"),
     (RunKind::BriefPowerFailures, "brief power failures"),
     (RunKind::StuckDisk, "a stalled disk"),
@@ -118,6 +136,15 @@ impl RunKind {
                 may_wait && space.is_replicated() && !plan.takes_locks() && space.has_finished_run
             }
             Self::Overtaking => anywhere && space.find_overtaking().is_some(),
+            Self::ClientUses => space.origin.is_auto && !plan.client_uses().is_empty(),
+            Self::SlowReplies => space.may_schedule() && plan.client_uses().has(ClientUse::Cancel),
+            Self::LateReplies => space.may_schedule() && plan.client_uses().has(ClientUse::Reuse),
+            // Otherwise the fixed rounds come first, and strike holders, too.
+            Self::StruckClients => {
+                may_wait && (plan.has_only_ready_made_servers() || plan.strikes_waiters())
+            }
+            Self::ClientLinkOutages => space.may_schedule() && plan.has_only_ready_made_servers(),
+            Self::IdleFeed => space.may_schedule() && plan.workload.kind() == WorkloadType::Watch,
         }
     }
 
@@ -160,6 +187,12 @@ impl RunKind {
             Self::RestartsUnderLocks => generator.draw_restarts_under_locks(),
             Self::CutReplies => generator.draw_cut_replies(),
             Self::LongAbsence => generator.draw_long_absence(),
+            Self::ClientUses => Some(generator.draw_calm_uses()),
+            Self::SlowReplies => generator.draw_slow_replies(),
+            Self::LateReplies => generator.draw_late_replies(),
+            Self::StruckClients => generator.draw_struck_clients(),
+            Self::ClientLinkOutages => generator.draw_client_link_outages(),
+            Self::IdleFeed => generator.draw_idle_feed(),
             // A shorter run would end before it has learned the kinds of messages.
             Self::Overtaking if generator.time_left < TIME.1 => None,
             Self::Overtaking => Some(generator.draw_overtaking(generator.space.find_overtaking()?)),

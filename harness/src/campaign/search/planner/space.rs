@@ -17,7 +17,7 @@ use super::kinds::{FaultChoice, FaultKind};
 use crate::campaign::scenario::{Load, Scenario};
 use crate::run::{program, workload_context};
 use crate::suite::PlanOrigin;
-use crate::suite::plan::{Plan, client_nodes, node_names, nodes_of_group};
+use crate::suite::plan::{CLIENT_USES, Plan, client_nodes, node_names, nodes_of_group};
 use crate::suite::setting::{Setting, SettingSource};
 
 const CLIENTS_MAX: usize = 128;
@@ -389,7 +389,8 @@ impl<'a> ScenarioSpace<'a> {
         });
         scenario.shape.retain(|name, _| {
             declared.iter().any(|options| options.get(name).is_some())
-                || (name == "bursts" && self.original.workload.is_open(name))
+                || (["bursts", CLIENT_USES].contains(&&**name)
+                    && self.original.workload.is_open(name))
         });
         scenario.load = Some(load);
         scenario.nemesis.schedule.truncate(STEPS_MAX);

@@ -8,18 +8,29 @@ use tribunal_results::history::fault_type::FaultType;
 pub(super) struct FaultCandidate {
     pub(super) name: &'static str,
     pub(super) tolerance: FaultTolerance,
-    /// Whether this is `crash-point` with `requests`, which counts as a fault of its own.
-    pub(super) is_crash_at_requests: bool,
+    pub(super) variant: Option<Variant>,
 }
 
-pub(super) fn list_candidates() -> impl Iterator<Item = FaultCandidate> {
-    ALL.iter().flat_map(|fault| {
-        let has_variant = FaultType::of(fault.name()) == FaultType::CrashPoint;
-        let variants = std::iter::once(false).chain(has_variant.then_some(true));
-        variants.map(|is_crash_at_requests| FaultCandidate {
+/// An option with which a fault counts as another one.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Variant {
+    /// `crash-point` with `requests`.
+    AtRequests,
+    /// A fault of holders with `waiter`.
+    Waiter,
+}
+
+pub(super) fn list_candidates(has_waiters: bool) -> impl Iterator<Item = FaultCandidate> {
+    ALL.iter().flat_map(move |fault| {
+        let variant = match FaultType::of(fault.name()) {
+            FaultType::CrashPoint => Some(Variant::AtRequests),
+            _ => (has_waiters && fault.waits_for_effect()).then_some(Variant::Waiter),
+        };
+        let variants = std::iter::once(None).chain(variant.map(Some));
+        variants.map(|variant| FaultCandidate {
             name: fault.name(),
             tolerance: fault.profile().tolerance,
-            is_crash_at_requests,
+            variant,
         })
     })
 }
@@ -31,24 +42,32 @@ pub(super) fn strikes_nodes(fault: &str) -> bool {
 
 impl FaultCandidate {
     pub(super) fn label(&self) -> String {
-        let suffix = if self.is_crash_at_requests {
-            " at requests"
-        } else {
-            ""
+        let suffix = match self.variant {
+            Some(Variant::AtRequests) => " at requests",
+            Some(Variant::Waiter) => " of a waiter",
+            None => "",
         };
         format!("{}{suffix}", self.name)
     }
 
     pub(super) fn to_entry(&self) -> FaultPlan {
         let mut entry = FaultPlan::from_auto(self.name);
-        if self.is_crash_at_requests {
-            entry.set_default(FaultSetting::Requests("all"));
+        match self.variant {
+            Some(Variant::AtRequests) => entry.set_default(FaultSetting::Requests("all")),
+            Some(Variant::Waiter) => entry.set_default(FaultSetting::Waiter(true)),
+            None => {}
         }
         entry
     }
 
     pub(super) fn is_replaced_by(&self, listed: &FaultPlan) -> bool {
-        listed.fault == self.name && listed.is_crash_at_requests() == self.is_crash_at_requests
+        listed.fault == self.name
+            && listed.is_crash_at_requests() == self.is_crash_at_requests()
+            && listed.strikes_waiter() == (self.variant == Some(Variant::Waiter))
+    }
+
+    pub(super) fn is_crash_at_requests(&self) -> bool {
+        self.variant == Some(Variant::AtRequests)
     }
 }
 
@@ -62,7 +81,7 @@ mod tests {
     fn every_fault_is_decided_on() {
         for FaultCandidate {
             name, tolerance, ..
-        } in list_candidates()
+        } in list_candidates(true)
         {
             assert_ne!(tolerance, FaultProfile::UNKNOWN.tolerance, "{name}");
             if let FaultTolerance::Expected(general) = tolerance {

@@ -5,14 +5,27 @@ use tribunal_nemesis::profile::{FaultClass, FaultScope};
 use tribunal_nemesis::schedule::{FaultPlan, FaultSetting, Victims};
 use tribunal_results::NodeId;
 use tribunal_results::history::fault_type::FaultType;
+use tribunal_results::history::holds::HeldUntil;
 
 use crate::suite::plan::Plan;
 
 pub(super) struct ClientLink {
     server: NodeId,
     has_adapter: bool,
-    takes_locks: bool,
+    /// Whether the workload takes locks that need not outlast a connection.
+    has_fragile_locks: bool,
     is_strict: bool,
+}
+
+impl Plan {
+    /// Removes the outages of this link that `auto` has added for a lock with a lease.
+    pub(in crate::suite) fn spare_client_link(&mut self) {
+        self.nemesis.faults.retain(|entry| {
+            let is_outage = tribunal_nemesis::find(&entry.fault)
+                .is_some_and(|it| it.profile().class == FaultClass::Outage);
+            !(is_outage && entry.is_on_client_link())
+        });
+    }
 }
 
 impl ClientLink {
@@ -25,7 +38,7 @@ impl ClientLink {
         (has_adapter || client.http.is_some()).then(|| Self {
             server: server.clone(),
             has_adapter,
-            takes_locks: plan.takes_locks(),
+            has_fragile_locks: plan.takes_locks() && plan.held_until() != HeldUntil::Lease,
             is_strict,
         })
     }
@@ -51,7 +64,7 @@ impl ClientLink {
         if fault == FaultType::SlowClose {
             return Err("a client may be unable to tell a reply that it cuts from a whole one");
         }
-        if is_outage && self.takes_locks {
+        if is_outage && self.has_fragile_locks {
             return Err("a lock may rightly end with its client's connection");
         }
         if is_excluded(FaultType::HoldRequest) || (is_outage && is_excluded(FaultType::LoseReply)) {

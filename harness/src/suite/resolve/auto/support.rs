@@ -15,6 +15,7 @@ use tribunal_results::verdict::gap::GapKind;
 use tribunal_targets::System;
 use tribunal_targets::node::service::lifecycle::StartCondition;
 use tribunal_targets::target::shape::Hosting;
+use tribunal_targets::target::uses::ClientUse;
 
 use super::candidates::FaultCandidate;
 use super::client_link::ClientLink;
@@ -101,7 +102,7 @@ impl<'a> FaultSupport<'a> {
             return Err("it cannot matter for this single node".into());
         }
         check_sharing(plan, name)?;
-        if candidate.is_crash_at_requests && plan.hosting() == Hosting::Embedded {
+        if candidate.is_crash_at_requests() && plan.hosting() == Hosting::Embedded {
             return Err("the nodes send no requests".into());
         }
         if entry.fault_type() == FaultType::HoldFileCall && !plan.container_images().is_empty() {
@@ -143,6 +144,10 @@ impl<'a> FaultSupport<'a> {
             }
             _ => Err("the workload does not have `held_until: session`"),
         }
+    }
+
+    pub(super) fn has_waiters(&self) -> bool {
+        self.plan.client_uses().has(ClientUse::Wait)
     }
 
     /// Whether other services wait until this one has completed, as for a migration.
@@ -196,7 +201,7 @@ impl<'a> FaultSupport<'a> {
             || self.plan.shape().client.http.is_some();
         match FaultType::of(candidate.name) {
             FaultType::HoldRequest | FaultType::LoseReply => !has_plain_client,
-            _ => !candidate.is_crash_at_requests,
+            _ => !candidate.is_crash_at_requests(),
         }
     }
 

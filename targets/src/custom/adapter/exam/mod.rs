@@ -4,12 +4,14 @@
 //! |---|---|
 //! | `operations` | an example of every operation, and a check of each supported one |
 //! | `trial` | the adapter under test, the faulty servers, and the check of garbled reads |
+//! | `uses` | the checks of what a client `supports` |
 //!
 //! No real system is needed. What matters most is how an adapter reports errors: an operation that
 //! may have arrived must never be reported as failed.
 
 mod operations;
 mod trial;
+mod uses;
 
 use std::io;
 use std::net::SocketAddr;
@@ -21,6 +23,7 @@ use self::AdapterCheckOutcome::{Fault, Pass, Warn};
 use self::operations::example_mutations;
 use self::trial::{AdapterUnderTest, FaultyServer, ServerBehaviour, TIMED_OUT, no_response_fault};
 use super::message::{AdapterOutcome, AdapterRequest, AdapterResponse};
+use crate::target::uses::ClientUses;
 
 /// The result of a check.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -89,11 +92,24 @@ impl AdapterTestOptions {
         declared: &[OperationKind],
         on_check: impl FnMut(&AdapterCheck),
     ) -> io::Result<Vec<AdapterCheck>> {
+        let supports = ClientUses::default();
+        self.run_with_uses(env, declared, &supports, on_check).await
+    }
+
+    #[doc(hidden)]
+    pub async fn run_with_uses(
+        &self,
+        env: &[(String, String)],
+        declared: &[OperationKind],
+        supports: &ClientUses,
+        on_check: impl FnMut(&AdapterCheck),
+    ) -> io::Result<Vec<AdapterCheck>> {
         let options = self;
         AdapterTest {
             options,
             env,
             declared,
+            supports,
         }
         .run_all_checks(on_check)
         .await
@@ -116,6 +132,7 @@ struct AdapterTest<'a> {
     /// The operations that the adapter must support. If the list is empty, every kind of operation
     /// is tried.
     declared: &'a [OperationKind],
+    supports: &'a ClientUses,
 }
 
 impl AdapterTest<'_> {
@@ -167,6 +184,10 @@ impl AdapterTest<'_> {
             let served = self.check_real_server(server).await;
             let served = served.map_err(|reason| Fault(format!("at {server}, {reason}")));
             report("gets answers from its own server", served);
+        }
+        for word in self.supports.words() {
+            let (name, result) = self.check_use(word, &mutation).await;
+            report(name, result);
         }
         Ok(checks)
     }

@@ -3,7 +3,8 @@
 use std::net::SocketAddr;
 
 use serde_json::{Value as Json, json};
-use tribunal_results::{Answer, LockGrant, MicroOp, Operation, Outcome, Scalar, TableStep};
+use tribunal_results::history::holds::LOCK_LOST;
+use tribunal_results::{Answer, LockGrant, MicroOp, Operation, Outcome, Reason, Scalar, TableStep};
 
 use super::AdapterCheckOutcome::{self, Fault, Pass, Warn};
 use super::trial::{AdapterUnderTest, FaultyServer, ServerBehaviour, no_response_fault};
@@ -135,7 +136,14 @@ impl AdapterTest<'_> {
             };
             // Judge only mutations that reached the server. For reads, and for requests that were
             // never sent, `fail` is a correct outcome.
+            // An adapter knows by itself that it holds no lock. The bytes are then those of a handshake.
+            let lacks_lock = matches!(
+                operation,
+                Operation::Release { .. } | Operation::Renew { .. }
+            ) && [Reason::PRECONDITION_FAILED, LOCK_LOST]
+                .contains(&&*answer.reason().code);
             if is_sent
+                && !lacks_lock
                 && is_mutation(&operation)
                 && let wrong @ Fault(_) =
                     judge_unacknowledged(&operation, &answer, ServerBehaviour::HangUp)

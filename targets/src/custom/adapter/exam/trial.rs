@@ -46,6 +46,16 @@ pub(super) fn no_response_fault(step: &str, reason: &Reason) -> AdapterCheckOutc
     })
 }
 
+pub(super) fn client_spec(address: SocketAddr, timeout: Duration) -> ClientSpec {
+    ClientSpec {
+        process: 1,
+        node: "n1".into(),
+        address,
+        nodes: [("n1".into(), address)].into(),
+        timeout,
+    }
+}
+
 pub(super) struct AdapterUnderTest {
     adapter: Adapter,
     command: Vec<String>,
@@ -67,13 +77,7 @@ impl AdapterUnderTest {
             )?,
             command: command.to_vec(),
             env: env.to_vec(),
-            spec: ClientSpec {
-                process: 1,
-                node: "n1".into(),
-                address,
-                nodes: [].into(),
-                timeout: operation_timeout,
-            },
+            spec: client_spec(address, operation_timeout),
         })
     }
 

@@ -98,6 +98,7 @@ impl CommandSystem {
     fn new(groups: Vec<CommandGroup>, common: CommandOptions) -> Self {
         let adapter = common.client.adapter.clone().unwrap_or_default();
         let env = common.client.env.clone().into_iter().collect();
+        let adapters = AdapterPool::new(adapter, env).supporting(common.client.supports.clone());
         Self {
             #[cfg(feature = "http")]
             http_state: Arc::default(),
@@ -108,7 +109,7 @@ impl CommandSystem {
             replicas: Mutex::default(),
             mark: Mutex::default(),
             client_files: Mutex::default(),
-            adapters: Arc::new(AdapterPool::new(adapter, env)),
+            adapters: Arc::new(adapters),
             running: OnceLock::new(),
         }
     }

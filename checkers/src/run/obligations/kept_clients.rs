@@ -1,0 +1,226 @@
+//! A client that supports `reuse` works whenever another one does at the same node.
+//!
+//! A failing client is replaced, so that the system is not blamed for it. It stays open, and is tried again
+//! until it works or its deadline has passed.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use tribunal_results::history::times::{CLIENT_FAILING_MIN, DEADLINE_MARGIN, REPORTED_OUTAGE_MIN};
+use tribunal_results::verdict::gap::{Gap, GapKind};
+use tribunal_results::{Nanos, NodeId, Operation, OperationKind};
+
+use super::attempt::{Attempt, is_tied_to_session, kind_name};
+use super::obligation::{CompletedCall, Obligations, Wait};
+use super::outage::{Outage, Subject};
+use super::periods::{QuietPeriod, Stalls};
+use super::policy::RecoveryPolicy;
+use super::streak::AttemptSeries;
+
+/// The calls of one kind through one client.
+#[derive(Debug, Default)]
+struct Calls {
+    node: NodeId,
+    series: AttemptSeries,
+    /// Whether the last failure could count towards an outage of the system.
+    may_be_blamed: bool,
+    /// The first and the last success of another client, in this period and since this one last worked.
+    witnessed: Option<(Nanos, Nanos)>,
+}
+
+impl Calls {
+    /// The time in which this client failed, and others worked.
+    fn proven_span(&self) -> Option<(Nanos, Nanos)> {
+        let (streak, (from, to)) = (self.series.streak.as_ref()?.span, self.witnessed?);
+        Some((from.max(streak.0), to.min(streak.1)))
+            .filter(|(from, to)| from < to && self.series.is_failing())
+    }
+
+    const fn is_suspect(&self) -> bool {
+        self.series.has_failed_last && self.series.answers > 0 && self.witnessed.is_some()
+    }
+
+    fn to_outage(
+        &self,
+        (client, kind): &(u64, String),
+        limit: Nanos,
+        period: &QuietPeriod,
+    ) -> Option<Outage> {
+        let symptom = format!(
+            "client {client} stayed broken while `{kind}` worked for others at {}",
+            self.node
+        );
+        let (streak, span) = (self.series.streak.as_ref()?, self.proven_span()?);
+        Some(Outage {
+            span,
+            proven: Some(span),
+            ..streak.to_outage(Subject::Client, &symptom, limit, period)
+        })
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct KeptClients {
+    policy: Arc<RecoveryPolicy>,
+    /// By client and kind of operation, while their last call has succeeded.
+    working: BTreeMap<(u64, String), Calls>,
+    /// The others.
+    failing: BTreeMap<(u64, String), Calls>,
+    /// The longest outage that was neither seen to end, nor to exceed its deadline.
+    undecided: Option<Outage>,
+}
+
+/// Whether any client can make this call. The others continue a hold or a subscription.
+pub(super) fn is_transferable(operation: &Operation) -> bool {
+    use OperationKind::{AcquirePermits, Request, TryAcquire};
+    matches!(operation.kind(), TryAcquire | Request | AcquirePermits)
+        || !is_tied_to_session(operation)
+        || kind_name(operation) == "subscribe"
+}
+
+impl KeptClients {
+    pub(super) const fn new(policy: Arc<RecoveryPolicy>) -> Self {
+        Self {
+            policy,
+            working: BTreeMap::new(),
+            failing: BTreeMap::new(),
+            undecided: None,
+        }
+    }
+
+    pub(super) fn is_due_for_replacement(&self, client: u64) -> bool {
+        let mut own = self.failing.iter().filter(|(key, _)| key.0 == client);
+        own.any(|(_, calls)| {
+            let time = calls.series.streak.as_ref().map_or(0, |it| it.duration());
+            // During an outage of the system, the next client may break, too.
+            (calls.may_be_blamed && time >= (self.policy.limit / 8).max(CLIENT_FAILING_MIN))
+                || (calls.witnessed.is_some() && time >= REPORTED_OUTAGE_MIN)
+        })
+    }
+
+    pub(super) fn list_retries(&self, node: &NodeId, operation: &Operation) -> Vec<u64> {
+        let suspects = self.failing.iter().filter(|((_, kind), calls)| {
+            calls.is_suspect() && calls.node == *node && kind == kind_name(operation)
+        });
+        suspects.map(|(key, _)| key.0).collect()
+    }
+
+    pub(super) fn gap(&self) -> Option<Gap> {
+        let outage = self.undecided.as_ref()?;
+        let gap =
+            Gap::new(GapKind::UnprovenObligation, outage.describe()).with_subject("stuck client");
+        let remedy = "check that the client library or the adapter reconnects after an error";
+        Some(
+            gap.with_remedy(remedy)
+                .required_if(outage.duration() >= outage.limit / 2),
+        )
+    }
+
+    /// Ends the series of failures. Returns its outage if that may exceed the deadline.
+    fn conclude(&mut self, outage: Option<Outage>, is_final: bool) -> Option<Outage> {
+        let outage = outage
+            .filter(|it| self.policy.demands_progress && it.duration() >= REPORTED_OUTAGE_MIN)?;
+        if outage.duration() >= outage.limit {
+            return Some(outage);
+        }
+        if is_final
+            && self
+                .undecided
+                .as_ref()
+                .is_none_or(|it| it.duration() < outage.duration())
+        {
+            self.undecided = Some(outage);
+        }
+        None
+    }
+}
+
+impl Obligations for KeptClients {
+    fn end_call(&mut self, call: &CompletedCall<'_>) -> Vec<Outage> {
+        let Some(client) = call.usage.client else {
+            return Vec::new();
+        };
+        if call.usage.is_closed {
+            self.working.retain(|key, _| key.0 != client);
+            self.failing.retain(|key, _| key.0 != client);
+        }
+        if call.usage.is_closed || !is_transferable(call.operation) {
+            return Vec::new();
+        }
+        let key = (client, kind_name(call.operation).to_owned());
+        let known = self
+            .working
+            .remove(&key)
+            .or_else(|| self.failing.remove(&key));
+        let mut calls = known.unwrap_or_else(|| Calls {
+            node: call.node.clone(),
+            ..Calls::default()
+        });
+        // A refusal is an answer of the server, which shows that the client works.
+        let attempt = match call.attempt {
+            Attempt::Declined => Attempt::Succeeded,
+            attempt => attempt,
+        };
+        let mut ended = None;
+        if matches!(attempt, Attempt::Succeeded) {
+            ended = call
+                .period
+                .and_then(|it| calls.to_outage(&key, self.policy.limit, it));
+            calls.witnessed = None;
+            let others = self
+                .failing
+                .iter_mut()
+                .filter(|(other, it)| other.1 == key.1 && it.node == *call.node);
+            for (_, other) in others.filter(|_| call.period.is_some()) {
+                other.witnessed.get_or_insert((call.completed, 0)).1 = call.completed;
+            }
+        }
+        calls.may_be_blamed = call.may_be_blamed;
+        calls
+            .series
+            .end_attempt(call.period.map(|_| call.invoked), call.completed, attempt);
+        match calls.series.has_failed_last {
+            true => self.failing.insert(key, calls),
+            false => self.working.insert(key, calls),
+        };
+        let late = self.conclude(ended, false);
+        Vec::from_iter(late.map(|outage| Outage {
+            has_recovered: true,
+            ..outage
+        }))
+    }
+
+    fn end_period(&mut self, period: &QuietPeriod) -> Vec<Outage> {
+        let outages = self
+            .failing
+            .iter()
+            .filter_map(|(key, it)| it.to_outage(key, self.policy.limit, period));
+        let longest = outages.max_by_key(Outage::duration);
+        for calls in self.working.values_mut().chain(self.failing.values_mut()) {
+            calls.series.end_period();
+            calls.witnessed = None;
+        }
+        Vec::from_iter(self.conclude(longest, period.end.is_none()))
+    }
+
+    fn is_awaited(&self, wait: &Wait<'_>) -> bool {
+        let mut suspects = self.failing.values().filter(|it| it.is_suspect());
+        // A retry may take until its timeout.
+        self.policy.demands_progress
+            && suspects.any(|it| {
+                wait.expects_attempt(
+                    it.series
+                        .last_completion
+                        .saturating_add(self.policy.timeout),
+                )
+            })
+    }
+
+    fn is_violated(&self, stalls: &Stalls) -> bool {
+        let mut spans = self.failing.values().filter_map(Calls::proven_span);
+        self.policy.demands_progress
+            && spans.any(|it| {
+                stalls.running_time(it) >= self.policy.limit.saturating_add(DEADLINE_MARGIN)
+            })
+    }
+}

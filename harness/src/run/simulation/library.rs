@@ -1,0 +1,259 @@
+//! The client library: it can be kept and shared, waits for locks, and cleans up after cancellations.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use tokio::time::sleep;
+use tribunal_nemesis::context::HolderAction;
+use tribunal_results::history::usage::{ADAPTER_ENDED, CANCELLED, CallUsage};
+use tribunal_results::{Operation, OperationKind, Outcome, Reason};
+use tribunal_targets::target::{KeptClient, unknown};
+use tribunal_targets::{Client, Pending};
+
+use super::case::{Defect, Millis};
+use super::client::ModelClient;
+use super::locks::Session;
+use super::world::{Sighting, State, World};
+use crate::program::lock;
+
+const POLL_INTERVAL: Millis = 100;
+/// The call of a client at which it has the defect `Crashes`.
+const FATAL_CALL: u32 = 3;
+
+#[derive(Default)]
+struct LibraryState {
+    /// The sessions of its processes.
+    owners: Vec<u32>,
+    calls: u32,
+    is_shared: bool,
+    is_broken: bool,
+    is_closed: bool,
+}
+
+struct Library {
+    world: Arc<World>,
+    node: usize,
+    state: Mutex<LibraryState>,
+}
+
+impl Library {
+    fn new_client(self: Arc<Self>) -> LibraryClient {
+        let (pid, node) = (self.world.lock().new_pid(), self.node);
+        let mut state = lock(&self.state);
+        state.owners.push(pid);
+        let session = Session {
+            node,
+            library: state.owners[0],
+            ..Session::default()
+        };
+        self.world.lock().locks.sessions.insert(pid, session);
+        drop(state);
+        LibraryClient {
+            client: ModelClient {
+                world: Arc::clone(&self.world),
+                node,
+                pid,
+            },
+            library: self,
+            is_calling: false,
+        }
+    }
+
+    fn close(&self) {
+        let mut state = lock(&self.state);
+        state.is_closed = true;
+        state
+            .owners
+            .iter()
+            .for_each(|it| self.world.lock().locks.close(*it));
+    }
+}
+
+impl Drop for Library {
+    fn drop(&mut self) {
+        self.close();
+    }
+}
+
+impl KeptClient for Library {
+    fn attach(self: Arc<Self>, _: u64) -> Box<dyn Client> {
+        Box::new(self.new_client())
+    }
+
+    fn is_closed(&self) -> bool {
+        lock(&self.state).is_closed
+    }
+}
+
+pub(super) struct LibraryClient {
+    library: Arc<Library>,
+    client: ModelClient,
+    is_calling: bool,
+}
+
+impl LibraryClient {
+    pub(super) fn open(world: Arc<World>, node: usize) -> Self {
+        Arc::new(Library {
+            world,
+            node,
+            state: Mutex::default(),
+        })
+        .new_client()
+    }
+
+    fn has(&self, defect: Defect) -> bool {
+        self.library.world.case.defect == Some(defect)
+    }
+
+    /// Repeats a request for a lock until it is granted, or the time is up.
+    async fn wait(&self, operation: &Operation, wait_ms: Millis, is_first: bool) -> Outcome {
+        let (world, invoked) = (&self.library.world, self.library.world.now());
+        loop {
+            let outcome = self.client.request(operation, invoked).await;
+            let left = (invoked + wait_ms).saturating_sub(world.now());
+            if outcome.reason().is_none() && self.has(Defect::MissesWakeups) && !is_first {
+                let released = world
+                    .lock()
+                    .locks
+                    .released_at
+                    .get(operation.key().unwrap())
+                    .copied();
+                self.client.note(Sighting::Overslept(
+                    world.now() - released.unwrap_or(world.now()).max(invoked),
+                ));
+            }
+            if left == 0 || outcome.reason().is_none_or(|it| it.code != "held") {
+                return outcome;
+            }
+            let pause = if self.has(Defect::MissesWakeups) {
+                left
+            } else {
+                left.min(POLL_INTERVAL)
+            };
+            sleep(Duration::from_millis(pause)).await;
+        }
+    }
+
+    /// The request goes on, so the library gives back whatever it gets.
+    fn clean_up(&self) {
+        let (world, owner, leaks) = (
+            Arc::clone(&self.library.world),
+            self.client.pid,
+            self.has(Defect::LeaksOnCancel),
+        );
+        tokio::spawn(async move {
+            sleep(Duration::from_millis(2 * world.case.latency + 5)).await;
+            world.lock().locks.clean_up(owner, leaks);
+        });
+    }
+
+    async fn perform(&self, operation: &Operation, usage: &mut CallUsage) -> Outcome {
+        let (world, pid) = (&self.library.world, self.client.pid);
+        let (calls, is_broken) = {
+            let mut state = lock(&self.library.state);
+            state.calls += 1;
+            (state.calls, state.is_broken)
+        };
+        if self.has(Defect::Crashes) && calls == FATAL_CALL && world.lock().sightings.is_empty() {
+            self.client.note(Sighting::CrashedClient);
+            self.library.close();
+        } else if is_broken {
+            self.client.note(Sighting::BrokenClient);
+            sleep(Duration::from_millis(1)).await;
+            return Outcome::Fail(Reason::new("no-connection", "the client is closed"));
+        }
+        let is_request = matches!(
+            operation.kind(),
+            OperationKind::TryAcquire | OperationKind::AcquirePermits
+        );
+        if let Some(session) = world
+            .lock()
+            .locks
+            .sessions
+            .get_mut(&pid)
+            .filter(|_| is_request)
+        {
+            session.is_reader = usage.is_shared;
+        }
+        let is_gone = |it: &State| {
+            it.locks
+                .sessions
+                .get(&pid)
+                .is_none_or(|it| it.impairment == Some(HolderAction::Kill))
+        };
+        let delay = usage
+            .cancel
+            .map(|it| Duration::from_millis(4 * world.case.latency).mul_f64(it));
+        tokio::select! {
+            biased;
+            () = world.wait_until(is_gone), if !world.case.supports.is_empty() => unknown(operation, Reason::new(ADAPTER_ENDED, "")),
+            outcome = self.wait(operation, usage.wait_ms, calls == 1) => outcome,
+            () = sleep(delay.unwrap_or_default()), if delay.is_some() => {
+                usage.is_cancelled = true;
+                if is_request {
+                    self.clean_up();
+                }
+                unknown(operation, Reason::new(CANCELLED, ""))
+            }
+        }
+    }
+}
+
+impl Client for LibraryClient {
+    fn invoke<'a>(&'a mut self, operation: &'a Operation) -> Pending<'a, Outcome> {
+        Box::pin(async { self.invoke_as(operation, &mut CallUsage::default()).await })
+    }
+
+    fn invoke_as<'a>(
+        &'a mut self,
+        operation: &'a Operation,
+        usage: &'a mut CallUsage,
+    ) -> Pending<'a, Outcome> {
+        Box::pin(async {
+            self.is_calling = true;
+            let outcome = self.perform(operation, usage).await;
+            self.is_calling = false;
+            let has_lost_connection = outcome
+                .reason()
+                .is_some_and(|it| ["connection-lost", "no-connection"].contains(&&*it.code));
+            lock(&self.library.state).is_broken |=
+                has_lost_connection && self.has(Defect::StaysBroken);
+            outcome
+        })
+    }
+
+    fn keep(&mut self, is_shared: bool) -> Option<Arc<dyn KeptClient>> {
+        lock(&self.library.state).is_shared = is_shared;
+        Some(Arc::clone(&self.library) as _)
+    }
+
+    fn is_usable(&mut self) -> bool {
+        !self.library.is_closed()
+    }
+
+    fn close(&mut self) -> Pending<'_, ()> {
+        Box::pin(async { self.library.close() })
+    }
+
+    fn pid(&self) -> Option<u32> {
+        Some(self.client.pid)
+    }
+}
+
+impl Drop for LibraryClient {
+    fn drop(&mut self) {
+        if self.is_calling && !lock(&self.library.state).is_shared {
+            self.library.close();
+        }
+        if let Some(session) = self
+            .library
+            .world
+            .lock()
+            .locks
+            .sessions
+            .get_mut(&self.client.pid)
+        {
+            session.beliefs.clear();
+        }
+    }
+}

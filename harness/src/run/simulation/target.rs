@@ -1,0 +1,134 @@
+//! The model as a target.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, Weak};
+use std::{fmt, io};
+
+use serde_json::Value as Json;
+use tribunal_nemesis::context::HolderAction;
+use tribunal_nemesis::fabric::Fabric;
+use tribunal_results::history::holds::HeldUntil;
+use tribunal_results::options::OptionError;
+use tribunal_results::{NodeId, OperationKind, Reason};
+use tribunal_targets::target::shape::{Hosting, SystemShape};
+use tribunal_targets::{Client, ClientSpec, Launch, NodeSpec, Pending, Status, Target};
+
+use super::case::{Case, Service};
+use super::library::LibraryClient;
+use super::world::World;
+use crate::cluster::{Adapters, Impairment};
+use crate::program::lock;
+
+#[derive(Clone)]
+pub(super) struct ModelTarget {
+    pub(super) case: Case,
+    /// The nodes of the current recording.
+    pub(super) world: Arc<Mutex<Weak<World>>>,
+}
+
+impl ModelTarget {
+    fn world(&self) -> Arc<World> {
+        lock(&self.world).upgrade().unwrap()
+    }
+}
+
+impl fmt::Debug for ModelTarget {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.case.fmt(formatter)
+    }
+}
+
+impl Target for ModelTarget {
+    fn name(&self) -> &'static str {
+        "model"
+    }
+
+    fn about(&self) -> &'static str {
+        "a simulated system"
+    }
+
+    fn claims(&self) -> &'static str {
+        "what its workload checks"
+    }
+
+    fn operations(&self) -> &'static [OperationKind] {
+        self.case.service.operations()
+    }
+
+    fn check_options(&self, _: &Json) -> Result<(), OptionError> {
+        Ok(())
+    }
+
+    fn configured(&self, _: &Json) -> Option<Result<Arc<dyn Target>, OptionError>> {
+        Some(Ok(Arc::new(self.clone())))
+    }
+
+    fn hosting(&self) -> Hosting {
+        Hosting::Commands
+    }
+
+    fn system_shape(&self, _: &Json) -> SystemShape {
+        let mut shape = SystemShape::default();
+        (shape.client.has_adapter, shape.client.supports) = (true, self.case.supports.clone());
+        shape
+    }
+
+    /// Otherwise keys get a random suffix, without which the workload would not replace orphaned locks.
+    fn starts_empty(&self, _: &Json) -> bool {
+        self.case.service != Service::Lock(HeldUntil::Release) && self.case.supports.is_empty()
+    }
+
+    fn knows_holders(&self, _: &Json) -> bool {
+        false
+    }
+
+    fn names_leader(&self, _: &Json) -> bool {
+        self.case.reports_roles
+    }
+
+    fn launch(&self, _: &NodeSpec) -> Launch {
+        Launch::default()
+    }
+
+    fn status(&self, _: SocketAddr) -> Pending<'_, io::Result<Status>> {
+        Box::pin(async { Err(io::ErrorKind::Unsupported.into()) })
+    }
+
+    fn status_of<'a>(&'a self, node: &'a NodeId, _: SocketAddr) -> Pending<'a, io::Result<Status>> {
+        Box::pin(async {
+            self.world()
+                .report_status(node)
+                .ok_or(io::ErrorKind::ConnectionRefused.into())
+        })
+    }
+
+    fn open<'a>(&'a self, spec: &'a ClientSpec) -> Pending<'a, Result<Box<dyn Client>, Reason>> {
+        let world = self.world();
+        let node = world.index(&spec.node);
+        let client = LibraryClient::open(world, node);
+        Box::pin(async move { Ok(Box::new(client) as _) })
+    }
+}
+
+impl Adapters for ModelTarget {
+    fn impair(&self, action: HolderAction, pid: u32, _: &Arc<Fabric>) -> Impairment {
+        let world = self.world();
+        world.lock().locks.sessions.entry(pid).and_modify(|it| {
+            (it.impairment, it.was_impaired) = (Some(action), true);
+            it.beliefs.clear();
+        });
+        Impairment::undone_by(move || {
+            if let Some(session) = world
+                .lock()
+                .locks
+                .sessions
+                .get_mut(&pid)
+                .filter(|_| action != HolderAction::Kill)
+            {
+                session.impairment = None;
+                session.restored_at = (action == HolderAction::Partition).then(|| world.now());
+            }
+            world.changed.notify_waiters();
+        })
+    }
+}

@@ -1,0 +1,101 @@
+//! How a run uses its clients, among the ways that they support.
+
+use tribunal_nemesis::Fault;
+use tribunal_nemesis::faults::find;
+use tribunal_results::OperationKind;
+use tribunal_targets::target::shape::Hosting;
+use tribunal_targets::target::uses::{ClientUse, ClientUses};
+
+use super::plan::{Plan, node_names};
+
+/// Cancelling these would end a hold or a subscription in a way that says nothing about the library.
+pub(crate) const NEVER_CANCELLED: [&str; 5] = [
+    "acquire",
+    "renew",
+    "guarded-write",
+    "release-permits",
+    "receive",
+];
+
+impl Plan {
+    /// The uses that its client supports and its workload can have, unless the workload limits them.
+    pub(crate) fn client_uses(&self) -> ClientUses {
+        let supports = self.shape().client.supports;
+        if supports.is_empty() {
+            return supports;
+        }
+        let possible = supports
+            .filter(|it| self.takes_locks() || !matches!(it, ClientUse::Wait | ClientUse::Readers));
+        let Some(limit) = self.workload.common_options().client_uses else {
+            return possible;
+        };
+        let uses = possible.intersection(&limit);
+        // The clients of a script always share it, and one that waits must not block the others.
+        match self.hosting() {
+            Hosting::Embedded => possible.filter(|it| it <= ClientUse::Share).union(&uses),
+            _ => uses,
+        }
+    }
+
+    /// Makes one call at a time, which neither waits nor is cancelled.
+    pub(crate) fn use_clients_plainly(&mut self) {
+        if !self.client_uses().is_empty() {
+            self.workload.limit_client_uses(&ClientUses::default());
+        }
+    }
+
+    /// The listed operations that its runs may cancel.
+    pub(crate) fn list_cancelled_operations(&self) -> Vec<String> {
+        let (uses, mut names) = (self.client_uses(), self.shape().client.operations);
+        let has_reentry = names.iter().any(|it| it == OperationKind::Acquire.name());
+        names.retain(|it| {
+            uses.cancels(it)
+                && !NEVER_CANCELLED.contains(&&**it)
+                && !(has_reentry && it == "release")
+        });
+        names
+    }
+
+    /// What a bug needs if it occurs with these uses, but with no fewer.
+    pub(crate) fn describe_client_uses(&self) -> Vec<String> {
+        let uses = self.client_uses();
+        let is_implied = uses.has(ClientUse::Share) || uses.has(ClientUse::Cancel);
+        let describe = |word| match word {
+            ClientUse::Reuse | ClientUse::Share if self.hosting() == Hosting::Embedded => None,
+            ClientUse::Reuse => {
+                (!is_implied).then(|| "a client that is reused after an error".into())
+            }
+            ClientUse::Share => Some("a shared client".into()),
+            ClientUse::Cancel => Some(match &self.list_cancelled_operations()[..] {
+                [name] => format!("a cancelled {}", name.trim_start_matches("try-")),
+                _ => "a cancelled call".into(),
+            }),
+            ClientUse::Wait => Some("a request that waits".into()),
+            ClientUse::Readers => Some("a reader".into()),
+        };
+        uses.words().filter_map(describe).collect()
+    }
+
+    /// Whether the user's only code is in the clients.
+    pub(crate) fn has_only_ready_made_servers(&self) -> bool {
+        let shape = self.shape();
+        shape.client.has_adapter
+            && node_names(self)
+                .iter()
+                .all(|it| shape.group_of(it).is_ready_made)
+    }
+
+    pub(crate) fn strikes_waiters(&self) -> bool {
+        self.nemesis
+            .clone()
+            .entries_mut()
+            .any(|it| it.strikes_waiter())
+    }
+
+    /// Whether a fault may strike the adapter of a single process.
+    pub(crate) fn strikes_adapters(&self) -> bool {
+        self.nemesis
+            .kinds()
+            .any(|name| find(name).is_some_and(Fault::waits_for_effect))
+    }
+}
