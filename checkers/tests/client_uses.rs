@@ -405,6 +405,27 @@ fn a_crash_is_only_a_hazard_soon_after_an_outage() {
 }
 
 #[test]
+fn a_wait_is_not_ignored_if_the_server_rejects_the_request() {
+    let waiting = CallUsage {
+        wait_ms: 4_000,
+        ..CallUsage::default()
+    };
+    for code in ["no-connection", "status-421", "status-429", "status-503"] {
+        let mut run = Run::new(1, |_| {});
+        run.take_turns(&[0], &DONE);
+        (0..60).for_each(|_| run.answer_as((1, waiting), acquire(), &fail(code)));
+        let gaps = find("stats")
+            .unwrap()
+            .check(&run.to_record(), Budget::default())
+            .gaps();
+        assert!(
+            gaps.iter().all(|it| it.subject.as_deref() != Some("wait")),
+            "{code}"
+        );
+    }
+}
+
+#[test]
 fn a_use_that_the_adapter_ignores_prevents_a_pass() {
     let drawn = CallUsage {
         cancel: Some(0.5),

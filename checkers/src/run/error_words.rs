@@ -3,6 +3,10 @@
 use heck::ToSnakeCase as _;
 use tribunal_results::text::join;
 
+/// The error codes that mean that a request never reached the system. Such a failure does not show
+/// whether a lock is usable.
+pub(super) const UNREACHED: [&str; 4] = ["no-connection", "not-sent", "refused", "no-adapter"];
+
 /// These mark the answer of a follower, or a conflict.
 #[rustfmt::skip]
 const DECLINES: &[&str] = &[

@@ -4,8 +4,9 @@ use rustc_hash::{FxHashMap, FxHashSet};
 use tribunal_results::history::timeline::Disturbances;
 use tribunal_results::history::times::{GRANT_DELAY_MIN, REPORTED_SLEEP_MIN};
 use tribunal_results::verdict::gap::{Gap, GapKind};
-use tribunal_results::{Call, History, OperationKind};
+use tribunal_results::{Call, History, OperationKind, Outcome, Reason};
 
+use super::error_words::UNREACHED;
 use crate::findings::explain::end_time;
 use crate::history::stream::{CallEvent, moments};
 
@@ -52,6 +53,11 @@ fn find_ignored_cancellations(history: &History) -> Option<Gap> {
     })
 }
 
+/// No library waits for a lock if its server is unreachable, or rejects the request for another reason.
+fn may_mean_busy(reason: &Reason) -> bool {
+    !UNREACHED.contains(&&*reason.code) && matches!(reason.http_status(), None | Some(409 | 423))
+}
+
 fn find_ignored_waits(history: &History) -> Option<Gap> {
     let disturbances = Disturbances::of(history);
     // An adapter may round a wait down to whole seconds.
@@ -60,7 +66,8 @@ fn find_ignored_waits(history: &History) -> Option<Gap> {
             && disturbances.all.is_calm(it.invoked.time, end_time(it))
     });
     let is_quick = |call: &&Call| end_time(call) - call.invoked.time < GRANT_DELAY_MIN;
-    let denied = long.filter(|it| it.is_fail());
+    let denied =
+        long.filter(|it| matches!(&it.outcome, Outcome::Fail(reason) if may_mean_busy(reason)));
     let (count, quick) = (denied.clone().count(), denied.filter(is_quick).count());
     (quick >= ATTEMPTS_MIN / 5 && 2 * quick > count).then(|| {
         let text =

@@ -175,7 +175,8 @@ impl Obligations for KeptClients {
                 other.witnessed.get_or_insert((call.completed, 0)).1 = call.completed;
             }
         }
-        calls.may_be_blamed = call.may_be_blamed;
+        calls.may_be_blamed =
+            call.may_be_blamed || call.operation.kind() == OperationKind::AcquirePermits;
         calls
             .series
             .end_attempt(call.period.map(|_| call.invoked), call.completed, attempt);

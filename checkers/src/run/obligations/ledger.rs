@@ -8,10 +8,7 @@ use serde_json::json;
 use tribunal_results::{Answer, MicroOp, Operation, Outcome, ReadObservation, Scalar, TableStep};
 
 use crate::collections::log::LogOperation;
-
-/// The error codes that mean that a request never reached the system. Such a failure does not show
-/// whether a lock is usable.
-pub(super) const UNREACHED: [&str; 4] = ["no-connection", "not-sent", "refused", "no-adapter"];
+use crate::run::error_words::UNREACHED;
 
 /// What the reads at the end of a run have to show for the run to pass.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -29,7 +29,6 @@ use self::unused::UnusedSemaphores;
 use self::waiters::FreeTimes;
 use super::attempt::{Attempt, is_timeout};
 use super::claims::Claims;
-use super::ledger::UNREACHED;
 use super::obligation::{
     CompletedCall, Invocation, MILLISECOND, Obligations, SECOND, Wait, Waiter,
 };
@@ -38,6 +37,7 @@ use super::periods::{QuietPeriod, Stalls};
 use super::policy::RecoveryPolicy;
 use super::streak::Streak;
 use crate::findings::explain::format_seconds;
+use crate::run::error_words::UNREACHED;
 
 /// The most permits of one semaphore that a probe acquires.
 const PROBED_PERMITS_MAX: u32 = 32;

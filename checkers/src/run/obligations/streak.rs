@@ -110,6 +110,10 @@ impl AttemptSeries {
     ) {
         self.outstanding = self.outstanding.saturating_sub(1);
         if matches!(attempt, Attempt::Uninformative) {
+            // Attempts go on, so a later one can still end the streak.
+            if self.streak.is_some() {
+                self.last_completion = time;
+            }
             return;
         }
         self.last_completion = time;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 use tribunal_nemesis::context::HolderAction;
 use tribunal_results::history::usage::{ADAPTER_ENDED, CANCELLED, CallUsage};
-use tribunal_results::{Operation, OperationKind, Outcome, Reason};
+use tribunal_results::{Operation, OperationKind, Outcome, Reason, Scalar};
 use tribunal_targets::target::{KeptClient, unknown};
 use tribunal_targets::{Client, Pending};
 
@@ -135,7 +135,7 @@ impl LibraryClient {
     }
 
     /// The request goes on, so the library gives back whatever it gets.
-    fn clean_up(&self) {
+    fn clean_up(&self, (lock, earlier): (Scalar, usize)) {
         let (world, owner, leaks) = (
             Arc::clone(&self.library.world),
             self.client.pid,
@@ -143,7 +143,7 @@ impl LibraryClient {
         );
         tokio::spawn(async move {
             sleep(Duration::from_millis(2 * world.case.latency + 5)).await;
-            world.lock().locks.clean_up(owner, leaks);
+            world.lock().locks.clean_up(owner, (&lock, earlier), leaks);
         });
     }
 
@@ -181,6 +181,8 @@ impl LibraryClient {
                 .get(&pid)
                 .is_none_or(|it| it.impairment == Some(HolderAction::Kill))
         };
+        let request = (operation.key().filter(|_| is_request))
+            .map(|it| (it.clone(), world.lock().locks.count_held(pid, it)));
         let delay = usage
             .cancel
             .map(|it| Duration::from_millis(4 * world.case.latency).mul_f64(it));
@@ -190,9 +192,7 @@ impl LibraryClient {
             outcome = self.wait(operation, usage.wait_ms, calls == 1) => outcome,
             () = sleep(delay.unwrap_or_default()), if delay.is_some() => {
                 usage.is_cancelled = true;
-                if is_request {
-                    self.clean_up();
-                }
+                request.into_iter().for_each(|it| self.clean_up(it));
                 unknown(operation, Reason::new(CANCELLED, ""))
             }
         }

@@ -182,11 +182,22 @@ impl Locks {
         self.permits.iter().any(|it| it.owner == owner)
     }
 
-    /// Gives back what a cancelled request has got, or else leaks it.
-    pub(super) fn clean_up(&mut self, owner: u32, leaks: bool) {
+    pub(super) fn count_held(&self, owner: u32, lock: &Scalar) -> usize {
+        self.permits
+            .iter()
+            .filter(|it| it.owner == owner && it.lock == *lock)
+            .count()
+    }
+
+    /// Gives back what a cancelled request has got, or else leaks it. Its owner had `earlier` permits before.
+    pub(super) fn clean_up(&mut self, owner: u32, (lock, earlier): (&Scalar, usize), leaks: bool) {
+        let mut own = 0;
         self.permits.retain_mut(|it| {
-            it.is_leaked |= it.owner == owner;
-            leaks || it.owner != owner
+            let is_own = it.owner == owner && it.lock == *lock;
+            own += usize::from(is_own);
+            let is_new = is_own && own > earlier;
+            it.is_leaked |= is_new;
+            leaks || !is_new
         });
     }
 
