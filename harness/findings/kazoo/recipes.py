@@ -1,11 +1,12 @@
 #!/usr/bin/env python3
-"""Shows what goes wrong with counters and leases of kazoo.
+"""Shows what goes wrong with counters, leases and locks of kazoo.
 
     python3 recipes.py counter    # 1 is added, and the connection breaks before the answer
     python3 recipes.py lease      # a lease is renewed, and the connection breaks before the answer
     python3 recipes.py seconds    # a lease of a second begins late in a second
+    python3 recipes.py waiter     # a waiter gives up, and the connection breaks before its last request
 
-With `control` as a second argument, the connection breaks before the request, or the lease begins early in a second."""
+With `control` as a second argument, the connection breaks at the other moment, or the lease begins early in a second."""
 import logging
 import select
 import socket
@@ -21,6 +22,7 @@ from kazoo.exceptions import KazooException
 
 DELETE, SET_DATA = b"\0\0\0\2", b"\0\0\0\5"  # types of requests
 control = "control" in sys.argv
+loses_answer = control == ("waiter" in sys.argv)  # or else the request
 breaks = False  # whether the next request of these types breaks the connection
 
 
@@ -32,7 +34,7 @@ def relay(client: socket.socket, server: socket.socket) -> None:
             data = end.recv(65536)
             if breaks and end is client and data[8:12] in (DELETE, SET_DATA):
                 breaks = False
-                if not control:
+                if loses_answer:
                     server.sendall(data)
                     server.recv(65536)  # the answer, which is lost
                 return
@@ -78,7 +80,19 @@ def seconds() -> None:
     print("B gets it 0.5 s later, too:", bool(b.NonBlockingLease("/job", second, "B")))
 
 
-shows = {"counter": counter, "lease": lease, "seconds": seconds}.get("".join(sys.argv[1:2]))
+def waiter() -> None:
+    global breaks
+    with b.Lock("/job"):
+        breaks = True
+        try:
+            a.Lock("/job").acquire(timeout=0.5)
+        except KazooException as error:
+            print("A waits while B has the lock:", type(error).__name__)
+    time.sleep(15)  # longer than a session's timeout
+    print("B has released it, and gets it again 15 s later:", b.Lock("/job").acquire(blocking=False))
+
+
+shows = {"counter": counter, "lease": lease, "seconds": seconds, "waiter": waiter}.get("".join(sys.argv[1:2]))
 if not shows:
     sys.exit(__doc__)
 logging.disable()
