@@ -8,7 +8,7 @@
 //! |---|---|
 //! | the client reports `lock-lost` | its last confirmation, unless it is held until the release |
 //! | with sessions: no release succeeds | its grant if a fault may have ended the session, or else the first failure |
-//! | a call is indeterminate, and its client is kept | that call, since the client's next process may enter the lock again |
+//! | a call is indeterminate, and its client is kept | the end of that call, since the client's next process may enter the lock again |
 //! | the granting node exits, and locks end with nodes | the last call that the node acknowledged |
 //! | a fault strikes the holder | its last claim, if that is [overdue](HolderStrike::is_overdue); otherwise the end of its lease, if it has one and was not killed |
 //!
@@ -221,7 +221,7 @@ struct HoldReports {
     confirmed: Nanos,
     /// The first release that did not succeed, or the call after which the client was gone.
     failed: Option<Nanos>,
-    /// The indeterminate call after which the client lived on, for other processes.
+    /// The end of the indeterminate call after which the client lived on, for other processes.
     orphaned: Option<Nanos>,
     /// When the last of these calls ended.
     end: Nanos,
@@ -244,8 +244,14 @@ impl HoldReports {
         for call in later.take_while(|it| !requests_lock(it)) {
             reports.end = call.completed.map_or(Nanos::MAX, |it| it.time);
             let usage = history.usage(call);
-            reports.orphaned =
-                (usage.kept_client().filter(|_| call.is_info())).map(|_| call.invoked.time);
+            let certain_until = match permit_change(call) {
+                0.. => reports.end,
+                _ => call.invoked.time,
+            };
+            reports.orphaned = usage
+                .kept_client()
+                .filter(|_| call.is_info())
+                .map(|_| certain_until);
             // The resource accepts a write from a former holder until it has seen a newer token. A cancelled
             // release also succeeds if its repetition finds that the lock is not held.
             if call.is_ok()

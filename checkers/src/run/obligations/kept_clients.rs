@@ -110,10 +110,7 @@ impl KeptClients {
         let gap =
             Gap::new(GapKind::UnprovenObligation, outage.describe()).with_subject("stuck client");
         let remedy = "check that the client library or the adapter reconnects after an error";
-        Some(
-            gap.with_remedy(remedy)
-                .required_if(outage.duration() >= outage.limit / 2),
-        )
+        Some(gap.with_remedy(remedy).required())
     }
 
     /// Ends the series of failures. Returns its outage if that may exceed the deadline.

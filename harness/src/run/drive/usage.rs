@@ -269,14 +269,15 @@ impl ClientDriver {
             return false;
         };
         let (prober, worker) = (steering.prober(), &mut self.workers[thread]);
-        if !Prober::is_transferable(operation)
-            || self.sections.is_inside(self.threads.process(thread))
-        {
+        if !Prober::is_transferable(operation) {
             return false;
         }
+        // A broken client cannot release its locks, so it is replaced although it has some.
         worker.client_change = worker.find_replacement(&prober);
-        let is_due =
-            self.is_under_load && self.retries.current.is_none() && now >= self.retries.next_at;
+        let is_due = !self.sections.is_inside(self.threads.process(thread))
+            && self.is_under_load
+            && self.retries.current.is_none()
+            && now >= self.retries.next_at;
         if let (None, true, (_, Some(node))) = (
             worker.client_change,
             is_due,
