@@ -241,7 +241,7 @@ async fn faults_of_what_was_not_laid_are_skipped() {
     // An empty file is none, and the script has no other.
     let (fault, injected) = ground.inject("bit-flip", json!({ "down": false })).await;
     assert!(
-        matches!(&injected, InjectionOutcome::Skipped(why) if why.contains("no non-empty file"))
+        matches!(&injected, InjectionOutcome::Skipped(why) if why.contains("no file with data"))
     );
     fault.heal().await;
     ground.stop().await;

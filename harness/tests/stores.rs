@@ -62,6 +62,32 @@ fn a_set_guarded_by_locks_of_a_healthy_etcd_loses_nothing() {
     assert_passes("etcd", "etcd-sets");
 }
 
+/// The removed member exits, and the wiped one could not start again.
+#[test]
+#[ignore = "needs etcd"]
+fn members_of_etcd_are_replaced_without_a_wrapper() {
+    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/members");
+    let example = std::fs::read_to_string(format!("{folder}/etcd.yaml")).unwrap();
+    let (system, _) = example.split_once("    nemesis:").unwrap();
+    let faults = "    time: 3s
+    recovery: 60s
+    nemesis:
+      schedule:
+        - { at: 1s, type: remove-node, nodes: [n2], await: { system: serves } }
+        - { at: 2s, type: wipe, nodes: [n3], await: { system: serves } }
+";
+    let run = Run::new();
+    run.assert_yaml(
+        &(system.replace("{{suite.dir}}", folder) + faults),
+        exit(0, &[]),
+    );
+    let history =
+        std::fs::read_to_string(run.latest("etcd-members").join("history.jsonl")).unwrap();
+    for steps in [r#"["add n2"]"#, r#"["remove n3","add n3"]"#] {
+        assert!(history.contains(steps), "{steps}");
+    }
+}
+
 #[test]
 #[ignore = "needs Redis"]
 fn a_healthy_redis_with_sentinel_loses_nothing() {

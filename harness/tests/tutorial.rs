@@ -126,6 +126,7 @@ fn pages_quote_their_examples_exactly() {
         ("how-to/lock-service.md", "locks/service.yaml"),
         ("how-to/lock-service.md", "locks/client.py"),
         ("how-to/causal-store.md", "causal/suite.yaml"),
+        ("how-to/members.md", "members/etcd.yaml"),
         ("how-to/test-runners.md", "recipes/test_tribunal.py"),
         ("how-to/test-runners.md", "recipes/tribunal_test.go"),
     ] {

@@ -204,7 +204,8 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
         verdict = verdict.figure("restarts", restarted.values().sum::<usize>());
     }
     let to_gap = |text| Gap::new(GapKind::NodeFailure, text);
-    verdict.with_gaps(caveats.into_iter().map(to_gap))
+    (verdict.with_gaps(restarts::find_unreplaced_nodes(&record.history)))
+        .with_gaps(caveats.into_iter().map(to_gap))
 }
 
 /// A crash, after its place in the order of time.
@@ -225,6 +226,7 @@ fn examine_logs(record: &RunRecord) -> (Vec<OrderedCrash>, Vec<String>) {
             restart_policy,
             has_survived: !has_exited && restarts::has_survived(&record.history, &log.node),
             stall_exits,
+            absences: &restarts::list_absences(&record.history, &log.node),
         };
         caveats.extend(excuses.describe_stall_exits(&log.node));
         let detail = SymptomDetail::LoggedCrash {
@@ -613,6 +615,44 @@ mod tests {
         // The node may just have been started with wrong arguments.
         let verdict = died("", "exit code 64", None);
         assert_eq!(verdict.unknown.unwrap().code, "never-served");
+    }
+
+    #[test]
+    fn an_absent_node_is_excused_only_for_what_its_exit_allows() {
+        use SelfExit::{FailedJoin, Refusal, Removal};
+        let (fatal, panic) = ("FATAL member was removed", "panic: bad checksum");
+        for (exit, quoted, logged, is_crash) in [
+            (Removal, fatal, fatal, false),
+            (FailedJoin, fatal, fatal, false),
+            (Removal, panic, panic, true),
+            (FailedJoin, panic, panic, true),
+            (Refusal, panic, panic, false),
+            (Refusal, fatal, panic, true),
+            (Refusal, "[signal SIGBUS]", "[signal SIGBUS]", true),
+        ] {
+            let detail = format!("{}\n{quoted}", exit.describe("exit code 2"));
+            let event = serde_json::json!({
+                "index": 0, "time": 5, "process": "nemesis", "node": "n1", "type": "info", "f": "node",
+                "value": { "state": "stopped", "detail": detail },
+            });
+            let text = format!(
+                "{{\"format\":\"tribunal-history\",\"version\":2,\"nodes\":[\"n1\"]}}\n{event}\n"
+            );
+            let record = RunRecord {
+                history: tribunal_results::history::journal::read(text.as_bytes())
+                    .unwrap()
+                    .history,
+                logs: vec![NodeLog {
+                    node: "n1".into(),
+                    lines: vec![logged.into()],
+                }],
+                ..RunRecord::default()
+            };
+            let verdict = CrashLogChecker.check(&record, Budget::default());
+            assert_eq!(verdict.anomalies_total > 0, is_crash, "{exit:?}: {logged}");
+            let has_remedy = verdict.gaps().iter().any(|it| it.remedy.is_some());
+            assert_eq!(has_remedy, exit == Refusal);
+        }
     }
 
     #[test]

@@ -13,7 +13,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
 use rustc_hash::FxHashMap;
+use tribunal_results::history::operator::is_restoration;
 use tribunal_results::verdict::OutcomeCounts;
+use tribunal_results::verdict::attempts::AttemptTally;
 use tribunal_results::{
     Answer, Call, Evidence, FaultSpan, History, MachineStall, MicroOp, Nanos, Operation, Outcome,
     ReadObservation, RunRecord, Scalar, TableStep, Verdict,
@@ -61,6 +63,7 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
             .with_gaps(races::find_gap(&record.history)),
         false => verdict,
     };
+    let verdict = AttemptTally::of(record.history.fault_events()).add_to(verdict);
     coverage::add_figures(verdict, &record.history)
         .with_gaps(incomplete::find_gaps(&record.history.fault_spans()))
         .figure("ok-operations", evidence.total.ok)
@@ -183,7 +186,7 @@ pub fn gather(record: &RunRecord) -> Evidence {
     let mut spans = history.fault_spans();
     // These came before the workload, so they are no evidence of its behaviour under faults.
     spans.retain(|span| coverage::first_start_points(span).is_none());
-    for span in &spans {
+    for span in spans.iter().filter(|it| !is_restoration(it)) {
         let tally = match (&span.skipped, span.bit) {
             (Some(_), _) => &mut evidence.faults_skipped,
             (None, Some(true)) => &mut evidence.faults_bitten,
@@ -215,7 +218,7 @@ pub fn gather(record: &RunRecord) -> Evidence {
 /// Maps each fault name to the most frequent reason why such a fault was skipped or abandoned.
 fn skip_reasons(spans: &[FaultSpan]) -> BTreeMap<String, String> {
     let mut counts: BTreeMap<(&str, &str), u64> = BTreeMap::new();
-    for span in spans {
+    for span in spans.iter().filter(|it| !is_restoration(it)) {
         let abandoned = span.shortfall().filter(|_| span.is_abandoned());
         let reason = span.skipped.as_deref().or(abandoned);
         if let Some(reason) = reason.filter(|reason| !reason.is_empty()) {

@@ -79,11 +79,25 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
         )
     };
     let verdict = Verdict::valid(NAME, summary).figure("positions-compared", compared);
-    verdict.with_gaps(
+    verdict.with_gaps(find_disagreement(&rounds)).with_gaps(
         caveats
             .into_iter()
             .map(|text| Gap::new(GapKind::Unchecked, text)),
     )
+}
+
+/// A list of members need not follow from the log, so a difference is no violation.
+fn find_disagreement(rounds: &[ReplicaRound]) -> Option<Gap> {
+    let views = rounds
+        .last()
+        .filter(|it| it.is_final)?
+        .find_disagreement()?;
+    let views = views.map(|(node, members)| format!("{node} lists {}", join(members, ",")));
+    let text = format!(
+        "idle replicas disagree on the members: {}",
+        views.join(", but ")
+    );
+    Some(Gap::new(GapKind::Hazard, text).with_subject("members"))
 }
 
 fn collect_samples(rounds: &[ReplicaRound]) -> ComparableSamples<'_> {

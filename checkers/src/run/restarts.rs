@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 
 use tribunal_results::history::fault::{SelfExit, StallExit};
 use tribunal_results::text::output::strip_colours;
-use tribunal_results::{Call, History, NodeId, NodeState};
+use tribunal_results::verdict::gap::{Gap, GapKind};
+use tribunal_results::{Call, History, NodeEvent, NodeId, NodeState};
 
 use super::error_words::{ErrorWords, names_mistake};
 use crate::findings::explain;
@@ -19,6 +20,17 @@ const SEVERITIES: [&str; 2] = ["FATAL", "fatal:"];
 const HEADINGS: [&str; 2] = ["fatal error", "Fatal error"];
 /// Crash patterns of an unhandled error, each with the number of lines that its message takes.
 const PANICS: [(&str, usize); 3] = [("panic:", 1), ("Fatal error", 1), ("panicked at", 2)];
+/// Crash patterns with which a program may reject its damaged files. The others report signals, or
+/// mistakes in memory.
+const REFUSALS: [&str; 7] = [
+    "FATAL",
+    "fatal:",
+    "fatal error",
+    "Fatal error",
+    "PANIC:  ",
+    "panic:",
+    "panicked at",
+];
 /// How common clients report that a server is unreachable, in lower case.
 const CONNECTION_ERRORS: [&str; 22] = [
     "connection refused",
@@ -67,11 +79,16 @@ pub(super) struct ExitExcuses<'a> {
     /// It never exited by itself, and the system served.
     pub(super) has_survived: bool,
     pub(super) stall_exits: &'a [StallExit<'a>],
+    /// The exits that a change of members or damaged files allow, each with its last output.
+    pub(super) absences: &'a [(SelfExit, &'a str)],
 }
 
 impl ExitExcuses<'_> {
     pub(super) const fn has_any(self) -> bool {
-        self.has_survived || self.restart_policy || !self.stall_exits.is_empty()
+        self.has_survived
+            || self.restart_policy
+            || !self.stall_exits.is_empty()
+            || !self.absences.is_empty()
     }
 
     pub(super) fn describe_stall_exits(self, node: &NodeId) -> Option<String> {
@@ -80,11 +97,7 @@ impl ExitExcuses<'_> {
     }
 
     fn is_output_of_stall_exit(self, line: &str) -> bool {
-        self.stall_exits.iter().any(|exit| {
-            exit.crash_lines.contains(&String::from_iter(
-                strip_colours(line).trim().chars().take(COMPARED_MAX),
-            ))
-        })
+        (self.stall_exits.iter()).any(|exit| is_quoted(line, exit.crash_lines))
     }
 
     /// Whether a crash pattern in the first of `lines` is a mere level, or announces a deliberate exit. A
@@ -97,6 +110,12 @@ impl ExitExcuses<'_> {
         {
             return true;
         }
+        let is_output =
+            |it: &&(SelfExit, &str)| lines.first().is_some_and(|line| is_quoted(line, it.1));
+        let absence = self.absences.iter().find(is_output).map(|it| it.0);
+        if absence == Some(SelfExit::Refusal) {
+            return REFUSALS.contains(&pattern);
+        }
         let panic = PANICS.iter().find(|(known, _)| *known == pattern);
         let is_stall = lines
             .first()
@@ -106,13 +125,49 @@ impl ExitExcuses<'_> {
             let names = |errors: &[&str]| errors.iter().any(|error| line.contains(error));
             names(&CONNECTION_ERRORS) || (is_stall && names(&STALL_ERRORS))
         };
-        let may_have_exited = self.restart_policy || is_stall;
+        let may_have_exited = self.restart_policy || is_stall || absence.is_some();
         let Some((_, length)) = panic else {
             return SEVERITIES.contains(&pattern) && (may_have_exited || self.has_survived);
         };
         let message = || lines.iter().take(*length);
         may_have_exited && message().any(names_cause) && !message().any(|it| names_mistake(it))
     }
+}
+
+fn is_quoted(line: &str, output: &str) -> bool {
+    output.contains(&String::from_iter(
+        strip_colours(line).trim().chars().take(COMPARED_MAX),
+    ))
+}
+
+pub(super) fn list_absences<'a>(history: &'a History, node: &NodeId) -> Vec<(SelfExit, &'a str)> {
+    let events = history
+        .node_events()
+        .iter()
+        .filter(|(_, it)| it.node == *node);
+    let exits = events.filter_map(|(_, it)| Some((SelfExit::of(it)?, &*it.detail)));
+    exits.filter(|(exit, _)| exit.is_absence()).collect()
+}
+
+/// A gap for each node that has refused its damaged files, and was not replaced.
+pub(super) fn find_unreplaced_nodes(history: &History) -> Vec<Gap> {
+    let last = BTreeMap::from_iter(
+        history
+            .node_events()
+            .iter()
+            .map(|(time, it)| (&it.node, (time, it))),
+    );
+    let refusals = last
+        .into_values()
+        .filter(|(_, it)| SelfExit::of(it) == Some(SelfExit::Refusal));
+    let describe = |(time, event): (&u64, &NodeEvent)| {
+        let (node, at) = (&event.node, explain::format_seconds(*time));
+        let text = format!("{node} did not run with its damaged files, and stayed down from {at}");
+        Gap::new(GapKind::NodeFailure, text)
+            .with_subject("damaged node")
+            .with_remedy("with `members.join`, Tribunal replaces it, and tests the replacement")
+    };
+    refusals.map(describe).collect()
 }
 
 /// Counts the exits of each node that `is_counted` selects.
@@ -149,7 +204,11 @@ pub(super) fn describe_exits(history: &History) -> Vec<String> {
         let (node, at) = (&event.node, explain::format_seconds(*time));
         format!("{node} exited with code 0 at {at} and stayed down, which counts as completed")
     });
-    restarted.chain(failed).chain(late).collect()
+    // A joiner that is cut off may rightly exit once or twice.
+    let joiners = count_exits(history, |exit| exit == SelfExit::FailedJoin).into_iter();
+    let joiners = joiners.filter(|(_, count)| *count > 2);
+    let joiners = joiners.map(|(node, count)| format!("{node} exited {count} times as it joined"));
+    restarted.chain(failed).chain(late).chain(joiners).collect()
 }
 
 pub(super) fn list_exits_after_stall<'a>(

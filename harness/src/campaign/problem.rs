@@ -69,6 +69,9 @@ impl Trigger {
             (Outage, FaultScope::Links) => (Severity::Outage, "a broken connection"),
             (Outage, FaultScope::Messages) => (Severity::Outage, "an overtaken message"),
             (Outage, _) if fault_type == FaultType::LoseReply => (Severity::Outage, "a lost reply"),
+            (Outage, _) if fault_type.has(FaultEffect::ChangesVoters) => {
+                (Severity::Other, "a change of members")
+            }
             (Crash, FaultScope::Disks) => (Severity::PowerFailure, "a power failure"),
             (Crash, _) => (Severity::Crash, "a crash"),
             _ => (Severity::Other, &*by_name),

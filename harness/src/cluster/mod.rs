@@ -8,6 +8,7 @@
 //! | `launch` | prepares and starts the process of a node |
 //! | `startup` | starts nodes in the order of their dependencies, and waits for them |
 //! | `restart` | decides what an exit means, and applies restart policies |
+//! | `lifecycle` | stops, empties and excuses the nodes that leave or join |
 //! | `restart_loop` | detects a service that never starts |
 //! | `signals` | terminates, pauses and resumes a node |
 //! | `client_processes` | signals the processes of an adapter, and lists their ports |
@@ -48,6 +49,7 @@ pub mod guard;
 mod idle;
 mod inspector;
 mod launch;
+mod lifecycle;
 mod logs;
 mod mount;
 mod node;

@@ -21,9 +21,10 @@ use tribunal_nemesis::FaultRequirement;
 use tribunal_nemesis::context::clocks::{ClockCoverage, ClockReading, Skew};
 use tribunal_nemesis::context::disk::{Disk, DiskCounters};
 use tribunal_nemesis::fabric::Fabric;
-use tribunal_results::history::fault::{HOLDS_CLIENT_LOCKS, UntrackedExit};
+use tribunal_results::history::fault::{HOLDS_CLIENT_LOCKS, SelfExit, UntrackedExit};
 use tribunal_results::{NodeEvent, NodeId, NodeState};
 use tribunal_targets::node::service::lifecycle::{Lifecycle, RestartPolicy};
+use tribunal_targets::target::membership::MemberShape;
 use tribunal_targets::target::shape::Hosting;
 use tribunal_targets::{NodeSpec, System};
 
@@ -54,6 +55,7 @@ pub(super) enum ClusterPhase {
 pub(super) struct ClusterContext {
     pub(super) phase: watch::Sender<ClusterPhase>,
     pub(super) target: System,
+    pub(super) members: Option<MemberShape>,
     /// How long a fault waits for a node to exit.
     pub(super) patience: Duration,
     pub(super) stamps: bool,
@@ -73,6 +75,13 @@ pub(super) struct ClusterContext {
     pub(super) storage: super::container::RunStorage,
     pub(super) events: mpsc::UnboundedSender<NodeEvent>,
     pub(super) fabric: Option<Arc<Fabric>>,
+}
+
+impl ClusterContext {
+    /// The spare is not among the nodes that start with the run.
+    pub(super) fn is_spare(&self, node: &NodeSpec) -> bool {
+        self.members.as_ref().is_some_and(MemberShape::has_join) && !node.nodes.contains(&node.id)
+    }
 }
 
 pub(super) struct ClusterNode {
@@ -119,6 +128,8 @@ impl ClusterNode {
             let start = |version: &str| context.target.launch_as(&spec, version);
             start(old) != start(&format!("{old}-other"))
         });
+        let mut status = ProcessStatus::new(NodeState::Stopped, None);
+        status.absence = context.is_spare(&spec).then_some(SelfExit::Removal);
         Self {
             settings: context.target.service(&spec.id).lifecycle.clone(),
             serves_clients: context.target.serves_clients(&spec.options, &spec.id),
@@ -129,7 +140,7 @@ impl ClusterNode {
             disk,
             context,
             lifecycle: Mutex::new(true),
-            status: watch::Sender::new(ProcessStatus::new(NodeState::Stopped, None)),
+            status: watch::Sender::new(status),
             uses_new_version: AtomicBool::new(false),
             clocks: std::sync::Mutex::new(NodeClocks {
                 skew: None,
@@ -141,6 +152,10 @@ impl ClusterNode {
 
     pub(super) fn id(&self) -> &NodeId {
         &self.spec.id
+    }
+
+    pub(super) fn is_absent(&self) -> bool {
+        self.status.borrow().absence.is_some()
     }
 
     /// The version with which the node's next process starts: the value that is passed to its

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use tokio::time::Instant;
+use tribunal_results::history::fault::SelfExit;
 use tribunal_results::{Nanos, NodeState};
 use tribunal_targets::StopMethod;
 
@@ -46,6 +47,8 @@ pub(super) struct NodePast {
     pub(super) is_healthy_without_port: bool,
     /// Whether the node has finished its work, and has not been ready since.
     pub(super) is_job: bool,
+    /// What an exit means, if a change of members or damaged files allow it.
+    pub(super) allowed_exit: Option<SelfExit>,
 }
 
 #[derive(Clone, Debug)]
@@ -74,6 +77,8 @@ pub(super) struct ProcessStatus {
     pub(super) version: Option<String>,
     /// Whether the process has exited and is about to be restarted.
     pub(super) will_restart: bool,
+    /// Why the node is down until the nemesis starts it, if it is.
+    pub(super) absence: Option<SelfExit>,
     pub(super) started_at: Instant,
     pub(super) past: NodePast,
 }
@@ -94,6 +99,7 @@ impl ProcessStatus {
             time_allowed: None,
             version: None,
             will_restart: false,
+            absence: None,
             started_at: Instant::now(),
             past: NodePast::default(),
         }

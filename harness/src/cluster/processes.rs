@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
-use tribunal_nemesis::context::HealDebt;
 use tribunal_nemesis::context::clocks::{ClockCoverage, ClockReading, Skew};
 use tribunal_nemesis::context::disk::Disk;
+use tribunal_nemesis::context::{HealDebt, NodeLifecycle};
 use tribunal_nemesis::fabric::Fabric;
 use tribunal_nemesis::fabric::switch::NodeNetwork;
 use tribunal_nemesis::{FaultRequirement, Pending, Processes};
@@ -123,6 +123,8 @@ impl Cluster {
             shares_directory: setup.target.hosting().shares_directory(setup.specs.len()),
             shared_mount: super::mount::SharedMount::default(),
             phase: watch::Sender::new(ClusterPhase::Running),
+            members: (setup.specs.first())
+                .and_then(|it| setup.target.system_shape(&it.options).members),
             target: setup.target,
             patience: setup.ready.min(patience),
             stamps: setup.stamps,
@@ -152,6 +154,10 @@ impl Cluster {
                 None => NodeLocation::on_loopback(&spawner, spec.listen),
             };
             let logs = NodeLogFiles::in_directory(&dir);
+            if context.is_spare(&spec) {
+                // A missing log would count as lost evidence, although the spare may never start.
+                logs.open_for_append().map_err(prepare)?;
+            }
             nodes.push(ClusterNode::new(spec, location, disk, logs, Arc::clone(&context)).into());
         }
         Ok(Arc::new(Self {
@@ -293,7 +299,7 @@ impl Cluster {
     }
 
     /// Looks up a node by name, with an error message that a fault can report.
-    fn require_node(&self, node: &str) -> Result<&Arc<ClusterNode>, String> {
+    pub(super) fn require_node(&self, node: &str) -> Result<&Arc<ClusterNode>, String> {
         self.find_node(node)
             .map_err(|name| ClusterError::UnknownNode(name).to_string())
     }
@@ -424,6 +430,10 @@ impl Processes for Cluster {
                 .await
                 .map_err(|e| e.to_string())
         })
+    }
+
+    fn lifecycle(&self) -> &dyn NodeLifecycle {
+        self
     }
 
     fn clock(&self, node: &str) -> Result<ClockReading, String> {

@@ -164,7 +164,13 @@ impl ClusterNode {
 
     pub(super) async fn query_status(&self) -> std::io::Result<Status> {
         let target = &self.context.target;
-        target.status_of(self.id(), self.location.probe).await
+        let mut status = target.status_of(self.id(), self.location.probe).await?;
+        // Other groups, and programs without `members`, may mean something else by that field.
+        let shape = self.context.members.as_ref();
+        if target.hosting().is_described() && !shape.is_some_and(|it| it.applies_to(self.id())) {
+            status.members = None;
+        }
+        Ok(status)
     }
 
     /// Describes the process that listens at the node's address, unless it belongs to the node.
@@ -197,7 +203,7 @@ impl ClusterNode {
 
     /// Waits until the node answers a fresh probe as ready. An earlier answer is not enough, since
     /// the node may have been partitioned after it. A service that has completed its work need not
-    /// answer.
+    /// answer, nor must an absent node.
     pub(super) async fn confirm_ready(&self) -> Result<(), ClusterError> {
         let mut status = self.status.subscribe();
         let settled = |status: &ProcessStatus| match status.pid {
@@ -208,7 +214,7 @@ impl ClusterNode {
         loop {
             let _ = status.wait_for(settled).await;
             let current = status.borrow_and_update().clone();
-            if current.past.is_job {
+            if current.past.is_job || current.absence.is_some() {
                 return Ok(());
             }
             if !settled(&current) {

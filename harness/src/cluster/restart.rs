@@ -59,16 +59,15 @@ impl ClusterNode {
             return;
         }
         let is_awaited = lifecycle.is_awaited(StartCondition::Completed);
-        let is_server = self.is_server(status);
-        let is_done = exit.success() && (is_awaited || (lifecycle.is_compose && !is_server));
+        let is_job = is_awaited || (lifecycle.is_compose && !self.is_server(status));
+        let is_done = exit.success() && is_job;
         // A node may legitimately exit on an injected disk error, so that exit does not count as a
         // crash. Normally, healing the fault restarts the node. If the fault was healed before the
         // exit, the node is restarted at once instead.
         if (has_disk_failed || log_at_stall.is_some()) && !is_done {
             status.state = NodeState::Killed;
             status.will_restart = status.termination.is_none() && self.is_disk_healthy();
-            if let Some(since) = log_at_stall {
-                let crash_lines = &self.logs.quote_crash_lines(since);
+            if let Some(crash_lines) = &log_at_stall.map(|it| self.logs.quote_crash_lines(it)) {
                 status.detail = StallExit { crash_lines }.to_string();
             }
             return;
@@ -77,6 +76,9 @@ impl ClusterNode {
         if is_crash(exit) {
             return;
         }
+        if let Some(reason) = status.past.allowed_exit.filter(|_| exit.code().is_some()) {
+            return self.mark_absent(status, reason);
+        }
         let may_restart = (lifecycle.restart).allows_restart(!exit.success(), status.past.attempts);
         let kind = match (is_done, may_restart) {
             (true, true) if !is_awaited => SelfExit::Repetition,
@@ -84,8 +86,8 @@ impl ClusterNode {
             (false, true) => SelfExit::Restart,
             (false, false) if lifecycle.is_optional_job() => SelfExit::OptionalFailure,
             (false, false) => {
-                if matches!(lifecycle.restart, RestartPolicy::OnFailure(Some(_))) && !exit.success()
-                {
+                let is_limited = matches!(lifecycle.restart, RestartPolicy::OnFailure(Some(_)));
+                if is_limited && !exit.success() {
                     status.exit += ", and its restart attempts are used up";
                 }
                 if is_awaited {
@@ -107,6 +109,17 @@ impl ClusterNode {
                 status.exit = kind.describe(&status.exit);
                 status.detail = self.logs.last_lines(status.log_start);
             }
+        }
+    }
+
+    /// Records that a node without a process stays down, as its last exit says.
+    pub(super) fn mark_absent(&self, status: &mut ProcessStatus, reason: SelfExit) {
+        (status.state, status.absence) = (NodeState::Stopped, Some(reason));
+        status.will_restart = false;
+        status.exit = reason.describe(&status.exit);
+        status.detail = self.logs.quote_crash_lines(status.log_start);
+        if status.detail.is_empty() && status.termination.is_none() {
+            status.detail = self.logs.last_lines(status.log_start);
         }
     }
 
@@ -132,7 +145,7 @@ impl ClusterNode {
                 () = cut_short => {}
             }
             let may_start = self.lifecycle.lock().await;
-            if self.status.borrow().past.starts != starts {
+            if self.status.borrow().past.starts != starts || self.is_absent() {
                 return;
             }
             if *may_start && *phase.borrow() != ClusterPhase::Closed {
@@ -153,7 +166,7 @@ impl ClusterNode {
         while !status.borrow().past.probation.is_zero() {
             self.confirm_ready().await?;
             let current = status.borrow_and_update().clone();
-            if current.past.is_job {
+            if current.past.is_job || current.absence.is_some() {
                 break;
             }
             tokio::select! {

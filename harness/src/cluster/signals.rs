@@ -53,7 +53,7 @@ impl ClusterNode {
         result
     }
 
-    async fn terminate_locked(&self, cause: TerminationCause) -> Result<String, String> {
+    pub(super) async fn terminate_locked(&self, cause: TerminationCause) -> Result<String, String> {
         let pid = self.pid()?;
         let mut status = self.status.subscribe();
         self.update_status(pid, |status| status.termination = Some(cause));

@@ -43,9 +43,14 @@ impl Cluster {
         }
         let limit = self.startup_limit(ready);
         let mut tasks = JoinSet::new();
-        for (index, node) in self.nodes.iter().enumerate() {
+        for (index, node) in self
+            .nodes
+            .iter()
+            .enumerate()
+            .filter(|(_, it)| !it.is_absent())
+        {
             // A node waits only for nodes before it, so the waits cannot form a cycle.
-            let before = self.nodes.iter().take(index);
+            let before = self.nodes.iter().take(index).filter(|it| !it.is_absent());
             let needed = before.filter(|other| target.starts_after(node.id(), other.id()));
             let needed: Vec<_> = needed.cloned().collect();
             if needed.is_empty() {

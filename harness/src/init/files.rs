@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 use std::path::Path;
 
 use clap::ValueEnum;
+use tribunal_results::template;
 use tribunal_workloads::CHOICES;
 
 use super::{FOLDER, GeneratedFile, GitSource, Language, NodeProgram, procfile, quote_for_yaml};
@@ -174,7 +175,21 @@ fn render_suite(options: &InitOptions<'_>, client_candidates: &[String]) -> Stri
             .replace("@CHOICES@", &workload_hints())
             .replace("@ADAPTER@", &adapter.join(", "));
     }
-    SUITE
+    let variables = options
+        .arguments
+        .iter()
+        .flat_map(|it| template::variables(it));
+    let is_cluster = { variables }.any(|it| it.starts_with("peers") || it.starts_with("cluster"));
+    let suite = match is_cluster {
+        true => {
+            (SUITE.replace(NODES, "  nodes: 3\n")).replace(
+                "      # The adapter sends",
+                &format!("{MEMBERS}      # The adapter sends"),
+            ) + ACTIONS
+        }
+        false => SUITE.to_owned(),
+    };
+    suite
         .replace("@COMMAND@", &render_command(options))
         .replace("@ENVIRONMENT@", &environment.unwrap_or_default())
         .replace("@CHOICES@", &workload_hints())
@@ -257,6 +272,29 @@ const GROUPS: &str = r#"      # The programs of the Procfile. Each has nodes of 
 /// The line of the suite template that sets the number of nodes. It is removed from suites with
 /// node groups, which set their own counts.
 const NODES: &str = "  nodes: 1          # if your server replicates, use 3 or 5\n";
+
+/// Target options that a cluster should get next.
+const MEMBERS: &str = r#"      # A status tells faults who leads and who is a member, and shows whether replicas catch up:
+      # {"role": "leader", "members": ["n1", "n2", "n3"], "applied": 17}
+      # status_http: { url: "http://{{node.addr}}/status" }
+      # With `members`, Tribunal adds, removes and replaces nodes. `join` starts a node without data.
+      # members:
+      #   add: [ctl, --server, "{{node.addr}}", add, "{{member.id}}", "{{member.addr}}"]
+      #   remove: [ctl, --server, "{{node.addr}}", remove, "{{member.id}}"]
+      #   join: [server, --listen, "{{node.addr}}", --data, "{{data_dir}}", --join, "{{members}}"]
+      # Short runs take snapshots only with a low threshold. Pass {{vary.snapshot}} to the server;
+      # a search tries each value.
+      # vary: { snapshot: [10000, 20] }
+"#;
+
+/// Follows the runs of a cluster's suite.
+const ACTIONS: &str = r#"  # What operators do to a cluster. A search combines these actions with faults.
+  # - name: operators
+  #   nemesis:
+  #     - auto
+  #     - { type: command, name: move-leader, nodes: leader, inject: [ctl, --server, "{{node.addr}}", move-leader] }
+  #     - { type: command, name: snapshot, inject: [ctl, --server, "{{node.addr}}", snapshot] }
+"#;
 
 const SUITE: &str = r#"# yaml-language-server: $schema=suite.schema.json
 #

@@ -1,13 +1,19 @@
 //! The gaps that no checker can see, because they follow from the plan.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use serde_json::Value as Json;
 use tribunal_nemesis::FaultRequirement;
+use tribunal_nemesis::fault::Requirement;
 use tribunal_nemesis::schedule::{FaultPlan, ScheduleStep};
 use tribunal_results::history::fault::Shortfall;
+use tribunal_results::history::fault_type::FaultType;
+use tribunal_results::history::operator::command_label;
 use tribunal_results::history::points::uncovered_figure;
+use tribunal_results::report::text::counted;
 use tribunal_results::text::join;
+use tribunal_results::verdict::attempts::AttemptTally;
 use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::verdict::gap_tally::FAULT_LIST;
 use tribunal_results::verdict::gates::GateOutcome;
@@ -65,6 +71,8 @@ pub(super) fn find_plan_gaps(
         evidence.faults_bitten.contains_key(fault)
     }));
     gaps.extend(find_unused_faults(plan, evidence));
+    gaps.extend(find_failed_work(plan, &AttemptTally::from_verdict(verdict)));
+    gaps.extend(find_fixed_members(plan));
     gaps.extend(find_skipped_steps(plan, evidence));
     gaps.extend(find_blind_failovers(plan, verdict));
     // A follower's refusal takes as much of this machine as a success.
@@ -78,6 +86,71 @@ pub(super) fn find_plan_gaps(
     }
     gaps
 }
+
+/// The commands and changes whose last try failed, and the commands that never ran.
+fn find_failed_work(plan: &Plan, tally: &AttemptTally) -> Vec<Gap> {
+    // Only what a run has chosen itself is retried after the last recovery.
+    let mut steps = plan.nemesis.schedule.iter();
+    let has_retries = !plan.nemesis.faults.is_empty() || steps.any(|it| it.drawn_fault().is_some());
+    let failed = tally.0.iter().filter_map(|(label, counts)| {
+        let (error, tries) = (
+            counts.last_error.as_ref()?,
+            counted(counts.failed, "attempt"),
+        );
+        let gap = match counts.last_ok {
+            None => Gap::new(
+                GapKind::UnusedFault,
+                format!("{label} never worked in {tries}: {error}"),
+            )
+            .required_if(has_retries),
+            Some(_) if !has_retries => return None,
+            Some(time) => {
+                let time = Duration::from_nanos(time);
+                let text = format!(
+                    "{label} worked until {time:.1?}, but not after the last recovery: {error}"
+                );
+                Gap::new(GapKind::Hazard, text)
+            }
+        };
+        Some(gap.with_subject(label))
+    });
+    let untried = plan
+        .command_labels()
+        .into_iter()
+        .filter(|it| !tally.0.contains_key(it));
+    // A run retries its random commands at the end, so these have found no node to run on.
+    let random = plan
+        .nemesis
+        .faults
+        .iter()
+        .filter(|it| it.fault_type() == FaultType::Command);
+    let random = BTreeSet::from_iter(random.map(|it| command_label(&it.options)));
+    let untried =
+        untried.map(|it| untried_command_gap(it.clone()).required_if(random.contains(&it)));
+    failed.chain(untried).collect()
+}
+
+pub(crate) fn untried_command_gap(label: String) -> Gap {
+    Gap::new(GapKind::UnusedFault, format!("{label} was not tried")).with_subject(label)
+}
+
+/// Says how to let `auto` change the members of a suite that describes such changes.
+pub(crate) fn find_fixed_members(plan: &Plan) -> Option<Gap> {
+    let is_listed = plan
+        .nemesis
+        .kinds()
+        .filter_map(|it| plan.nemesis.fault(it))
+        .any(|it| it.requires() == Some(Requirement::Members));
+    let shape = plan.shape().members?;
+    (plan.nemesis.has_auto_faults() && !shape.has_join() && !is_listed).then(|| {
+        Gap::new(GapKind::UnusedFault, "`auto` changes no members")
+            .with_subject(FIXED_MEMBERS)
+            .with_remedy("set `members.join` to the command of a node that joins without data")
+    })
+}
+
+/// The subject of the gap of [`find_fixed_members`].
+pub(crate) const FIXED_MEMBERS: &str = "members";
 
 /// Without a known leader, `fails-over` also holds if the step has struck a follower.
 fn find_blind_failovers(plan: &Plan, evidence: &Verdict) -> Option<Gap> {

@@ -16,10 +16,9 @@ use tribunal_targets::Target;
 use tribunal_targets::target::shape::Hosting;
 
 use super::context::RunContext;
-use super::node_names;
 use crate::judge::pass::PassSummary;
 use crate::program::secrets;
-use crate::suite::plan::Plan;
+use crate::suite::plan::{Plan, all_node_names};
 use crate::{record, suite};
 
 /// The link to the most recent run.
@@ -134,7 +133,7 @@ fn build_info(plan: &Plan, context: &RunContext, started: String, dir: &RunDir) 
             .map(str::to_owned)
             .collect(),
         seed: plan.seed,
-        nodes: node_names(plan),
+        nodes: all_node_names(plan),
         clients: plan.clients,
         time_ms: u64::try_from(plan.time.0.as_millis()).ok(),
         rate: Some(plan.rate),

@@ -25,7 +25,7 @@ use super::environment::ActiveRun;
 use super::node_names;
 use super::resources::RunningSystem;
 use crate::program::clock::nanos;
-use crate::suite::plan::{Plan, WorkloadType, client_nodes, nodes_of_group};
+use crate::suite::plan::{Plan, WorkloadType, client_nodes, nodes_of_group, spare_node};
 use crate::suite::seed;
 
 /// Letters and digits that are not easily confused.
@@ -54,6 +54,9 @@ pub(super) fn open_clients(
     let mut addresses: Vec<_> = nodes.iter().map(locate).collect::<Result<_, _>>()?;
     let (timeout, renews_lease) = (plan.timeout.0, plan.workload.settings().renews_lease);
     let (target, all_nodes) = (system.target.clone(), Arc::from(addresses.as_slice()));
+    let spare = spare_node(plan).map(NodeId::from);
+    let spare = spare.filter(|it| target.serves_clients(&plan.target.options, it));
+    addresses.extend(spare.as_ref().map(locate).transpose()?);
     let mut routes: BTreeMap<String, Vec<(usize, NodeId)>> = BTreeMap::new();
     for (operation, group) in plan.custom_options().iter().flat_map(CustomOptions::groups) {
         for node in nodes_of_group(plan, group) {
@@ -98,6 +101,7 @@ pub(super) fn open_clients(
         .map(|options| options.node_arguments())
         .unwrap_or_default();
     clients.routing.routes = routes;
+    clients.routing.spare = spare;
     clients.has_sessions = plan.workload.kind() == WorkloadType::Causal;
     clients.cluster = Some(Arc::clone(&system.cluster));
     Ok(clients)

@@ -20,7 +20,7 @@ use crate::judge::{self, Judgement};
 use crate::program::clock::RunClock;
 use crate::program::secrets::mask_secrets;
 use crate::record::logs::LogClock;
-use crate::suite::plan::{Plan, node_names};
+use crate::suite::plan::{Plan, all_node_names};
 use crate::suite::seed;
 
 pub(crate) struct LocalMachine;
@@ -58,7 +58,7 @@ impl LocalDeployment {
             trigger,
             ..
         } = startup;
-        let ids: Vec<NodeId> = node_names(plan).into_iter().map(Into::into).collect();
+        let ids: Vec<NodeId> = all_node_names(plan).into_iter().map(Into::into).collect();
         stalls
             .watch_disk(dir)
             .context("cannot monitor this machine for stalls")?;
@@ -144,7 +144,7 @@ impl Deployment for LocalDeployment {
 
 /// In the deterministic machine, a further thread would change what stored runs replay.
 fn start_log_clock(plan: &Plan, dir: &RunDir, clock: RunClock) -> anyhow::Result<Option<LogClock>> {
-    let start = || LogClock::start(dir, &node_names(plan), clock);
+    let start = || LogClock::start(dir, &all_node_names(plan), clock);
     plan.deterministic
         .is_none()
         .then(start)

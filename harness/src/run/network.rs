@@ -17,7 +17,7 @@ use super::environment::ActiveRun;
 use super::messages::{FabricJournal, LineJournal};
 use crate::cluster::{AddressBlock, ClusterSetup, ProcfsSocketOwners};
 use crate::program::clock::RunClock;
-use crate::suite::plan::Plan;
+use crate::suite::plan::{Plan, node_names};
 use crate::suite::seed;
 
 pub(super) struct RunNetwork {
@@ -235,7 +235,7 @@ fn node_specs(
             listen,
             advertised: one_address.then_some(reachable_at),
             peers: peers.collect::<anyhow::Result<_>>()?,
-            nodes: nodes.to_vec(),
+            nodes: node_names(plan).into_iter().map(Into::into).collect(),
             data: dir.node(id).join("data"),
             bug: plan.target.bug.clone(),
             options: plan.target.options.clone(),

@@ -27,7 +27,7 @@ use super::stalls::StallMonitor;
 use super::switch_trigger::SwitchTrigger;
 use crate::cluster::{Adapters, BypassMonitor, ChannelFindings, ClusterError, Nodes};
 use crate::program::clock::{RunClock, nanos};
-use crate::suite::plan::Plan;
+use crate::suite::plan::{Plan, all_node_names};
 use crate::suite::system_profile::is_peer_link;
 
 const FAULT_QUEUE_MAX: usize = 1024;
@@ -256,7 +256,7 @@ impl Recording {
         let origin = jiff::Timestamp::now()
             .strftime("%Y-%m-%dT%H:%M:%S%.6fZ")
             .to_string();
-        let mut header = JournalHeader::new(Some(origin), node_names(plan));
+        let mut header = JournalHeader::new(Some(origin), all_node_names(plan));
         header.assume = plan.assume();
         let recorder = Recorder::create(&dir.history(), &header, RunClock::start())
             .map_err(|e| anyhow::anyhow!("cannot create the history: {e}"))?;

@@ -322,6 +322,9 @@ pub(super) async fn run_load(
         let pace = (&*triggers, &**progress);
         *frozen = drive_clients(plan, pace, clients, generator, fail_fast, &stop).await;
         time_is_up.send_replace(true);
+        if frozen.is_none() && plan.has_operator_work() {
+            continue_while(|| !nemesis.is_finished(), clients, generator, &stop).await;
+        }
         match nemesis.await {
             // When `--fail-fast` pauses the nodes, it aborts the nemesis on purpose, so this is not
             // an error.
@@ -458,6 +461,21 @@ async fn drive_clients(
     progress.end_main_phase();
     drop(halted);
     fail_fast?.finish().await
+}
+
+/// Keeps the load running for a nemesis that waits for the system, which may need writes to advance.
+async fn continue_while(
+    is_waiting: impl Fn() -> bool,
+    clients: &mut ClientDriver,
+    generator: &mut dyn Generator,
+    stop: &watch::Receiver<bool>,
+) {
+    const POLL_INTERVAL: Duration = Duration::from_millis(50);
+    let start = tokio::time::Instant::now();
+    let overtime = || (start.elapsed() + POLL_INTERVAL) * u32::from(is_waiting());
+    clients
+        .run_for_at_least(Duration::ZERO, overtime, generator, &mut stop.clone())
+        .await;
 }
 
 /// Step 4: injects and heals faults until the time is up.

@@ -56,6 +56,7 @@ impl Plan {
                 .insert(operation.to_owned(), nodes_of_group(self, group));
         }
         policy.majority_of = liveness.majority.then(|| self.replicas());
+        policy.may_have_spares = self.shape().lists_members;
         policy.may_lack_majority = liveness.may_lack_majority;
         policy.wake_limit = liveness.wake_within.map(|it| nanos(it.0));
         policy
@@ -65,9 +66,9 @@ impl Plan {
         self.workload.settings().held_until
     }
 
-    /// The nodes of which any majority can serve; none if some do not vote, or lack a direct link.
+    /// The nodes whose members can serve in any majority; none if some lack a direct link.
     fn replicas(&self) -> Vec<NodeId> {
-        if self.topology.shape != TopologyShape::Mesh || self.shape().lists_members {
+        if self.topology.shape != TopologyShape::Mesh {
             return Vec::new();
         }
         node_names(self).into_iter().map(NodeId::from).collect()

@@ -27,6 +27,7 @@
 //! | `expand` | defaults and matrices → one draft per run |
 //! | `resolve` | draft → plan, checked, with `auto` replaced by faults |
 //! | `name`, `naming`, [`seed`] | names, selection and seeds |
+//! | `operators` | changes of members, and the commands of a suite |
 //! | `origin`, `setting` | which fields of a plan the user stated |
 //! | `system_profile`, `derive` | what was measured of a system, and the open fields that follow from it |
 //! | `reactions` | when a run may wait for the timers of a system |
@@ -62,6 +63,7 @@ mod load;
 mod locate;
 mod name;
 mod naming;
+mod operators;
 mod origin;
 mod overrides;
 pub mod plan;

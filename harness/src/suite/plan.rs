@@ -532,6 +532,19 @@ pub fn node_names(plan: &Plan) -> Vec<String> {
     names.unwrap_or_else(|| (1..=plan.nodes).map(|n| format!("n{n}")).collect())
 }
 
+/// The node that stays stopped until a fault adds it to the members.
+pub(crate) fn spare_node(plan: &Plan) -> Option<String> {
+    plan.shape().members?.spare(&node_names(plan))
+}
+
+/// [`node_names`], followed by the spare.
+pub(crate) fn all_node_names(plan: &Plan) -> Vec<String> {
+    node_names(plan)
+        .into_iter()
+        .chain(spare_node(plan))
+        .collect()
+}
+
 pub(super) fn workload_context(plan: &Plan, available: Vec<OperationKind>) -> WorkloadContext {
     WorkloadContext {
         clients: plan.clients,

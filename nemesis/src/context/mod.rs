@@ -6,9 +6,12 @@ pub mod disk;
 pub(crate) mod fake;
 #[doc(hidden)]
 mod holders;
+pub(crate) mod members;
 
 #[doc(hidden)]
 pub use holders::{HolderAction, HolderControl};
+#[doc(hidden)]
+pub use members::NodeLifecycle;
 
 earlier_names!(context);
 
@@ -102,6 +105,11 @@ impl FaultContext {
     pub(crate) fn wait_limit(&self) -> Duration {
         let ready = lock_mutex(&self.tasks.0).ready;
         ready.max(self.recovery).max(WAIT_MIN)
+    }
+
+    pub(crate) fn is_interrupted(&self) -> bool {
+        let state = lock_mutex(&self.tasks.0);
+        state.interrupt.as_ref().is_some_and(|it| *it.borrow())
     }
 
     /// Awaits `work` for up to `limit`, and for up to `grace` once the run is interrupted. The error
@@ -229,6 +237,11 @@ pub trait Processes: Send + Sync {
         node: &'a NodeId,
         change: &'a MemberChange,
     ) -> Pending<'a, Result<(), String>>;
+
+    #[doc(hidden)]
+    fn lifecycle(&self) -> &dyn NodeLifecycle {
+        &()
+    }
 
     /// Reads the state of the clocks of the node's process.
     fn clock(&self, node: &str) -> Result<clocks::ClockReading, String> {
@@ -492,6 +505,10 @@ async fn query_roles_within(context: &FaultContext, limit: Duration) -> (Cluster
         .leaders
         .sort_by_key(|node| std::cmp::Reverse(follower_count(node)));
     roles.members = roles.leaders.iter().find_map(|node| members.remove(node));
+    let is_valid =
+        |it: &&Vec<NodeId>| !it.is_empty() && it.iter().all(|it| context.nodes.contains(it));
+    let (reported, founders) = (roles.members.as_ref().filter(is_valid), context.founders());
+    context.with_roster(|it| it.current = reported.cloned().or(it.current.take()).or(founders));
     let inside = context.clients.inside();
     roles
         .holders
@@ -510,7 +527,9 @@ pub struct FaultTasks(Arc<Mutex<FaultTaskState>>);
 struct FaultTaskState {
     ready: Duration,
     interrupt: Option<watch::Receiver<bool>>,
-    has_changed_members: bool,
+    roster: members::Roster,
+    /// Held during each change of members.
+    member_turn: Arc<tokio::sync::Mutex<()>>,
     tasks: BTreeMap<NodeId, FaultTask>,
     pending_heals: Vec<HealDebt>,
     file_points: Arc<disk::points::FilePoints>,
@@ -544,12 +563,8 @@ impl FaultTasks {
         lock_mutex(&self.0).tasks.insert(node.clone(), task);
     }
 
-    pub(crate) fn note_member_change(&self) {
-        lock_mutex(&self.0).has_changed_members = true;
-    }
-
-    pub(crate) fn has_changed_members(&self) -> bool {
-        lock_mutex(&self.0).has_changed_members
+    pub(crate) fn member_turn(&self) -> Arc<tokio::sync::Mutex<()>> {
+        Arc::clone(&lock_mutex(&self.0).member_turn)
     }
 
     pub(crate) fn hold_points(&self) -> Arc<disk::holds::HoldPoints> {

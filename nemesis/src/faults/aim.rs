@@ -14,6 +14,13 @@ use tribunal_targets::custom::command::groups::group_of;
 
 use crate::context::FaultContext;
 
+/// The role that lists of nodes may name for the current leader.
+#[doc(hidden)]
+pub const LEADER: &str = "leader";
+/// The role that lists of nodes may name for the spares and the removed nodes.
+#[doc(hidden)]
+pub const NON_MEMBERS: &str = "non-members";
+
 /// Selects the nodes into which a fault is injected. A suite specifies a selector such as `leader`,
 /// a node group such as `store`, a selector within a group such as `one of store`, or a list of
 /// nodes and groups. A selector's name keeps its meaning even if a group has that name; such a group
@@ -53,6 +60,21 @@ pub(super) fn resolve_node_or_group(name: &str, nodes: &[NodeId]) -> Vec<NodeId>
     })
 }
 
+/// Like [`resolve_node_or_group`], but a name that no node or group has may be a role.
+pub(super) fn resolve_name(name: &str, context: &FaultContext) -> Vec<NodeId> {
+    let (named, voters) = (
+        resolve_node_or_group(name, &context.nodes),
+        context.voters(),
+    );
+    let leader = context.roles.leaders.iter().find(|it| voters.contains(it));
+    match name {
+        _ if !named.is_empty() => named,
+        LEADER => leader.into_iter().cloned().collect(),
+        NON_MEMBERS => filter_nodes(&context.nodes, |node| !voters.contains(node)),
+        _ => named,
+    }
+}
+
 /// The largest number of nodes out of `n` that is less than half.
 pub fn minority(node_count: usize) -> usize {
     node_count.saturating_sub(1) / 2
@@ -78,7 +100,7 @@ const SELECTOR_HELP: &str = "Selects nodes when a fault is injected: `one`, `min
     `majority` (the smallest), `all`, `random` (from one node up to a minority), `leader`, \
     `followers`, or `holder` (the nodes through which a lock is held). `one of store` selects within \
     the group `store`, `one of followers` among the followers, and `store` alone means `random of store`. A list such as `[n1, store]` \
-    selects all of these nodes and groups.";
+    selects all of these nodes and groups; it may also name `leader` and `non-members`.";
 
 fn selector_schema(_: &mut SchemaGenerator) -> Schema {
     let names = NAMED.each_ref().map(|(name, _)| *name);
@@ -105,6 +127,17 @@ impl NodeSelector {
         };
         (Self::Followers.keyword() == Some(group) && resolve_node_or_group(group, nodes).is_empty())
             .then_some(selector)
+    }
+
+    /// Whether it promises at most a minority, without saying which nodes.
+    pub(super) fn is_within_minority(&self) -> bool {
+        match self {
+            Self::Of(selector, _) => selector.is_within_minority(),
+            _ => matches!(
+                self,
+                Self::One | Self::Minority | Self::Random | Self::Leader
+            ),
+        }
     }
 
     /// Its shortest form in a suite.
@@ -143,12 +176,21 @@ impl NodeSelector {
             return selector.choose(&group_context, &candidates, rng);
         }
         let roles = &context.roles;
-        let n = context.nodes.len();
+        let voters = context.voters();
+        let n = voters.len();
+        if let Self::Given(names) = self {
+            let named = Vec::from_iter(names.iter().flat_map(|it| resolve_name(it, context)));
+            return filter_nodes(candidates, |node| named.contains(node));
+        }
+        let counts_votes = matches!(self, Self::Minority | Self::Majority | Self::Followers);
+        let candidates = &filter_nodes(candidates, |node| {
+            !context.is_absent(node) && (!counts_votes || voters.contains(node))
+        });
         let size = match self {
             Self::One => 1,
             Self::Minority => minority(n).max(1),
             Self::Majority => majority(n),
-            Self::All => n,
+            Self::All | Self::Given(_) => candidates.len(),
             Self::Random | Self::Of(..) => rng.random_range(1..=minority(n).max(1)),
             Self::Leader => {
                 // `leaders` is sorted by number of followers, so the first match is the best.
@@ -166,7 +208,6 @@ impl NodeSelector {
                     candidates.contains(node) && roles.holders.contains(node)
                 });
             }
-            Self::Given(names) => return resolve_names(names, candidates),
         };
         // If there are fewer candidates than `size`, all of them are chosen.
         let mut chosen = shuffled(candidates, rng);
@@ -181,7 +222,13 @@ impl NodeSelector {
             Self::Of(_, group) if self.among_followers(nodes).is_none() => {
                 resolve_node_or_group(group, nodes)
             }
-            Self::Given(names) => resolve_names(names, nodes),
+            Self::Given(names)
+                if !names
+                    .iter()
+                    .any(|it| [LEADER, NON_MEMBERS].contains(&&**it)) =>
+            {
+                resolve_names(names, nodes)
+            }
             _ => nodes.to_vec(),
         }
     }

@@ -156,9 +156,7 @@ pub async fn heal_all(context: &FaultContext) -> Vec<String> {
         problems.extend(context.run_pending_heals(token).await);
     }
     // Restore the members last, because a membership change needs a working cluster with a leader.
-    if let Some(members) = &context.members
-        && let Err(problem) = members::change(context, members).await
-    {
+    if let Err(problem) = members::restore(context).await {
         problems.push(format!(
             "cannot restore the original cluster members: {problem}"
         ));

@@ -8,7 +8,8 @@
 //!
 //! A [`DisruptionBudget`] limits how many nodes are unavailable at the same time. A fault that
 //! would exceed the budget waits until enough nodes are healed. A fault that exceeds the budget
-//! even on its own is refused.
+//! even on its own is refused. Only members count, and one that is absent, damaged or still joining
+//! is unavailable. A change of members conflicts only with another change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -22,7 +23,7 @@ use tribunal_results::history::endpoint::group_name;
 use tribunal_results::text::join;
 
 use crate::context::FaultContext;
-use crate::fault::{Fault, Injection, InjectionChooser};
+use crate::fault::{Fault, Injection, InjectionChooser, Requirement};
 use crate::faults::aim;
 use crate::faults::network::SHARED;
 use crate::lock_mutex;
@@ -78,6 +79,9 @@ pub(super) struct FaultClaim {
     disabled: BTreeSet<NodeId>,
     /// The nodes to which the budget applies.
     members: Vec<NodeId>,
+    /// The nodes that are unavailable without any fault.
+    impaired: Vec<NodeId>,
+    is_change: bool,
 }
 
 impl FaultClaim {
@@ -86,8 +90,12 @@ impl FaultClaim {
         // A link fault reserves only links, so a process fault can still be injected into the nodes
         // at their ends.
         let on_links = !injection.links.is_empty();
+        let is_change = fault.requires() == Some(Requirement::Members);
+        let disabled = BTreeSet::from_iter(fault.disables(injection, context));
+        let (mut members, voters) = (context.nodes.clone(), context.voters());
+        members.retain(|node| voters.contains(node) || (is_change && disabled.contains(node)));
         Self {
-            nodes: if on_links || fault.is_action(injection) {
+            nodes: if on_links || is_change || fault.is_action(injection) {
                 Vec::new()
             } else {
                 injection.nodes.clone()
@@ -99,15 +107,26 @@ impl FaultClaim {
                 fault.shares_nodes()
             },
             links: injection.links.clone(),
-            disabled: fault.disables(injection, context).into_iter().collect(),
-            members: context.nodes.clone(),
+            disabled,
+            members,
+            impaired: context.impaired_nodes(),
+            is_change,
         }
+    }
+
+    /// The members that are unavailable if this fault joins those that disable `others`.
+    fn unavailable<'a>(&'a self, others: impl IntoIterator<Item = &'a NodeId>) -> BTreeSet<NodeId> {
+        let all = self.disabled.iter().chain(&self.impaired).chain(others);
+        all.filter(|it| self.members.contains(it))
+            .cloned()
+            .collect()
     }
 
     fn conflicts_with(&self, other: &Self) -> bool {
         let overlaps = self.nodes.iter().any(|node| other.nodes.contains(node))
             || self.links.iter().any(|link| other.links.contains(link));
-        overlaps && (self.fault == other.fault || !(self.is_shared || other.is_shared))
+        (overlaps && (self.fault == other.fault || !(self.is_shared || other.is_shared)))
+            || (self.is_change && other.is_change)
     }
 }
 
@@ -147,7 +166,7 @@ impl FaultAdmission {
         *lock_mutex(&self.budget) = budget;
     }
 
-    /// Makes a fault draw again if its victims are too many for one group.
+    /// Makes a fault draw again if its victims are too many for one group, or beside impaired nodes.
     pub(super) fn spare_quorums(
         &self,
         fault: &'static dyn Fault,
@@ -158,13 +177,12 @@ impl FaultAdmission {
         Arc::new(move |context, rng| {
             let fits = |injection: &Injection| {
                 let claim = FaultClaim::new(fault, injection, context);
-                budget.fits_each_group(&claim.disabled, &claim.members)
+                budget.fits_each_group(&claim.unavailable([]), &claim.members)
             };
             let first = choose(context, rng)?;
-            if budget.is_default()
-                || context.nodes.iter().all(|it| group_name(it).is_empty())
-                || fits(&first)
-            {
+            let is_uniform = context.nodes.iter().all(|it| group_name(it).is_empty())
+                && context.impaired_nodes().is_empty();
+            if budget.is_default() || is_uniform || fits(&first) {
                 return Ok(first);
             }
             Ok((0..DRAWS_MAX)
@@ -207,8 +225,17 @@ impl FaultAdmission {
     ) -> AdmissionOutcome {
         let budget = *lock_mutex(&self.budget);
         let max_disabled = budget.max_unavailable(claim.members.len());
-        if claim.disabled.len() > max_disabled {
-            let names = join(&claim.disabled, ",");
+        let is_harmless = !claim.disabled.iter().any(|it| claim.members.contains(it));
+        let alone = claim.unavailable([]);
+        // A single fault that the suite aims at most of a group is what it asks for.
+        let is_excessive = |nodes: &BTreeSet<NodeId>| {
+            !is_harmless
+                && (nodes.len() > max_disabled
+                    || (!nodes.is_subset(&claim.disabled)
+                        && !budget.fits_each_group(nodes, &claim.members)))
+        };
+        if is_excessive(&alone) {
+            let names = join(&alone, ",");
             return AdmissionOutcome::Refused(format!(
                 "{names} would be unavailable at the same time, but the budget allows at most \
                  {max_disabled} unavailable node(s)"
@@ -225,13 +252,8 @@ impl FaultAdmission {
             has_conflict = true;
         }
         // Count the union: a node that two faults disable is unavailable only once.
-        let mut disabled = claim.disabled.clone();
-        disabled.extend(entries.iter().flat_map(|e| e.claim.disabled.clone()));
-        // A single fault that the suite aims at most of a group is what it asks for.
-        let breaks_quorum = disabled != claim.disabled
-            && !claim.disabled.is_empty()
-            && !budget.fits_each_group(&disabled, &claim.members);
-        if has_conflict || breaks_quorum || disabled.len() > max_disabled {
+        let disabled = claim.unavailable(entries.iter().flat_map(|it| &it.claim.disabled));
+        if has_conflict || is_excessive(&disabled) {
             return AdmissionOutcome::Retry;
         }
         let must_end = false;
@@ -260,6 +282,23 @@ impl FaultAdmission {
         let must_end_now =
             |entries: &Vec<AdmittedFault>| entries.iter().any(|e| e.id == id && e.must_end);
         let _ = self.entries.subscribe().wait_for(must_end_now).await;
+    }
+
+    /// Sets the nodes that an admitted change of members disables, once the budget has room for them.
+    pub(super) async fn set_disabled(&self, id: u64, nodes: &[NodeId]) {
+        let is_free = nodes.is_empty() || lock_mutex(&self.budget).is_default();
+        let has_room = |entries: &Vec<AdmittedFault>| {
+            is_free
+                || entries
+                    .iter()
+                    .all(|it| it.id == id || it.claim.disabled.is_empty())
+        };
+        let _ = self.entries.subscribe().wait_for(has_room).await;
+        self.entries.send_modify(|entries| {
+            for entry in entries.iter_mut().filter(|it| it.id == id) {
+                entry.claim.disabled = nodes.iter().cloned().collect();
+            }
+        });
     }
 
     pub(super) fn release_claim(&self, id: u64) {
@@ -339,6 +378,40 @@ mod tests {
         assert!(!shared.conflicts_with(&partition) && !partition.conflicts_with(&shared));
     }
 
+    #[test]
+    fn only_members_count_and_an_impaired_one_uses_up_the_minority() {
+        let names = |text: &str| Vec::from_iter(text.split_whitespace().map(NodeId::from));
+        for (victims, impaired, is_admitted) in [
+            ("n1 n2", "", false),
+            ("n1 n4 n5", "", true),
+            ("n1", "n2", false),
+            ("n2", "n2", true),
+            ("n1", "n4", true),
+            ("n4", "n1 n2", true),
+        ] {
+            let claim = FaultClaim {
+                nodes: names(victims),
+                fault: "kill",
+                is_shared: false,
+                links: Vec::new(),
+                disabled: names(victims).into_iter().collect(),
+                members: names("n1 n2 n3"),
+                impaired: names(impaired),
+                is_change: false,
+            };
+            let outcome = FaultAdmission::new(DisruptionBudget::Minority).try_admit(
+                &mut Vec::new(),
+                0,
+                claim,
+            );
+            assert_eq!(
+                outcome == AdmissionOutcome::Admitted,
+                is_admitted,
+                "{victims} beside {impaired}"
+            );
+        }
+    }
+
     #[tokio::test]
     async fn a_group_keeps_its_quorum_until_a_healed_node_is_ready() {
         let kill = |node: &str| FaultClaim {
@@ -350,6 +423,8 @@ mod tests {
             members: ["db.n1", "db.n2", "db.n3", "web.n1", "web.n2"]
                 .map(NodeId::from)
                 .into(),
+            impaired: Vec::new(),
+            is_change: false,
         };
         for (other, must_wait) in [("db.n2", true), ("web.n1", false)] {
             let admission = FaultAdmission::new(DisruptionBudget::Minority);

@@ -1,5 +1,7 @@
-//! Runs the faults of a plan, and reports each of their phases. `steps` waits for the events of a step.
+//! Runs the faults of a plan, and reports each of their phases. `steps` waits for the events of a step,
+//! and `retries` gives the operator's work that has failed another chance.
 
+mod retries;
 mod steps;
 
 use std::collections::BTreeSet;
@@ -9,11 +11,14 @@ use std::time::Duration;
 
 use rand::{RngExt as _, SeedableRng as _};
 use rand_pcg::Pcg64Mcg;
+use serde_json::json;
 use tokio::sync::{Mutex, OwnedRwLockWriteGuard, RwLock, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
-use tribunal_results::{FaultEvent, FaultPhase};
+use tribunal_results::history::operator::KnownMembers;
+use tribunal_results::{FaultEvent, FaultPhase, NodeId};
 
+use self::retries::FailedWork;
 use self::steps::{RunningStep, StepProgress};
 use super::NemesisPlan;
 use super::admission::{AdmissionOutcome, FaultAdmission, FaultClaim, RecoveringNodes};
@@ -28,7 +33,8 @@ use super::timeline::PendingStrike;
 use super::triggers::{FaultPermit, NemesisChange, StepTriggers};
 use crate::context::FaultContext;
 use crate::fault::{
-    AimedFault, Fault, HealOutcome, Injection, InjectionChooser, InjectionOutcome, Strike,
+    AimedFault, Fault, HealOutcome, Injection, InjectionChooser, InjectionOutcome, Requirement,
+    Strike,
 };
 use crate::faults::process::add_shortfall;
 use crate::points::{AimSettings, SERVING_TIME_MAX};
@@ -80,7 +86,7 @@ pub async fn conduct(
             tasks.spawn(Arc::clone(&runner).run_random_faults(mix, changes.clone(), stop.clone()));
         }
         if !wait_for_plan_change(&mut tasks, &mut changes).await {
-            return;
+            return runner.retry_failed_work().await;
         }
         mix = Arc::new(runner.apply_plan_change(&mix, changes.borrow_and_update().as_ref()));
     }
@@ -115,6 +121,7 @@ async fn wait_for_plan_change(tasks: &mut JoinSet<()>, changes: &mut NemesisChan
 
 type NemesisChanges = watch::Receiver<Option<NemesisChange>>;
 
+#[derive(Clone)]
 pub(super) enum InjectionSource {
     /// A recorded injection.
     Given(Injection),
@@ -140,6 +147,7 @@ pub(super) struct NemesisRunner {
     triggers: Arc<StepTriggers>,
     admission: FaultAdmission,
     recovering: RecoveringNodes,
+    failed: FailedWork,
     progress: Vec<watch::Sender<StepProgress>>,
     /// Random faults would end a fault that waits for the system, or hide the reaction. So each of them
     /// holds a read lock, and the waiting steps share the write lock.
@@ -163,6 +171,7 @@ impl NemesisRunner {
             triggers,
             admission: FaultAdmission::new(plan.budget),
             recovering: RecoveringNodes::default(),
+            failed: FailedWork::new(plan, seed),
             progress: plan
                 .schedule
                 .iter()
@@ -302,7 +311,7 @@ impl NemesisRunner {
             is_healed_at_once: hold < INSTANT_HOLD_MAX,
             is_cheap: fault.as_aimed().and_then(AimedFault::burst).is_some(),
         };
-        let (resolved, id, permit) = self.choose_and_admit(fault, source, id, stop).await?;
+        let (resolved, id, permit) = self.choose_and_admit(fault, &source, id, stop).await?;
         let Some(strike) = self.prepare_strike(fault, resolved, settings, stop).await else {
             self.admission.release_claim(id);
             return None;
@@ -311,13 +320,15 @@ impl NemesisRunner {
             .waits_for_effect()
             .then(|| self.triggers.timeline.stop_clock());
         let mut observer = TrafficObserver::new(&self.context.fabric, &self.report);
-        let (injection, injected) = self.inject(fault, id, strike, pending).await;
+        let injecting = self.inject(fault, id, strike, pending);
+        let (injection, injected) = self.run_change(fault, id, &[], injecting).await;
         let injection = injection.as_ref();
         let event = event_before_inject(fault, id, injection);
         let is_active = injected.is_active();
         let is_skipped = matches!(injected, InjectionOutcome::Skipped(_));
-        self.report_event(event_after_inject(&event, injection, injected))
-            .await;
+        let injected = event_after_inject(&event, injection, injected);
+        self.failed.note(fault, &source, &injected);
+        self.report_event(injected).await;
         if let Some(injection) = injection.filter(|_| is_active) {
             observer.begin_hold(&event);
             let held = self.keep_active(fault, injection, id, hold, step.as_mut());
@@ -325,16 +336,8 @@ impl NemesisRunner {
         }
         let shortfall = step.as_mut().and_then(RunningStep::end_wait);
         self.report_event(observer.into_heal_event(&event)).await;
-        // Heal skipped faults too: their injection may have been interrupted halfway.
-        let mut healed = match injection {
-            Some(injection) => heal_with_timeout(fault, injection, &self.context).await,
-            None => HealOutcome::default(),
-        };
+        let mut healed = self.heal(fault, id, injection, is_skipped).await;
         shortfall.inspect(|text| add_shortfall(&mut healed.proof, text));
-        if let Some(injection) = injection.filter(|_| !is_skipped) {
-            let disabled = fault.disables(injection, &self.context);
-            self.recovering.track_recovery(&disabled, &self.context);
-        }
         // Release the fault's nodes and links only after healing, so that no other fault starts on
         // a node that is still affected.
         self.admission.release_claim(id);
@@ -352,6 +355,50 @@ impl NemesisRunner {
             return None;
         }
         Some(healed.bit)
+    }
+
+    /// Heals skipped faults too: their injection may have been interrupted halfway.
+    async fn heal(
+        &self,
+        fault: &'static dyn Fault,
+        id: u64,
+        injection: Option<&Injection>,
+        is_skipped: bool,
+    ) -> HealOutcome {
+        let Some(injection) = injection else {
+            return HealOutcome::default();
+        };
+        let disabled = fault.disables(injection, &self.context);
+        let healing = heal_with_timeout(fault, injection, &self.context);
+        let healed = self.run_change(fault, id, &disabled, healing).await;
+        if !is_skipped {
+            self.recovering.track_recovery(&disabled, &self.context);
+        }
+        healed
+    }
+
+    /// Runs the injection or the heal of a fault. A change of members counts against the budget only meanwhile,
+    /// for which it claims `nodes` again. Like other steps that wait for the system, it postpones the later ones.
+    async fn run_change<T>(
+        &self,
+        fault: &dyn Fault,
+        id: u64,
+        nodes: &[NodeId],
+        work: impl Future<Output = T>,
+    ) -> T {
+        if fault.requires() != Some(Requirement::Members) {
+            return work.await;
+        }
+        if !nodes.is_empty() {
+            self.admission.set_disabled(id, nodes).await;
+        }
+        let step = self.plan.schedule.get(id as usize);
+        let _clock = step
+            .filter(|it| it.has_await())
+            .map(|_| self.triggers.timeline.stop_clock());
+        let output = work.await;
+        self.admission.set_disabled(id, &[]).await;
+        output
     }
 
     fn follows_event(&self, step: u64) -> bool {
@@ -429,9 +476,13 @@ impl NemesisRunner {
     ) -> (Option<Injection>, InjectionOutcome) {
         pending.iter().for_each(PendingStrike::begin_strike);
         self.context.end_warm_up();
+        self.context.end_stale_excuses();
         let injection = strike.as_ref().ok().map(|strike| &strike.injection);
-        self.report_event(event_before_inject(fault, id, injection))
-            .await;
+        let mut event = event_before_inject(fault, id, injection);
+        if let Some(members) = self.context.current_members() {
+            event.proof = json!(KnownMembers { members });
+        }
+        self.report_event(event).await;
         let strike = match strike {
             Ok(strike) => strike,
             Err(reason) => return (None, InjectionOutcome::Skipped(reason)),
@@ -453,7 +504,7 @@ impl NemesisRunner {
     async fn choose_and_admit(
         &self,
         fault: &'static dyn Fault,
-        source: InjectionSource,
+        source: &InjectionSource,
         id: Option<u64>,
         stop: &mut watch::Receiver<bool>,
     ) -> Option<(Result<Injection, String>, u64, Option<FaultPermit<'_>>)> {
@@ -461,7 +512,7 @@ impl NemesisRunner {
         loop {
             // Choose again after each wait, since roles and running nodes may have changed. The RNG
             // is cloned, so that the number of retries does not affect the choice.
-            let injection = match &source {
+            let injection = match source {
                 InjectionSource::Given(injection) => Ok(injection.clone()),
                 InjectionSource::Drawn(choose, rng) => {
                     choose_with_timeout(

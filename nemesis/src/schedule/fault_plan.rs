@@ -90,6 +90,7 @@ pub enum FaultSetting {
     Startup(HumanDuration),
     Requests(&'static str),
     Waiter(bool),
+    Down(bool),
     AutoLacks(Vec<&'static str>),
 }
 

@@ -105,6 +105,13 @@ impl NemesisPlan {
         let allowed = self.budget.max_unavailable(nodes.len());
         let mut result = Ok(());
         for attempt in 0..ATTEMPTS {
+            // Half of the attempts have a node that is no member.
+            let has_spare = attempt % 2 == 1 && !conditions.lacks.contains(&Requirement::Members);
+            let members = nodes
+                .split_last()
+                .filter(|_| has_spare)
+                .map(|it| it.1.to_vec());
+            context.with_roster(|it| it.current = members);
             let mut rng = stream(attempt, &["rehearsal"]);
             result = choose(&context, &mut rng).and_then(|injection| {
                 match fault.disables(&injection, &context).len() > allowed {

@@ -127,8 +127,8 @@ pub enum NodeState {
     Died,
     /// The node did not become ready after all faults were healed, which is a violation.
     Unresponsive,
-    /// The controller stopped the node at the end of the run, or a Compose service exited as its
-    /// settings allow. The event's detail then says so.
+    /// The controller stopped the node at the end of the run, or the node exited as its settings
+    /// or a change of members allow. The event's detail then says so.
     Stopped,
 }
 
@@ -215,8 +215,8 @@ impl fmt::Display for StallExit<'_> {
     }
 }
 
-/// An exit of a Compose service that its settings allow. It is recorded as [`NodeState::Stopped`]
-/// with a prefix in the detail, so that earlier releases can read the history.
+/// An exit that a service's settings or a fault allow. It is recorded as [`NodeState::Stopped`] with
+/// a prefix in the detail, so that earlier releases can read the history.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SelfExit {
@@ -228,6 +228,12 @@ pub enum SelfExit {
     Repetition,
     /// The service has failed to do work that no other service requires, and stays down.
     OptionalFailure,
+    /// The node was asked to leave the cluster, or is no member.
+    Removal,
+    /// The node has not managed to join the cluster.
+    FailedJoin,
+    /// The node does not run with its damaged files.
+    Refusal,
 }
 
 impl SelfExit {
@@ -237,6 +243,9 @@ impl SelfExit {
             Self::Completion => "completed: ",
             Self::Repetition => "completed, will restart: ",
             Self::OptionalFailure => "failed, but is optional: ",
+            Self::Removal => "left the cluster: ",
+            Self::FailedJoin => "did not join: ",
+            Self::Refusal => "refused its damaged files: ",
         }
     }
 
@@ -247,6 +256,9 @@ impl SelfExit {
             Self::Completion,
             Self::Repetition,
             Self::OptionalFailure,
+            Self::Removal,
+            Self::FailedJoin,
+            Self::Refusal,
         ];
         let kind = all
             .into_iter()
@@ -257,6 +269,11 @@ impl SelfExit {
     /// The start of the event's detail, given the exit status.
     pub fn describe(self, exit_status: &str) -> String {
         format!("{}{exit_status}", self.prefix())
+    }
+
+    /// Whether the node is *absent*: it owes nothing until the nemesis starts it again.
+    pub fn is_absence(self) -> bool {
+        matches!(self, Self::Removal | Self::FailedJoin | Self::Refusal)
     }
 
     /// Whether the service is started again.

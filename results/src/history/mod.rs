@@ -23,6 +23,8 @@ pub mod journal;
 pub mod long;
 pub mod message;
 #[doc(hidden)]
+pub mod operator;
+#[doc(hidden)]
 pub mod points;
 #[doc(hidden)]
 pub mod replica;

@@ -1,6 +1,6 @@
 //! The positions and state hashes that replicas report, as stored in `replicas.jsonl`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
@@ -101,13 +101,26 @@ impl ReplicaRound {
             let reports: Vec<&ReplicaReport> =
                 group.iter().filter_map(|(_, report)| *report).collect();
             let highest = reports.iter().filter_map(|report| report.applied).max();
-            for report in reports.iter().filter(|report| report.applied == highest) {
-                if let Some(members) = &report.members {
-                    group.retain(|(node, _)| members.contains(node));
-                }
-            }
+            let advanced = reports.iter().filter(|report| report.applied == highest);
+            let lists = Vec::from_iter(advanced.filter_map(|report| report.members.as_ref()));
+            group.retain(|(node, _)| lists.is_empty() || lists.iter().any(|it| it.contains(node)));
         }
         groups.into_values().collect()
+    }
+
+    /// Two members at the same position whose lists of members differ.
+    pub fn find_disagreement(&self) -> Option<[(&NodeId, BTreeSet<&NodeId>); 2]> {
+        self.members_by_group().into_iter().find_map(|group| {
+            let views = Vec::from_iter(group.into_iter().filter_map(|(node, report)| {
+                let members = BTreeSet::from_iter(report?.members.as_ref()?);
+                Some((report?.applied, node, members))
+            }));
+            let (applied, node, members) = views.iter().max_by_key(|it| it.0)?;
+            let other = views
+                .iter()
+                .find(|it| it.0 == *applied && it.2 != *members)?;
+            Some([(other.1, other.2.clone()), (*node, members.clone())])
+        })
     }
 
     /// Whether all members of each group answered, and any hashes of theirs can be compared.

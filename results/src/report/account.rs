@@ -319,6 +319,10 @@ fn describe_heal(fault: &FaultSpan, history: &History) -> Option<(Nanos, String)
         let ending = if nodes.len() == 1 { "s" } else { "" };
         format!("{} {verb}{ending}", crate::text::join(nodes, ", "))
     };
+    if kind.has(FaultEffect::ChangesVoters) && !kind.has(FaultEffect::LosesData) {
+        return (fault.shortfall().is_none())
+            .then(|| (to, "the first members are restored".into()));
+    }
     let starts = history.node_events().iter().filter(|(time, it)| {
         (fault.from..=to).contains(time)
             && it.state == NodeState::Starting

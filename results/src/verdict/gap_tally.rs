@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::attempts::AttemptTally;
 use super::gap::{Gap, GapKind, sort_gaps};
 use super::outages::{Outage, Outages};
 use super::{ResultClass, RunVerdict};
@@ -33,6 +34,8 @@ pub struct GapTally {
     passed: u64,
     /// For each planned fault, the number of decided runs in which it took effect.
     faults: BTreeMap<String, u64>,
+    /// Whether each command and change that was tried has ever worked, by its label.
+    attempts: BTreeMap<String, bool>,
     /// The runs that passed with a hold beyond the lease.
     long_holds: u64,
     /// What the faults did in the runs that were decided.
@@ -74,6 +77,16 @@ impl GapTally {
     /// Whether the fault took effect in a run that was decided.
     pub fn has_tested(&self, fault: &str) -> bool {
         self.faults.get(fault).is_some_and(|runs| *runs > 0)
+    }
+
+    /// Whether a run has tried the command with this label, or has said that it did not.
+    #[doc(hidden)]
+    pub fn mentions(&self, label: &str) -> bool {
+        let mut subjects = self
+            .entries
+            .iter()
+            .filter_map(|it| it.gap.subject.as_deref());
+        self.attempts.contains_key(label) || subjects.any(|it| it == label)
     }
 
     /// The most writes that a node has missed in a run that was decided.
@@ -129,6 +142,9 @@ impl GapTally {
             self.long_holds += u64::from(FaultType::of(fault) == FaultType::Hold && is_hold_long);
         }
         for verdict in &run.verdicts {
+            for (label, counts) in AttemptTally::from_verdict(verdict).0 {
+                *self.attempts.entry(label).or_default() |= counts.ok > 0;
+            }
             // An anomaly may end a run early, which leaves the other checkers with too little.
             for gap in verdict
                 .all_gaps()
@@ -197,6 +213,9 @@ impl GapTally {
         match gap.kind {
             GapKind::NoFailover => self.outage.failovers > 0,
             GapKind::ShortHold => self.long_holds > 0,
+            GapKind::UnusedFault => {
+                !gap.is_required && gap.subject.iter().any(|it| self.attempts.contains_key(it))
+            }
             GapKind::InsufficientEvidence
             | GapKind::UnmeasuredGate
             | GapKind::UncoveredPoints
@@ -245,6 +264,17 @@ impl GapTally {
                     entry.runs, entry.gap.text
                 ),
             };
+            let has_worked = |it: &String| all().any(|tally| tally.attempts.get(it) == Some(&true));
+            if entry.gap.kind == GapKind::UnusedFault && entry.gap.subject.iter().any(has_worked) {
+                let gap = Gap::new(GapKind::Hazard, format!("{text}; it worked in another run"));
+                let (subject, run) = (entry.gap.subject.clone(), entry.gap.run.clone());
+                gaps.push(Gap {
+                    subject,
+                    run,
+                    ..gap
+                });
+                continue;
+            }
             gaps.push(Gap {
                 text,
                 is_required: self.is_required(entry),
@@ -292,6 +322,7 @@ pub fn tally_runs<'a>(runs: impl IntoIterator<Item = (&'a RunInfo, &'a RunVerdic
 #[cfg(test)]
 mod tests {
     use super::super::Verdict;
+    use super::super::attempts::AttemptCounts;
     use super::super::gap::classify;
     use super::*;
 
@@ -312,6 +343,33 @@ mod tests {
             tally.add_run(&info, &run);
         }
         tally
+    }
+
+    #[test]
+    fn a_command_that_failed_in_one_run_is_a_hazard_if_it_worked_in_another() {
+        let never = Gap::new(GapKind::UnusedFault, "never worked")
+            .with_subject("snapshot")
+            .required();
+        for (ok, expected) in [
+            (0, (GapKind::UnusedFault, true)),
+            (1, (GapKind::Hazard, false)),
+        ] {
+            let (mut tally, mut run) = (tally(&[("kill", Some(&never))]), RunVerdict::default());
+            let counts = AttemptCounts {
+                ok,
+                ..AttemptCounts::default()
+            };
+            let attempts = AttemptTally([("snapshot".into(), counts)].into());
+            run.verdicts
+                .push(attempts.add_to(Verdict::valid("evidence", "")));
+            run.class = ResultClass::Pass;
+            tally.add_run(&RunInfo::default(), &run);
+            let gaps = tally.open_gaps("a", &[]);
+            assert_eq!(
+                Vec::from_iter(gaps.iter().map(|it| (it.kind, it.is_required))),
+                [expected]
+            );
+        }
     }
 
     #[test]

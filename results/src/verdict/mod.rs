@@ -1,5 +1,7 @@
 //! The output of the checkers: verdicts, anomalies, evidence and result classes.
 
+#[doc(hidden)]
+pub mod attempts;
 pub mod cycle;
 pub mod gap;
 #[doc(hidden)]

@@ -12,6 +12,7 @@ use tribunal_results::options::{OptionError, OptionsSchema};
 use tribunal_results::{Assumptions, NodeId, OperationKind, Reason};
 
 use super::interface::replace_program;
+use super::membership::MemberState;
 use super::network::Network;
 use super::shape::Hosting;
 use super::{Client, ClientSpec, Pending, Target, numbered_node_names};
@@ -204,6 +205,11 @@ pub trait Configured: Send + Sync + Sized + 'static {
         _node: (&'a NodeId, SocketAddr),
         _change: &'a MemberChange,
     ) -> Option<Pending<'a, Result<(), Reason>>> {
+        None
+    }
+
+    #[doc(hidden)]
+    fn member_state(&self) -> Option<&MemberState> {
         None
     }
 }
@@ -465,5 +471,9 @@ impl<T: Configured> Target for Typed<T> {
         change: &'a MemberChange,
     ) -> Option<Pending<'a, Result<(), Reason>>> {
         self.configured_system().ok()?.change_members(node, change)
+    }
+
+    fn member_state(&self) -> Option<&MemberState> {
+        self.0.as_ref()?.member_state()
     }
 }

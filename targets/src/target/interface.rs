@@ -12,6 +12,7 @@ use tribunal_results::history::replica::ReplicaReport;
 use tribunal_results::options::{OptionError, OptionsSchema};
 use tribunal_results::{Assumptions, NodeId, OperationKind, Reason};
 
+use super::membership::MemberState;
 use super::network::Network;
 use super::shape::{Hosting, SystemShape};
 use super::{Client, ClientSpec, Pending, Probe, numbered_node_names};
@@ -251,6 +252,12 @@ pub trait Target: Send + Sync {
         _node: (&'a NodeId, SocketAddr),
         _change: &'a MemberChange,
     ) -> Option<Pending<'a, Result<(), Reason>>> {
+        None
+    }
+
+    /// Where the harness notes which nodes are members, if their commands depend on that.
+    #[doc(hidden)]
+    fn member_state(&self) -> Option<&MemberState> {
         None
     }
 

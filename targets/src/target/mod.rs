@@ -5,6 +5,7 @@
 //! | `interface` | the trait [`Target`]: a system that can be tested |
 //! | `configured` | the trait [`Configured`]: a built-in system with parsed options |
 //! | `shape` | the groups and the client of a system, as types |
+//! | `membership` | how nodes join a described system |
 //! | `client` | the trait [`Client`]: one connection to one node |
 //! | `dependency` | servers that a user's application needs |
 //! | `exchanges` | the requests and responses of calls |
@@ -34,6 +35,8 @@ mod limits;
 #[doc(hidden)]
 mod lock_clients;
 mod login;
+#[doc(hidden)]
+pub mod membership;
 pub mod network;
 #[doc(hidden)]
 pub mod no_proxy;

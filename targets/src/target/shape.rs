@@ -9,6 +9,7 @@ use serde_json::Value as Json;
 use tribunal_results::history::endpoint::group_of;
 use tribunal_results::template;
 
+use super::membership::{JoinOrder, MemberShape};
 use super::uses::ClientUses;
 
 /// Where the nodes of a system come from.
@@ -48,6 +49,8 @@ pub struct SystemShape {
     pub client: ClientShape,
     /// Whether only some nodes may be members at first.
     pub lists_members: bool,
+    /// `None` unless the suite says how members change.
+    pub members: Option<MemberShape>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -95,12 +98,30 @@ fn texts(value: &Json) -> Vec<String> {
     items.filter(|it| it.is_string()).map(text).collect()
 }
 
+fn read_members(options: &Json) -> Option<MemberShape> {
+    let groups = options["groups"].as_object().into_iter().flatten();
+    let groups = groups.map(|(name, group)| (Some(name), &group["members"]));
+    let (group, members) = groups
+        .chain([(None, &options["members"])])
+        .find(|(_, members)| members.is_object())?;
+    Some(MemberShape {
+        group: group.cloned(),
+        order: match (members["join"].is_null(), members["add"].is_null()) {
+            (true, _) => JoinOrder::WithData,
+            (false, true) => JoinOrder::ByItself,
+            _ if members["add_first"] == true => JoinOrder::AddFirst,
+            _ => JoinOrder::StartFirst,
+        },
+    })
+}
+
 impl SystemShape {
     pub(super) fn read(hosting: Hosting, options: &Json) -> Self {
         let client = match hosting {
             Hosting::Embedded => options,
             _ => &options["client"],
         };
+        let members = read_members(options).filter(|_| hosting == Hosting::Commands);
         Self {
             groups: map_entries(&options["groups"], |group| GroupShape {
                 needs: texts(&group["needs"]),
@@ -116,7 +137,11 @@ impl SystemShape {
                 supports: ClientUses::deserialize(&client["supports"]).unwrap_or_default(),
                 http: (client["http"].is_object()).then(|| HttpShape::read(&client["http"])),
             },
-            lists_members: !options["members"].is_null(),
+            lists_members: match &members {
+                Some(members) => !members.has_join(),
+                None => !options["members"].is_null(),
+            },
+            members,
         }
     }
 

@@ -5,7 +5,15 @@ use std::collections::BTreeMap;
 use tribunal_results::FaultSpan;
 use tribunal_results::history::fault::Shortfall;
 use tribunal_results::history::holds::HolderStrike;
+use tribunal_results::history::operator::is_restoration;
 use tribunal_results::verdict::gap::{Gap, GapKind};
+
+fn name(span: &FaultSpan) -> &str {
+    match is_restoration(span) {
+        true => "restoring the members",
+        false => &span.fault,
+    }
+}
 
 /// One gap for each type of fault and each outcome, with the first reason.
 pub(super) fn find_gaps(spans: &[FaultSpan]) -> Vec<Gap> {
@@ -17,13 +25,13 @@ pub(super) fn find_gaps(spans: &[FaultSpan]) -> Vec<Gap> {
             } else {
                 Shortfall::Incomplete
             };
-            found.entry((&span.fault, outcome)).or_insert((0, reason)).0 += 1;
+            found.entry((name(span), outcome)).or_insert((0, reason)).0 += 1;
         }
     }
     let gaps = found
         .into_iter()
         .map(|((fault, outcome), (count, reason))| {
-            let total = spans.iter().filter(|span| span.fault == *fault).count();
+            let total = spans.iter().filter(|span| name(span) == fault).count();
             let text = format!(
                 "{fault} was {} ({count} of {total}): {reason}",
                 outcome.name()
@@ -31,7 +39,7 @@ pub(super) fn find_gaps(spans: &[FaultSpan]) -> Vec<Gap> {
             // The fault did its part if the lock of a struck holder stayed blocked.
             let has_blocked_lock = spans
                 .iter()
-                .filter(|it| it.fault == *fault && it.bit == Some(true))
+                .filter(|it| it.fault == fault && it.bit == Some(true))
                 .filter_map(HolderStrike::of)
                 .any(|it| it.taken_at.is_none());
             Gap::new(

@@ -90,6 +90,14 @@ impl AllObligations {
             .chain(self.majority.as_mut().map(|majority| majority as _))
     }
 
+    /// Replaces the policy of the obligations that each node owes.
+    pub(super) fn set_policy(&mut self, policy: &Arc<RecoveryPolicy>) {
+        self.service.policy = Arc::clone(policy);
+        self.operations.policy = Arc::clone(policy);
+        self.objects.policy = Arc::clone(policy);
+        self.locks.policy = Arc::clone(policy);
+    }
+
     /// Adds what one kind of obligation must know from another.
     pub(super) fn annotate(&self, call: &mut CompletedCall<'_>) {
         call.is_busy_lock = self.locks.is_busy(call.operation, call.outcome);

@@ -5,10 +5,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tribunal_results::history::endpoint::group_of;
-use tribunal_results::history::fault::SelfExit;
+use tribunal_results::history::fault::{INCOMPLETE, SelfExit};
 use tribunal_results::history::fault_type::FaultEffect::{
-    ChangesVoters, CutsLinks, KeepsNodesDown,
+    ChangesVoters, CutsLinks, KeepsNodesDown, LosesData,
 };
+use tribunal_results::history::operator::KnownMembers;
 use tribunal_results::{FaultEvent, FaultPhase, NodeEvent, NodeId, NodeState};
 
 /// The state of nodes and links, after the events so far.
@@ -18,6 +19,10 @@ pub(super) struct Connectivity {
     /// The last event of each fault that is not healed.
     faults: BTreeMap<u64, FaultEvent>,
     has_lasting_damage: bool,
+    /// The members when the last fault began, if they were known.
+    members: Option<Vec<NodeId>>,
+    /// Whether some nodes may be no members, so that a majority is unknown without that list.
+    needs_members: bool,
 }
 
 fn is_injected(fault: &FaultEvent) -> bool {
@@ -25,22 +30,29 @@ fn is_injected(fault: &FaultEvent) -> bool {
 }
 
 impl Connectivity {
-    pub(super) fn new(replicas: &[NodeId]) -> Self {
+    pub(super) fn new(replicas: &[NodeId], needs_members: bool) -> Self {
         let nodes = replicas.iter().map(|node| (node.clone(), NodeState::Ready));
         Self {
             nodes: nodes.collect(),
             faults: BTreeMap::new(),
             has_lasting_damage: false,
+            members: None,
+            needs_members,
         }
     }
 
     pub(super) fn observe_fault(&mut self, event: &FaultEvent) {
+        if let Some(known) = KnownMembers::of(event) {
+            self.members = Some(known.members);
+        }
         // A skipped fault may have been injected halfway, unless it had nothing to inject.
         let is_empty = event.nodes.is_empty() && event.links.is_empty() && event.what.is_empty();
         if event.phase == FaultPhase::Healed {
+            self.has_lasting_damage |= event.fault_type().has(ChangesVoters)
+                && !is_empty
+                && (event.fault_type().has(LosesData) || !event.proof[INCOMPLETE].is_null());
             self.faults.remove(&event.id);
         } else if !is_empty || is_injected(event) || self.faults.contains_key(&event.id) {
-            self.has_lasting_damage |= event.fault_type().has(ChangesVoters);
             self.faults.insert(event.id, event.clone());
         }
     }
@@ -77,6 +89,7 @@ impl Connectivity {
                 && (fault.fault_type().has(CutsLinks) || fault.fault_type().has(KeepsNodesDown))
         };
         if self.has_lasting_damage
+            || (self.needs_members && self.members.is_none())
             || self.faults.is_empty()
             || !self.faults.values().all(is_understood)
         {
@@ -109,12 +122,19 @@ impl Connectivity {
         })
     }
 
-    /// Whether these are more than half of each group, but not all nodes.
+    fn voters(&self) -> impl Iterator<Item = &NodeId> {
+        let members = self.members.as_deref().unwrap_or_default();
+        self.nodes.keys().filter(move |node| {
+            members.contains(node) || members.iter().all(|it| group_of(it) != group_of(node))
+        })
+    }
+
+    /// Whether these are more than half of the members of each group, but not all of them.
     fn is_proper_majority(&self, side: &BTreeSet<NodeId>) -> bool {
         let mut margins: BTreeMap<Option<&str>, i64> = BTreeMap::new();
-        for node in self.nodes.keys() {
+        for node in self.voters() {
             *margins.entry(group_of(node)).or_default() += if side.contains(node) { 1 } else { -1 };
         }
-        side.len() < self.nodes.len() && margins.values().all(|margin| *margin > 0)
+        self.voters().any(|it| !side.contains(it)) && margins.values().all(|margin| *margin > 0)
     }
 }

@@ -46,7 +46,7 @@ const LEASE_FACTOR: u64 = 3;
 
 #[derive(Debug)]
 pub(super) struct Locks {
-    policy: Arc<RecoveryPolicy>,
+    pub(super) policy: Arc<RecoveryPolicy>,
     pub(super) all: Vec<Lock>,
     indexes: BTreeMap<Scalar, usize>,
     /// The longest lease of any grant; `None` before the first.

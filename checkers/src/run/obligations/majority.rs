@@ -116,7 +116,7 @@ impl Window {
 impl Majority {
     pub(super) fn new(policy: &Arc<RecoveryPolicy>) -> Option<Self> {
         Some(Self {
-            connectivity: Connectivity::new(policy.majority_of.as_ref()?),
+            connectivity: Connectivity::new(policy.majority_of.as_ref()?, policy.may_have_spares),
             policy: Arc::clone(policy),
             window: None,
             has_worked: false,

@@ -27,7 +27,7 @@ const ASK_INTERVAL: Nanos = 50 * MILLISECOND;
 
 #[derive(Debug)]
 pub(super) struct Operations {
-    policy: Arc<RecoveryPolicy>,
+    pub(super) policy: Arc<RecoveryPolicy>,
     pub(super) kinds: BTreeMap<String, OperationProgress>,
     /// The kinds that have worked at some time, but not in the period that ended last, or not for each key.
     pub(super) unconfirmed: Vec<String>,

@@ -121,9 +121,18 @@ impl Outage {
         })
     }
 
-    pub(super) fn is_violation(&self, stalls: &Stalls) -> bool {
+    /// Whether the absence of a node may explain it.
+    pub(super) fn may_lack_quorum(&self) -> bool {
+        self.period.lacks_node && !matches!(self.subject, Subject::Content | Subject::Convergence)
+    }
+
+    pub(super) fn is_overdue(&self, stalls: &Stalls) -> bool {
         self.proven
             .is_some_and(|span| stalls.running_time(span) >= self.limit)
+    }
+
+    pub(super) fn is_violation(&self, stalls: &Stalls) -> bool {
+        self.is_overdue(stalls) && !self.may_lack_quorum()
     }
 
     pub(super) fn describe(&self) -> String {

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tribunal_results::history::endpoint::group_of;
 use tribunal_results::history::fault::{SelfExit, covered};
 use tribunal_results::{FaultEvent, FaultPhase, MachineStall, Nanos, NodeEvent, NodeId, NodeState};
 
@@ -26,10 +27,24 @@ pub(super) struct Disruptions {
     /// When the last fault was healed.
     pub(super) last_heal: Option<Nanos>,
     has_lost_node: bool,
+    has_had_fault: bool,
+    /// The nodes that have started before the first fault, each with the reason if it is absent now.
+    founders: BTreeMap<NodeId, Option<SelfExit>>,
+    /// Whether a spare has started, and so may count towards a quorum.
+    has_used_spare: bool,
 }
 
 impl Disruptions {
+    /// During a run, the first events may come after the nodes have started.
+    pub(super) fn new<'n>(nodes: impl Iterator<Item = &'n NodeId>) -> Self {
+        Self {
+            founders: nodes.map(|node| (node.clone(), None)).collect(),
+            ..Self::default()
+        }
+    }
+
     pub(super) fn observe_fault(&mut self, time: Nanos, event: &FaultEvent) {
+        self.has_had_fault = true;
         match event.phase {
             FaultPhase::Injected if event.skipped.is_some() => {
                 self.active_faults.remove(&event.id);
@@ -48,6 +63,12 @@ impl Disruptions {
     pub(super) fn observe_node(&mut self, time: Nanos, event: &NodeEvent) {
         let node = &event.node;
         self.has_lost_node |= matches!(event.state, NodeState::Died | NodeState::Unresponsive);
+        if !self.has_had_fault || self.founders.contains_key(node) {
+            let absence = SelfExit::of(event).filter(|it| it.is_absence());
+            self.founders.insert(node.clone(), absence);
+        } else {
+            self.has_used_spare = true;
+        }
         match (SelfExit::of(event), event.state) {
             // The teardown, which comes after all operations.
             (None, NodeState::Stopped) => return,
@@ -75,6 +96,23 @@ impl Disruptions {
         } else {
             self.unready.insert(node.clone(), (event.state, time));
         }
+    }
+
+    pub(super) fn is_absent(&self, node: &NodeId) -> bool {
+        self.founders.get(node).is_some_and(Option::is_some)
+    }
+
+    /// A system whose members change has quorums. One with a damaged node may need all of its nodes.
+    fn may_lack_quorum(&self) -> bool {
+        self.founders.iter().any(|(node, absence)| {
+            let peers = self
+                .founders
+                .iter()
+                .filter(|it| group_of(it.0) == group_of(node));
+            let present = peers.clone().filter(|it| it.1.is_none()).count();
+            let is_minority = 2 * present <= peers.count() + usize::from(self.has_used_spare);
+            absence.is_some_and(|it| it == SelfExit::Refusal || is_minority)
+        })
     }
 
     pub(super) fn has_active_fault(&self) -> bool {
@@ -128,6 +166,7 @@ impl Disruptions {
         QuietPeriod {
             start,
             last_heal: self.last_heal,
+            lacks_node: self.may_lack_quorum(),
             ..QuietPeriod::default()
         }
     }
@@ -143,6 +182,8 @@ pub(super) struct QuietPeriod {
     pub(super) first_invocation: Option<Nanos>,
     /// When the last fault before this period was healed.
     pub(super) last_heal: Option<Nanos>,
+    /// Whether the others may be unable to serve, because a node that was removed or damaged has not returned.
+    pub(super) lacks_node: bool,
 }
 
 impl QuietPeriod {

@@ -62,6 +62,9 @@ pub struct RecoveryPolicy {
     /// The replicas, if a connected majority of them must serve during faults.
     #[doc(hidden)]
     pub majority_of: Option<Vec<NodeId>>,
+    /// Whether some of those replicas may be no members.
+    #[doc(hidden)]
+    pub may_have_spares: bool,
     /// Whether the run may pass although no fault left such a majority.
     #[doc(hidden)]
     pub may_lack_majority: bool,
@@ -130,6 +133,7 @@ impl RecoveryPolicy {
                 held_until: HeldUntil::Lease,
             },
             majority_of: None,
+            may_have_spares: false,
             may_lack_majority: false,
             wake_limit: None,
         }

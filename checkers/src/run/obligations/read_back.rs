@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use tribunal_results::verdict::gap::{Gap, GapKind};
-use tribunal_results::{Reason, RunRecord, Verdict};
+use tribunal_results::{NodeId, Reason, RunRecord, Verdict};
 
 pub use super::ledger::{ReadAttempt, ReadBackGoal, WriteId, WriteLedger, WrittenObject};
-use super::objects::Object;
+use super::objects::{Object, Objects};
 use super::outage::{LEAKED_LOCK, SLEEPING_WAITER, describe_last_error};
 use super::policy::RecoveryPolicy;
 use super::tracker::ProgressTracker;
@@ -33,14 +33,19 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
 }
 
 /// Describes each object whose last read at some node failed with another code than the `usual` ones.
-fn describe_failures(objects: &[&Object], usual: &BTreeSet<&str>) -> Vec<String> {
-    let failures = objects.iter().map(|object| describe_failure(object, usual));
+fn describe_failures(all: &Objects, objects: &[&Object], usual: &BTreeSet<&str>) -> Vec<String> {
+    let failures = objects
+        .iter()
+        .map(|object| describe_failure(object, all.nodes_of(object), usual));
     failures.flatten().collect()
 }
 
-fn describe_failure(object: &Object, usual: &BTreeSet<&str>) -> Option<String> {
+fn describe_failure(object: &Object, nodes: &[NodeId], usual: &BTreeSet<&str>) -> Option<String> {
     let is_unusual = |reason: &Reason| !usual.contains(&*reason.code);
-    let mut views = object.views.iter();
+    let mut views = object
+        .views
+        .iter()
+        .filter(|(node, _)| nodes.is_empty() || nodes.contains(node));
     let (node, view) = views.find(|(_, view)| view.error.as_ref().is_some_and(is_unusual))?;
     Some(format!(
         "{} at {node}{}",
@@ -61,8 +66,8 @@ pub(super) fn judge(record: &RunRecord, tracker: &ProgressTracker) -> Verdict {
         .filter(|object| object.acknowledged.is_some());
     let (read, unread): (Vec<_>, Vec<_>) =
         written.partition(|object| objects.final_views(object, healed).next().is_some());
-    let partly_read = describe_failures(&read, &find_follower_refusals(&record.history));
-    let failing = describe_failures(&unread, &BTreeSet::new());
+    let partly_read = describe_failures(objects, &read, &find_follower_refusals(&record.history));
+    let failing = describe_failures(objects, &unread, &BTreeSet::new());
     let read_count = read.len()
         + locks
             .all

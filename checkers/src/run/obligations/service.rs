@@ -16,7 +16,7 @@ use crate::findings::explain::{format_seconds, pluralize};
 
 #[derive(Debug)]
 pub(super) struct Service {
-    policy: Arc<RecoveryPolicy>,
+    pub(super) policy: Arc<RecoveryPolicy>,
     silence: Silence,
     /// The calls of quiet periods since the last answer.
     pub(super) unanswered: Option<Streak>,

@@ -26,7 +26,9 @@ use super::policy::RecoveryPolicy;
 /// wait until they will be able to decide.
 #[derive(Debug)]
 pub struct ProgressTracker {
+    /// Its nodes are those that are not absent.
     pub(super) policy: Arc<RecoveryPolicy>,
+    planned_policy: Arc<RecoveryPolicy>,
     pub(super) disruptions: Disruptions,
     pub(super) stalls: Stalls,
     pub(super) period: Option<QuietPeriod>,
@@ -53,7 +55,7 @@ impl ProgressTracker {
     pub fn new(policy: RecoveryPolicy) -> Self {
         let policy = Arc::new(policy);
         Self {
-            disruptions: Disruptions::default(),
+            disruptions: Disruptions::new(policy.routes.values().flatten().chain(&policy.nodes)),
             stalls: Stalls::default(),
             period: Some(QuietPeriod::default()),
             last_period: QuietPeriod::default(),
@@ -61,6 +63,7 @@ impl ProgressTracker {
             first_invocation: None,
             owed: AllObligations::new(&policy),
             outages: Vec::new(),
+            planned_policy: Arc::clone(&policy),
             policy,
         }
     }
@@ -200,8 +203,24 @@ impl ProgressTracker {
         self.owed
             .iter_mut()
             .for_each(|kind| kind.observe_node(event, time));
+        let was_absent = self.disruptions.is_absent(&event.node);
         self.disruptions.observe_node(time, event);
+        if was_absent != self.disruptions.is_absent(&event.node) {
+            self.end_period(Some(time));
+            self.exempt_absent_nodes();
+        }
         self.update_period(time);
+    }
+
+    fn exempt_absent_nodes(&mut self) {
+        let mut policy = RecoveryPolicy::clone(&self.planned_policy);
+        for nodes in policy.routes.values_mut().chain([&mut policy.nodes]) {
+            if !nodes.iter().all(|node| self.disruptions.is_absent(node)) {
+                nodes.retain(|node| !self.disruptions.is_absent(node));
+            }
+        }
+        self.policy = Arc::new(policy);
+        self.owed.set_policy(&self.policy);
     }
 
     fn update_period(&mut self, time: Nanos) {

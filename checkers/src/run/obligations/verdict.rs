@@ -94,7 +94,7 @@ pub(super) fn judge_violations(
 pub(super) fn judge_undecided(checker: &str, tracker: &ProgressTracker) -> Option<Verdict> {
     let outage = list_outages(checker, tracker)
         .filter(|outage| {
-            outage.is_violation(&tracker.stalls) || !(outage.has_recovered || outage.is_cut_short())
+            outage.is_overdue(&tracker.stalls) || !(outage.has_recovered || outage.is_cut_short())
         })
         .max_by_key(|outage| outage.duration())?;
     if let Some(name) = find_overload(outage, tracker) {
@@ -114,6 +114,10 @@ pub(super) fn judge_undecided(checker: &str, tracker: &ProgressTracker) -> Optio
         format_seconds(stalled)
     );
     let (code, doubt) = match outage.proven {
+        _ if outage.may_lack_quorum() => (
+            "not-answering",
+            "a node that was removed or damaged had not returned",
+        ),
         // Any machine stalls briefly, which explains no outage.
         Some(_) if to.saturating_sub(from) >= outage.limit => match stalled >= outage.limit / 10 {
             true => ("machine-stood-still", &*busy),

@@ -23,7 +23,8 @@ use crate::campaign::problem::{Problem, Problems};
 use crate::campaign::recorded::{DEPTH_MAX, RecordedRuns};
 use crate::campaign::shard::ShardManifest;
 use crate::judge::plan_gaps::{
-    UNPROXIED_PORT, find_unavailable_faults, listed_disk_faults, local_traffic_gap, unproxied_gap,
+    FIXED_MEMBERS, UNPROXIED_PORT, find_fixed_members, find_unavailable_faults, listed_disk_faults,
+    local_traffic_gap, unproxied_gap, untried_command_gap,
 };
 use crate::program::paths::{relative_to_cwd, write_atomically};
 use crate::record;
@@ -107,6 +108,15 @@ impl SearchedPlanGaps {
             }
         }
         self.of_plan.push(gap);
+    }
+
+    fn add_operator_work(&mut self, plan: &Plan) {
+        let untried = plan
+            .command_labels()
+            .into_iter()
+            .filter(|it| !self.of_runs.mentions(it));
+        self.of_plan.extend(untried.map(untried_command_gap));
+        self.of_plan.extend(find_fixed_members(plan));
     }
 
     fn add_settings(&mut self, trial: &SearchTrial, options: &SearchOptions) {
@@ -367,6 +377,7 @@ impl SearchSummary {
             gaps.forbidden = plan.workload.common_options().forbid_gaps;
             gaps.of_runs.expect_faults(plan.nemesis.kinds());
             gaps.add_unavailable_faults(plan);
+            gaps.add_operator_work(plan);
             gaps.of_plan.extend(planner.into_gap());
             gaps.of_plan
                 .extend(gaps.settings.find_gap(&plan.target.options));
@@ -437,7 +448,8 @@ impl SearchSummary {
                 !matches!(
                     gap.kind,
                     GapKind::UnavailableFault | GapKind::UncoveredPoints
-                )
+                ) && (gap.kind, gap.subject.as_deref())
+                    != (GapKind::UnusedFault, Some(FIXED_MEMBERS))
             });
             if !shards
                 .iter()

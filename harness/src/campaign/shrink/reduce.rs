@@ -11,7 +11,7 @@ use tribunal_nemesis::schedule::{ScheduleStep, StepAction, StepStart};
 use tribunal_results::NodeId;
 use tribunal_results::options::HumanDuration;
 
-use crate::suite::plan::{Plan, node_names};
+use crate::suite::plan::{Plan, all_node_names};
 
 /// Faults are not made shorter than this.
 const HOLD_MIN: Duration = Duration::from_millis(20);
@@ -158,8 +158,8 @@ pub(super) fn remove_two_nodes(plan: &Plan) -> Option<Plan> {
     let mut plan = plan.clone();
     plan.nodes = nodes;
     // If the target defines node groups of fixed sizes, it ignores `nodes`, and the cluster cannot
-    // shrink.
-    if node_names(&plan).len() != nodes {
+    // shrink. Nor can one with a spare, whose name would change.
+    if all_node_names(&plan).len() != nodes {
         return None;
     }
     let removed: Vec<NodeId> = [nodes + 1, nodes + 2]

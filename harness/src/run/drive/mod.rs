@@ -395,7 +395,14 @@ impl ClientDriver {
             .clients
             .get(*thread)
             .filter(|client| client.stays);
+        let lifecycle = self.cluster.as_ref().map(|it| it.lifecycle());
+        let is_absent = |node: &NodeId| lifecycle.is_some_and(|it| it.absence(node).is_some());
         let node = detour.or_else(|| client?.visit.clone());
+        let is_bound = self.sections.is_inside(self.threads.process(*thread));
+        let node = (node.filter(|it| !is_absent(it))).or_else(|| {
+            self.routing
+                .find_substitute((*thread, operation), is_bound, is_absent)
+        });
         let has_moved = self.routing.direct(*thread, operation, node);
         let process = self.threads.process(*thread);
         let is_stuck = (self.steering.as_ref())

@@ -5,7 +5,8 @@
 //! follow, all do so for half of the time, so that their updates can race.
 //!
 //! A client *visits* another node than its own to send a probe there, or to look for a leader that has
-//! moved. After such a search, it stays for as long as its operations are answered.
+//! moved. After such a search, it stays for as long as its operations are answered. It also visits while
+//! its own node is absent, and some clients visit the spare while that runs.
 
 use std::collections::BTreeMap;
 
@@ -34,6 +35,8 @@ pub(super) struct Whereabouts {
 #[derive(Debug)]
 pub(in crate::run) struct Routing {
     nodes: Vec<NodeId>,
+    /// Its index follows those of `nodes`.
+    pub(in crate::run) spare: Option<NodeId>,
     /// After how many operations a client moves to the next node, if ever.
     moves_after: Option<u64>,
     pub(super) clients: Vec<Whereabouts>,
@@ -49,6 +52,7 @@ impl Routing {
     pub(super) fn new(count: usize, nodes: Vec<NodeId>, moves_after: Option<u64>) -> Self {
         Self {
             nodes,
+            spare: None,
             moves_after,
             clients: vec![Whereabouts::default(); count],
             primaries: Primaries::default(),
@@ -81,7 +85,9 @@ impl Routing {
     ) {
         if !self.has_fixed_node(call.0) {
             let (node, _) = self.destination(thread, call.0);
-            self.primaries.record(node, call, has_had_fault);
+            if node < self.nodes.len() {
+                self.primaries.record(node, call, has_had_fault);
+            }
         }
         if let Some(client) = self.clients.get_mut(thread) {
             if client.primary.is_some() && !is_served(call.1) {
@@ -119,6 +125,43 @@ impl Routing {
         let client = self.clients.get_mut(thread);
         let client = client.filter(|client| !client.has_subscribed);
         client.is_some_and(|client| client.primary.take().is_some()) && self.moves_after.is_none()
+    }
+
+    /// The node that the thread visits because members have changed, if any. One that `is_bound` to its
+    /// session moves only if its node is absent.
+    pub(super) fn find_substitute(
+        &self,
+        (thread, operation): (usize, &Operation),
+        is_bound: bool,
+        is_absent: impl Fn(&NodeId) -> bool,
+    ) -> Option<NodeId> {
+        let client = self
+            .clients
+            .get(thread)
+            .filter(|_| !self.has_fixed_node(operation))?;
+        let (home, count) = (self.home(thread), self.nodes.len());
+        let spare = self.spare.as_ref().filter(|it| !is_absent(it));
+        let is_homeless = is_absent(self.nodes.get(home)?);
+        if is_bound || client.has_subscribed || continues_session(operation) {
+            let visit = client.visit.as_ref().filter(|it| !is_absent(it));
+            return visit
+                .filter(|it| is_homeless || Some(*it) == spare)
+                .cloned();
+        }
+        // The spare gets its share of the clients. Without one to give away, a client takes turns.
+        let share = self.clients.len().div_ceil(count + 1);
+        let is_due = self.clients.len() > count || (client.invoked / TURN_LENGTH) % 2 == 1;
+        if is_homeless {
+            let others = self.nodes.iter().cycle().skip(home).take(count);
+            return spare
+                .into_iter()
+                .chain(others)
+                .find(|it| !is_absent(it))
+                .cloned();
+        }
+        spare
+            .filter(|_| is_due && thread + share >= self.clients.len())
+            .cloned()
     }
 
     /// Whether the thread can use this node without beginning a visit.
@@ -202,7 +245,11 @@ impl Routing {
     fn find_node_index(&self, operation: &Operation, node: &NodeId) -> Option<usize> {
         match self.route_of(operation) {
             Some(route) => Some(route.iter().find(|(_, routed)| routed == node)?.0),
-            None => self.nodes.iter().position(|other| other == node),
+            None => self
+                .nodes
+                .iter()
+                .chain(&self.spare)
+                .position(|other| other == node),
         }
     }
 }

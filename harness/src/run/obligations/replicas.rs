@@ -158,6 +158,9 @@ impl ReplicaSampler {
         let from = self.monitor.clock.now();
         let (mut nodes, mut requests) = (BTreeMap::new(), JoinSet::new());
         for (node, address) in self.nodes.iter().filter(|(node, _)| self.is_replica(node)) {
+            if self.cluster.lifecycle().absence(node).is_some() {
+                continue;
+            }
             nodes.insert(node.clone(), None);
             if self.cluster.state(node) == NodeState::Ready {
                 let (target, node, address) = (self.target.clone(), node.clone(), *address);

@@ -7,16 +7,17 @@ use serde_json::{Value as Json, json};
 use tribunal_results::OperationKind;
 use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::history::holds::HeldUntil;
+use tribunal_targets::target::membership::{JoinOrder, MemberShape};
 use tribunal_targets::target::uses::{ClientUse, ClientUses};
 
 /// A time or a duration.
 pub(super) type Millis = u64;
 
 #[rustfmt::skip]
-const SIMULATED_FAULTS: [FaultType; 11] = [
+const SIMULATED_FAULTS: [FaultType; 14] = [
     FaultType::Kill, FaultType::KillStarting, FaultType::Terminate, FaultType::Restart, FaultType::Pause,
     FaultType::Partition, FaultType::Delay, FaultType::Hold, FaultType::KillHolder, FaultType::PauseHolder,
-    FaultType::PartitionHolder,
+    FaultType::PartitionHolder, FaultType::AddNode, FaultType::RemoveNode, FaultType::ReplaceNode,
 ];
 pub(super) const PERMITS: usize = 3;
 
@@ -41,7 +42,10 @@ pub(super) enum Defect {
     /// A follower that was away never catches up.
     StopsReplicating,
     /// After the first takeover, every update gets this status, for ever or until the next takeover.
-    Jams { status: u16, is_curable: bool },
+    Jams {
+        status: u16,
+        is_curable: bool,
+    },
     /// A node that was killed never becomes ready again.
     HangsAtStart,
     /// The end of one session frees the locks of all.
@@ -64,6 +68,13 @@ pub(super) enum Defect {
     MissesWakeups,
     /// A writer does not wait for readers.
     IgnoresReaders,
+    /// A node that has started empty answers reads before it is added.
+    JoinerReadsEarly,
+    /// Every request to add a member fails.
+    NeverAdds,
+    ActionNeverWorks,
+    /// After the first takeover, the action fails.
+    ActionBreaks,
 }
 
 #[derive(Clone, Debug)]
@@ -95,6 +106,8 @@ pub(crate) struct Case {
     pub(super) spares_majority: bool,
     pub(super) supports: ClientUses,
     pub(super) has_faults: bool,
+    /// If set, members can change, and the suite has an action.
+    pub(super) join: Option<JoinOrder>,
 }
 
 fn pick<T: Clone>(rng: &mut Pcg64Mcg, choices: &[T]) -> T {
@@ -189,6 +202,7 @@ impl Case {
             spares_majority: nodes > 1 && rng.random(),
             supports: ClientUses::default(),
             has_faults: true,
+            join: None,
         }
     }
 
@@ -223,6 +237,46 @@ impl Case {
         case
     }
 
+    /// Like [`draw`](Self::draw), with a cluster that an operator works on, and mostly with a defect of that or none.
+    pub(crate) fn draw_with_operator(seed: u64) -> Self {
+        use Defect::{ActionBreaks, ActionNeverWorks, JoinerReadsEarly, NeverAdds};
+        use FaultType::{AddNode, Kill, Partition, RemoveNode, ReplaceNode};
+        let (mut case, rng) = (Self::draw(seed), &mut Pcg64Mcg::seed_from_u64(!seed));
+        let lock = Service::Lock(HeldUntil::Lease);
+        case.service = pick(
+            rng,
+            &[
+                Service::Register,
+                Service::Register,
+                Service::Set,
+                Service::Counter,
+                lock,
+            ],
+        );
+        (case.nodes, case.reports_roles) = (3, true);
+        case.join = Some(pick(rng, &[JoinOrder::AddFirst, JoinOrder::StartFirst]));
+        let defects = [
+            Defect::Forgets,
+            JoinerReadsEarly,
+            NeverAdds,
+            ActionNeverWorks,
+            ActionBreaks,
+        ];
+        case.defect = case.defect.map(|_| pick(rng, &defects));
+        let listed: [&[FaultType]; 4] = [
+            &[],
+            &[ReplaceNode],
+            &[RemoveNode, Kill],
+            &[AddNode, ReplaceNode, Partition],
+        ];
+        case.faults = pick(rng, &listed).to_vec();
+        case
+    }
+
+    pub(super) fn member_shape(&self) -> Option<MemberShape> {
+        self.join.map(|order| MemberShape { group: None, order })
+    }
+
     pub(super) fn to_suite(&self) -> Json {
         let mut workload = match self.service {
             Service::Register => json!({ "type": "register" }),
@@ -247,13 +301,16 @@ impl Case {
                     .filter(|it| is_wanted(&FaultType::of(it))),
             )
         };
-        let faults = if !self.has_faults {
+        let mut faults = if !self.has_faults {
             json!([])
         } else if self.faults.is_empty() {
             json!([{ "type": "auto", "except": names(&|it| !SIMULATED_FAULTS.contains(it)) }])
         } else {
             json!(names(&|it| self.faults.contains(it)))
         };
+        if let (Some(faults), Some(_)) = (faults.as_array_mut(), self.join) {
+            faults.push(json!({ "type": "command", "name": "snapshot", "inject": ["snapshot"] }));
+        }
         let budget = if self.spares_majority {
             "minority"
         } else {

@@ -53,7 +53,7 @@ impl World {
         let pid = self.lock().nodes[index].pid;
         let is_gone = |it: &State| it.nodes[index].pid != pid;
         let can_run = |it: &State| is_gone(it) || it.nodes[index].state == NodeState::Ready;
-        self.transmit(self.case.nodes, index).await;
+        self.transmit(self.ids.len(), index).await;
         if self.case.queues && !self.reads_locally(&self.lock(), index, &operation) {
             let _ = tokio::time::timeout(
                 QUEUE_TIME,
@@ -65,16 +65,19 @@ impl World {
         let reply = Some(self.lock())
             .filter(|it| !is_gone(it))
             .map(|mut it| self.answer(&mut it, index, client, &operation))?;
-        self.transmit(index, self.case.nodes).await;
+        self.transmit(index, self.ids.len()).await;
         (!is_gone(&self.lock())).then_some(reply)
     }
 
     fn reads_locally(&self, state: &State, index: usize, operation: &Operation) -> bool {
         let is_deposed =
             self.case.defect == Some(Defect::StaleReads) && state.nodes[index].claims_to_lead;
+        let is_empty = self.case.defect == Some(Defect::JoinerReadsEarly)
+            && state.nodes[index].synced <= 1
+            && !state.nodes[index].is_member;
         operation.is_read_only()
             && index != state.leader
-            && (is_deposed || self.case.service == Service::EventualSet)
+            && (is_deposed || is_empty || self.case.service == Service::EventualSet)
     }
 
     fn answer(&self, state: &mut State, index: usize, client: u32, operation: &Operation) -> Reply {

@@ -204,7 +204,7 @@ impl Deployment for ModelDeployment {
             ));
         }
         Box::pin(async move {
-            for node in world.ids() {
+            for node in &world.ids()[..world.case.nodes] {
                 world.start(node).await.unwrap();
             }
             world.wait_all_ready(run.plan.ready.0).await?;

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `case` | draws the model's traits and defect, the suite and the machine's stalls from a seed |
 //! | `world` | the nodes: their processes, links and elections |
+//! | `members` | changes of members, and actions |
 //! | `store`, `locks` | the data and the locks that they serve |
 //! | `target`, `library`, `client` | the target, its client library, and the requests that this makes |
 //! | `machine` | the environment of a run, and the stalls |
@@ -16,6 +17,7 @@ mod client;
 mod library;
 mod locks;
 mod machine;
+mod members;
 mod oracle;
 mod store;
 mod target;

@@ -3,6 +3,7 @@
 use tempfile::TempDir;
 use tribunal_results::history::fault_type::FaultReach;
 use tribunal_results::history::holds::HeldUntil;
+use tribunal_results::verdict::gap::GapKind;
 use tribunal_results::verdict::is_liveness_checker;
 use tribunal_results::{
     Answer, Call, History, Operation, Outcome, ResultClass, RunVerdict, Scalar,
@@ -31,6 +32,8 @@ pub(super) enum Expectation {
     /// No client has provably seen the defect.
     Unknown,
     NoPass,
+    /// A hazard, or no pass.
+    Warning,
     /// With one of these anomalies.
     Violation(&'static [&'static str]),
 }
@@ -167,6 +170,20 @@ impl SimulatedRun {
         })
     }
 
+    const fn expect_missed_update(&self) -> Expectation {
+        Expectation::Violation(match self.case.service {
+            Service::Register => &["stale-read", "not-linearizable"],
+            Service::Counter => &["out-of-bounds"],
+            Service::Set => &["lost-element"],
+            _ => return Expectation::NoPass,
+        })
+    }
+
+    fn strikes_only_holders(&self) -> bool {
+        let faults = self.history.fault_spans();
+        (faults.iter()).all(|it| it.fault_type().reach() == FaultReach::Holders)
+    }
+
     pub(super) fn expectation(&self) -> Expectation {
         use Expectation::{NoPass, NoViolation, NoWrongAnswer, Pass, Unknown, Violation};
         let is_steady = self.case.stalls.is_none();
@@ -180,11 +197,6 @@ impl SimulatedRun {
                 NoPass
             }
         };
-        let strikes_only_holders = self
-            .history
-            .fault_spans()
-            .iter()
-            .all(|it| it.fault_type().reach() == FaultReach::Holders);
         match self.case.defect {
             // A replica that lags beyond the limit cannot be told from one that has lost an update.
             None if !self.keeps_limits() && self.case.service == Service::EventualSet => Unknown,
@@ -194,13 +206,10 @@ impl SimulatedRun {
             Some(_) if has_seen(Sighting::SecondHolder) => {
                 Violation(&["double-hold", "over-grant"])
             }
-            Some(Defect::Forgets | Defect::StaleReads) if self.has_missed_update() => {
-                match self.case.service {
-                    Service::Register => Violation(&["stale-read", "not-linearizable"]),
-                    Service::Counter => Violation(&["out-of-bounds"]),
-                    Service::Set => Violation(&["lost-element"]),
-                    _ => NoPass,
-                }
+            Some(Defect::Forgets | Defect::StaleReads | Defect::JoinerReadsEarly)
+                if self.has_missed_update() =>
+            {
+                self.expect_missed_update()
             }
             Some(Defect::StopsReplicating)
                 if self.longest_streak(Sighting::StaleReplica) > recovery =>
@@ -220,9 +229,17 @@ impl SimulatedRun {
             Some(Defect::HangsAtStart) if has_seen(Sighting::HungNode) => {
                 overdue(&["not-recovered"])
             }
-            Some(Defect::FreesAll) if has_seen(Sighting::StolenLock) && strikes_only_holders => {
+            Some(Defect::FreesAll)
+                if has_seen(Sighting::StolenLock) && self.strikes_only_holders() =>
+            {
                 NoPass
             }
+            Some(Defect::NeverAdds | Defect::ActionNeverWorks)
+                if has_seen(Sighting::FailedWork) =>
+            {
+                NoPass
+            }
+            Some(Defect::ActionBreaks) if has_seen(Sighting::FailedWork) => Expectation::Warning,
             Some(Defect::Leaks) if self.has_shown_leak(recovery) => NoPass,
             Some(_)
                 if self.sightings.iter().any(
@@ -251,6 +268,14 @@ impl SimulatedRun {
                 .all(|it| it.anomalies.is_empty() || is_liveness_checker(&it.checker)),
             Expectation::Unknown => true,
             Expectation::NoPass => class != ResultClass::Pass,
+            Expectation::Warning => {
+                class != ResultClass::Pass
+                    || self
+                        .verdict
+                        .gaps()
+                        .iter()
+                        .any(|it| it.kind == GapKind::Hazard)
+            }
             Expectation::Violation(names) => self
                 .verdict
                 .anomalies()

@@ -11,7 +11,9 @@ use tribunal_results::history::holds::HeldUntil;
 use tribunal_results::options::OptionError;
 use tribunal_results::{NodeId, OperationKind, Reason};
 use tribunal_targets::target::shape::{Hosting, SystemShape};
-use tribunal_targets::{Client, ClientSpec, Launch, NodeSpec, Pending, Status, Target};
+use tribunal_targets::{
+    Client, ClientSpec, Launch, MemberChange, NodeSpec, Pending, Status, Target,
+};
 
 use super::case::{Case, Service};
 use super::library::LibraryClient;
@@ -70,7 +72,19 @@ impl Target for ModelTarget {
     fn system_shape(&self, _: &Json) -> SystemShape {
         let mut shape = SystemShape::default();
         (shape.client.has_adapter, shape.client.supports) = (true, self.case.supports.clone());
+        shape.members = self.case.member_shape();
         shape
+    }
+
+    /// The nemesis asks the world. This only says whether members can change.
+    fn change_members<'a>(
+        &'a self,
+        _: (&'a NodeId, SocketAddr),
+        _: &'a MemberChange,
+    ) -> Option<Pending<'a, Result<(), Reason>>> {
+        self.case
+            .join
+            .map(|_| Box::pin(std::future::pending()) as _)
     }
 
     /// Otherwise keys get a random suffix, without which the workload would not replace orphaned locks.

@@ -10,10 +10,13 @@ use tribunal_results::history::holds::HolderStrike;
 use tribunal_results::{ResultClass, RunVerdict};
 use tribunal_targets::target::uses::ClientUse;
 
-/// Above those of the first samples, every other seed has a client that supports uses.
+/// Above those of the first samples, every other seed has a client that supports uses, and every fourth
+/// has an operator.
 fn draw_case(seed: u64) -> Case {
     if seed > 10_000 && seed % 2 == 1 {
         Case::draw_with_uses(seed)
+    } else if seed > 10_000 && seed.is_multiple_of(4) {
+        Case::draw_with_operator(seed)
     } else {
         Case::draw(seed)
     }

@@ -6,11 +6,14 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::sync::{Notify, mpsc};
+use tribunal_nemesis::context::NodeLifecycle;
 use tribunal_nemesis::fabric::{Fabric, FabricOptions};
 use tribunal_nemesis::{Pending, Processes};
 use tribunal_results::history::endpoint::CLIENTS;
+use tribunal_results::history::fault::SelfExit;
 use tribunal_results::history::holds::HeldUntil;
 use tribunal_results::{NodeEvent, NodeId, NodeState};
+use tribunal_targets::target::membership::MemberShape;
 use tribunal_targets::target::network::{Network as _, Way};
 use tribunal_targets::{MemberChange, Router as _, Status};
 
@@ -35,6 +38,9 @@ pub(super) struct Node {
     /// Its replica has the updates until then.
     pub(super) synced: Millis,
     pub(super) was_away: bool,
+    pub(super) is_member: bool,
+    pub(super) absence: Option<SelfExit>,
+    pub(super) allowed_exit: Option<SelfExit>,
 }
 
 /// An effect of the defect that a client has seen.
@@ -48,6 +54,8 @@ pub(super) enum Sighting {
     LeakedLock,
     BrokenClient,
     CrashedClient,
+    /// An action or a change has failed because of the defect.
+    FailedWork,
     /// A waiter got its lock only after that had been free for this long.
     Overslept(Millis),
     /// A holder claimed a lock that it had lost, this long after it could reach its server again.
@@ -79,7 +87,9 @@ impl State {
 pub(super) struct World {
     pub(super) case: Case,
     pub(super) fabric: Arc<Fabric>,
-    ids: Vec<NodeId>,
+    /// With the spare.
+    pub(super) ids: Vec<NodeId>,
+    pub(super) shape: Option<MemberShape>,
     /// By the indexes of their ends. The clients follow the nodes.
     links: Vec<Vec<Option<Arc<dyn Way>>>>,
     clock: RunClock,
@@ -93,7 +103,8 @@ impl World {
         clock: RunClock,
         events: mpsc::UnboundedSender<NodeEvent>,
     ) -> Self {
-        let ids = Vec::from_iter((1..=case.nodes).map(|it| NodeId::from(format!("n{it}"))));
+        let count = case.nodes + usize::from(case.join.is_some());
+        let ids = Vec::from_iter((1..=count).map(|it| NodeId::from(format!("n{it}"))));
         let addresses = (1..).map(|port| SocketAddr::from(([192, 0, 2, 1], port)));
         let addresses = Vec::from_iter(ids.iter().cloned().zip(addresses));
         let ends = [&ids[..], &[CLIENTS.into()]].concat();
@@ -115,8 +126,14 @@ impl World {
             reaches_leader: false,
             synced: 0,
             was_away: false,
+            is_member: true,
+            absence: None,
+            allowed_exit: None,
         };
-        let mut nodes = vec![node; case.nodes];
+        let mut nodes = vec![node; count];
+        if let Some(spare) = nodes.get_mut(case.nodes) {
+            (spare.is_member, spare.absence, spare.synced) = (false, Some(SelfExit::Removal), 1);
+        }
         nodes[0].claims_to_lead = true;
         let state = Mutex::new(State {
             nodes,
@@ -124,6 +141,7 @@ impl World {
             ..State::default()
         });
         Self {
+            shape: case.member_shape(),
             case,
             fabric,
             ids,
@@ -170,27 +188,31 @@ impl World {
                     self.set_state(index, NodeState::Ready, None);
                 }
             }
+            self.exit_outsiders();
             self.exchange_heartbeats();
         }
     }
 
     fn exchange_heartbeats(&self) {
         let (state, now, case) = (&mut *self.lock(), self.now(), &self.case);
-        let is_up = |it: usize| state.nodes[it].state == NodeState::Ready;
+        let (count, members) = (
+            self.ids.len(),
+            state.nodes.iter().filter(|it| it.is_member).count(),
+        );
+        let is_up =
+            |it: usize| state.nodes[it].state == NodeState::Ready && state.nodes[it].is_member;
         let hears = |a| {
-            Vec::from_iter(
-                (0..case.nodes).map(|b| is_up(a) && is_up(b) && self.send(b, a).is_some()),
-            )
+            Vec::from_iter((0..count).map(|b| is_up(a) && is_up(b) && self.send(b, a).is_some()))
         };
-        let heard = Vec::from_iter((0..case.nodes).map(hears));
+        let heard = Vec::from_iter((0..count).map(hears));
         let is_linked = |a: usize, b: usize| heard[a][b] && heard[b][a];
         let has_majority =
-            |a: &usize| 2 * (0..case.nodes).filter(|b| is_linked(*a, *b)).count() > case.nodes;
+            |a: &usize| 2 * (0..count).filter(|b| is_linked(*a, *b)).count() > members;
         if has_majority(&state.leader) && state.nodes[state.leader].claims_to_lead {
             state.leaderless_since = None;
         } else if state.nodes.iter().all(|it| it.synced > 0) {
             let since = *state.leaderless_since.get_or_insert(now);
-            let mut candidates = (1..=case.nodes).map(|it| (state.leader + it) % case.nodes);
+            let mut candidates = (1..=count).map(|it| (state.leader + it) % count);
             if let Some(winner) = candidates
                 .find(has_majority)
                 .filter(|_| case.nodes == 1 || now >= since + case.election)
@@ -235,18 +257,25 @@ impl World {
         }
     }
 
-    fn set_state(&self, index: usize, state: NodeState, had: Option<Duration>) {
+    pub(super) fn set_state(&self, index: usize, state: NodeState, had: Option<Duration>) {
         let mut world = self.lock();
         let node = &mut world.nodes[index];
+        node.absence.take_if(|_| state == NodeState::Starting);
         let event = NodeEvent {
             node: self.ids[index].clone(),
             state,
             pid: node.pid,
-            detail: String::new(),
+            detail: node
+                .absence
+                .map(|it| it.describe("exit code 0"))
+                .unwrap_or_default(),
             had: had.map(nanos),
         };
         node.state = state;
-        if matches!(state, NodeState::Killed | NodeState::Stopped) {
+        if matches!(
+            state,
+            NodeState::Killed | NodeState::Stopped | NodeState::Died
+        ) {
             (node.pid, node.claims_to_lead) = (None, false);
         }
         world.events.as_ref().unwrap().send(event).unwrap();
@@ -255,7 +284,8 @@ impl World {
     }
 
     pub(super) fn stop(&self) {
-        (0..self.ids.len()).for_each(|it| self.set_state(it, NodeState::Stopped, None));
+        let present = self.ids.iter().filter(|it| self.absence(it).is_none());
+        present.for_each(|it| self.set_state(self.index(it), NodeState::Stopped, None));
         self.lock().events = None;
     }
 
@@ -271,7 +301,17 @@ impl World {
     }
 
     pub(super) fn report_status(&self, node: &str) -> Option<Status> {
-        let node = &self.lock().nodes[self.index(node)];
+        let state = self.lock();
+        let members = self
+            .ids
+            .iter()
+            .zip(&state.nodes)
+            .filter(|it| it.1.is_member);
+        let members = self
+            .shape
+            .as_ref()
+            .map(|_| members.map(|it| it.0.clone()).collect());
+        let node = &state.nodes[self.index(node)];
         let role = if node.claims_to_lead {
             "leader"
         } else {
@@ -280,6 +320,7 @@ impl World {
         (self.case.reports_roles && node.state == NodeState::Ready).then(|| Status {
             ready: true,
             role: role.into(),
+            members,
             ..Status::default()
         })
     }
@@ -357,10 +398,22 @@ impl Processes for World {
 
     fn change_members<'a>(
         &'a self,
-        _: &'a NodeId,
-        _: &'a MemberChange,
+        via: &'a NodeId,
+        change: &'a MemberChange,
     ) -> Pending<'a, Result<(), String>> {
-        Box::pin(async { Err("the model has fixed members".into()) })
+        Box::pin(self.apply_change(via, change))
+    }
+
+    fn lifecycle(&self) -> &dyn NodeLifecycle {
+        self
+    }
+
+    fn run_command<'a>(
+        &'a self,
+        node: &'a str,
+        _: &'a [String],
+    ) -> Pending<'a, Result<String, String>> {
+        Box::pin(async { self.run_action(node).map(|()| String::new()) })
     }
 }
 
@@ -389,13 +442,13 @@ impl Nodes for World {
 
     fn wait_all_ready(&self, within: Duration) -> Pending<'_, Result<(), ClusterError>> {
         Box::pin(async move {
-            let ready =
-                self.wait_until(|it| it.nodes.iter().all(|it| it.state == NodeState::Ready));
+            let is_settled = |it: &Node| it.state == NodeState::Ready || it.absence.is_some();
+            let ready = self.wait_until(|it| it.nodes.iter().all(is_settled));
             tokio::time::timeout(within, ready).await.map_err(|_| {
                 let late = self
                     .ids
                     .iter()
-                    .filter(|it| self.state(it) != NodeState::Ready);
+                    .filter(|it| !is_settled(&self.lock().nodes[self.index(it)]));
                 let describe = |node| UnreadyNode {
                     node,
                     detail: String::new(),

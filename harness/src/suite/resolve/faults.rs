@@ -16,7 +16,7 @@ use super::{Resolver, fault_path, field_path, step_path};
 use crate::suite::catalogue::WorkloadEntry;
 use crate::suite::error::SuiteProblem;
 use crate::suite::locate::ValuePath;
-use crate::suite::plan::{Plan, node_names};
+use crate::suite::plan::{Plan, all_node_names};
 
 /// The default pace of a plan that has only aimed faults. They need no time to take effect, and
 /// have many points to try.
@@ -169,7 +169,7 @@ impl Resolver<'_> {
 
     /// Checks the events that steps wait for, and the nodes that they name.
     pub(super) fn check_steps(&mut self, plan: &Plan) {
-        let nodes = node_names(plan);
+        let nodes = all_node_names(plan);
         let known: Vec<&str> = nodes.iter().map(String::as_str).collect();
         for (i, step) in plan.nemesis.schedule.iter().enumerate() {
             let mut named: Vec<(ValuePath, &str)> = Vec::new();

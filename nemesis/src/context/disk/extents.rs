@@ -18,7 +18,7 @@ pub(super) const fn pages_of(bytes: &Range<u64>) -> Range<u64> {
 }
 
 /// The parts of `bytes` that are not holes. They may still consist of zeros.
-pub(super) fn data_extents(file: &File, bytes: Range<u64>) -> impl Iterator<Item = Range<u64>> {
+pub(crate) fn data_extents(file: &File, bytes: Range<u64>) -> impl Iterator<Item = Range<u64>> {
     use rustix::fs::{SeekFrom, seek};
     let mut position = bytes.start;
     std::iter::from_fn(move || {
@@ -38,7 +38,7 @@ pub(super) fn data_pages(file: &File, bytes: Range<u64>) -> impl Iterator<Item =
 }
 
 /// Reads up to `size` bytes; fewer only at the end of the file.
-pub(super) fn read_up_to(file: &File, offset: u64, size: usize) -> io::Result<Vec<u8>> {
+pub(crate) fn read_up_to(file: &File, offset: u64, size: usize) -> io::Result<Vec<u8>> {
     let mut bytes = vec![0; size];
     let mut filled = 0;
     while filled < size {

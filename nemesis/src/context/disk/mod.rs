@@ -21,7 +21,7 @@
 mod attributes;
 mod calls;
 mod directory_log;
-mod extents;
+pub(crate) mod extents;
 mod files;
 mod first_start;
 pub(crate) mod holds;

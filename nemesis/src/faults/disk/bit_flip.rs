@@ -2,7 +2,7 @@
 
 use std::fs::{File, OpenOptions};
 use std::io;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
 use rand::RngExt;
@@ -15,6 +15,9 @@ use walkdir::WalkDir;
 use wildmatch::WildMatch;
 
 use super::files::is_unchanged_copy;
+use super::repair;
+use super::written::{find_written_byte, written_end};
+use crate::context::members::Damage;
 use crate::context::{FaultContext, NodeResults};
 use crate::fault::Injection;
 use crate::faults::aim::NodeSelector;
@@ -25,7 +28,7 @@ use crate::rng::stream;
 /// The value of the evidence field `tier`, which names the mechanism that changed the file.
 const TIER: &str = "files in the data directory";
 
-/// The fault `bit-flip`. The damage is permanent: healing only restarts the nodes.
+/// The fault `bit-flip`. The damage is permanent: healing restarts or replaces the nodes.
 #[derive(Debug)]
 pub struct BitFlip;
 
@@ -90,13 +93,25 @@ impl ProcessFault for BitFlip {
         if node.drawn("down")? {
             node.kill_to_damage().await?;
         }
-        let paths = files(&root, &patterns).map_err(|e| e.to_string())?;
+        let mut paths = files(&root, &patterns).map_err(|e| e.to_string())?;
+        paths.retain(|path| written_end(path).is_ok_and(|(end, _)| end > 0));
         let index = (rng.random::<f64>() * paths.len() as f64) as usize;
         let path = paths.get(index).ok_or_else(|| {
             let patterns = patterns.join(", ");
-            format!("the node has no non-empty file that matches {patterns}")
+            format!("the node has no file with data that matches {patterns}")
         })?;
-        let mut proof = flip(path, rng.random()).map_err(|e| e.to_string())?;
+        let offset = find_written_byte(path, rng.random())?;
+        let flipped = flip_bit(path, offset, rng.random_range(0..8));
+        let (mut proof, value) = flipped.map_err(|e| e.to_string())?;
+        repair::record(
+            &node,
+            Damage::Byte {
+                path: path.clone(),
+                inode: path.metadata().map_or(0, |it| it.ino()),
+                offset,
+                value,
+            },
+        );
         // The kernel may have cached the old content through the FUSE layer.
         if let Ok(disk) = node.disk() {
             disk.changed_outside(path).map_err(|e| e.to_string())?;
@@ -105,7 +120,19 @@ impl ProcessFault for BitFlip {
         Ok(proof)
     }
 
-    /// Always true: `inject` has already read the flipped bit back from the file.
+    fn choose(
+        options: &Self::Options,
+        nodes: &NodeSelector,
+        context: &FaultContext,
+        rng: &mut Pcg64Mcg,
+    ) -> Result<Injection, String> {
+        repair::choose_nodes(Self::NAME, nodes, Self::draw(options, rng), context, rng)
+    }
+
+    async fn heal(node: AffectedNode) -> Result<Json, String> {
+        repair::heal(&node).await
+    }
+
     fn took_effect(_: &Injection, _: &FaultContext, _: &NodeResults<Json>) -> bool {
         true
     }
@@ -152,25 +179,31 @@ pub fn matches(pattern: &[u8], name: &[u8]) -> bool {
 /// # Errors
 /// Fails if the file cannot be read or written.
 pub fn flip(path: &Path, fraction: f64) -> io::Result<Json> {
+    let length = path.metadata()?.len();
+    let position = (fraction.clamp(0.0, 1.0) * (length * 8) as f64) as u64;
+    let offset = (position / 8).min(length.saturating_sub(1));
+    Ok(flip_bit(path, offset, position % 8)?.0)
+}
+
+/// Returns the evidence, and the new value of the byte.
+fn flip_bit(path: &Path, offset: u64, bit: u64) -> io::Result<(Json, u8)> {
     let file = OpenOptions::new().read(true).write(true).open(path)?;
-    let (length, crc) = (file.metadata()?.len(), file_crc32(&file)?);
-    let position = fraction.clamp(0.0, 1.0) * (length * 8) as f64;
-    let last = length.saturating_sub(1);
-    let (offset, bit) = ((position as u64 / 8).min(last), position as u64 % 8);
+    let crc = file_crc32(&file)?;
     let mut byte = [0];
     file.read_exact_at(&mut byte, offset)?;
     let before = byte[0];
     file.write_all_at(&[before ^ (1 << bit)], offset)?;
     file.read_exact_at(&mut byte, offset)?;
     file.sync_all()?;
-    Ok(json!({
+    let proof = json!({
         "file": path.file_name().map(|name| name.to_string_lossy()),
         "offset": offset,
         "before": before,
         "after": byte[0],
         "crc32_before": format!("{crc:08x}"),
         "crc32": format!("{:08x}", file_crc32(&file)?),
-    }))
+    });
+    Ok((proof, byte[0]))
 }
 
 fn file_crc32(file: &File) -> io::Result<u32> {

@@ -2,6 +2,7 @@
 
 use std::fs::{self, OpenOptions};
 use std::io::Write;
+use std::os::unix::fs::FileExt as _;
 use std::path::{Component, Path, PathBuf};
 use std::time::SystemTime;
 
@@ -13,6 +14,7 @@ use serde_json::{Map, Value as Json, json};
 use tribunal_results::options::OptionError;
 use walkdir::WalkDir;
 
+use super::written::written_end;
 use crate::faults::process::AffectedNode;
 use crate::rng::stream;
 
@@ -153,9 +155,10 @@ pub fn chosen(dir: &Path, name: Option<String>) -> Result<PathBuf, String> {
     }
     list_regular_files(dir)?
         .into_iter()
+        .filter(|file| written_end(&file.path).is_ok_and(|(end, _)| end > 0))
         .max_by_key(|file| (file.modified, file.bytes))
         .map(|file| file.path)
-        .ok_or_else(|| "the node's directory has no files".into())
+        .ok_or_else(|| "the node's directory has no files with data".into())
 }
 
 /// The path of a file relative to the directory, for messages.
@@ -168,13 +171,30 @@ pub fn within(dir: &Path, file: &Path) -> String {
 /// # Errors
 /// Fails if the file cannot be changed.
 pub fn append(file: &Path, bytes: u64, seed: u64) -> Result<(u64, u64), String> {
-    let mut junk = vec![0; usize::try_from(bytes.min(BYTES_MAX)).unwrap_or_default()];
-    stream(seed, &["torn"]).fill_bytes(&mut junk);
+    let junk = draw_junk(bytes, seed);
     change_file_length(file, |_| {
         let mut handle = OpenOptions::new().append(true).open(file)?;
         handle.write_all(&junk)?;
         handle.sync_all()
     })
+}
+
+/// Writes random bytes at `offset`.
+pub(super) fn overwrite(file: &Path, offset: u64, bytes: u64, seed: u64) -> Result<(), String> {
+    let written = OpenOptions::new()
+        .write(true)
+        .open(file)
+        .and_then(|handle| {
+            handle.write_all_at(&draw_junk(bytes, seed), offset)?;
+            handle.sync_all()
+        });
+    written.map_err(|e| format!("cannot change {}: {e}", file.display()))
+}
+
+fn draw_junk(bytes: u64, seed: u64) -> Vec<u8> {
+    let mut junk = vec![0; usize::try_from(bytes.min(BYTES_MAX)).unwrap_or_default()];
+    stream(seed, &["torn"]).fill_bytes(&mut junk);
+    junk
 }
 
 /// Truncates a file by up to `bytes` bytes. Returns the file's length before and after.

@@ -35,7 +35,7 @@ impl ProcessFault for LoseUnsynced {
         // discarded, so the fault must fail without a kill.
         let disk = node.disk()?;
         let exit = node.kill().await?;
-        node.fabric.discard_undelivered(&node.name).await;
+        node.context.fabric.discard_undelivered(&node.name).await;
         disk.released().await?;
         let mut setup = disk.first_start_files();
         let lost = disk.lose_unsynced().map_err(|e| e.to_string())?;

@@ -6,10 +6,12 @@ pub mod disk_error;
 pub mod disk_full;
 pub mod files;
 pub mod lose_unsynced;
+mod repair;
 pub mod slow_fsync;
 pub mod tear;
 pub mod truncate;
 pub mod wipe;
+mod written;
 
 earlier_names!(faults::disk);
 

@@ -9,9 +9,17 @@ use rand_pcg::Pcg64Mcg;
 use serde_json::{Map, Value as Json, json};
 use tribunal_results::options::{OptionError, OptionsSchema};
 
-use super::files::{TailOptions, append, kill_and_change_tail};
+use super::files::{TailOptions, append, kill_and_change_tail, overwrite};
+use super::repair;
+use super::written::{find_write_positions, written_end};
+use crate::context::members::Damage;
+use crate::context::{FaultContext, NodeResults};
+use crate::fault::Injection;
 use crate::faults::process::{AffectedNode, ProcessFault};
 use crate::profile::FaultProfile;
+
+/// A file that ends in this many zeros is preallocated, or consists of pages.
+const PREALLOCATION_MIN: u64 = 512;
 
 /// The fault `tear`.
 #[derive(Debug)]
@@ -39,9 +47,32 @@ impl ProcessFault for Tear {
     }
 
     async fn inject(node: AffectedNode) -> Result<Json, String> {
+        let (bytes, seed) = (node.drawn("bytes")?, node.drawn("seed")?);
+        let positions = find_write_positions(&node).await;
         kill_and_change_tail(&node, |file| {
-            append(file, node.drawn("bytes")?, node.drawn("seed")?)
+            let (end, length) = written_end(file)?;
+            if length - end < PREALLOCATION_MIN {
+                return append(file, bytes, seed);
+            }
+            // A record may end in zeros, so only the node knows where the next one would begin.
+            let position = positions.get(file).filter(|it| (end..length).contains(it));
+            let position = position.ok_or_else(|| {
+                let name = file.file_name().unwrap_or_default().display();
+                format!("{name} ends in unused space, and where its next write goes is unknown; name the log in `file`")
+            })?;
+            overwrite(file, *position, bytes, seed)?;
+            // A disk writes whole sectors, so no crash leaves these bytes, and a node may reject them.
+            repair::record(&node, Damage::Junk);
+            Ok((*position, position + bytes))
         })
         .await
+    }
+
+    async fn heal(node: AffectedNode) -> Result<Json, String> {
+        repair::heal(&node).await
+    }
+
+    fn took_effect(_: &Injection, _: &FaultContext, _: &NodeResults<Json>) -> bool {
+        true
     }
 }

@@ -9,6 +9,12 @@ use serde_json::{Map, Value as Json};
 use tribunal_results::options::{OptionError, OptionsSchema};
 
 use super::files::{TailOptions, cut, kill_and_change_tail};
+use super::repair;
+use super::written::written_end;
+use crate::context::members::Damage;
+use crate::context::{FaultContext, NodeResults};
+use crate::fault::Injection;
+use crate::faults::aim::NodeSelector;
 use crate::faults::process::{AffectedNode, ProcessFault};
 use crate::profile::FaultProfile;
 
@@ -36,6 +42,28 @@ impl ProcessFault for Truncate {
     }
 
     async fn inject(node: AffectedNode) -> Result<Json, String> {
-        kill_and_change_tail(&node, |file| cut(file, node.drawn("bytes")?)).await
+        let proof = kill_and_change_tail(&node, |file| {
+            // Preallocated space goes too, but only written bytes count.
+            let (end, length) = written_end(file)?;
+            cut(file, (length - end).saturating_add(node.drawn("bytes")?))
+        });
+        proof.await.inspect(|_| repair::record(&node, Damage::Loss))
+    }
+
+    fn choose(
+        options: &Self::Options,
+        nodes: &NodeSelector,
+        context: &FaultContext,
+        rng: &mut Pcg64Mcg,
+    ) -> Result<Injection, String> {
+        repair::choose_nodes(Self::NAME, nodes, Self::draw(options, rng), context, rng)
+    }
+
+    async fn heal(node: AffectedNode) -> Result<Json, String> {
+        repair::heal(&node).await
+    }
+
+    fn took_effect(_: &Injection, _: &FaultContext, _: &NodeResults<Json>) -> bool {
+        true
     }
 }

@@ -1,10 +1,18 @@
-//! Kills nodes and empties their directories. Healing restarts them, without their data.
+//! Kills nodes and empties their directories. Healing restarts them without their data, or replaces
+//! them if the suite has `members.join`.
 
+use rand_pcg::Pcg64Mcg;
 use serde_json::{Value as Json, json};
+use tribunal_results::NodeState;
 use tribunal_results::options::OptionsSchema;
 
 use super::files;
+use super::repair;
+use crate::context::members::Damage;
+use crate::context::{FaultContext, NodeResults};
+use crate::fault::Injection;
 use crate::faults::NoOptions;
+use crate::faults::aim::NodeSelector;
 use crate::faults::process::{AffectedNode, ProcessFault};
 use crate::profile::FaultProfile;
 
@@ -33,6 +41,25 @@ impl ProcessFault for Wipe {
         if before.files == 0 {
             return Err("the node's directory was empty: there was nothing to wipe".into());
         }
+        repair::record(&node, Damage::Loss);
         Ok(json!({ "pid": pid, "status": status, "before": before, "after": after }))
+    }
+
+    fn choose(
+        options: &Self::Options,
+        nodes: &NodeSelector,
+        context: &FaultContext,
+        rng: &mut Pcg64Mcg,
+    ) -> Result<Injection, String> {
+        repair::choose_nodes(Self::NAME, nodes, Self::draw(options, rng), context, rng)
+    }
+
+    async fn heal(node: AffectedNode) -> Result<Json, String> {
+        repair::heal_wiped(&node).await
+    }
+
+    /// A node that has refused to start has no new process.
+    fn took_effect(injection: &Injection, context: &FaultContext, _: &NodeResults<Json>) -> bool {
+        (injection.nodes.iter()).any(|it| context.processes.state(it) != NodeState::Died)
     }
 }

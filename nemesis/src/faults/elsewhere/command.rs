@@ -24,7 +24,7 @@ use crate::context::{FaultContext, HealDebt};
 use crate::fault::{
     Fault, HealOutcome, Injection, InjectionChooser, InjectionOutcome, build_chooser,
 };
-use crate::faults::aim::NodeSelector;
+use crate::faults::aim::{NodeSelector, running};
 use crate::profile::{FaultClass, FaultProfile, FaultScope, FaultTolerance};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -88,7 +88,12 @@ impl Options {
         context: &FaultContext,
         rng: &mut Pcg64Mcg,
     ) -> Result<Injection, String> {
-        let nodes = self.nodes.choose(context, &context.nodes, rng);
+        // An action at a node that is down would fail, and test nothing.
+        let candidates = match (&self.heal, &self.nodes) {
+            (Some(_), _) | (_, NodeSelector::Given(_)) => context.nodes.clone(),
+            (None, _) => running(context),
+        };
+        let nodes = self.nodes.choose(context, &candidates, rng);
         if nodes.is_empty() {
             return Err(self.nodes.no_eligible_node(context));
         }

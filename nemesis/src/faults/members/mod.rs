@@ -1,5 +1,6 @@
-//! Faults that change the cluster's membership at run time, one node at a time. A leader must
-//! confirm each change before the next one starts.
+//! Faults that change the cluster's membership at run time. Healing restores the initial members.
+
+mod change;
 
 earlier_names!(faults::members);
 
@@ -9,26 +10,21 @@ use rand_pcg::Pcg64Mcg;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
-use tokio::time::{Instant, sleep};
 use tribunal_results::NodeId;
-use tribunal_results::history::fault::INCOMPLETE;
+use tribunal_results::history::endpoint::group_name;
+use tribunal_results::history::fault::{ABANDONED, SelfExit};
+use tribunal_results::history::operator::RESTORATION;
 use tribunal_results::options::{OptionError, OptionsSchema, decode};
-use tribunal_targets::{MemberChange, Pending};
+use tribunal_targets::Pending;
 
+pub(crate) use self::change::{ChangeReport, change_to};
 use super::aim::NodeSelector;
-use crate::context::{FaultContext, INTERRUPT_GRACE, WAIT_MIN, query_roles};
+use crate::context::members::Standing;
+use crate::context::{FaultContext, query_roles};
 use crate::fault::{
     Fault, HealOutcome, Injection, InjectionChooser, InjectionOutcome, Requirement, build_chooser,
 };
 use crate::profile::{FaultClass, FaultPriority, FaultProfile, FaultScope, FaultTolerance};
-
-/// How often a pending request checks that its node still leads.
-const LEADER_POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Minimum and maximum pause between polls of the leader. Within these limits, the pause is as long
-/// as the last poll took, so that a slow system still has time for its clients.
-const POLL_PAUSE: [Duration; 2] = [Duration::from_millis(10), Duration::from_millis(100)];
-/// A membership change is abandoned after the leader has rejected this many consecutive requests.
-const REFUSALS_MAX: usize = 10;
 
 /// A fault that changes the cluster's membership.
 #[derive(Clone, Copy, Debug)]
@@ -54,7 +50,7 @@ pub static ADD_NODE: MemberFault = MemberFault {
     removes: false,
 };
 
-/// The fault `remove-node`. The removed node's process keeps running.
+/// The fault `remove-node`.
 pub static REMOVE_NODE: MemberFault = MemberFault {
     name: "remove-node",
     about: "removes a node from the cluster; heals by adding it again",
@@ -78,12 +74,15 @@ struct Options {
     /// The nodes to add or remove; for a replacement, those to remove.
     #[schemars(extend("default" = Options::default().nodes.keyword()))]
     nodes: NodeSelector,
+    /// Whether a node is stopped before its removal. Only a target with `members` stops nodes.
+    down: bool,
 }
 
 impl Default for Options {
     fn default() -> Self {
         Self {
             nodes: NodeSelector::One,
+            down: false,
         }
     }
 }
@@ -91,7 +90,10 @@ impl Default for Options {
 impl MemberFault {
     fn choose_injection(
         &self,
-        selector: &NodeSelector,
+        Options {
+            nodes: selector,
+            down,
+        }: &Options,
         context: &FaultContext,
         rng: &mut Pcg64Mcg,
     ) -> Result<Injection, String> {
@@ -103,16 +105,26 @@ impl MemberFault {
             detail: Json::Null,
         };
         // If the members are unknown, `inject` skips the fault and reports that.
-        let Some(before) = &context.roles.members else {
+        let Some(before) = initial_members(context).or(context.roles.members.clone()) else {
             return Ok(injection);
         };
-        let after = self.choose_members(selector, before, context, rng);
+        let after = self.choose_members(selector, &before, context, rng);
         let after = after.ok_or_else(|| selector.no_eligible_node(context))?;
+        let only_in = |one: &[NodeId], other: &[NodeId]| {
+            Vec::from_iter(one.iter().filter(|it| !other.contains(it)).cloned()).join(",")
+        };
+        injection.what = match (only_in(&after, &before), only_in(&before, &after)) {
+            (added, removed) if removed.is_empty() => format!("add {added}"),
+            (added, removed) if added.is_empty() => format!("remove {removed}"),
+            (added, removed) => format!("{added} replaces {removed}"),
+        };
         let is_changed = |node: &&NodeId| before.contains(node) != after.contains(node);
         injection.nodes = context.nodes.iter().filter(is_changed).cloned().collect();
-        injection.what = format!("{} {}", self.name, injection.nodes.join(","));
-        let before = before.clone();
-        injection.detail = json!(MemberFaultDetail { before, after });
+        injection.detail = json!(MemberFaultDetail {
+            before,
+            after,
+            down: *down
+        });
         Ok(injection)
     }
 
@@ -126,7 +138,9 @@ impl MemberFault {
         rng: &mut Pcg64Mcg,
     ) -> Option<Vec<NodeId>> {
         let is_member = |node: &&NodeId| current_members.contains(node);
-        let (members, spares): (Vec<_>, Vec<_>) = context.nodes.iter().partition(is_member);
+        let group = group_name(current_members.first()?);
+        let peers = context.nodes.iter().filter(|it| group_name(it) == group);
+        let (members, spares): (Vec<_>, Vec<_>) = peers.partition(is_member);
         let cloned = |nodes: Vec<&NodeId>| nodes.into_iter().cloned().collect::<Vec<_>>();
         let (members, spares) = (cloned(members), cloned(spares));
         let mut removed = if self.removes {
@@ -135,6 +149,8 @@ impl MemberFault {
             Vec::new()
         };
         let mut added = match (self.adds, self.removes) {
+            // There is one spare, which selectors ignore while it is stopped.
+            (true, false) if context.has_join() => spares,
             (true, false) => selector.choose(context, &spares, rng),
             (true, true) => crate::faults::aim::shuffled(&spares, rng),
             (false, _) => Vec::new(),
@@ -145,8 +161,12 @@ impl MemberFault {
             removed.truncate(pairs);
             added.truncate(pairs);
         } else {
-            // At least one member must stay.
-            removed.truncate(members.len().saturating_sub(1));
+            // A single voter cannot add a node that has yet to start.
+            removed.truncate(
+                members
+                    .len()
+                    .saturating_sub(1 + usize::from(context.has_join())),
+            );
         }
         let stays = |node: &&NodeId| {
             added.contains(node) || (current_members.contains(node) && !removed.contains(node))
@@ -162,6 +182,64 @@ impl MemberFault {
 struct MemberFaultDetail {
     before: Vec<NodeId>,
     after: Vec<NodeId>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    down: bool,
+}
+
+/// The members that healing restores, if a change has fixed them, or the suite has.
+fn initial_members(context: &FaultContext) -> Option<Vec<NodeId>> {
+    context
+        .with_roster(|it| it.initial.clone())
+        .or_else(|| context.founders())
+}
+
+/// The initial members, if a change or a damaged node has left others, or a node down.
+fn find_unrestored_members(context: &FaultContext) -> Option<Vec<NodeId>> {
+    let initial = initial_members(context)?;
+    let current = context.current_members().unwrap_or_default();
+    let (is_changed, is_final) = context.with_roster(|it| (it.goal.is_some(), it.is_final));
+    let differs = initial.len() != current.len() || initial.iter().any(|it| !current.contains(it));
+    let is_unfinished = |node: &NodeId| match context.lifecycle().absence(node) {
+        Some(SelfExit::Refusal) => context.has_join(),
+        Some(_) => true,
+        None => !matches!(context.standing(node), None | Some(Standing::Leaving)),
+    };
+    (!is_final && ((is_changed && differs) || initial.iter().any(is_unfinished))).then_some(initial)
+}
+
+/// An injection of [`REPLACE_NODE`] that restores the initial members, if that is needed.
+pub(crate) fn plan_restoration(context: &FaultContext) -> Option<Injection> {
+    let members = find_unrestored_members(context)?;
+    Some(Injection {
+        fault: REPLACE_NODE.name.into(),
+        nodes: Vec::new(),
+        links: Vec::new(),
+        what: format!("restore the members {}", members.join(",")),
+        detail: json!(MemberFaultDetail {
+            before: members.clone(),
+            after: members,
+            down: false
+        }),
+    })
+}
+
+/// Restores the initial members, if that is needed.
+pub(crate) async fn restore(context: &FaultContext) -> Result<(), String> {
+    if context.with_roster(|it| it.goal.is_some()) {
+        query_roles(context).await;
+    }
+    context.end_stale_excuses();
+    match find_unrestored_members(context) {
+        Some(members) => change(context, &members).await.map(drop),
+        None => Ok(()),
+    }
+}
+
+/// Replaces the members that cannot run with their data by empty nodes of the same names.
+pub(crate) async fn replace_broken(context: &FaultContext) -> (ChangeReport, Vec<NodeId>) {
+    let goal = context.with_roster(|it| it.goal.clone());
+    let goal = goal.or_else(|| context.founders()).unwrap_or_default();
+    (change_to(context, &goal, false).await, goal)
 }
 
 impl Fault for MemberFault {
@@ -197,9 +275,25 @@ impl Fault for MemberFault {
 
     fn configured(&self, options: &Json) -> Option<Result<InjectionChooser, OptionError>> {
         let fault = *self;
-        build_chooser(decode(options), move |Options { nodes }, context, rng| {
-            fault.choose_injection(nodes, context, rng)
+        build_chooser(decode(options), move |options, context, rng| {
+            fault.choose_injection(options, context, rng)
         })
+    }
+
+    /// Members change one at a time, so one node is out: the joiner, or else the one that leaves.
+    fn disables(&self, injection: &Injection, _: &FaultContext) -> Vec<NodeId> {
+        let before = injection
+            .decode_detail()
+            .map(|it: MemberFaultDetail| it.before);
+        let mut nodes = injection.nodes.clone();
+        nodes.sort_by_key(|node| before.as_ref().is_ok_and(|it| it.contains(node)));
+        nodes.truncate(1);
+        nodes
+    }
+
+    /// Each step of a change has a limit of its own.
+    fn time_limit(&self, _: &Injection, _: &FaultContext) -> Duration {
+        Duration::MAX
     }
 
     fn inject<'a>(
@@ -208,24 +302,30 @@ impl Fault for MemberFault {
         context: &'a FaultContext,
     ) -> Pending<'a, InjectionOutcome> {
         Box::pin(async move {
-            let Ok(MemberFaultDetail { before, after }) = injection.decode_detail() else {
+            let Ok(MemberFaultDetail {
+                before,
+                after,
+                down,
+            }) = injection.decode_detail()
+            else {
                 return InjectionOutcome::Skipped(
                     "the members are unknown: there is no leader, or the target cannot change its \
                      members while it runs"
                         .into(),
                 );
             };
-            context.tasks.note_member_change();
-            let mut progress = ChangeProgress::default();
-            match converge_in_time(context, &after, &mut progress).await {
-                Ok(()) => InjectionOutcome::Installed(json!({
-                    "before": before,
-                    "steps": progress.steps,
-                    "confirmed": after,
-                })),
-                Err(reason) if progress.may_have_acted => InjectionOutcome::abandoned(&reason),
-                Err(reason) => InjectionOutcome::Skipped(reason),
+            context.with_roster(|it| it.initial = it.initial.take().or(Some(before.clone())));
+            let report = change_to(context, &after, down).await;
+            let mut proof = report.to_proof(&after);
+            proof["before"] = json!(before);
+            if before == after {
+                proof[RESTORATION] = true.into();
             }
+            if report.error.is_some() {
+                // Even a request that has failed may have acted.
+                proof[ABANDONED] = true.into();
+            }
+            InjectionOutcome::Installed(proof)
         })
     }
 
@@ -235,19 +335,16 @@ impl Fault for MemberFault {
         context: &'a FaultContext,
     ) -> Pending<'a, HealOutcome> {
         Box::pin(async move {
-            let Ok(MemberFaultDetail { before, .. }) = injection.decode_detail() else {
+            let detail = injection.decode_detail::<MemberFaultDetail>().ok();
+            let Some(MemberFaultDetail { before, down, .. }) =
+                detail.filter(|it| it.before != it.after)
+            else {
                 return HealOutcome::default();
             };
-            match change(context, &before).await {
-                Ok(steps) => HealOutcome {
-                    bit: !steps.is_empty(),
-                    proof: json!({ "steps": steps, "confirmed": before }),
-                },
-                // `heal_all` tries again at the end, when everything else is healed.
-                Err(problem) => HealOutcome {
-                    bit: true,
-                    proof: json!({ "problem": problem, INCOMPLETE: problem, "pending": before }),
-                },
+            let report = change_to(context, &before, down).await;
+            HealOutcome {
+                bit: !report.steps.is_empty(),
+                proof: report.to_proof(&before),
             }
         })
     }
@@ -259,108 +356,9 @@ impl Fault for MemberFault {
 /// # Errors
 /// Fails if the change was refused or not confirmed in time. It may still take effect later.
 pub async fn change(context: &FaultContext, goal: &[NodeId]) -> Result<Vec<String>, String> {
-    let mut progress = ChangeProgress::default();
-    converge_in_time(context, goal, &mut progress).await?;
-    Ok(progress.steps)
-}
-
-#[derive(Default)]
-struct ChangeProgress {
-    steps: Vec<String>,
-    /// Whether any request was not refused.
-    may_have_acted: bool,
-    /// What became of the last request.
-    last_result: Option<String>,
-}
-
-async fn converge_in_time(
-    context: &FaultContext,
-    goal: &[NodeId],
-    progress: &mut ChangeProgress,
-) -> Result<(), String> {
-    // If no fault has touched the members, a cluster without a leader must not delay the verdict.
-    let limit = if context.tasks.has_changed_members() {
-        context.wait_limit()
-    } else {
-        WAIT_MIN
-    };
-    let converged = converge_members(context, goal, progress);
-    let ending = match context.wait_for((limit, INTERRUPT_GRACE), converged).await {
-        Ok(true) => return Ok(()),
-        Ok(false) => "was refused".into(),
-        Err(ending) => ending,
-    };
-    let last = progress.last_result.as_deref();
-    let last = last.unwrap_or("no leader reported the cluster's members");
-    Err(format!("the membership change {ending}: {last}"))
-}
-
-async fn wait_for_other_leader(context: &FaultContext, leader: &NodeId) {
-    loop {
-        sleep(LEADER_POLL_INTERVAL).await;
-        let leaders = query_roles(context).await.leaders;
-        if leaders.first().is_some_and(|current| current != leader) {
-            return;
-        }
-    }
-}
-
-/// Requests membership changes until the members equal `goal`, and then returns `true`. Returns
-/// `false` if the leader rejects [`REFUSALS_MAX`] requests in a row.
-async fn converge_members(
-    context: &FaultContext,
-    goal: &[NodeId],
-    progress: &mut ChangeProgress,
-) -> bool {
-    let mut refusals = 0;
-    while refusals < REFUSALS_MAX {
-        // Derive each step from the leader's current view: the leader may change, and a request
-        // that timed out may still have taken effect.
-        let poll_start = Instant::now();
-        let roles = query_roles(context).await;
-        let pause = poll_start.elapsed().clamp(POLL_PAUSE[0], POLL_PAUSE[1]);
-        let (Some(leader), Some(members)) = (roles.leaders.first(), &roles.members) else {
-            sleep(pause).await;
-            continue;
-        };
-        let Some(change) = next_member_change(members, goal) else {
-            return true;
-        };
-        let step = match &change {
-            MemberChange::Add(node) => format!("add {node}"),
-            MemberChange::Remove(node) => format!("remove {node}"),
-        };
-        // The time may run out while the request is pending.
-        let had_acted = std::mem::replace(&mut progress.may_have_acted, true);
-        progress.last_result = Some(format!("{step}: {leader} did not confirm it"));
-        let answer = tokio::select! {
-            biased;
-            answer = context.processes.change_members(leader, &change) => Some(answer),
-            () = wait_for_other_leader(context, leader) => None,
-        };
-        if let Some(Err(reason)) = answer {
-            refusals += 1;
-            progress.may_have_acted = had_acted;
-            progress.last_result = Some(format!("{step}: {reason}"));
-        } else {
-            refusals = 0;
-        }
-        if progress.steps.last() != Some(&step) {
-            progress.steps.push(step);
-        }
-        sleep(pause).await;
-    }
-    false
-}
-
-fn next_member_change(members: &[NodeId], goal: &[NodeId]) -> Option<MemberChange> {
-    let missing = goal.iter().find(|node| !members.contains(node));
-    let excess = || members.iter().find(|node| !goal.contains(node));
-    // Add before removing, so that a replacement never shrinks the cluster.
-    match missing {
-        Some(node) => Some(MemberChange::Add(node.clone())),
-        None => excess().map(|node| MemberChange::Remove(node.clone())),
-    }
+    context.with_roster(|it| it.initial = it.initial.take().or(context.members.clone()));
+    let ChangeReport { steps, error, .. } = change_to(context, goal, false).await;
+    error.map_or(Ok(steps), Err)
 }
 
 #[cfg(test)]

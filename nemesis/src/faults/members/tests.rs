@@ -52,6 +52,11 @@ async fn a_replacement_adds_before_it_removes() {
     let (context, fake) = three_member_cluster().await;
     let injection = resolve_fault("replace-node", &json!({ "nodes": ["n2"] }), &context);
     expect_installed(&injection, &context).await;
+    assert!(
+        injection.what.ends_with(" replaces n2"),
+        "{}",
+        injection.what
+    );
     let calls = fake.calls();
     assert!(calls[0].starts_with("add n"), "{calls:?}");
     assert_eq!(calls[1], "remove n2");
@@ -63,7 +68,7 @@ async fn at_least_one_member_remains() {
     let injection = resolve_fault("remove-node", &json!({ "nodes": "all" }), &context);
     assert_eq!(injection.nodes.join(","), "n1,n2");
     let named = resolve_fault("remove-node", &json!({ "nodes": ["n3"] }), &context);
-    assert_eq!(named.what, "remove-node n3");
+    assert_eq!(named.what, "remove n3");
 }
 
 #[tokio::test(start_paused = true)]
@@ -91,20 +96,46 @@ async fn nothing_is_added_without_a_spare_node() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_unconfirmed_change_is_abandoned_and_a_refused_one_is_skipped() {
-    let (context, fake) = three_member_cluster().await;
-    let injection = resolve_fault("remove-node", &json!({ "nodes": ["n2"] }), &context);
-    *fake.members_answer.lock().unwrap() = Some(Ok(()));
-    let reason = "the membership change took longer than 10s: remove n2: n1 did not confirm it";
+async fn a_change_that_is_not_confirmed_in_time_is_abandoned_with_its_last_error() {
+    for (answer, ending) in [
+        (Ok(()), "n1 did not confirm it"),
+        (Err("busy".into()), "busy"),
+    ] {
+        let (context, fake) = three_member_cluster().await;
+        let injection = resolve_fault("remove-node", &json!({ "nodes": ["n2"] }), &context);
+        *fake.members_answer.lock().unwrap() = Some(answer);
+        let proof = expect_installed(&injection, &context).await;
+        let error = format!("the membership change took longer than 10s: remove n2: {ending}");
+        assert_eq!(
+            (&proof["incomplete"], &proof["abandoned"]),
+            (&json!(error), &json!(true))
+        );
+        assert_eq!(
+            proof["changes"],
+            json!([{ "label": "removing a member", "error": error }])
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn selectors_count_members_and_not_spares() {
+    let (context, _) = three_member_cluster().await;
+    for (nodes, expected) in [
+        (json!("minority"), 1),
+        (json!("majority"), 2),
+        (json!("followers"), 2),
+    ] {
+        let victims = resolve_fault("kill", &json!({ "nodes": nodes }), &context).nodes;
+        assert_eq!(victims.len(), expected, "{nodes}");
+        assert!(
+            victims.iter().all(|it| context.nodes[..3].contains(it)),
+            "{nodes}"
+        );
+    }
+    let sides = json!({ "shape": [["leader", "non-members"]] });
     assert_eq!(
-        expect_installed(&injection, &context).await,
-        json!({ "incomplete": reason, "abandoned": true })
-    );
-    *fake.members_answer.lock().unwrap() = Some(Err("it can't be removed".into()));
-    let reason = expect_skipped(&injection, &context).await;
-    assert_eq!(
-        reason,
-        "the membership change was refused: remove n2: it can't be removed"
+        resolve_fault("partition", &sides, &context).what,
+        "partition {n1,n4,n5} | {n2,n3}"
     );
 }
 

@@ -185,7 +185,7 @@ impl<F: LinkFault> Fault for LinkFaultWrapper<F> {
 
     fn disables(&self, injection: &Injection, context: &FaultContext) -> Vec<NodeId> {
         if F::ISOLATES {
-            cut_off(&injection.links, &context.nodes)
+            cut_off(&injection.links, &context.voters())
         } else {
             Vec::new()
         }

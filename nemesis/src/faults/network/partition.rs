@@ -184,7 +184,7 @@ impl Fault for Partition {
     }
 
     fn disables(&self, injection: &Injection, context: &FaultContext) -> Vec<NodeId> {
-        cut_off(&injection.links, &context.nodes)
+        cut_off(&injection.links, &context.voters())
     }
 }
 
@@ -249,7 +249,9 @@ impl PartitionShape {
         direction: Option<Direction>,
         rng: &mut Pcg64Mcg,
     ) -> Option<PartitionCut> {
-        let nodes = &context.nodes;
+        let mut nodes = context.nodes.clone();
+        nodes.retain(|node| !context.is_absent(node));
+        let (nodes, voters) = (&nodes, context.voters());
         // Make all random choices up front, so that building a shape consumes no randomness.
         let order = aim::shuffled(nodes, rng);
         let outgoing = match direction.unwrap_or_default() {
@@ -265,13 +267,19 @@ impl PartitionShape {
             let cut = match shape {
                 Self::One => part(&lone(&order)),
                 Self::Halves => part(&halves(&order)),
-                Self::Majority => part(&majority(&order)),
+                Self::Majority => {
+                    let (inside, outside): (Vec<_>, _) =
+                        order.iter().cloned().partition(|it| voters.contains(it));
+                    let mut sides = majority(&inside);
+                    sides[0].extend(outside);
+                    part(&sides)
+                }
                 Self::MajoritiesRing => majorities_ring(&order),
                 Self::Bridge => bridge(&order),
                 Self::OneWay => one_way(&order, outgoing, cut_clients),
                 Self::Primaries => part(&primaries(nodes, &context.roles.leaders)),
                 Self::RingCut => ring_cut(nodes, at, ring_direction),
-                Self::Groups(groups) => part(&resolve_groups(groups, nodes)),
+                Self::Groups(groups) => part(&resolve_groups(groups, context)),
                 Self::Random => PartitionCut::default(),
             };
             (!cut.links.is_empty()).then_some(cut)
@@ -342,19 +350,14 @@ pub(crate) fn cut_between(
 
 /// Resolves the groups of a suite to nodes. A node joins the first group that lists it. Unlisted
 /// nodes form an additional group.
-fn resolve_groups(groups: &[Vec<String>], nodes: &[NodeId]) -> Vec<Vec<NodeId>> {
-    let group_of = |node: &NodeId| {
-        let names = |group: &Vec<String>| {
-            let mut names = group.iter();
-            names.any(|name| {
-                !aim::resolve_node_or_group(name, std::slice::from_ref(node)).is_empty()
-            })
-        };
-        groups.iter().position(names).unwrap_or(groups.len())
-    };
+fn resolve_groups(groups: &[Vec<String>], context: &FaultContext) -> Vec<Vec<NodeId>> {
     let mut chosen = vec![Vec::new(); groups.len() + 1];
-    for node in nodes {
-        chosen[group_of(node)].push(node.clone());
+    for node in &context.nodes {
+        let is_named = |name: &String| aim::resolve_name(name, context).contains(node);
+        match groups.iter().position(|group| group.iter().any(is_named)) {
+            None if context.is_absent(node) => {}
+            index => chosen[index.unwrap_or(groups.len())].push(node.clone()),
+        }
     }
     chosen.retain(|group| !group.is_empty());
     chosen

@@ -120,15 +120,15 @@ fn clients_stay_with_the_larger_side() {
     assert!(cut.links.contains(&(clients, even[0].clone())));
 }
 
-#[test]
-fn nodes_that_no_group_names_form_one_more() {
+#[tokio::test]
+async fn nodes_that_no_group_names_form_one_more() {
     let names = |groups: &[&[&str]]| -> Vec<Vec<String>> {
         groups
             .iter()
             .map(|g| g.iter().map(ToString::to_string).collect())
             .collect()
     };
-    let all = nodes(4);
+    let (all, _) = fake_context(4).await;
     let groups = resolve_groups(&names(&[&["n1"], &["n3", "n9"]]), &all);
     assert_eq!(separate(&groups, false).what, "{n1} | {n3} | {n2,n4}");
 }

@@ -16,7 +16,6 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
 use rand_pcg::Pcg64Mcg;
 use schemars::JsonSchema;
@@ -32,7 +31,7 @@ use tribunal_targets::Pending;
 use super::aim::{NodeSelector, restrict_to_writing_groups, running};
 use super::split_options;
 use crate::context::disk::Disk;
-use crate::context::{FaultContext, FaultTasks, NodeResults, Processes, on_each, revive};
+use crate::context::{FaultContext, NodeResults, Processes, on_each, revive};
 use crate::fault::{
     Fault, FaultRequirement, HealOutcome, Injection, InjectionChooser, InjectionOutcome,
     Requirement, build_chooser,
@@ -59,9 +58,7 @@ pub struct AffectedNode {
     pub chosen_pid: Option<u32>,
     detail: Arc<Json>,
     processes: Arc<dyn Processes>,
-    tasks: FaultTasks,
-    wait_limit: Duration,
-    pub(super) fabric: Arc<crate::fabric::Fabric>,
+    pub(super) context: FaultContext,
 }
 
 /// The actions that a fault can take on the node. Errors are messages for the user.
@@ -157,7 +154,7 @@ impl AffectedNode {
 
     /// Waits for the restarted node, and adds to `proof` whether it became ready.
     async fn await_ready_with_proof(&self, proof: &mut Json) {
-        let limit = self.wait_limit;
+        let limit = self.context.wait_limit();
         let ready = timeout(limit, self.ready()).await;
         let ready =
             ready.unwrap_or_else(|_| Err(format!("it was not ready within {limit:?} (`ready`)")));
@@ -184,13 +181,15 @@ impl AffectedNode {
         W: Future<Output = Result<(), String>> + Send,
     {
         let node = self.clone();
-        self.tasks.repeat(&self.name, move || work(node.clone()));
+        self.context
+            .tasks
+            .repeat(&self.name, move || work(node.clone()));
     }
 
     /// Stops the background task that [`repeat`](Self::repeat) started. Returns the number of
     /// completed repetitions.
     pub async fn end_repeated(&self) -> u64 {
-        self.tasks.end(&self.name).await
+        self.context.tasks.end(&self.name).await
     }
 
     /// Parses the parameter `name`, which [`ProcessFault::draw`] recorded in the injection.
@@ -409,17 +408,14 @@ fn wrap_node_action<W>(
     act: impl Fn(AffectedNode) -> W,
 ) -> impl Fn(Arc<dyn Processes>, NodeId) -> W {
     let detail = Arc::new(injection.detail.clone());
-    let (tasks, wait_limit) = (context.tasks.clone(), context.wait_limit());
-    let fabric = Arc::clone(&context.fabric);
+    let context = context.clone();
     move |processes, node| {
         act(AffectedNode {
             chosen_pid: recorded_pid(&detail, &node),
             processes,
             name: node,
             detail: Arc::clone(&detail),
-            tasks: tasks.clone(),
-            wait_limit,
-            fabric: Arc::clone(&fabric),
+            context: context.clone(),
         })
     }
 }

@@ -139,7 +139,7 @@ impl ProcessFault for Upgrade {
 }
 
 async fn query_version(node: &AffectedNode, proof: &mut Json) -> Option<String> {
-    let limit = node.wait_limit;
+    let limit = node.context.wait_limit();
     let version = timeout(limit, node.reported_version()).await;
     version.unwrap_or_else(|_| {
         add_shortfall(

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 
 use crate::history::fault::HOLDER;
 use crate::history::fault_type::FaultReach;
+use crate::history::operator::KnownMembers;
 use crate::{Call, FaultEvent, FaultPhase, FaultSpan, History, Nanos, NodeId};
 
 #[derive(Debug, Default)]
@@ -120,7 +121,7 @@ fn merge_into_span(span: &mut FaultSpan, time: Nanos, event: &FaultEvent) {
     if event.skipped.is_some() {
         span.skipped.clone_from(&event.skipped);
     }
-    if !event.proof.is_null() {
+    if !event.proof.is_null() && KnownMembers::of(event).is_none() {
         span.proof.push(event.proof.clone());
     }
     span.bit = event.bit.or(span.bit);

@@ -9,6 +9,7 @@ use tribunal_results::options::OptionError;
 use tribunal_results::{NodeId, OperationKind};
 
 use super::groups::CommandGroup;
+use super::members::MemberOptions;
 use super::options::{
     ClientConfig, CommandOptions, CrashPatterns, HttpQuery, MemberCommands, ReadinessProbe,
     StopOption, deserialize_operations,
@@ -176,7 +177,10 @@ impl Options {
             status_http: options.status_http,
             leader: options.leader,
             leader_http: options.leader_http,
-            members: options.members,
+            members: options.members.map(|it| MemberCommands {
+                add: it.add.unwrap_or_default(),
+                remove: it.remove,
+            }),
             advertises: options.advertises,
             running: options.running,
             client: ClientOptions::from_current(options.client),
@@ -205,7 +209,11 @@ impl Options {
             status_http: self.status_http,
             leader: self.leader,
             leader_http: self.leader_http,
-            members: self.members,
+            members: self.members.map(|it| MemberOptions {
+                add: Some(it.add),
+                remove: it.remove,
+                ..MemberOptions::default()
+            }),
             advertises: self.advertises,
             running: self.running,
             client: self.client.into_current(),

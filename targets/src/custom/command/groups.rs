@@ -10,8 +10,9 @@ use serde_json::{Map, Value as Json};
 use tribunal_results::NodeId;
 use tribunal_results::options::{OptionError, OptionsSchema, decode};
 
+use super::checks::reject_variables;
 pub use super::node_name::group_of;
-use super::options::{CommandOptions, reject_variables};
+use super::options::CommandOptions;
 use super::settings::VariedSettings;
 use super::template::dummy_node_spec;
 use crate::node::service::Service;
@@ -139,10 +140,10 @@ impl GroupOptions {
 pub(crate) fn options_schema() -> OptionsSchema {
     let options = OptionsSchema::of::<CommandOptions>();
     let group = OptionsSchema::of::<GroupOptions>().with_alias("count", "nodes");
-    let group = group.merge(options.clone().without(&COMMON).without(&["members"]));
+    let group = group.merge(options.clone().without(&COMMON));
     let description = format!(
         "Groups of nodes that run different programs, by name. A group may also override the other \
-         options of the target, except `{}` and `members`.",
+         options of the target, except `{}`.",
         COMMON.join("`, `")
     );
     options
@@ -171,6 +172,11 @@ impl CommandGroup {
         })?;
         let mut common = options.as_object().cloned().unwrap_or_default();
         common.remove("groups");
+        let changing = groups.values().filter(|it| it.get("members").is_some());
+        if common.contains_key("members") || changing.count() > 1 {
+            let message = "put `members` into the one group whose members change";
+            return Err(OptionError::new("groups", message));
+        }
         let project = common.remove(COMPOSE_PROJECT);
         let groups = groups.iter().map(|(name, own)| {
             let path = format!("groups.{name}");
@@ -211,10 +217,6 @@ impl CommandGroup {
             let message = "this option applies to all groups and cannot be set for one: put it \
                 next to `groups`";
             return Err(OptionError::new(format!("{path}.{shared}"), message));
-        }
-        if group_options.contains_key("members") || common.contains_key("members") {
-            let message = "`members` cannot be used together with `groups`";
-            return Err(OptionError::new(path, message));
         }
         let (group, node_options): (Map<String, Json>, Map<String, Json>) = group_options
             .clone()

@@ -3,8 +3,9 @@
 //!
 //! | module | what it does |
 //! |---|---|
-//! | [`options`] | the options in suites |
+//! | [`options`], `checks` | the options in suites, and their checks |
 //! | [`groups`], `node_name` | nodes of several kinds, and their names |
+//! | `members` | the option `members` |
 //! | [`template`] | texts with variables |
 //! | [`image`] | container images |
 //! | [`short_command`] | runs commands that query or change a node |
@@ -12,9 +13,11 @@
 //! | `system` | the target: launches nodes, probes them, and opens clients |
 //! | `compat` | the public types of earlier releases |
 
+mod checks;
 mod compat;
 pub mod groups;
 pub mod image;
+mod members;
 mod node_name;
 pub mod options;
 #[doc(hidden)]

@@ -1,7 +1,6 @@
 //! The options of the target `command`, and their checks.
 
 use std::collections::BTreeMap;
-use std::path::{Component, Path};
 use std::sync::Arc;
 
 use schemars::JsonSchema;
@@ -10,7 +9,13 @@ use serde_json::Value as Json;
 use tribunal_results::options::{OptionError, decode};
 use tribunal_results::{NodeId, OperationKind};
 
-use super::template::{TemplateVariables, specimen, stray_variable, with_version};
+use super::checks::{
+    check_host_command, check_image_command, check_member_template, check_program,
+    check_relative_path, check_template, check_url, prefix_error_path, reject_variables,
+    reject_variables_in_all,
+};
+use super::members::MemberOptions;
+use super::template::{TemplateVariables, specimen, with_version};
 use crate::custom::http::config::HttpConfig;
 use crate::custom::http::{HttpTls, NO_HTTP, check_json_pointer};
 use crate::node::NodeSpec;
@@ -213,7 +218,7 @@ pub(crate) struct CommandOptions {
     /// A GET request for the name of the leader, instead of the command.
     pub(crate) leader_http: Option<HttpQuery>,
     /// How members are added and removed.
-    pub(crate) members: Option<MemberCommands>,
+    pub(crate) members: Option<MemberOptions>,
     /// Whether each node advertises a single address, which all other nodes dial.
     #[serde(default)]
     pub(crate) advertises: bool,
@@ -353,10 +358,6 @@ impl CommandOptions {
             version: Some("version"),
             ..TemplateVariables::of(spec)
         };
-        let with_member = TemplateVariables {
-            member: Some((&spec.id, spec.listen)),
-            ..variables
-        };
         let version = self.version.iter().flatten();
         let version = version.map(|word| with_version(word, "").unwrap_or_else(|| word.clone()));
         reject_variables_in_all("version", &version.collect::<Vec<_>>())?;
@@ -374,7 +375,7 @@ impl CommandOptions {
             true => check_image_command,
             false => check_host_command,
         };
-        check_command("command", &self.command, &variables)?;
+        self.check_launch_commands(&variables)?;
         self.check_text_options(&variables)?;
         (self.reset.iter()).try_for_each(|command| check_command("reset", command, &variables))?;
         match &self.ready {
@@ -406,25 +407,46 @@ impl CommandOptions {
                 .iter()
                 .try_for_each(|query| query.check(&by_http, &variables))?;
         }
-        if let Some(members) = &self.members {
-            check_command("members.add", &members.add, &with_member)?;
-            check_command("members.remove", &members.remove, &with_member)?;
-        }
         self.client.check(&variables)
+    }
+
+    /// Checks the commands that may refer to the members.
+    fn check_launch_commands(&self, variables: &TemplateVariables<'_>) -> Result<(), OptionError> {
+        let check = |path: &str, command: &Vec<String>, variables: &TemplateVariables<'_>| {
+            for (i, word) in command.iter().enumerate() {
+                check_member_template(&format!("{path}[{i}]"), word, variables)?;
+            }
+            match self.image {
+                Some(_) => Ok(()),
+                None => check_program(path, command),
+            }
+        };
+        check("command", &self.command, variables)?;
+        let Some(members) = &self.members else {
+            return Ok(());
+        };
+        members.check()?;
+        let with_member = &TemplateVariables {
+            member: Some((&variables.spec.id, variables.spec.listen)),
+            ..*variables
+        };
+        (members.join.iter()).try_for_each(|it| check("members.join", it, variables))?;
+        (members.add.iter()).try_for_each(|it| check("members.add", it, with_member))?;
+        check("members.remove", &members.remove, with_member)
     }
 
     /// Checks the template variables in `env`, `files` and `crash`.
     fn check_text_options(&self, variables: &TemplateVariables<'_>) -> Result<(), OptionError> {
         for (name, value) in &self.env {
             reject_variables("env", name)?;
-            check_template(&format!("env.{name}"), value, variables)?;
+            check_member_template(&format!("env.{name}"), value, variables)?;
         }
         for (path, content) in &self.files {
             // Report errors under `files` alone: a file name may contain dots, which would be
             // mistaken for separators in the option's path.
             check_template("files", path, variables)?;
             check_relative_path(path)?;
-            check_template("files", content, variables)?;
+            check_member_template("files", content, variables)?;
         }
         for (path, lines) in [
             ("crash.patterns", &self.crash.patterns),
@@ -497,96 +519,6 @@ impl ClientConfig {
             (None, _) if self.test_template.is_some() => vec![OperationKind::Custom],
             (None, Some(api)) => api.kinds(),
             (None, None) => OperationKind::ALL.to_vec(),
-        }
-    }
-}
-
-fn prefix_error_path(prefix: &str, error: &OptionError) -> OptionError {
-    let path = match error.path.as_str() {
-        "" => prefix.to_owned(),
-        path => format!("{prefix}.{path}"),
-    };
-    OptionError::new(path, &error.message)
-}
-
-/// Checks that the variables in a command exist, and that its program can be started.
-fn check_host_command(
-    path: &str,
-    command: &[String],
-    variables: &TemplateVariables<'_>,
-) -> Result<(), OptionError> {
-    let Some(first) = command.first() else {
-        let message = "a command needs a program: [program, argument, ...]";
-        return Err(OptionError::new(path, message));
-    };
-    for (i, word) in command.iter().enumerate() {
-        check_template(&format!("{path}[{i}]"), word, variables)?;
-    }
-    if first.contains("{{") {
-        return Ok(());
-    }
-    let result = program::find(first).map(drop);
-    result.map_err(|reason| OptionError::new(format!("{path}[0]"), reason))
-}
-
-fn check_image_command(
-    path: &str,
-    command: &[String],
-    variables: &TemplateVariables<'_>,
-) -> Result<(), OptionError> {
-    let mut words = command.iter().enumerate();
-    words.try_for_each(|(i, word)| check_template(&format!("{path}[{i}]"), word, variables))
-}
-
-fn check_template(
-    path: &str,
-    text: &str,
-    variables: &TemplateVariables<'_>,
-) -> Result<(), OptionError> {
-    let result = variables.fill(text).map(drop);
-    result.map_err(|message| OptionError::new(path, message))
-}
-
-/// Rejects template variables in an option that does not support them.
-pub(super) fn reject_variables(path: &str, text: &str) -> Result<(), OptionError> {
-    stray_variable(text).map_or(Ok(()), |name| reject_variable(path, name))
-}
-
-pub(super) fn reject_variable(path: &str, name: &str) -> Result<(), OptionError> {
-    let advice = match path.starts_with("client") {
-        true => "the adapter gets its node from `open`, and all nodes from $TRIBUNAL_ADDRS",
-        false => {
-            "the option supports only {{suite.dir}}, and only if the suite is read from a file"
-        }
-    };
-    let message = format!("`{{{{{name}}}}}` is not available in this option: {advice}");
-    Err(OptionError::new(path, message))
-}
-
-fn reject_variables_in_all(path: &str, texts: &[String]) -> Result<(), OptionError> {
-    let mut texts = texts.iter().enumerate();
-    texts.try_for_each(|(i, text)| reject_variables(&format!("{path}[{i}]"), text))
-}
-
-fn check_url(path: &str, url: &str, variables: &TemplateVariables<'_>) -> Result<(), OptionError> {
-    check_template(path, url, variables)?;
-    match url.starts_with("http://") || url.starts_with("https://") {
-        true => Ok(()),
-        false => Err(OptionError::new(
-            path,
-            "expected a URL that begins with http:// or https://",
-        )),
-    }
-}
-
-/// Checks that a path is within the data directory.
-fn check_relative_path(path: &str) -> Result<(), OptionError> {
-    let inside = |part| matches!(part, Component::Normal(_));
-    match !path.is_empty() && Path::new(path).components().all(inside) {
-        true => Ok(()),
-        false => {
-            let message = format!("`{path}` must be a path within the node's data directory");
-            Err(OptionError::new("files", message))
         }
     }
 }
@@ -773,7 +705,11 @@ mod tests {
                     continue;
                 }
                 let is_member = variable.starts_with("{{member.");
-                let expected = works.contains(option) && (!is_member || option == "members")
+                let changes = ["{{members}}", "{{node.generation}}"].contains(&&**variable);
+                let may_change = ["command", "members", "env", "files"].contains(&&**option);
+                let expected = works.contains(option)
+                    && (!is_member || option == "members")
+                    && (!changes || may_change)
                     || option == "version" && variable == "{{version}}";
                 for value in placements(option, variable) {
                     let checked = check(options_with(option, value.clone()));

@@ -213,7 +213,8 @@ async fn wait_for_output((program, child): (String, Child)) -> io::Result<String
     };
     let message = quote_start(&message, QUOTED_MAX);
     let status = output.status;
+    let separator = if message.is_empty() { "" } else { ": " };
     Err(io::Error::other(format!(
-        "{program} ended with {status}: {message}"
+        "{program} ended with {status}{separator}{message}"
     )))
 }

@@ -7,10 +7,12 @@ use tribunal_results::template::{self, TemplateError};
 
 use super::node_name::group_of;
 use crate::node::NodeSpec;
+use crate::target::membership::MemberValues;
 
 /// The list of template variables that error messages show.
 pub const KNOWN: &str = "node.id, node.index, node.addr, node.host, node.port, node.advertised, \
-    data_dir, nodes, peer.NODE.addr, peer.NODE.host, peer.NODE.port, peers, cluster; \
+    data_dir, nodes, peer.NODE.addr, peer.NODE.host, peer.NODE.port, peers, all_peers, cluster; \
+    members and node.generation (in `command`, `members`, `env` and `files`); \
     peers:FORM and cluster:FORM (FORM formats each node with $id, $index, $addr, $host, $port); \
     peers[;] and peers[;]:FORM (a separator other than a comma); \
     vary.NAME (with `vary`); version (in a run with `versions`); GROUP.nN.addr, GROUP.addr, GROUP.url (the group's \
@@ -91,7 +93,32 @@ impl<'a> TemplateVariables<'a> {
     /// # Errors
     /// The first variable that is unknown or not closed, with a list of those that exist.
     pub fn fill(&self, text: &str) -> Result<String, String> {
-        template::render(text, |name| self.lookup_variable(name)).map_err(|error| match error {
+        self.render(text, |name| self.lookup_variable(name))
+    }
+
+    /// Like [`fill`](Self::fill), with the variables that depend on changes of members.
+    pub(super) fn fill_with(&self, text: &str, values: &MemberValues) -> Result<String, String> {
+        self.render(text, |name| {
+            let generation = |node: &NodeId| values.joined.get(node).map_or(0, |it| it.1);
+            self.lookup_variable(name).or_else(|| match name {
+                "node.generation" => Some(generation(&self.spec.id).to_string()),
+                "member.generation" => Some(generation(self.member?.0).to_string()),
+                _ => {
+                    let members = values.members.as_ref().unwrap_or(&self.spec.nodes);
+                    let own = self.group_with_spare(group_of(&self.spec.id));
+                    let members = own.filter(|(id, _)| members.contains(id));
+                    self.format_node_list(members, "$id=$addr", name.strip_prefix("members")?)
+                }
+            })
+        })
+    }
+
+    fn render(
+        &self,
+        text: &str,
+        lookup: impl Fn(&str) -> Option<String>,
+    ) -> Result<String, String> {
+        template::render(text, lookup).map_err(|error| match error {
             TemplateError::UnknownVariable(_) => {
                 let nodes = self.spec.nodes.join(", ");
                 format!("{error}; the variables are: {KNOWN}; the nodes are {nodes}")
@@ -119,7 +146,8 @@ impl<'a> TemplateVariables<'a> {
                 let own = self.group_members(group_of(&spec.id)).map(|(id, _)| &**id);
                 own.collect::<Vec<_>>().join(",")
             }
-            "node.advertised" => spec.advertised.unwrap_or(self.address).to_string(),
+            "node.advertised" => spec.advertised.unwrap_or(spec.listen).to_string(),
+            "member.advertised" => self.find_advertised_member()?.to_string(),
             _ if group_of(&spec.id).is_some() && self.split_group_prefix(name).is_some() => {
                 let (group, rest) = self.split_group_prefix(name)?;
                 match rest.strip_prefix('.').map(|rest| rest.rsplit_once('.')) {
@@ -148,6 +176,11 @@ impl<'a> TemplateVariables<'a> {
                     .filter(|(id, _)| **id != spec.id);
                 self.format_node_list(others, "$id=$addr", name.strip_prefix("peers")?)?
             }
+            _ if name.starts_with("all_peers") => {
+                let own = self.group_with_spare(group_of(&spec.id));
+                let others = own.filter(|(id, _)| **id != spec.id);
+                self.format_node_list(others, "$id=$addr", name.strip_prefix("all_peers")?)?
+            }
             _ if name.starts_with("cluster") => {
                 let members = self.group_members(group_of(&spec.id));
                 self.format_node_list(members, "$id=$addr", name.strip_prefix("cluster")?)?
@@ -160,7 +193,7 @@ impl<'a> TemplateVariables<'a> {
                 }
                 ("peer", rest) => {
                     let (node, field) = rest.rsplit_once('.')?;
-                    let (node, address) = self.all_nodes().find(|(id, _)| &***id == node)?;
+                    let (node, address) = self.nodes_with_spare().find(|(id, _)| &***id == node)?;
                     self.node_field(node, address, field)?
                 }
                 _ => return None,
@@ -168,8 +201,37 @@ impl<'a> TemplateVariables<'a> {
         })
     }
 
-    /// Every node in order, with the address at which this node reaches it.
-    pub(super) fn all_nodes(&self) -> impl Iterator<Item = (&'a NodeId, SocketAddr)> + use<'a> {
+    fn find_advertised_member(&self) -> Option<SocketAddr> {
+        let (spec, (member, listen)) = (self.spec, self.member?);
+        let mut known = self
+            .nodes_with_spare()
+            .filter(|_| spec.advertised.is_some());
+        let peer = known.find(|(id, _)| *id == member && **id != spec.id);
+        let own = spec.advertised.filter(|_| *member == spec.id);
+        Some(peer.map(|it| it.1).or(own).unwrap_or(listen))
+    }
+
+    /// Like [`founders`](Self::founders), followed by the spare if there is one.
+    pub(super) fn nodes_with_spare(
+        &self,
+    ) -> impl Iterator<Item = (&'a NodeId, SocketAddr)> + use<'a> {
+        let spec = self.spec;
+        let peers = spec.peers.iter().map(|(id, address)| (id, *address));
+        let all = peers.chain([(&spec.id, self.address)]);
+        self.founders()
+            .chain(all.filter(|(id, _)| !spec.nodes.contains(id)))
+    }
+
+    fn group_with_spare(
+        &self,
+        group: Option<&'a str>,
+    ) -> impl Iterator<Item = (&'a NodeId, SocketAddr)> + use<'a> {
+        self.nodes_with_spare()
+            .filter(move |(id, _)| group_of(id) == group)
+    }
+
+    /// The nodes that start with the run, in order, with the address at which this node reaches each.
+    fn founders(&self) -> impl Iterator<Item = (&'a NodeId, SocketAddr)> + use<'a> {
         let (spec, own) = (self.spec, self.address);
         spec.nodes.iter().filter_map(move |id| {
             if *id == spec.id {
@@ -185,8 +247,7 @@ impl<'a> TemplateVariables<'a> {
         &self,
         group: Option<&'a str>,
     ) -> impl Iterator<Item = (&'a NodeId, SocketAddr)> + use<'a> {
-        self.all_nodes()
-            .filter(move |(id, _)| group_of(id) == group)
+        self.founders().filter(move |(id, _)| group_of(id) == group)
     }
 
     /// Splits a variable's name into its leading group name and the rest; `None` if it starts with
@@ -236,7 +297,7 @@ impl<'a> TemplateVariables<'a> {
             "id" => id.to_string(),
             "index" => {
                 let position = self
-                    .group_members(group_of(id))
+                    .group_with_spare(group_of(id))
                     .position(|(node, _)| node == id)?;
                 (position + 1).to_string()
             }

@@ -8,6 +8,7 @@
 //! | `generator` | draws scenarios |
 //! | `relay`, `single_faults` | a cut that follows the leader; runs with one unusual fault |
 //! | `clients` | runs that test a client library |
+//! | `operators` | runs that change members, and perform actions |
 //! | `rounds`, `trigger` | the tables of rounds; the events at which their faults strike |
 //! | `reactions` | runs the fixed rounds, which measure the system's timers |
 //! | `schedule`, `aim` | draws the other rounds; the victims and parameters of their faults |
@@ -19,6 +20,7 @@ mod failover;
 mod fork;
 mod generator;
 mod kinds;
+mod operators;
 mod queue;
 #[cfg(test)]
 mod reaction_tests;

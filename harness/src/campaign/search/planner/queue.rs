@@ -44,11 +44,13 @@ pub(super) enum RunKind {
     StruckClients,
     ClientLinkOutages,
     IdleFeed,
+    /// Changes of members and actions, beside other faults.
+    Operators,
 }
 
 /// What is due at the start, and whether it is due again afterwards. An entry waits for its precondition.
 /// `None` leaves the choice to the weights.
-const DUE: [(Option<RunKind>, bool); 23] = [
+const DUE: [(Option<RunKind>, bool); 26] = [
     (Some(RunKind::Stress), false),
     (Some(RunKind::ClientUses), true),
     (Some(RunKind::SlowReplies), true),
@@ -57,11 +59,14 @@ const DUE: [(Option<RunKind>, bool); 23] = [
     (Some(RunKind::ClientLinkOutages), false),
     (Some(RunKind::IdleFeed), false),
     (Some(RunKind::FixedRound), true),
+    (Some(RunKind::Operators), true),
     (Some(RunKind::FixedRound), true),
+    (Some(RunKind::Operators), true),
     (Some(RunKind::SlowFailover), true),
     (Some(RunKind::RestartsUnderLocks), false),
     (Some(RunKind::NewFaults), true),
     (Some(RunKind::Relay), true),
+    (Some(RunKind::Operators), true),
     (Some(RunKind::Relay), false),
     (Some(RunKind::Rounds(Theme::Failovers)), true),
     (Some(RunKind::CutReplies), false),
@@ -77,7 +82,7 @@ const DUE: [(Option<RunKind>, bool); 23] = [
 
 /// The weights of drawn runs: for a single server, for replicas without a leader, and with one. Replicas
 /// survive single faults; their bugs lie in unfinished recoveries.
-const WEIGHTS: [(RunKind, [f64; 3]); 9] = [
+const WEIGHTS: [(RunKind, [f64; 3]); 10] = [
     (RunKind::RandomFaults, [1.0, 1.0, 1.0]),
     (RunKind::Rounds(Theme::Strikes), [0.15, 1.6, 3.0]),
     (RunKind::Rounds(Theme::CatchUps), [0.0, 0.2, 1.3]),
@@ -87,16 +92,18 @@ const WEIGHTS: [(RunKind, [f64; 3]); 9] = [
     (RunKind::StuckDisk, [0.01, 0.02, 0.05]),
     (RunKind::LongAbsence, [0.0, 0.01, 0.03]),
     (RunKind::Overtaking, [0.0, 0.06, 0.15]),
+    (RunKind::Operators, [0.3, 1.0, 3.0]),
 ];
 
 /// The kinds that the list of tested faults cannot vouch for, since other runs have faults of the same names.
-const REPORTED: [(RunKind, &str); 6] = [
+const REPORTED: [(RunKind, &str); 7] = [
     (RunKind::LateReplies, "replies after a timeout"),
     (RunKind::IdleFeed, "a feed that is idle across a fault"),
     (RunKind::Relay, "a partition that follows the leader"),
     (RunKind::BriefPowerFailures, "brief power failures"),
     (RunKind::StuckDisk, "a stalled disk"),
     (RunKind::CutReplies, "truncated replies"),
+    (RunKind::Operators, "an operator's work during faults"),
 ];
 
 impl RunKind {
@@ -145,6 +152,7 @@ impl RunKind {
             }
             Self::ClientLinkOutages => space.may_schedule() && plan.has_only_ready_made_servers(),
             Self::IdleFeed => space.may_schedule() && plan.workload.kind() == WorkloadType::Watch,
+            Self::Operators => space.has_operator_rounds(),
         }
     }
 
@@ -192,6 +200,7 @@ impl RunKind {
             Self::LateReplies => generator.draw_late_replies(),
             Self::StruckClients => generator.draw_struck_clients(),
             Self::ClientLinkOutages => generator.draw_client_link_outages(),
+            Self::Operators => generator.draw_operator_rounds(),
             Self::IdleFeed => generator.draw_idle_feed(),
             // A shorter run would end before it has learned the kinds of messages.
             Self::Overtaking if generator.time_left < TIME.1 => None,

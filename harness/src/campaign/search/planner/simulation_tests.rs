@@ -9,10 +9,10 @@ use crate::run::Measuring;
 use crate::run::simulation::{Case, Simulation};
 
 /// Searches each model for this long, or until the first violation.
-fn check_searches(seeds: Range<u64>, time: Duration) {
+fn check_searches(draw: fn(u64) -> Case, seeds: Range<u64>, time: Duration) {
     let mut mistakes = Vec::new();
     for seed in seeds {
-        let simulation = Simulation::new(Case::draw(seed));
+        let simulation = Simulation::new(draw(seed));
         let (plan, origin) = simulation.measure();
         let (mut planner, mut left) = (Planner::new(&plan, &origin, seed), time);
         while !left.is_zero() {
@@ -37,11 +37,13 @@ fn check_searches(seeds: Range<u64>, time: Duration) {
 
 #[test]
 fn the_runs_of_a_search_are_judged_correctly() {
-    check_searches(0..3, Duration::from_secs(60));
+    check_searches(Case::draw, 0..3, Duration::from_secs(60));
+    check_searches(Case::draw_with_operator, 0..2, Duration::from_secs(60));
 }
 
 #[test]
 #[ignore = "long: simulates 100 searches"]
 fn the_runs_of_many_searches_are_judged_correctly() {
-    check_searches(3..103, Duration::from_secs(120));
+    check_searches(Case::draw, 3..73, Duration::from_secs(120));
+    check_searches(Case::draw_with_operator, 2..32, Duration::from_secs(120));
 }

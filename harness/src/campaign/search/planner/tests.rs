@@ -426,9 +426,9 @@ fn overtaking_has_a_turn_of_its_own_in_a_long_search() {
 fn a_round_has_at_most_one_change_of_members_and_awaits_no_restart_without_a_crash() {
     let mut suite = raft(3);
     suite.0.nemesis.faults = ["remove-node", "add-node"].map(FaultPlan::from_auto).into();
-    let mut runs = draw_runs(&suite);
-    runs.retain(|run| !run.nemesis.schedule.is_empty());
-    assert!(!runs.is_empty());
+    let mut generator = Planner::new(&suite.0, &suite.1, 1).generator;
+    let runs = [(); 50].map(|()| generator.draw_rounds(Theme::Strikes));
+    assert!(runs.iter().any(|run| !run.nemesis.schedule.is_empty()));
     let mut steps = runs.iter().flat_map(|run| &run.nemesis.schedule);
     assert!(steps.all(|step| !step.has_await()));
 

@@ -177,9 +177,14 @@ impl<'a> FaultSupport<'a> {
             || self.system.reference().is_some()
             || self.plan.hosting() == Hosting::Installed;
         let is_maelstrom = self.system.carries_lines().is_some();
+        let fault = self.plan.nemesis.fault(candidate.name);
+        let is_change = fault.and_then(|it| it.requires()) == Some(Requirement::Members);
         match candidate.tolerance {
             FaultTolerance::OnRequest(reason) => Err(reason),
             _ if declared.contains(&candidate.name) => Ok(()),
+            FaultTolerance::Declared(_) if is_change && self.plan.shape().members.is_some() => {
+                self.plan.check_member_changes()
+            }
             FaultTolerance::Declared(reason) => Err(reason),
             FaultTolerance::Expected(general)
                 if has_declaration && !declared.contains(&general) =>

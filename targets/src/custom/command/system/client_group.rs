@@ -4,7 +4,7 @@ use tribunal_results::options::OptionError;
 use tribunal_results::template;
 
 use super::CommandSystem;
-use crate::custom::command::options::reject_variable;
+use crate::custom::command::checks::reject_variable;
 
 impl CommandSystem {
     /// The group that clients access: by default, the only long-running program of the user.

@@ -35,15 +35,16 @@ impl CommandSystem {
     pub(super) fn render_hosts_file(&self, variables: &TemplateVariables<'_>) -> String {
         let spec = variables.spec;
         // The same layout succeeded when the run opened its network.
-        let layouts = self.lay_out_network(&spec.nodes).unwrap_or_default();
-        let mut layouts = spec.nodes.iter().zip(&layouts);
+        let nodes = Vec::from_iter(variables.nodes_with_spare().map(|(id, _)| id.clone()));
+        let layouts = self.lay_out_network(&nodes).unwrap_or_default();
+        let mut layouts = nodes.iter().zip(&layouts);
         if let Some((node, layout)) = layouts.find(|(node, _)| **node == spec.id)
             && let Some(hosts_file) = render_hosts(&self.service(node).network, node, layout)
         {
             return hosts_file;
         }
         let mut hosts_file = "127.0.0.1 localhost\n".to_owned();
-        for (id, address) in variables.all_nodes() {
+        for (id, address) in variables.nodes_with_spare() {
             let group = group_of(id).unwrap_or(id);
             let aliases = self.node_options(id).aliases.join(" ");
             // Writing to a string cannot fail.

@@ -6,6 +6,7 @@
 //! | `client_group` | chooses the group that clients access |
 //! | `container` | launches nodes in containers |
 //! | `hosts` | the host names that containers see |
+//! | `members` | adds and removes members |
 //! | `probe` | checks whether a node is ready |
 //! | `readiness` | chooses the readiness probe and the port of a node |
 //! | `servers` | launches the ready-made servers of groups with `system` |
@@ -15,6 +16,7 @@
 mod client_group;
 mod container;
 mod hosts;
+mod members;
 mod probe;
 mod readiness;
 mod servers;
@@ -39,6 +41,7 @@ use self::status::{parse_replica_report, parse_version};
 use self::test_template::ClientFiles;
 use super::groups::{CommandGroup, group_of};
 use super::image::Image;
+use super::members::MemberOptions;
 use super::options::{CommandOptions, HttpQuery, StopOption};
 use super::short_command;
 use super::template::TemplateVariables;
@@ -46,6 +49,7 @@ use crate::custom::adapter::{AdapterPool, START_WITHIN};
 use crate::node::service::Service;
 use crate::node::service::network::layout::NodeLayout;
 use crate::node::{Launch, MemberChange, NodeSpec, Status, StopMethod};
+use crate::target::membership::MemberState;
 use crate::target::shape::Hosting;
 use crate::target::{
     Client, ClientSpec, Configured, Facts, Pending, lock_mutex, numbered_node_names,
@@ -79,6 +83,7 @@ pub struct CommandSystem {
     port_ranks: Mutex<BTreeMap<NodeId, usize>>,
     /// The nodes whose status has had `applied` or `hash`.
     replicas: Mutex<BTreeSet<NodeId>>,
+    members: MemberState,
     /// Variables for the environment of every process.
     mark: Mutex<Vec<(String, String)>>,
     client_files: Mutex<ClientFiles>,
@@ -107,6 +112,7 @@ impl CommandSystem {
             nodes: Mutex::default(),
             port_ranks: Mutex::default(),
             replicas: Mutex::default(),
+            members: MemberState::default(),
             mark: Mutex::default(),
             client_files: Mutex::default(),
             adapters: Arc::new(adapters),
@@ -141,20 +147,21 @@ impl CommandSystem {
         argv: &[String],
         variables: &TemplateVariables<'_>,
     ) -> io::Result<String> {
-        let mark = lock_mutex(&self.mark).clone();
-        let spec = variables.spec;
-        if self.node_options(&spec.id).image.is_none() {
-            return short_command::run(&render_argv(argv, variables)?, &mark).await;
+        let (spec, mut variables) = (variables.spec, *variables);
+        if self.node_options(&spec.id).image.is_some() {
+            // Inside the container, use the listen address, not the one that the controller dials.
+            variables.address = spec.listen;
         }
-        // Inside the container, use the listen address, not the one that the controller dials.
-        let argv = render_argv(
-            argv,
-            &TemplateVariables {
-                address: spec.listen,
-                ..*variables
-            },
-        )?;
-        self.run_in_container(&spec.id, &argv).await
+        self.run_rendered(&spec.id, &render_argv(argv, &variables)?)
+            .await
+    }
+
+    async fn run_rendered(&self, node: &NodeId, argv: &[String]) -> io::Result<String> {
+        if self.node_options(node).image.is_some() {
+            return self.run_in_container(node, argv).await;
+        }
+        let mark = lock_mutex(&self.mark).clone();
+        short_command::run(argv, &mark).await
     }
 
     async fn run_in_container(&self, node: &NodeId, argv: &[String]) -> io::Result<String> {
@@ -238,9 +245,11 @@ impl CommandSystem {
             version,
             ..TemplateVariables::of(spec)
         };
-        let text = |text: &String| variables.fill(text).unwrap_or_default();
-        let options = self.node_options(&spec.id);
-        let mut argv = options.command.iter().map(text);
+        let (options, values) = (self.node_options(&spec.id), self.members.values());
+        let text = |text: &String| variables.fill_with(text, &values).unwrap_or_default();
+        let join = options.members.as_ref().and_then(|it| it.join.as_ref());
+        let join = join.filter(|_| values.joined.contains_key(&spec.id));
+        let mut argv = join.unwrap_or(&options.command).iter().map(text);
         let launch = Launch {
             program: argv.next().map(PathBuf::from),
             args: argv.collect(),
@@ -318,6 +327,9 @@ impl Configured for CommandSystem {
     fn needs_own_address(&self) -> bool {
         let mut groups = self.groups.iter().map(|group| &group.options);
         groups.any(|options| options.image.is_some() || options.port.is_some())
+            || self
+                .member_options()
+                .is_some_and(MemberOptions::needs_own_address)
             || self
                 .groups
                 .iter()
@@ -502,7 +514,9 @@ impl Configured for CommandSystem {
 
     async fn replica_report(&self, node: &NodeId, address: SocketAddr) -> Option<ReplicaReport> {
         let output = self.fetch_status_output(node, address).await?;
-        Some(parse_replica_report(&output).unwrap_or_default())
+        let mut report = parse_replica_report(&output).unwrap_or_default();
+        self.name_members(&mut report.members, node);
+        Some(report)
     }
 
     async fn open(&self, spec: &ClientSpec) -> Result<Box<dyn Client>, Reason> {
@@ -537,29 +551,18 @@ impl Configured for CommandSystem {
 
     fn change_members<'a>(
         &'a self,
-        (node, address): (&'a NodeId, SocketAddr),
+        leader: (&'a NodeId, SocketAddr),
         change: &'a MemberChange,
     ) -> Option<Pending<'a, Result<(), Reason>>> {
-        let members = self.common.members.as_ref()?;
+        let options = self.member_options()?;
         Some(Box::pin(async move {
-            let (argv, member) = match change {
-                MemberChange::Add(member) => (&members.add, member),
-                MemberChange::Remove(member) => (&members.remove, member),
-            };
-            let request = async {
-                let ((spec, version), (other, _)) =
-                    (self.spec_and_version(node)?, self.spec_and_version(member)?);
-                let variables = TemplateVariables {
-                    spec: &spec,
-                    address: self.listen_address(node, address),
-                    member: Some((member, other.listen)),
-                    version: version.as_deref(),
-                };
-                self.run_for_node(argv, &variables).await
-            };
-            let failed = |e: io::Error| Reason::new("command-failed", e.to_string());
-            request.await.map(drop).map_err(failed)
+            let result = self.request_change(options, leader, change).await;
+            result.map_err(|e| Reason::new("command-failed", e.to_string()))
         }))
+    }
+
+    fn member_state(&self) -> Option<&MemberState> {
+        Some(&self.members)
     }
 }
 

@@ -58,12 +58,13 @@ impl CommandSystem {
         };
         if let Some(output) = output {
             parse_status(&output, &mut status);
+            self.name_members(&mut status.members, node);
             if parse_replica_report(&output).is_some() {
                 lock_mutex(&self.replicas).insert(node.clone());
             }
             // Some systems name the leader by a URL or a number, which is not the name of a node.
-            let leader = status.leader.as_ref();
-            if status.has_leading_role() && !leader.is_some_and(|name| spec.nodes.contains(name)) {
+            let is_node = |name| variables.nodes_with_spare().any(|(id, _)| id == name);
+            if status.has_leading_role() && !status.leader.as_ref().is_some_and(is_node) {
                 status.leader = Some(node.clone());
             }
         }

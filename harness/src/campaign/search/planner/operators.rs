@@ -1,0 +1,330 @@
+//! Runs that do an operator's work: changes of members and actions, each beside the fault that hurts it most.
+
+use std::time::Duration;
+
+use tribunal_nemesis::faults::aim::{LEADER, NON_MEMBERS, NodeSelector};
+use tribunal_nemesis::schedule::{
+    DisruptionBudget, EventRole, EventSource, FaultPlan, FaultSetting, ScheduleStep, StepEvent,
+    SystemState, Victims,
+};
+use tribunal_results::history::fault_type::FaultType::{
+    self, AddNode, Delay, Kill, Partition, RemoveNode, ReplaceNode,
+};
+
+use super::generator::ScenarioGenerator;
+use super::space::{ScenarioSpace, duration};
+use crate::campaign::scenario::Scenario;
+use crate::suite::reactions::{BRIEF_HOLD, SERVICE, in_millis, step};
+
+/// A run gets rounds until they take this long. The changes themselves stop its clock.
+const RUN_LENGTH: Duration = Duration::from_secs(9);
+/// Operations per second. Clients must be free to ask a node that has just started.
+const RATE_MAX: f64 = 200.0;
+/// The delay of a joiner's or a leader's messages, in seconds.
+const DELAY: (f64, f64) = (0.03, 0.2);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum OperatorRound {
+    /// The leader itself is removed.
+    LeaderLeaves,
+    /// A node starts empty, and cannot reach the cluster.
+    CutOffJoiner,
+    /// A node serves clients while it catches up slowly.
+    SlowJoiner,
+    /// The leader and the spare are cut off, and the leader is asked to change the members.
+    LeaderWithSpare,
+    /// The leader is cut off in the middle of a change.
+    InterruptedChange,
+    /// A member misses a change. Then come snapshots, its restart, and failovers.
+    OutlastingChange,
+    /// Actions, such as a transfer, while a member is cut off.
+    ActionsWithoutMember,
+}
+
+const ROUNDS: [OperatorRound; 7] = {
+    use OperatorRound::*;
+    [
+        LeaderLeaves,
+        CutOffJoiner,
+        SlowJoiner,
+        LeaderWithSpare,
+        InterruptedChange,
+        OutlastingChange,
+        ActionsWithoutMember,
+    ]
+};
+
+/// The faults of a round with their holds, and how long it lasts without its changes.
+type RoundSteps = (Vec<(FaultPlan, Duration)>, Duration);
+
+impl ScenarioSpace<'_> {
+    /// Whether the plan has changes or actions, and leaves their timing to the search.
+    pub(super) fn has_operator_rounds(&self) -> bool {
+        let has_change = [AddNode, RemoveNode, ReplaceNode]
+            .iter()
+            .any(|it| self.find_entry(*it).is_some());
+        self.may_combine_faults() && (has_change || self.list_actions().next().is_some())
+    }
+
+    /// An entry with this fault that may strike any member.
+    fn find_entry(&self, fault: FaultType) -> Option<&FaultPlan> {
+        let node = self.list_members().into_iter().next()?;
+        let choices = self.kinds.iter().flat_map(|it| &it.choices);
+        let mut own =
+            choices.filter(|it| it.entry.fault_type() == fault && it.victims.contains(&node));
+        own.find(|it| !it.is_exclusive).map(|it| &it.entry)
+    }
+
+    fn list_actions(&self) -> impl Iterator<Item = &FaultPlan> {
+        let kinds = self.kinds.iter().filter(|it| it.is_action);
+        kinds.flat_map(|it| &it.choices).map(|it| &it.entry)
+    }
+
+    /// Up to three nodes that are members at first. Spares come last.
+    fn list_members(&self) -> Vec<String> {
+        let shape = self.original.shape().members;
+        let mut nodes = match shape {
+            Some(shape) => {
+                Vec::from_iter(self.nodes.iter().filter(|it| shape.applies_to(it)).cloned())
+            }
+            None => self.main_replicas(),
+        };
+        nodes.truncate(3);
+        nodes
+    }
+}
+
+fn nodes(names: &[&str]) -> Victims {
+    Victims::Nodes(NodeSelector::Given(
+        names.iter().map(|it| (*it).to_owned()).collect(),
+    ))
+}
+
+fn side(names: &[&str]) -> Victims {
+    Victims::Isolated(names.iter().map(|it| (*it).to_owned()).collect())
+}
+
+fn at_event(mut fault: FaultPlan, event: &StepEvent) -> FaultPlan {
+    fault.set_event(EventRole::Await, event);
+    fault
+}
+
+/// The first fault of a round waits for the system to recover from the last one.
+fn when_serving(fault: FaultPlan) -> FaultPlan {
+    at_event(fault, &StepEvent::reaching(SystemState::Serves, None))
+}
+
+fn after(source: EventSource, earlier: &FaultPlan, delay: Duration, fault: FaultPlan) -> FaultPlan {
+    let mut event = StepEvent::matching(source, &earlier.fault);
+    event.after = (!delay.is_zero()).then(|| in_millis(delay));
+    at_event(fault, &event)
+}
+
+fn once_struck(earlier: &FaultPlan, fault: FaultPlan) -> FaultPlan {
+    after(EventSource::Struck, earlier, Duration::ZERO, fault)
+}
+
+impl ScenarioGenerator<'_> {
+    pub(super) fn draw_operator_rounds(&mut self) -> Option<Scenario> {
+        let mut at = duration(self.space.warm_up).0 + SERVICE / 4;
+        let (mut steps, end) = (Vec::<ScheduleStep>::new(), at + RUN_LENGTH);
+        // Each action is first tried on a healthy system, to show that it can work.
+        for action in self.space.list_actions() {
+            steps.push(step(when_serving(action.clone()), at, BRIEF_HOLD));
+            at += SERVICE / 8;
+        }
+        for _ in 0..ROUNDS.len() {
+            let round = *self.sampler.one_of("operator's round", &ROUNDS)?;
+            if let Some((faults, length)) = self.draw_operator_round(round) {
+                steps.extend(
+                    faults
+                        .into_iter()
+                        .map(|(fault, hold)| step(fault, at, hold)),
+                );
+                at += length + SERVICE / 4;
+            }
+            if at >= end {
+                break;
+            }
+        }
+        steps.first()?;
+        for kind in &mut self.space.kinds {
+            let mut faults = steps.iter().filter_map(ScheduleStep::drawn_fault);
+            kind.has_had_round |= faults.any(|it| it.label() == kind.name);
+        }
+        let time = self.limit_time((at + SERVICE / 2).as_secs_f64());
+        let mut scenario =
+            self.with_suite_workload(steps, self.moderate_rate().min(RATE_MAX), time);
+        if !self.space.origin.is_auto {
+            // A list of faults does not promise that the system survives the loss of its quorum.
+            scenario.nemesis.budget = DisruptionBudget::Minority;
+        }
+        Some(scenario)
+    }
+
+    /// One of these changes that the plan has. In half of them, a node is stopped before its removal.
+    fn draw_change(&mut self, faults: &[FaultType], may_stop: bool) -> Option<FaultPlan> {
+        let entries = Vec::from_iter(faults.iter().filter_map(|it| self.space.find_entry(*it)));
+        let mut change = (*self
+            .sampler
+            .one_of(&format!("change of {faults:?}"), &entries)?)
+        .clone();
+        if may_stop && self.sampler.one_in("stop before removal", 2) {
+            change.set_default(FaultSetting::Down(true));
+        }
+        Some(change)
+    }
+
+    fn draw_delay(&mut self, victims: &Victims) -> Option<FaultPlan> {
+        let mut delay = self.space.find_entry(Delay)?.aimed_at(victims);
+        delay.set_default(FaultSetting::By(duration(
+            self.sampler.log_uniform("member's delay", DELAY),
+        )));
+        Some(delay)
+    }
+
+    fn draw_operator_round(&mut self, round: OperatorRound) -> Option<RoundSteps> {
+        // A side that is cut off needs this long to elect a leader, and to serve clients.
+        let cut = SERVICE + 2 * self.space.expect_failover().unwrap_or(SERVICE / 2);
+        let partition = self.space.find_entry(Partition).cloned();
+        let brief = SERVICE / 4;
+        let (companion, hold, change) = match round {
+            OperatorRound::LeaderLeaves => {
+                let change = self.draw_change(&[RemoveNode, ReplaceNode], false)?;
+                return Some((
+                    vec![(when_serving(change.aimed_at(&nodes(&[LEADER]))), cut)],
+                    cut,
+                ));
+            }
+            OperatorRound::OutlastingChange => {
+                return self.draw_outlasting_change(&partition?, cut);
+            }
+            OperatorRound::ActionsWithoutMember => {
+                let members = self.space.list_members();
+                let member = self.sampler.one_of("absent member", &members)?;
+                let partition = when_serving(partition?.aimed_at(&side(&[member])));
+                let actions = self
+                    .space
+                    .list_actions()
+                    .map(|it| (once_struck(&partition, it.clone()), BRIEF_HOLD));
+                let steps = Vec::from_iter([(partition.clone(), cut)].into_iter().chain(actions));
+                return (steps.len() > 1).then_some((steps, cut));
+            }
+            OperatorRound::InterruptedChange => {
+                return self.draw_interrupted_change(&partition?, cut);
+            }
+            OperatorRound::CutOffJoiner => (
+                partition?.aimed_at(&side(&[NON_MEMBERS])),
+                cut,
+                &[AddNode, ReplaceNode][..],
+            ),
+            OperatorRound::SlowJoiner => (
+                self.draw_delay(&nodes(&[NON_MEMBERS]))?,
+                SERVICE,
+                &[AddNode, ReplaceNode][..],
+            ),
+            OperatorRound::LeaderWithSpare => (
+                partition?.aimed_at(&side(&[LEADER, NON_MEMBERS])),
+                cut,
+                &[ReplaceNode][..],
+            ),
+        };
+        let mut change = self.draw_change(change, round == OperatorRound::SlowJoiner)?;
+        if round == OperatorRound::LeaderWithSpare {
+            let follower = NodeSelector::Of(Box::new(NodeSelector::One), "followers".into());
+            change = change.aimed_at(&Victims::Nodes(follower));
+        }
+        let (companion, start) = (when_serving(companion), duration(self.space.startup).0);
+        let change = once_struck(&companion, change);
+        // The change waits for the end of a cut, and the clock with it.
+        Some((
+            vec![(companion, hold + start), (change, SERVICE)],
+            SERVICE + brief,
+        ))
+    }
+
+    fn draw_interrupted_change(
+        &mut self,
+        partition: &FaultPlan,
+        cut: Duration,
+    ) -> Option<RoundSteps> {
+        // The delay makes the change last long enough.
+        let delay = when_serving(self.draw_delay(&nodes(&[LEADER]))?);
+        let change = self.draw_change(&[AddNode, RemoveNode, ReplaceNode], true)?;
+        let change = once_struck(&delay, change);
+        let range = (DELAY.0, 4.0 * DELAY.1);
+        let moment = duration(self.sampler.log_uniform("moment in a change", range)).0;
+        let partition = partition.aimed_at(&side(&[LEADER]));
+        let partition = after(EventSource::Struck, &delay, moment, partition);
+        Some((
+            vec![(delay, SERVICE), (change, SERVICE / 4), (partition, cut)],
+            cut,
+        ))
+    }
+
+    /// A member that still believes in the old members can form a quorum with the removed node.
+    fn draw_outlasting_change(
+        &mut self,
+        partition: &FaultPlan,
+        cut: Duration,
+    ) -> Option<RoundSteps> {
+        let members = self.space.list_members();
+        let first = *self
+            .sampler
+            .one_of("absent member", &Vec::from_iter(0..members.len()))?;
+        let (absent, removed) = (&*members[first], &*members[(first + 1) % members.len()]);
+        let kill = self.space.find_entry(Kill)?.aimed_at(&nodes(&[absent]));
+        let change = self
+            .space
+            .find_entry(ReplaceNode)?
+            .aimed_at(&nodes(&[removed]));
+        let catch_up = SERVICE / 2 + duration(self.space.startup + self.space.warm_up).0;
+        let length = cut + 2 * catch_up + SERVICE / 2 + cut + SERVICE / 2 + cut / 2;
+        let mut steps = vec![
+            (when_serving(kill.clone()), cut),
+            (once_struck(&kill, change.clone()), length),
+        ];
+        // Actions that the suite aims nowhere, such as snapshots, run before and after the member returns.
+        let actions = Vec::from_iter(
+            self.space
+                .list_actions()
+                .filter(|it| it.victims() == Victims::Any),
+        );
+        for action in actions {
+            steps.push((
+                once_struck(&change, action.aimed_at(&nodes(&[LEADER]))),
+                BRIEF_HOLD,
+            ));
+            steps.push((
+                after(
+                    EventSource::Healed,
+                    &kill,
+                    catch_up,
+                    action.aimed_at(&nodes(&[absent])),
+                ),
+                BRIEF_HOLD,
+            ));
+        }
+        let (split, failover) = (
+            partition.aimed_at(&side(&[absent, removed])),
+            partition.aimed_at(&side(&[LEADER])),
+        );
+        steps.extend([
+            (
+                after(
+                    EventSource::Healed,
+                    &kill,
+                    catch_up + SERVICE / 4,
+                    kill.clone(),
+                ),
+                BRIEF_HOLD,
+            ),
+            (after(EventSource::Healed, &kill, catch_up, split), cut),
+            (
+                after(EventSource::Healed, partition, SERVICE / 4, failover),
+                cut / 2,
+            ),
+        ]);
+        Some((steps, length))
+    }
+}

@@ -1,0 +1,42 @@
+//! The operator's work in a plan: changes of members, and the suite's own commands.
+
+use std::collections::BTreeSet;
+
+use tribunal_results::history::fault_type::{FaultEffect, FaultType};
+use tribunal_results::history::operator::command_label;
+
+use super::plan::{Plan, node_names};
+
+impl Plan {
+    /// Whether `auto` may change the members, or else why not.
+    pub(crate) fn check_member_changes(&self) -> Result<(), &'static str> {
+        let shape = self.shape().members.filter(|it| it.has_join());
+        let shape = shape.ok_or("the target has no `members.join`")?;
+        match node_names(self)
+            .iter()
+            .filter(|it| shape.applies_to(it))
+            .count()
+        {
+            3.. => Ok(()),
+            _ => Err("it needs three members, so that two voters remain"),
+        }
+    }
+
+    /// Whether the nemesis may go on working after the planned time.
+    pub(crate) fn has_operator_work(&self) -> bool {
+        let mut faults = self.nemesis.kinds().map(FaultType::of);
+        faults.any(|it| it == FaultType::Command || it.has(FaultEffect::ChangesVoters))
+    }
+
+    /// The labels of the commands whose nodes the run chooses.
+    pub(crate) fn command_labels(&self) -> BTreeSet<String> {
+        let steps = self
+            .nemesis
+            .schedule
+            .iter()
+            .filter_map(|it| it.drawn_fault());
+        let entries = self.nemesis.faults.iter().cloned().chain(steps);
+        let commands = entries.filter(|it| it.fault_type() == FaultType::Command);
+        commands.map(|it| command_label(&it.options)).collect()
+    }
+}

@@ -1,0 +1,114 @@
+//! After the last fault, restores the members, and retries the commands and changes whose last try failed.
+//!
+//! A failure during other faults proves nothing. One after the recovery is a result.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+use tribunal_results::FaultEvent;
+use tribunal_results::history::fault_type::FaultType;
+use tribunal_results::history::operator::{Attempt, command_label};
+
+use super::{InjectionSource, NemesisRunner};
+use crate::context::WAIT_MIN;
+use crate::fault::Fault;
+use crate::faults::members::{REPLACE_NODE, plan_restoration};
+use crate::lock_mutex;
+use crate::rng::stream;
+use crate::schedule::plan::NemesisPlan;
+
+/// The first pause before a retry, which doubles. Clients write meanwhile, as a compaction needs.
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+
+/// How to repeat each piece of work that has not worked since its last failure, by its label.
+pub(super) struct FailedWork(Mutex<BTreeMap<String, (&'static dyn Fault, InjectionSource)>>);
+
+impl FailedWork {
+    /// Begins with the plan's random commands, since a run may be too short to reach each.
+    pub(super) fn new(plan: &NemesisPlan, seed: u64) -> Self {
+        let commands = plan
+            .faults
+            .iter()
+            .filter(|it| it.fault_type() == FaultType::Command);
+        let work = commands.filter_map(|entry| {
+            let (label, (fault, choose)) = (
+                command_label(&entry.options),
+                plan.configure_fault(entry).ok()?,
+            );
+            let source = InjectionSource::Drawn(choose, stream(seed, &["retry", &label]));
+            Some((label, (fault, source)))
+        });
+        Self(Mutex::new(work.collect()))
+    }
+
+    pub(super) fn note(
+        &self,
+        fault: &'static dyn Fault,
+        source: &InjectionSource,
+        event: &FaultEvent,
+    ) {
+        let mut failed = lock_mutex(&self.0);
+        for Attempt { label, error } in Attempt::list(event) {
+            match (error, source) {
+                (None, _) => drop(failed.remove(&label)),
+                (Some(_), InjectionSource::Drawn(..)) => {
+                    drop(failed.insert(label, (fault, source.clone())))
+                }
+                // A replay has the retries of its run as steps.
+                (Some(_), InjectionSource::Given(_)) => {}
+            }
+        }
+    }
+}
+
+impl NemesisRunner {
+    pub(super) async fn retry_failed_work(&self) {
+        if let Some(injection) = plan_restoration(&self.context) {
+            self.retry(&REPLACE_NODE, InjectionSource::Given(injection))
+                .await;
+        }
+        let is_restored = plan_restoration(&self.context).is_none();
+        let (start, mut pause) = (Instant::now(), RETRY_PAUSE);
+        let limit = self.context.recovery.clamp(WAIT_MIN / 5, 2 * WAIT_MIN);
+        while is_restored && start.elapsed() + pause < limit && !self.context.is_interrupted() {
+            let failed = Vec::from_iter(lock_mutex(&self.failed.0).values().cloned());
+            if failed.is_empty() {
+                return;
+            }
+            sleep(pause).await;
+            pause *= 2;
+            for (fault, source) in failed {
+                self.retry(fault, source).await;
+            }
+        }
+        if !is_restored {
+            // Another try would only delay the verdict.
+            self.context.with_roster(|it| it.is_final = true);
+        }
+    }
+
+    async fn retry(&self, fault: &'static dyn Fault, source: InjectionSource) {
+        let recovered = async {
+            self.recovering.wait_for_recovery(&self.context).await;
+            self.triggers.wait_for_progress().await;
+        };
+        let limits = (self.context.wait_limit(), Duration::ZERO);
+        // A system that does not recover has its own verdict.
+        let _may_be_late = self.context.wait_for(limits, recovered).await;
+        if !self.context.is_interrupted() {
+            let (_running, mut stop) = watch::channel(false);
+            self.run_fault(
+                fault,
+                source,
+                Duration::ZERO,
+                Duration::ZERO,
+                None,
+                &mut stop,
+            )
+            .await;
+        }
+    }
+}

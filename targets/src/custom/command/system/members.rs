@@ -1,0 +1,72 @@
+//! Adds and removes members, with the suite's commands.
+
+use std::io;
+use std::net::SocketAddr;
+
+use tribunal_results::NodeId;
+
+use super::CommandSystem;
+use crate::custom::command::members::{MemberOptions, name_members};
+use crate::custom::command::template::TemplateVariables;
+use crate::node::{MemberChange, NodeSpec};
+use crate::target::lock_mutex;
+
+impl CommandSystem {
+    pub(super) fn member_options(&self) -> Option<&MemberOptions> {
+        let mut groups = self.groups.iter();
+        groups.find_map(|group| group.options.members.as_ref())
+    }
+
+    /// Runs `members.add` or `members.remove` for the leader at `address`.
+    pub(super) async fn request_change(
+        &self,
+        options: &MemberOptions,
+        (leader, address): (&NodeId, SocketAddr),
+        change: &MemberChange,
+    ) -> io::Result<()> {
+        let (argv, member) = match change {
+            MemberChange::Add(member) => (options.add.as_ref(), member),
+            MemberChange::Remove(member) => (Some(&options.remove), member),
+        };
+        let Some(argv) = argv else {
+            return Ok(());
+        };
+        let (values, (spec, version)) = (self.members.values(), self.spec_and_version(leader)?);
+        let other = match values.joined.get(member) {
+            Some((spec, _)) => self.with_listen_ports(spec),
+            None => self.spec_and_version(member)?.0,
+        };
+        let is_container = self.node_options(leader).image.is_some();
+        let variables = TemplateVariables {
+            spec: &spec,
+            address: match is_container {
+                true => spec.listen,
+                false => self.listen_address(leader, address),
+            },
+            member: Some((member, other.listen)),
+            version: version.as_deref(),
+        };
+        let argv = argv.iter().map(|it| variables.fill_with(it, &values));
+        let argv: Result<Vec<String>, _> = argv.collect();
+        let argv = argv.map_err(io::Error::other)?;
+        self.run_rendered(leader, &argv).await.map(drop)
+    }
+
+    /// Replaces addresses by names in the members that a node has reported.
+    pub(super) fn name_members(&self, members: &mut Option<Vec<NodeId>>, reporter: &NodeId) {
+        let Some(members) = members else { return };
+        let own_addresses = |spec: &NodeSpec| {
+            let addresses = spec.advertised.into_iter().chain([spec.listen]);
+            Vec::from_iter(addresses.map(|it| (spec.id.clone(), it)))
+        };
+        let joined = self.members.values().joined.into_values();
+        let mut addresses = Vec::from_iter(joined.flat_map(|(spec, _)| own_addresses(&spec)));
+        for (node, started) in lock_mutex(&self.nodes).iter() {
+            addresses.extend(own_addresses(&started.spec));
+            if node == reporter {
+                addresses.extend(started.spec.peers.iter().cloned());
+            }
+        }
+        name_members(members, reporter, &addresses);
+    }
+}
