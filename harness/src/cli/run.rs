@@ -552,6 +552,6 @@ fn check_open_files(plans: &[Plan]) -> Result<(), CliError> {
 /// Estimates how many file descriptors a run needs: one per listener, one for each end of a
 /// connection, and three per client.
 fn estimate_open_files(plan: &Plan) -> u64 {
-    let (nodes, clients) = (plan.nodes as u64, plan.clients as u64);
+    let (nodes, clients) = (plan.nodes as u64, plan.count_all_clients() as u64);
     nodes * nodes + 2 * nodes * nodes.saturating_sub(1) + 3 * clients + 64
 }

@@ -64,7 +64,7 @@ pub(super) struct RunArgs {
     /// Only measure the baseline; a search does that once for each plan
     #[arg(long, hide = true)]
     pub(super) only_baseline: bool,
-    /// Copy a warning about the start of the nodes to this file
+    /// Keep the current warning in this file
     #[arg(long, hide = true)]
     pub(super) warning_file: Option<PathBuf>,
     /// Treat the fabric of that baseline as open

@@ -233,6 +233,19 @@ fn has_files(folder: &Path) -> bool {
         .any(|entry| entry.file_type().is_file())
 }
 
+/// The longest lease of any grant; `None` if there is none, or one is unlimited.
+pub(crate) fn find_lease(history: &History) -> Option<Duration> {
+    let leases = history
+        .calls()
+        .iter()
+        .filter_map(|call| match &call.outcome {
+            Outcome::Ok(Answer::Grant(grant)) => Some(grant.lease_ms),
+            _ => None,
+        });
+    let lease = leases.max().filter(|it| *it != LockGrant::UNLIMITED);
+    lease.map(Duration::from_millis)
+}
+
 /// The groups whose nodes have left files in this run.
 pub(crate) fn find_writing_groups(plan: &Plan, dir: &RunDir) -> BTreeSet<String> {
     // The files of containers are in layers and volumes.
@@ -278,10 +291,6 @@ fn measure(
         .iter()
         .map(|call| latency(call).min(end - call.invoked.time))
         .sum();
-    let leases = calls.iter().filter_map(|call| match &call.outcome {
-        Outcome::Ok(Answer::Grant(grant)) => Some(grant.lease_ms),
-        _ => None,
-    });
     Ok(Some(SystemProfile {
         startup: measure_startup(&history),
         warm_up: in_micros(start - first_call),
@@ -290,10 +299,7 @@ fn measure(
         concurrency: busy as f64 / (end - start) as f64,
         operations: measure_operations(calls, (end - start) as f64 / 1e9),
         slowest_call: in_micros(find_slowest_call(calls)),
-        lease: leases
-            .max()
-            .filter(|lease| *lease != LockGrant::UNLIMITED)
-            .map(HumanDuration::millis),
+        lease: find_lease(&history).map(HumanDuration),
         load_seconds: (end - start) as f64 / 1e9,
         agreement: observed.agreement.map(|time| in_micros(nanos(time))),
         links: observed.links,

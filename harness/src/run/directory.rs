@@ -134,7 +134,7 @@ fn build_info(plan: &Plan, context: &RunContext, started: String, dir: &RunDir) 
             .collect(),
         seed: plan.seed,
         nodes: all_node_names(plan),
-        clients: plan.clients,
+        clients: plan.count_all_clients(),
         time_ms: u64::try_from(plan.time.0.as_millis()).ok(),
         rate: Some(plan.rate),
         started,

@@ -20,12 +20,12 @@ use tribunal_workloads::{
 
 use super::bursts::find_periods;
 use super::critical_sections::CriticalSections;
-use super::drive::{ClientDriver, UsagePlan};
+use super::drive::{ClientDriver, CrossNodeCalls, UsagePlan};
 use super::environment::ActiveRun;
 use super::node_names;
 use super::resources::RunningSystem;
 use crate::program::clock::nanos;
-use crate::suite::plan::{Plan, WorkloadType, client_nodes, nodes_of_group, spare_node};
+use crate::suite::plan::{Plan, WorkloadType, client_nodes, nodes_of_group};
 use crate::suite::seed;
 
 /// Letters and digits that are not easily confused.
@@ -54,8 +54,7 @@ pub(super) fn open_clients(
     let mut addresses: Vec<_> = nodes.iter().map(locate).collect::<Result<_, _>>()?;
     let (timeout, renews_lease) = (plan.timeout.0, plan.workload.settings().renews_lease);
     let (target, all_nodes) = (system.target.clone(), Arc::from(addresses.as_slice()));
-    let spare = spare_node(plan).map(NodeId::from);
-    let spare = spare.filter(|it| target.serves_clients(&plan.target.options, it));
+    let spare = plan.spare_for_clients();
     addresses.extend(spare.as_ref().map(locate).transpose()?);
     let mut routes: BTreeMap<String, Vec<(usize, NodeId)>> = BTreeMap::new();
     for (operation, group) in plan.custom_options().iter().flat_map(CustomOptions::groups) {
@@ -88,8 +87,10 @@ pub(super) fn open_clients(
     let workload = plan.parts.workload(&plan.workload.workload);
     let moves_after = workload.and_then(|load| load.moves_after(&plan.workload.own_options()));
     let usage = UsagePlan::new(plan, &workload_context(plan).available);
+    let cross_node =
+        CrossNodeCalls::new(plan.list_cross_read_nodes(), plan.clients, nanos(timeout));
     let mut clients = ClientDriver::start_with_usage(
-        (plan.clients, usage),
+        (plan.clients, usage, cross_node),
         nodes,
         moves_after,
         Arc::clone(system.recorder),

@@ -81,7 +81,7 @@ mod switch_child;
 mod switch_process;
 mod switch_trigger;
 
-pub(crate) use self::baseline::{find_writing_groups, profile_file};
+pub(crate) use self::baseline::{find_lease, find_writing_groups, profile_file};
 pub use self::context::{ControllerRuntimes, RunContext, RunOutcome};
 pub(crate) use self::directory::use_display_names;
 pub use self::directory::version;

@@ -44,6 +44,7 @@ struct RunProgress {
     name: String,
     goals: RunGoals,
     phase: String,
+    warning: String,
     /// When the workload began, on the recorder's clock.
     workload_start: Option<Nanos>,
     checked: Option<Arc<AtomicU64>>,
@@ -146,6 +147,12 @@ impl StatusDisplay {
 
     pub(super) fn warn(&self, line: &str) {
         self.remark(line);
+        self.update_warning(line);
+    }
+
+    /// Replaces the warning among the live lines; an empty one ends it.
+    pub(super) fn update_warning(&self, line: &str) {
+        line.clone_into(&mut lock(&self.shared.progress).warning);
         if let Some(file) = &self.warning_file
             && let Err(error) = std::fs::write(file, line)
         {
@@ -230,20 +237,20 @@ impl SharedDisplayState {
             let head = format!("{}  {phase}  {left}  {operations}", current.name);
             (head, current.goals.clone())
         };
+        let warning = lock(&self.progress).warning.clone();
         let state = recorder.cluster_state();
+        let active = format!("{}  {warning}", format_faults(&state, time));
+        let active = active.trim_end();
         match &self.mode {
             DisplayMode::Live(lines) => {
                 let [nodes, faults, evidence] = &lines.more;
                 show_line(&lines.head, &head);
                 show_line(nodes, &format!("  nodes     {}", format_nodes(&state)));
-                show_line(
-                    faults,
-                    &format!("  faults    {}", format_faults(&state, time)),
-                );
+                show_line(faults, &format!("  faults    {active}"));
                 let so_far = format_evidence(&state, progress, &goals);
                 show_line(evidence, &format!("  evidence  {so_far}"));
             }
-            DisplayMode::Plain(_) => note!("{head}  {}", format_faults(&state, time)),
+            DisplayMode::Plain(_) => note!("{head}  {active}"),
             DisplayMode::Quiet => {}
         }
     }

@@ -131,8 +131,14 @@ async fn start_and_run_load(
     let Some(load) = prepare_load(run, &system, phases).await? else {
         return Ok(());
     };
-    let triggers = build_triggers(run.plan);
-    run_load(run, &system, load, triggers, phases, frozen).await
+    let (triggers, progress) = (build_triggers(run.plan), Arc::clone(&load.progress));
+    // In the deterministic machine, a further timer would change what stored runs replay.
+    let has_display = run.plan.deterministic.is_none();
+    tokio::select! {
+        biased;
+        result = run_load(run, &system, load, triggers, phases, frozen) => result,
+        never = progress.show_suspicions(run.status), if has_display => match never {},
+    }
 }
 
 /// Stops everything that was started, whatever the `result`. The outcome's error lists the error of

@@ -22,6 +22,9 @@ pub(crate) struct CommonOptions {
     pub(crate) bursts: Option<Bursts>,
     /// Limits the run to some of the uses that the client `supports`.
     pub(crate) client_uses: Option<ClientUses>,
+    /// Whether extra clients read at the other nodes when one acknowledges an update during a fault. This is
+    /// the default with `nemesis: auto`, unless the suite states `clients`, `rate` or `gates`.
+    pub(crate) cross_node_reads: Option<bool>,
     /// The liveness properties to check.
     pub(crate) liveness: Liveness,
     /// The names of the options that a search has chosen. `tribunal search` writes this option.

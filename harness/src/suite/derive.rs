@@ -205,6 +205,7 @@ impl Plan {
         {
             self.spare_client_link();
         }
+        self.derive_cross_node_reads(origin);
         let original = self.clone();
         if let Some(profile) = &origin.profile {
             profile.apply(self, origin);

@@ -27,6 +27,7 @@
 //! | `expand` | defaults and matrices → one draft per run |
 //! | `resolve` | draft → plan, checked, with `auto` replaced by faults |
 //! | `name`, `naming`, [`seed`] | names, selection and seeds |
+//! | `cross_node` | the extra clients that ask other nodes |
 //! | `operators` | changes of members, and the commands of a suite |
 //! | `origin`, `setting` | which fields of a plan the user stated |
 //! | `system_profile`, `derive` | what was measured of a system, and the open fields that follow from it |
@@ -50,6 +51,7 @@ pub mod catalogue;
 pub(crate) mod client_uses;
 pub(crate) mod common_options;
 pub(crate) mod compose;
+pub(crate) mod cross_node;
 mod derive;
 mod document;
 mod environment;

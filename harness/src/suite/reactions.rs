@@ -41,6 +41,15 @@ pub(crate) fn step(fault: FaultPlan, at: Duration, hold: Duration) -> ScheduleSt
     }
 }
 
+/// The fault, once the system has recovered from the last one.
+pub(crate) fn when_serving(mut fault: FaultPlan) -> FaultPlan {
+    fault.set_event(
+        EventRole::Await,
+        &StepEvent::reaching(SystemState::Serves, None),
+    );
+    fault
+}
+
 /// The fault, aimed at the node that serves among the `watched`: a node, a group, or all if empty.
 pub(crate) fn aim_at_server(fault: &FaultPlan, watched: &str) -> FaultPlan {
     let mut event = StepEvent::reaching(SystemState::Serves, None);

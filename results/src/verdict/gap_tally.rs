@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::attempts::AttemptTally;
 use super::gap::{Gap, GapKind, sort_gaps};
-use super::outages::{Outage, Outages};
+use super::outages::{NEEDS_ALL_NODES, Outage, Outages, SERVED_WITHOUT_LEADER};
 use super::{ResultClass, RunVerdict};
 use crate::history::fault_type::FaultType;
 use crate::run::RunInfo;
@@ -40,6 +40,7 @@ pub struct GapTally {
     long_holds: u64,
     /// What the faults did in the runs that were decided.
     outage: Outage,
+    has_served_without_leader: bool,
     entries: Vec<TalliedGap>,
 }
 
@@ -142,6 +143,7 @@ impl GapTally {
             self.long_holds += u64::from(FaultType::of(fault) == FaultType::Hold && is_hold_long);
         }
         for verdict in &run.verdicts {
+            self.has_served_without_leader |= verdict.figures.contains_key(SERVED_WITHOUT_LEADER);
             for (label, counts) in AttemptTally::from_verdict(verdict).0 {
                 *self.attempts.entry(label).or_default() |= counts.ok > 0;
             }
@@ -212,6 +214,9 @@ impl GapTally {
     fn has_closed(&self, gap: &Gap) -> bool {
         match gap.kind {
             GapKind::NoFailover => self.outage.failovers > 0,
+            GapKind::Hazard => {
+                self.has_served_without_leader && gap.subject.as_deref() == Some(NEEDS_ALL_NODES)
+            }
             GapKind::ShortHold => self.long_holds > 0,
             GapKind::UnusedFault => {
                 !gap.is_required && gap.subject.iter().any(|it| self.attempts.contains_key(it))

@@ -10,6 +10,12 @@ use crate::Nanos;
 
 /// The key in the `figures` of the checker `evidence`.
 pub const FIGURE: &str = "outages";
+/// The figure of a run in which a successor acknowledged writes while the leader was away.
+#[doc(hidden)]
+pub const SERVED_WITHOUT_LEADER: &str = "served-without-leader";
+/// The subject of the hazard that such a run refutes.
+#[doc(hidden)]
+pub const NEEDS_ALL_NODES: &str = "all nodes";
 
 /// The effects of one or more faults. Each time is the longest that any of them had.
 #[derive(

@@ -69,6 +69,8 @@ pub struct ClientThreads {
     /// used.
     last: Vec<u64>,
     takes: u64,
+    /// What a new process adds to the number of the last one.
+    stride: u64,
 }
 
 impl ClientThreads {
@@ -79,7 +81,16 @@ impl ClientThreads {
             free: vec![true; count],
             last: vec![0; count],
             takes: 0,
+            stride: count as u64,
         }
+    }
+
+    /// Leaves process numbers for other clients, of which there are `total` with these threads.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn among(mut self, total: usize) -> Self {
+        self.stride = total as u64;
+        self
     }
 
     /// How many threads there are.
@@ -123,14 +134,13 @@ impl ClientThreads {
     /// Marks a thread as free. With `retire`, the thread continues under a new process number, as
     /// it must after an indeterminate outcome.
     pub fn give_back(&mut self, thread: usize, retire: bool) {
-        let count = self.free.len() as u64;
         if let (Some(free), Some(process)) =
             (self.free.get_mut(thread), self.process.get_mut(thread))
         {
             *free = true;
             if retire {
                 // As in Jepsen: adding the thread count keeps process numbers unique across threads.
-                *process += count;
+                *process += self.stride;
             }
         }
     }

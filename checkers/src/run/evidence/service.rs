@@ -1,10 +1,19 @@
 //! Reports for each kind of fault how long writes failed, and whether another node took over.
 
+use std::collections::BTreeSet;
+
+use tribunal_results::history::endpoint::group_of;
+use tribunal_results::history::fault_type::FaultEffect;
 use tribunal_results::history::holds::HolderStrike;
-use tribunal_results::history::timeline::Timeline;
+use tribunal_results::history::timeline::{Timeline, WriteOutage};
+use tribunal_results::history::times::{DEFAULT_RECOVERY, OFFER_TIME};
 use tribunal_results::verdict::gap::{Gap, GapKind};
-use tribunal_results::verdict::outages::{self, Outage, Outages};
-use tribunal_results::{History, Verdict};
+use tribunal_results::verdict::outages::{
+    self, NEEDS_ALL_NODES, Outage, Outages, SERVED_WITHOUT_LEADER,
+};
+use tribunal_results::{FaultSpan, History, NodeId, Verdict};
+
+use crate::findings::explain::format_seconds;
 
 fn sum_outages(timeline: &Timeline, history: &History) -> Outages {
     let mut outages = Outages::default();
@@ -43,6 +52,48 @@ fn measure_takeover(strike: &HolderStrike, history: &History) -> Option<Outage> 
     })
 }
 
+/// The only node that a fault has taken away, if no other fault was active meanwhile.
+fn find_lone_victim<'f>(fault: &'f FaultSpan, timeline: &Timeline) -> Option<&'f NodeId> {
+    let overlaps = |it: &&FaultSpan| it.from < fault.end() && fault.from < it.end();
+    let is_in_each_link =
+        |node: &&NodeId| fault.links.iter().all(|(a, b)| a == *node || b == *node);
+    match (fault.fault_type(), &fault.nodes[..]) {
+        _ if timeline.faults.spans().iter().filter(overlaps).count() > 1 => None,
+        (kind, [node]) if kind.has(FaultEffect::KeepsNodesDown) => Some(node),
+        (kind, nodes) if kind.has(FaultEffect::CutsLinks) && fault.links.len() > 2 => {
+            nodes.iter().find(is_in_each_link)
+        }
+        _ => None,
+    }
+}
+
+/// Whether no write succeeded for about as long as the fault was active.
+fn has_lasted(fault: &FaultSpan, writes: &WriteOutage) -> bool {
+    fault.from + writes.length + OFFER_TIME >= fault.end()
+}
+
+/// A hazard if the others of a cluster did not serve for as long as one node was away.
+fn find_indispensable_node(timeline: &Timeline, history: &History) -> Option<Gap> {
+    let nodes = BTreeSet::from_iter(history.node_events().iter().map(|(_, it)| &it.node));
+    let outages = timeline.outages().filter_map(|(fault, writes)| {
+        let node = find_lone_victim(fault, timeline)?;
+        let peers = nodes.iter().filter(|it| group_of(it) == group_of(node));
+        let is_long = writes.length >= DEFAULT_RECOVERY + writes.after_heal;
+        (is_long && has_lasted(fault, writes) && peers.count() > 2).then_some((
+            writes.length,
+            node,
+            &fault.fault,
+        ))
+    });
+    let (length, node, fault) = outages.max()?;
+    let text = format!(
+        "the cluster may need all of its nodes: no write succeeded for {} while only {node} was away ({fault})",
+        format_seconds(length)
+    );
+    let gap = Gap::new(GapKind::Hazard, text).with_subject(NEEDS_ALL_NODES);
+    Some(gap.with_remedy("the workload's `liveness: { majority: true }` makes this a violation"))
+}
+
 /// Adds the outages, and a gap if no fault has made another node replace the leader.
 pub(super) fn add_outages(verdict: Verdict, history: &History) -> Verdict {
     if history.fault_events().next().is_none() {
@@ -67,7 +118,16 @@ pub(super) fn add_outages(verdict: Verdict, history: &History) -> Verdict {
         let gap = Gap::new(GapKind::NoFailover, text).with_subject("failover");
         gap.with_scenario_remedy("a step with `until: { system: fails-over }` waits for one")
     });
+    let has_served_without_leader = timeline.outages().any(|(fault, writes)| {
+        writes.has_failover && writes.missed_writes > 0 && !has_lasted(fault, writes)
+    });
+    let hazard = (has_follower && !has_served_without_leader)
+        .then(|| find_indispensable_node(&timeline, history));
+    let verdict = match has_served_without_leader {
+        true => verdict.figure(SERVED_WITHOUT_LEADER, true),
+        false => verdict,
+    };
     verdict
         .figure(outages::FIGURE, serde_json::json!(outages))
-        .with_gaps(gap.or(deposed))
+        .with_gaps(hazard.flatten().or(gap).or(deposed))
 }

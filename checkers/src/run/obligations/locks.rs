@@ -316,6 +316,14 @@ impl Locks {
 }
 
 impl Obligations for Locks {
+    fn list_open_outages(&self) -> Vec<(Nanos, String)> {
+        let failing = self.all.iter().filter_map(|lock| {
+            let since = lock.failures.as_ref()?.span.0;
+            Some((since, format!("{} has been unavailable", lock.name())))
+        });
+        failing.collect()
+    }
+
     fn observe_fault(&mut self, event: &FaultEvent, since: Nanos) {
         (self.all.iter_mut()).for_each(|it| it.excuse_recent_cancellations(self.last_completion));
         if !event.fault_type().has(FaultEffect::OnlyDelays)

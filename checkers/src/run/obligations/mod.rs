@@ -21,7 +21,7 @@
 //!
 //! A new kind is one `impl Obligations`, and an entry in `all`. One `tracker` follows them all. During a
 //! run, the `prober` tells the nemesis when to wait, and clients which `probes` to send, what it is
-//! `asking` of the workload, and which `recent` objects not to overwrite. Afterwards the tracker follows the
+//! `asking` of the workload, and which `recent` objects not to overwrite; it also names a `suspicion`. Afterwards the tracker follows the
 //! record again, and `verdict` judges the outages. Signatures name checkers, so the result is reported in
 //! four parts: [`recovery`], [`read_back`], [`durability`] and `replica_progress`.
 //!
@@ -61,6 +61,7 @@ pub mod replica_progress;
 mod replicas;
 mod service;
 mod streak;
+mod suspicion;
 mod tracker;
 mod verdict;
 
@@ -76,6 +77,7 @@ pub use self::{
     policy::{LockTerms, ObjectReads, ProbeOptions},
     prober::Prober,
     probes::{Probe, ProbeScope},
+    suspicion::Suspicion,
 };
 
 /// The verdicts of `recovery`, `read-back` and `durability`, with the demands of the record's suite.

@@ -409,6 +409,15 @@ impl Objects {
 }
 
 impl Obligations for Objects {
+    fn list_open_outages(&self) -> Vec<(Nanos, String)> {
+        let failing = self.suspects.iter().filter_map(|index| {
+            let object = &self.all[*index];
+            let since = object.failures.as_ref()?.span.0;
+            Some((since, format!("{} has been unreadable", object.name())))
+        });
+        failing.collect()
+    }
+
     fn end_call(&mut self, call: &CompletedCall<'_>) -> Vec<Outage> {
         if !self.policy.has_read_back {
             return Vec::new();

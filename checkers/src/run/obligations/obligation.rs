@@ -43,6 +43,11 @@ pub(super) trait Obligations {
         false
     }
 
+    /// The start and the symptom of each outage that has not ended, for the display.
+    fn list_open_outages(&self) -> Vec<(Nanos, String)> {
+        Vec::new()
+    }
+
     /// Whether an outage that has not ended is already certain to be a violation.
     fn is_violated(&self, _stalls: &Stalls) -> bool {
         false

@@ -102,6 +102,17 @@ impl Operations {
 }
 
 impl Obligations for Operations {
+    fn list_open_outages(&self) -> Vec<(Nanos, String)> {
+        let failing = self.kinds.values().flat_map(|kind| {
+            kind.judged_series().filter_map(|(node, series)| {
+                let place = node.map(|it| format!(" at {it}")).unwrap_or_default();
+                let (since, _) = kind.proven_span(node, series)?;
+                Some((since, format!("`{}` has failed{place}", kind.name)))
+            })
+        });
+        failing.collect()
+    }
+
     fn begin_call(&mut self, call: &Invocation<'_>) {
         let progress = self
             .kinds

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tribunal_results::history::replica::ReplicaRound;
 use tribunal_results::history::usage::CallUsage;
-use tribunal_results::{EventBody, HistoryEvent, Nanos, NodeId, NodeState, Operation};
+use tribunal_results::{EventBody, HistoryEvent, Nanos, NodeId, NodeState, Operation, Outcome};
 
 use super::asking::{ASK_DELAY, MissingKinds};
 use super::ledger::WrittenObject;
@@ -12,6 +12,7 @@ use super::obligation::{Obligations as _, Wait, Waiter};
 use super::policy::{ProbeOptions, RecoveryPolicy};
 use super::probes::{Probe, ProbeRound, ProbeScope, Target};
 use super::recent::RecentObjects;
+use super::suspicion::Suspicion;
 use super::tracker::ProgressTracker;
 
 /// How many recent objects a round probes beside the workload. Without the workload, twice as many.
@@ -245,6 +246,25 @@ impl Prober {
     pub fn find_replacement(&self, operation: &Operation, now: Nanos) -> Option<Operation> {
         self.recent
             .find_replacement(operation, self.is_probing_crash(), now)
+    }
+
+    /// The read that shows what a call has written, if it wrote anything but a log.
+    pub fn find_read(&self, operation: &Operation, outcome: &Outcome) -> Option<Operation> {
+        let mut objects = self
+            .tracker
+            .policy
+            .objects_written_by(operation, outcome)
+            .into_iter();
+        Some(
+            objects
+                .find(|it| it.1.as_ref().is_none_or(|it| !it.is_log()))?
+                .0,
+        )
+    }
+
+    /// The outage that has lasted longest without a fault, if it would be a violation at its deadline.
+    pub fn find_suspicion(&self, now: Nanos) -> Option<Suspicion> {
+        self.tracker.find_suspicion(now)
     }
 
     /// Whether such a write must wait, if it cannot be replaced.

@@ -28,7 +28,7 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
     if let Some(verdict) = judge_violations(NAME, Vec::new(), record, &tracker).or(unknown) {
         return verdict;
     }
-    match (
+    let verdict = match (
         tracker.owed.replicas.final_since.is_some(),
         &tracker.owed.replicas.catch_up,
     ) {
@@ -51,5 +51,6 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
             "unsettled",
             "the record ends before all replicas were ready and idle",
         ),
-    }
+    };
+    verdict.with_gaps(tracker.owed.replicas.find_hazard())
 }

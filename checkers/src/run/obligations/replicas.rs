@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 
 use tribunal_results::history::replica::ReplicaRound;
-use tribunal_results::history::times::DEADLINE_MARGIN;
+use tribunal_results::history::times::{DEADLINE_MARGIN, DEFAULT_RECOVERY};
+use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::{Nanos, NodeId};
 
 use super::obligation::Obligations;
 use super::outage::{Outage, Subject};
 use super::periods::{QuietPeriod, Stalls};
+use crate::findings::explain::format_seconds;
 
 /// Whether the members have reached the positions that others had when the wait began.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -33,6 +35,8 @@ pub(super) struct Replicas {
     lags: BTreeMap<NodeId, (u64, Nanos)>,
     stuck: BTreeMap<NodeId, Outage>,
     is_overdue: bool,
+    /// The longest time for which a member stood still, with the symptom.
+    longest_lag: Option<(Nanos, String)>,
 }
 
 impl Replicas {
@@ -41,6 +45,15 @@ impl Replicas {
             limit,
             ..Self::default()
         }
+    }
+
+    /// The longest standstill that was within a generous limit, but beyond the default one.
+    pub(super) fn find_hazard(&self) -> Option<Gap> {
+        let (lasted, symptom) = self.longest_lag.as_ref().filter(|it| it.0 < self.limit)?;
+        let lasted = format_seconds(*lasted);
+        let text = format!("a replica stood still for {lasted} without a fault: {symptom}");
+        let gap = Gap::new(GapKind::Hazard, text).with_subject("stuck replica");
+        Some(gap.with_remedy("a shorter `recovery` makes this a violation"))
     }
 
     /// Since when the run has been waiting for replicas to catch up; `None` if it need not wait.
@@ -66,6 +79,16 @@ impl Replicas {
 }
 
 impl Obligations for Replicas {
+    fn list_open_outages(&self) -> Vec<(Nanos, String)> {
+        let describe = |(node, (position, since)): (&NodeId, &(u64, Nanos))| {
+            (
+                *since,
+                format!("{node} has stood still at position {position}"),
+            )
+        };
+        self.lags.iter().map(describe).collect()
+    }
+
     fn observe_replicas(
         &mut self,
         round: &ReplicaRound,
@@ -110,12 +133,15 @@ impl Obligations for Replicas {
                     .filter(|(position, _)| *position == applied);
                 let span = (lag.map_or(round.to, |(_, since)| *since), round.from);
                 self.lags.insert(node.clone(), (applied, span.0));
-                if lag.is_some() && stalls.running_time(span) >= self.limit {
-                    let symptom = format!(
-                        "{ahead} reached position {highest}, but {node} stayed at {applied}"
-                    );
-                    self.is_overdue |=
-                        stalls.running_time(span) >= self.limit.saturating_add(DEADLINE_MARGIN);
+                let lasted = stalls.running_time(span);
+                if lag.is_none() || lasted < self.limit.min(DEFAULT_RECOVERY) {
+                    continue;
+                }
+                let symptom =
+                    format!("{ahead} reached position {highest}, but {node} stayed at {applied}");
+                self.longest_lag = self.longest_lag.take().max(Some((lasted, symptom.clone())));
+                if lasted >= self.limit {
+                    self.is_overdue |= lasted >= self.limit.saturating_add(DEADLINE_MARGIN);
                     self.stuck.insert(
                         node.clone(),
                         Outage::new(Subject::Replica, symptom, span, self.limit, period),

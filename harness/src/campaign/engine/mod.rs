@@ -20,8 +20,10 @@ mod tests;
 mod trial;
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 
+use tempfile::TempPath;
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinError, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior};
@@ -136,6 +138,8 @@ struct RunningTrial<T> {
     stop: watch::Sender<bool>,
     /// Present if nothing of the trial is kept, so that it need not end in an orderly way.
     kill: Option<AbortHandle>,
+    warning_file: Option<Arc<TempPath>>,
+    has_warned: bool,
 }
 
 impl<T> RunningTrial<T> {
@@ -211,6 +215,7 @@ impl TrialEngine<'_> {
             {
                 let ((stop, stopped), is_disposable) =
                     (watch::channel(false), request.is_disposable);
+                let warning_file = request.warning_file.clone();
                 let task = tasks.spawn(self.executor.execute(request, stopped));
                 let (id, start, kill) = (task.id(), Instant::now(), is_disposable.then_some(task));
                 running.insert(
@@ -220,6 +225,8 @@ impl TrialEngine<'_> {
                         start,
                         stop,
                         kill,
+                        warning_file,
+                        has_warned: false,
                     },
                 );
             }
@@ -238,7 +245,7 @@ impl TrialEngine<'_> {
                 () = tokio::time::sleep(time_left), if !time_left.is_zero() => {}
                 _ = ticks.tick() => {
                     jobs.adapt(running.len());
-                    self.report_running(&*policy, running.values());
+                    self.report_running(&*policy, running.values_mut());
                     (progress.running, progress.expected) = (running.len() as u64, policy.expected_trials());
                     progress.time_left = self.estimate_time_left(progress, busy_time);
                     (self.on_event)(TrialEvent::Progress(progress));
@@ -251,10 +258,21 @@ impl TrialEngine<'_> {
     fn report_running<'t, P: TrialPolicy<Tag: 't>>(
         &self,
         policy: &P,
-        trials: impl Iterator<Item = &'t RunningTrial<P::Tag>>,
+        trials: impl Iterator<Item = &'t mut RunningTrial<P::Tag>>,
     ) {
-        let described =
-            trials.filter_map(|it| Some((it.start.elapsed(), policy.describe(&it.tag)?)));
+        let described = trials.filter_map(|trial| {
+            let text =
+                (trial.warning_file.as_deref()).and_then(|it| std::fs::read_to_string(it).ok());
+            let warning = text.filter(|it| !it.is_empty());
+            if let Some(warning) = warning.as_ref().filter(|_| !trial.has_warned) {
+                self.report_step(warning);
+                trial.has_warned = true;
+            }
+            Some((
+                trial.start.elapsed(),
+                warning.or(policy.describe(&trial.tag))?,
+            ))
+        });
         (self.on_event)(TrialEvent::Running(described.collect()));
     }
 

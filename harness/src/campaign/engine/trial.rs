@@ -3,9 +3,10 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
+use std::sync::Arc;
 
 use serde::Deserialize;
-use tempfile::TempDir;
+use tempfile::{NamedTempFile, TempDir, TempPath};
 use tokio::sync::watch;
 use tribunal_results::run::{RunDir, RunInfo};
 use tribunal_results::statistics::MeasuredRate;
@@ -26,6 +27,8 @@ pub(crate) struct TrialRequest {
     pub(crate) arguments: Vec<OsString>,
     /// Whether the run's directory is deleted when the policy has seen it.
     pub(crate) is_disposable: bool,
+    /// The file in which the run keeps its current warning, which the engine shows.
+    pub(crate) warning_file: Option<Arc<TempPath>>,
 }
 
 impl TrialRequest {
@@ -49,6 +52,14 @@ impl TrialRequest {
     pub(crate) fn with(mut self, arguments: impl IntoIterator<Item = impl Into<OsString>>) -> Self {
         self.arguments.extend(arguments.into_iter().map(Into::into));
         self
+    }
+
+    /// Shows the run's warnings while it runs. Their file is in this folder.
+    pub(crate) fn showing_warnings(mut self, folder: &Path) -> std::io::Result<Self> {
+        let file = NamedTempFile::new_in(folder)?.into_temp_path();
+        self = self.with(["--warning-file".as_ref(), file.as_os_str()]);
+        self.warning_file = Some(file.into());
+        Ok(self)
     }
 
     pub(crate) fn disposable(self) -> Self {

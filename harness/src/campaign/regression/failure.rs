@@ -138,6 +138,7 @@ impl SavedFailure {
         let mut workload = Scenario::of(&plan).shape;
         // Shrinking may have turned kinds of operations off.
         workload.extend(plan.workload.changes_from(&recorded.workload));
+        workload.extend(plan.workload.cross_node_option());
         let schedule = std::mem::take(&mut plan.nemesis.schedule);
         let mut fallback = Vec::new();
         for entry in schedule

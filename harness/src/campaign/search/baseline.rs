@@ -1,6 +1,5 @@
 //! Measures the baseline of each plan once for a whole search.
 
-use std::path::Path;
 use std::time::Duration;
 
 use tribunal_nemesis::fabric::FabricKind;
@@ -172,12 +171,8 @@ impl SearchOptions {
             result = Some(it);
             Flow::Continue
         };
-        let warning = tempfile::NamedTempFile::new_in(&self.out)?;
-        let request = request.with([format!("--warning-file={}", warning.path().display())]);
-        tokio::select! {
-            _ = engine.run_each([request].into_iter(), keep) => {}
-            () = relay_warning(warning.path(), engine) => {}
-        }
+        let request = request.showing_warnings(&self.out)?;
+        engine.run_each([request].into_iter(), keep).await;
         let Some(result) = result else {
             return Ok(None);
         };
@@ -203,15 +198,4 @@ fn has_used_switch(trial: &SearchTrial) -> bool {
         .map(|run| RunDir::at(&run.directory).plan());
     let plan = file.and_then(|file| load_recorded(&file).ok()?);
     plan.is_some_and(|plan| plan.fabric == FabricKind::Switch)
-}
-
-/// Shows the warning of a baseline while it still waits for its nodes. Never completes.
-async fn relay_warning(file: &Path, engine: TrialEngine<'_>) {
-    let mut text = String::new();
-    while text.is_empty() {
-        tokio::time::sleep(Duration::from_millis(250)).await;
-        text = std::fs::read_to_string(file).unwrap_or_default();
-    }
-    engine.report_step(text);
-    std::future::pending().await
 }

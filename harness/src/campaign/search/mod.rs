@@ -176,7 +176,9 @@ impl<F: FnMut(&SearchTrial, &BehaviourCoverage) -> TrialResponse> TrialPolicy
         let fail_fast =
             (!search.options.keeps_going && !search.has_known_issue).then_some("--fail-fast");
         let request = TrialRequest::of_suite(&candidate.file).with(fail_fast);
-        Some((candidate, request))
+        let request = request.showing_warnings(&search.options.out.join(FOLDER));
+        let request = request.map_err(|error| search.error = Some(error.into()));
+        Some((candidate, request.ok()?))
     }
 
     fn describe(&self, candidate: &Self::Tag) -> Option<String> {

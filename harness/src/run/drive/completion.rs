@@ -10,6 +10,18 @@ use super::{ClientDriver, Origin};
 impl ClientDriver {
     pub(super) fn record_completion(
         &mut self,
+        report: WorkerReport,
+        generator: &mut dyn Generator,
+    ) {
+        if report.thread < self.workers.len() {
+            self.record_own_completion(report, generator);
+        } else {
+            self.record_extra_completion(report);
+        }
+    }
+
+    fn record_own_completion(
+        &mut self,
         WorkerReport {
             thread,
             outcome,
@@ -44,6 +56,7 @@ impl ClientDriver {
         if let Some(check) = self.setup_check.as_ref().filter(|_| is_answer) {
             check.record(node.as_ref(), (operation, &outcome), (now, has_had_fault));
         }
+        self.follow_update(node.as_ref(), (operation, &outcome), now);
         let is_first = self.serving_nodes.is_empty();
         if let Some(node) =
             node.filter(|_| outcome.reason().is_none() && (is_first || !has_had_fault))

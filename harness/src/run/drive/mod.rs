@@ -8,7 +8,8 @@
 //!
 //! The probes of obligations go before the operations of the workload (`steering`), and may take a
 //! client to another node (`routing`). If only some nodes serve, most clients follow them (`primaries`).
-//! If an obligation lacks a kind of operation, the workload is asked for one (`asking`).
+//! If an obligation lacks a kind of operation, the workload is asked for one (`asking`). During faults, extra
+//! clients ask the other nodes for what one has acknowledged (`cross_node`).
 //!
 //! A fault can pause clients inside a critical section ([`CriticalSections`]). Their next
 //! operations are held back, and recorded as invoked only when the client resumes, at the latest
@@ -18,6 +19,7 @@
 
 mod asking;
 mod completion;
+mod cross_node;
 mod paused;
 mod primaries;
 mod routing;
@@ -33,12 +35,13 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tribunal_nemesis::context::Clients as _;
 use tribunal_results::history::usage::CallUsage;
-use tribunal_results::{EventBody, NodeId, Operation, Outcome, Process, Reason};
+use tribunal_results::{EventBody, NodeId, Operation, Process, Reason};
 use tribunal_workloads::generator::{
     ClientThreads, Completion, Generator, GeneratorContext, Offer, Proposal,
 };
 
 use self::asking::Asking;
+pub(super) use self::cross_node::CrossNodeCalls;
 use self::routing::Routing;
 pub(super) use self::setup_check::{SetupCheck, SetupFailure};
 pub(super) use self::steering::Steering;
@@ -94,6 +97,7 @@ pub struct ClientDriver {
     threads: ClientThreads,
     pub(super) routing: Routing,
     asking: Asking,
+    cross_node: CrossNodeCalls,
     usage: UsagePlan,
     retries: Retries,
     workers: Vec<Worker>,
@@ -133,24 +137,26 @@ impl ClientDriver {
         open: SessionFactory,
         sections: Arc<CriticalSections>,
     ) -> Self {
-        let plain = (count, UsagePlan::default());
+        let plain = (count, UsagePlan::default(), CrossNodeCalls::default());
         Self::start_with_usage(plain, nodes, moves_after, recorder, open, sections)
     }
 
     pub(super) fn start_with_usage(
-        (count, usage): (usize, UsagePlan),
+        (count, usage, cross_node): (usize, UsagePlan, CrossNodeCalls),
         nodes: Vec<NodeId>,
         moves_after: Option<u64>,
         recorder: Arc<Recorder>,
         open: SessionFactory,
         sections: Arc<CriticalSections>,
     ) -> Self {
-        let (report, completions) = mpsc::channel(count.max(1));
+        let total = count + cross_node.client_count();
+        let (report, completions) = mpsc::channel(total.max(1));
         let (connects, connecting) = mpsc::channel(count.max(1));
         let mut clients = Self {
-            threads: ClientThreads::new(count),
+            threads: ClientThreads::new(count).among(total),
             routing: Routing::new(count, nodes, moves_after),
             asking: Asking::default(),
+            cross_node,
             usage,
             retries: Retries::default(),
             workers: Vec::with_capacity(count),
@@ -248,7 +254,8 @@ impl ClientDriver {
                 }
             }
             self.serve_paused_clients(generator).await;
-            let (mut offer, mut wake_at) = (Offer::Exhausted, end);
+            let next_call = self.send_cross_node_calls(now, is_invoking);
+            let (mut offer, mut wake_at) = (Offer::Exhausted, end.min(next_call));
             if is_invoking {
                 match self.take_due_probe(now) {
                     Ok(probe) => {
@@ -256,7 +263,7 @@ impl ClientDriver {
                         self.send_to_worker(probe, generator).await;
                         continue;
                     }
-                    Err(due) => wake_at = end.min(due),
+                    Err(due) => wake_at = wake_at.min(due),
                 }
                 if let Some(proposal) = self.ask(generator, now) {
                     self.invoke_or_hold_back(proposal, generator).await;
@@ -415,6 +422,9 @@ impl ClientDriver {
     }
 
     async fn invoke_or_hold_back(&mut self, mut offered: Proposal, generator: &mut dyn Generator) {
+        if self.set_update_aside(&offered, generator, self.recorder.clock().now()) {
+            return;
+        }
         let read = self
             .load_steering()
             .and_then(|steering| steering.rewrite(&mut offered.operation));
@@ -482,12 +492,9 @@ impl ClientDriver {
         self.outstanding_count += 1;
         // A worker has one operation at a time, so this does not wait.
         if worker.requests.send(request).await.is_err() {
-            let outcome = Outcome::Fail(Reason::new("no-worker", "the client's task has exited"));
             let report = WorkerReport {
-                thread,
-                outcome: Err(outcome),
                 usage: worker.usage,
-                is_logged_out: false,
+                ..WorkerReport::without_worker(thread)
             };
             self.record_completion(report, generator);
         }

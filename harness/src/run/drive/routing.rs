@@ -73,7 +73,7 @@ impl Routing {
     }
 
     /// Whether the suite says where this operation goes.
-    fn has_fixed_node(&self, operation: &Operation) -> bool {
+    pub(super) fn has_fixed_node(&self, operation: &Operation) -> bool {
         self.route_of(operation).is_some() || self.find_named_node(operation).is_some()
     }
 

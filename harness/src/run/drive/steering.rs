@@ -5,8 +5,10 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use tribunal_checkers::run::obligations::Prober;
-use tribunal_results::{Nanos, Operation, OperationKind};
+use tribunal_results::history::usage::CallUsage;
+use tribunal_results::{HistoryEvent, Nanos, Operation, OperationKind};
 
+use super::cross_node::Turmoil;
 use crate::program::clock::{RunClock, nanos};
 use crate::program::lock;
 use crate::suite::plan::Plan;
@@ -16,6 +18,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(in crate::run) struct Steering {
     prober: Mutex<Prober>,
+    turmoil: Mutex<Turmoil>,
     clock: RunClock,
     /// The user's own operations may refer to earlier ones, which must then be in the history.
     can_rewrite: bool,
@@ -36,6 +39,7 @@ impl Steering {
                 .demands_returns
                 .then(|| plan.recovery_wait_max().saturating_add(time)),
             prober: Mutex::new(Prober::new(policy, plan.probe_options())),
+            turmoil: Mutex::default(),
             clock,
             can_rewrite: plan.parts.workloads.is_empty() && !plan.has_linked_operations(),
             can_skip: plan.parts.workloads.is_empty(),
@@ -46,6 +50,16 @@ impl Steering {
     /// Recording an event takes this lock, too.
     pub(in crate::run) fn prober(&self) -> MutexGuard<'_, Prober> {
         lock(&self.prober)
+    }
+
+    pub(in crate::run) fn observe(&self, event: &HistoryEvent, usage: CallUsage) {
+        self.prober().observe_with_usage(event, usage);
+        lock(&self.turmoil).observe(event);
+    }
+
+    /// See [`Turmoil::since`].
+    pub(super) fn turmoil_since(&self, now: Nanos, grace: Nanos) -> Option<Nanos> {
+        lock(&self.turmoil).since(now, grace)
     }
 
     /// Whether a write must wait, so that it cannot hide the loss of an earlier one.

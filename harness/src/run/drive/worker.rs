@@ -26,6 +26,18 @@ pub(super) struct WorkerReport {
     pub(super) is_logged_out: bool,
 }
 
+impl WorkerReport {
+    pub(super) fn without_worker(thread: usize) -> Self {
+        let reason = Reason::new("no-worker", "the client's task has exited");
+        Self {
+            thread,
+            outcome: Err(Outcome::Fail(reason)),
+            usage: CallUsage::default(),
+            is_logged_out: false,
+        }
+    }
+}
+
 pub(super) struct WorkerRequest {
     /// The index of the node.
     pub(super) node: usize,

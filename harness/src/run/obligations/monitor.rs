@@ -4,6 +4,7 @@
 //! A key whose write failed gets further writes. A fault also waits up to `timeout` for an
 //! outstanding operation whose kind has never succeeded.
 
+use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::task::Poll;
@@ -23,10 +24,13 @@ use crate::program::clock::{RunClock, nanos};
 use crate::program::lock;
 use crate::run::drive::Steering;
 use crate::run::recorder::HistoryObserver;
+use crate::run::status::StatusDisplay;
 use crate::suite::plan::Plan;
 
 /// How often the time limits of starting nodes are checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// A shorter outage is usually an election.
+const SUSPICIOUS_OUTAGE: Duration = Duration::from_secs(5);
 /// How long the next fault waits for any operation to succeed after an aimed one.
 const OBSERVATION_WAIT: Duration = Duration::from_secs(1);
 /// How long a heal waits for the events of its own injection, which other tasks record.
@@ -155,6 +159,25 @@ impl ObligationMonitor {
             || self.steering.prober().needs_load(self.clock.now())
     }
 
+    /// Shows the outage whose deadline the run is waiting for, with a countdown.
+    pub(in crate::run) async fn show_suspicions(&self, status: &StatusDisplay) -> Infallible {
+        let mut is_shown = false;
+        loop {
+            sleep(Duration::from_secs(1)).await;
+            let found = self.steering.prober().find_suspicion(self.clock.now());
+            let line = found.filter(|it| it.lasted >= nanos(SUSPICIOUS_OUTAGE)).map(|it| {
+                let [lasted, left] = [it.lasted, it.left].map(|it| Duration::from_nanos(it).as_secs());
+                format!("{} for {lasted} s without a fault; a violation in {left} s unless it recovers", it.symptom)
+            });
+            match (&line, is_shown) {
+                (None, false) => {}
+                (Some(line), false) => status.warn(line),
+                (line, true) => status.update_warning(line.as_deref().unwrap_or_default()),
+            }
+            is_shown = line.is_some();
+        }
+    }
+
     /// Records each node that does not become ready in time, before another fault can cure it.
     pub(in crate::run) async fn report_late_nodes(
         self: Arc<Self>,
@@ -178,7 +201,7 @@ impl ObligationMonitor {
 
 impl HistoryObserver for ObligationMonitor {
     fn observe(&self, event: &HistoryEvent, usage: CallUsage) {
-        self.steering.prober().observe_with_usage(event, usage);
+        self.steering.observe(event, usage);
         lock(&self.coverage).observe(event);
         lock(&self.evidence).observe(event);
         self.timeline.iter().for_each(|it| lock(it).observe(event));

@@ -14,6 +14,7 @@ use crate::suite::setting::SettingSource;
 /// The option of a workload that names those of its options which a search has drawn.
 pub(crate) const DRAWN_OPTIONS: &str = "drawn";
 pub(crate) const CLIENT_USES: &str = "client_uses";
+const CROSS_NODE_READS: &str = "cross_node_reads";
 
 /// The workloads that the harness treats in a way of their own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -139,6 +140,15 @@ impl WorkloadPlan {
         self.options["overtime"] = json!(time);
     }
 
+    pub(crate) fn enable_cross_node_reads(&mut self) {
+        self.options[CROSS_NODE_READS] = true.into();
+    }
+
+    /// That option, if it is set. A saved failure may depend on it.
+    pub(crate) fn cross_node_option(&self) -> Map<String, Json> {
+        self.select(|name| name == CROSS_NODE_READS)
+    }
+
     /// Most faults leave no majority that can be judged. Drawn ones must not fail a run for that.
     pub(crate) fn allow_unjudged_majority(&mut self) {
         if self.common_options().liveness.majority {
@@ -146,9 +156,9 @@ impl WorkloadPlan {
         }
     }
 
-    /// Removes the overtime, and the options that divide the clients among the keys.
+    /// Removes the overtime, the extra clients, and the options that divide the clients among the keys.
     pub(crate) fn prepare_for_one_client(&mut self) {
-        self.reset_options(&["overtime"]);
+        self.reset_options(&["overtime", CROSS_NODE_READS]);
         if self.kind() == WorkloadType::Register {
             self.reset_options(&["keys", "group", "skew"]);
         }

@@ -48,6 +48,8 @@ pub(super) struct FaultKind {
     pub(super) is_action: bool,
     /// The number of runs that were planned for this kind.
     pub(super) run_count: u32,
+    /// Whether any run has had it.
+    pub(super) is_planned: bool,
     /// Whether a fixed round has stood in for its first run.
     pub(super) has_had_round: bool,
     /// The number of runs in a row in which it had no effect.
@@ -134,6 +136,7 @@ impl FaultKind {
             is_listed: !first.is_from_auto(),
             is_action: first.is_action(),
             run_count: 0,
+            is_planned: false,
             has_had_round: false,
             misses: 0,
             is_decided: None,
@@ -219,6 +222,11 @@ impl FaultKind {
         !self.is_aimed()
             && self.scope != FaultScope::Messages
             && self.choices.iter().any(|choice| !choice.is_exclusive)
+    }
+
+    /// Whether the suite lists it, no run has had it, and no schedule can.
+    pub(super) fn needs_own_run(&self) -> bool {
+        self.is_listed && !self.is_planned && !self.is_combinable()
     }
 
     /// Replicas mask single faults at most requests, so that these points are less urgent.

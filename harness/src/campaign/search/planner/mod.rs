@@ -4,9 +4,11 @@
 //! |---|---|
 //! | `space`, `kinds`, `failover` | what the suite allows, and what was measured |
 //! | `sampler` | balanced random choices |
-//! | `queue` | the kinds of runs, and which is due |
+//! | `run_kinds`, `queue` | the kinds of runs; which is due |
 //! | `generator` | draws scenarios |
 //! | `relay`, `single_faults` | a cut that follows the leader; runs with one unusual fault |
+//! | `plain_faults`, `late_messages` | the first round of each fault; old confirmations at a deposed leader |
+//! | `setting_timeouts` | the timeouts for values of `vary` |
 //! | `clients` | runs that test a client library |
 //! | `operators` | runs that change members, and perform actions |
 //! | `rounds`, `trigger` | the tables of rounds; the events at which their faults strike |
@@ -20,15 +22,19 @@ mod failover;
 mod fork;
 mod generator;
 mod kinds;
+mod late_messages;
 mod operators;
+mod plain_faults;
 mod queue;
 #[cfg(test)]
 mod reaction_tests;
 mod reactions;
 mod relay;
 mod rounds;
+mod run_kinds;
 mod sampler;
 mod schedule;
+mod setting_timeouts;
 #[cfg(test)]
 mod simulation_tests;
 mod single_faults;
@@ -55,10 +61,11 @@ use tribunal_targets::custom::command::settings::VariedSettings;
 use self::generator::ScenarioGenerator;
 use self::queue::RunQueue;
 use self::sampler::Sampler;
+use self::setting_timeouts::SettingTimeouts;
 use self::space::ScenarioSpace;
 use super::behaviour::BehaviourCoverage;
 use crate::campaign::scenario::Scenario;
-use crate::run::find_writing_groups;
+use crate::run::{find_lease, find_writing_groups};
 use crate::suite::plan::Plan;
 use crate::suite::{HEADROOM, PlanOrigin};
 
@@ -86,6 +93,7 @@ pub(super) struct Planner<'a> {
     pending_forks: Vec<(Plan, String)>,
     has_begun: bool,
     longest_recovery: Duration,
+    timeouts: SettingTimeouts,
 }
 
 impl<'a> Planner<'a> {
@@ -106,6 +114,7 @@ impl<'a> Planner<'a> {
             pending_forks: Vec::new(),
             has_begun: false,
             longest_recovery: Duration::ZERO,
+            timeouts: SettingTimeouts::default(),
         }
     }
 
@@ -143,8 +152,11 @@ impl<'a> Planner<'a> {
         self.generator.space.add_writing_groups(groups);
     }
 
-    /// Learns how long failovers take.
+    /// Learns how long failovers, leases and calls take.
     pub(super) fn record_history(&mut self, plan: &Plan, history: &History) {
+        let space = &mut self.generator.space;
+        space.lease = space.lease.or_else(|| find_lease(history));
+        self.timeouts.record(plan, history);
         self.queue
             .reactions
             .record_history(plan, history, &mut self.generator.space);
@@ -194,6 +206,7 @@ impl<'a> Planner<'a> {
         let is_as_written = varied.is_none();
         let mut plan = varied.unwrap_or_else(|| original.clone());
         self.draw_settings(&mut plan);
+        self.generator.space.count_planned_faults(&plan);
         let description = if is_as_written {
             "the suite's faults, unchanged".to_owned()
         } else {
@@ -271,6 +284,10 @@ impl<'a> Planner<'a> {
             (*value != values[0]).then(|| (name.clone(), value.clone()))
         });
         VariedSettings::set_drawn(&mut plan.target.options, &drawn.collect());
+        let space = &self.generator.space;
+        if space.may_raise_timeout() {
+            self.timeouts.apply_to(plan, space.original.timeout.0);
+        }
     }
 
     /// Forks a run where it showed a behaviour that no other run did.

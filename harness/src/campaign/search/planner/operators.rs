@@ -5,7 +5,7 @@ use std::time::Duration;
 use tribunal_nemesis::faults::aim::{LEADER, NON_MEMBERS, NodeSelector};
 use tribunal_nemesis::schedule::{
     DisruptionBudget, EventRole, EventSource, FaultPlan, FaultSetting, ScheduleStep, StepEvent,
-    SystemState, Victims,
+    Victims,
 };
 use tribunal_results::history::fault_type::FaultType::{
     self, AddNode, Delay, Kill, Partition, RemoveNode, ReplaceNode,
@@ -14,7 +14,7 @@ use tribunal_results::history::fault_type::FaultType::{
 use super::generator::ScenarioGenerator;
 use super::space::{ScenarioSpace, duration};
 use crate::campaign::scenario::Scenario;
-use crate::suite::reactions::{BRIEF_HOLD, SERVICE, in_millis, step};
+use crate::suite::reactions::{BRIEF_HOLD, SERVICE, in_millis, step, when_serving};
 
 /// A run gets rounds until they take this long. The changes themselves stop its clock.
 const RUN_LENGTH: Duration = Duration::from_secs(9);
@@ -107,11 +107,6 @@ fn side(names: &[&str]) -> Victims {
 fn at_event(mut fault: FaultPlan, event: &StepEvent) -> FaultPlan {
     fault.set_event(EventRole::Await, event);
     fault
-}
-
-/// The first fault of a round waits for the system to recover from the last one.
-fn when_serving(fault: FaultPlan) -> FaultPlan {
-    at_event(fault, &StepEvent::reaching(SystemState::Serves, None))
 }
 
 fn after(source: EventSource, earlier: &FaultPlan, delay: Duration, fault: FaultPlan) -> FaultPlan {

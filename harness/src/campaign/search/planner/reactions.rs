@@ -15,6 +15,7 @@ use tribunal_targets::custom::command::settings::VariedSettings;
 
 use super::aim::Victim;
 use super::failover::FaultAtGroup;
+use super::generator::ScenarioGenerator;
 use super::kinds::FaultChoice;
 use super::rounds::{Aim, FIXED_ROUNDS, FixedRound, Round, Turn};
 use super::sampler::Sampler;
@@ -46,6 +47,15 @@ struct RoundKey {
     /// In [`FIXED_ROUNDS`].
     index: usize,
     strike: FaultAtGroup,
+}
+
+impl ScenarioGenerator<'_> {
+    pub(super) fn draw_fixed_round(&mut self, reactions: &mut ReactionPlanner) -> Option<Scenario> {
+        let time_left = Duration::try_from_secs_f64(self.time_left).unwrap_or(Duration::MAX);
+        let scenario = reactions.draw(&self.space, &mut self.sampler, time_left)?;
+        self.space.count_fixed_round(&scenario);
+        Some(scenario)
+    }
 }
 
 #[derive(Default)]

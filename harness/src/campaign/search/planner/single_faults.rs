@@ -3,8 +3,11 @@
 use std::num::NonZeroU64;
 use std::time::Duration;
 
+use serde_json::Value as Json;
 use tribunal_nemesis::faults::aim::NodeSelector;
-use tribunal_nemesis::schedule::{EventRole, EventSource, FaultSetting, StepEvent, Victims};
+use tribunal_nemesis::schedule::{
+    EventRole, EventSource, FaultPlan, FaultSetting, RARE, ScheduleStep, StepEvent, Victims,
+};
 use tribunal_results::history::endpoint::group_name;
 use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::history::times::REACTION_MAX;
@@ -16,12 +19,18 @@ use crate::campaign::scenario::Scenario;
 use crate::campaign::shrink::start_time;
 use crate::suite::PlanOrigin;
 use crate::suite::plan::Plan;
-use crate::suite::reactions::{BRIEF_HOLD, SERVICE, aim_at_server, in_millis, step};
+use crate::suite::reactions::{
+    BRIEF_HOLD, SERVICE, aim_at_event, aim_at_server, in_millis, step, when_serving,
+};
 use crate::suite::{AIMED_HOLD, AIMED_QUIET};
 
 /// How many writes an absent node misses. For such a node, etcd keeps 5,000 entries of its log, and
 /// HashiCorp's Raft 10,240.
 const ABSENCES: [u64; 2] = [5_500, 11_000];
+
+const LEASE_STALLS: u32 = 3;
+/// How many file calls a catch-up gets between its rename and each crash. It repeats them after the crash.
+const CALLS_AFTER_RENAME: [u64; 6] = [0, 1, 2, 3, 5, 8];
 
 /// A gap if no replica has missed enough writes to need a snapshot.
 pub(in crate::campaign::search) fn find_lag_gap(
@@ -90,13 +99,23 @@ impl ScenarioGenerator<'_> {
         let hold = (2 * timers)
             .max(space.usual_horizon())
             .clamp(2 * SERVICE, REACTION_MAX);
-        let time = self.limit_time((hold + 2 * SERVICE).as_secs_f64());
+        // What a stall does to leases depends on when they were last renewed.
+        let count = if space.lease.is_some() {
+            LEASE_STALLS
+        } else {
+            1
+        };
+        let time = self.limit_time(((hold + SERVICE) * count + SERVICE).as_secs_f64());
         let hold = hold.min(duration(time).0.checked_sub(SERVICE)?);
-        let mut scenario = self.with_suite_workload(
-            vec![step(fault, SERVICE / 2, hold)],
-            space.rate_range().0,
-            time,
-        );
+        let starts = (0..count).map(|number| SERVICE / 2 + (hold + SERVICE) * number);
+        let starts = starts.take_while(|at| *at + hold < duration(time).0);
+        let steps = starts.map(|at| step(fault.clone(), at, hold)).collect();
+        let mut scenario = self.with_suite_workload(steps, space.rate_range().0, time);
+        // Clients hold and renew their leases across the stall, and others wait for their locks.
+        if let Some(Json::Object(options)) = space.failover_options(scenario.load?) {
+            (scenario.shape, scenario.load.as_mut()?.rate) = (options, space.original.rate);
+            return Some(scenario);
+        }
         // Readers must stay with the keys whose writes are blocked.
         scenario
             .shape
@@ -132,7 +151,7 @@ impl ScenarioGenerator<'_> {
         Some(scenario)
     }
 
-    /// A replica stays down under full load, until it has missed more writes than its peers keep for it.
+    /// A replica stays away under full load, until it has missed more writes than its peers keep for it.
     pub(super) fn draw_long_absence(&mut self) -> Option<Scenario> {
         let (space, plan) = (&self.space, self.space.original);
         let update = plan
@@ -151,15 +170,52 @@ impl ScenarioGenerator<'_> {
         let kill = space
             .find_fault(FaultType::Kill, &replica)
             .filter(|_| reachable >= count)?;
-        let mut fault = aim_at_server(&kill.entry, "")
-            .aimed_at(&Victims::Nodes(NodeSelector::Given(vec![replica])));
-        fault.set_event(EventRole::Until, &missed);
-        let mut scenario = self.with_suite_workload(
-            vec![step(fault, SERVICE / 2, BRIEF_HOLD)],
-            rate,
-            TIME.0 - 1.0,
+        let cut = space.find_fault(FaultType::Partition, &replica);
+        let mut cut = cut.filter(|_| space.has_files()).map(|it| it.entry.clone());
+        cut.iter_mut()
+            .for_each(|it| it.set_default(FaultSetting::Connections("reset")));
+        let mut absence = match &cut {
+            Some(cut) => cut.aimed_at(&Victims::Isolated(vec![replica])),
+            None => (kill.entry).aimed_at(&Victims::Nodes(NodeSelector::Given(vec![replica]))),
+        };
+        absence.set_event(EventRole::Until, &missed);
+        let mut steps = vec![step(when_serving(absence), SERVICE / 2, BRIEF_HOLD)];
+        let restart = SERVICE / 2 + duration(2.0 * space.startup).0;
+        steps.extend(
+            cut.iter()
+                .flat_map(|cut| crash_catch_up(cut, &kill.entry, restart)),
         );
+        let crashes = (steps.len() / 2) as u32;
+        let time = TIME.0 - 1.0 + ((restart + SERVICE) * crashes).as_secs_f64();
+        let mut scenario = self.with_suite_workload(steps, rate, self.limit_time(time));
         scenario.load.as_mut()?.clients *= 3;
         Some(scenario)
     }
+}
+
+/// Kills the node that returns from a `cut` as it installs a snapshot, each time a little later. It restarts
+/// while it is cut off again, so that the calls of its start are not taken for those of its catch-up.
+fn crash_catch_up(cut: &FaultPlan, kill: &FaultPlan, restart: Duration) -> Vec<ScheduleStep> {
+    let call = |pattern, count| {
+        let mut event = StepEvent::matching(EventSource::FileCall, pattern);
+        event.count = NonZeroU64::new(count);
+        event
+    };
+    let returns = StepEvent::matching(EventSource::Healed, &cut.fault);
+    let cut = aim_at_event(cut, &StepEvent::matching(EventSource::Struck, &kill.fault));
+    let steps = CALLS_AFTER_RENAME.into_iter().flat_map(|count| {
+        let mut kill = kill.aimed_at(&Victims::Any);
+        let events = [
+            returns.clone(),
+            call(RARE, 1),
+            call("rename", 1),
+            call("*", count),
+        ];
+        kill.set_events(EventRole::Await, &events[..3 + usize::from(count > 0)]);
+        [
+            step(kill, SERVICE / 2, BRIEF_HOLD),
+            step(cut.clone(), SERVICE / 2, restart),
+        ]
+    });
+    steps.collect()
 }

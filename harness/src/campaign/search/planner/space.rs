@@ -143,6 +143,17 @@ impl<'a> ScenarioSpace<'a> {
         self.origin.is_auto && self.may_combine_faults()
     }
 
+    pub(super) fn may_await_reactions(&self) -> bool {
+        self.original.may_await_reactions(&self.origin)
+    }
+
+    /// Whether a schedule can combine slowdowns, or else other faults.
+    pub(super) fn can_combine(&self, is_slowdown: bool) -> bool {
+        let mut kinds = self.kinds.iter().filter(|kind| kind.is_combinable());
+        self.may_combine_faults()
+            && kinds.any(|kind| (kind.class == FaultClass::Slowdown) == is_slowdown)
+    }
+
     /// How long most faults may last that do not wait for the system.
     pub(super) fn usual_horizon(&self) -> Duration {
         self.original.timeout.0.saturating_mul(3)
@@ -230,16 +241,23 @@ impl<'a> ScenarioSpace<'a> {
     }
 
     /// The identities of the kinds that the next run with random faults must choose from. No other fault
-    /// stands in for a pause of lock holders, or for split replies, so these come first.
+    /// stands in for a listed one, a pause of lock holders, or split replies, so these come first.
     pub(super) fn list_overdue_kinds(&self) -> Vec<(String, Option<String>)> {
         let mut overdue = Vec::from_iter(self.kinds.iter().filter(|kind| {
             // With `auto`, `overtake` has runs of its own.
-            (kind.is_overdue(&self.kinds) && (kind.is_listed || kind.scope != FaultScope::Messages))
+            kind.needs_own_run()
+                || (kind.is_overdue(&self.kinds)
+                    && (kind.is_listed || kind.scope != FaultScope::Messages))
                 || (kind.has_unfinished_sweep() && self.is_replicated())
         }));
         if let Some(first) = overdue
             .iter()
-            .find(|kind| kind.class == FaultClass::ClientPause)
+            .find(|kind| kind.needs_own_run())
+            .or_else(|| {
+                overdue
+                    .iter()
+                    .find(|kind| kind.class == FaultClass::ClientPause)
+            })
             .or_else(|| overdue.iter().find(|kind| kind.splits_replies()))
         {
             overdue = vec![first];
@@ -253,6 +271,18 @@ impl<'a> ScenarioSpace<'a> {
             kind.has_had_round |= self.has_leader
                 && kind.is_combinable()
                 && scenario.nemesis.kinds().any(|it| it == kind.name);
+        }
+    }
+
+    pub(super) fn count_planned_faults(&mut self, plan: &Plan) {
+        let steps = plan
+            .nemesis
+            .schedule
+            .iter()
+            .filter_map(|it| it.drawn_fault());
+        for fault in plan.nemesis.faults.iter().cloned().chain(steps) {
+            let own = self.kinds.iter_mut().filter(|it| it.name == fault.label());
+            own.for_each(|it| it.is_planned = true);
         }
     }
 
@@ -369,14 +399,16 @@ impl<'a> ScenarioSpace<'a> {
             clients: load.clients.clamp(clients.0, clients.1),
             rate: load.rate.round().max(rate.0).min(rate.1),
             time: self.fixed_time().unwrap_or(load.time),
-            timeout: if self.origin.is_stated(Setting::Timeout)
-                || self.origin.is_stated(Setting::Recovery)
-            {
-                self.original.timeout
-            } else {
+            timeout: if self.may_raise_timeout() {
                 load.timeout.max(self.original.timeout)
+            } else {
+                self.original.timeout
             },
         }
+    }
+
+    pub(super) fn may_raise_timeout(&self) -> bool {
+        !self.origin.is_stated(Setting::Timeout) && !self.origin.is_stated(Setting::Recovery)
     }
 
     /// Builds the plan of a scenario within the limits. The scenario may come from a corpus.

@@ -1,0 +1,77 @@
+//! Which plans get extra clients that ask the other nodes after an update.
+
+use tribunal_checkers::run::read_back::ReadBackGoal;
+use tribunal_results::NodeId;
+use tribunal_results::history::holds::HeldUntil;
+use tribunal_targets::target::shape::Hosting;
+
+use super::origin::PlanOrigin;
+use super::plan::{Plan, WorkloadType, client_nodes, spare_node};
+use super::setting::Setting;
+
+pub(crate) const READERS_PER_NODE: usize = 3;
+/// One more client sends updates.
+pub(crate) const CLIENTS_PER_NODE: usize = READERS_PER_NODE + 1;
+/// Each client may be a process.
+const NODES_MAX: usize = 9;
+
+impl Plan {
+    /// Whether a stale answer would be a violation, and further clients change nothing else.
+    fn can_use_cross_node_reads(&self) -> bool {
+        use WorkloadType::{Counter, Custom, Lock, Mutex, Other, Register, Set};
+        let is_suitable = match self.workload.kind() {
+            Register | Set | Counter | Other => {
+                self.read_back_goal() == Some(ReadBackGoal::Readable) && !self.takes_locks()
+            }
+            Custom => self.object_reads().is_some(),
+            // A request that times out may keep any other lock for a long time.
+            Lock | Mutex => self.held_until() == HeldUntil::Lease,
+            _ => false,
+        };
+        is_suitable
+            && !self.workload.settings().is_eventual
+            && self.parts.workloads.is_empty()
+            && self.hosting() != Hosting::Embedded
+            && client_nodes(self).len() > 1
+    }
+
+    /// Enables them, unless the suite has stated the load, or depends on it.
+    pub(super) fn derive_cross_node_reads(&mut self, origin: &PlanOrigin) {
+        let is_open = |setting| !origin.is_stated(setting);
+        if origin.is_auto
+            && is_open(Setting::Clients)
+            && is_open(Setting::Rate)
+            && self.gates.is_empty()
+            && self.deterministic.is_none()
+            && self.workload.common_options().cross_node_reads.is_none()
+            && self.can_use_cross_node_reads()
+        {
+            self.workload.enable_cross_node_reads();
+        }
+    }
+
+    /// The nodes that have extra clients, in the order of their indexes for sessions.
+    pub(crate) fn list_cross_read_nodes(&self) -> Vec<NodeId> {
+        let is_enabled = self.workload.common_options().cross_node_reads == Some(true);
+        if !is_enabled || !self.can_use_cross_node_reads() {
+            return Vec::new();
+        }
+        let nodes = client_nodes(self).into_iter();
+        nodes
+            .chain(self.spare_for_clients())
+            .take(NODES_MAX)
+            .collect()
+    }
+
+    /// The spare node, if clients can use it.
+    pub(crate) fn spare_for_clients(&self) -> Option<NodeId> {
+        spare_node(self).map(NodeId::from).filter(|node| {
+            self.with_target(|target, options| target.serves_clients(options, node)) == Some(true)
+        })
+    }
+
+    /// The clients of the workload, and the extra ones.
+    pub(crate) fn count_all_clients(&self) -> usize {
+        self.clients + CLIENTS_PER_NODE * self.list_cross_read_nodes().len()
+    }
+}
