@@ -71,7 +71,11 @@ pub(super) fn find_plan_gaps(
         evidence.faults_bitten.contains_key(fault)
     }));
     gaps.extend(find_unused_faults(plan, evidence));
-    gaps.extend(find_failed_work(plan, &AttemptTally::from_verdict(verdict)));
+    gaps.extend(find_failed_work(
+        plan,
+        evidence,
+        &AttemptTally::from_verdict(verdict),
+    ));
     gaps.extend(find_fixed_members(plan));
     gaps.extend(find_skipped_steps(plan, evidence));
     gaps.extend(find_blind_failovers(plan, verdict));
@@ -88,7 +92,7 @@ pub(super) fn find_plan_gaps(
 }
 
 /// The commands and changes whose last try failed, and the commands that never ran.
-fn find_failed_work(plan: &Plan, tally: &AttemptTally) -> Vec<Gap> {
+fn find_failed_work(plan: &Plan, evidence: &Evidence, tally: &AttemptTally) -> Vec<Gap> {
     // Only what a run has chosen itself is retried after the last recovery.
     let mut steps = plan.nemesis.schedule.iter();
     let has_retries = !plan.nemesis.faults.is_empty() || steps.any(|it| it.drawn_fault().is_some());
@@ -125,8 +129,13 @@ fn find_failed_work(plan: &Plan, tally: &AttemptTally) -> Vec<Gap> {
         .iter()
         .filter(|it| it.fault_type() == FaultType::Command);
     let random = BTreeSet::from_iter(random.map(|it| command_label(&it.options)));
-    let untried =
-        untried.map(|it| untried_command_gap(it.clone()).required_if(random.contains(&it)));
+    let reason = evidence.skip_reasons.get(FaultType::Command.name());
+    let untried = untried.map(|label| {
+        let is_required = random.contains(&label);
+        let mut gap = untried_command_gap(label).required_if(is_required);
+        gap.text.extend(reason.map(|it| format!(": {it}")));
+        gap
+    });
     failed.chain(untried).collect()
 }
 

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 use tribunal_nemesis::schedule::{EventSource, StepTriggers};
+use tribunal_results::history::fault_type::FaultEffect;
 use tribunal_results::history::journal::{JournalHeader, JournalWriter};
 use tribunal_results::history::usage::CallUsage;
 use tribunal_results::{
@@ -380,7 +381,12 @@ impl ClusterState {
                 };
             }
             EventBody::Fault(event) => match event.phase {
-                FaultPhase::Injected if event.skipped.is_none() => {
+                // A change of members may take long to inject.
+                FaultPhase::Inject | FaultPhase::Injected
+                    if event.skipped.is_none()
+                        && (event.phase == FaultPhase::Injected
+                            || event.fault_type().has(FaultEffect::ChangesVoters)) =>
+                {
                     let description = event.description().to_owned();
                     let active = ActiveFault {
                         what: description,

@@ -202,8 +202,8 @@ impl FaultContext {
         let damaged = self.damaged_nodes();
         let mut cleared = Vec::new();
         self.with_roster(|roster| {
-            let repaired = roster.damage.extract_if(.., |it, _| !damaged.contains(it));
-            cleared.extend(repaired.map(|it| it.0));
+            cleared.extend(roster.damage.keys().cloned());
+            roster.damage.retain(|node, _| damaged.contains(node));
             let is_settled = roster
                 .reached_at
                 .is_some_and(|it| it.elapsed() >= LATE_REMOVAL_TIME);

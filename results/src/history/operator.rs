@@ -10,6 +10,9 @@ use crate::{FaultEvent, FaultPhase, FaultSpan, NodeId};
 
 /// The key in a proof for the [`Attempt`]s to add and remove members.
 pub const CHANGES: &str = "changes";
+/// The labels of these attempts.
+pub const ADDING: &str = "adding a member";
+pub const REMOVING: &str = "removing a member";
 /// The key in a proof that marks the return to the initial members after the last fault.
 pub const RESTORATION: &str = "restoration";
 

@@ -25,6 +25,7 @@ mod primaries;
 mod routing;
 mod setup_check;
 mod steering;
+mod turmoil;
 mod usage;
 mod worker;
 

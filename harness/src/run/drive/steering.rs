@@ -8,7 +8,7 @@ use tribunal_checkers::run::obligations::Prober;
 use tribunal_results::history::usage::CallUsage;
 use tribunal_results::{HistoryEvent, Nanos, Operation, OperationKind};
 
-use super::cross_node::Turmoil;
+use super::turmoil::Turmoil;
 use crate::program::clock::{RunClock, nanos};
 use crate::program::lock;
 use crate::suite::plan::Plan;

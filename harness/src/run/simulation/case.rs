@@ -106,6 +106,7 @@ pub(crate) struct Case {
     pub(super) spares_majority: bool,
     pub(super) supports: ClientUses,
     pub(super) has_faults: bool,
+    pub(super) has_cross_node_reads: bool,
     /// If set, members can change, and the suite has an action.
     pub(super) join: Option<JoinOrder>,
 }
@@ -202,6 +203,8 @@ impl Case {
             spares_majority: nodes > 1 && rng.random(),
             supports: ClientUses::default(),
             has_faults: true,
+            // The fixed seeds below this keep their meaning.
+            has_cross_node_reads: seed > 100_000 && rng.random(),
             join: None,
         }
     }
@@ -273,6 +276,19 @@ impl Case {
         case
     }
 
+    /// A correct register with quick elections and `auto`.
+    pub(crate) fn draw_cluster_with_action() -> Self {
+        Self {
+            service: Service::Register,
+            defect: None,
+            election: 1_500,
+            stalls: None,
+            recovery: None,
+            faults: Vec::new(),
+            ..Self::draw_with_operator(0)
+        }
+    }
+
     pub(super) fn member_shape(&self) -> Option<MemberShape> {
         self.join.map(|order| MemberShape { group: None, order })
     }
@@ -293,6 +309,7 @@ impl Case {
         } else {
             "gap"
         });
+        workload["cross_node_reads"] = json!(self.has_cross_node_reads);
         let names = |is_wanted: &dyn Fn(&FaultType) -> bool| {
             Vec::from_iter(
                 tribunal_nemesis::ALL

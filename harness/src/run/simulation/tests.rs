@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use super::case::Case;
+use super::case::{Case, Defect};
 use super::machine::Simulation;
 use crate::program::clock::RunClock;
 use tribunal_results::history::fault_type::FaultType;
@@ -123,6 +123,31 @@ fn a_struck_holder_of_a_correct_read_write_lock_gets_a_successor() {
         assert!(shortest > Some(3_000_000_000), "{fault:?}: {shortest:?}");
         assert_eq!(run.find_mistake(false), None);
     }
+}
+
+/// With one client at each node, those at the deposed leader are stuck in writes.
+#[test]
+fn extra_clients_find_a_deposed_leader_that_answers_reads() {
+    let count_failures = |has_cross_node_reads| {
+        let runs = (0..6).map(|seed| {
+            let case = Case {
+                seed,
+                defect: Some(Defect::StaleReads),
+                queues: true,
+                election: 200,
+                has_faults: true,
+                clients: Some(3),
+                faults: vec![FaultType::Partition],
+                join: None,
+                has_cross_node_reads,
+                ..Case::draw_cluster_with_action()
+            };
+            Simulation::new(case).run_suite().verdict.class
+        });
+        runs.filter(|it| *it == ResultClass::Violation).count()
+    };
+    let [with, without] = [true, false].map(count_failures);
+    assert!(with > without, "{with} with them, {without} without");
 }
 
 /// These start slowly, throttle, elect for 30 s, or have followers that refuse requests.

@@ -133,8 +133,8 @@ impl ProcessFault for BitFlip {
         repair::heal(&node).await
     }
 
-    fn took_effect(_: &Injection, _: &FaultContext, _: &NodeResults<Json>) -> bool {
-        true
+    fn took_effect(injection: &Injection, context: &FaultContext, _: &NodeResults<Json>) -> bool {
+        repair::took_effect(injection, context)
     }
 }
 

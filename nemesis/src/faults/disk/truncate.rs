@@ -63,7 +63,7 @@ impl ProcessFault for Truncate {
         repair::heal(&node).await
     }
 
-    fn took_effect(_: &Injection, _: &FaultContext, _: &NodeResults<Json>) -> bool {
-        true
+    fn took_effect(injection: &Injection, context: &FaultContext, _: &NodeResults<Json>) -> bool {
+        repair::took_effect(injection, context)
     }
 }

@@ -3,7 +3,6 @@
 
 use rand_pcg::Pcg64Mcg;
 use serde_json::{Value as Json, json};
-use tribunal_results::NodeState;
 use tribunal_results::options::OptionsSchema;
 
 use super::files;
@@ -60,6 +59,6 @@ impl ProcessFault for Wipe {
 
     /// A node that has refused to start has no new process.
     fn took_effect(injection: &Injection, context: &FaultContext, _: &NodeResults<Json>) -> bool {
-        (injection.nodes.iter()).any(|it| context.processes.state(it) != NodeState::Died)
+        repair::took_effect(injection, context)
     }
 }

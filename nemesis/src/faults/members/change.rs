@@ -10,7 +10,7 @@ use serde_json::{Value as Json, json};
 use tokio::time::{Instant, sleep, timeout};
 use tribunal_results::history::endpoint::group_name;
 use tribunal_results::history::fault::{INCOMPLETE, SelfExit};
-use tribunal_results::history::operator::{Attempt, CHANGES};
+use tribunal_results::history::operator::{ADDING, Attempt, CHANGES, REMOVING};
 use tribunal_results::{NodeId, NodeState};
 use tribunal_targets::MemberChange;
 use tribunal_targets::target::membership::JoinOrder;
@@ -83,7 +83,10 @@ pub(crate) async fn change_to(
             }
             Ok(Ok(_)) => continue,
             Ok(Err(error)) => error,
-            Err(ending) => format!("the membership change {ending}: {}", change.last_result),
+            Err(ending) => format!(
+                "the membership change {ending} (`recovery`): {}",
+                change.last_result
+            ),
         };
         return change.give_up(error).await;
     }
@@ -432,8 +435,8 @@ impl Change<'_> {
 
     fn note_attempt(&mut self, step: &MemberChange, error: Option<String>) {
         let label = match step {
-            MemberChange::Add(_) => "adding a member",
-            MemberChange::Remove(_) => "removing a member",
+            MemberChange::Add(_) => ADDING,
+            MemberChange::Remove(_) => REMOVING,
         };
         let label = label.into();
         self.report.attempts.push(Attempt { label, error });
@@ -449,7 +452,7 @@ impl Change<'_> {
         let excess = members.iter().find(|node| !self.goal.contains(node));
         let needed =
             (missing.cloned().map(MemberChange::Add)).or(excess.cloned().map(MemberChange::Remove));
-        if let Some(step) = step.or(needed) {
+        if let Some(step) = step.or(needed).filter(|_| !context.is_interrupted()) {
             self.note_attempt(&step, Some(error.clone()));
         }
         let (standings, has_joined) =

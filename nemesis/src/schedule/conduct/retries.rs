@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tribunal_results::FaultEvent;
 use tribunal_results::history::fault_type::FaultType;
-use tribunal_results::history::operator::{Attempt, command_label};
+use tribunal_results::history::operator::{ADDING, Attempt, command_label};
 
 use super::{InjectionSource, NemesisRunner};
 use crate::context::WAIT_MIN;
@@ -27,17 +27,17 @@ const RETRY_PAUSE: Duration = Duration::from_millis(250);
 pub(super) struct FailedWork(Mutex<BTreeMap<String, (&'static dyn Fault, InjectionSource)>>);
 
 impl FailedWork {
-    /// Begins with the plan's random commands, since a run may be too short to reach each.
+    /// Begins with the plan's random commands and one change of members, since a run may be too short to
+    /// reach each.
     pub(super) fn new(plan: &NemesisPlan, seed: u64) -> Self {
-        let commands = plan
-            .faults
-            .iter()
-            .filter(|it| it.fault_type() == FaultType::Command);
-        let work = commands.filter_map(|entry| {
-            let (label, (fault, choose)) = (
-                command_label(&entry.options),
-                plan.configure_fault(entry).ok()?,
-            );
+        use FaultType::{AddNode, Command, RemoveNode, ReplaceNode};
+        let work = plan.faults.iter().filter_map(|entry| {
+            let label = match entry.fault_type() {
+                Command => command_label(&entry.options),
+                AddNode | RemoveNode | ReplaceNode => ADDING.to_owned(),
+                _ => return None,
+            };
+            let (fault, choose) = plan.configure_fault(entry).ok()?;
             let source = InjectionSource::Drawn(choose, stream(seed, &["retry", &label]));
             Some((label, (fault, source)))
         });

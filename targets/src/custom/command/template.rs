@@ -20,8 +20,18 @@ pub const KNOWN: &str = "node.id, node.index, node.addr, node.host, node.port, n
     file)";
 
 /// The first segment of each variable's name.
-const VARIABLE_PREFIXES: [&str; 9] = [
-    "cluster", "data_dir", "member", "node", "nodes", "peer", "peers", "suite", "version",
+const VARIABLE_PREFIXES: [&str; 11] = [
+    "all_peers",
+    "cluster",
+    "data_dir",
+    "member",
+    "members",
+    "node",
+    "nodes",
+    "peer",
+    "peers",
+    "suite",
+    "version",
 ];
 /// The variable whose value is `{`. It lets a text contain a literal `{{`.
 const BRACE: &str = "'{'";

@@ -1,7 +1,7 @@
 //! Rounds that wait for the system, and the runs between them.
 
 use serde_json::{Value as Json, json};
-use tribunal_nemesis::schedule::{FaultPlan, check};
+use tribunal_nemesis::schedule::{FaultPlan, ScheduleStep, check};
 use tribunal_results::history::endpoint::group_name;
 use tribunal_results::options::HumanDuration;
 
@@ -47,7 +47,8 @@ fn rounds_keep_waiting_for_failovers_unless_the_system_has_none() {
             if !run.nemesis.schedule.is_empty() {
                 planner.record_history(&run, &history_of_wait(&run, seconds, &proof));
             }
-            if run.nemesis.schedule.iter().any(|step| step.has_until()) {
+            let is_long = |step: &ScheduleStep| step.until_limit() > 3 * plan.timeout.0;
+            if run.nemesis.schedule.iter().any(is_long) {
                 waiting.push(number);
             }
             limits.push(run.recovery.0.as_secs());
@@ -110,12 +111,12 @@ fn fixed_rounds_count_for_their_classes_and_crash_a_quick_cluster_repeatedly() {
     let (plan, mut origin) = raft(3);
     origin.profile = Some(SystemProfile::default());
     let mut planner = Planner::new(&plan, &origin, 1);
-    let runs = [(); 3].map(|()| {
+    let runs = [(); 4].map(|()| {
         planner
             .next_run(&BehaviourCoverage::default(), Duration::MAX)
             .0
     });
-    let crashes = options_of(&runs, "kill");
+    let crashes = options_of(&runs[3..], "kill");
     assert_eq!(crashes.len(), 3);
     for crash in crashes {
         assert_eq!(crash["nodes"], json!(["n1", "n2", "n3"]));
@@ -124,7 +125,7 @@ fn fixed_rounds_count_for_their_classes_and_crash_a_quick_cluster_repeatedly() {
     let overdue = planner.generator.space.list_overdue_kinds();
     let is_overdue = |fault| overdue.iter().any(|it| it.0 == fault);
     assert_eq!(
-        ["partition", "kill", "pause"].map(is_overdue),
+        ["partition", "kill", "delay"].map(is_overdue),
         [false, false, true]
     );
 }
@@ -216,14 +217,15 @@ fn the_leader_is_cut_off_early_with_each_value_of_a_setting() {
     origin.profile = Some(SystemProfile::default());
     for seed in 0..10 {
         let mut planner = Planner::new(&plan, &origin, seed);
-        planner.next_run(&BehaviourCoverage::default(), Duration::MAX);
-        let [first, second] = [(); 2].map(|()| {
+        let mut settings = Vec::new();
+        for _ in 0..4 {
             let (run, _) = planner.next_run(&BehaviourCoverage::default(), Duration::MAX);
-            assert_eq!(run.nemesis.schedule[0].act.fault(), "partition");
-            planner.record_history(&run, &history_of_wait(&run, 1, &Json::Null));
-            Scenario::of(&run).settings
-        });
-        assert_ne!(first, second);
+            if run.nemesis.kinds().eq(["partition"]) {
+                planner.record_history(&run, &history_of_wait(&run, 1, &Json::Null));
+                settings.push(Scenario::of(&run).settings);
+            }
+        }
+        assert_ne!(settings[0], settings[1]);
     }
 }
 
@@ -253,10 +255,11 @@ fn a_scenario_that_applies_is_a_gap_until_it_has_had_a_run() {
         }
         planner.into_gap().map(|it| it.text).unwrap_or_default()
     };
-    let prefix = "scenarios that were not tested: a partition that follows the leader";
+    let prefix = "scenarios that were not tested: late messages to a deposed leader, \
+        a partition that follows the leader";
     assert_eq!(
         find_gap(true, 2, 1),
-        format!("{prefix}, brief power failures, a stalled disk, truncated replies")
+        format!("{prefix}, truncated replies, brief power failures, a stalled disk")
     );
     assert_eq!(
         find_gap(false, 2, 1),

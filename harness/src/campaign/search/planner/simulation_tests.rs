@@ -1,7 +1,11 @@
 //! The runs that a search plans, against the model in virtual time.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
+
+use tribunal_results::history::fault_type::FaultType;
+use tribunal_results::verdict::outages::Outages;
 
 use super::Planner;
 use crate::campaign::search::behaviour::BehaviourCoverage;
@@ -39,6 +43,35 @@ fn check_searches(draw: fn(u64) -> Case, seeds: Range<u64>, time: Duration) {
 fn the_runs_of_a_search_are_judged_correctly() {
     check_searches(Case::draw, 0..3, Duration::from_secs(60));
     check_searches(Case::draw_with_operator, 0..2, Duration::from_secs(60));
+}
+
+#[test]
+fn the_listed_and_the_plain_faults_come_first() {
+    use FaultType::{Command, Kill, Partition, Pause};
+    let simulation = Simulation::new(Case::draw_cluster_with_action());
+    let (plan, origin) = simulation.measure();
+    let mut planner = Planner::new(&plan, &origin, 1);
+    let (mut tested, mut failovers) = (BTreeSet::new(), 0);
+    for number in 0..8 {
+        let (trial, _) = planner.next_run(&BehaviourCoverage::default(), Duration::from_secs(120));
+        let run = simulation.run(trial, Measuring::Nothing);
+        planner.record_history(&run.plan, &run.history);
+        planner.record_verdict(&run.plan, &run.verdict);
+        let faults = run.verdict.evidence.faults_bitten.keys();
+        tested.extend(faults.filter(|_| number < 4).map(|it| FaultType::of(it)));
+        failovers += Outages::of(&run.verdict).total().failovers;
+    }
+    assert!(
+        tested.is_superset(&[Kill, Pause, Partition, Command].into()),
+        "{tested:?}"
+    );
+    assert!(
+        failovers > 3
+            && planner
+                .queue
+                .tried
+                .contains(&"late messages to a deposed leader")
+    );
 }
 
 #[test]

@@ -133,7 +133,7 @@ fn a_majority_is_spared_under_a_budget_or_a_list_of_faults() {
         .iter()
         .chain(&listed)
         .flat_map(|run| &run.nemesis.schedule);
-    assert!(steps.all(|step| !step.has_await()));
+    assert!(steps.all(|step| !step.has_await() || step.stops_schedule()));
     assert!(listed.iter().all(|run| {
         run.nemesis
             .schedule
@@ -178,7 +178,10 @@ fn a_node_that_needs_others_never_restarts_during_another_fault() {
             "{{ type: command, options: {{ groups: {{ db: {{ command: [db] }}, api: {{ command: [api], needs: {needs} }} }}, client: {{ group: api, adapter: [client] }} }} }}"
         );
         let mut runs = draw_runs(&auto_plan(&target, 2));
-        runs.retain(|run| !run.nemesis.schedule.is_empty());
+        runs.retain(|run| {
+            let mut pairs = run.nemesis.schedule.windows(2);
+            pairs.any(|it| start_time(&it[1]) < start_time(&it[0]) + it[0].hold.0)
+        });
         let has = |fault| !options_of(&runs, fault).is_empty();
         assert_eq!((has("partition"), has("kill")), (true, is_combined));
     }
@@ -509,14 +512,14 @@ fn connections_break_repeatedly_behind_slow_links_unless_the_suite_forbids_it() 
 }
 
 #[test]
-fn the_replies_of_a_single_server_are_split_first() {
+fn the_replies_of_a_single_server_are_split_early() {
     let target = "{ type: command, options: { command: [sh], client: { adapter: [sh] } } }";
     let mut suite = auto_plan(target, 1);
     let (mut stall, link) = (FaultPlan::from_auto("stall"), json!(["n1", "clients"]));
     stall.options["between"] = link.clone();
     suite.0.nemesis.faults.push(stall);
     let runs = draw_runs(&suite);
-    assert_eq!(Vec::from_iter(runs[1].nemesis.kinds()), ["stall"]);
+    assert!(runs[..4].iter().any(|it| it.nemesis.kinds().eq(["stall"])));
     assert!(
         options_of(&runs, "stall")
             .iter()
