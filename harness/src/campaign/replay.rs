@@ -147,6 +147,11 @@ impl ReplayCase {
         plan.time.0 + self.reaction * waits as u32
     }
 
+    /// How long a whole trial of a similar plan takes.
+    pub(super) fn run_time(&self, plan: &Plan) -> Duration {
+        Duration::from_nanos(self.load_start) + self.load_time(plan)
+    }
+
     /// How long a trial takes to show the anomaly, including the start of its nodes.
     pub(super) fn trial_time(&self) -> Duration {
         Duration::from_nanos(self.load_start)

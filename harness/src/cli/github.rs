@@ -55,9 +55,9 @@ pub(super) fn report_search(report: &SearchReport<'_>) -> anyhow::Result<()> {
     if !is_in_actions() {
         return Ok(());
     }
-    let results = report.to_results();
+    let cases = report.list_cases();
     for line in error_annotations(&Vec::from_iter(
-        results.iter().map(|(info, verdict)| (info, verdict)),
+        cases.iter().map(|it| (&it.info, &it.verdict)),
     )) {
         print_workflow_command(&line);
     }

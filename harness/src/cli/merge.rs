@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use tribunal_results::report::junit::{JunitCase, render_cases};
 use tribunal_results::report::text::visible;
 use tribunal_results::run::RunInfo;
 use tribunal_results::verdict::gap::{Gap, GapKind, classify};
@@ -183,17 +184,14 @@ fn write_reports(
         gaps,
     };
     // The cases of the report stand for the runs that showed its problems. Each shard has its own case.
-    let mut cases = report.to_results();
-    cases.retain(|(info, _)| !info.reproduce.is_empty());
+    let mut cases = report.list_cases();
     let others = results.iter().filter(|(info, verdict)| {
         !verdict.known.is_empty() || !summary.lists_run(Path::new(&info.directory))
     });
-    let cases = cases.iter().map(|(info, verdict)| (info, verdict));
-    output::write_summaries(
-        args.junit.as_deref(),
-        None,
-        &Vec::from_iter(cases.chain(others.copied())),
-    )?;
+    cases.extend(others.map(|(info, verdict)| JunitCase::of_run(info, verdict)));
+    if let Some(file) = &args.junit {
+        output::write_file(file, &render_cases(&cases)?)?;
+    }
     if let Some(file) = &args.html {
         output::write_file(file, &report.to_html(file)?)?;
     }

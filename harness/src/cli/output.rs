@@ -133,7 +133,11 @@ impl Block {
             shown.text = clip(&gap.text, detail.limit(GAP_CHARS_MAX)).into_owned();
         }
         self.add_field(
-            "gap",
+            if gap.kind == GapKind::Hazard {
+                "hazard"
+            } else {
+                "gap"
+            },
             format!("{style}{}{style:#}", visible(&shown.to_string())),
         );
         gap.run

@@ -16,8 +16,8 @@ use crate::campaign::regression::{
 use crate::suite::plan::Plan;
 use crate::suite::{self, PlanOrigin, SuiteError};
 
-/// A saved failure with the plan of its trials; `None` if the suite no longer has its run.
-pub(super) type Regression = (PathBuf, SavedFailure, Option<Plan>);
+/// A saved failure with the plan of its trials, or the reason why the suite no longer allows any.
+pub(super) type Regression = (PathBuf, SavedFailure, Result<Plan, String>);
 
 /// An error at a line of a file has a format of its own.
 pub(super) fn to_usage_error(error: anyhow::Error) -> CliError {
@@ -31,25 +31,27 @@ pub(super) fn prepare_regression(
     (file, mut failure): (PathBuf, SavedFailure),
     current: Option<(&Plan, &PlanOrigin)>,
 ) -> Result<Regression, CliError> {
-    if let Some((plan, origin)) = current {
-        if let Some((name, label)) =
-            suite::vary::find_unknown_label(&plan.target.options, &failure.settings)
-        {
-            return Err(usage!(
-                "{}: the suite's `vary` no longer lists {name} = {label}; list it again, or change `settings` in this file",
-                file.display()
-            ));
-        }
-        failure.compare_with_suite(plan, origin);
+    let Some((current, origin)) = current else {
+        let run = &failure.run;
+        let reason =
+            format!("the suite has no run {run:?}; correct `run` in the file, or delete it");
+        return Ok((file, failure, Err(reason)));
+    };
+    if let Some((name, label)) =
+        suite::vary::find_unknown_label(&current.target.options, &failure.settings)
+    {
+        let reason = format!(
+            "the suite's `vary` no longer lists {name} = {label}; list it again, or change `settings` in this file, or delete the file if you no longer support that value"
+        );
+        return Ok((file, failure, Err(reason)));
     }
-    let plan = current.map(|(plan, origin)| failure.to_plan(plan, origin));
-    if let Some(plan) = &plan {
-        let name = format!("{}, applied to its suite", file.display());
-        suite::check_plan(name, plan).map_err(to_usage_error)?;
-        let faults = tribunal_nemesis::schedule::check(&plan.nemesis);
-        faults.map_err(|it| usage!("{}: `{}` {}", file.display(), it.path, it.message))?;
-    }
-    Ok((file, failure, plan))
+    failure.compare_with_suite(current, origin);
+    let plan = failure.to_plan(current, origin);
+    let name = format!("{}, applied to its suite", file.display());
+    suite::check_plan(name, &plan).map_err(to_usage_error)?;
+    let faults = tribunal_nemesis::schedule::check(&plan.nemesis);
+    faults.map_err(|it| usage!("{}: `{}` {}", file.display(), it.path, it.message))?;
+    Ok((file, failure, Ok(plan)))
 }
 
 /// Loads the suite's plan that has this name, or had it.
@@ -113,24 +115,18 @@ pub(super) async fn verify_all(
     for (file, failure, plan) in regressions {
         engine.report_step(format!("trying {}", file.display()));
         let (verdict, failed) = match plan {
-            Some(plan) => verify_fix((&file, &failure), plan, engine).await,
-            None => {
-                let explanation = format!(
-                    "the suite has no run {:?}; correct `run` in the file, or delete it",
-                    failure.run
-                );
-                (
-                    FixVerdict {
-                        file,
-                        status: FixStatus::Undecided,
-                        explanation,
-                        run: None,
-                        tickets: Vec::new(),
-                        proof: None,
-                    },
-                    None,
-                )
-            }
+            Ok(plan) => verify_fix((&file, &failure), plan, engine).await,
+            Err(explanation) => (
+                FixVerdict {
+                    file,
+                    status: FixStatus::Undecided,
+                    explanation,
+                    run: None,
+                    tickets: Vec::new(),
+                    proof: None,
+                },
+                None,
+            ),
         };
         verdict.run.iter().for_each(|run| write_source(run, suite));
         if is_json {
@@ -181,7 +177,12 @@ pub(super) fn next_step(verdict: &FixVerdict, suite: &str) -> Option<NextStep> {
     }
 }
 
-pub(super) fn describe_saved(file: &Path, measured: &Measurement, run: &Path) -> (Block, NextStep) {
+/// `run` is the failing run, unless `shrink` has had its turn.
+pub(super) fn describe_saved(
+    file: &Path,
+    measured: &Measurement,
+    run: Option<&Path>,
+) -> (Block, NextStep) {
     let rate = format!(
         "{} of {}",
         measured.failures,
@@ -206,12 +207,17 @@ pub(super) fn describe_saved(file: &Path, measured: &Measurement, run: &Path) ->
     block.add_line(format!(
         "  {reason}, so it can show the bug, but cannot prove a fix yet"
     ));
-    (
-        block,
-        NextStep::on_path(
+    let next = match run {
+        Some(run) => NextStep::on_path(
             "before you fix the bug, make the failure more frequent",
             "shrink",
             run,
         ),
-    )
+        None => NextStep::on_path(
+            "fix the bug, and check that it does not recur",
+            "replay",
+            file,
+        ),
+    };
+    (block, next)
 }

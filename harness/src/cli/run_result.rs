@@ -3,10 +3,10 @@
 use tribunal_checkers::catalogue::glossary;
 use tribunal_results::report::account::{Account, EntryKind};
 use tribunal_results::report::text::{
-    count, duration, instant, run_evidence_line, some_of, visible,
+    count, describe_outages, instant, run_evidence_line, some_of, visible,
 };
 use tribunal_results::run::{RunDir, RunInfo};
-use tribunal_results::text::{join, list_first};
+use tribunal_results::text::join;
 use tribunal_results::verdict::gap::{BROKEN_SETUP, Gap, GapKind};
 use tribunal_results::verdict::outages::Outages;
 use tribunal_results::{Anomaly, ResultClass, RunVerdict, Validity};
@@ -26,7 +26,7 @@ const SIGNATURES_MAX: usize = 4;
 /// A brief result has this many candidate faults,
 const CANDIDATES_MAX: usize = 2;
 /// the outages of this many kinds of faults,
-const OUTAGES_MAX: usize = 3;
+pub(super) const OUTAGES_MAX: usize = 3;
 /// and this many characters of a log line, or of an anomaly's typical causes.
 const LINE_CHARS_MAX: usize = 160;
 
@@ -266,9 +266,9 @@ impl<'a> RunResult<'a> {
             {
                 gaps.remove(0);
             }
-            // After an anomaly, only the exceptions of nodes still matter.
+            // After an anomaly, only hazards and the exceptions of nodes still matter.
             ResultClass::Violation if is_brief && verdict.headline().is_some() => {
-                gaps.retain(|gap| gap.kind == GapKind::NodeFailure);
+                gaps.retain(|gap| matches!(gap.kind, GapKind::Hazard | GapKind::NodeFailure));
             }
             // An expected anomaly may have ended the run before it had enough evidence.
             ResultClass::Pass if is_brief => gaps.retain(|gap| !gap.is_required),
@@ -339,50 +339,9 @@ impl<'a> RunResult<'a> {
     }
 }
 
-pub(super) fn add_outages(block: &mut Block, outages: &Outages, detail: OutputDetail) {
-    let (total, rows, max) = (outages.total(), outages.ranked(), detail.limit(OUTAGES_MAX));
-    if total.failovers > 0 {
-        let causes = rows.iter().filter(|(_, it)| it.failovers > 0);
-        let causes = causes.map(|(fault, it)| format!("{} {}", visible(fault), it.failovers));
-        block.add_field(
-            "failovers",
-            format!("{} ({})", count(total.failovers), list_first(causes, max)),
-        );
-    }
-    if total.takeover_ns.is_some() {
-        let times = rows.iter().filter_map(|(fault, it)| {
-            Some(format!("{} {}", visible(fault), duration(it.takeover_ns?)))
-        });
-        block.add_field(
-            "takeovers",
-            format!(
-                "longest until another client got the lock: {}",
-                list_first(times, max)
-            ),
-        );
-    }
-    match total.overlap_ns {
-        Some(0) => block.add_field(
-            "overlap",
-            "none: no holder that was cut off claimed its successor's lock",
-        ),
-        Some(time) => block.add_field(
-            "overlap",
-            format!(
-                "two running clients both claimed a lock for up to {}",
-                duration(time)
-            ),
-        ),
-        None => {}
-    }
-    if total.faults > 0 {
-        let times = rows
-            .iter()
-            .map(|(fault, it)| format!("{} {}", visible(fault), duration(it.unavailable_ns)));
-        block.add_field(
-            "outages",
-            format!("longest without writes: {}", list_first(times, max)),
-        );
+fn add_outages(block: &mut Block, outages: &Outages, detail: OutputDetail) {
+    for (name, text) in describe_outages(outages, detail.limit(OUTAGES_MAX)) {
+        block.add_field(name, visible(&text));
     }
 }
 

@@ -154,8 +154,7 @@ async fn shrink_and_print(
     .await;
     match saver.zip(measured) {
         Some((saver, Ok(measured))) => {
-            let (mut block, next) =
-                regression::describe_saved(&saver.file(), &measured, case.dir.path());
+            let (mut block, next) = regression::describe_saved(&saver.file(), &measured, None);
             block.add_next_step(&next);
             block.print();
         }

@@ -12,6 +12,11 @@ pub fn stream(seed: u64, name: &str) -> u64 {
     splitmix64(seed.wrapping_add(fnv1a_hash_str_64(name)))
 }
 
+/// Like [`stream`], for a seed that users see. It is below 2^53, so that `jq` and JavaScript keep it exact.
+pub(crate) fn draw(seed: u64, name: &str) -> u64 {
+    stream(seed, name) >> (u64::BITS - f64::MANTISSA_DIGITS)
+}
+
 #[cfg(test)]
 mod tests {
     use super::stream;

@@ -3,13 +3,11 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value as Json};
-use tribunal_results::template;
 use tribunal_targets::custom::command::settings::{
     DRAWN, VARY, VARY_LABELS, VariedSettings, to_text,
 };
 
 use super::document::Document;
-use super::environment::SUITE_DIR_VARIABLE;
 use crate::program::secrets::{self, MASK};
 
 /// The options of the targets that have `vary`, before any variable is expanded.
@@ -93,11 +91,9 @@ pub(crate) fn find_unknown_label<'a>(
 ) -> Option<(&'a String, &'a Json)> {
     let settings = VariedSettings::of(options);
     saved.iter().find(|(name, label)| {
-        let text = to_text(label);
-        (text.contains(MASK) || template::variables(&text).any(|it| it == SUITE_DIR_VARIABLE))
-            && !settings
-                .labels()
-                .any(|(known, labels)| known == *name && labels.contains(label))
+        // Earlier releases saved the values themselves, and numbers as they were written.
+        let mut listed = settings.choices(name).flat_map(<[_; 2]>::from);
+        !listed.any(|it| to_text(it) == to_text(label))
     })
 }
 

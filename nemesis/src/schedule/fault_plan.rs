@@ -9,7 +9,7 @@ use tribunal_results::history::endpoint::CLIENTS;
 use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::options::{HumanDuration, OptionsSchema, decode};
 
-use super::step_event::{EventRole, StepEvent};
+use super::step_event::{AwaitedEvents, EventRole, StepEvent, SystemState};
 use crate::faults::aim::NodeSelector;
 use crate::faults::network::Direction;
 use crate::points::CoverageOptions;
@@ -263,6 +263,19 @@ impl FaultPlan {
 
     pub fn set_events(&mut self, role: EventRole, events: &[StepEvent]) {
         self.options[role.key()] = events.iter().map(StepEvent::to_json).collect();
+    }
+
+    /// Lets the fault wait for a failover as long as any may take. Returns `false` if it awaits another event.
+    pub fn await_failover(&mut self) -> bool {
+        let until = AwaitedEvents::parse(EventRole::Until, self.written_events(EventRole::Until));
+        let can_wait = until.is_ok_and(|it| it.is_empty() || it.has_state());
+        if can_wait {
+            self.set_event(
+                EventRole::Until,
+                &StepEvent::reaching(SystemState::FailsOver, None),
+            );
+        }
+        can_wait
     }
 
     pub(super) fn without_events(&self) -> Self {

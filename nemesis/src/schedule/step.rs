@@ -6,6 +6,7 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value as Json, json};
 use tribunal_results::OperationKind;
+use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::history::times::REACTION_MAX;
 use tribunal_results::options::forms::{As, DurationFormat, PositiveDurationFormat};
 use tribunal_results::options::{HumanDuration, OptionError, OptionsSchema};
@@ -61,6 +62,20 @@ impl StepAction {
             Self::Given { injection } => &injection.fault,
             Self::Drawn(plan) => &plan.fault,
         }
+    }
+
+    /// Lets a `hold` last for the whole lease. Returns `false` for other faults.
+    #[doc(hidden)]
+    pub fn outlast_lease(&mut self) -> bool {
+        let is_hold = FaultType::of(self.fault()) == FaultType::Hold;
+        let options = match self {
+            Self::Given { injection } => &mut injection.detail,
+            Self::Drawn(plan) => &mut plan.options,
+        };
+        let options = options.as_object_mut().filter(|_| is_hold);
+        options
+            .map(|it| it.insert("outlast_lease".into(), true.into()))
+            .is_some()
     }
 }
 

@@ -27,6 +27,8 @@ const CHANGES_MAX: usize = 4;
 const LOG_EVENTS_MAX: usize = 500;
 /// How long before the anomaly and its faults a log line may belong to it.
 const LEAD_TIME: Nanos = 500_000_000;
+/// How long before its first call an account begins at the earliest.
+const CONTEXT_TIME: Nanos = 10_000_000_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -107,14 +109,26 @@ impl Account {
             0 => history.end().map_or(0, |it| it.time),
             end => end,
         };
+        let first = entries.iter().map(|it| it.time).min();
         let candidates = describe_candidates(verdict, anomaly, &chosen, history);
         entries.extend(candidates.into_iter().filter(|it| it.time <= to));
-        let from = entries
+        // What began long before the calls is stated as lasting, so that the events stay close together.
+        let earliest = first.map_or(0, |it| it.saturating_sub(CONTEXT_TIME));
+        let times = entries
             .iter()
             .map(|it| it.time)
-            .fold(anomaly.span.0, Nanos::min);
-        let mut changes = list_changes(history, &[NodeState::Died, NodeState::Unresponsive]);
+            .filter(|it| *it >= earliest);
+        let from = times.fold(anomaly.span.0.max(earliest), Nanos::min);
         entries.extend(describe_leader_before(history, from));
+        for entry in entries.iter_mut().filter(|it| it.time < earliest) {
+            entry.text = format!("earlier, at {}: {}", instant(entry.time), entry.text);
+        }
+        entries.sort_by_key(|it| it.time);
+        entries
+            .iter_mut()
+            .filter(|it| it.time < earliest)
+            .for_each(|it| it.time = from);
+        let mut changes = list_changes(history, &[NodeState::Died, NodeState::Unresponsive]);
         changes.retain(|it| (from..=to).contains(&it.time));
         let mut account = Self {
             summary: summarize_losses(verdict, history),
@@ -346,8 +360,8 @@ fn describe_heal(fault: &FaultSpan, history: &History) -> Option<(Nanos, String)
     Some((to, format!("end of: {}", fault.description())))
 }
 
-/// The most relevant candidate faults of an anomaly, and the first that struck the node of an update in
-/// its headline during that call.
+/// The most relevant candidate faults of an anomaly, and those that did more than delay the nodes of its
+/// calls between them. Without calls or candidates, the last faults.
 fn describe_candidates(
     verdict: &Verdict,
     anomaly: &Anomaly,
@@ -355,24 +369,34 @@ fn describe_candidates(
     history: &History,
 ) -> Vec<AccountEntry> {
     let faults = history.fault_spans();
-    let mut chosen = Vec::from_iter(
-        verdict
-            .candidates(anomaly, &faults)
-            .into_iter()
-            .take(FAULTS_MAX),
-    );
-    let update = calls
+    let candidates = verdict.candidates(anomaly, &faults).into_iter();
+    let mut chosen = Vec::from_iter(candidates.take(FAULTS_MAX));
+    let named = Vec::from_iter(calls.iter().filter(|it| is_in_headline(anomaly, it)));
+    let start = named
         .iter()
-        .find(|it| !it.operation.is_read_only() && is_in_headline(anomaly, it));
-    let interruption = update.and_then(|call| {
-        let (node, end) = (call.node.as_ref()?, call.completed?.time);
-        let mut during = faults
-            .iter()
-            .filter(|it| it.skipped.is_none() && it.from < end && call.invoked.time < it.end());
-        during.find(|it| it.nodes.contains(node) && !it.fault_type().has(FaultEffect::OnlyDelays))
+        .map(|it| it.invoked.time)
+        .min()
+        .unwrap_or(Nanos::MAX);
+    let end = named
+        .iter()
+        .filter_map(|it| Some(it.completed?.time))
+        .max()
+        .unwrap_or(0);
+    let is_decisive = |fault: &&FaultSpan| match calls {
+        [] => chosen.is_empty() && (anomaly.span.1 == 0 || fault.from <= anomaly.span.1),
+        _ => {
+            (fault.from < end && start < fault.end())
+                && named
+                    .iter()
+                    .any(|it| it.node.as_ref().is_some_and(|it| fault.strikes(it)))
+        }
+    };
+    let others = faults.iter().rev().filter(is_decisive).filter(|fault| {
+        fault.skipped.is_none()
+            && !fault.fault_type().has(FaultEffect::OnlyDelays)
+            && chosen.iter().all(|it| it.id != fault.id)
     });
-    let interruption = interruption.filter(|new| chosen.iter().all(|it| it.id != new.id));
-    chosen.extend(interruption);
+    chosen.extend(Vec::from_iter(others.take(FAULTS_MAX)));
     chosen
         .into_iter()
         .flat_map(|it| describe_fault(it, history))

@@ -22,7 +22,7 @@ use super::totals::{self, TotalCurve};
 use crate::text::LOGGED_ERROR;
 use crate::text::output::strip_colours;
 use crate::verdict::symptom::SymptomDetail;
-use crate::{Anomaly, Answer, Call, FaultSpan, Nanos, Outcome, Scalar, Verdict};
+use crate::{Anomaly, Answer, Call, FaultSpan, Nanos, OperationKind, Outcome, Scalar, Verdict};
 
 const CALLS_MAX: usize = 40;
 /// The maximum number of anomalies that are shown with the history of their object.
@@ -227,13 +227,14 @@ pub(super) fn anomaly_views<'a>(
         .collect()
 }
 
-/// The last call of the headline, if it is a read: its answer contradicts the earlier calls.
+/// The last call of the headline, if it reads or compares: its answer contradicts the earlier calls.
 fn find_wrong_read(anomaly: &Anomaly, calls: &[&Call]) -> Option<u64> {
     let named = calls
         .iter()
         .filter(|it| it.is_ok() && is_in_headline(anomaly, it));
     let last = named.max_by_key(|it| it.completed)?;
-    (!last.operation.kind().mutates()).then_some(last.invoked.index)
+    let kind = last.operation.kind();
+    (!kind.mutates() || kind == OperationKind::Cas).then_some(last.invoked.index)
 }
 
 fn reduce_crash(verdict: &Verdict, anomaly: &Anomaly) -> Option<String> {

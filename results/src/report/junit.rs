@@ -6,9 +6,10 @@ use std::time::Duration;
 use quick_junit::{NonSuccessKind, Report, TestCase, TestCaseStatus, TestSuite};
 
 use super::ReportError;
-use super::text::{listed, run_evidence_line};
+use super::text::{describe_outages, listed, run_evidence_line};
 use crate::run::RunInfo;
 use crate::text::join;
+use crate::verdict::outages::Outages;
 use crate::{ResultClass, RunVerdict};
 
 /// Renders the JUnit XML for these runs.
@@ -19,16 +20,62 @@ use crate::{ResultClass, RunVerdict};
 /// properties of the suite, named after the case, and as output of the case. Jenkins' schema allows
 /// no properties of cases.
 pub fn render(runs: &[(&RunInfo, &RunVerdict)]) -> Result<String, ReportError> {
+    render_cases(&Vec::from_iter(
+        runs.iter()
+            .map(|(info, verdict)| JunitCase::of_run(info, verdict)),
+    ))
+}
+
+/// A result with the name of its case.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub struct JunitCase {
+    pub name: String,
+    pub info: RunInfo,
+    pub verdict: RunVerdict,
+    /// Why it neither passed nor failed.
+    pub skipped: Option<String>,
+    /// Further properties.
+    pub facts: Vec<(&'static str, String)>,
+}
+
+impl JunitCase {
+    /// It is named after the plan and the seed.
+    pub fn of_run(info: &RunInfo, verdict: &RunVerdict) -> Self {
+        let tickets = verdict.known.join(", ");
+        Self {
+            name: format!("{}@{}", info.plan, info.seed),
+            info: info.clone(),
+            verdict: verdict.clone(),
+            skipped: (!tickets.is_empty())
+                .then(|| format!("known issue {tickets}: {}", verdict.claim)),
+            facts: describe_outages(&Outages::of(verdict), usize::MAX),
+        }
+    }
+
+    fn list_properties(&self) -> impl Iterator<Item = (&'static str, String)> {
+        // The property `overlap` is the share of the operations under faults.
+        let facts = self.facts.iter().map(|(name, text)| match *name {
+            "overlap" => ("lock-overlap", text.clone()),
+            name => (name, text.clone()),
+        });
+        run_properties(&self.info, &self.verdict).chain(facts)
+    }
+}
+
+/// Like [`render`], with cases of any name.
+#[doc(hidden)]
+pub fn render_cases(cases: &[JunitCase]) -> Result<String, ReportError> {
     let mut suites: BTreeMap<String, TestSuite> = BTreeMap::new();
     let mut total = Duration::ZERO;
-    for (info, verdict) in runs {
+    for case @ JunitCase { info, .. } in cases {
         let name = suite_name(info);
         let suite = suites
             .entry(name.clone())
             .or_insert_with(|| TestSuite::new(name.clone()));
-        suite.add_test_case(test_case(&name, info, verdict));
-        for (property, value) in run_properties(info, verdict) {
-            let property = format!("{}.{property}", case_name(info));
+        suite.add_test_case(test_case(&name, case));
+        for (property, value) in case.list_properties() {
+            let property = format!("{}.{property}", case.name);
             suite.add_property((property.as_str(), value.as_str()));
         }
         let time = suite.time.unwrap_or_default() + run_duration(info);
@@ -40,8 +87,8 @@ pub fn render(runs: &[(&RunInfo, &RunVerdict)]) -> Result<String, ReportError> {
     report.add_test_suites(suites.into_values());
     // The JUnit schema allows no `skipped` count on the root. quick-junit also lets through U+FFFE
     // and U+FFFF, which are invalid in XML.
-    let known = runs.iter().filter(|(_, verdict)| !verdict.known.is_empty());
-    let skipped = format!(" skipped=\"{}\"", known.count());
+    let skipped = cases.iter().filter(|it| it.skipped.is_some());
+    let skipped = format!(" skipped=\"{}\"", skipped.count());
     let xml = report.to_string()?.replacen(&skipped, "", 1);
     Ok(xml.replace(['\u{fffe}', '\u{ffff}'], "\u{fffd}"))
 }
@@ -53,17 +100,14 @@ fn suite_name(info: &RunInfo) -> String {
     format!("{} × {label}", info.workload)
 }
 
-/// The name of a run within its suite: plan and seed.
-fn case_name(info: &RunInfo) -> String {
-    format!("{}@{}", info.plan, info.seed)
-}
-
-fn test_case(suite: &str, info: &RunInfo, verdict: &RunVerdict) -> TestCase {
-    let mut case = TestCase::new(case_name(info), test_status(info, verdict));
+fn test_case(suite: &str, result: &JunitCase) -> TestCase {
+    let mut case = TestCase::new(result.name.as_str(), test_status(result));
     case.set_classname(suite);
-    case.set_time(run_duration(info));
+    case.set_time(run_duration(&result.info));
     // Jenkins' schema allows no properties on cases, so repeat them as output.
-    let lines = run_properties(info, verdict).map(|(name, value)| format!("{name}: {value}"));
+    let lines = result
+        .list_properties()
+        .map(|(name, value)| format!("{name}: {value}"));
     case.set_system_out(join(lines, "\n"));
     case
 }
@@ -103,13 +147,17 @@ fn run_properties(
     .chain((!gaps.is_empty()).then(|| ("gaps", gaps.join("; "))))
 }
 
-fn test_status(info: &RunInfo, verdict: &RunVerdict) -> TestCaseStatus {
-    if !verdict.known.is_empty() {
-        // A known issue is reported as skipped, since it neither passed nor is a new failure. The
-        // message says what was found.
+fn test_status(
+    JunitCase {
+        info,
+        verdict,
+        skipped,
+        ..
+    }: &JunitCase,
+) -> TestCaseStatus {
+    if let Some(reason) = skipped {
         let mut status = TestCaseStatus::skipped();
-        let tickets = verdict.known.join(", ");
-        status.set_message(format!("known issue {tickets}: {}", verdict.claim));
+        status.set_message(reason.as_str());
         return status;
     }
     let kind = match verdict.class {

@@ -6,6 +6,8 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use crate::record::REFUSALS;
+use crate::text::list_first;
+use crate::verdict::outages::{Outage, Outages};
 use crate::verdict::{AnswerCounts, Evidence};
 use crate::{Nanos, ResultClass, RunVerdict};
 
@@ -214,6 +216,50 @@ pub fn evidence_line(evidence: &Evidence) -> String {
 #[doc(hidden)]
 pub fn run_evidence_line(verdict: &RunVerdict) -> String {
     describe_evidence(&verdict.evidence, count_refusals(verdict))
+}
+
+/// What faults did to the service, as names with their facts. Each names up to `max` kinds of faults.
+#[doc(hidden)]
+pub fn describe_outages(outages: &Outages, max: usize) -> Vec<(&'static str, String)> {
+    let (total, rows, mut facts) = (outages.total(), outages.ranked(), Vec::new());
+    let list = |describe: fn(&Outage) -> Option<String>| {
+        let parts = rows
+            .iter()
+            .filter_map(|(fault, it)| Some(format!("{fault} {}", describe(it)?)));
+        list_first(parts, max)
+    };
+    if total.failovers > 0 {
+        let causes = list(|it| (it.failovers > 0).then(|| it.failovers.to_string()));
+        facts.push((
+            "failovers",
+            format!("{} ({causes})", count(total.failovers)),
+        ));
+    }
+    if total.takeover_ns.is_some() {
+        let times = list(|it| it.takeover_ns.map(duration));
+        facts.push((
+            "takeovers",
+            format!("longest until another client got the lock: {times}"),
+        ));
+    }
+    facts.extend(total.overlap_ns.map(|time| match time {
+        0 => (
+            "overlap",
+            "none: no holder that was cut off claimed its successor's lock".into(),
+        ),
+        _ => (
+            "overlap",
+            format!(
+                "two running clients both claimed a lock for up to {}",
+                duration(time)
+            ),
+        ),
+    }));
+    if total.faults > 0 {
+        let times = list(|it| Some(duration(it.unavailable_ns)));
+        facts.push(("outages", format!("longest without writes: {times}")));
+    }
+    facts
 }
 
 pub(super) fn count_refusals(verdict: &RunVerdict) -> u64 {

@@ -32,10 +32,9 @@ function layOutCalls(columns) {
 // ascend, so that the first call that reaches into a view is found by halving. A client goes on as
 // another process after an unknown outcome, so a lane has one or more.
 function layOutLanes(calls, count) {
-  const lanes = Array.from({ length: count }, () => ({ ids: [], reach: [], node: 0, processes: new Map() }));
+  const lanes = Array.from({ length: count }, () => ({ ids: [], reach: [], processes: new Map() }));
   for (let i = 0; i < calls.count; i++) {
     const lane = lanes[calls.lane[i]], process = calls.columns.process[i];
-    if (lane.ids.length === 0) lane.node = calls.columns.node[i];
     if (!lane.processes.has(process)) lane.processes.set(process, { from: calls.start[i], to: 0 });
     const span = lane.processes.get(process);
     span.to = Math.max(span.to, calls.end[i]);

@@ -69,7 +69,7 @@ function drawCall(g, outcome, x, y, width, height, colours) {
 
 // Draws the operations of one lane. Narrow ones are drawn by the pixel, each in the worst outcome of
 // its operations, so that the cost is bounded by the screen.
-function drawLane(g, record, lane, view, area, axis, y, height, colours, isNamed) {
+function drawLane(g, record, lane, view, area, axis, y, height, colours, names) {
   const { start, end, outcome, matches } = record.calls;
   const paints = [colours.ok, colours.fail, colours.info];
   const pixels = new PixelRow(g, y, height, paints);
@@ -89,7 +89,7 @@ function drawLane(g, record, lane, view, area, axis, y, height, colours, isNamed
     g.fillStyle = g.strokeStyle = paints[kind];
     const gap = right - x0 > 4 ? 0.5 : 0;
     drawCall(g, kind, x0 + gap, y, right - x0 - 2 * gap, height, colours);
-    if (right - x0 > 64 && height >= 13) labelCall(g, record, id, x0, y, right - x0, height, colours, isNamed);
+    if (right - x0 > 64 && height >= 13) labelCall(g, record, id, x0, y, right - x0, height, colours, names);
   }
   pixels.draw();
 }
@@ -136,9 +136,10 @@ class PixelRow {
   }
 }
 
-// What a call asked and got, and who asked if the lane has several processes.
-function labelCall(g, record, id, x, y, width, height, colours, isNamed) {
-  const call = describe(record, id), asked = isNamed ? `${call.process} ${call.asked}` : call.asked;
+// What a call asked and got, and who asked whom if the lane has several processes or nodes.
+function labelCall(g, record, id, x, y, width, height, colours, names) {
+  const call = describe(record, id);
+  const asked = `${names.process ? `${call.process} ` : ""}${names.node ? `${call.node}: ` : ""}${call.asked}`;
   g.save();
   g.beginPath();
   g.rect(x, y, width - 4, height);
@@ -165,13 +166,24 @@ function processesOf(record, n, view, current) {
   return [record.texts[guilty === undefined ? inView[0] : process[guilty]], "…"];
 }
 
+// The nodes to which the calls in view went. A client may visit another node than its own.
+function nodesOf(record, lane, view) {
+  const { start, columns: { node } } = record.calls, nodes = new Set();
+  const first = firstFrom(lane.reach, view.from);
+  for (let at = first; at < lane.ids.length && start[lane.ids[at]] <= view.to && nodes.size < 3; at++) {
+    nodes.add(node[lane.ids[at]]);
+  }
+  return [...nodes].map((name) => record.texts[name]);
+}
+
 function drawLanes(g, record, view, area, axis, rows, colours, current) {
   const inset = rows.lane >= 12 ? 3 : 1;
   const every = Math.ceil(13 / rows.lane);
   // The end of a node's name tells it from others of its group.
-  const nodeOf = (lane) => record.texts[lane.node].replace(/^.+(?=.{7}$)/, (start) => start.length > 1 ? "…" : start);
-  const nodes = new Set(record.lanes.map(nodeOf));
-  const room = Math.max(24, ...[...nodes].map((name) => g.measureText(name).width));
+  const shorten = (name) => name.replace(/^.+(?=.{7}$)/, (start) => start.length > 1 ? "…" : start);
+  const nodes = record.lanes.map((lane) => nodesOf(record, lane, view));
+  const names = nodes.map((all) => all.length > 1 ? "many" : shorten(all[0] ?? ""));
+  const room = Math.max(24, ...[...new Set(names)].map((name) => g.measureText(name).width));
   record.lanes.forEach((lane, n) => {
     const y = rows.lanes + n * rows.lane;
     g.strokeStyle = colours.line;
@@ -182,13 +194,14 @@ function drawLanes(g, record, view, area, axis, rows, colours, current) {
     g.stroke();
     g.globalAlpha = 1;
     const processes = processesOf(record, n, view, current);
-    drawLane(g, record, lane, view, area, axis, y + inset, rows.lane - 2 * inset, colours, processes.length > 1);
+    drawLane(g, record, lane, view, area, axis, y + inset, rows.lane - 2 * inset, colours,
+      { process: processes.length > 1, node: nodes[n].length > 1 });
     if (n % every) return;
     g.textAlign = "right";
     g.fillStyle = colours.ink;
     g.fillText(processes.join(" "), area.left - 14 - room, y + rows.lane / 2);
     g.fillStyle = colours.muted;
-    g.fillText(nodeOf(lane), area.left - 8, y + rows.lane / 2);
+    g.fillText(names[n], area.left - 8, y + rows.lane / 2);
   });
 }
 

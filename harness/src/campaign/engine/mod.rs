@@ -319,16 +319,28 @@ impl TrialEngine<'_> {
         requests: impl Iterator<Item = TrialRequest>,
         on_result: impl FnMut(TrialResult) -> Flow,
     ) {
-        self.run(&mut FixedTrials(requests, on_result)).await;
+        self.run(&mut FixedTrials::<_, _, false>(requests, on_result))
+            .await;
+    }
+
+    /// Like [`run_each`](Self::run_each), but the time limit cancels the trials that still run.
+    pub(crate) async fn run_each_in_time(
+        &self,
+        requests: impl Iterator<Item = TrialRequest>,
+        on_result: impl FnMut(TrialResult) -> Flow,
+    ) {
+        self.run(&mut FixedTrials::<_, _, true>(requests, on_result))
+            .await;
     }
 }
 
-struct FixedTrials<I, F>(I, F);
+struct FixedTrials<I, F, const CANCELS: bool>(I, F);
 
-impl<I: Iterator<Item = TrialRequest>, F: FnMut(TrialResult) -> Flow> TrialPolicy
-    for FixedTrials<I, F>
+impl<I: Iterator<Item = TrialRequest>, F: FnMut(TrialResult) -> Flow, const CANCELS: bool>
+    TrialPolicy for FixedTrials<I, F, CANCELS>
 {
     type Tag = ();
+    const AT_TIME_LIMIT: Flow = if CANCELS { Flow::Cancel } else { Flow::Drain };
 
     fn next_trial(&mut self, _: Duration) -> Option<((), TrialRequest)> {
         Some(((), self.0.next()?))

@@ -6,6 +6,7 @@ use std::num::NonZeroUsize;
 use tribunal_results::History;
 use tribunal_results::run::RunDir;
 
+use super::achievements::Achievement;
 use super::conditions::list_fault_gaps;
 use super::failure::{Measurement, SavedFailure};
 use super::points::{hash_point, serving_points};
@@ -65,7 +66,8 @@ impl MeasuredScenario {
     }
 
     /// Runs one trial for each job. None ends at its anomaly, since its work is the standard for later ones.
-    pub(super) async fn measure_batch(&mut self, engine: TrialEngine<'_>) {
+    /// Returns whether all have ended in time; the slower ones may be those that pass.
+    pub(super) async fn measure_batch(&mut self, engine: TrialEngine<'_>) -> bool {
         // A trial with the number 0 would have the seed that is known to fail.
         let (plan, jobs, first) = (
             self.plan.clone(),
@@ -94,7 +96,8 @@ impl MeasuredScenario {
             }
             Flow::Continue
         };
-        engine.run_each(requests, add).await;
+        engine.run_each_in_time(requests, add).await;
+        !engine.is_stopped() && self.tally.total() + 1 >= first + jobs as u64
     }
 
     fn add_run(&mut self, run: &RunOutput, history: &History) {
@@ -125,6 +128,9 @@ impl MeasuredScenario {
         let measured = &mut self.failure.measured;
         let reactions =
             NonZeroUsize::new(list_reactions(&self.plan.nemesis.schedule, history).len());
+        let achieved = Achievement::list(&run.verdict, history);
+        let always = measured.achieved.get_or_insert_with(|| achieved.clone());
+        always.retain(|it| achieved.contains(it));
         if measured.failures == 1 {
             measured.reactions = reactions;
             measured.operations = evidence.total.ok;

@@ -4,22 +4,24 @@
 //! |---|---|
 //! | `failure` | the content of the file, and the plans of its trials |
 //! | `conditions` | the settings and gaps under which a fix must be shown |
+//! | `achievements` | the failovers and expired leases that a trial must have, too |
 //! | `points` | the points to which a change may have moved the bug |
 //! | `promise` | whether a trial has checked the promise that was broken |
 //! | `store` | where files are kept, and how they refer to their suite |
-//! | `amplify` | scenarios in which the failure is more frequent |
+//! | `repetitions` | the scenarios that repeat a recorded run |
 //! | `measure` | what trials with the bug show |
 //! | `save` | saves a failure at once, and improves it while time remains |
 //! | `recorded` | shrinks and saves the failure of one run |
 //! | `verify` | counts effective trials until there is a verdict |
 
-mod amplify;
+mod achievements;
 mod conditions;
 mod failure;
 mod measure;
 mod points;
 mod promise;
 mod recorded;
+mod repetitions;
 mod save;
 mod store;
 #[cfg(test)]

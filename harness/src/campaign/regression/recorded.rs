@@ -61,10 +61,8 @@ pub(crate) async fn shrink_and_save(
     let shrunk = shrink::shrink(case, options, engine.within(limit))
         .await
         .inspect(on_shrunk);
-    // Even with hardly any time, one batch of trials starts.
-    let rest = engine.within(whole.time_left().max(Duration::from_secs(1)));
     let measured = saver
-        .improve(shrunk.as_ref().ok(), rest.with_jobs(jobs))
+        .improve(shrunk.as_ref().ok(), whole.with_jobs(jobs))
         .await;
     (shrunk, Some(measured))
 }

@@ -11,14 +11,14 @@ use std::time::Duration;
 
 use tribunal_results::report::text::counted;
 
-use super::amplify;
 use super::failure::{Measurement, SavedFailure};
 use super::measure::MeasuredScenario;
+use super::repetitions;
 use super::store::{self, FailureStore};
 use crate::campaign::engine::TrialEngine;
 use crate::campaign::problem::Problem;
 use crate::campaign::replay::ReplayCase;
-use crate::campaign::shrink::{Candidate, Race, ShrinkOutcome, Threshold};
+use crate::campaign::shrink::{Candidate, Race, ShrinkOutcome, Threshold, focus};
 use crate::suite::PlanOrigin;
 use crate::suite::plan::Plan;
 
@@ -78,7 +78,7 @@ impl FailureSaver<'_> {
     pub(crate) fn save_recorded(&self, engine: TrialEngine<'_>) -> anyhow::Result<PathBuf> {
         let file = self.file();
         if !file.exists() {
-            let scenario = amplify::list_recorded(self.case).swap_remove(0);
+            let scenario = repetitions::list_recorded(self.case).swap_remove(0);
             self.store
                 .save(&file, &self.unmeasured(&scenario, engine).failure)?;
         }
@@ -99,13 +99,13 @@ impl FailureSaver<'_> {
         };
         let mut needed_max = saved.trials_needed();
         let (mut tried, mut is_varying) = (vec![self.unmeasured(&scenario, engine)], true);
-        while !engine.is_over()
-            && let Some(latest) = tried.last_mut().filter(|it| it.is_worth_measuring())
-            // Only a file that cannot prove a fix justifies exceeding the time.
-            && (self.case.load_time(&latest.plan) <= engine.time_left() || !saved.can_prove_fix())
+        while let Some(latest) = tried.last_mut().filter(|it| it.is_worth_measuring())
+            && self.case.load_time(&latest.plan) < engine.time_left()
         {
             engine.report_phase("measuring how often the saved failure recurs");
-            latest.measure_batch(engine).await;
+            if !latest.measure_batch(engine).await {
+                break;
+            }
             let Measurement {
                 failures, trials, ..
             } = latest.failure.measured;
@@ -117,11 +117,7 @@ impl FailureSaver<'_> {
             engine.report_detail(format!(
                 "measuring the failure rate: {failures} of {count} of {time}"
             ));
-            // A stop has cut off the slower trials, which may be those that pass.
-            if engine.is_stopped() {
-                break;
-            }
-            tried.sort_by_key(|it| Reverse(it.failure.measured.trials_needed()));
+            tried.sort_by_key(|it| Reverse(self.rank(it)));
             // A scenario that has never failed must not replace the recorded one.
             if let Some(best) = tried
                 .last()
@@ -135,19 +131,23 @@ impl FailureSaver<'_> {
                 repetitions_for(failures, trials).min(self.repetitions_max(&scenario, engine));
             is_varying &= (times > 1 || concentrated.is_some()) && tried.len() < VARIANTS_MAX;
             if is_varying {
-                scenario = amplify::repeat(&concentrated.unwrap_or(scenario), times.max(1));
+                scenario = focus::repeat(&concentrated.unwrap_or(scenario), times.max(1));
                 tried.push(self.unmeasured(&scenario, engine));
             }
         }
         Ok(saved)
     }
 
+    /// Lower is better: a scenario that can prove a fix, and then the time that this takes.
+    fn rank(&self, scenario: &MeasuredScenario) -> (bool, Duration) {
+        let measured = &scenario.failure.measured;
+        let trials = u32::try_from(measured.trials_needed()).unwrap_or(u32::MAX);
+        let time = self.case.run_time(&scenario.plan).saturating_mul(trials);
+        (!measured.can_prove_fix(), time)
+    }
+
     fn concentrate(&self, scenario: &Plan) -> Option<Plan> {
-        amplify::concentrate(
-            scenario,
-            self.current.0,
-            &amplify::list_operations(self.case),
-        )
+        focus::concentrate(scenario, self.current.0, &focus::list_operations(self.case))
     }
 
     /// `None` if the failure does not recur.
@@ -162,11 +162,11 @@ impl FailureSaver<'_> {
             runner_up,
             ..
         }) = shrunk
-            && let Some(plan) = Some(plan).filter(|_| rate.hits > 0).or(runner_up.as_ref())
+            && let Some(plan) = runner_up.as_ref().or(Some(plan).filter(|_| rate.hits > 0))
         {
             return Some(plan.clone());
         }
-        let mut scenarios = amplify::list_recorded(self.case);
+        let mut scenarios = repetitions::list_recorded(self.case);
         if self.repetitions_max(&scenarios[0], engine) == 0 {
             return scenarios.into_iter().next();
         }
@@ -175,8 +175,7 @@ impl FailureSaver<'_> {
             .into_iter()
             .take_while(|_| !engine.is_stopped() && engine.time_left() > 2 * self.case.trial_time())
         {
-            let repeat =
-                |it| amplify::repeat(it, times.min(self.repetitions_max(it, engine)).max(1));
+            let repeat = |it| focus::repeat(it, times.min(self.repetitions_max(it, engine)).max(1));
             let mut repeated = Vec::from_iter(scenarios.iter().map(repeat));
             engine.report_phase(format!(
                 "trying to repeat the failure in trials of {}",
@@ -206,7 +205,7 @@ impl FailureSaver<'_> {
             }
         }
         let times = self.repetitions_max(&scenarios[0], engine);
-        (!engine.is_over()).then(|| amplify::repeat(&scenarios[0], times.max(1)))
+        (!engine.is_over()).then(|| focus::repeat(&scenarios[0], times.max(1)))
     }
 }
 

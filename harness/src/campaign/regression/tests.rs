@@ -16,6 +16,7 @@ use crate::campaign::engine::{RunOutput, TrialRequest};
 use crate::campaign::fix_verdict::{FixStatus, FixVerdict};
 use crate::campaign::problem::Problem;
 use crate::campaign::replay::ReplayCase;
+use crate::campaign::shrink::focus;
 use crate::judge::child::ASSERTIONS_CHECKER;
 use crate::suite::PlanOrigin;
 use crate::suite::plan::Plan;
@@ -262,7 +263,7 @@ fn a_repeated_schedule_keeps_its_offsets_and_no_round_reaches_into_the_next() {
         { "when": { "ok": "read", "count": 9 }, "hold": "1s", "type": "kill" },
     ]);
     plan.nemesis.schedule = serde_json::from_value(steps).unwrap();
-    let repeated = amplify::repeat(&plan, 2);
+    let repeated = focus::repeat(&plan, 2);
     let steps = repeated.nemesis.schedule.iter();
     let times = steps.map(|it| {
         (
@@ -279,7 +280,7 @@ fn the_load_is_concentrated_only_by_options_that_the_suite_leaves_open() {
     let text = "{ target: { type: raft-kv }, workload: { type: register }, nodes: 3, clients: 10 }";
     let mut plan: Plan = serde_yaml::from_str(text).unwrap();
     let options = |plan: &Plan| {
-        let concentrated = amplify::concentrate(plan, plan, &["read".into()].into()).unwrap();
+        let concentrated = focus::concentrate(plan, plan, &["read".into()].into()).unwrap();
         ["keys", "cas_share"].map(|name| concentrated.workload.options[name].clone())
     };
     assert_eq!(options(&plan), [1, 0]);

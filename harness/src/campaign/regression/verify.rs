@@ -4,17 +4,19 @@
 //! work as the trials that failed. A change can move a bug to another point. So if there are new
 //! points, or a recorded one is gone, further trials strike those that exist now.
 
+mod conclude;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::path::Path;
 use std::time::Duration;
 
 use tribunal_nemesis::schedule::{ScheduleStep, StepStart};
-use tribunal_results::options::HumanDuration;
-use tribunal_results::report::text::{counted, small_percent};
+use tribunal_results::report::text::counted;
 use tribunal_results::run::RunDir;
 use tribunal_results::{FaultPhase, History, ResultClass, RunVerdict};
 
+use super::achievements::Achievement;
 use super::conditions::{FaultGap, list_fault_gaps};
 use super::failure::{Measurement, SavedFailure};
 use super::points::{PointSweep, hash_point, serving_points};
@@ -22,10 +24,9 @@ use super::promise::describe_unchecked;
 use crate::campaign::engine::{
     Flow, Jobs, RunOutput, TrialEngine, TrialPolicy, TrialRequest, TrialResult,
 };
-use crate::campaign::fix_verdict::{FixProof, FixStatus, FixVerdict};
+use crate::campaign::fix_verdict::{FixStatus, FixVerdict};
 use crate::campaign::replay::{count_missed_steps, list_reactions};
 use crate::campaign::symptom::Symptom;
-use crate::program::paths::relative_to_cwd;
 use crate::record;
 use crate::suite::plan::Plan;
 
@@ -56,6 +57,10 @@ struct Verification<'a> {
     incomplete: u64,
     /// How long the load runs before the scenario, to make up for a slow machine or a slower fix.
     lead_time: Duration,
+    /// What a trial has not achieved, so that the faults of the next ones wait for it.
+    awaited: BTreeSet<Achievement>,
+    /// The trials in which they have waited in vain.
+    vain_waits: u64,
     /// The points of effective trials that did not occur with the bug.
     new_points: BTreeSet<String>,
     /// `None` while trials strike the recorded points.
@@ -66,6 +71,12 @@ struct Verification<'a> {
     doubt: String,
     /// The most telling trial so far.
     witness: Option<(FixStatus, RunOutput)>,
+}
+
+struct Trial {
+    plan: Plan,
+    lead_time: Duration,
+    awaited: BTreeSet<Achievement>,
 }
 
 /// Runs trials of `plan`, the failure's scenario. Also returns the run that shows a failure.
@@ -89,6 +100,8 @@ pub(crate) async fn verify_fix(
         effective: 0.0,
         incomplete: 0,
         lead_time: Duration::ZERO,
+        awaited: BTreeSet::new(),
+        vain_waits: 0,
         new_points: BTreeSet::new(),
         sweep: None,
         shown_gaps: BTreeMap::new(),
@@ -107,8 +120,7 @@ pub(crate) async fn verify_fix(
 }
 
 impl TrialPolicy for Verification<'_> {
-    /// The trial's plan and lead time.
-    type Tag = (Plan, Duration);
+    type Tag = Trial;
 
     fn next_trial(&mut self, _: Duration) -> Option<(Self::Tag, TrialRequest)> {
         let running = self.started - self.trials;
@@ -135,12 +147,20 @@ impl TrialPolicy for Verification<'_> {
             .with([format!("--trial-of={}", self.file.display())])
             .with(fails_fast.then_some("--fail-fast"));
         self.started += 1;
-        Some(((plan, self.lead_time), request))
+        let (lead_time, awaited) = (self.lead_time, self.awaited.clone());
+        Some((
+            Trial {
+                plan,
+                lead_time,
+                awaited,
+            },
+            request,
+        ))
     }
 
     /// Trials that run when there are enough passes must finish, since those that fail may take longer.
-    fn record(&mut self, (plan, lead_time): Self::Tag, result: TrialResult) -> Flow {
-        if !self.add_trial((&plan, lead_time), result) {
+    fn record(&mut self, trial: Trial, result: TrialResult) -> Flow {
+        if !self.add_trial(&trial, result) {
             return Flow::Cancel;
         }
         if self.is_open() && self.trials.is_multiple_of(self.engine.jobs.count() as u64) {
@@ -223,6 +243,9 @@ impl Verification<'_> {
                 time.0 += self.lead_time;
             }
         }
+        for achievement in &self.awaited {
+            achievement.await_in(&mut plan.nemesis.schedule);
+        }
         if let Some(sweep) = &self.sweep {
             self.failure
                 .aim_at_all_points(&mut plan, &sweep.list_finished());
@@ -244,6 +267,8 @@ impl Verification<'_> {
         (self.failure.changes.is_empty() || self.trials < self.failure.measured.trials_wanted())
             && self.status() != Some(FixStatus::StillFails)
             && !self.is_sufficient()
+            // Each of these takes more than a minute.
+            && self.vain_waits as f64 <= self.effective
             && (trials_since(self.trials_before_sweep) < WASTE_FACTOR * useful + WASTE_SLACK
                 || self
                     .last_progress
@@ -251,7 +276,7 @@ impl Verification<'_> {
     }
 
     /// Returns whether further trials can change the verdict.
-    fn add_trial(&mut self, trial: (&Plan, Duration), result: TrialResult) -> bool {
+    fn add_trial(&mut self, trial: &Trial, result: TrialResult) -> bool {
         self.trials += 1;
         let Ok(run) = result.map_err(|reason| self.doubt = reason) else {
             return true;
@@ -294,11 +319,10 @@ impl Verification<'_> {
     }
 
     /// Counts a trial without the symptom, or says why it was not effective.
-    fn count_pass(
-        &mut self,
-        (plan, lead_time): (&Plan, Duration),
-        run: &RunOutput,
-    ) -> Result<(), String> {
+    fn count_pass(&mut self, trial: &Trial, run: &RunOutput) -> Result<(), String> {
+        let Trial {
+            plan, lead_time, ..
+        } = trial;
         let (verdict, measured) = (&run.verdict, &self.failure.measured);
         if verdict.class == ResultClass::HarnessError {
             return Err(verdict.claim.clone());
@@ -306,6 +330,7 @@ impl Verification<'_> {
         let history = record::history(&RunDir::at(&run.directory).history())
             .map_err(|e| format!("{e:#}"))?
             .history;
+        self.check_achievements(trial, &Achievement::list(verdict, &history))?;
         if has_missed_steps(measured, &plan.nemesis.schedule, &history) {
             self.incomplete += 1;
             let reason = verdict.evidence.skip_reasons.values().next();
@@ -357,6 +382,22 @@ impl Verification<'_> {
             self.doubt = format!("this point was not struck often enough: {point}");
         }
         Ok(())
+    }
+
+    fn check_achievements(
+        &mut self,
+        trial: &Trial,
+        achieved: &BTreeSet<Achievement>,
+    ) -> Result<(), String> {
+        let Some(&missing) = self.failure.list_achievements().difference(achieved).next() else {
+            return Ok(());
+        };
+        let has_waited = trial.awaited.contains(&missing);
+        self.vain_waits += u64::from(has_waited);
+        if missing.await_in(&mut trial.plan.nemesis.schedule.clone()) {
+            self.awaited.insert(missing);
+        }
+        Err(missing.describe_absence(has_waited))
     }
 
     /// Fails if the faults of a trial reached less than with the bug. The gaps of the failure's own
@@ -413,123 +454,6 @@ impl Verification<'_> {
         if sweep.useful_strikes > progress {
             self.last_progress = Some(self.trials);
         }
-    }
-
-    /// Each way in which the trials differed from those that measured the rate.
-    fn list_deviations(&self) -> Vec<String> {
-        let (jobs, measured_jobs) = (self.engine.jobs.count(), self.failure.measured.jobs);
-        let mut deviations = Vec::new();
-        if self.failure.measured.involved.is_none() {
-            deviations.push("the file does not record the operations that led to its anomaly, so the trials may have lacked some".into());
-        }
-        if self.failure.conditions.settings.is_empty() {
-            deviations.push("the file does not record the settings of its suite, so a weaker test may have gone unnoticed".into());
-        }
-        if !self.lead_time.is_zero() {
-            deviations.push(format!(
-                "trials were slower than with the bug, so they began with up to {} of extra load",
-                HumanDuration(self.lead_time)
-            ));
-        }
-        if jobs < measured_jobs {
-            deviations.push(format!(
-                "the rate was measured with {measured_jobs} trials at once; with {jobs}, a race may be rarer"
-            ));
-        }
-        deviations
-    }
-
-    fn prove_fix(&self) -> FixProof {
-        let measured = &self.failure.measured;
-        let points = self.sweep.as_ref().map(|it| format!(", {}", it.describe()));
-        let mut limits = self.list_deviations();
-        limits.extend(self.shown_gaps.values().cloned());
-        limits.push("only the scenario of this failure was tried".into());
-        FixProof {
-            trials: format!(
-                "no failure in {} ({} effective){}",
-                counted(self.trials, "trial"),
-                self.effective as u64,
-                points.unwrap_or_default()
-            ),
-            confidence: format!(
-                "the bug struck in {} of {}; at a rate of {} or more, the chance of a miss is below 1 %",
-                measured.failures,
-                counted(measured.trials, "trial"),
-                small_percent(measured.rate().low)
-            ),
-            limits,
-        }
-    }
-
-    fn explain_changes(&self) -> String {
-        format!(
-            "the test has changed since the failure: {}; restore the suite, or update this file if the change cannot hide the bug",
-            self.failure.changes.join("; ")
-        )
-    }
-
-    fn conclude(mut self) -> (FixVerdict, Option<RunOutput>) {
-        let (measured, trials) = (&self.failure.measured, counted(self.trials, "trial"));
-        let (status, explanation) = match &self.witness {
-            Some((status @ (FixStatus::StillFails | FixStatus::FailsDifferently), run)) => {
-                let anomalies = self.failure.find_anomalies(&run.verdict);
-                (
-                    *status,
-                    anomalies
-                        .first()
-                        .map_or(&run.verdict.claim, |it| &it.sentence)
-                        .clone(),
-                )
-            }
-            // The faults of the other trials may have missed, too.
-            Some((status, run)) if run.has_failed_audit() => (*status, run.verdict.claim.clone()),
-            _ if !self.failure.changes.is_empty() => (FixStatus::Undecided, self.explain_changes()),
-            _ if self.is_sufficient() && !measured.can_prove_fix() => {
-                let text = format!(
-                    "no failure in {trials}, but the bug struck in only {} of {}, which cannot prove a fix; if you have fixed it, delete this file",
-                    measured.failures, measured.trials
-                );
-                (FixStatus::Undecided, text)
-            }
-            // The user may have stopped the trials before a sweep, or before one of them failed.
-            _ if self.is_sufficient() && !self.engine.is_stopped() => {
-                self.witness.take().iter().for_each(|(_, run)| run.remove());
-                (FixStatus::Fixed, self.prove_fix().describe())
-            }
-            _ => {
-                let (effective, needed) =
-                    (self.effective as u64, self.failure.measured.trials_wanted());
-                (
-                    FixStatus::Undecided,
-                    format!(
-                        "{trials}, {effective} effective, {needed} needed: {}",
-                        self.doubt
-                    ),
-                )
-            }
-        };
-        let proof = (status == FixStatus::Fixed).then(|| self.prove_fix());
-        let run = self.witness.map(|(_, run)| run);
-        let directory = run
-            .as_ref()
-            .map(|run| relative_to_cwd(&run.directory).to_owned());
-        let failed = run.filter(|_| status != FixStatus::Undecided);
-        let tickets = failed
-            .as_ref()
-            .map(|run| run.verdict.known.clone())
-            .unwrap_or_default();
-        (
-            FixVerdict {
-                file: self.file.to_owned(),
-                status,
-                explanation,
-                run: directory,
-                tickets,
-                proof,
-            },
-            failed,
-        )
     }
 }
 

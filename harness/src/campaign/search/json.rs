@@ -47,6 +47,8 @@ pub(crate) struct SearchJson<'a> {
     /// One series for each shard.
     points: &'a [Vec<PointCount>],
     gaps: &'a [Gap],
+    /// What the other formats say about the faults and their effects, by name.
+    facts: BTreeMap<&'static str, String>,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -72,7 +74,7 @@ impl<'a> SearchJson<'a> {
         class: ResultClass,
         claim: String,
         summary: &'a SearchSummary,
-        gaps: &'a [Gap],
+        (gaps, facts): (&'a [Gap], Vec<(&'static str, String)>),
     ) -> Self {
         let (tally, problems) = (&summary.tally, summary.problems.0.iter());
         Self {
@@ -105,6 +107,7 @@ impl<'a> SearchJson<'a> {
             untested_faults: summary.split_faults().1,
             points: &tally.points,
             gaps,
+            facts: facts.into_iter().collect(),
         }
     }
 }

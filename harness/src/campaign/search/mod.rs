@@ -4,11 +4,12 @@
 //! leader changed, what nodes logged, and which assertions held.
 //! The `planner` draws a scenario for each run.
 //! The `session` saves and shrinks what is found. The `summary` decides the result, and the `report` shows it, with the counts of the `tally` and
-//! the `run_list`. `json` is its form for programs.
+//! the `run_list`. `json` and `cases` are its forms for programs.
 
 mod assertions;
 mod baseline;
 mod behaviour;
+mod cases;
 mod corpus;
 mod json;
 mod learn;
@@ -42,7 +43,7 @@ use crate::suite::{PlanOrigin, seed};
 pub use self::behaviour::BehaviourCoverage;
 pub(crate) use self::corpus::{CorpusCounts, SearchCorpus};
 pub(crate) use self::json::SearchJson;
-pub(crate) use self::report::SearchReport;
+pub(crate) use self::report::{GapSections, SearchReport};
 pub(crate) use self::session::{Ending, SearchEvent, SearchSession};
 pub(crate) use self::summary::{SearchShard, SearchSummary};
 

@@ -1,24 +1,25 @@
 //! The report of a search, or of its merged shards, as HTML, JSON, Markdown and JUnit.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use anyhow::Context as _;
 use askama::Template;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use tribunal_results::ResultClass;
 use tribunal_results::report::html::STYLE;
-use tribunal_results::report::text::{count, counted, duration, instant};
-use tribunal_results::report::{junit, markdown};
-use tribunal_results::run::RunInfo;
-use tribunal_results::verdict::gap::Gap;
-use tribunal_results::{ResultClass, RunVerdict, Verdict};
+use tribunal_results::report::markdown;
+use tribunal_results::report::text::{count, counted, describe_outages, duration, instant};
+use tribunal_results::text::list_first;
+use tribunal_results::verdict::gap::{Gap, GapKind};
+use tribunal_results::verdict::gap_tally::FAULT_LIST;
 
 use super::json::SearchJson;
+use super::settings::MORE_TIME;
 use super::summary::SearchSummary;
 use super::tally::PointCount;
-use crate::campaign::fix_verdict::read_run_or_default;
 use crate::campaign::problem::Problem;
-use crate::program::paths::{relative_path, write_atomically};
+use crate::program::paths::relative_path;
 use crate::program::secrets::mask_secrets;
 use crate::record;
 use tribunal_results::run::RunDir;
@@ -38,6 +39,16 @@ pub(crate) struct SearchReport<'a> {
     pub(crate) reason: String,
     pub(crate) summary: &'a SearchSummary,
     pub(crate) gaps: Vec<Gap>,
+}
+
+/// The gaps in the order in which every format shows them.
+#[derive(Default)]
+pub(crate) struct GapSections<'a> {
+    /// What the system did.
+    pub(crate) observed: Vec<&'a Gap>,
+    /// What the user can act on; first those that prevent a pass.
+    pub(crate) open: Vec<&'a Gap>,
+    pub(crate) need_time: Vec<&'a Gap>,
 }
 
 #[derive(Template)]
@@ -154,68 +165,84 @@ impl SearchReport<'_> {
             self.class,
             self.headline(),
             self.summary,
-            &self.gaps,
+            (&self.gaps, self.list_all_facts()),
         );
         Ok(serde_json::to_string_pretty(&report)? + "\n")
     }
 
-    pub(crate) fn to_junit(&self) -> anyhow::Result<String> {
-        let results = self.to_results();
-        Ok(junit::render(&Vec::from_iter(
-            results.iter().map(|(info, verdict)| (info, verdict)),
-        ))?)
-    }
-
-    /// Writes all formats, to `stem` with their extensions.
-    pub(super) fn write(&self, stem: &Path) -> anyhow::Result<()> {
-        for (extension, text) in [
-            ("html", self.to_html(stem)?),
-            ("json", self.to_json()?),
-            ("md", self.to_markdown()?),
-            ("xml", self.to_junit()?),
-        ] {
-            let file = PathBuf::from(format!("{}.{extension}", stem.display()));
-            write_atomically(&file, text)
-                .with_context(|| format!("cannot write {}", file.display()))?;
-        }
-        Ok(())
-    }
-
-    /// A test case for each saved failure and each new problem. Without a problem, one is for the search.
-    pub(crate) fn to_results(&self) -> Vec<(RunInfo, RunVerdict)> {
-        let case = |plan: String, class, claim: String, run: Option<&PathBuf>| {
-            let (mut info, mut verdict) = read_run_or_default(run);
-            (info.plan, info.suite, info.workload) = (plan, self.suite.into(), "search".into());
-            (verdict.class, verdict.reason, verdict.claim) = (class, claim.clone(), claim);
-            verdict
-                .verdicts
-                .push(Verdict::valid("search", "").with_gaps(self.gaps.clone()));
-            (info, verdict)
+    /// What the runs have tested and measured, as names with their facts, for every format. Each list
+    /// has up to `max` entries.
+    pub(crate) fn list_facts(&self, max: usize) -> Vec<(&'static str, String)> {
+        let (summary, tally) = (self.summary, &self.summary.tally);
+        let faults = tally
+            .faults
+            .iter()
+            .filter(|(name, _)| summary.has_tested(name));
+        let faults = faults.map(|(name, groups)| (Reverse(groups.values().max()), name));
+        let faults = list_first(
+            BTreeSet::from_iter(faults).into_iter().map(|it| it.1),
+            max.saturating_mul(3),
+        );
+        let faults = match (tally.faults.is_empty(), faults.is_empty()) {
+            (true, _) => "none took effect".into(),
+            (_, true) => "none took effect in a run that passed or failed".into(),
+            _ => faults,
         };
-        let of_problem = |problem: &Problem| {
-            let symptom = problem.symptoms.first().map_or("", |it| &it.anomaly);
-            let name = format!("{}: {symptom}, {}", problem.plan, problem.describe_needs());
-            let (class, claim) = (ResultClass::Violation, problem.example.clone());
-            let (mut info, mut verdict) = case(name, class, claim, problem.runs.first());
-            info.reproduce = tribunal_results::run::replay(&info.directory);
-            info.faults = Vec::from_iter(BTreeSet::from_iter(
-                problem.triggers.iter().map(|it| it.fault.clone()),
+        let mut facts = vec![("faults", faults)];
+        facts.extend(describe_outages(&tally.outages, max));
+        // A few writes are acknowledged while even a single server is being killed.
+        if let missed @ 100.. = tally.outages.total().missed_writes {
+            facts.push((
+                "lag",
+                format!("a node fell up to {} behind", counted(missed, "write")),
             ));
-            verdict.signatures = problem.signatures.iter().cloned().collect();
-            (info, verdict)
-        };
-        let (problems, saved) = (&self.summary.problems.0, &self.summary.saved_failures);
-        let is_new = |problem: &&Problem| {
-            !saved
-                .iter()
-                .any(|it| Some(&it.file) == problem.saved_as.as_ref())
-        };
-        let mut results = Vec::from_iter(problems.iter().filter(is_new).map(of_problem));
-        if problems.is_empty() {
-            results.push(case("search".into(), self.class, self.headline(), None));
         }
-        results.extend(saved.iter().map(|it| it.to_result(self.suite)));
-        results
+        if !summary.undecided.is_empty() {
+            let runs = counted(summary.undecided.len() as u64, "more run");
+            facts.push((
+                "undecided",
+                format!("{runs}, which neither passed nor failed"),
+            ));
+        }
+        facts
+    }
+
+    fn list_all_facts(&self) -> Vec<(&'static str, String)> {
+        self.list_facts(usize::MAX)
+    }
+
+    pub(crate) fn sort_gaps(&self) -> GapSections<'_> {
+        let mut sections = GapSections::default();
+        for gap in &self.gaps {
+            let needs_time = gap.kind == GapKind::UncoveredPoints
+                || gap.subject.as_deref() == Some(FAULT_LIST)
+                || gap.remedy.as_deref() == Some(MORE_TIME);
+            match gap.kind {
+                _ if gap.is_required => sections.open.push(gap),
+                GapKind::Hazard | GapKind::NodeFailure | GapKind::Errors => {
+                    sections.observed.push(gap)
+                }
+                _ if needs_time => sections.need_time.push(gap),
+                _ => sections.open.push(gap),
+            }
+        }
+        sections
+    }
+
+    /// The sections that have gaps, with their titles.
+    fn list_sections(&self) -> Vec<(&'static str, Vec<&Gap>)> {
+        let GapSections {
+            observed,
+            open,
+            need_time,
+        } = self.sort_gaps();
+        let mut sections = vec![
+            ("Hazards and errors of the system", observed),
+            ("Not tested or not decided", open),
+            ("Needs more time", need_time),
+        ];
+        sections.retain(|it| !it.1.is_empty());
+        sections
     }
 }
 

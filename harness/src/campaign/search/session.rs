@@ -26,6 +26,7 @@ use crate::campaign::scenario::Scenario;
 use crate::campaign::shard::ShardManifest;
 use crate::campaign::shrink::{self, ShrinkOptions, ShrinkOutcome};
 use crate::program::clock::RunClock;
+use crate::program::paths::write_atomically;
 use crate::run::directory::link_latest;
 
 pub(crate) enum SearchEvent<'a> {
@@ -457,6 +458,18 @@ impl<'a> SearchSession<'a> {
             let (manifest, summary) = (ShardManifest { ended, ..manifest }, self.summary.clone());
             SearchShard { manifest, summary }.write(self.out)?;
         }
-        self.reports.iter().try_for_each(|stem| report.write(stem))
+        for stem in &self.reports {
+            for (extension, text) in [
+                ("html", report.to_html(stem)?),
+                ("json", report.to_json()?),
+                ("md", report.to_markdown()?),
+                ("xml", report.to_junit()?),
+            ] {
+                let file = PathBuf::from(format!("{}.{extension}", stem.display()));
+                write_atomically(&file, text)
+                    .with_context(|| format!("cannot write {}", file.display()))?;
+            }
+        }
+        Ok(())
     }
 }

@@ -7,6 +7,9 @@ use tribunal_results::text::join;
 use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_targets::custom::command::settings::VariedSettings;
 
+/// The remedy of the gaps that need nothing else.
+pub(super) const MORE_TIME: &str = "raise `--for`";
+
 /// The faults that took effect, by the label of a setting.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct TestedSettings(BTreeMap<String, BTreeSet<String>>);
@@ -48,7 +51,7 @@ impl TestedSettings {
             let text = format!("settings that were not tested: {}", untested.join("; "));
             Gap::new(GapKind::Other, text)
                 .with_subject("settings")
-                .with_remedy("raise `--for`")
+                .with_remedy(MORE_TIME)
         })
     }
 }

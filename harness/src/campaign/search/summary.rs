@@ -14,7 +14,7 @@ use tribunal_results::{Evidence, ResultClass};
 use walkdir::WalkDir;
 
 use super::planner::{Planner, find_lag_gap};
-use super::settings::TestedSettings;
+use super::settings::{MORE_TIME, TestedSettings};
 use super::tally::SearchTally;
 use super::{BehaviourCoverage, SearchOptions, SearchTrial, demands_each_fault};
 use crate::campaign::engine::TrialOutcome;
@@ -115,7 +115,8 @@ impl SearchedPlanGaps {
             .command_labels()
             .into_iter()
             .filter(|it| !self.of_runs.mentions(it));
-        self.of_plan.extend(untried.map(untried_command_gap));
+        self.of_plan
+            .extend(untried.map(|it| untried_command_gap(it).with_remedy(MORE_TIME)));
         self.of_plan.extend(find_fixed_members(plan));
     }
 
@@ -179,7 +180,7 @@ fn adapt_remedy(mut gap: Gap) -> Gap {
     if std::mem::take(&mut gap.has_scenario_remedy) {
         gap.remedy = match gap.kind {
             GapKind::ShortHold => Some("shorten the lease".into()),
-            _ => gap.is_required.then(|| "raise `--for`".into()),
+            _ => gap.is_required.then(|| MORE_TIME.into()),
         };
     }
     gap
@@ -295,7 +296,7 @@ impl SearchSummary {
         if is_nothing && tally.has_example(&info.directory) {
             self.examples.insert(directory_name(&run.directory));
         }
-        self.tally.add_verdict(&run.verdict);
+        self.tally.add_verdict(&run.run, &run.verdict);
         for (phase, millis) in &run.run.phases {
             *self.phase_ms.entry(phase.clone()).or_default() += *millis as u64;
         }
@@ -457,7 +458,7 @@ impl SearchSummary {
                 .any(|shard| shard.decided.contains_key(name))
             {
                 // A single shard may leave a plan to the others.
-                let gap = too_little(format!("{name} was never run")).with_remedy("raise `--for`");
+                let gap = too_little(format!("{name} was never run")).with_remedy(MORE_TIME);
                 open = vec![gap.required_if(!shards.is_empty())];
             }
             for gap in open.into_iter().chain(plan.of_plan.iter().cloned()) {
@@ -466,6 +467,20 @@ impl SearchSummary {
         }
         sort_gaps(&mut gaps);
         gaps
+    }
+
+    /// The gaps that this plan alone has; `None` if that is not known, as for merged shards.
+    pub(super) fn gaps_of_plan(&self, plan: &str) -> Option<Vec<Gap>> {
+        fn select<T: Clone>(all: &BTreeMap<String, T>, plan: &str) -> BTreeMap<String, T> {
+            BTreeMap::from_iter(all.get(plan).map(|it| (plan.to_owned(), it.clone())))
+        }
+        let own = Self {
+            decided: select(&self.decided, plan),
+            survived: select(&self.survived, plan),
+            gaps: select(&self.gaps, plan),
+            ..Self::default()
+        };
+        (!own.decided.is_empty()).then(|| own.gaps(&[]))
     }
 
     /// The result of the search with these [gaps](Self::gaps), and a sentence about it.

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use tribunal_results::run::RunInfo;
+use tribunal_results::verdict::OutcomeCounts;
 use tribunal_results::verdict::outages::Outages;
 use tribunal_results::{FaultPhase, History, RunVerdict, Validity};
 use tribunal_targets::custom::command::groups::group_of;
@@ -30,9 +32,39 @@ pub(crate) struct PointCount {
     pub(crate) known: usize,
 }
 
+/// The runs of one plan.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct PlanTally {
+    pub(super) target: String,
+    pub(super) runs: u64,
+    pub(super) duration_ms: u64,
+    pub(super) operations: OutcomeCounts,
+    /// How often each fault took effect.
+    pub(super) faults: BTreeMap<String, u64>,
+    pub(super) outages: Outages,
+}
+
+impl PlanTally {
+    fn merge(&mut self, other: &Self) {
+        self.target.clone_from(&other.target);
+        self.runs += other.runs;
+        self.duration_ms += other.duration_ms;
+        self.operations.ok += other.operations.ok;
+        self.operations.fail += other.operations.fail;
+        self.operations.info += other.operations.info;
+        for (fault, count) in &other.faults {
+            *self.faults.entry(fault.clone()).or_default() += count;
+        }
+        self.outages.merge(&other.outages);
+    }
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct SearchTally {
+    /// By name, including the plans without a run.
+    pub(crate) plans: BTreeMap<String, PlanTally>,
     pub(crate) runs: u64,
     /// The successful operations, by name.
     pub(crate) operations: BTreeMap<String, u64>,
@@ -48,7 +80,18 @@ pub(crate) struct SearchTally {
 }
 
 impl SearchTally {
-    pub(super) fn add_verdict(&mut self, run: &RunVerdict) {
+    pub(super) fn add_verdict(&mut self, info: &RunInfo, run: &RunVerdict) {
+        self.plans
+            .entry(info.plan.clone())
+            .or_default()
+            .merge(&PlanTally {
+                target: info.target.clone(),
+                runs: 1,
+                duration_ms: info.phases.iter().map(|(_, millis)| *millis as u64).sum(),
+                operations: run.evidence.total,
+                faults: run.evidence.faults_bitten.clone(),
+                outages: Outages::of(run),
+            });
         self.runs += 1;
         self.outages.merge(&Outages::of(run));
         // These checkers judge the test, not the system.
@@ -123,6 +166,9 @@ impl SearchTally {
                 .for_each(|(name, count)| *sums.entry(name.clone()).or_default() += count);
         };
         self.runs += other.runs;
+        for (name, plan) in &other.plans {
+            self.plans.entry(name.clone()).or_default().merge(plan);
+        }
         other
             .listed_runs
             .iter()

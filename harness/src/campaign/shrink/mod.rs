@@ -3,14 +3,16 @@
 //! Timing varies, so each candidate plan runs several times, and is kept if it reproduces the
 //! anomaly often enough. The steps are:
 //!
-//! 1. Try the one or two faults that the record points to (`suspects`).
+//! 1. Try the failover before the anomaly (`incident`), and the one or two faults that the record points to (`suspects`).
 //! 2. If none suffices, replay all faults, and remove them by delta debugging.
 //! 3. Confirm the smallest plan by further trials. If that fails, fall back to a larger one.
 //! 4. Reset varied settings, drop uses of the client, shorten the faults, reduce nodes, clients and operations, and confirm again.
 //!
-//! `reduce` builds smaller plans, `candidates` lists them for steps 2 and 4, and `race` runs several of them at once.
+//! `reduce` builds smaller plans, `focus` more intense ones, `candidates` lists them for steps 2 and 4, and `race` runs several of them at once.
 
 mod candidates;
+pub(super) mod focus;
+mod incident;
 mod race;
 mod reduce;
 mod suspects;
@@ -42,6 +44,8 @@ pub(crate) const SNAPSHOT_FILE: &str = "shrunk.yaml";
 pub(crate) const TIME_LIMIT: Duration = Duration::from_secs(12 * 60);
 /// The fault-free time before each fault is shortened to at most this.
 const GAP: Duration = Duration::from_millis(300);
+/// The best of many candidates is partly lucky, so it must fail this many times as often as the kept plan.
+const RUNNER_UP_LEAD: f64 = 1.5;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ShrinkOptions {
@@ -80,7 +84,7 @@ pub struct ShrinkOutcome {
     pub took: Duration,
     /// Whether every reduction was tried.
     pub is_minimal: bool,
-    /// The candidate that showed the anomaly most often, although it was not kept.
+    /// A candidate that was not kept, although it failed much more often per second.
     pub runner_up: Option<Plan>,
     /// The suite with the plan; `None` if it has kept an earlier result.
     pub file: Option<PathBuf>,
@@ -180,8 +184,8 @@ struct ShrinkState<'a> {
     recorded: MeasuredRate,
     /// The plans that reproduced the anomaly, from the largest to the smallest.
     kept: Vec<ReproducingPlan>,
-    /// With its number of hits.
-    runner_up: Option<(u64, Plan)>,
+    /// The candidate with the most failures per second, with that number.
+    runner_up: Option<(f64, Plan)>,
     /// Whether a candidate was left undecided for lack of time.
     is_cut_short: bool,
 }
@@ -203,6 +207,11 @@ impl ShrinkState<'_> {
 
     fn threshold(&self) -> Threshold {
         Threshold::of(self.options.trials, self.min_share)
+    }
+
+    /// Failures per second. The extra trial keeps a single lucky one from winning.
+    fn measure_frequency(&self, plan: &Plan, hits: u64, trials: u64) -> f64 {
+        hits as f64 / (trials + 1) as f64 / self.case.run_time(plan).as_secs_f64()
     }
 
     fn smallest_plan(&self) -> Plan {
@@ -252,9 +261,10 @@ impl ShrinkState<'_> {
         };
         self.engine.within(limit).run(&mut race).await;
         self.trials += total(candidates) - before;
-        for Candidate { tally, plan, .. } in candidates.iter().filter(|it| it.holds != Some(true)) {
-            if tally.found > self.runner_up.as_ref().map_or(0, |it| it.0) {
-                self.runner_up = Some((tally.found, plan.clone()));
+        for Candidate { tally, plan, .. } in candidates.iter() {
+            let frequency = self.measure_frequency(plan, tally.found, tally.total());
+            if frequency > self.runner_up.as_ref().map_or(0.0, |it| it.0) {
+                self.runner_up = Some((frequency, plan.clone()));
             }
         }
         let has = |holds| candidates.iter().any(|it| it.holds == holds);
@@ -282,6 +292,11 @@ impl ShrinkState<'_> {
     /// Returns whether one of the plans that the record suggests is kept.
     async fn try_suspects(&mut self) -> anyhow::Result<bool> {
         let mut candidates = suspects::guess_candidates(self.case)?;
+        let after_faultless = usize::from(!candidates.is_empty());
+        candidates.splice(
+            after_faultless..after_faultless,
+            incident::list_candidates(self.case)?,
+        );
         while self.kept.is_empty() && self.keep_one(&mut candidates, self.threshold()).await {
             self.confirm_smallest().await;
         }
@@ -438,13 +453,18 @@ impl ShrinkState<'_> {
             self.case,
             self.kept.last().map_or(self.recorded, |it| it.rate),
         );
+        let frequency = self.measure_frequency(&self.smallest_plan(), rate.hits, rate.trials);
+        let runner_up = self
+            .runner_up
+            .clone()
+            .filter(|it| it.0 > RUNNER_UP_LEAD * frequency);
         let outcome = ShrinkOutcome {
             plan: self.smallest_plan(),
             rate,
             trials: self.trials,
             took: self.elapsed(),
             is_minimal: !self.is_cut_short,
-            runner_up: self.runner_up.clone().map(|(_, plan)| plan),
+            runner_up: runner_up.map(|(_, plan)| plan),
             // An earlier result is worth more than a suite that has not shown the anomaly.
             file: Some(self.file.clone()).filter(|file| rate.hits > 0 || !file.exists()),
         };

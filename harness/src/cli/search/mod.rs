@@ -112,9 +112,9 @@ fn search_options(
     let salt = args.corpus.as_ref().map_or(0, |_| {
         jiff::Timestamp::now().as_microsecond().unsigned_abs()
     });
-    let mut seed = args.seed.unwrap_or_else(|| seed::stream(salt, &args.suite));
+    let mut seed = args.seed.unwrap_or_else(|| seed::draw(salt, &args.suite));
     if let Some(ShardManifest { index, of, .. }) = shard {
-        seed = seed::stream(seed, &format!("shard {index}"));
+        seed = seed::draw(seed, &format!("shard {index}"));
         // Each shard begins with other plans, in case the time does not suffice for all.
         let first = plans.len() as u64 * (index - 1) / of;
         plans.rotate_left(first as usize);
@@ -142,7 +142,7 @@ async fn verify_and_search(
     (regressions, engine): (Vec<Regression>, TrialEngine<'_>),
 ) -> anyhow::Result<()> {
     let problems = Vec::from_iter(regressions.iter().map(|(file, failure, plan)| {
-        Some(failure.to_problem(file, plan.as_ref().filter(|_| args.keep_going)?))
+        Some(failure.to_problem(file, plan.as_ref().ok().filter(|_| args.keep_going)?))
     }));
     let for_gates = engine.with_jobs(Jobs::for_gates(args.jobs));
     let verdicts = regression::verify_all((&args.suite, regressions), for_gates, false).await;
@@ -175,6 +175,11 @@ pub(super) fn run_search(args: &SearchArgs) -> CliResult {
         .write_reports(&unfinished, false)
         .and_then(|()| print::write_copies(args, &unfinished))?;
     let options = search_options(args, session.manifest.as_ref())?;
+    let plans = options
+        .plans
+        .iter()
+        .map(|it| (it.name.clone(), Default::default()));
+    session.summary.tally.plans = plans.collect();
     let known = &known::unexpired_issues(&args.known.load_issues()?);
     let selected = Vec::from_iter(options.plans.iter().zip(&options.origins));
     let regressions = regression::load_regressions(session.store.as_ref(), &selected)?;

@@ -86,7 +86,7 @@ impl<'a> SearchPrinter<'a> {
             }
             SearchEvent::NewProblem(problem) => say!("new problem: {}", visible(&problem.example)),
             SearchEvent::Saved(file, measured, run) => {
-                let (block, next_step) = regression::describe_saved(file, measured, run);
+                let (block, next_step) = regression::describe_saved(file, measured, Some(run));
                 self.next_step.get_or_init(|| next_step);
                 block.print();
             }

@@ -1,24 +1,22 @@
 //! Describes the result of a search for the terminal.
 
-use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use tribunal_results::ResultClass;
 use tribunal_results::report::text::{count, counted, small_percent, visible};
-use tribunal_results::text::{join, list_first};
+use tribunal_results::text::join;
 use tribunal_results::verdict::gap::{Gap, GapKind};
-use tribunal_results::verdict::gap_tally::FAULT_LIST;
 
-use crate::campaign::search::{BehaviourCoverage, SearchOptions, SearchReport, SearchSummary};
+use crate::campaign::search::{
+    BehaviourCoverage, GapSections, SearchOptions, SearchReport, SearchSummary,
+};
 use crate::cli::output::{BAD, Block, FAINT, NextStep, OutputDetail, style_for_class};
-use crate::cli::run_result::{add_outages, is_broken_setup};
+use crate::cli::run_result::{OUTAGES_MAX, is_broken_setup};
 use crate::judge::pass::describe_gap_count;
 
-/// A brief result names this many kinds of faults,
-const FAULTS_MAX: usize = 8;
-/// and this many of the gaps that single runs showed, unless they are required or show a hazard.
-const RUN_GAPS_MAX: usize = 3;
+/// A brief result shows this many of the gaps that the user can act on.
+const OPEN_GAPS_MAX: usize = 3;
 /// A search is still learning while this share of its runs shows a new behaviour.
 const LEARNING_SHARE_MIN: f64 = 0.05;
 
@@ -80,10 +78,14 @@ impl SearchResult<'_> {
                 .first()
                 .and_then(|problem| problem.runs.first());
             let shrink = run.map(|run| NextStep::shrink(run));
-            (
-                describe_problems(summary, detail),
-                self.next_step.clone().or(shrink),
-            )
+            let mut block = describe_problems(summary, detail);
+            let hazards = self
+                .report
+                .gaps
+                .iter()
+                .filter(|it| it.kind == GapKind::Hazard);
+            hazards.for_each(|gap| block.add_gap(gap, self.detail));
+            (block, self.next_step.clone().or(shrink))
         } else {
             (self.describe_coverage(), None)
         };
@@ -92,53 +94,64 @@ impl SearchResult<'_> {
         block
     }
 
-    /// What was tried, what was not, and whether more time would help.
+    /// What the system did and what was tried; then the verdict, and what is most worth doing.
     fn describe_coverage(&self) -> Block {
         let (mut block, report) = (Block::default(), self.report);
-        let (summary, class) = (report.summary, report.class);
-        if class != ResultClass::Interrupted && (class != ResultClass::Pass || summary.known > 0) {
-            let (style, name) = (style_for_class(class), class.name().to_uppercase());
-            block.add_line(format!(
-                "{style}{name}{style:#}  {}",
-                visible(&report.reason)
-            ));
-            let decisive = report.gaps.first().filter(|gap| gap.is_required);
-            decisive
-                .and_then(|gap| gap.run.as_ref())
-                .iter()
-                .for_each(|run| block.add_path("  as in", run.as_ref()));
-        }
+        let (summary, gaps) = (report.summary, report.sort_gaps());
         let decided = summary.passed + summary.known;
         if decided == 0 && is_broken_setup(&report.gaps) && self.detail == OutputDetail::Brief {
+            self.add_verdict(&mut block);
             block.add_field(
                 "next",
                 "correct the suite's requests or the system, and search again",
             );
             return block;
         }
-        let gaps = describe_gap_count(report.gaps.len() as u64);
-        block.add_line(if decided == 0 {
-            format!("no run passed or failed; {gaps}")
-        } else {
-            format!(
-                "no {}violation in {} under {}, with {}; {gaps}",
-                if summary.known > 0 { "new " } else { "" },
-                counted(decided, "run"),
-                summary.describe_fault_coverage(),
-                counted(
-                    summary.tally.operations.values().sum(),
-                    "acknowledged operation"
-                ),
-            )
-        });
+        let operations = summary.tally.operations.values().sum();
+        block.add_line(format!(
+            "{} under {}, with {}",
+            counted(summary.tally.runs, "run"),
+            summary.describe_fault_coverage(),
+            counted(operations, "acknowledged operation"),
+        ));
+        gaps.observed
+            .iter()
+            .for_each(|gap| block.add_gap(gap, self.detail));
         self.add_tried(&mut block);
-        self.add_gaps(&mut block);
         self.add_unusual_runs(&mut block);
+        self.add_verdict(&mut block);
+        self.add_open_gaps(&mut block, &gaps);
         let is_unavailable = |it: &Gap| it.is_required && it.kind == GapKind::UnavailableFault;
         if decided > 0 && !report.gaps.iter().any(is_unavailable) && !summary.has_skipped_fault() {
-            block.add_field("more time", self.describe_outlook());
+            block.add_field("more time", self.describe_outlook(gaps.need_time.len()));
         }
         block
+    }
+
+    fn add_verdict(&self, block: &mut Block) {
+        let SearchReport {
+            class,
+            summary,
+            gaps,
+            reason,
+            ..
+        } = self.report;
+        let runs = counted(summary.passed + summary.known, "run");
+        let reason = match (class, summary.known) {
+            (ResultClass::Pass | ResultClass::Interrupted, 0) => format!(
+                "no violation in {runs}; {}",
+                describe_gap_count(gaps.len() as u64)
+            ),
+            _ => reason.clone(),
+        };
+        let (style, name) = (style_for_class(*class), class.name().to_uppercase());
+        block.add_line(format!("{style}{name}{style:#}  {}", visible(&reason)));
+        let decisive = gaps
+            .first()
+            .filter(|gap| gap.is_required && *class != ResultClass::Interrupted);
+        if let Some(run) = decisive.and_then(|gap| gap.run.as_ref()) {
+            block.add_path("  as in", run.as_ref());
+        }
     }
 
     fn add_tried(&self, block: &mut Block) {
@@ -151,39 +164,8 @@ impl SearchResult<'_> {
         if !held.is_empty() {
             block.add_field("checked", held);
         }
-        let faults = tally
-            .faults
-            .iter()
-            .filter(|(name, _)| summary.has_tested(name))
-            .map(|(name, groups)| (Reverse(groups.values().max().copied().unwrap_or(0)), name));
-        let faults = BTreeSet::from_iter(faults)
-            .into_iter()
-            .map(|(_, name)| visible(name));
-        let faults = list_first(faults, self.detail.limit(FAULTS_MAX));
-        block.add_field(
-            "faults",
-            if tally.faults.is_empty() {
-                "none took effect"
-            } else if faults.is_empty() {
-                "none took effect in a run that passed or failed"
-            } else {
-                &faults
-            },
-        );
-        add_outages(block, &tally.outages, self.detail);
-        // A few writes are acknowledged while even a single server is being killed.
-        if let missed @ 100.. = tally.outages.total().missed_writes {
-            block.add_field(
-                "lag",
-                format!("a node fell up to {} behind", counted(missed, "write")),
-            );
-        }
-        if !summary.undecided.is_empty() {
-            let runs = counted(summary.undecided.len() as u64, "more run");
-            block.add_field(
-                "undecided",
-                format!("{runs}, which neither passed nor failed"),
-            );
+        for (name, text) in self.report.list_facts(self.detail.limit(OUTAGES_MAX)) {
+            block.add_field(name, visible(&text));
         }
         if self.detail == OutputDetail::Full {
             self.outlook
@@ -198,22 +180,24 @@ impl SearchResult<'_> {
         }
     }
 
-    fn add_gaps(&self, block: &mut Block) {
-        let (mut of_runs, max) = (0_usize, self.detail.limit(RUN_GAPS_MAX));
+    fn add_open_gaps(&self, block: &mut Block, gaps: &GapSections<'_>) {
+        // The verdict quotes the gap that decides.
         let is_decided_by_gap = !matches!(
             self.report.class,
             ResultClass::Pass | ResultClass::Interrupted
         );
-        for (index, gap) in self.report.gaps.iter().enumerate() {
-            let is_limited = gap.run.is_some() && !gap.is_required && !gap.kind.is_observation();
-            of_runs += usize::from(is_limited);
-            // The first line has the gap that decides.
-            if !(index == 0 && is_decided_by_gap) && (!is_limited || of_runs <= max) {
-                block.add_gap(gap, self.detail);
-            }
-        }
-        if of_runs > max {
-            block.add_field("gap", format!("{} more in the report", of_runs - max));
+        let mut open = Vec::from_iter(gaps.open.iter().skip(usize::from(is_decided_by_gap)));
+        open.extend(
+            gaps.need_time
+                .iter()
+                .filter(|_| self.detail == OutputDetail::Full),
+        );
+        let max = self.detail.limit(OPEN_GAPS_MAX);
+        open.iter()
+            .take(max)
+            .for_each(|gap| block.add_gap(gap, self.detail));
+        if open.len() > max {
+            block.add_field("gap", format!("{} more in the report", open.len() - max));
         }
     }
 
@@ -238,15 +222,15 @@ impl SearchResult<'_> {
         }
     }
 
-    fn describe_outlook(&self) -> String {
+    fn describe_outlook(&self, gaps: usize) -> String {
         let chance = small_percent(self.outlook.novelty);
-        let has_untried = self.report.gaps.iter().any(|gap| {
-            gap.kind == GapKind::UncoveredPoints || gap.subject.as_deref() == Some(FAULT_LIST)
-        });
-        let verdict = match (self.outlook.novelty >= LEARNING_SHARE_MIN, has_untried) {
-            (true, _) => "would help, so raise `--for`",
-            (false, true) => "may reach the untested faults and points",
-            (false, false) => "would help only against rare races",
+        let verdict = match (self.outlook.novelty >= LEARNING_SHARE_MIN, gaps) {
+            (_, 1..) => format!(
+                "may close {}, so raise `--for`",
+                counted(gaps as u64, "gap")
+            ),
+            (true, 0) => "would help, so raise `--for`".into(),
+            (false, 0) => "would help only against rare races".into(),
         };
         format!("{verdict}: the next run has a {chance} chance of a new behaviour")
     }

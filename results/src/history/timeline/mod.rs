@@ -51,6 +51,8 @@ pub struct Timeline {
     outages: BTreeMap<usize, WriteOutage>,
     /// When the machine stalled, which is no outage of the system.
     stalls: Vec<(Nanos, Nanos)>,
+    /// For each fault during which the leader was replaced, by its position, when that first happened.
+    depositions: BTreeMap<usize, Nanos>,
 }
 
 impl Timeline {
@@ -143,6 +145,11 @@ impl Timeline {
         all.filter(|(fault, _)| fault.to.is_some() && fault.bit == Some(true))
     }
 
+    /// The faults that were still active when the leader was replaced, each with that time.
+    pub fn list_deposing_faults(&self) -> impl Iterator<Item = (&FaultSpan, Nanos)> {
+        (self.depositions.iter()).map(|(at, time)| (&self.faults.spans()[*at], *time))
+    }
+
     fn list_writers(&self, since: Nanos) -> impl Iterator<Item = &NodeId> {
         let recent = self.writes.iter().filter(move |it| *it.1 >= Some(since));
         recent.map(|(node, _)| node)
@@ -164,7 +171,7 @@ impl Timeline {
             *latest = acknowledged.max(*latest);
             if let Some(former) = acknowledged.and_then(|_| self.leaders.observe_write(time, node))
             {
-                self.charge_failover(&former);
+                self.charge_failover(time, &former);
             }
         }
         for at in self.open.iter().filter(|_| acknowledged.is_some()) {
@@ -230,15 +237,18 @@ impl Timeline {
 
     fn observe_claim(&mut self, time: Nanos, event: &LeaderEvent) {
         if let Some(former) = self.leaders.observe_claim(time, event) {
-            self.charge_failover(&former);
+            self.charge_failover(time, &former);
         }
     }
 
     /// Charges it to the latest fault that struck the `former` leader, or else to the latest of all.
-    fn charge_failover(&mut self, former: &str) {
+    fn charge_failover(&mut self, time: Nanos, former: &str) {
         let open = self.open.iter().map(|at| (*at, &self.faults.spans()[*at]));
         let effective = open.filter(|(_, it)| it.to.is_none() || it.bit == Some(true));
-        if let Some((at, _)) = effective.max_by_key(|(_, it)| it.strikes(former)) {
+        if let Some((at, fault)) = effective.max_by_key(|(_, it)| it.strikes(former)) {
+            if fault.to.is_none() {
+                self.depositions.entry(at).or_insert(time);
+            }
             self.outages.entry(at).or_default().has_failover = true;
         }
     }

@@ -49,7 +49,7 @@ impl VariedSettings {
     }
 
     /// The labels of a setting, each with its value.
-    fn choices(&self, name: &str) -> impl Iterator<Item = (&Json, &Json)> {
+    pub fn choices(&self, name: &str) -> impl Iterator<Item = (&Json, &Json)> {
         let values = self.vary.get(name);
         let labels = self.vary_labels.get(name).or(values);
         labels

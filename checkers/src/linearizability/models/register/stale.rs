@@ -282,6 +282,18 @@ impl<'s, 'a> StaleValueCase<'s, 'a> {
                 node = explain::node_suffix(newer.call)
             )
         };
+        // Only the value of a write that was never acknowledged can have been read before its commit.
+        let is_dirty = newer.op.step.written_value().is_none()
+            && (self.only_writer(newer.op.step.value_after())).is_some_and(|it| it.call.is_info());
+        let evidence = match (is_dirty, self.last.op.step) {
+            (false, _) => evidence,
+            (true, RegisterStep::Cas(..)) => {
+                format!("{evidence}: a read saw a write that was later lost")
+            }
+            (true, _) => {
+                format!("{evidence}: a read saw a write that was later lost, or not yet replicated")
+            }
+        };
         match self.last.op.step {
             RegisterStep::Cas(..) => format!(
                 "{cas_succeeded}, so it found {old}, after {evidence}",

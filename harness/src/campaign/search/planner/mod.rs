@@ -64,6 +64,7 @@ use self::sampler::Sampler;
 use self::setting_timeouts::SettingTimeouts;
 use self::space::ScenarioSpace;
 use super::behaviour::BehaviourCoverage;
+use super::settings::MORE_TIME;
 use crate::campaign::scenario::Scenario;
 use crate::run::{find_lease, find_writing_groups};
 use crate::suite::plan::Plan;
@@ -230,7 +231,7 @@ impl<'a> Planner<'a> {
             let text = format!("scenarios that were not tested: {}", missed.join(", "));
             Gap::new(GapKind::Other, text)
                 .with_subject("scenarios")
-                .with_remedy("raise `--for`")
+                .with_remedy(MORE_TIME)
         })
     }
 

@@ -1,7 +1,6 @@
 //! Builds scenarios in which a failure may be more frequent. Trials decide whether it is.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use serde_json::{Value as Json, json};
 use tribunal_nemesis::schedule::{STEPS_MAX, ScheduleStep, StepAction, StepStart};
@@ -9,13 +8,10 @@ use tribunal_results::options::HumanDuration;
 use tribunal_workloads::workload::VariationContext;
 
 use crate::campaign::replay::ReplayCase;
-use crate::campaign::shrink::{start_time, steps_in_roles, without_dangling_steps};
 use crate::record;
 use crate::run::{program, workload_context};
 use crate::suite::plan::{Plan, WorkloadSettings};
 
-/// A scenario lasts up to this much longer than the recorded anomaly took to appear.
-const MARGIN: Duration = Duration::from_secs(3);
 /// Options of workloads that set the share of an operation.
 const SHARES: [(&str, &str); 3] = [
     ("cas_share", "cas"),
@@ -23,41 +19,8 @@ const SHARES: [(&str, &str); 3] = [
     ("renew_share", "renew"),
 ];
 
-const fn with_margin(time: Duration) -> Duration {
-    Duration::from_secs(time.as_secs()).saturating_add(MARGIN)
-}
-
-/// The scenarios that repeat a run up to its anomaly, the most promising first: with the faults that it has
-/// injected, and with those that it has planned.
-pub(super) fn list_recorded(case: &ReplayCase) -> Vec<Plan> {
-    let cut = |mut plan: Plan| {
-        let (end, steps) = (
-            case.found_at().unwrap_or(Duration::MAX),
-            &mut plan.nemesis.schedule,
-        );
-        steps.retain(|step| start_time(step) <= end);
-        *steps = without_dangling_steps(steps);
-        // The run may have lasted longer than its time.
-        let last = steps.iter().map(start_time).max().map(with_margin);
-        plan.time.0 = plan
-            .time
-            .0
-            .max(last.unwrap_or_default())
-            .min(with_margin(end));
-        plan
-    };
-    let mut injected = case.again();
-    injected.nemesis.schedule = steps_in_roles(case).unwrap_or_else(|_| case.executed.clone());
-    match [cut(injected), cut(case.plan.clone())] {
-        [injected, _] if injected.nemesis.schedule.is_empty() => vec![injected],
-        // A planned schedule follows the roles of nodes, which differ from trial to trial.
-        [injected, planned] if planned.nemesis.faults.is_empty() => vec![planned, injected],
-        both => both.into(),
-    }
-}
-
 /// The scenario this many times in a row.
-pub(super) fn repeat(plan: &Plan, times: u32) -> Plan {
+pub(in crate::campaign) fn repeat(plan: &Plan, times: u32) -> Plan {
     let (mut longer, period) = (plan.clone(), plan.time.0);
     longer.time.0 *= times;
     let copy = |round: u32, step: &ScheduleStep| {
@@ -84,7 +47,7 @@ pub(super) fn repeat(plan: &Plan, times: u32) -> Plan {
 }
 
 /// The names of the operations in the anomaly of a run.
-pub(super) fn list_operations(case: &ReplayCase) -> BTreeSet<String> {
+pub(in crate::campaign) fn list_operations(case: &ReplayCase) -> BTreeSet<String> {
     let Ok(journal) = record::history(&case.dir.history()) else {
         return BTreeSet::new();
     };
@@ -95,7 +58,7 @@ pub(super) fn list_operations(case: &ReplayCase) -> BTreeSet<String> {
 
 /// The scenario with its load on few objects, and on these operations. It uses only options that a search
 /// may vary or turn off, and that the `suite` leaves open. `None` if there are none.
-pub(super) fn concentrate(
+pub(in crate::campaign) fn concentrate(
     plan: &Plan,
     suite: &Plan,
     operations: &BTreeSet<String>,

@@ -1,0 +1,146 @@
+//! The test cases of a search: one for each run of the suite, and one for each saved failure. Their names
+//! stay the same, so that a dashboard sees them turn green.
+
+use tribunal_results::report::junit::{JunitCase, render_cases};
+use tribunal_results::report::text::{counted, describe_outages};
+use tribunal_results::run::{RunInfo, quoted, replay};
+use tribunal_results::text::join;
+use tribunal_results::verdict::gap::{Gap, classify};
+use tribunal_results::{ResultClass, RunVerdict, Verdict};
+
+use super::report::SearchReport;
+use super::tally::PlanTally;
+use crate::campaign::fix_verdict::read_run_or_default;
+use crate::campaign::problem::Problem;
+
+impl SearchReport<'_> {
+    pub(crate) fn to_junit(&self) -> anyhow::Result<String> {
+        Ok(render_cases(&self.list_cases())?)
+    }
+
+    pub(crate) fn list_cases(&self) -> Vec<JunitCase> {
+        let plans = self.summary.tally.plans.iter();
+        let mut cases = Vec::from_iter(plans.map(|(name, tally)| self.describe_plan(name, tally)));
+        for saved in &self.summary.saved_failures {
+            let (info, verdict) = saved.to_result(self.suite);
+            let name = saved.name();
+            cases.push(JunitCase {
+                name,
+                ..JunitCase::of_run(&info, &verdict)
+            });
+        }
+        // Until the suite is read, its runs are unknown.
+        if cases.iter().all(|it| it.verdict.class != self.class) && self.class != ResultClass::Pass
+        {
+            cases.push(self.describe_plan("search", &PlanTally::default()));
+        }
+        cases
+    }
+
+    /// The problems that no saved failure has shown.
+    pub(crate) fn list_new_problems(&self) -> impl Iterator<Item = &Problem> {
+        let saved = &self.summary.saved_failures;
+        let problems = self.summary.problems.0.iter();
+        problems.filter(|problem| {
+            saved
+                .iter()
+                .all(|it| Some(&it.file) != problem.saved_as.as_ref())
+        })
+    }
+
+    /// The result of a plan without a violation. It fails with the search, unless another plan is to blame.
+    fn judge_plan(&self, name: &str, gaps: &[Gap]) -> (ResultClass, Option<String>) {
+        let judge = |gaps: &[Gap]| {
+            classify([], gaps)
+                .1
+                .map(|gap| (classify([], gaps).0, gap.to_string()))
+        };
+        let mut others = self.summary.tally.plans.keys().filter(|it| *it != name);
+        let is_other_failing = others.any(|it| {
+            self.summary
+                .gaps_of_plan(it)
+                .is_some_and(|it| judge(&it).is_some())
+        });
+        let is_saved_failing = self
+            .summary
+            .saved_failures
+            .iter()
+            .any(|it| it.class() == self.class);
+        match (self.class, judge(gaps)) {
+            (ResultClass::Pass | ResultClass::Violation, _) => (ResultClass::Pass, None),
+            (ResultClass::Interrupted | ResultClass::HarnessError, _) => {
+                (self.class, Some(self.reason.clone()))
+            }
+            (_, Some((class, claim))) => (class, Some(claim)),
+            (_, None) if is_other_failing || is_saved_failing => (ResultClass::Pass, None),
+            (class, None) => (class, Some(self.reason.clone())),
+        }
+    }
+
+    fn describe_plan(&self, name: &str, tally: &PlanTally) -> JunitCase {
+        let problems = Vec::from_iter(self.list_new_problems().filter(|it| it.plan == name));
+        let (mut info, mut verdict) =
+            read_run_or_default(problems.first().and_then(|it| it.runs.first()));
+        let gaps = self.summary.gaps_of_plan(name);
+        let gaps = gaps.unwrap_or_else(|| self.gaps.clone());
+        let (class, claim) = match &problems[..] {
+            [] => self.judge_plan(name, &gaps),
+            _ => (
+                ResultClass::Violation,
+                Some(join(
+                    problems
+                        .iter()
+                        .map(|it| format!("{} ({})", it.example, it.describe_needs())),
+                    "\n",
+                )),
+            ),
+        };
+        let runs = counted(tally.runs, "run");
+        let claim = claim.unwrap_or_else(|| format!("no violation in {runs}"));
+        let is_unproven = tally.runs == 0 || gaps.iter().any(|it| it.is_required);
+        let skipped = (class == ResultClass::Pass && is_unproven)
+            .then(|| "the search ended before it had tested this run".to_owned());
+        verdict
+            .verdicts
+            .push(Verdict::valid("search", "").with_gaps(gaps));
+        verdict.signatures = problems
+            .iter()
+            .flat_map(|it| it.signatures.clone())
+            .collect();
+        (verdict.class, verdict.reason, verdict.claim) = (class, class.name().into(), claim);
+        self.set_totals((&mut info, &mut verdict), name, tally);
+        if !problems.is_empty() {
+            info.reproduce = replay(&info.directory);
+        }
+        let mut facts = vec![("runs", tally.runs.to_string())];
+        facts.extend(describe_outages(&tally.outages, usize::MAX));
+        JunitCase {
+            name: name.to_owned(),
+            info,
+            verdict,
+            skipped,
+            facts,
+        }
+    }
+
+    fn set_totals(
+        &self,
+        (info, verdict): (&mut RunInfo, &mut RunVerdict),
+        name: &str,
+        tally: &PlanTally,
+    ) {
+        (info.plan, info.suite, info.workload) = (name.into(), self.suite.into(), "search".into());
+        (info.target, info.profile) = (tally.target.clone(), None);
+        info.seed = self.summary.seed.unwrap_or_default();
+        info.faults = tally.faults.keys().cloned().collect();
+        info.phases = vec![("search".into(), tally.duration_ms as f64)];
+        info.reproduce = format!(
+            "tribunal search {} --only {}",
+            quoted(self.suite),
+            quoted(name)
+        );
+        verdict.evidence = Default::default();
+        (verdict.evidence.total, verdict.evidence.faults_bitten) =
+            (tally.operations, tally.faults.clone());
+    }
+}

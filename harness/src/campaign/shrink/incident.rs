@@ -1,0 +1,79 @@
+//! Starts from the anomaly: the faults that struck a leader around its calls, aimed at that role.
+
+use std::time::Duration;
+
+use tribunal_nemesis::profile::FaultScope;
+use tribunal_nemesis::schedule::{
+    EventRole, FaultPlan, ScheduleStep, StepEvent, SystemState, Victims,
+};
+use tribunal_results::history::endpoint::group_name;
+use tribunal_results::history::fault_type::FaultEffect;
+use tribunal_results::history::timeline::Timeline;
+use tribunal_results::{FaultSpan, Nanos};
+
+use super::focus;
+use super::race::Candidate;
+use crate::campaign::replay::ReplayCase;
+use crate::record;
+use crate::suite::plan::Plan;
+use crate::suite::reactions::{SERVICE, aim_at_server, in_millis, step};
+
+/// How many failovers before the end of the anomaly are suspected.
+const SUSPECTS_MAX: usize = 2;
+/// A trial repeats its failover for about this long. It ends at its first anomaly.
+const TRIAL_TIME: Duration = Duration::from_secs(12);
+
+/// Plans that only repeat a failover which came just before the anomaly: with the load on few objects, and
+/// as it was.
+pub(super) fn list_candidates(case: &ReplayCase) -> anyhow::Result<Vec<Candidate>> {
+    let timeline = Timeline::of(&record::history(&case.dir.history())?.history);
+    let end = case.first_anomaly().map_or(0, |it| it.span.1);
+    let mut deposing = Vec::from_iter(timeline.list_deposing_faults().filter(|it| it.1 <= end));
+    deposing.reverse();
+    deposing.dedup_by_key(|it| &it.0.fault);
+    let (mut candidates, operations) = (Vec::new(), focus::list_operations(case));
+    for (fault, failover) in deposing.into_iter().take(SUSPECTS_MAX) {
+        let Some(plan) = repeat_failover(case, fault, failover - fault.from) else {
+            continue;
+        };
+        let label = format!("only {} of the leader, repeated", fault.fault);
+        let mut open = plan.clone();
+        let drawn = plan.workload.drawn_options();
+        open.workload
+            .reset_options(&Vec::from_iter(drawn.keys().map(String::as_str)));
+        let focused = focus::concentrate(&plan, &open, &operations);
+        candidates.extend(focused.map(|it| Candidate::new(format!("{label}, on few objects"), it)));
+        candidates.push(Candidate::new(label, plan));
+    }
+    Ok(candidates)
+}
+
+/// `None` if the fault has options that only its recorded injection knows.
+fn repeat_failover(case: &ReplayCase, fault: &FaultSpan, wait: Nanos) -> Option<Plan> {
+    let planned = case.plan.nemesis.schedule.get(fault.id as usize);
+    let is_plain = [FaultEffect::CutsLinks, FaultEffect::KeepsNodesDown]
+        .iter()
+        .any(|it| fault.fault_type().has(*it));
+    let entry = (planned.and_then(ScheduleStep::drawn_fault))
+        .or_else(|| is_plain.then(|| FaultPlan::from_auto(&fault.fault)))?;
+    let scope = tribunal_nemesis::find(&entry.fault)?.profile().scope;
+    let can_aim = matches!(
+        scope,
+        FaultScope::Nodes | FaultScope::Cut | FaultScope::Links | FaultScope::Disks
+    ) && entry.aimed_at(&Victims::Any).victims() == Victims::Any;
+    let mut entry = can_aim.then_some(aim_at_server(&entry, group_name(fault.nodes.first()?)))?;
+    let wait = Duration::from_nanos(wait);
+    let within = Some(in_millis(4 * wait + SERVICE));
+    entry.set_event(
+        EventRole::Until,
+        &StepEvent::reaching(SystemState::FailsOver, within),
+    );
+    let hold = Duration::from_nanos(fault.end().saturating_sub(fault.from))
+        .saturating_sub(wait)
+        .clamp(SERVICE / 2, SERVICE);
+    let mut plan = case.again();
+    plan.nemesis.schedule = vec![step(entry, SERVICE / 4, hold)];
+    plan.time = in_millis(SERVICE / 2 + hold);
+    let times = TRIAL_TIME.div_duration_f64(plan.time.0 + wait) as u32;
+    Some(focus::repeat(&plan, times.max(1)))
+}
