@@ -25,6 +25,7 @@ SYSTEMS = ROOT / "harness/benches/systems"
 HASHICORP = ROOT / "harness/findings/hashicorp-raft"
 SYSTEM_NAMES = sorted([HASHICORP.name, *(path.parent.name for path in SYSTEMS.glob("*/bugs"))])
 INTERRUPTED = 130
+CORRECT_VERSIONS = ("none", "leases")
 
 
 class Result(NamedTuple):
@@ -61,8 +62,9 @@ def prepare(systems: set[str], scratch: Path) -> None:
     os.environ["PYTHONDONTWRITEBYTECODE"] = "1"
     if "shop" in systems:
         subprocess.run(["npm", "install", "--loglevel=error"], cwd=scratch / "shop", stdout=subprocess.DEVNULL, check=True)
-    if "etcd-raft" in systems:
-        subprocess.run([scratch / "etcd-raft/build.sh"], check=True)
+    for script in scratch.glob("*/build.sh"):
+        if script.parent.name in systems:
+            subprocess.run([script], check=True)
     if HASHICORP.name in systems and not shutil.which("hashicorp-raft-kv"):
         subprocess.run([HASHICORP / "build.sh", scratch], check=True)
         os.environ["PATH"] += f":{scratch}"
@@ -119,18 +121,18 @@ def try_gate(tribunal: str, system: str, bug: str, scratch: Path, is_too_rare: b
 
 
 def is_error(bug: str, result: Result) -> bool:
-    return result.code not in ((0,) if bug == "none" else (0, 1))
+    return result.code not in ((0,) if bug in CORRECT_VERSIONS else (0, 1))
 
 
 def describe(bug: str, result: Result, out: Path) -> str:
     after = f"after {result.seconds:.0f} s"
     if result.code == 0:
-        return f"{'passed' if bug == 'none' else 'missed'} {after}"
+        return f"{'passed' if bug in CORRECT_VERSIONS else 'missed'} {after}"
     if result.code == 1:
         problems = [it for report in out.glob("search-*.json") for it in json.loads(report.read_text())["problems"]]
         anomalies = sorted({symptom["anomaly"] for problem in problems for symptom in problem["symptoms"]})
         example = problems[0]["example"].partition("\n")[0][:160] if problems else "no report"
-        return f"{'UNEXPECTED VIOLATION' if bug == 'none' else 'found'} {after}: {', '.join(anomalies)} ({example})"
+        return f"{'UNEXPECTED VIOLATION' if bug in CORRECT_VERSIONS else 'found'} {after}: {', '.join(anomalies)} ({example})"
     output = (out / "output.txt").read_text(errors="replace")
     # The path of the report, a hint or an excerpt of the suite may follow the reason.
     lines = re.findall(r"^(?:error|[A-Z]{4,})\b.*", output, re.M) or output.strip().splitlines() or ["no output"]
@@ -141,7 +143,8 @@ def print_summary(table: dict[tuple[str, str], list[Result]]) -> None:
     print(f"\n{'system':<16}{'bug':<32}{'result':<18}median of the finds")
     for (system, bug), results in table.items():
         times = [result.seconds for result in results if result.code == 1]
-        count = f"passed {sum(result.code == 0 for result in results)}" if bug == "none" else f"found {len(times)}"
+        passes = sum(result.code == 0 for result in results)
+        count = f"passed {passes}" if bug in CORRECT_VERSIONS else f"found {len(times)}"
         median = f"{statistics.median(times):.0f} s" if times else "-"
         errors = sum(is_error(bug, result) for result in results)
         print(f"{system:<16}{bug:<32}{f'{count} of {len(results)}':<18}{median}" + (f"   errors: {errors}" if errors else ""))
