@@ -6,7 +6,7 @@ use tribunal_checkers::run::recovery::RecoveryPolicy;
 use tribunal_checkers::{Budget, find};
 use tribunal_results::{
     EventBody, FaultEvent, FaultPhase, History, HistoryEvent, MachineStall, NodeLog, Process,
-    RunRecord,
+    RunRecord, Verdict,
 };
 
 const SECOND: u64 = 1_000_000_000;
@@ -35,8 +35,7 @@ fn fault(from: u64, to: u64) -> [(u64, EventBody); 2] {
     })
 }
 
-/// Returns the first anomaly, the reason for an unknown verdict, `caveat` or `valid`.
-fn judge(checker: &str, events: &[(u64, EventBody)], rounds: &[Json]) -> String {
+fn check(checker: &str, events: &[(u64, EventBody)], rounds: &[Json], limit: u64) -> Verdict {
     let events = (0..).zip(events).map(|(index, (time, body))| HistoryEvent {
         index,
         time: *time,
@@ -51,10 +50,15 @@ fn judge(checker: &str, events: &[(u64, EventBody)], rounds: &[Json]) -> String 
             lines,
             ..NodeLog::default()
         }],
-        recovery: Some(LIMIT),
+        recovery: Some(limit),
         ..RunRecord::default()
     };
-    let verdict = find(checker).unwrap().check(&record, Budget::default());
+    find(checker).unwrap().check(&record, Budget::default())
+}
+
+/// Returns the first anomaly, the reason for an unknown verdict, `caveat` or `valid`.
+fn judge(checker: &str, events: &[(u64, EventBody)], rounds: &[Json]) -> String {
+    let verdict = check(checker, events, rounds, LIMIT);
     match (verdict.anomalies.first(), verdict.unknown) {
         (Some(anomaly), _) => anomaly.name.clone(),
         (_, Some(reason)) => reason.code,
@@ -84,6 +88,31 @@ fn only_a_replica_that_stands_still_behind_another_is_stuck() {
             "{samples:?}"
         );
     }
+}
+
+#[test]
+fn a_long_standstill_within_a_generous_limit_is_a_hazard() {
+    for (until, expected) in [(5, None), (25, Some("a replica stood still for 24"))] {
+        let rounds = [(1, 5, 2), (until, 9, 2), (30, 9, 9)];
+        let rounds = rounds.each_ref().map(positions);
+        let verdict = check("replica-progress", &[], &rounds, 75 * SECOND);
+        assert_eq!(verdict.anomalies, []);
+        let gaps = verdict.gaps();
+        assert_eq!(gaps.first().map(|it| &it.text[..28]), expected);
+    }
+}
+
+#[test]
+fn a_standstill_is_suspected_until_its_deadline() {
+    let mut prober = Prober::new(RecoveryPolicy::new(LIMIT), ProbeOptions::default());
+    for sample in [(1, 5, 2), (3, 9, 2)] {
+        prober.observe_replicas(&serde_json::from_value(positions(&sample)).unwrap());
+    }
+    let suspicion = prober.find_suspicion(4 * SECOND).unwrap();
+    assert_eq!(suspicion.symptom, "n2 has stood still at position 2");
+    assert_eq!([suspicion.lasted, suspicion.left], [3 * SECOND, 7 * SECOND]);
+    prober.observe_replicas(&serde_json::from_value(positions(&(5, 9, 9))).unwrap());
+    assert_eq!(prober.find_suspicion(6 * SECOND), None);
 }
 
 #[test]

@@ -375,3 +375,30 @@ async fn one_failed_audit_rules_out_a_fix() {
         assert_eq!(verdict.status, expected);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_partition_of_the_leader_counts_only_with_a_failover_and_then_waits_for_one() {
+    let (mut failure, ..) = save(1.0, 600, 0).await;
+    let steps = json!([{ "at": "1s", "hold": "1s", "type": "partition", "shape": "primaries" }]);
+    failure.schedule = serde_json::from_value(steps).unwrap();
+    let mut plan = Plan::default();
+    plan.nemesis.schedule = failure.schedule.clone();
+    // An older file does not record what its faults achieved.
+    for achieved in [None, Some([achievements::Achievement::Failover].into())] {
+        failure.measured.achieved = achieved;
+        let folder = tempfile::tempdir().unwrap();
+        let executor = FakeExecutor::new(|_, _| (1, trial_in(folder.path(), Pass, 1)));
+        let file = (Path::new("a"), &failure);
+        let (verdict, _) = verify_fix(file, plan.clone(), executor.engine(1)).await;
+        assert_eq!(verdict.status, FixStatus::Undecided);
+        assert!(verdict.explanation.contains("in vain"), "{verdict:?}");
+        let requests = executor.requests.take();
+        let waits = requests
+            .iter()
+            .map(|it| it.plan.as_ref().unwrap().nemesis.schedule[0].has_until());
+        assert_eq!(Vec::from_iter(waits), [false, true]);
+    }
+    failure.measured.achieved = Some([].into());
+    let (verdict, _) = verify(&failure, |_| (1, Pass, 1)).await;
+    assert_eq!(verdict.status, FixStatus::Fixed);
+}

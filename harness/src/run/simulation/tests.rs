@@ -125,6 +125,21 @@ fn a_struck_holder_of_a_correct_read_write_lock_gets_a_successor() {
     }
 }
 
+#[test]
+fn a_cluster_that_never_serves_without_its_leader_is_a_hazard() {
+    for (election, is_hazard) in [(1_500, false), (1_000_000, true)] {
+        let case = Case {
+            election,
+            has_faults: true,
+            join: None,
+            ..Case::draw_cluster_with_action()
+        };
+        let gaps = Simulation::new(case).run_suite().verdict.gaps();
+        let is_found = (gaps.iter()).any(|it| it.text.contains("may need all of its nodes"));
+        assert_eq!(is_found, is_hazard, "{gaps:?}");
+    }
+}
+
 /// With one client at each node, those at the deposed leader are stuck in writes.
 #[test]
 fn extra_clients_find_a_deposed_leader_that_answers_reads() {
