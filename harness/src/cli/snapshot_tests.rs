@@ -87,13 +87,16 @@ fn search() {
 }
 
 #[test]
-fn a_fault_of_only_undecided_runs_is_listed_once_as_untested() {
+fn a_fault_of_only_undecided_runs_counts_as_untested() {
     let mut summary: Json = read("search");
     summary["tally"]["faults"]["lose-unsynced"] = json!({ "nodes": 3 });
     summary["gaps"]["kv"]["of_runs"]["faults"]["lose-unsynced"] = 0.into();
     let text = render_search(summary);
     assert!(text.contains("faults     slow-cpu, pause\n"), "{text}");
-    assert_eq!(text.matches("lose-unsynced").count(), 1, "{text}");
+    assert!(
+        text.contains("2 of 3 kinds") && text.contains("may close 1 gap"),
+        "{text}"
+    );
 }
 
 #[test]

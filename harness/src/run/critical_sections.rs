@@ -261,6 +261,17 @@ impl CriticalSections {
         state.inside.keys().any(|(owner, _)| *owner == process)
     }
 
+    /// Whether a hold would stay behind if another process made this call. The workload has already left
+    /// the permits of other semaphores behind.
+    pub(super) fn is_tied_to(&self, process: u64, operation: &Operation) -> bool {
+        match operation.kind() {
+            OperationKind::AcquirePermits => {
+                (lock(&self.state).inside).contains_key(&(process, lock_name(operation)))
+            }
+            _ => self.is_inside(process),
+        }
+    }
+
     /// Called when an operation is invoked. A client leaves the section when it invokes its release.
     pub fn invoked(&self, process: u64, operation: &Operation) {
         if is_release(operation) {

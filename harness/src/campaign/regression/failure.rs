@@ -126,7 +126,7 @@ pub(crate) struct SavedFailure {
     /// The random faults, if no schedule repeats the failure.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     nemesis: Option<NemesisPlan>,
-    schedule: Vec<ScheduleStep>,
+    pub(super) schedule: Vec<ScheduleStep>,
     /// The random faults that replace the aimed steps if their points no longer occur.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) fallback: Vec<FaultPlan>,

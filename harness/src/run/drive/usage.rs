@@ -274,7 +274,7 @@ impl ClientDriver {
         }
         // A broken client cannot release its locks, so it is replaced although it has some.
         worker.client_change = worker.find_replacement(&prober);
-        let is_due = !self.sections.is_inside(self.threads.process(thread))
+        let is_due = !(self.sections).is_tied_to(self.threads.process(thread), operation)
             && self.is_under_load
             && self.retries.current.is_none()
             && now >= self.retries.next_at;

@@ -10,6 +10,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tribunal_results::history::fault_type::FaultEffect;
 use tribunal_results::verdict::EvidenceFloor;
 use tribunal_results::{EventBody, FaultPhase, History, HistoryEvent, Nanos};
 
@@ -55,8 +56,10 @@ pub(super) struct EvidenceTracker {
     stalled: Nanos,
     /// Decided at the planned end.
     is_starved: Option<bool>,
-    /// The longest wait of a fault. Leases must not use up the time of the other kinds of fault.
+    /// The longest wait of a fault. Leases and changes of members must not use up the time of the other
+    /// kinds of fault.
     longest_wait: Duration,
+    change_began: Option<Nanos>,
     refunded_waits: u32,
 }
 
@@ -75,6 +78,9 @@ impl EvidenceTracker {
             && plan.expect.is_empty()
             && plan.nemesis.schedule.is_empty()
             && !plan.nemesis.has_auto_faults();
+        let has_waits = plan.takes_locks()
+            || (plan.nemesis.faults.iter())
+                .any(|it| it.fault_type().has(FaultEffect::ChangesVoters));
         let make_up_time = plan.time.0.min(plan.recovery.0).saturating_mul(3);
         Self {
             floor: plan.evidence.clone(),
@@ -97,7 +103,8 @@ impl EvidenceTracker {
             stalled: 0,
             is_starved: None,
             longest_wait: Duration::ZERO,
-            refunded_waits: u32::from(plan.takes_locks())
+            change_began: None,
+            refunded_waits: u32::from(has_waits)
                 * plan.nemesis.faults.len().min(REFUNDED_WAITS_MAX) as u32,
         }
     }
@@ -110,6 +117,14 @@ impl EvidenceTracker {
                 index: self.calls.len() as u64,
                 ..event.clone()
             });
+        }
+        if let EventBody::Fault(fault) = &event.body
+            && fault.fault_type().has(FaultEffect::ChangesVoters)
+        {
+            let began = *self.change_began.get_or_insert(event.time);
+            self.observe_wait(Duration::from_nanos(event.time - began));
+            self.change_began
+                .take_if(|_| fault.phase == FaultPhase::Healed);
         }
         let (tries, is_success) = match &event.body {
             EventBody::Complete(operation, outcome)

@@ -174,7 +174,7 @@ impl SimulatedRun {
         Expectation::Violation(match self.case.service {
             Service::Register => &["stale-read", "not-linearizable"],
             Service::Counter => &["out-of-bounds"],
-            Service::Set => &["lost-element"],
+            Service::Set => &["lost-element", "stale-element"],
             _ => return Expectation::NoPass,
         })
     }

@@ -99,6 +99,29 @@ fn a_sample_of_defects_of_clients_is_found() {
     assert_results(&cases.map(|(seed, name)| (seed, ResultClass::Violation, name)));
 }
 
+#[test]
+fn a_broken_client_of_a_semaphore_is_tried_until_its_deadline() {
+    assert_results(&[(1_300_615, ResultClass::Violation, "stuck-client")]);
+}
+
+#[test]
+fn a_sample_of_defects_that_need_an_operator_is_found() {
+    assert_results(&[
+        (2_700_012, ResultClass::Insufficient, "snapshot"),
+        (
+            2_700_064,
+            ResultClass::Insufficient,
+            "add n4: internal error",
+        ),
+        (2_701_920, ResultClass::Violation, "stale-element"),
+    ]);
+}
+
+#[test]
+fn a_slow_change_of_members_leaves_time_for_the_other_faults() {
+    assert_results(&[(2_700_252, ResultClass::Pass, "nothing wrong")]);
+}
+
 /// Between them, their clients support each use.
 #[test]
 fn a_sample_of_correct_clients_passes() {

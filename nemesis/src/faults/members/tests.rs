@@ -105,7 +105,8 @@ async fn a_change_that_is_not_confirmed_in_time_is_abandoned_with_its_last_error
         let injection = resolve_fault("remove-node", &json!({ "nodes": ["n2"] }), &context);
         *fake.members_answer.lock().unwrap() = Some(answer);
         let proof = expect_installed(&injection, &context).await;
-        let error = format!("the membership change took longer than 10s: remove n2: {ending}");
+        let error =
+            format!("the membership change took longer than 10s (`recovery`): remove n2: {ending}");
         assert_eq!(
             (&proof["incomplete"], &proof["abandoned"]),
             (&json!(error), &json!(true))

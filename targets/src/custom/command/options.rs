@@ -712,6 +712,8 @@ mod tests {
                     && (!changes || may_change)
                     || option == "version" && variable == "{{version}}";
                 for value in placements(option, variable) {
+                    // The name of a file stays the same.
+                    let expected = expected && !(changes && value.get(variable).is_some());
                     let checked = check(options_with(option, value.clone()));
                     assert_eq!(checked.is_ok(), expected, "{variable} in {option}: {value}");
                     let path = checked.err().map(|error| error.path).unwrap_or_default();

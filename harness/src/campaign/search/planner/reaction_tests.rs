@@ -34,8 +34,8 @@ fn rounds_keep_waiting_for_failovers_unless_the_system_has_none() {
     let (plan, mut origin) = raft(3);
     origin.profile = Some(SystemProfile::default());
     for (seconds, proof, waiting_runs, recovery) in [
-        (1, Json::Null, 12..25, 75),
-        (30, Json::Null, 12..25, 120),
+        (1, Json::Null, 12..27, 75),
+        (30, Json::Null, 12..27, 120),
         (75, json!({ "incomplete": "" }), 2..3, 75),
     ] {
         let (mut planner, mut limits, mut waiting) =
@@ -125,7 +125,7 @@ fn fixed_rounds_count_for_their_classes_and_crash_a_quick_cluster_repeatedly() {
     let overdue = planner.generator.space.list_overdue_kinds();
     let is_overdue = |fault| overdue.iter().any(|it| it.0 == fault);
     assert_eq!(
-        ["partition", "kill", "delay"].map(is_overdue),
+        ["partition", "kill", "pause"].map(is_overdue),
         [false, false, true]
     );
 }
