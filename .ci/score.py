@@ -11,7 +11,8 @@ Each harness/findings/*/published.toml lists bugs:
     issue = "louischatriot/nedb#92"
     symptom = "a crash during recovery empties the database"
     suite = "nedb-recovery.yaml"     # beside this file
-    arguments = ["--only", "set"]    # optional, for `tribunal run`
+    arguments = ["--only", "set"]    # optional, for `tribunal`
+    search = true                    # optional: a trial is a search of 2 minutes, instead of a run
     aimed = false                    # whether the suite was written for this bug
     shows = "lost-element"           # a regular expression for "ANOMALY: SENTENCE FACTS"
     unscored = "REASON"              # optional: why it does not count, as when `fixed` is only a control
@@ -83,11 +84,14 @@ def run_trial(command: list[str], environment: dict[str, str], shows: str) -> Tr
         process = subprocess.run([*command, "--out", out], env=environment, capture_output=True, text=True)
         seconds = time.monotonic() - started
         runs = [json.loads(path.read_text()) for path in Path(out).glob("**/verdict.json")]
-    if not runs:
+    # A search deletes the runs that pass.
+    search_result = {0: "pass", 1: "violation", 2: "inconclusive", 3: "insufficient"}.get(process.returncode)
+    results = [search_result] if command[1] == "search" and search_result else [run["class"] for run in runs]
+    if not results:
         raise RuntimeError(f"{' '.join(command)} left no verdict:\n{process.stderr}")
     anomalies = [anomaly for run in runs for verdict in run["verdicts"] for anomaly in verdict.get("anomalies", [])]
     texts = [f"{it['name']}: {it['sentence']} {' '.join(it.get('facts', []))}" for it in anomalies]
-    result = min((run["class"] for run in runs), key=lambda name: (name == "pass", name == "violation"))
+    result = min(results, key=lambda name: (name == "pass", name == "violation"))
     return Trial(any(re.search(shows, text, re.DOTALL) for text in texts), result, {it["name"] for it in anomalies}, seconds)
 
 
@@ -108,7 +112,8 @@ def measure(bug: Bug, options: argparse.Namespace) -> Measurement:
     trials: dict[str, list[Trial]] = {}
     for name in ("buggy", "fixed"):
         environment = install(bug[name], options.keep)
-        command = [options.tribunal, "run", str(suite), *bug.get("arguments", []), *bug[name].get("arguments", [])]
+        action = ["search", "--for", "2m", "--no-shrink"] if bug.get("search") else ["run"]
+        command = [options.tribunal, *action, str(suite), *bug.get("arguments", []), *bug[name].get("arguments", [])]
         seeds = range(1, options.trials + 1)
         trials[name] = [run_trial([*command, "--seed", str(seed)], environment, bug["shows"]) for seed in seeds]
     times = [trial.seconds for trial in trials["buggy"] if trial.shows_bug]

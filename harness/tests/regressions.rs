@@ -70,13 +70,13 @@ runs:
     }
 
     /// Returns the path of the failure within the project.
-    fn find_and_save(&self, shrink_time: &str) -> PathBuf {
+    fn find_and_save(&self) -> PathBuf {
         let suite = self.root.join("suite.yaml");
         self.run
             .assert_run(suite.to_str().unwrap(), &[], exit(1, &[]));
         let options = [
             "--within",
-            shrink_time,
+            "60s",
             "--trials",
             "1",
             "--confirm",
@@ -120,7 +120,7 @@ runs:
 #[ignore = "slow"]
 fn a_saved_failure_has_no_path_or_secret_and_tests_another_checkout() {
     let mut project = Project::new("none", "drops");
-    let file = project.find_and_save("60s");
+    let file = project.find_and_save();
     let text = fs::read_to_string(project.root.join(&file)).unwrap();
     for private in [SECRET, "server.py", project.run.folder().to_str().unwrap()] {
         assert!(!text.contains(private), "{text}");
@@ -196,7 +196,7 @@ fn only_effective_trials_without_any_violation_show_a_fix() {
 #[ignore = "slow"]
 fn a_saved_failure_requires_its_assertion_and_is_fixed_when_that_holds() {
     let project = Project::new("none", "asserts-false");
-    let file = project.find_and_save("1s");
+    let file = project.find_and_save();
     let text = fs::read_to_string(project.root.join(&file)).unwrap();
     let saved: Json = serde_yaml::from_str(&text).unwrap();
     assert_eq!(saved["measured"]["assertions"][0], "sets are sorted");
@@ -224,10 +224,10 @@ fn merged_shards_have_one_test_case_for_a_saved_failure() {
     assert_output(&tribunal(&merge), 1, &[]);
     let xml = fs::read_to_string(junit).unwrap();
     let names = xml.split("<testcase name=\"").skip(1);
-    let names = Vec::from_iter(names.map(|case| case.split('@').next().unwrap()));
+    let names = Vec::from_iter(names.map(|case| case.split(['@', '"']).next().unwrap()));
     assert_eq!(
         names,
-        ["lost.failure.yaml", "search 1/2", "incomplete"],
+        ["lost.failure.yaml", "sets", "search 1/2", "incomplete"],
         "{xml}"
     );
     let summary = fs::read_to_string(project.run.latest("suite").join("summary.md")).unwrap();

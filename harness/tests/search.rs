@@ -56,6 +56,16 @@ fn a_search_says_what_it_covered_and_leaves_only_its_reports() {
         report["runs"]["total"],
         report["run_list"].as_array().unwrap().len()
     );
+    let xml = std::fs::read_to_string(Path::new(&run.out()).join(&reports[3])).unwrap();
+    let runs = format!(r#""right.runs" value="{}""#, report["runs"]["total"]);
+    assert!(
+        xml.contains(r#"<testcase name="right""#) && xml.contains(&runs),
+        "{xml}"
+    );
+    assert!(
+        !xml.contains(r#"value="0 ok"#) && !xml.contains("concurrency 0"),
+        "{xml}"
+    );
     let mut examples = report["gaps"]
         .as_array()
         .unwrap()

@@ -372,7 +372,7 @@ fn a_saved_failure_identifies_its_settings_without_secrets_or_paths() {
     );
     drop(project);
     suite["runs"][0]["target"]["options"]["drawn"] = json!({});
-    for (words, code, part) in [(2, 1, "STILL FAILS"), (1, 64, "no longer lists word")] {
+    for (words, code, part) in [(2, 1, "STILL FAILS"), (1, 3, "no longer lists word")] {
         suite["runs"][0]["target"]["options"]["vary"]["word"]
             .as_array_mut()
             .unwrap()

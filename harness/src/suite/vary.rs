@@ -84,7 +84,7 @@ fn number_duplicates(masked: &[Json]) -> Vec<Json> {
     masked.iter().map(label).collect()
 }
 
-/// A saved label that the target no longer has, and that cannot serve as a value by itself.
+/// A saved label that the target no longer has.
 pub(crate) fn find_unknown_label<'a>(
     options: &Json,
     saved: &'a Map<String, Json>,

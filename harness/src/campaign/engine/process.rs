@@ -74,10 +74,12 @@ impl TrialExecutor for ProcessExecutor {
         request: TrialRequest,
         stop: watch::Receiver<bool>,
     ) -> Pin<Box<dyn Future<Output = Execution> + Send>> {
-        let prepared = self.prepare(request);
+        let (prepared, mark) = (self.prepare(request), self.guard.mark());
         Box::pin(async move {
             match prepared {
-                Ok((folder, arguments)) => (run_tribunal(arguments, stop).await, Some(folder)),
+                Ok((folder, arguments)) => {
+                    (run_tribunal(arguments, mark, stop).await, Some(folder))
+                }
                 Err(error) => (Err(format!("{error:#}")), None),
             }
         })
@@ -90,15 +92,21 @@ pub(crate) fn write_plan(file: &Path, plan: &Plan) -> anyhow::Result<()> {
     std::fs::write(file, yaml).with_context(|| format!("cannot write {}", file.display()))
 }
 
-/// The kernel kills the child if the future is dropped, or the calling thread ends.
-async fn run_tribunal(arguments: Vec<OsString>, mut stop: watch::Receiver<bool>) -> TrialResult {
+/// The kernel kills the child if the future is dropped, or the calling thread ends. The guard waits for
+/// the child with this `mark`, which could otherwise create its folder again.
+async fn run_tribunal(
+    arguments: Vec<OsString>,
+    mark: (String, String),
+    mut stop: watch::Receiver<bool>,
+) -> TrialResult {
     let program = std::env::current_exe();
     let program = program.map_err(|e| format!("cannot find the path of this executable: {e}"))?;
     let mut command = Command::new(program);
     command
         .arg("run")
         .args(arguments)
-        .envs(secrets::defined_variables());
+        .envs(secrets::defined_variables())
+        .envs([mark]);
     command.stdin(Stdio::null()).stdout(Stdio::piped());
     // In its own process group, the child does not receive the terminal's Ctrl-C.
     command.stderr(Stdio::piped()).process_group(0);

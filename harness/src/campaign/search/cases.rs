@@ -139,8 +139,6 @@ impl SearchReport<'_> {
             quoted(self.suite),
             quoted(name)
         );
-        verdict.evidence = Default::default();
-        (verdict.evidence.total, verdict.evidence.faults_bitten) =
-            (tally.operations, tally.faults.clone());
+        verdict.evidence = tally.to_evidence();
     }
 }

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use tribunal_results::run::RunInfo;
-use tribunal_results::verdict::OutcomeCounts;
 use tribunal_results::verdict::outages::Outages;
+use tribunal_results::verdict::{Evidence, OutcomeCounts};
 use tribunal_results::{FaultPhase, History, RunVerdict, Validity};
 use tribunal_targets::custom::command::groups::group_of;
 
@@ -40,12 +40,31 @@ pub(crate) struct PlanTally {
     pub(super) runs: u64,
     pub(super) duration_ms: u64,
     pub(super) operations: OutcomeCounts,
+    /// How many of them overlapped a fault, and how many answers showed another client's effect.
+    pub(super) overlapping: u64,
+    pub(super) cross_observations: u64,
+    pub(super) concurrency_peak: u64,
     /// How often each fault took effect.
     pub(super) faults: BTreeMap<String, u64>,
     pub(super) outages: Outages,
 }
 
+const fn count_calls(counts: OutcomeCounts) -> u64 {
+    counts.ok + counts.fail + counts.info
+}
+
 impl PlanTally {
+    pub(super) fn to_evidence(&self) -> Evidence {
+        Evidence {
+            total: self.operations,
+            cross_observations: self.cross_observations,
+            concurrency_peak: self.concurrency_peak,
+            faults_bitten: self.faults.clone(),
+            overlap: self.overlapping as f64 / count_calls(self.operations).max(1) as f64,
+            ..Evidence::default()
+        }
+    }
+
     fn merge(&mut self, other: &Self) {
         self.target.clone_from(&other.target);
         self.runs += other.runs;
@@ -53,6 +72,9 @@ impl PlanTally {
         self.operations.ok += other.operations.ok;
         self.operations.fail += other.operations.fail;
         self.operations.info += other.operations.info;
+        self.overlapping += other.overlapping;
+        self.cross_observations += other.cross_observations;
+        self.concurrency_peak = self.concurrency_peak.max(other.concurrency_peak);
         for (fault, count) in &other.faults {
             *self.faults.entry(fault.clone()).or_default() += count;
         }
@@ -89,6 +111,10 @@ impl SearchTally {
                 runs: 1,
                 duration_ms: info.phases.iter().map(|(_, millis)| *millis as u64).sum(),
                 operations: run.evidence.total,
+                overlapping: (run.evidence.overlap * count_calls(run.evidence.total) as f64).round()
+                    as u64,
+                cross_observations: run.evidence.cross_observations,
+                concurrency_peak: run.evidence.concurrency_peak,
                 faults: run.evidence.faults_bitten.clone(),
                 outages: Outages::of(run),
             });

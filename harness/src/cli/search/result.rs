@@ -138,8 +138,9 @@ impl SearchResult<'_> {
         } = self.report;
         let runs = counted(summary.passed + summary.known, "run");
         let reason = match (class, summary.known) {
-            (ResultClass::Pass | ResultClass::Interrupted, 0) => format!(
-                "no violation in {runs}; {}",
+            (ResultClass::Pass | ResultClass::Interrupted, known) => format!(
+                "no {}violation in {runs}; {}",
+                if known > 0 { "new " } else { "" },
                 describe_gap_count(gaps.len() as u64)
             ),
             _ => reason.clone(),
