@@ -62,29 +62,33 @@ fn a_set_guarded_by_locks_of_a_healthy_etcd_loses_nothing() {
     assert_passes("etcd", "etcd-sets");
 }
 
-/// The removed member exits, and the wiped one could not start again.
+/// The removed member exits, the wiped one could not start again, and the torn one refuses to.
 #[test]
 #[ignore = "needs etcd"]
 fn members_of_etcd_are_replaced_without_a_wrapper() {
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/members");
     let example = std::fs::read_to_string(format!("{folder}/etcd.yaml")).unwrap();
     let (system, _) = example.split_once("    nemesis:").unwrap();
-    let faults = "    time: 3s
-    recovery: 60s
-    nemesis:
-      schedule:
-        - { at: 1s, type: remove-node, nodes: [n2], await: { system: serves } }
-        - { at: 2s, type: wipe, nodes: [n3], await: { system: serves } }
-";
-    let run = Run::new();
-    run.assert_yaml(
-        &(system.replace("{{suite.dir}}", folder) + faults),
-        exit(0, &[]),
-    );
-    let history =
-        std::fs::read_to_string(run.latest("etcd-members").join("history.jsonl")).unwrap();
-    for steps in [r#"["add n2"]"#, r#"["remove n3","add n3"]"#] {
-        assert!(history.contains(steps), "{steps}");
+    // A removed member can panic (etcd#21966).
+    let crash = "        crash: { harmless: [failed to find local ID] }\n        install:";
+    let system = system.replace("        install:", crash);
+    for (fault, steps) in [
+        ("remove-node", r#"["add n2"]"#),
+        ("wipe", r#"["remove n2","add n2"]"#),
+        // Rarely, etcd repairs its log.
+        ("tear", ""),
+    ] {
+        let step = format!("at: 1s, type: {fault}, nodes: [n2], await: {{ system: serves }}");
+        let faults = format!(
+            "    time: 3s\n    recovery: 60s\n    nemesis: {{ schedule: [{{ {step} }}] }}\n"
+        );
+        let run = Run::new();
+        let suite = system.replace("{{suite.dir}}", folder) + &faults;
+        run.assert_yaml(&suite, exit(0, &[]));
+        let history = run.latest("etcd-members").join("history.jsonl");
+        let history = std::fs::read_to_string(history).unwrap();
+        assert!(history.contains(steps), "{fault}");
+        assert!(!history.contains(r#""incomplete""#), "{fault}");
     }
 }
 

@@ -132,13 +132,14 @@ impl Block {
         if !gap.is_required {
             shown.text = clip(&gap.text, detail.limit(GAP_CHARS_MAX)).into_owned();
         }
+        let kind = if gap.kind == GapKind::Hazard {
+            "hazard: "
+        } else {
+            ""
+        };
         self.add_field(
-            if gap.kind == GapKind::Hazard {
-                "hazard"
-            } else {
-                "gap"
-            },
-            format!("{style}{}{style:#}", visible(&shown.to_string())),
+            "gap",
+            format!("{style}{kind}{}{style:#}", visible(&shown.to_string())),
         );
         gap.run
             .iter()

@@ -274,6 +274,7 @@ impl<'a> RunResult<'a> {
             ResultClass::Pass if is_brief => gaps.retain(|gap| !gap.is_required),
             _ => {}
         }
+        gaps.sort_by_key(|gap| (!gap.is_required, gap.kind != GapKind::Hazard));
         gaps.iter().for_each(|gap| block.add_gap(gap, self.detail));
         // A checker that is not valid has the example in its summary.
         let mut valid = verdict

@@ -15,6 +15,7 @@ use super::written::{find_write_positions, written_end};
 use crate::context::members::Damage;
 use crate::context::{FaultContext, NodeResults};
 use crate::fault::Injection;
+use crate::faults::aim::NodeSelector;
 use crate::faults::process::{AffectedNode, ProcessFault};
 use crate::profile::FaultProfile;
 
@@ -66,6 +67,15 @@ impl ProcessFault for Tear {
             Ok((*position, position + bytes))
         })
         .await
+    }
+
+    fn choose(
+        options: &Self::Options,
+        nodes: &NodeSelector,
+        context: &FaultContext,
+        rng: &mut Pcg64Mcg,
+    ) -> Result<Injection, String> {
+        repair::choose_nodes(Self::NAME, nodes, Self::draw(options, rng), context, rng)
     }
 
     async fn heal(node: AffectedNode) -> Result<Json, String> {

@@ -199,7 +199,7 @@ impl Change<'_> {
     async fn find_next_step(&self, members: &[NodeId]) -> Option<MemberChange> {
         let context = self.context;
         for node in members {
-            if context.has_join() && context.lifecycle().absence(node) == Some(SelfExit::Refusal) {
+            if context.has_join() && self.has_refused_files(node) {
                 context.set_standing(node, Standing::Broken);
             }
             if context.standing(node) == Some(Standing::Broken) {
@@ -214,6 +214,12 @@ impl Change<'_> {
         let missing = self.goal.iter().find(|node| !members.contains(node));
         let excess = members.iter().find(|node| !self.goal.contains(node));
         (missing.cloned().map(MemberChange::Add)).or(excess.cloned().map(MemberChange::Remove))
+    }
+
+    /// Whether the node is down because of damaged files that it still has.
+    fn has_refused_files(&self, node: &NodeId) -> bool {
+        self.context.lifecycle().absence(node) == Some(SelfExit::Refusal)
+            && self.context.with_roster(|it| it.damage.contains_key(node))
     }
 
     /// Whether a member is no joiner any more.
@@ -242,10 +248,7 @@ impl Change<'_> {
     async fn start_absent_members(&mut self) -> Result<(), String> {
         let context = self.context;
         for node in context.current_members().unwrap_or_default() {
-            let is_down = matches!(
-                context.lifecycle().absence(&node),
-                Some(SelfExit::Removal | SelfExit::FailedJoin)
-            );
+            let is_down = context.is_absent(&node) && !self.has_refused_files(&node);
             // The leader may still list a node that has just exited on its removal.
             let is_overdue = self.find_removal_third().is_some_and(|it| it > 0);
             let is_needed = self.goal.contains(&node) || (is_overdue && !self.is_time_to_stop());
@@ -448,7 +451,7 @@ impl Change<'_> {
         let context = self.context;
         let members = context.current_members().unwrap_or_default();
         let step = self.pending.take().map(|it| it.0);
-        let missing = self.goal.iter().find(|node| !members.contains(node));
+        let missing = (self.goal.iter()).find(|it| !members.contains(it) || context.is_absent(it));
         let excess = members.iter().find(|node| !self.goal.contains(node));
         let needed =
             (missing.cloned().map(MemberChange::Add)).or(excess.cloned().map(MemberChange::Remove));

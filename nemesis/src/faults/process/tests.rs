@@ -4,6 +4,7 @@ use tribunal_results::NodeState;
 
 use super::*;
 use crate::context::fake::{FakeProcesses, NOWHERE, fake_context, fake_context_with};
+use crate::context::members::Damage;
 use crate::faults::find;
 use crate::faults::tests::{
     expect_installed, expect_option_error, expect_skipped, heal, resolve_fault,
@@ -116,6 +117,19 @@ async fn healing_does_not_start_a_node_that_died_by_itself() {
         let healed = heal(&injection, &context).await;
         assert!(!healed.bit, "{fault}");
         assert!(fake.calls().is_empty());
+    }
+}
+
+#[tokio::test]
+async fn a_minority_that_is_damaged_spares_the_others() {
+    let (context, _) = fake_context(3).await;
+    context.with_roster(|it| it.damage.insert("n2".into(), vec![Damage::Loss]));
+    for name in ["wipe", "tear", "truncate", "bit-flip"] {
+        for seed in 0..10 {
+            let (fault, options) = (find(name).unwrap(), json!({ "nodes": "minority" }));
+            let injection = fault.resolve(&options, &context, &mut Pcg64Mcg::new(seed << 1));
+            assert_eq!(injection.unwrap().nodes.join(","), "n2", "{name}");
+        }
     }
 }
 
