@@ -1,5 +1,6 @@
 //! The verdict on a saved failure.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
@@ -30,6 +31,32 @@ pub(crate) struct FixVerdict {
     /// For *fixed*, the parts of the explanation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) proof: Option<FixProof>,
+    #[serde(default)]
+    pub(crate) totals: TrialTotals,
+}
+
+/// The work of all trials.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
+pub(crate) struct TrialTotals {
+    duration_ms: u64,
+    /// The operations with each outcome.
+    ok: u64,
+    fail: u64,
+    info: u64,
+    /// How often each fault took effect.
+    faults: BTreeMap<String, u64>,
+}
+
+impl TrialTotals {
+    pub(super) fn add(&mut self, info: &RunInfo, RunVerdict { evidence, .. }: &RunVerdict) {
+        self.duration_ms += info.phases.iter().map(|it| it.1 as u64).sum::<u64>();
+        self.ok += evidence.total.ok;
+        self.fail += evidence.total.fail;
+        self.info += evidence.total.info;
+        for (fault, count) in &evidence.faults_bitten {
+            *self.faults.entry(fault.clone()).or_default() += count;
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
@@ -89,8 +116,13 @@ impl FixVerdict {
     /// Its test case in JUnit and Markdown.
     pub(crate) fn to_result(&self, suite: &str) -> (RunInfo, RunVerdict) {
         let file = tribunal_results::run::quoted(&self.file.display().to_string());
-        let (info, verdict) = read_run_or_default(self.run.as_ref());
+        let (info, mut verdict) = read_run_or_default(self.run.as_ref());
+        let (totals, counts) = (&self.totals, &mut verdict.evidence.total);
+        (counts.ok, counts.fail, counts.info) = (totals.ok, totals.fail, totals.info);
+        verdict.evidence.faults_bitten = totals.faults.clone();
         let info = RunInfo {
+            faults: totals.faults.keys().cloned().collect(),
+            phases: vec![("trials".into(), totals.duration_ms as f64)],
             plan: self.name(),
             suite: suite.into(),
             workload: "saved failures".into(),

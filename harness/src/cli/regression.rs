@@ -9,7 +9,7 @@ use tribunal_results::run::RunDir;
 use super::output::{Block, NextStep, OutputDetail};
 use super::{CliError, output, select};
 use crate::campaign::engine::TrialEngine;
-use crate::campaign::fix_verdict::{FixStatus, FixVerdict};
+use crate::campaign::fix_verdict::{FixStatus, FixVerdict, TrialTotals};
 use crate::campaign::regression::{
     FailureStore, Measurement, SavedFailure, verify_fix, write_source,
 };
@@ -124,6 +124,7 @@ pub(super) async fn verify_all(
                     run: None,
                     tickets: Vec::new(),
                     proof: None,
+                    totals: TrialTotals::default(),
                 },
                 None,
             ),

@@ -82,6 +82,7 @@ impl Victims {
 pub enum FaultSetting {
     Direction(Direction),
     Shared(bool),
+    Gradual(bool),
     Stall(bool),
     By(HumanDuration),
     Connections(&'static str),
@@ -146,7 +147,7 @@ impl FaultPlan {
         !self.options[key].is_null()
     }
 
-    fn remove(&mut self, keys: impl IntoIterator<Item = &'static str>) {
+    pub(super) fn remove(&mut self, keys: impl IntoIterator<Item = &'static str>) {
         if let Some(options) = self.options.as_object_mut() {
             for key in keys {
                 // `remove` may reorder the others, and a corpus hashes their text.

@@ -171,6 +171,16 @@ impl ScheduleStep {
             .is_ok_and(|events| events.until.0.iter().any(is_failover))
     }
 
+    /// If it awaits a failover, lets its fault last for the whole wait instead.
+    #[doc(hidden)]
+    pub fn replace_failover_by_hold(&mut self) {
+        let wait = self.awaits_failover().then(|| self.until_limit());
+        if let (Some(wait), StepAction::Drawn(fault)) = (wait, &mut self.act) {
+            fault.remove([EventRole::Until.key()]);
+            self.hold.0 = self.hold.0.saturating_add(wait);
+        }
+    }
+
     /// Whether its fault lasts until an event.
     #[doc(hidden)]
     pub fn has_until(&self) -> bool {

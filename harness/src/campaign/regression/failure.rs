@@ -17,7 +17,7 @@ use tribunal_results::verdict::is_liveness_checker;
 use tribunal_results::{Anomaly, RunVerdict};
 use tribunal_targets::target::shape::Hosting;
 
-use super::achievements::Achievement;
+use super::achievements::{Achievement, Achievements, FailoverCounts};
 use super::conditions::TestConditions;
 use crate::campaign::problem::{Problem, Trigger};
 use crate::campaign::scenario::{Load, Scenario, remove_coverage_options};
@@ -51,9 +51,11 @@ pub(crate) struct Measurement {
     /// The fewest steps whose `until` has occurred in a trial that failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) reactions: Option<std::num::NonZeroUsize>,
-    /// What the faults achieved in each trial that failed. Earlier releases did not record it.
+    /// What the faults achieved in most trials that failed. Earlier releases did not record it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) achieved: Option<BTreeSet<Achievement>>,
+    #[serde(default, skip_serializing_if = "FailoverCounts::is_empty")]
+    pub(super) failovers: FailoverCounts,
     /// The operations of the anomalies, and the checks of their results. Earlier releases did not record them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) involved: Option<BTreeSet<String>>,
@@ -315,9 +317,12 @@ impl SavedFailure {
     }
 
     /// What the faults of a trial must achieve.
-    pub(super) fn list_achievements(&self) -> BTreeSet<Achievement> {
-        let recorded = self.measured.achieved.clone();
-        recorded.unwrap_or_else(|| Achievement::infer(&self.schedule))
+    pub(super) fn list_achievements(&self) -> Achievements {
+        let recorded = self.measured.achieved.clone().map(|kinds| Achievements {
+            kinds,
+            failovers: self.measured.failovers.clone(),
+        });
+        recorded.unwrap_or_else(|| Achievements::infer(&self.schedule))
     }
 
     /// Whether a step begins at this point.

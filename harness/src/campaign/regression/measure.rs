@@ -6,7 +6,7 @@ use std::num::NonZeroUsize;
 use tribunal_results::History;
 use tribunal_results::run::RunDir;
 
-use super::achievements::Achievement;
+use super::achievements::Achievements;
 use super::conditions::list_fault_gaps;
 use super::failure::{Measurement, SavedFailure};
 use super::points::{hash_point, serving_points};
@@ -31,17 +31,20 @@ pub(super) struct MeasuredScenario {
     operations: BTreeSet<String>,
     /// What each trial that failed has exercised, with the operation to which it belongs.
     exercised: BTreeMap<String, String>,
+    /// Those of each trial that failed.
+    achievements: Vec<Achievements>,
 }
 
 impl MeasuredScenario {
     pub(super) fn new(failure: SavedFailure, plan: Plan) -> Self {
-        let (tally, operations, exercised) = Default::default();
+        let (tally, operations, exercised, achievements) = Default::default();
         Self {
             failure,
             plan,
             tally,
             operations,
             exercised,
+            achievements,
         }
     }
 
@@ -128,9 +131,9 @@ impl MeasuredScenario {
         let measured = &mut self.failure.measured;
         let reactions =
             NonZeroUsize::new(list_reactions(&self.plan.nemesis.schedule, history).len());
-        let achieved = Achievement::list(&run.verdict, history);
-        let always = measured.achieved.get_or_insert_with(|| achieved.clone());
-        always.retain(|it| achieved.contains(it));
+        (self.achievements).push(Achievements::of_trial(&run.verdict, history));
+        let Achievements { kinds, failovers } = Achievements::common_to(&self.achievements);
+        (measured.achieved, measured.failovers) = (Some(kinds), failovers);
         if measured.failures == 1 {
             measured.reactions = reactions;
             measured.operations = evidence.total.ok;

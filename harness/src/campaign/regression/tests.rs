@@ -391,7 +391,10 @@ async fn a_partition_of_the_leader_counts_only_with_a_failover_and_then_waits_fo
         let file = (Path::new("a"), &failure);
         let (verdict, _) = verify_fix(file, plan.clone(), executor.engine(1)).await;
         assert_eq!(verdict.status, FixStatus::Undecided);
-        assert!(verdict.explanation.contains("in vain"), "{verdict:?}");
+        assert!(
+            verdict.explanation.contains("after the full wait"),
+            "{verdict:?}"
+        );
         let requests = executor.requests.take();
         let waits = requests
             .iter()

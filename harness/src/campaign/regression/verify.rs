@@ -16,7 +16,7 @@ use tribunal_results::report::text::counted;
 use tribunal_results::run::RunDir;
 use tribunal_results::{FaultPhase, History, ResultClass, RunVerdict};
 
-use super::achievements::Achievement;
+use super::achievements::{Achievement, Achievements};
 use super::conditions::{FaultGap, list_fault_gaps};
 use super::failure::{Measurement, SavedFailure};
 use super::points::{PointSweep, hash_point, serving_points};
@@ -24,7 +24,7 @@ use super::promise::describe_unchecked;
 use crate::campaign::engine::{
     Flow, Jobs, RunOutput, TrialEngine, TrialPolicy, TrialRequest, TrialResult,
 };
-use crate::campaign::fix_verdict::{FixStatus, FixVerdict};
+use crate::campaign::fix_verdict::{FixStatus, FixVerdict, TrialTotals};
 use crate::campaign::replay::{count_missed_steps, list_reactions};
 use crate::campaign::symptom::Symptom;
 use crate::record;
@@ -59,8 +59,8 @@ struct Verification<'a> {
     lead_time: Duration,
     /// What a trial has not achieved, so that the faults of the next ones wait for it.
     awaited: BTreeSet<Achievement>,
-    /// The trials in which they have waited in vain.
-    vain_waits: u64,
+    /// The trials in which their wait has timed out.
+    timed_out_waits: u64,
     /// The points of effective trials that did not occur with the bug.
     new_points: BTreeSet<String>,
     /// `None` while trials strike the recorded points.
@@ -69,6 +69,7 @@ struct Verification<'a> {
     shown_gaps: BTreeMap<String, String>,
     /// Why the last ineffective trial did not count.
     doubt: String,
+    totals: TrialTotals,
     /// The most telling trial so far.
     witness: Option<(FixStatus, RunOutput)>,
 }
@@ -82,9 +83,13 @@ struct Trial {
 /// Runs trials of `plan`, the failure's scenario. Also returns the run that shows a failure.
 pub(crate) async fn verify_fix(
     (file, failure): (&Path, &SavedFailure),
-    recorded: Plan,
+    mut recorded: Plan,
     engine: TrialEngine<'_>,
 ) -> (FixVerdict, Option<RunOutput>) {
+    if failure.list_achievements().is_failover_waived() {
+        let steps = recorded.nemesis.schedule.iter_mut();
+        steps.for_each(ScheduleStep::replace_failover_by_hold);
+    }
     // The system may not allow more copies of itself than it had then.
     let jobs = Jobs::fixed(None, failure.measured.jobs.min(engine.jobs.count()));
     let engine = engine.with_jobs(jobs);
@@ -101,11 +106,12 @@ pub(crate) async fn verify_fix(
         incomplete: 0,
         lead_time: Duration::ZERO,
         awaited: BTreeSet::new(),
-        vain_waits: 0,
+        timed_out_waits: 0,
         new_points: BTreeSet::new(),
         sweep: None,
         shown_gaps: BTreeMap::new(),
         doubt: "the trials were cut short".into(),
+        totals: TrialTotals::default(),
         witness: None,
     };
     engine.report_phase("trying a saved failure");
@@ -203,8 +209,10 @@ fn has_missed_steps(measured: &Measurement, steps: &[ScheduleStep], history: &Hi
         let mut others = done.iter().filter_map(|other| steps.get(*other));
         done.contains(&index) || (step.has_await() && others.any(|other| other.act == step.act))
     };
+    let waiting = steps.iter().filter(|it| it.has_until()).count();
+    let reactions = measured.reactions.map_or(0, usize::from).min(waiting);
     count_missed_steps(steps, history) > tolerated.min(awaiting / 2)
-        || list_reactions(steps, history).len() < measured.reactions.map_or(0, usize::from)
+        || list_reactions(steps, history).len() < reactions
         || (awaiting > 0 && !steps.iter().enumerate().all(is_covered))
 }
 
@@ -268,7 +276,7 @@ impl Verification<'_> {
             && self.status() != Some(FixStatus::StillFails)
             && !self.is_sufficient()
             // Each of these takes more than a minute.
-            && self.vain_waits as f64 <= self.effective
+            && self.timed_out_waits as f64 <= self.effective
             && (trials_since(self.trials_before_sweep) < WASTE_FACTOR * useful + WASTE_SLACK
                 || self
                     .last_progress
@@ -281,6 +289,7 @@ impl Verification<'_> {
         let Ok(run) = result.map_err(|reason| self.doubt = reason) else {
             return true;
         };
+        self.totals.add(&run.run, &run.verdict);
         let status = if !self.failure.find_anomalies(&run.verdict).is_empty() {
             FixStatus::StillFails
         } else if run.verdict.class == ResultClass::Violation && run.verdict.known.is_empty() {
@@ -330,7 +339,7 @@ impl Verification<'_> {
         let history = record::history(&RunDir::at(&run.directory).history())
             .map_err(|e| format!("{e:#}"))?
             .history;
-        self.check_achievements(trial, &Achievement::list(verdict, &history))?;
+        self.check_achievements(trial, &Achievements::of_trial(verdict, &history))?;
         if has_missed_steps(measured, &plan.nemesis.schedule, &history) {
             self.incomplete += 1;
             let reason = verdict.evidence.skip_reasons.values().next();
@@ -384,16 +393,12 @@ impl Verification<'_> {
         Ok(())
     }
 
-    fn check_achievements(
-        &mut self,
-        trial: &Trial,
-        achieved: &BTreeSet<Achievement>,
-    ) -> Result<(), String> {
-        let Some(&missing) = self.failure.list_achievements().difference(achieved).next() else {
+    fn check_achievements(&mut self, trial: &Trial, achieved: &Achievements) -> Result<(), String> {
+        let Some(missing) = self.failure.list_achievements().find_missing_in(achieved) else {
             return Ok(());
         };
         let has_waited = trial.awaited.contains(&missing);
-        self.vain_waits += u64::from(has_waited);
+        self.timed_out_waits += u64::from(has_waited);
         if missing.await_in(&mut trial.plan.nemesis.schedule.clone()) {
             self.awaited.insert(missing);
         }

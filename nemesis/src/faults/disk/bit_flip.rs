@@ -79,7 +79,7 @@ impl ProcessFault for BitFlip {
         let drawn = [
             ("files", json!(options.files)),
             ("down", json!(options.down)),
-            ("seed", json!(rng.random::<u64>())),
+            ("seed", json!(rng.random::<u32>())),
         ];
         drawn
             .map(|(name, value)| (name.into(), value))

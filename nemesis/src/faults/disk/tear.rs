@@ -43,7 +43,7 @@ impl ProcessFault for Tear {
 
     fn draw(options: &TailOptions, rng: &mut Pcg64Mcg) -> Map<String, Json> {
         let mut drawn = options.draw_detail(rng);
-        drawn.insert("seed".into(), json!(rng.random::<u64>()));
+        drawn.insert("seed".into(), json!(rng.random::<u32>()));
         drawn
     }
 

@@ -127,6 +127,7 @@ impl Verification<'_> {
                 run: directory,
                 tickets,
                 proof,
+                totals: self.totals,
             },
             failed,
         )
