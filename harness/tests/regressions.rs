@@ -224,12 +224,17 @@ fn merged_shards_have_one_test_case_for_a_saved_failure() {
     assert_output(&tribunal(&merge), 1, &[]);
     let xml = fs::read_to_string(junit).unwrap();
     let names = xml.split("<testcase name=\"").skip(1);
-    let names = Vec::from_iter(names.map(|case| case.split(['@', '"']).next().unwrap()));
+    let names = Vec::from_iter(names.map(|case| case.split('"').next().unwrap()));
     assert_eq!(
         names,
         ["lost.failure.yaml", "sets", "search 1/2", "incomplete"],
         "{xml}"
     );
+    let operations = |case| {
+        let property = format!("\"{case}.operations.ok\" value=\"");
+        xml.split(&property).nth(1)?.split('"').next()
+    };
+    assert_eq!(operations("search 1/2"), operations("sets"), "{xml}");
     let summary = fs::read_to_string(project.run.latest("suite").join("summary.md")).unwrap();
     assert!(summary.contains("lost.failure.yaml"), "{summary}");
 }

@@ -188,7 +188,19 @@ fn write_reports(
     let others = results.iter().filter(|(info, verdict)| {
         !verdict.known.is_empty() || !summary.lists_run(Path::new(&info.directory))
     });
-    cases.extend(others.map(|(info, verdict)| JunitCase::of_run(info, verdict)));
+    let mut counts = BTreeMap::<_, usize>::new();
+    for (info, verdict) in others {
+        let mut case = JunitCase::of_run(info, verdict);
+        // GitLab shows only the first case of each name.
+        let count = counts.entry((&info.suite, &info.plan)).or_default();
+        *count += 1;
+        match (&*info.workload, *count) {
+            (SHARDS, 1) => case.name.clone_from(&info.plan),
+            (SHARDS, count) => case.name = format!("{} {count}", info.plan),
+            _ => {}
+        }
+        cases.push(case);
+    }
     if let Some(file) = &args.junit {
         output::write_file(file, &render_cases(&cases)?)?;
     }
@@ -266,7 +278,12 @@ fn search_results(shards: &[SearchShard], runs: &[RecordedRun]) -> Vec<ShardResu
         let result = summary.result_with(&gaps);
         if manifest.ended || result.0 == ResultClass::Violation {
             let name = format!("search {}/{}", manifest.index, manifest.of);
-            results.push(shard_result(name, &manifest.suite, result, gaps));
+            let (mut info, mut verdict) = shard_result(name, &manifest.suite, result, gaps);
+            verdict.evidence = summary.tally.total_evidence();
+            info.faults = verdict.evidence.faults_bitten.keys().cloned().collect();
+            info.seed = summary.seed.unwrap_or_default();
+            info.phases = vec![("search".into(), summary.duration_ms as f64)];
+            results.push((info, verdict));
         }
         by_suite
             .entry(&manifest.suite)

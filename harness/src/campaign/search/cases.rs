@@ -83,7 +83,15 @@ impl SearchReport<'_> {
             read_run_or_default(problems.first().and_then(|it| it.runs.first()));
         let gaps = self.summary.gaps_of_plan(name);
         let gaps = gaps.unwrap_or_else(|| self.gaps.clone());
+        let runs = counted(tally.runs, "run");
         let (class, claim) = match &problems[..] {
+            [] if tally.failed > 0 => (
+                ResultClass::Violation,
+                Some(format!(
+                    "{} of {runs} repeated a saved failure",
+                    tally.failed
+                )),
+            ),
             [] => self.judge_plan(name, &gaps),
             _ => (
                 ResultClass::Violation,
@@ -95,11 +103,17 @@ impl SearchReport<'_> {
                 )),
             ),
         };
-        let runs = counted(tally.runs, "run");
         let claim = claim.unwrap_or_else(|| format!("no violation in {runs}"));
         let is_unproven = tally.runs == 0 || gaps.iter().any(|it| it.is_required);
-        let skipped = (class == ResultClass::Pass && is_unproven)
-            .then(|| "the search ended before it had tested this run".to_owned());
+        let skipped = match class {
+            ResultClass::Pass if !tally.tickets.is_empty() => {
+                Some(format!("known issue {}", join(&tally.tickets, ", ")))
+            }
+            ResultClass::Pass if is_unproven => {
+                Some("the search ended before it had tested this run".to_owned())
+            }
+            _ => None,
+        };
         verdict
             .verdicts
             .push(Verdict::valid("search", "").with_gaps(gaps));

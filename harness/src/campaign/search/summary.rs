@@ -56,6 +56,9 @@ pub(crate) struct SearchSummary {
     missing_coverage: Option<String>,
     #[serde(default)]
     gaps: BTreeMap<String, SearchedPlanGaps>,
+    /// In the total of shards: the gaps that each plan has in any of them.
+    #[serde(skip)]
+    shard_gaps: BTreeMap<String, Vec<Gap>>,
     /// The total time of the runs in each of their phases.
     #[serde(default)]
     phase_ms: BTreeMap<String, u64>,
@@ -469,18 +472,22 @@ impl SearchSummary {
         gaps
     }
 
-    /// The gaps that this plan alone has; `None` if that is not known, as for merged shards.
-    pub(super) fn gaps_of_plan(&self, plan: &str) -> Option<Vec<Gap>> {
+    fn select_plan(&self, plan: &str) -> Self {
         fn select<T: Clone>(all: &BTreeMap<String, T>, plan: &str) -> BTreeMap<String, T> {
             BTreeMap::from_iter(all.get(plan).map(|it| (plan.to_owned(), it.clone())))
         }
-        let own = Self {
+        Self {
             decided: select(&self.decided, plan),
             survived: select(&self.survived, plan),
             gaps: select(&self.gaps, plan),
             ..Self::default()
-        };
-        (!own.decided.is_empty()).then(|| own.gaps(&[]))
+        }
+    }
+
+    /// The gaps that this plan alone has; `None` if it has had no run.
+    pub(super) fn gaps_of_plan(&self, plan: &str) -> Option<Vec<Gap>> {
+        let own = (self.decided.contains_key(plan)).then(|| self.select_plan(plan).gaps(&[]));
+        own.or_else(|| self.shard_gaps.get(plan).cloned())
     }
 
     /// The result of the search with these [gaps](Self::gaps), and a sentence about it.
@@ -522,9 +529,15 @@ impl SearchSummary {
 
     /// Adds up the counts of several searches.
     pub(crate) fn total<'a>(parts: impl Iterator<Item = &'a Self>) -> Self {
-        let mut total = Self::default();
-        for (index, part) in parts.enumerate() {
+        let (mut total, parts) = (Self::default(), Vec::from_iter(parts));
+        for (index, part) in parts.iter().enumerate() {
             total.duration_ms = total.duration_ms.max(part.duration_ms);
+            for plan in part.decided.keys() {
+                let gaps = total.shard_gaps.entry(plan.clone()).or_default();
+                gaps.extend(part.select_plan(plan).gaps(&parts));
+                sort_gaps(gaps);
+                gaps.dedup();
+            }
             total.gaps.extend(
                 part.gaps
                     .iter()

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use tribunal_results::run::RunInfo;
 use tribunal_results::verdict::outages::Outages;
 use tribunal_results::verdict::{Evidence, OutcomeCounts};
-use tribunal_results::{FaultPhase, History, RunVerdict, Validity};
+use tribunal_results::{FaultPhase, History, ResultClass, RunVerdict, Validity};
 use tribunal_targets::custom::command::groups::group_of;
 
 use super::run_list::ListedRun;
@@ -38,6 +38,9 @@ pub(crate) struct PointCount {
 pub(crate) struct PlanTally {
     pub(super) target: String,
     pub(super) runs: u64,
+    /// The runs with a violation that no known issue excuses, and the tickets of the others.
+    pub(super) failed: u64,
+    pub(super) tickets: BTreeSet<String>,
     pub(super) duration_ms: u64,
     pub(super) operations: OutcomeCounts,
     /// How many of them overlapped a fault, and how many answers showed another client's effect.
@@ -68,6 +71,8 @@ impl PlanTally {
     fn merge(&mut self, other: &Self) {
         self.target.clone_from(&other.target);
         self.runs += other.runs;
+        self.failed += other.failed;
+        self.tickets.extend(other.tickets.iter().cloned());
         self.duration_ms += other.duration_ms;
         self.operations.ok += other.operations.ok;
         self.operations.fail += other.operations.fail;
@@ -102,6 +107,13 @@ pub(crate) struct SearchTally {
 }
 
 impl SearchTally {
+    /// The figures of all plans together.
+    pub(crate) fn total_evidence(&self) -> Evidence {
+        let mut total = PlanTally::default();
+        self.plans.values().for_each(|it| total.merge(it));
+        total.to_evidence()
+    }
+
     pub(super) fn add_verdict(&mut self, info: &RunInfo, run: &RunVerdict) {
         self.plans
             .entry(info.plan.clone())
@@ -109,6 +121,8 @@ impl SearchTally {
             .merge(&PlanTally {
                 target: info.target.clone(),
                 runs: 1,
+                failed: u64::from(run.class == ResultClass::Violation && run.known.is_empty()),
+                tickets: run.known.iter().cloned().collect(),
                 duration_ms: info.phases.iter().map(|(_, millis)| *millis as u64).sum(),
                 operations: run.evidence.total,
                 overlapping: (run.evidence.overlap * count_calls(run.evidence.total) as f64).round()
