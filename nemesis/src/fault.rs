@@ -63,7 +63,9 @@ impl Requirement {
             Self::Messages => {
                 "the target's nodes do not send messages in the wire format of the reference nodes"
             }
-            Self::Members => "the target cannot change its members",
+            Self::Members => {
+                "the target cannot change its members; set `members`, and a status that lists them"
+            }
             Self::Versions => "the run has only one version; set `versions: {old: …, new: …}`",
             Self::OwnNodes => {
                 "the nodes are managed externally; use the fault `command` to inject faults into them"

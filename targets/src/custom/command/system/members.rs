@@ -12,9 +12,12 @@ use crate::node::{MemberChange, NodeSpec};
 use crate::target::lock_mutex;
 
 impl CommandSystem {
+    /// `None` also without a status, since no change could be confirmed.
     pub(super) fn member_options(&self) -> Option<&MemberOptions> {
         let mut groups = self.groups.iter();
-        groups.find_map(|group| group.options.members.as_ref())
+        let options = &groups.find(|it| it.options.members.is_some())?.options;
+        let has_status = options.status.is_some() || options.status_http.is_some();
+        options.members.as_ref().filter(|_| has_status)
     }
 
     /// Runs `members.add` or `members.remove` for the leader at `address`.

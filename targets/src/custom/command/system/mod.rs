@@ -627,6 +627,22 @@ mod tests {
         );
     }
 
+    #[test]
+    fn members_change_only_with_a_status_that_can_confirm_it() {
+        for (status, expected) in [(json!(["true"]), true), (Json::Null, false)] {
+            let system = CommandSystem::configure(&json!({
+                "command": ["sh"],
+                "status": status,
+                "members": { "add": ["true"], "remove": ["true"] },
+                "client": { "adapter": ["sh"] },
+            }));
+            let (system, spec) = (system.unwrap(), specimen(&["n1".into()]));
+            let change = MemberChange::Add(spec.id.clone());
+            let request = system.change_members((&spec.id, spec.listen), &change);
+            assert_eq!(request.is_some(), expected);
+        }
+    }
+
     /// The status of n1, one of two nodes, if its status command prints this text.
     async fn status_that_prints(text: &str, more: &Json) -> Status {
         let mut options = json!({
