@@ -225,3 +225,16 @@ fn the_last_probe_tries_a_lock_that_was_busy_at_every_earlier_try() {
         "{text}"
     );
 }
+
+#[test]
+fn an_object_is_suspected_only_if_every_node_refuses_it() {
+    for (refusing, is_suspected) in [(&["n2", "n3"][..], false), (&["n1", "n2", "n3"], true)] {
+        let mut run = Run::new(3, |_| {});
+        run.answer(write(1, 1), &DONE);
+        for node in refusing.iter().cycle().take(30) {
+            run.call(node, read(1), &mut |_, _, _, _| fail("status-421"));
+        }
+        let found = run.prober.find_suspicion(run.now);
+        assert_eq!(found.is_some(), is_suspected, "{found:?}");
+    }
+}

@@ -92,13 +92,13 @@ fn only_a_replica_that_stands_still_behind_another_is_stuck() {
 
 #[test]
 fn a_long_standstill_within_a_generous_limit_is_a_hazard() {
-    for (until, expected) in [(5, None), (25, Some("a replica stood still for 24"))] {
+    for (until, expected) in [(5, None), (25, Some("a replica made no progress for 24"))] {
         let rounds = [(1, 5, 2), (until, 9, 2), (30, 9, 9)];
         let rounds = rounds.each_ref().map(positions);
         let verdict = check("replica-progress", &[], &rounds, 75 * SECOND);
         assert_eq!(verdict.anomalies, []);
         let gaps = verdict.gaps();
-        assert_eq!(gaps.first().map(|it| &it.text[..28]), expected);
+        assert_eq!(gaps.first().map(|it| &it.text[..33]), expected);
     }
 }
 
@@ -109,7 +109,7 @@ fn a_standstill_is_suspected_until_its_deadline() {
         prober.observe_replicas(&serde_json::from_value(positions(&sample)).unwrap());
     }
     let suspicion = prober.find_suspicion(4 * SECOND).unwrap();
-    assert_eq!(suspicion.symptom, "n2 has stood still at position 2");
+    assert_eq!(suspicion.symptom, "n2 has been stuck at position 2");
     assert_eq!([suspicion.lasted, suspicion.left], [3 * SECOND, 7 * SECOND]);
     prober.observe_replicas(&serde_json::from_value(positions(&(5, 9, 9))).unwrap());
     assert_eq!(prober.find_suspicion(6 * SECOND), None);

@@ -316,9 +316,10 @@ impl Locks {
 }
 
 impl Obligations for Locks {
-    fn list_open_outages(&self) -> Vec<(Nanos, String)> {
+    fn list_open_outages(&self, _: &QuietPeriod) -> Vec<(Nanos, String)> {
         let failing = self.all.iter().filter_map(|lock| {
-            let since = lock.failures.as_ref()?.span.0;
+            let failures = lock.failures.as_ref();
+            let (since, _) = failures.filter(|it| it.has_tried(&self.policy.nodes))?.span;
             Some((since, format!("{} has been unavailable", lock.name())))
         });
         failing.collect()

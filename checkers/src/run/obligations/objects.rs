@@ -409,10 +409,13 @@ impl Objects {
 }
 
 impl Obligations for Objects {
-    fn list_open_outages(&self) -> Vec<(Nanos, String)> {
+    fn list_open_outages(&self, _: &QuietPeriod) -> Vec<(Nanos, String)> {
         let failing = self.suspects.iter().filter_map(|index| {
             let object = &self.all[*index];
-            let since = object.failures.as_ref()?.span.0;
+            let failures = object.failures.as_ref();
+            let (since, _) = failures
+                .filter(|it| it.has_tried(self.nodes_of(object)))?
+                .span;
             Some((since, format!("{} has been unreadable", object.name())))
         });
         failing.collect()

@@ -44,7 +44,7 @@ pub(super) trait Obligations {
     }
 
     /// The start and the symptom of each outage that has not ended, for the display.
-    fn list_open_outages(&self) -> Vec<(Nanos, String)> {
+    fn list_open_outages(&self, _period: &QuietPeriod) -> Vec<(Nanos, String)> {
         Vec::new()
     }
 

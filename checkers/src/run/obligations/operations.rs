@@ -102,8 +102,9 @@ impl Operations {
 }
 
 impl Obligations for Operations {
-    fn list_open_outages(&self) -> Vec<(Nanos, String)> {
-        let failing = self.kinds.values().flat_map(|kind| {
+    fn list_open_outages(&self, period: &QuietPeriod) -> Vec<(Nanos, String)> {
+        let judged = self.kinds.values().filter(|_| period.follows_fault());
+        let failing = judged.flat_map(|kind| {
             kind.judged_series().filter_map(|(node, series)| {
                 let place = node.map(|it| format!(" at {it}")).unwrap_or_default();
                 let (since, _) = kind.proven_span(node, series)?;

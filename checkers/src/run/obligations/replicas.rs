@@ -35,7 +35,7 @@ pub(super) struct Replicas {
     lags: BTreeMap<NodeId, (u64, Nanos)>,
     stuck: BTreeMap<NodeId, Outage>,
     is_overdue: bool,
-    /// The longest time for which a member stood still, with the symptom.
+    /// The longest time for which a member made no progress, with the symptom.
     longest_lag: Option<(Nanos, String)>,
 }
 
@@ -47,11 +47,11 @@ impl Replicas {
         }
     }
 
-    /// The longest standstill that was within a generous limit, but beyond the default one.
+    /// The longest stall that was within a generous limit, but beyond the default one.
     pub(super) fn find_hazard(&self) -> Option<Gap> {
         let (lasted, symptom) = self.longest_lag.as_ref().filter(|it| it.0 < self.limit)?;
         let lasted = format_seconds(*lasted);
-        let text = format!("a replica stood still for {lasted} without a fault: {symptom}");
+        let text = format!("a replica made no progress for {lasted} without a fault: {symptom}");
         let gap = Gap::new(GapKind::Hazard, text).with_subject("stuck replica");
         Some(gap.with_remedy("a shorter `recovery` makes this a violation"))
     }
@@ -79,11 +79,11 @@ impl Replicas {
 }
 
 impl Obligations for Replicas {
-    fn list_open_outages(&self) -> Vec<(Nanos, String)> {
+    fn list_open_outages(&self, _: &QuietPeriod) -> Vec<(Nanos, String)> {
         let describe = |(node, (position, since)): (&NodeId, &(u64, Nanos))| {
             (
                 *since,
-                format!("{node} has stood still at position {position}"),
+                format!("{node} has been stuck at position {position}"),
             )
         };
         self.lags.iter().map(describe).collect()

@@ -18,8 +18,8 @@ impl ProgressTracker {
     pub(super) fn find_suspicion(&self, now: Nanos) -> Option<Suspicion> {
         let starting = self.disruptions.starting_nodes().into_iter();
         let starting = starting.map(|(node, since)| (since, format!("{node} has not been ready")));
-        let kinds = self.owed.iter().filter(|_| self.period.is_some());
-        let outages = kinds.flat_map(|kind| kind.list_open_outages());
+        let outages = (self.period.iter())
+            .flat_map(|period| (self.owed.iter()).flat_map(|kind| kind.list_open_outages(period)));
         let (since, symptom) = starting.chain(outages).min_by_key(|it| it.0)?;
         let lasted = self.stalls.running_time((since, now));
         let left = self.policy.limit.checked_sub(lasted)?;
