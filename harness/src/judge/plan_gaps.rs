@@ -77,6 +77,10 @@ pub(super) fn find_plan_gaps(
         &AttemptTally::from_verdict(verdict),
     ));
     gaps.extend(find_fixed_members(plan));
+    gaps.extend(plan.lacks_cross_node_reads().then(|| {
+        let text = "`cross_node_reads` has no effect with this workload and target";
+        Gap::new(GapKind::Unchecked, text).with_subject("cross-node reads")
+    }));
     gaps.extend(find_skipped_steps(plan, evidence));
     gaps.extend(find_blind_failovers(plan, verdict));
     // A follower's refusal takes as much of this machine as a success.

@@ -87,8 +87,9 @@ pub(super) fn open_clients(
     let workload = plan.parts.workload(&plan.workload.workload);
     let moves_after = workload.and_then(|load| load.moves_after(&plan.workload.own_options()));
     let usage = UsagePlan::new(plan, &workload_context(plan).available);
-    let cross_node =
+    let mut cross_node =
         CrossNodeCalls::new(plan.list_cross_read_nodes(), plan.clients, nanos(timeout));
+    cross_node.has_idle_periods = find_periods(plan).is_some();
     let mut clients = ClientDriver::start_with_usage(
         (plan.clients, usage, cross_node),
         nodes,

@@ -1,12 +1,12 @@
 //! Which plans get extra clients that ask the other nodes after an update.
 
 use tribunal_checkers::run::read_back::ReadBackGoal;
-use tribunal_results::NodeId;
 use tribunal_results::history::holds::HeldUntil;
+use tribunal_results::{NodeId, OperationKind};
 use tribunal_targets::target::shape::Hosting;
 
 use super::origin::PlanOrigin;
-use super::plan::{Plan, WorkloadType, client_nodes, spare_node};
+use super::plan::{Plan, WorkloadType, client_nodes, node_names, spare_node};
 use super::setting::Setting;
 
 pub(crate) const READERS_PER_NODE: usize = 3;
@@ -16,16 +16,30 @@ pub(crate) const CLIENTS_PER_NODE: usize = READERS_PER_NODE + 1;
 const NODES_MAX: usize = 9;
 
 impl Plan {
+    fn may_try_locks(&self) -> bool {
+        let nodes = Vec::from_iter(node_names(self).into_iter().map(NodeId::from));
+        let operations = self.with_target(|target, options| target.understands(options, &nodes));
+        let operations = operations.and_then(Result::ok).unwrap_or_default();
+        operations.contains(&OperationKind::TryAcquire)
+            && self.workload.settings().try_share != Some(0.0)
+    }
+
     /// Whether a stale answer would be a violation, and further clients change nothing else.
     fn can_use_cross_node_reads(&self) -> bool {
         use WorkloadType::{Counter, Custom, Lock, Mutex, Other, Register, Set};
         let is_suitable = match self.workload.kind() {
-            Register | Set | Counter | Other => {
-                self.read_back_goal() == Some(ReadBackGoal::Readable) && !self.takes_locks()
-            }
-            Custom => self.object_reads().is_some(),
             // A request that times out may keep any other lock for a long time.
-            Lock | Mutex => self.held_until() == HeldUntil::Lease,
+            Lock | Mutex | Other if self.takes_locks() => {
+                self.held_until() == HeldUntil::Lease && self.may_try_locks()
+            }
+            Register | Set | Counter | Other => {
+                self.read_back_goal() == Some(ReadBackGoal::Readable)
+            }
+            // A client's own objects may be current only at its node.
+            Custom => {
+                self.object_reads().is_some()
+                    && (self.custom_options()).is_some_and(|it| !it.has_objects_per_client())
+            }
             _ => false,
         };
         is_suitable
@@ -61,6 +75,12 @@ impl Plan {
             .chain(self.spare_for_clients())
             .take(NODES_MAX)
             .collect()
+    }
+
+    /// Whether the suite asks for them, although they do not apply.
+    pub(crate) fn lacks_cross_node_reads(&self) -> bool {
+        self.workload.common_options().cross_node_reads == Some(true)
+            && !self.can_use_cross_node_reads()
     }
 
     /// The spare node, if clients can use it.

@@ -131,6 +131,13 @@ impl CustomOptions {
                 .all(|(name, spec)| creators.contains_key(name) || spec.args.iter().any(is_new))
     }
 
+    /// Whether any operation has the argument `$client`.
+    #[doc(hidden)]
+    pub fn has_objects_per_client(&self) -> bool {
+        let arguments = self.operations.values().flat_map(|it| it.args.values());
+        (arguments.flat_map(Argument::alternatives)).any(|it| *it == Argument::Client)
+    }
+
     /// How clients read back the objects that they write.
     #[doc(hidden)]
     pub fn object_reads(&self) -> Arc<dyn ObjectReads> {

@@ -2,8 +2,8 @@
 //!
 //! Its window is short, and the clients that stay with it may be stuck in writes. So when a node
 //! acknowledges an update during a fault or a failover, extra clients read that object at the other nodes,
-//! or ask them for that lock. While no node acknowledges anything, they offer an update to each, so that the
-//! successor's first one comes early.
+//! or ask them for that lock. While no node acknowledges anything, they keep reading at each, and send an
+//! update to one that answers, so that the successor's first one comes early.
 
 use tokio::sync::mpsc;
 use tribunal_results::history::usage::CallUsage;
@@ -34,13 +34,19 @@ impl ExtraClient {
     }
 }
 
+/// An update from the workload. It is sent only once, since even a refusal may have had an effect.
+struct WaitingUpdate {
+    operation: Operation,
+    /// The read that the node must answer first. Otherwise the update could overwrite the proof of a loss.
+    read: Option<Operation>,
+}
+
 #[derive(Default)]
 struct NodeCalls {
     id: NodeId,
     /// The read that follows the last update at another node.
     read: Option<Operation>,
-    /// An update from the workload. It is offered again after a definite failure.
-    update: Option<Operation>,
+    update: Option<WaitingUpdate>,
     read_at: Option<Nanos>,
     updated_at: Option<Nanos>,
 }
@@ -53,6 +59,8 @@ pub(in crate::run) struct CrossNodeCalls {
     /// The number of the workload's threads, which the extra clients follow.
     first_thread: usize,
     timeout: Nanos,
+    /// Whether the workload has idle periods, which updates would end.
+    pub(in crate::run) has_idle_periods: bool,
     /// The last acknowledgement of an update, and the first that followed a silence.
     acknowledged_at: Nanos,
     resumed_at: Nanos,
@@ -119,7 +127,10 @@ impl CrossNodeCalls {
             let due = node.updated_at.map_or(0, |it| it + pause);
             let update = node.update.as_ref().filter(|_| is_free(&index));
             let silent_at = self.acknowledged_at.max(changed_at) + SILENCE;
-            waiting.extend(update.map(|it| (due.max(silent_at), index, it)));
+            waiting.extend(update.map(|update| match &update.read {
+                Some(read) => (due.max(silent_at), index, read),
+                None => (0, index, &update.operation),
+            }));
         }
         waiting
     }
@@ -129,7 +140,10 @@ impl CrossNodeCalls {
         let node = &mut self.nodes[client % count];
         match operation {
             Operation::Release { .. } => {}
-            _ if client < count => (node.update, node.updated_at) = (None, Some(now)),
+            _ if client < count => {
+                node.update.take_if(|it| it.read.is_none());
+                node.updated_at = Some(now);
+            }
             _ => (node.read, node.read_at) = (None, Some(now)),
         }
         self.clients[client].outstanding = Some(operation.clone());
@@ -156,7 +170,11 @@ impl CrossNodeCalls {
                 };
                 return Some(Operation::Release { lock, token });
             }
-            (update, Outcome::Fail(_)) if index < count => self.nodes[index].update = Some(update),
+            (read, Outcome::Ok(_)) if index < count => {
+                if let Some(update) = &mut self.nodes[index].update {
+                    update.read.take_if(|it| *it == read);
+                }
+            }
             _ => {}
         }
         None
@@ -169,6 +187,10 @@ impl ClientDriver {
         self.load_steering()?.turmoil_since(now, calls.timeout)
     }
 
+    fn find_read(&self, operation: &Operation, outcome: &Outcome) -> Option<Operation> {
+        (self.steering.as_ref()?.prober()).find_read(operation, outcome)
+    }
+
     /// Lets the other nodes be asked for what this call has changed.
     pub(super) fn follow_update(
         &mut self,
@@ -179,9 +201,14 @@ impl ClientDriver {
         if outcome.reason().is_some() || self.turmoil_since(now).is_none() {
             return;
         }
-        let read = match operation {
-            Operation::TryAcquire { .. } => Some(operation.clone()),
-            _ => (self.steering.as_ref()).and_then(|it| it.prober().find_read(operation, outcome)),
+        let read = match (operation, outcome) {
+            // Without a lease, a request that times out could keep the lock for the rest of the run.
+            (
+                Operation::TryAcquire { lock } | Operation::Acquire { lock, .. },
+                Outcome::Ok(Answer::Grant(grant)),
+            ) => (grant.lease_ms != LockGrant::UNLIMITED)
+                .then(|| Operation::TryAcquire { lock: lock.clone() }),
+            _ => self.find_read(operation, outcome),
         };
         let read = read.filter(|it| !self.routing.has_fixed_node(it));
         if let Some((node, read)) = node.zip(read) {
@@ -201,9 +228,10 @@ impl ClientDriver {
             proposal.operation,
             Write { .. } | Add { .. } | Increment { .. }
         );
-        if !is_blind || self.turmoil_since(now).is_none() {
+        if !is_blind || self.cross_node.has_idle_periods || self.turmoil_since(now).is_none() {
             return false;
         }
+        let read = self.find_read(&proposal.operation, &Outcome::Ok(Answer::Done));
         let calls = &mut self.cross_node;
         let mut nodes = calls.nodes.iter_mut().zip(&calls.clients);
         let Some((node, _)) =
@@ -211,7 +239,8 @@ impl ClientDriver {
         else {
             return false;
         };
-        node.update = Some(proposal.operation.clone());
+        let operation = proposal.operation.clone();
+        node.update = Some(WaitingUpdate { operation, read });
         self.skip(proposal, generator, now);
         true
     }
@@ -328,20 +357,35 @@ mod tests {
     }
 
     #[test]
-    fn only_an_update_that_definitely_failed_is_offered_again() {
-        let update = Operation::Write {
+    fn an_update_follows_an_answered_read_of_its_key_and_is_sent_once() {
+        let (mut calls, read) = (pool(), Operation::Read { key: "k".into() });
+        let write = Operation::Write {
             key: "k".into(),
             value: 1.into(),
         };
-        for (outcome, is_repeated, process) in [
-            (Outcome::Fail(Reason::new("status-421", "")), true, 10),
-            (Outcome::Info(Reason::new("timeout", "")), false, 28),
-            (Outcome::Ok(Answer::Done), false, 10),
+        calls.nodes[0].update = Some(WaitingUpdate {
+            operation: write.clone(),
+            read: Some(read.clone()),
+        });
+        let refused = Outcome::Fail(Reason::new("status-421", ""));
+        for (expected, outcome) in [
+            (&read, &refused),
+            (&read, &Outcome::Ok(Answer::Value(None))),
+            (&write, &refused),
         ] {
-            let mut calls = pool();
-            calls.end_call(0, update.clone(), &outcome);
-            assert_eq!(calls.nodes[0].update.is_some(), is_repeated);
-            assert_eq!(calls.clients[0].process, process);
+            let waiting = calls.list_waiting(0, TIMEOUT).into_iter();
+            assert_eq!(Vec::from_iter(waiting.map(|it| it.2)), [expected]);
+            calls.begin_call(0, expected, TIMEOUT);
+            calls.clients[0].outstanding = None;
+            calls.end_call(0, expected.clone(), outcome);
         }
+        assert_eq!(calls.list_waiting(0, TIMEOUT), []);
+    }
+
+    #[test]
+    fn a_client_becomes_a_new_process_after_an_indeterminate_outcome() {
+        let (mut calls, read) = (pool(), Operation::Read { key: "k".into() });
+        calls.end_call(0, read, &Outcome::Info(Reason::new("timeout", "")));
+        assert_eq!(calls.clients[0].process, 28);
     }
 }

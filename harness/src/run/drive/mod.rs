@@ -405,8 +405,10 @@ impl ClientDriver {
             .filter(|client| client.stays);
         let lifecycle = self.cluster.as_ref().map(|it| it.lifecycle());
         let is_absent = |node: &NodeId| lifecycle.is_some_and(|it| it.absence(node).is_some());
-        let node = detour.or_else(|| client?.visit.clone());
         let is_bound = self.sections.is_inside(self.threads.process(*thread));
+        let retry = (!self.is_under_load && !is_bound)
+            .then(|| self.routing.find_primary_for_retry(*thread, operation));
+        let node = detour.or_else(|| client?.visit.clone()).or(retry.flatten());
         let node = (node.filter(|it| !is_absent(it))).or_else(|| {
             self.routing
                 .find_substitute((*thread, operation), is_bound, is_absent)

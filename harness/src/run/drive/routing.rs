@@ -28,6 +28,8 @@ pub(super) struct Whereabouts {
     primary: Option<usize>,
     /// The last turn in which the primary did not serve it.
     failed_turn: u64,
+    /// Whether its last call was not served.
+    was_refused: bool,
     /// A subscription would end with its connection.
     has_subscribed: bool,
 }
@@ -90,7 +92,8 @@ impl Routing {
             }
         }
         if let Some(client) = self.clients.get_mut(thread) {
-            if client.primary.is_some() && !is_served(call.1) {
+            client.was_refused = !is_served(call.1);
+            if client.primary.is_some() && client.was_refused {
                 client.failed_turn = client.invoked / TURN_LENGTH;
             }
             client.has_subscribed |= call.0.name() == "subscribe";
@@ -123,8 +126,25 @@ impl Routing {
     /// Returns the thread to its own node. Returns whether it must become a new process.
     pub(super) fn stop_following(&mut self, thread: usize) -> bool {
         let client = self.clients.get_mut(thread);
-        let client = client.filter(|client| !client.has_subscribed);
-        client.is_some_and(|client| client.primary.take().is_some()) && self.moves_after.is_none()
+        let Some(client) = client.filter(|client| !client.has_subscribed) else {
+            return false;
+        };
+        client.was_refused = false;
+        client.primary.take().is_some() && self.moves_after.is_none()
+    }
+
+    /// The primary, if the thread's own node has refused a final read. A follower would refuse each retry.
+    pub(super) fn find_primary_for_retry(
+        &self,
+        thread: usize,
+        operation: &Operation,
+    ) -> Option<NodeId> {
+        let client = self.clients.get(thread)?;
+        let can_move = operation.is_read_only() && !self.has_fixed_node(operation);
+        let home = self.home(thread);
+        let primary = self.primaries.choose(operation, home, home);
+        let is_due = can_move && client.was_refused && !client.has_subscribed && primary != home;
+        self.nodes.get(primary).filter(|_| is_due).cloned()
     }
 
     /// The node that the thread visits because members have changed, if any. One that `is_bound` to its
@@ -267,4 +287,31 @@ const fn continues_session(operation: &Operation) -> bool {
             | ReleasePermits { .. }
             | GuardedWrite { .. }
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use tribunal_results::{Answer, Reason};
+
+    use super::*;
+
+    #[test]
+    fn a_final_read_tries_its_own_node_once_and_then_the_primary() {
+        let read = Operation::Read { key: "k".into() };
+        let (served, refused) = (
+            Outcome::Ok(Answer::Value(None)),
+            Outcome::Fail(Reason::new("status-421", "")),
+        );
+        let mut routing = Routing::new(2, vec!["n1".into(), "n2".into()], None);
+        for _ in 0..20 {
+            routing.record_outcome(0, (&read, &served), false);
+            routing.record_outcome(1, (&read, &refused), false);
+        }
+        routing.stop_following(1);
+        assert_eq!(routing.find_primary_for_retry(1, &read), None);
+        routing.record_outcome(1, (&read, &refused), false);
+        assert_eq!(routing.find_primary_for_retry(1, &read), Some("n1".into()));
+        let acquire = Operation::TryAcquire { lock: "k".into() };
+        assert_eq!(routing.find_primary_for_retry(1, &acquire), None);
+    }
 }

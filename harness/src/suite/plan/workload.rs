@@ -52,6 +52,7 @@ pub(crate) struct WorkloadSettings {
     pub(crate) cas_share: Option<f64>,
     pub(crate) delete_share: Option<f64>,
     pub(crate) renew_share: Option<f64>,
+    pub(crate) try_share: Option<f64>,
     pub(crate) reenter_share: Option<f64>,
 }
 
@@ -70,6 +71,7 @@ impl WorkloadSettings {
             cas_share: options["cas_share"].as_f64(),
             delete_share: options["delete_share"].as_f64(),
             renew_share: options["renew_share"].as_f64(),
+            try_share: options["try_share"].as_f64(),
             reenter_share: options["reenter_share"].as_f64(),
         }
     }
