@@ -451,6 +451,13 @@ impl Fabric {
         is_link
     }
 
+    /// From now on, the link delays nothing by more than the time that has passed.
+    pub(crate) fn begin_delay_ramp(&self, from: &str, to: &str) {
+        if let Some(link) = self.find_link(from, to) {
+            link.begin_delay_ramp();
+        }
+    }
+
     /// Clears the rule that [`set`](Self::set) installed. Bytes that the rule held back are then
     /// delivered.
     pub fn clear(&self, from: &str, to: &str) {

@@ -68,6 +68,8 @@ pub(crate) struct Link {
     randomness: Mutex<LinkRandomness>,
     /// The time until which earlier bytes use up the link's limited bandwidth.
     busy_until: Mutex<Option<Instant>>,
+    /// When the last gradual delay began.
+    ramp_start: Mutex<Option<Instant>>,
     pub(crate) tally: AtomicCounters,
     /// The number of chunks, packets or messages that were delivered.
     pub(crate) deliveries: AtomicU64,
@@ -102,6 +104,7 @@ impl Link {
             imposed: Mutex::default(),
             randomness: Mutex::new(randomness),
             busy_until: Mutex::default(),
+            ramp_start: Mutex::default(),
             tally: AtomicCounters::default(),
             deliveries: AtomicU64::default(),
             sender: SenderOutages::default(),
@@ -220,9 +223,15 @@ impl Link {
         self.tally.read() - counters_at_start.unwrap_or_default()
     }
 
+    pub(crate) fn begin_delay_ramp(&self) {
+        *lock_mutex(&self.ramp_start) = Some(Instant::now());
+    }
+
     pub(crate) fn draw_delay(&self, delay: &DelayRule) -> Duration {
+        let ramp = lock_mutex(&self.ramp_start).map(|it| it.elapsed() + self.setup.base.delay.base);
         let LinkRandomness { rng, delay_sampler } = &mut *lock_mutex(&self.randomness);
-        delay_sampler.sample_delay(delay, rng)
+        let drawn = delay_sampler.sample_delay(delay, rng);
+        drawn.min(ramp.unwrap_or(drawn))
     }
 
     pub(crate) fn random_u64(&self) -> u64 {
@@ -421,6 +430,20 @@ mod tests {
         assert_eq!(rule.borrow().delay.base, ms(4));
         link.clear_all_rules();
         assert_eq!(*rule.borrow(), LinkRule::delay(ms(1), ms(0)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_gradual_delay_grows_with_the_time_until_it_is_complete() {
+        let (link, ms) = (
+            link_with_base_rule(LinkRule::default()),
+            Duration::from_millis,
+        );
+        let rule = LinkRule::delay(ms(100), ms(0));
+        link.begin_delay_ramp();
+        for expected in [0, 40, 80, 100, 100] {
+            assert_eq!(link.draw_delay(&rule.delay), ms(expected));
+            tokio::time::advance(ms(40)).await;
+        }
     }
 
     #[test]

@@ -22,6 +22,10 @@ pub struct Options {
     distribution: DelayDistribution,
     /// The correlation between successive delays, from 0 to 1.
     correlation: f64,
+    /// Whether the delay grows by one second per second until it reaches `by`. Otherwise the receiver
+    /// first hears nothing for that long, and may give up on its peers.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    gradual: bool,
 }
 
 impl Default for Options {
@@ -30,6 +34,7 @@ impl Default for Options {
             by: DurationRange::millis(20, 80),
             distribution: DelayDistribution::default(),
             correlation: 0.0,
+            gradual: false,
         }
     }
 }
@@ -61,7 +66,12 @@ impl LinkFault for Delay {
     }
 
     fn what(options: &Options) -> String {
-        format!("delay by {}", options.by)
+        let kind = if options.gradual { "gradual " } else { "" };
+        format!("{kind}delay by {}", options.by)
+    }
+
+    fn is_gradual(options: &Options) -> bool {
+        options.gradual
     }
 
     fn rule(options: &Options) -> LinkRule {

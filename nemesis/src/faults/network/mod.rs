@@ -83,6 +83,12 @@ pub trait LinkFault: Send + Sync {
     /// 20ms..80ms`.
     fn what(options: &Self::Options) -> String;
 
+    /// Whether the rule's delay builds up slowly.
+    #[doc(hidden)]
+    fn is_gradual(_options: &Self::Options) -> bool {
+        false
+    }
+
     /// The rule for each link.
     fn rule(options: &Self::Options) -> LinkRule;
 
@@ -223,10 +229,14 @@ impl<F: LinkFault> Fault for LinkFaultWrapper<F> {
             if let Some(detail) = own.detail.as_object_mut() {
                 detail.remove(SHARED);
             }
-            match own.decode_detail() {
-                Ok(options) => install(injection, context, F::rule(&options)),
-                Err(reason) => InjectionOutcome::Skipped(reason),
+            let options = match own.decode_detail() {
+                Ok(options) => options,
+                Err(reason) => return InjectionOutcome::Skipped(reason),
+            };
+            for (from, to) in injection.links.iter().filter(|_| F::is_gradual(&options)) {
+                context.fabric.begin_delay_ramp(from, to);
             }
+            install(injection, context, F::rule(&options))
         })
     }
 

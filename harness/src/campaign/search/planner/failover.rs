@@ -6,7 +6,7 @@ use std::time::Duration;
 use tribunal_nemesis::profile::{FaultClass, FaultScope};
 use tribunal_results::History;
 use tribunal_results::history::fault_type::FaultType;
-use tribunal_results::history::timeline::LeaderClaims;
+use tribunal_results::history::timeline::{LeaderClaims, Timeline};
 
 /// In seconds. A leader that hands over as it exits is replaced sooner than faults can follow each other.
 const FAILOVER_MIN: f64 = 0.05;
@@ -21,6 +21,8 @@ pub(super) struct FaultAtGroup {
 pub(super) struct FailoverTimes {
     /// The times from a short fault to the first new leader during it, in seconds, sorted.
     elections: Vec<f64>,
+    /// How long no write was acknowledged in each failover, sorted. A successor may have to wait for a lease.
+    write_outages: Vec<Duration>,
     /// The times for which each fault has waited until each group reacted, sorted.
     reactions: BTreeMap<FaultAtGroup, Vec<Duration>>,
 }
@@ -80,6 +82,20 @@ impl FailoverTimes {
             );
         }
         self.elections.sort_by(f64::total_cmp);
+    }
+
+    /// `history` must have only plain failovers.
+    pub(super) fn add_write_outages(&mut self, history: &History) {
+        let timeline = Timeline::of(history);
+        let outages = timeline.outages().filter(|(_, it)| it.has_failover);
+        (self.write_outages).extend(outages.map(|(_, it)| Duration::from_nanos(it.length)));
+        self.write_outages.sort();
+    }
+
+    /// The lower median. The longer outages include a second election when the old leader returned.
+    pub(super) fn write_outage(&self) -> Option<Duration> {
+        let middle = self.write_outages.len().checked_sub(1)? / 2;
+        Some(self.write_outages[middle])
     }
 
     /// The slower ones include split votes, and status probes that waited for a paused node.

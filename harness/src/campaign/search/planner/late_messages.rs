@@ -8,6 +8,7 @@
 
 use std::time::Duration;
 
+use rand::RngExt as _;
 use tribunal_nemesis::faults::network::Direction;
 use tribunal_nemesis::schedule::{
     EventRole, EventSource, FaultPlan, FaultSetting, StepEvent, SystemState,
@@ -21,55 +22,89 @@ use super::space::duration;
 use crate::campaign::scenario::Scenario;
 use crate::suite::reactions::{SERVICE, aim_at_event, aim_at_server, in_millis, step};
 
-/// In failovers: the delay of the messages, and when the second fault follows. A leader that has heard
-/// nothing for a whole failover may step down.
-const DELAY: (f64, f64) = (0.5, 2.0);
-const LEAD: (f64, f64) = (0.25, 0.7);
-/// How long a paused leader stays so after the failover, while reads queue up there.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum LateRound {
+    /// The delay builds up, so that a leader which checks its quorum stays. Then nobody hears it any more.
+    GradualDelay,
+    /// The messages arrive after a pause, once the leader has accepted new reads. They may seem to confirm those.
+    Pause,
+    /// The full delay begins at once, since even a short one may start an election.
+    SuddenDelay,
+}
+
+const ROUNDS: [LateRound; 3] = [
+    LateRound::GradualDelay,
+    LateRound::Pause,
+    LateRound::SuddenDelay,
+];
+/// The delay of the messages, relative to the time until the successor's first write. With a shorter one,
+/// the leader hears of its successor in time; with a longer one, its connections may time out.
+const DELAY: (f64, f64) = (0.75, 1.4);
+/// When the second fault follows, relative to an election. A leader that has heard nothing for a whole
+/// election may step down.
+const LEAD: (f64, f64) = (0.35, 0.65);
+/// How long a paused leader stays so after the successor's first write, while reads queue up there.
 const QUEUE_TIME: Duration = Duration::from_millis(400);
 /// How long it then has to accept those reads, before the held messages arrive.
 const WAKE_TIME: Duration = Duration::from_millis(40);
 /// Events must be prompt, so the load stays light. In operations per second.
 const RATE_MAX: f64 = 200.0;
 
+/// The times from the loss of a leader until another one is elected, and until that acknowledges a write.
+#[derive(Clone, Copy)]
+struct Failover {
+    election: Duration,
+    first_write: Duration,
+}
+
 impl ScenarioGenerator<'_> {
+    fn estimate_failover(&self) -> Option<Failover> {
+        // Elections after other faults, such as restarts, may be much quicker.
+        let after_silence = self.space.failovers.expect_reaction(Partition);
+        let seen = after_silence.or(self.space.expect_failover())?;
+        let first_write = self.space.failovers.write_outage().unwrap_or(seen);
+        Some(Failover {
+            // A new leader is seen only at the next poll.
+            election: seen.min(first_write),
+            first_write,
+        })
+    }
+
     pub(super) fn draw_late_messages(&mut self) -> Option<Scenario> {
         let replica = self.space.main_replicas().into_iter().next()?;
-        let failover = self.space.expect_failover()?;
+        let failover = self.estimate_failover()?;
         let (mut steps, mut at) = (Vec::new(), duration(self.space.warm_up).0 + SERVICE / 4);
         // The waits for failovers do not count towards the time of a run.
-        let length = 3.0 * failover.as_secs_f64() + SERVICE.as_secs_f64();
-        let count = (self.time_left / length).min((1.5 * TIME.1 / length).max(2.0)) as usize;
-        for _ in 0..count {
-            let is_paused = self.sampler.one_in("paused leader", 2);
-            let round = self.draw_late_round(&replica, failover, is_paused);
-            let Some(round) =
-                round.or_else(|| self.draw_late_round(&replica, failover, !is_paused))
-            else {
-                break;
-            };
+        let length = (3 * failover.election + failover.first_write + SERVICE / 2).as_secs_f64();
+        let usual = (1.5 * TIME.1 / length).max(ROUNDS.len() as f64);
+        let count = (self.time_left / length).min(usual) as usize;
+        let first = self.sampler.rng.random_range(0..ROUNDS.len());
+        let rounds = ROUNDS.repeat(count + 1).into_iter().skip(first);
+        let rounds = rounds.filter_map(|it| self.draw_late_round(&replica, failover, it));
+        for round in rounds.take(count) {
             let longest = round[0].1.max(round[1].1);
             steps.extend(round.map(|(fault, hold)| step(fault, at, hold)));
-            at += longest + SERVICE / 4;
+            // The deposed leader may need as long to rejoin.
+            at += longest + failover.election + SERVICE / 4;
         }
         steps.first()?;
         let time = self.limit_time((at + SERVICE / 2).as_secs_f64());
         Some(self.with_suite_workload(steps, self.moderate_rate().min(RATE_MAX), time))
     }
 
-    /// The two faults of a round, each with its hold after the failover.
+    /// The two faults of a round, each with its hold after the failover. `None` if the suite excludes one.
     fn draw_late_round(
         &mut self,
         replica: &str,
-        failover: Duration,
-        is_paused: bool,
+        failover: Failover,
+        round: LateRound,
     ) -> Option<[(FaultPlan, Duration); 2]> {
-        let mut draw = |topic, range| failover.mul_f64(self.sampler.log_uniform(topic, range));
-        let (lead, delay) = (
-            draw("lead of late messages", LEAD),
-            draw("late messages", DELAY),
-        );
-        let within = in_millis((4 * failover + SERVICE).min(REACTION_MAX));
+        let Failover {
+            election,
+            first_write,
+        } = failover;
+        let mut lead = election.mul_f64(self.sampler.log_uniform("lead of late messages", LEAD));
+        let within = in_millis((4 * election + 2 * first_write + SERVICE).min(REACTION_MAX));
         let find = |fault: FaultType, direction: Option<Direction>| {
             let mut fault = self.space.find_fault(fault, replica)?.entry.clone();
             direction
@@ -81,21 +116,25 @@ impl ScenarioGenerator<'_> {
             );
             Some(fault)
         };
-        // A partition delivers the messages when it ends, which is more exact than any delay.
-        let [(first, first_hold), (second, second_hold)] = if is_paused {
-            let held = find(Partition, Some(Direction::In))?;
-            [
-                (held, QUEUE_TIME + WAKE_TIME),
-                (find(Pause, None)?, QUEUE_TIME),
-            ]
-        } else {
-            let mut delayed = find(Delay, Some(Direction::In))?;
-            delayed.set_default(FaultSetting::By(in_millis(delay)));
-            delayed.set_default(FaultSetting::Shared(true));
-            [
-                (delayed, delay),
-                (find(Partition, Some(Direction::Out))?, delay),
-            ]
+        let [(first, first_hold), (second, second_hold)] = match round {
+            // A partition delivers the messages when it ends, which is more exact than any delay.
+            LateRound::Pause => {
+                let held = find(Partition, Some(Direction::In))?;
+                let pause = first_write - election + QUEUE_TIME;
+                [(held, pause + WAKE_TIME), (find(Pause, None)?, pause)]
+            }
+            LateRound::GradualDelay | LateRound::SuddenDelay => {
+                let mut delayed = find(Delay, Some(Direction::In))?;
+                let mute = find(Partition, Some(Direction::Out))?;
+                let delay = first_write.mul_f64(self.sampler.log_uniform("late messages", DELAY));
+                if round == LateRound::GradualDelay {
+                    delayed.set_default(FaultSetting::Gradual(true));
+                    lead = delay;
+                }
+                delayed.set_default(FaultSetting::By(in_millis(delay)));
+                delayed.set_default(FaultSetting::Shared(true));
+                [(delayed, delay), (mute, delay)]
+            }
         };
         let mut struck = StepEvent::matching(EventSource::Struck, &first.fault);
         struck.after = Some(in_millis(lead));

@@ -24,7 +24,11 @@ impl ScenarioGenerator<'_> {
         let mut at = duration(self.space.warm_up).0 + SERVICE / 4;
         let mut steps = Vec::new();
         let rounds = self.list_listed_rounds().chain(self.list_plain_rounds());
+        let end = self.space.fixed_time().map_or(Duration::MAX, |it| it.0);
         for (fault, hold) in rounds.take(ROUNDS_MAX) {
+            if at + hold > end && !steps.is_empty() {
+                break;
+            }
             steps.push(step(fault, at, hold));
             at += hold + SERVICE / 4;
         }

@@ -269,3 +269,71 @@ fn a_scenario_that_applies_is_a_gap_until_it_has_had_a_run() {
     // Not even one move fits into the time.
     assert_eq!(find_gap(true, 30, 30), prefix);
 }
+
+/// A run in which n2 is elected after 0.5 s, but acknowledges its first write only after 3 s.
+fn history_of_slow_takeover() -> History {
+    let write = |millis: u64, node, kind| json!({"time": millis, "process": 0, "node": node, "type": kind, "f": "write", "key": 1, "value": millis / 100});
+    let leads = |millis: u64, node| json!({"time": millis, "process": "nemesis", "node": node, "type": "info", "f": "leader", "value": {"leads": true}});
+    let fault = |millis: u64, kind, phase| json!({"time": millis, "process": "nemesis", "type": kind, "f": "pause", "value": {"id": 0, "phase": phase, "nodes": ["n1"], "bit": true}});
+    let mut events = vec![
+        leads(0, "n1"),
+        write(900, "n1", "invoke"),
+        write(990, "n1", "ok"),
+        fault(1_000, "invoke", "inject"),
+        fault(1_001, "info", "injected"),
+        leads(1_500, "n2"),
+        fault(5_000, "info", "healed"),
+    ];
+    for start in (1_010..4_200).step_by(100) {
+        let outcome = if start < 4_000 { "fail" } else { "ok" };
+        events.extend([
+            write(start, "n2", "invoke"),
+            write(start + 5, "n2", outcome),
+        ]);
+    }
+    events.sort_by_key(|it| it["time"].as_u64());
+    let mut text = json!({"format": "tribunal-history", "version": 2}).to_string() + "\n";
+    for (index, mut event) in events.into_iter().enumerate() {
+        let time = event["time"].as_u64().unwrap() * 1_000_000;
+        (event["index"], event["time"]) = (index.into(), time.into());
+        text += &format!("{event}\n");
+    }
+    let journal = tribunal_results::history::journal::read(text.as_bytes());
+    journal.unwrap().history
+}
+
+#[test]
+fn late_messages_outlast_the_first_write_of_the_successor() {
+    let (plan, origin) = raft(3);
+    let mut planner = Planner::new(&plan, &origin, 1);
+    let history = history_of_slow_takeover();
+    planner.record_history(&plan, &history);
+    (planner.generator.space.failovers).add_write_outages(&history);
+    let steps = planner.generator.draw_late_messages().unwrap();
+    for fault in ["delay", "pause"] {
+        let steps = steps.nemesis.schedule.iter();
+        let holds = steps
+            .filter(|it| it.act.fault() == fault)
+            .map(|it| it.hold.0);
+        assert!(holds.max() > Some(Duration::from_secs(2)), "{fault}");
+    }
+}
+
+#[test]
+fn most_stalls_of_a_disk_end_while_a_lease_is_still_being_renewed() {
+    let (plan, mut origin) = raft(3);
+    origin.profile = Some(SystemProfile {
+        lease: Some(HumanDuration::millis(2_000)),
+        ..SystemProfile::default()
+    });
+    let mut planner = Planner::new(&plan, &origin, 1);
+    planner.record_history(&plan, &history_of_slow_takeover());
+    let steps = planner
+        .generator
+        .draw_stuck_disk()
+        .unwrap()
+        .nemesis
+        .schedule;
+    let holds = Vec::from_iter(steps.iter().map(|it| it.hold.0.as_millis()));
+    assert_eq!(holds, [2_500, 3_125, 2_000, 2_500, 4_000]);
+}

@@ -100,6 +100,9 @@ impl ReactionPlanner {
             .map(|it| it.1)
             .max();
         let is_plain = plain.is_some();
+        if is_plain {
+            space.failovers.add_write_outages(history);
+        }
         // Without a leader, only the first run strikes them all.
         let has_leader = space.has_leader || space.has_primary();
         if let Some((key, time)) = plain.zip(reaction.filter(|it| !it.is_zero()))

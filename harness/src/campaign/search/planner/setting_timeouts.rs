@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tribunal_results::History;
+use tribunal_results::history::times::REACTION_MAX;
 use tribunal_targets::custom::command::settings::VariedSettings;
 
 use crate::suite::HEADROOM;
@@ -38,14 +39,20 @@ impl SettingTimeouts {
             .iter()
             .filter(|it| it.invoked.time < first_fault);
         let mut latencies = Vec::from_iter(calls.filter_map(|call| {
-            (!call.is_fail() && history.usage(call).wait_ms == 0).then_some(())?;
-            Some(call.completed?.time.saturating_sub(call.invoked.time))
+            let latency = call.completed?.time.saturating_sub(call.invoked.time);
+            // A read that times out is a definite failure.
+            let is_refused = call.is_fail() && Duration::from_nanos(latency) < plan.timeout.0 / 2;
+            (!is_refused && history.usage(call).wait_ms == 0).then_some(latency)
         }));
         latencies.sort_unstable();
         // The last calls may have met that fault.
         if let Some(latency) = latencies.get(latencies.len() * 3 / 4) {
             let needed = Duration::from_millis(latency / 1_000_000) * HEADROOM;
-            self.0.extend(list_drawn(plan).map(|it| (it, needed)));
+            // A run with few writes may not show that the value slows them. One that hangs needs no timeout.
+            for value in list_drawn(plan) {
+                let timeout = self.0.entry(value).or_default();
+                *timeout = needed.max(*timeout).min(REACTION_MAX / HEADROOM);
+            }
         }
     }
 }

@@ -24,11 +24,13 @@ use crate::suite::reactions::{
 };
 use crate::suite::{AIMED_HOLD, AIMED_QUIET};
 
-/// How many writes an absent node misses. For such a node, etcd keeps 5,000 entries of its log, and
+/// How many writes an absent node misses. After a snapshot, etcd keeps 5,000 entries of its log, and
 /// HashiCorp's Raft 10,240.
 const ABSENCES: [u64; 2] = [5_500, 11_000];
 
-const LEASE_STALLS: u32 = 3;
+/// The lengths of stalls, relative to a lease and an election. No hold of a lock outlasts a much longer one.
+/// There are several, because their effect depends on when the leases were last renewed.
+const LEASE_STALLS: [f64; 4] = [1.0, 1.25, 0.8, 1.0];
 /// How many file calls a catch-up gets between its rename and each crash. It repeats them after the crash.
 const CALLS_AFTER_RENAME: [u64; 6] = [0, 1, 2, 3, 5, 8];
 
@@ -96,20 +98,25 @@ impl ScenarioGenerator<'_> {
         fault.set_default(FaultSetting::Stall(true));
         let timers = space.failovers.slowest_reaction().unwrap_or_default()
             + space.lease.unwrap_or_default();
-        let hold = (2 * timers)
+        let long = (2 * timers)
             .max(space.usual_horizon())
             .clamp(2 * SERVICE, REACTION_MAX);
-        // What a stall does to leases depends on when they were last renewed.
-        let count = if space.lease.is_some() {
-            LEASE_STALLS
-        } else {
-            1
-        };
-        let time = self.limit_time(((hold + SERVICE) * count + SERVICE).as_secs_f64());
-        let hold = hold.min(duration(time).0.checked_sub(SERVICE)?);
-        let starts = (0..count).map(|number| SERVICE / 2 + (hold + SERVICE) * number);
-        let starts = starts.take_while(|at| *at + hold < duration(time).0);
-        let steps = starts.map(|at| step(fault.clone(), at, hold)).collect();
+        let mut holds = Vec::new();
+        if let Some(lease) = space.lease {
+            let timers = lease + space.expect_failover().unwrap_or_default();
+            holds.extend(LEASE_STALLS.map(|it| timers.mul_f64(it).min(long)));
+        }
+        holds.push(long);
+        let time = SERVICE + holds.iter().map(|it| *it + SERVICE).sum::<Duration>();
+        let time = self.limit_time(time.as_secs_f64());
+        let hold_max = duration(time).0.checked_sub(SERVICE)?;
+        let (mut steps, mut at) = (Vec::new(), SERVICE / 2);
+        for hold in holds.into_iter().map(|it| it.min(hold_max)) {
+            if at + hold < duration(time).0 {
+                steps.push(step(fault.clone(), at, hold));
+                at += hold + SERVICE;
+            }
+        }
         let mut scenario = self.with_suite_workload(steps, space.rate_range().0, time);
         // Clients hold and renew their leases across the stall, and others wait for their locks.
         if let Some(Json::Object(options)) = space.failover_options(scenario.load?) {
@@ -121,7 +128,7 @@ impl ScenarioGenerator<'_> {
             .shape
             .insert("operations_per_key".into(), 1_000.into());
         // After a timeout, any effect of a call would be allowed.
-        scenario.load.as_mut()?.timeout.0 += in_millis(hold).0;
+        scenario.load.as_mut()?.timeout.0 += in_millis(long.min(hold_max)).0;
         Some(scenario)
     }
 
