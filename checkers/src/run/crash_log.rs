@@ -192,7 +192,7 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
     } else if let Some(text) = describe_unchecked_output(record) {
         Verdict::unknown(NAME, LOST_EVIDENCE, text)
     } else if !record.is_run && record.logs.is_empty() {
-        Verdict::valid(NAME, "nothing to check: only a history was given")
+        Verdict::inapplicable(NAME, "only a history was given")
     } else {
         let lines = explain::pluralize(lines, "line");
         let nodes = explain::pluralize(record.logs.len(), "node");

@@ -58,8 +58,8 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
         return unknown;
     }
     let mut caveats = Vec::from_iter(describe_missing_positions(&rounds));
-    let summary = if positions.is_empty() {
-        "nothing to check: no replica reports both `applied` and `hash`".to_owned()
+    let verdict = if positions.is_empty() {
+        Verdict::inapplicable(NAME, "no replica reports both `applied` and `hash`")
     } else if compared == 0 {
         return Verdict::unknown(
             NAME,
@@ -73,12 +73,10 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
         {
             caveats.push("not all replicas could be compared at the end".to_owned());
         }
-        format!(
-            "equal hashes at {}",
-            pluralize(compared, "compared position")
-        )
+        let positions = pluralize(compared, "compared position");
+        Verdict::valid(NAME, format!("equal hashes at {positions}"))
     };
-    let verdict = Verdict::valid(NAME, summary).figure("positions-compared", compared);
+    let verdict = verdict.figure("positions-compared", compared);
     verdict.with_gaps(find_disagreement(&rounds)).with_gaps(
         caveats
             .into_iter()

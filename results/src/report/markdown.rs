@@ -119,13 +119,17 @@ impl fmt::Display for SummaryRow<'_> {
             [] => verdict.reason.clone(),
             known => format!("{} (known: {})", verdict.reason, known.join(", ")),
         };
+        let result = match verdict.class.name() {
+            class if class == reason => reason,
+            class => format!("{class}: {reason}"),
+        };
         let sign = match verdict.known.is_empty() {
             true => class_emoji(verdict.class),
             false => "🔕",
         };
         writeln!(
             f,
-            "| {} | {} / {} | {} | {}{} | {} | {}: {} |",
+            "| {} | {} / {} | {} | {}{} | {} | {} |",
             sign,
             cell(&info.suite),
             cell(&info.plan),
@@ -133,8 +137,7 @@ impl fmt::Display for SummaryRow<'_> {
             cell(&info.target),
             cell(&bug),
             cell(&listed(&info.faults, ", ")),
-            verdict.class.name(),
-            cell(&reason),
+            cell(&result),
         )
     }
 }

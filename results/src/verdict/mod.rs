@@ -107,10 +107,24 @@ pub struct Verdict {
     pub figures: BTreeMap<String, Json>,
 }
 
+const APPLIES: &str = "applies";
+
 impl Verdict {
     /// Creates a verdict that the property holds.
     pub fn valid(checker: &str, summary: impl Into<String>) -> Self {
         Self::new(checker, Validity::Valid, summary.into())
+    }
+
+    /// Creates a verdict of a checker that does not apply to the record. It is valid, but shows nothing.
+    #[doc(hidden)]
+    pub fn inapplicable(checker: &str, reason: &str) -> Self {
+        Self::valid(checker, format!("nothing to check: {reason}")).figure(APPLIES, false)
+    }
+
+    /// Whether it is not [`inapplicable`](Self::inapplicable).
+    #[doc(hidden)]
+    pub fn applies(&self) -> bool {
+        self.figures.get(APPLIES) != Some(&Json::Bool(false))
     }
 
     /// Creates a verdict that the checker could not decide, with a reason code and a description.

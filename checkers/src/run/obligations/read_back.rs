@@ -87,7 +87,7 @@ pub(super) fn judge(record: &RunRecord, tracker: &ProgressTracker) -> Verdict {
         .then(|| format!("only {summary}, so a loss could go unnoticed{example}"));
     let verdict = judge_objects(NAME, record, tracker).unwrap_or_else(|| match shortfall {
         Some(_) if read_count + failing.len() == 0 && lacks_final_operations(record) => {
-            Verdict::valid(NAME, "nothing to check: see the checker `evidence`")
+            Verdict::inapplicable(NAME, "see the checker `evidence`")
         }
         // A suite does not promise that its own reads apply to every object.
         Some(text)

@@ -49,7 +49,7 @@ pub(super) fn judge(record: &RunRecord, tracker: &ProgressTracker) -> Verdict {
         return judge_excused_node(record, late);
     }
     if !record.is_run {
-        return Verdict::valid(NAME, "nothing to check: only a history was given");
+        return Verdict::inapplicable(NAME, "only a history was given");
     }
     if let Some(verdict) = judge_undecided(NAME, tracker) {
         return verdict;
@@ -69,7 +69,7 @@ pub(super) fn judge(record: &RunRecord, tracker: &ProgressTracker) -> Verdict {
         .unready_nodes()
         .any(|(_, state, _)| state == NodeState::Paused)
     {
-        return Verdict::valid(NAME, "nothing to check: the run was frozen before its end");
+        return Verdict::inapplicable(NAME, "the run was frozen before its end");
     }
     if let Some(text) =
         describe_missing_node(disruptions).or_else(|| describe_final_silence(tracker))

@@ -163,7 +163,7 @@ pub(super) fn find_interrupted_outage(tracker: &ProgressTracker) -> Option<Gap> 
     let (symptom, time) = (&outage.symptom, format_seconds(outage.duration()));
     let gap = Gap::new(
         GapKind::UnprovenObligation,
-        format!("the next fault began before a deadline, while {symptom} (for {time})"),
+        format!("the next fault began before the system had recovered: {symptom} (for {time})"),
     );
     Some(
         gap.required_if(is_long(outage))
@@ -190,8 +190,6 @@ pub(super) fn judge_objects(
             .unready_nodes()
             .any(|(_, state, _)| state == NodeState::Paused);
     judge_violations(checker, Vec::new(), record, tracker)
-        .or_else(|| {
-            is_down.then(|| Verdict::valid(checker, "nothing to check: see the checker `recovery`"))
-        })
+        .or_else(|| is_down.then(|| Verdict::inapplicable(checker, "see the checker `recovery`")))
         .or_else(|| judge_undecided(checker, tracker))
 }

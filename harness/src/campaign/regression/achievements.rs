@@ -171,14 +171,17 @@ impl Achievement {
             Self::ExpiredLease => "an expired lease",
         };
         let (now, remedy) = match has_waited {
-            true => ("now they do not, even after the full wait", ""),
+            true => (
+                "now they do not, even after the full wait",
+                "a longer timer only hides the bug; ",
+            ),
             false => (
                 "now they do not",
                 "if a timer is longer now, raise `hold` in this file; ",
             ),
         };
         format!(
-            "with the bug, the faults led to {what}, but {now}; {remedy}if the fix rules that out, set `achieved: []` under `measured` in this file"
+            "with the bug, the faults led to {what}, but {now}; {remedy}if the fix rules that out in another way, set `achieved: []` under `measured` in this file"
         )
     }
 }

@@ -404,4 +404,23 @@ async fn a_partition_of_the_leader_counts_only_with_a_failover_and_then_waits_fo
     failure.measured.achieved = Some([].into());
     let (verdict, _) = verify(&failure, |_| (1, Pass, 1)).await;
     assert_eq!(verdict.status, FixStatus::Fixed);
+    let operations = verdict.to_result("suite").1.evidence.total.ok;
+    assert!(operations >= 100 * failure.measured.trials_wanted());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waived_failover_is_not_awaited() {
+    let (mut failure, ..) = save(1.0, 600, 0).await;
+    let until = json!({ "system": "fails-over", "within": "3s" });
+    let steps = json!([{ "at": "1s", "hold": "1s", "type": "partition", "until": until }]);
+    let mut plan = Plan::default();
+    plan.nemesis.schedule = serde_json::from_value(steps).unwrap();
+    failure.measured.failovers = serde_json::from_value(json!({ "partition": 1 })).unwrap();
+    failure.measured.achieved = Some([].into());
+    let folder = tempfile::tempdir().unwrap();
+    let executor = FakeExecutor::new(|_, _| (1, trial_in(folder.path(), Pass, 1)));
+    verify_fix((Path::new("a"), &failure), plan, executor.engine(1)).await;
+    let trial = executor.requests.take().remove(0).plan.unwrap();
+    let step = &trial.nemesis.schedule[0];
+    assert_eq!((step.has_until(), step.hold.0.as_secs()), (false, 4));
 }

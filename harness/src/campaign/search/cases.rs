@@ -123,8 +123,11 @@ impl SearchReport<'_> {
             .collect();
         (verdict.class, verdict.reason, verdict.claim) = (class, class.name().into(), claim);
         self.set_totals((&mut info, &mut verdict), name, tally);
-        if !problems.is_empty() {
-            info.reproduce = replay(&info.directory);
+        if let Some(problem) = problems.first() {
+            info.reproduce = match &problem.saved_as {
+                Some(file) => format!("tribunal replay {}", quoted(&file.display().to_string())),
+                None => replay(&info.directory),
+            };
         }
         let mut facts = vec![("runs", tally.runs.to_string())];
         facts.extend(describe_outages(&tally.outages, usize::MAX));
@@ -154,5 +157,54 @@ impl SearchReport<'_> {
             quoted(name)
         );
         verdict.evidence = tally.to_evidence();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::campaign::search::SearchSummary;
+
+    fn summary_of(verdict: &RunVerdict) -> SearchSummary {
+        let (mut summary, mut info) = (SearchSummary::default(), RunInfo::default());
+        info.plan = "kv".into();
+        summary.tally.add_verdict(&info, verdict);
+        summary
+    }
+
+    #[test]
+    fn a_run_that_shows_no_new_problem_is_not_plain_green() {
+        use ResultClass::{Pass, Violation};
+        for (known, class, skipped) in [
+            (vec![], Violation, None),
+            (vec!["BUG-1".into()], Pass, Some("known issue BUG-1")),
+        ] {
+            let summary = &summary_of(&RunVerdict {
+                class: Violation,
+                known,
+                ..RunVerdict::default()
+            });
+            let report = SearchReport {
+                suite: "suite",
+                class,
+                reason: String::new(),
+                summary,
+                gaps: Vec::new(),
+            };
+            let case = report.list_cases().remove(0);
+            assert_eq!(
+                (case.verdict.class, case.skipped.as_deref()),
+                (class, skipped)
+            );
+        }
+    }
+
+    #[test]
+    fn a_checker_with_nothing_to_check_has_not_held() {
+        let summary = summary_of(&RunVerdict {
+            verdicts: vec![Verdict::valid("a", ""), Verdict::inapplicable("b", "")],
+            ..RunVerdict::default()
+        });
+        assert_eq!(Vec::from_iter(summary.tally.promises.keys()), ["a"]);
     }
 }

@@ -138,7 +138,7 @@ impl SearchTally {
         for verdict in run
             .verdicts
             .iter()
-            .filter(|it| !["evidence", "stats"].contains(&&*it.checker))
+            .filter(|it| it.applies() && !["evidence", "stats"].contains(&&*it.checker))
         {
             let promise = self.promises.entry(verdict.checker.clone()).or_default();
             match verdict.validity {
