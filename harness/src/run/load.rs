@@ -87,11 +87,8 @@ pub(super) fn open_clients(
     let workload = plan.parts.workload(&plan.workload.workload);
     let moves_after = workload.and_then(|load| load.moves_after(&plan.workload.own_options()));
     let usage = UsagePlan::new(plan, &workload_context(plan).available);
-    let mut cross_node =
-        CrossNodeCalls::new(plan.list_cross_read_nodes(), plan.clients, nanos(timeout));
-    cross_node.has_idle_periods = find_periods(plan).is_some();
     let mut clients = ClientDriver::start_with_usage(
-        (plan.clients, usage, cross_node),
+        (plan.clients, usage, plan_cross_node_calls(plan)),
         nodes,
         moves_after,
         Arc::clone(system.recorder),
@@ -107,6 +104,13 @@ pub(super) fn open_clients(
     clients.has_sessions = plan.workload.kind() == WorkloadType::Causal;
     clients.cluster = Some(Arc::clone(&system.cluster));
     Ok(clients)
+}
+
+fn plan_cross_node_calls(plan: &Plan) -> CrossNodeCalls {
+    let nodes = plan.list_cross_read_nodes();
+    let mut calls = CrossNodeCalls::new(nodes, plan.clients, nanos(plan.timeout.0));
+    calls.has_idle_periods = find_periods(plan).is_some();
+    calls
 }
 
 /// The facts about the running system that the workload needs.

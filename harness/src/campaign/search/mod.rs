@@ -4,7 +4,7 @@
 //! leader changed, what nodes logged, and which assertions held.
 //! The `planner` draws a scenario for each run.
 //! The `session` saves and shrinks what is found. The `summary` decides the result, and the `report` shows it, with the counts of the `tally` and
-//! the `run_list`. `json` and `cases` are its forms for programs.
+//! the `run_list`. `json`, `cases` and `shard_file` are its forms for programs.
 
 mod assertions;
 mod baseline;
@@ -19,6 +19,7 @@ mod report;
 mod run_list;
 mod session;
 mod settings;
+mod shard_file;
 mod summary;
 mod tally;
 
@@ -45,7 +46,8 @@ pub(crate) use self::corpus::{CorpusCounts, SearchCorpus};
 pub(crate) use self::json::SearchJson;
 pub(crate) use self::report::{GapSections, SearchReport};
 pub(crate) use self::session::{Ending, SearchEvent, SearchSession};
-pub(crate) use self::summary::{SearchShard, SearchSummary};
+pub(crate) use self::shard_file::SearchShard;
+pub(crate) use self::summary::SearchSummary;
 
 /// The subdirectory of the output directory that holds the reports of all searches, and the suites of their runs.
 const FOLDER: &str = "searches";

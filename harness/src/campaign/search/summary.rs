@@ -1,17 +1,14 @@
-//! What a search has done. It deletes the runs that pass, so each shard leaves this record for
-//! `report merge`.
+//! What a search has done, and the result that follows from it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
 use tribunal_results::report::text::counted;
 use tribunal_results::run::RunInfo;
 use tribunal_results::verdict::gap::{Gap, GapKind, classify, sort_gaps};
 use tribunal_results::verdict::gap_tally::{FAULT_LIST, GapTally};
 use tribunal_results::{Evidence, ResultClass};
-use walkdir::WalkDir;
 
 use super::planner::{Planner, find_lag_gap};
 use super::settings::{MORE_TIME, TestedSettings};
@@ -20,17 +17,12 @@ use super::{BehaviourCoverage, SearchOptions, SearchTrial, demands_each_fault};
 use crate::campaign::engine::TrialOutcome;
 use crate::campaign::fix_verdict::{FixStatus, FixVerdict};
 use crate::campaign::problem::{Problem, Problems};
-use crate::campaign::recorded::{DEPTH_MAX, RecordedRuns};
-use crate::campaign::shard::ShardManifest;
 use crate::judge::plan_gaps::{
     FIXED_MEMBERS, UNPROXIED_PORT, find_fixed_members, find_unavailable_faults, listed_disk_faults,
     local_traffic_gap, unproxied_gap, untried_command_gap,
 };
-use crate::program::paths::{relative_to_cwd, write_atomically};
-use crate::record;
+use crate::program::paths::relative_to_cwd;
 use crate::suite::plan::Plan;
-
-const STEM: &str = "tribunal-search-";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SearchSummary {
@@ -559,51 +551,6 @@ impl SearchSummary {
             total.behaviours.extend(part.behaviours.iter().cloned());
         }
         total
-    }
-}
-
-/// The file of one shard. It is written when the shard starts, and again when it ends.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct SearchShard {
-    #[serde(flatten)]
-    pub(crate) manifest: ShardManifest,
-    #[serde(flatten)]
-    pub(crate) summary: SearchSummary,
-}
-
-impl SearchShard {
-    pub(crate) fn write(&self, out: &Path) -> anyhow::Result<()> {
-        let ShardManifest { index, of, .. } = self.manifest;
-        let mut path = out.join(format!("{STEM}{index}-of-{of}.json"));
-        // The shard of another suite may have the same number.
-        if record::read_json(&path).is_ok_and(|it: ShardManifest| it.suite != self.manifest.suite) {
-            let suite = const_fnv1a_hash::fnv1a_hash_str_32(&self.manifest.suite);
-            path.set_extension(format!("{suite:08x}.json"));
-        }
-        write_atomically(&path, serde_json::to_vec_pretty(self)?)
-            .with_context(|| format!("cannot write {}", path.display()))
-    }
-
-    /// Reads the shards in these directories. Copies count once.
-    pub(crate) fn find(
-        folders: &[PathBuf],
-        recorded: &mut RecordedRuns,
-    ) -> anyhow::Result<Vec<Self>> {
-        let walk = |folder| {
-            WalkDir::new(folder)
-                .max_depth(DEPTH_MAX + 1)
-                .sort_by_file_name()
-        };
-        let mut shards = Vec::new();
-        for file in folders.iter().flat_map(walk) {
-            let file = file?;
-            let name = file.file_name().to_string_lossy();
-            if name.starts_with(STEM) && name.ends_with(".json") {
-                let shard = recorded.read_json::<Self>(file.path());
-                shards.extend(shard.filter(|it| !shards.contains(it)));
-            }
-        }
-        Ok(shards)
     }
 }
 

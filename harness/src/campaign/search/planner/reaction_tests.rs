@@ -324,10 +324,12 @@ fn most_stalls_of_a_disk_end_while_a_lease_is_still_being_renewed() {
     let (plan, mut origin) = raft(3);
     origin.profile = Some(SystemProfile {
         lease: Some(HumanDuration::millis(2_000)),
+        writing_groups: [group_name("n1").to_owned()].into(),
         ..SystemProfile::default()
     });
     let mut planner = Planner::new(&plan, &origin, 1);
     planner.record_history(&plan, &history_of_slow_takeover());
+    planner.generator.time_left = 600.0;
     let steps = planner
         .generator
         .draw_stuck_disk()
