@@ -49,7 +49,7 @@ impl WorkGoal {
 }
 
 /// Compares a finished run with its plan. `verdict` is that of the checker `evidence`.
-pub(super) fn find_plan_gaps(
+pub(crate) fn find_plan_gaps(
     plan: &Plan,
     evidence: &Evidence,
     verdict: &Verdict,

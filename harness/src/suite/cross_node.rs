@@ -6,8 +6,8 @@ use tribunal_results::{NodeId, OperationKind};
 use tribunal_targets::target::shape::Hosting;
 
 use super::origin::PlanOrigin;
-use super::plan::{Plan, WorkloadType, client_nodes, node_names, spare_node};
-use super::setting::Setting;
+use super::plan::{CROSS_NODE_READS, Plan, WorkloadType, client_nodes, node_names, spare_node};
+use super::setting::{Setting, SettingSource};
 
 pub(crate) const READERS_PER_NODE: usize = 3;
 /// One more client sends updates.
@@ -80,6 +80,7 @@ impl Plan {
     /// Whether the suite asks for them, although they do not apply.
     pub(crate) fn lacks_cross_node_reads(&self) -> bool {
         self.workload.common_options().cross_node_reads == Some(true)
+            && self.workload.source(CROSS_NODE_READS) == SettingSource::Stated
             && !self.can_use_cross_node_reads()
     }
 

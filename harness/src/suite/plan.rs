@@ -25,7 +25,9 @@ use tribunal_targets::{MemberChange, System, Target};
 use tribunal_workloads::WorkloadContext;
 use tribunal_workloads::custom::CustomOptions;
 
-pub(crate) use self::workload::{CLIENT_USES, DRAWN_OPTIONS, WorkloadSettings, WorkloadType};
+pub(crate) use self::workload::{
+    CLIENT_USES, CROSS_NODE_READS, DRAWN_OPTIONS, WorkloadSettings, WorkloadType,
+};
 use super::catalogue::PlanParts;
 use super::name::NameFormat;
 use super::size::MemoryFormat;

@@ -13,6 +13,7 @@ use tribunal_results::verdict::gap_tally::FAULT_LIST;
 use tribunal_results::{RunVerdict, Verdict};
 use tribunal_targets::custom::command::groups::group_of;
 
+use crate::judge::plan_gaps::find_plan_gaps;
 use crate::program::secrets::is_secret_name;
 use crate::suite::plan::{DRAWN_OPTIONS, Plan, node_names};
 
@@ -215,8 +216,13 @@ pub(super) fn list_fault_gaps(plan: &Plan, verdict: &RunVerdict) -> BTreeMap<Str
         .verdicts
         .iter()
         .filter(|it| it.checker == "evidence");
-    let reported = of_run
+    // A run with an anomaly does not report the gaps of its plan, although its fix will.
+    let has_anomalies = verdict.verdicts.iter().any(|it| !it.anomalies.is_empty());
+    let unreported = (of_run.clone().filter(|_| has_anomalies))
+        .flat_map(|it| find_plan_gaps(plan, &verdict.evidence, it, &verdict.gates));
+    let gaps = of_run
         .flat_map(Verdict::gaps)
+        .chain(unreported)
         .filter(|gap| {
             matches!(
                 gap.kind,
@@ -251,17 +257,34 @@ pub(super) fn list_fault_gaps(plan: &Plan, verdict: &RunVerdict) -> BTreeMap<Str
             },
         )
     });
-    reported.chain(skipped).collect()
+    gaps.chain(skipped).collect()
 }
 
 #[cfg(test)]
 mod tests {
+    use tribunal_results::ResultClass;
+
     use super::*;
+    use crate::campaign::engine::fake::trial_with;
 
     const PLAN: &str = "{ workload: { type: set }, fabric: switch, time: 1s, target: { type: command, options: {
         groups: { db: { command: [/a/db], count: 3 } },
         client: { group: db, http: { operations: {
             add: { method: PUT, path: /a, fail: [503] }, members: { method: GET, path: /, value: '' } } } } } } }";
+
+    #[test]
+    fn a_failing_trial_has_the_gaps_of_its_plan_unless_a_scenario_causes_them() {
+        let mut verdict = trial_with(ResultClass::Violation).verdict;
+        verdict.verdicts.push(Verdict::valid("evidence", ""));
+        let subjects = |plan: &Plan| Vec::from_iter(list_fault_gaps(plan, &verdict).into_keys());
+        let mut plan: Plan = serde_yaml::from_str(
+            "{ target: { type: lock-manager }, workload: { type: lock, try_share: 0, cross_node_reads: true } }",
+        )
+        .unwrap();
+        assert_eq!(subjects(&plan), ["cross-node reads"]);
+        (plan.workload).set_drawn_options(&plan.workload.cross_node_option());
+        assert_eq!(subjects(&plan), [""; 0]);
+    }
 
     #[test]
     fn a_change_of_the_test_counts_and_one_of_the_system_does_not() {

@@ -14,7 +14,7 @@ use crate::suite::setting::SettingSource;
 /// The option of a workload that names those of its options which a search has drawn.
 pub(crate) const DRAWN_OPTIONS: &str = "drawn";
 pub(crate) const CLIENT_USES: &str = "client_uses";
-const CROSS_NODE_READS: &str = "cross_node_reads";
+pub(crate) const CROSS_NODE_READS: &str = "cross_node_reads";
 
 /// The workloads that the harness treats in a way of their own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
