@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use tribunal_nemesis::faults::aim::NodeSelector;
 use tribunal_nemesis::profile::FaultClass;
-use tribunal_nemesis::schedule::{FaultPlan, ScheduleStep, StepAction, Victims};
+use tribunal_nemesis::schedule::{FaultPlan, NemesisPlan, ScheduleStep, StepAction, Victims};
 use tribunal_results::history::fault_type::{FaultEffect, FaultType};
 use tribunal_results::history::timeline::Timeline;
 use tribunal_results::verdict::gap::GapKind;
@@ -148,11 +148,13 @@ fn can_depose(fault: &FaultPlan) -> bool {
 
 impl Achievement {
     /// Lets the steps last until the system has reacted. Returns whether any can.
-    pub(super) fn await_in(self, steps: &mut [ScheduleStep]) -> bool {
-        let has_aimed = steps.iter().any(is_aimed_at_leader);
+    pub(super) fn await_in(self, nemesis: &mut NemesisPlan) -> bool {
+        // Beside these, an unaimed step may only accompany the cause, and would wait in vain.
+        let has_likelier_cause =
+            !nemesis.faults.is_empty() || nemesis.schedule.iter().any(is_aimed_at_leader);
         let mut can_wait = false;
-        for step in steps {
-            let is_chosen = !has_aimed || is_aimed_at_leader(step);
+        for step in &mut nemesis.schedule {
+            let is_chosen = !has_likelier_cause || is_aimed_at_leader(step);
             can_wait |= match (self, &mut step.act) {
                 (Self::Failover, StepAction::Drawn(fault)) if is_chosen && can_depose(fault) => {
                     fault.await_failover()
@@ -212,6 +214,24 @@ mod tests {
         }
         let rare = [&[cut][..], &[], &[]].map(with_failovers);
         assert_eq!(Achievements::common_to(&rare), Achievements::default());
+    }
+
+    #[test]
+    fn an_unaimed_step_waits_for_a_failover_only_if_no_other_cause_is_likelier() {
+        let delay = json!({ "at": "1s", "hold": "9s", "type": "delay", "nodes": ["n1"] });
+        let pause = json!({ "at": "2s", "hold": "1s", "type": "pause", "nodes": "leader" });
+        let kill = json!({ "type": "kill" });
+        for (plan, expected) in [
+            (json!({ "schedule": [delay] }), &[true][..]),
+            (json!({ "schedule": [delay, pause] }), &[false, true]),
+            (json!({ "schedule": [delay], "faults": [kill] }), &[false]),
+            (json!({ "schedule": [pause], "faults": [kill] }), &[true]),
+        ] {
+            let mut nemesis: NemesisPlan = serde_json::from_value(plan.clone()).unwrap();
+            Achievement::Failover.await_in(&mut nemesis);
+            let waits = nemesis.schedule.iter().map(ScheduleStep::has_until);
+            assert_eq!(Vec::from_iter(waits), expected, "{plan}");
+        }
     }
 
     #[test]

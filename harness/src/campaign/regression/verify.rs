@@ -252,7 +252,7 @@ impl Verification<'_> {
             }
         }
         for achievement in &self.awaited {
-            achievement.await_in(&mut plan.nemesis.schedule);
+            achievement.await_in(&mut plan.nemesis);
         }
         if let Some(sweep) = &self.sweep {
             self.failure
@@ -399,7 +399,7 @@ impl Verification<'_> {
         };
         let has_waited = trial.awaited.contains(&missing);
         self.timed_out_waits += u64::from(has_waited);
-        if missing.await_in(&mut trial.plan.nemesis.schedule.clone()) {
+        if missing.await_in(&mut trial.plan.nemesis.clone()) {
             self.awaited.insert(missing);
         }
         Err(missing.describe_absence(has_waited))
