@@ -9,6 +9,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
+use super::outages::NEEDS_ALL_NODES;
 use super::reasons::{LOST_EVIDENCE, TOO_LITTLE};
 use super::{ResultClass, RunVerdict, Validity, Verdict};
 
@@ -228,9 +229,11 @@ pub fn classify(
 /// Sorts gaps by their importance. If any is required, the first is the one that decides the result.
 #[doc(hidden)]
 pub fn sort_gaps(gaps: &mut [Gap]) {
+    // A cluster that tolerates no failure explains most other gaps.
+    let is_secondary = |gap: &Gap| gap.subject.as_deref() != Some(NEEDS_ALL_NODES);
     gaps.sort_by_key(|gap| match gap.is_required {
-        true => (false, gap.precedence(), 0),
-        false => (true, Default::default(), gap.kind.rank()),
+        true => (false, gap.precedence(), false, 0),
+        false => (true, Default::default(), is_secondary(gap), gap.kind.rank()),
     });
 }
 
@@ -321,6 +324,17 @@ impl RunVerdict {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_cluster_that_needs_all_its_nodes_comes_before_other_hazards() {
+        let mut gaps = [
+            Gap::new(GapKind::Hazard, "errors"),
+            Gap::new(GapKind::Hazard, "nodes").with_subject(NEEDS_ALL_NODES),
+            Gap::new(GapKind::Undecided, "required").required(),
+        ];
+        sort_gaps(&mut gaps);
+        assert_eq!(gaps.map(|it| it.text), ["required", "nodes", "errors"]);
+    }
 
     #[test]
     fn a_pass_needs_no_finding_and_no_required_gap() {
