@@ -8,7 +8,7 @@ use tribunal_nemesis::profile::{FaultClass, FaultProfile, FaultScope};
 use tribunal_nemesis::schedule::{ScheduleStep, StepAction};
 use tribunal_results::history::fault_type::{FaultEffect, FaultType};
 use tribunal_results::run::RunDir;
-use tribunal_results::text::summarize_output;
+use tribunal_results::text::{join_with_and, summarize_output};
 use tribunal_results::verdict::is_liveness_checker;
 use tribunal_targets::custom::command::groups::group_of;
 
@@ -255,8 +255,8 @@ impl Problem {
         match (texts.is_empty(), self.is_shrunk) {
             (true, true) => "needs no fault".into(),
             (true, false) => "seen without an effective fault (not shrunk)".into(),
-            (false, true) => format!("needs {}", texts.join(" and ")),
-            (false, false) => format!("seen with {} (not shrunk)", texts.join(" and ")),
+            (false, true) => format!("needs {}", join_with_and(&texts)),
+            (false, false) => format!("seen with {} (not shrunk)", join_with_and(&texts)),
         }
     }
 

@@ -93,6 +93,15 @@ pub fn join(items: impl IntoIterator<Item = impl Display>, separator: &str) -> S
     texts.join(separator)
 }
 
+/// Formats the items as in a sentence: `a, b and c`.
+#[doc(hidden)]
+pub fn join_with_and(items: &[impl Display]) -> String {
+    match items {
+        [first @ .., last] if !first.is_empty() => format!("{} and {last}", join(first, ", ")),
+        _ => join(items, ""),
+    }
+}
+
 /// Lists the first `max` items, and counts the others: `a, b and 3 more`.
 #[doc(hidden)]
 pub fn list_first(items: impl IntoIterator<Item = impl Display>, max: usize) -> String {

@@ -11,6 +11,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value as Json};
+use tribunal_results::text::join_with_and;
 use tribunal_results::verdict::symptom::SymptomDetail;
 use tribunal_results::{Anomaly, Call};
 
@@ -376,11 +377,4 @@ fn describe_call_counts(calls: &[(&Call, bool)]) -> String {
         .map(|(name, count)| format!("{} of {}", pluralize(count, "call"), clip(name)))
         .collect();
     join_with_and(&parts)
-}
-
-fn join_with_and(parts: &[String]) -> String {
-    match parts {
-        [first @ .., last] if !first.is_empty() => format!("{} and {last}", first.join(", ")),
-        _ => parts.concat(),
-    }
 }
