@@ -696,6 +696,16 @@ fn the_docs_count_and_list_the_planted_bugs_that_exist() {
     }
 }
 
+#[test]
+fn the_readme_has_the_current_score_on_published_bugs() {
+    let score = |file: &str| {
+        let text = std::fs::read_to_string(root().join(file)).unwrap();
+        let (_, rest) = text.split_once("Tribunal finds **").unwrap();
+        rest.split_once("**").unwrap().0.replace("these ", "")
+    };
+    assert_eq!(score("README.md"), score("docs/findings.md"));
+}
+
 /// Every Markdown page that people read.
 fn pages() -> Vec<PathBuf> {
     let mut pages = Vec::new();
