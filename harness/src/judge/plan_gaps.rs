@@ -49,7 +49,7 @@ impl WorkGoal {
 }
 
 /// Compares a finished run with its plan. `verdict` is that of the checker `evidence`.
-pub(crate) fn find_plan_gaps(
+pub(super) fn find_plan_gaps(
     plan: &Plan,
     evidence: &Evidence,
     verdict: &Verdict,
@@ -76,11 +76,7 @@ pub(crate) fn find_plan_gaps(
         evidence,
         &AttemptTally::from_verdict(verdict),
     ));
-    gaps.extend(find_fixed_members(plan));
-    gaps.extend(plan.lacks_cross_node_reads().then(|| {
-        let text = "`cross_node_reads` has no effect with this workload and target";
-        Gap::new(GapKind::Unchecked, text).with_subject("cross-node reads")
-    }));
+    gaps.extend(find_static_gaps(plan));
     gaps.extend(find_skipped_steps(plan, evidence));
     gaps.extend(find_blind_failovers(plan, verdict));
     // A follower's refusal takes as much of this machine as a success.
@@ -93,6 +89,15 @@ pub(crate) fn find_plan_gaps(
         gaps.push(Gap::new(GapKind::Unchecked, text).with_subject("busy machine"));
     }
     gaps
+}
+
+/// The gaps that every run of the plan has, whatever the system does.
+pub(crate) fn find_static_gaps(plan: &Plan) -> impl Iterator<Item = Gap> {
+    let unused_reads = plan.lacks_cross_node_reads().then(|| {
+        let text = "`cross_node_reads` has no effect with this workload and target";
+        Gap::new(GapKind::Unchecked, text).with_subject("cross-node reads")
+    });
+    find_fixed_members(plan).into_iter().chain(unused_reads)
 }
 
 /// The commands and changes whose last try failed, and the commands that never ran.

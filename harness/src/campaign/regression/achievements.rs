@@ -149,7 +149,7 @@ fn can_depose(fault: &FaultPlan) -> bool {
 impl Achievement {
     /// Lets the steps last until the system has reacted. Returns whether any can.
     pub(super) fn await_in(self, nemesis: &mut NemesisPlan) -> bool {
-        // Beside these, an unaimed step may only accompany the cause, and would wait in vain.
+        // Beside these, an unaimed step is unlikely to cause the failover, so its wait would time out.
         let has_likelier_cause =
             !nemesis.faults.is_empty() || nemesis.schedule.iter().any(is_aimed_at_leader);
         let mut can_wait = false;

@@ -13,7 +13,7 @@ use tribunal_results::verdict::gap_tally::FAULT_LIST;
 use tribunal_results::{RunVerdict, Verdict};
 use tribunal_targets::custom::command::groups::group_of;
 
-use crate::judge::plan_gaps::find_plan_gaps;
+use crate::judge::plan_gaps::find_static_gaps;
 use crate::program::secrets::is_secret_name;
 use crate::suite::plan::{DRAWN_OPTIONS, Plan, node_names};
 
@@ -216,13 +216,10 @@ pub(super) fn list_fault_gaps(plan: &Plan, verdict: &RunVerdict) -> BTreeMap<Str
         .verdicts
         .iter()
         .filter(|it| it.checker == "evidence");
-    // A run with an anomaly does not report the gaps of its plan, although its fix will.
-    let has_anomalies = verdict.verdicts.iter().any(|it| !it.anomalies.is_empty());
-    let unreported = (of_run.clone().filter(|_| has_anomalies))
-        .flat_map(|it| find_plan_gaps(plan, &verdict.evidence, it, &verdict.gates));
     let gaps = of_run
         .flat_map(Verdict::gaps)
-        .chain(unreported)
+        // A run with an anomaly does not report these, although its fix will.
+        .chain(find_static_gaps(plan))
         .filter(|gap| {
             matches!(
                 gap.kind,
@@ -273,7 +270,7 @@ mod tests {
             add: { method: PUT, path: /a, fail: [503] }, members: { method: GET, path: /, value: '' } } } } } } }";
 
     #[test]
-    fn a_failing_trial_has_the_gaps_of_its_plan_unless_a_scenario_causes_them() {
+    fn a_failing_trial_has_only_those_gaps_of_its_plan_that_every_run_has() {
         let mut verdict = trial_with(ResultClass::Violation).verdict;
         verdict.verdicts.push(Verdict::valid("evidence", ""));
         let subjects = |plan: &Plan| Vec::from_iter(list_fault_gaps(plan, &verdict).into_keys());
@@ -284,6 +281,10 @@ mod tests {
         assert_eq!(subjects(&plan), ["cross-node reads"]);
         (plan.workload).set_drawn_options(&plan.workload.cross_node_option());
         assert_eq!(subjects(&plan), [""; 0]);
+        // The bug may have prevented the command, so a fix must still run it.
+        let step = json!([{ "at": "1s", "hold": "1s", "type": "command", "run": ["true"] }]);
+        plan.nemesis.schedule = serde_json::from_value(step).unwrap();
+        assert_eq!((plan.command_labels().len(), subjects(&plan).len()), (1, 0));
     }
 
     #[test]
