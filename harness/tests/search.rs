@@ -345,3 +345,39 @@ fn more_time_is_no_remedy_for_a_machine_without_fuse() {
         );
     }
 }
+
+#[test]
+fn every_report_names_the_fault_that_was_active_when_a_violation_ended_the_run() {
+    let run = Run::new();
+    let file = run.folder().join("deposed.yaml");
+    let suite = "
+runs:
+  - name: kv
+    target: { type: paxos-kv, bug: stale-read, options: { election_ms: 500 } }
+    workload: { type: register, group: 4, read_share: 0.7 }
+    nodes: 3
+    time: 60s
+    nemesis:
+      schedule: [{ after: { ok: write, count: 3 }, hold: 60s, type: partition, shape: primaries }]
+    expect: valid
+";
+    std::fs::write(&file, suite).unwrap();
+    let options = ["--no-shrink", "--jobs", "1"];
+    run.assert_search(file.to_str().unwrap(), "60s", &options, exit(1, &[]));
+    let (out, failed) = (run.out(), run.latest("deposed"));
+    let of_search = |extension| Path::new(&out).join(format!("search-deposed.{extension}"));
+    let fact = "partition (active at the violation)";
+    for (report, part) in [
+        (of_search("md"), fact),
+        (of_search("html"), fact),
+        (of_search("json"), fact),
+        (of_search("json"), r#""untested_faults": []"#),
+        (of_search("xml"), r#""kv.faults" value="partition""#),
+        (failed.join("summary.md"), "1 × partition active at the end"),
+        (failed.join("junit.xml"), "1 × partition active at the end"),
+        (failed.join("report.html"), "1 partition active at the end"),
+    ] {
+        let text = std::fs::read_to_string(&report).unwrap();
+        assert!(text.contains(part), "{} lacks {part}", report.display());
+    }
+}

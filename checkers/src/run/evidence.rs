@@ -15,6 +15,7 @@ use std::fmt::Write as _;
 use rustc_hash::FxHashMap;
 use tribunal_results::history::operator::is_restoration;
 use tribunal_results::verdict::OutcomeCounts;
+use tribunal_results::verdict::active_faults::ActiveFaults;
 use tribunal_results::verdict::attempts::AttemptTally;
 use tribunal_results::{
     Answer, Call, Evidence, FaultSpan, History, MachineStall, MicroOp, Nanos, Operation, Outcome,
@@ -64,8 +65,11 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
         false => verdict,
     };
     let verdict = AttemptTally::of(record.history.fault_events()).add_to(verdict);
+    let spans = record.history.fault_spans();
+    let verdict =
+        ActiveFaults::among(spans.iter().filter(|it| !is_restoration(it))).add_to(verdict);
     coverage::add_figures(verdict, &record.history)
-        .with_gaps(incomplete::find_gaps(&record.history.fault_spans()))
+        .with_gaps(incomplete::find_gaps(&spans))
         .figure("ok-operations", evidence.total.ok)
         .figure("cross-observations", evidence.cross_observations)
         .figure("concurrency-peak", evidence.concurrency_peak)
@@ -191,8 +195,7 @@ pub fn gather(record: &RunRecord) -> Evidence {
             (Some(_), _) => &mut evidence.faults_skipped,
             (None, Some(true)) => &mut evidence.faults_bitten,
             (None, Some(false)) => &mut evidence.faults_idle,
-            // The record ends before it says whether this fault had an effect, so the fault is not
-            // counted.
+            // The record ends before it says whether this fault had an effect: see `ActiveFaults`.
             (None, None) => continue,
         };
         *tally.entry(span.fault.clone()).or_default() += 1;

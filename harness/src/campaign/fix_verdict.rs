@@ -1,10 +1,11 @@
 //! The verdict on a saved failure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 use tribunal_results::run::{RunDir, RunInfo};
+use tribunal_results::verdict::active_faults::ActiveFaults;
 use tribunal_results::{ResultClass, RunVerdict};
 
 use crate::program::paths::relative_to_cwd;
@@ -120,8 +121,10 @@ impl FixVerdict {
         let (totals, counts) = (&self.totals, &mut verdict.evidence.total);
         (counts.ok, counts.fail, counts.info) = (totals.ok, totals.fail, totals.info);
         verdict.evidence.faults_bitten = totals.faults.clone();
+        let active = ActiveFaults::of(&verdict).into_names();
+        let faults = BTreeSet::from_iter(totals.faults.keys().cloned().chain(active));
         let info = RunInfo {
-            faults: totals.faults.keys().cloned().collect(),
+            faults: Vec::from_iter(faults),
             phases: vec![("trials".into(), totals.duration_ms as f64)],
             plan: self.name(),
             suite: suite.into(),

@@ -279,8 +279,8 @@ fn search_results(shards: &[SearchShard], runs: &[RecordedRun]) -> Vec<ShardResu
         if manifest.ended || result.0 == ResultClass::Violation {
             let name = format!("search {}/{}", manifest.index, manifest.of);
             let (mut info, mut verdict) = shard_result(name, &manifest.suite, result, gaps);
-            verdict.evidence = summary.tally.total_evidence();
-            info.faults = verdict.evidence.faults_bitten.keys().cloned().collect();
+            let total = summary.tally.total();
+            (verdict.evidence, info.faults) = (total.to_evidence(), total.list_faults());
             info.seed = summary.seed.unwrap_or_default();
             info.phases = vec![("search".into(), summary.duration_ms as f64)];
             results.push((info, verdict));

@@ -18,6 +18,7 @@ use super::requests::{RequestDiagram, draw_diagrams};
 use super::text::{clip, count, duration, instant, listed, percent, run_evidence_line};
 use super::{ReportError, RunReport, claim, columns, common, contradiction, text};
 use crate::history::request::RequestLog;
+use crate::verdict::active_faults::ActiveFaults;
 use crate::verdict::gap::{self, Gap};
 use crate::verdict::once::DeduplicatedVerdict;
 use crate::verdict::outages::{self, Outage, Outages};
@@ -265,6 +266,12 @@ fn evidence_tiles(report: &RunReport<'_>) -> Vec<(&'static str, String, String)>
     let effective: u64 = evidence.faults_bitten.values().sum();
     let by_name = evidence.faults_bitten.iter();
     let mut faults: Vec<String> = by_name.map(|(name, n)| format!("{n} {name}")).collect();
+    let active = ActiveFaults::of(report.verdict).0;
+    faults.extend((active.iter()).map(|(name, n)| format!("{n} {name} active at the end")));
+    let effective = match effective {
+        0 if !active.is_empty() => "unknown".into(),
+        _ => count(effective),
+    };
     let idle: u64 = evidence.faults_idle.values().sum();
     let skipped: u64 = evidence.faults_skipped.values().sum();
     faults.extend((idle > 0).then(|| format!("{idle} without effect")));
@@ -276,11 +283,7 @@ fn evidence_tiles(report: &RunReport<'_>) -> Vec<(&'static str, String, String)>
     let other_outcomes = format!("{failures} · {} info", count(total.info));
     vec![
         tile("Operations ok", count(total.ok), other_outcomes),
-        tile(
-            "Faults that took effect",
-            count(effective),
-            faults.join(" · "),
-        ),
+        tile("Faults that took effect", effective, faults.join(" · ")),
         tile(
             "Overlapped a fault",
             percent(evidence.overlap),

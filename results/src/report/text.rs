@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use crate::record::REFUSALS;
 use crate::text::list_first;
+use crate::verdict::active_faults::ActiveFaults;
 use crate::verdict::outages::{Outage, Outages};
 use crate::verdict::{AnswerCounts, Evidence};
 use crate::{Nanos, ResultClass, RunVerdict};
@@ -209,13 +210,17 @@ const CPU_WAIT_MIN: Nanos = 1_000_000_000;
 /// Summarizes in one line how thoroughly a run exercised the system: its operations, faults,
 /// concurrency and recovery times.
 pub fn evidence_line(evidence: &Evidence) -> String {
-    describe_evidence(evidence, 0)
+    describe_evidence(evidence, 0, &ActiveFaults::default())
 }
 
-/// Like [`evidence_line`], with refusals apart from other failures.
+/// Like [`evidence_line`], with refusals apart from other failures, and the faults that were active at the end.
 #[doc(hidden)]
 pub fn run_evidence_line(verdict: &RunVerdict) -> String {
-    describe_evidence(&verdict.evidence, count_refusals(verdict))
+    describe_evidence(
+        &verdict.evidence,
+        count_refusals(verdict),
+        &ActiveFaults::of(verdict),
+    )
 }
 
 /// What faults did to the service, as names with their facts. Each names up to `max` kinds of faults.
@@ -279,7 +284,7 @@ pub fn describe_failures(failures: u64, refusals: u64) -> String {
     }
 }
 
-fn describe_evidence(evidence: &Evidence, refusals: u64) -> String {
+fn describe_evidence(evidence: &Evidence, refusals: u64, active: &ActiveFaults) -> String {
     let total = evidence.total;
     let mut parts = vec![
         format!("{} ok", count(total.ok)),
@@ -287,6 +292,7 @@ fn describe_evidence(evidence: &Evidence, refusals: u64) -> String {
         format!("{} info", count(total.info)),
     ];
     parts.extend(describe_fault_counts(&evidence.faults_bitten, ""));
+    parts.extend(describe_fault_counts(&active.0, " active at the end"));
     parts.extend(describe_fault_counts(
         &evidence.faults_idle,
         " without effect",
@@ -301,7 +307,10 @@ fn describe_evidence(evidence: &Evidence, refusals: u64) -> String {
                 None => format!("{} × {name} skipped", count(n)),
             }),
     );
-    if !(evidence.faults_bitten.is_empty() && evidence.faults_idle.is_empty()) {
+    if !(evidence.faults_bitten.is_empty()
+        && evidence.faults_idle.is_empty()
+        && active.0.is_empty())
+    {
         let share = percent(evidence.overlap);
         parts.push(format!("{share} of operations overlapped a fault"));
     }
@@ -449,7 +458,8 @@ mod tests {
             ..Evidence::default()
         };
         assert!(
-            describe_evidence(&evidence, 2).starts_with("12,406 ok · 2 refused · 1 fail · 1 info")
+            describe_evidence(&evidence, 2, &ActiveFaults::default())
+                .starts_with("12,406 ok · 2 refused · 1 fail · 1 info")
         );
         assert_eq!(
             evidence_line(&evidence),

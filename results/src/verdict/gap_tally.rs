@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::active_faults::ActiveFaults;
 use super::attempts::AttemptTally;
 use super::gap::{Gap, GapKind, sort_gaps};
 use super::outages::{NEEDS_ALL_NODES, Outage, Outages, SERVED_WITHOUT_LEADER};
@@ -32,7 +33,7 @@ pub struct GapTally {
     runs: u64,
     /// The runs that had neither an anomaly nor a required gap.
     passed: u64,
-    /// For each planned fault, the number of decided runs in which it took effect.
+    /// For each planned fault, the number of decided runs that [tested](Self::has_tested) it.
     faults: BTreeMap<String, u64>,
     /// Whether each command and change that was tried has ever worked, by its label.
     attempts: BTreeMap<String, bool>,
@@ -75,7 +76,7 @@ impl GapTally {
         self.faults.remove(fault);
     }
 
-    /// Whether the fault took effect in a run that was decided.
+    /// Whether the fault took effect in a run that was decided, or was active at an anomaly.
     pub fn has_tested(&self, fault: &str) -> bool {
         self.faults.get(fault).is_some_and(|runs| *runs > 0)
     }
@@ -141,6 +142,12 @@ impl GapTally {
         {
             *self.faults.entry(fault.clone()).or_default() += 1;
             self.long_holds += u64::from(FaultType::of(fault) == FaultType::Hold && is_hold_long);
+        }
+        // After a known issue the runs can still pass, which needs faults whose effect was measured.
+        if has_anomaly && run.known.is_empty() {
+            for fault in ActiveFaults::of(run).into_names() {
+                *self.faults.entry(fault).or_default() += 1;
+            }
         }
         for verdict in &run.verdicts {
             self.has_served_without_leader |= verdict.figures.contains_key(SERVED_WITHOUT_LEADER);
@@ -326,9 +333,9 @@ pub fn tally_runs<'a>(runs: impl IntoIterator<Item = (&'a RunInfo, &'a RunVerdic
 
 #[cfg(test)]
 mod tests {
-    use super::super::Verdict;
     use super::super::attempts::AttemptCounts;
     use super::super::gap::classify;
+    use super::super::{Anomaly, Verdict};
     use super::*;
 
     /// Each run has one effective fault, and at most one gap.
@@ -348,6 +355,24 @@ mod tests {
             tally.add_run(&info, &run);
         }
         tally
+    }
+
+    #[test]
+    fn a_fault_that_was_active_at_the_end_is_tested_only_by_a_new_anomaly() {
+        for (anomalies, known, is_tested) in [(1, 0, true), (1, 1, false), (0, 0, false)] {
+            let active = ActiveFaults([("partition".into(), 1)].into());
+            let mut verdict = active.add_to(Verdict::valid("c", ""));
+            verdict.anomalies = vec![Anomaly::default(); anomalies];
+            let run = RunVerdict {
+                class: ResultClass::Pass,
+                known: vec!["BUG-1".into(); known],
+                verdicts: vec![verdict],
+                ..RunVerdict::default()
+            };
+            let mut tally = GapTally::default();
+            tally.add_run(&RunInfo::default(), &run);
+            assert_eq!(tally.has_tested("partition"), is_tested, "{run:?}");
+        }
     }
 
     #[test]

@@ -1,6 +1,8 @@
 //! The output of the checkers: verdicts, anomalies, evidence and result classes.
 
 #[doc(hidden)]
+pub mod active_faults;
+#[doc(hidden)]
 pub mod attempts;
 pub mod cycle;
 pub mod gap;

@@ -149,7 +149,7 @@ impl SearchReport<'_> {
         (info.plan, info.suite, info.workload) = (name.into(), self.suite.into(), "search".into());
         (info.target, info.profile) = (tally.target.clone(), None);
         info.seed = self.summary.seed.unwrap_or_default();
-        info.faults = tally.faults.keys().cloned().collect();
+        info.faults = tally.list_faults();
         info.phases = vec![("search".into(), tally.duration_ms as f64)];
         info.reproduce = format!(
             "tribunal search {} --only {}",

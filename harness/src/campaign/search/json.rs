@@ -42,7 +42,7 @@ pub(crate) struct SearchJson<'a> {
     outages: &'a Outages,
     /// How often each fault took effect at each group.
     faults: &'a BTreeMap<String, BTreeMap<String, u64>>,
-    /// The planned faults that took effect in no run that passed or failed.
+    /// The planned faults that took effect in no run that passed or failed, and were active at no violation.
     untested_faults: BTreeSet<&'a str>,
     /// One series for each shard.
     points: &'a [Vec<PointCount>],

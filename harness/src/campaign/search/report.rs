@@ -179,13 +179,16 @@ impl SearchReport<'_> {
             .iter()
             .filter(|(name, _)| summary.has_tested(name));
         let faults = faults.map(|(name, groups)| (Reverse(groups.values().max()), name));
-        let faults = list_first(
-            BTreeSet::from_iter(faults).into_iter().map(|it| it.1),
-            max.saturating_mul(3),
-        );
+        let faults = BTreeSet::from_iter(faults)
+            .into_iter()
+            .map(|it| it.1.clone());
+        let active = (tally.total().active_faults.into_iter())
+            .filter(|name| summary.has_tested(name) && !tally.faults.contains_key(name))
+            .map(|name| format!("{name} (active at the violation)"));
+        let faults = list_first(active.chain(faults), max.saturating_mul(3));
         let faults = match (tally.faults.is_empty(), faults.is_empty()) {
-            (true, _) => "none took effect".into(),
-            (_, true) => "none took effect in a run that passed or failed".into(),
+            (true, true) => "none took effect".into(),
+            (false, true) => "none took effect in a run that passed or failed".into(),
             _ => faults,
         };
         let mut facts = vec![("faults", faults)];

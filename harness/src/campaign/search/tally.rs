@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use tribunal_results::run::RunInfo;
+use tribunal_results::verdict::active_faults::ActiveFaults;
 use tribunal_results::verdict::outages::Outages;
 use tribunal_results::verdict::{Evidence, OutcomeCounts};
 use tribunal_results::{FaultPhase, History, ResultClass, RunVerdict, Validity};
@@ -49,6 +50,8 @@ pub(crate) struct PlanTally {
     pub(super) concurrency_peak: u64,
     /// How often each fault took effect.
     pub(super) faults: BTreeMap<String, u64>,
+    /// See [`ActiveFaults`].
+    pub(super) active_faults: BTreeSet<String>,
     pub(super) outages: Outages,
 }
 
@@ -57,7 +60,13 @@ const fn count_calls(counts: OutcomeCounts) -> u64 {
 }
 
 impl PlanTally {
-    pub(super) fn to_evidence(&self) -> Evidence {
+    /// The faults that took effect, or were active when a run ended.
+    pub(crate) fn list_faults(&self) -> Vec<String> {
+        let faults = self.faults.keys().chain(&self.active_faults);
+        Vec::from_iter(BTreeSet::from_iter(faults.cloned()))
+    }
+
+    pub(crate) fn to_evidence(&self) -> Evidence {
         Evidence {
             total: self.operations,
             cross_observations: self.cross_observations,
@@ -83,6 +92,8 @@ impl PlanTally {
         for (fault, count) in &other.faults {
             *self.faults.entry(fault.clone()).or_default() += count;
         }
+        self.active_faults
+            .extend(other.active_faults.iter().cloned());
         self.outages.merge(&other.outages);
     }
 }
@@ -108,10 +119,10 @@ pub(crate) struct SearchTally {
 
 impl SearchTally {
     /// The figures of all plans together.
-    pub(crate) fn total_evidence(&self) -> Evidence {
+    pub(crate) fn total(&self) -> PlanTally {
         let mut total = PlanTally::default();
         self.plans.values().for_each(|it| total.merge(it));
-        total.to_evidence()
+        total
     }
 
     pub(super) fn add_verdict(&mut self, info: &RunInfo, run: &RunVerdict) {
@@ -130,6 +141,7 @@ impl SearchTally {
                 cross_observations: run.evidence.cross_observations,
                 concurrency_peak: run.evidence.concurrency_peak,
                 faults: run.evidence.faults_bitten.clone(),
+                active_faults: ActiveFaults::of(run).into_names().collect(),
                 outages: Outages::of(run),
             });
         self.runs += 1;

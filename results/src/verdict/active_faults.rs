@@ -1,0 +1,49 @@
+//! The faults that were still active when a run ended, as when it stopped at its first anomaly.
+//!
+//! The effect of a fault is measured when it is healed. So these are no evidence for a pass, but a
+//! report must not say that the run had no faults.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::{RunVerdict, Verdict};
+use crate::FaultSpan;
+
+/// How many faults of each name were active.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ActiveFaults(pub BTreeMap<String, u64>);
+
+impl ActiveFaults {
+    /// The key in the `figures` of the checker `evidence`.
+    const FIGURE: &str = "faults-active";
+
+    pub fn among<'s>(spans: impl IntoIterator<Item = &'s FaultSpan>) -> Self {
+        let mut active = Self::default();
+        for span in spans {
+            if span.skipped.is_none() && span.to.is_none() && span.bit.is_none() {
+                *active.0.entry(span.fault.clone()).or_default() += 1;
+            }
+        }
+        active
+    }
+
+    #[must_use]
+    pub fn add_to(&self, verdict: Verdict) -> Verdict {
+        match self.0.is_empty() {
+            true => verdict,
+            false => verdict.figure(Self::FIGURE, serde_json::json!(self)),
+        }
+    }
+
+    pub fn of(run: &RunVerdict) -> Self {
+        let mut verdicts = run.verdicts.iter();
+        verdicts
+            .find_map(|it| Self::deserialize(it.figures.get(Self::FIGURE)?).ok())
+            .unwrap_or_default()
+    }
+
+    pub fn into_names(self) -> impl Iterator<Item = String> {
+        self.0.into_keys()
+    }
+}
