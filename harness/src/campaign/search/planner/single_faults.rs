@@ -11,6 +11,7 @@ use tribunal_nemesis::schedule::{
 use tribunal_results::history::endpoint::group_name;
 use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::history::times::REACTION_MAX;
+use tribunal_results::report::text::counted;
 use tribunal_results::verdict::gap::{Gap, GapKind};
 
 use super::generator::{ScenarioGenerator, TIME};
@@ -44,9 +45,11 @@ pub(in crate::campaign::search) fn find_lag_gap(
         && origin.profile.is_some()
         && !plan.takes_locks()
         && ScenarioSpace::new(plan, origin).is_replicated();
-    let text = format!(
-        "no node fell more than {missed} writes behind, so none may have needed a snapshot"
-    );
+    let lag = match missed {
+        0 => "no node was seen to fall behind".to_owned(),
+        _ => format!("no node fell more than {} behind", counted(missed, "write")),
+    };
+    let text = format!("{lag}, so none may have needed a snapshot");
     (applies && missed < ABSENCES[1]).then(|| {
         Gap::new(GapKind::Other, text)
             .with_subject("lag")
