@@ -234,6 +234,7 @@ fn merged_shards_have_one_test_case_for_a_saved_failure() {
         let property = format!("\"{case}.operations.ok\" value=\"");
         xml.split(&property).nth(1)?.split('"').next()
     };
+    assert!(operations("sets").is_some_and(|it| it != "0"), "{xml}");
     assert_eq!(operations("search 1/2"), operations("sets"), "{xml}");
     let summary = fs::read_to_string(project.run.latest("suite").join("summary.md")).unwrap();
     assert!(summary.contains("lost.failure.yaml"), "{summary}");

@@ -400,9 +400,13 @@ mod tests {
 
     #[test]
     fn nothing_listens_at_a_closed_address() {
+        use nix::sys::socket::{Shutdown, shutdown};
+        use std::os::fd::AsRawFd as _;
+
         let socket = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = socket.local_addr().unwrap();
-        drop(socket);
+        // As above, a child of another test may share the socket, so closing it is not enough.
+        shutdown(socket.as_raw_fd(), Shutdown::Both).unwrap();
         assert_eq!(find_listener_inode(net(), address), None);
     }
 
