@@ -190,9 +190,11 @@ runs:
     workload: mutex
     nodes: 3
 
-  # Nodes that keep their own value never converge. Replicas have `recovery` to make progress.
+  # Nodes that keep their own value never converge. Replicas have `recovery` to make progress, and more
+  # for each write to a register, so the rate is low.
   - target: { type: eventual-kv, bug: keep-mine }
     workload: convergence
+    rate: 100
     time: 2s
     recovery: 2s
 
@@ -200,6 +202,7 @@ runs:
   # killed once, all would forget which peers they had given up on.
   - target: { type: eventual-kv, bug: no-gossip-after-heal }
     workload: convergence
+    rate: 100
     time: 2s
     recovery: 2s
     nodes: 3
