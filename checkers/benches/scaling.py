@@ -4,6 +4,10 @@ Usage: scaling.py TRIBUNAL [WORKLOAD...]
 
 Each workload runs for 2 s and for 20 s. Every checker that finds the short history valid then checks both. The growth is
 that of the CPU time per byte of history, so 1 is linear and 10 is quadratic.
+
+Expect faster than linear growth from `phantoms`, from `linearizable` on transactions, and from the NP-complete problems:
+`sequential`, and serializability and snapshot isolation without real time. `linearizable` may not decide the long history
+of list transactions; their default checker, `list-append`, is linear.
 """
 
 import json

@@ -3,7 +3,8 @@
 //! `cargo bench -p tribunal --bench schedules` looks for each bug in 20 campaigns both ways, each for 30
 //! seconds of processor time at most; `… -- SECONDS BUG…` for so long, and only for these bugs. Prints how many
 //! campaigns found the bug and after how long (median), and how many times as fast the search is, with its 95 %
-//! interval. What was not found counts as the longest time.
+//! interval. What was not found counts as the longest time, so the ratio is too low for the rarest bugs. Expect
+//! neither way to find `early-change` or `forget-vote`.
 #![expect(clippy::print_stdout, reason = "a benchmark prints its figures")]
 #![expect(clippy::expect_used, reason = "a benchmark that cannot go on says why")]
 
