@@ -1,5 +1,5 @@
 name: Tribunal
-description: Run or search a suite, and keep its results, with complete runs after a failure
+description: Run or search a suite, and keep its results, with the records and logs of failed runs
 inputs:
   command:
     description: Either `run` or `search`
@@ -14,7 +14,7 @@ inputs:
     description: Name of the artifacts, different for each shard
     default: tribunal
   artifact-budget:
-    description: Maximum total size of complete runs, after a failure
+    description: Maximum total size of the failed runs that are kept
     default: 500MB
 runs:
   using: composite
@@ -45,7 +45,7 @@ runs:
       with:
         name: ${{ inputs.name }}-small
         path: ${{ runner.temp }}/tribunal-keep/small
-    - name: Keep whole runs
+    - name: Keep the failed runs
       if: failure()
       uses: actions/upload-artifact@v6
       with:

@@ -49,10 +49,13 @@ tribunal-gate:
   script:
     - bash tribunal/setup.sh
     - export PATH="$PWD/.venv/bin:$PATH"
-    - tribunal search tribunal/$SUITE.yaml --for 5m --out runs --junit junit.xml --summary summary.md
+    - tribunal search tribunal/$SUITE.yaml --for 5m --out runs --junit junit.xml --summary summary.md || status=$?
+    # Do not upload runs/ itself: the nodes' data and core dumps in it may contain secrets.
+    - tribunal report artifacts runs --small artifacts --full artifacts
+    - exit ${status:-0}
   artifacts:
     when: always
-    paths: [runs/, tribunal/$SUITE.failures/, summary.md]
+    paths: [artifacts/, tribunal/$SUITE.failures/, summary.md]
     expire_in: 2 weeks
     reports:
       junit: junit.xml
@@ -74,10 +77,12 @@ tribunal:
   script:
     - bash tribunal/setup.sh
     - export PATH="$PWD/.venv/bin:$PATH"
-    - tribunal search tribunal/$SUITE.yaml --for 30m --keep-going --corpus corpus/$SUITE --shard $SHARD/4 --out runs/$SUITE/$SHARD
+    - tribunal search tribunal/$SUITE.yaml --for 30m --keep-going --corpus corpus/$SUITE --shard $SHARD/4 --out runs || status=$?
+    - tribunal report artifacts runs --small artifacts/$SUITE/$SHARD --full artifacts/$SUITE/$SHARD
+    - exit ${status:-0}
   artifacts:
     when: always
-    paths: [runs/, tribunal/$SUITE.failures/, corpus/]
+    paths: [artifacts/, tribunal/$SUITE.failures/, corpus/]
     expire_in: 2 weeks
 
 tribunal-merge:
@@ -93,9 +98,9 @@ tribunal-merge:
     - *program
     - { key: tribunal-corpus-$SUITE, paths: [corpus/$SUITE/], when: always }
   script:
-    - tribunal report merge runs/$SUITE --html runs/$SUITE/index.html --junit junit.xml --summary summary.md
+    - tribunal report merge artifacts/$SUITE --html artifacts/$SUITE/index.html --junit junit.xml --summary summary.md
   artifacts:
     when: always
-    paths: ["runs/$SUITE/**/*.html", tribunal/$SUITE.failures/, summary.md]
+    paths: ["artifacts/$SUITE/**/*.html", tribunal/$SUITE.failures/, summary.md]
     reports:
       junit: junit.xml

@@ -29,7 +29,13 @@ spec:
                   # New failures must outlive the pod, so their folder is a copy on the volume.
                   mkdir -p "$out/suite.failures"
                   [ ! -d tribunal/suite.failures ] || cp -R tribunal/suite.failures "$out"
-                  exec tribunal search tribunal/suite.yaml --for 1h --keep-going --corpus /corpus --shard "$shard/8" --seed-corpus "$out/suite.failures" --out "$out"
+                  tribunal search tribunal/suite.yaml --for 1h --keep-going --corpus /corpus --shard "$shard/8" --seed-corpus "$out/suite.failures" --out /tmp/runs &
+                  # If the pod is stopped, the search ends early, and its results are still kept.
+                  trap 'kill $!; wait $! || true' TERM
+                  wait $! || status=$?
+                  # The volume gets no data and no core dumps of nodes, which may contain secrets.
+                  tribunal report artifacts /tmp/runs --small "$out" --full "$out"
+                  exit "${status:-0}"
               # Each job has a directory of its own, so that the results of earlier jobs do not count.
               env:
                 - name: JOB_UID

@@ -8,9 +8,7 @@ macro_rules! earlier_names {
     (crate) => {
         #[doc(hidden)]
         pub use {
-            campaign::{
-                artifacts, baseline, corpus, known, prove, recorded, replay, shrink, triage,
-            },
+            campaign::{baseline, corpus, known, prove, recorded, replay, shrink, triage},
             judge::{show, streaming as follow},
             run::{
                 critical_sections as holds, drive, leftovers, line_journal, logging, messages,

@@ -66,6 +66,7 @@ mod kill;
 mod late_effects;
 mod leftovers;
 mod library;
+mod long_logs;
 #[cfg(target_arch = "x86_64")]
 mod machine_failures;
 mod maelstrom;

@@ -12,10 +12,13 @@ use serde_json::{Value as Json, json};
 
 use crate::common::{text_of, wait_until};
 
+mod artifacts;
 mod every_option;
 
 /// Every secret has these letters, which no encoding changes.
 const PLANTED: &str = "Pl4nted";
+/// A password that only letters make up, and too short to be told from a word by its length.
+const SHORT: &str = "xkqzvbnm";
 const FROM_ENVIRONMENT: &str = "Pl4nted-env \"q\"/ü@";
 
 const SUITE: &str = r#"
@@ -53,6 +56,10 @@ runs:
     recovery: 60s
 "#;
 
+fn has_secret(text: &str) -> bool {
+    text.contains(PLANTED) || text.contains(SHORT)
+}
+
 /// A folder with a suite, in which commands run and leave all their files.
 struct Project {
     folder: tempfile::TempDir,
@@ -87,7 +94,7 @@ impl Project {
             .output()
             .unwrap();
         let text = text_of(&output);
-        assert!(!text.contains(PLANTED), "{line}: {text}");
+        assert!(!has_secret(&text), "{line}: {text}");
         let code = output.status.code();
         assert!(codes.contains(&code.unwrap()), "{line}: {code:?}: {text}");
         text
@@ -104,11 +111,7 @@ fn assert_no_secret_below(path: &Path) {
     if path.is_symlink() || !(path.is_dir() || path.is_file()) || path.ends_with("suite.yaml") {
         return;
     }
-    assert!(
-        !path.to_string_lossy().contains(PLANTED),
-        "{}",
-        path.display()
-    );
+    assert!(!has_secret(&path.to_string_lossy()), "{}", path.display());
     if path.is_dir() {
         for entry in fs::read_dir(path).unwrap() {
             assert_no_secret_below(&entry.unwrap().path());
@@ -117,7 +120,7 @@ fn assert_no_secret_below(path: &Path) {
     }
     let bytes = fs::read(path).unwrap();
     let text = String::from_utf8_lossy(&bytes);
-    let leak = text.lines().find(|line| line.contains(PLANTED));
+    let leak = text.lines().find(|line| has_secret(line));
     assert_eq!(leak, None, "{}", path.display());
     let words = text.split(|c: char| !c.is_ascii_alphanumeric() && !"+/=".contains(c));
     let mut is_unpacked = false;
@@ -126,8 +129,8 @@ fn assert_no_secret_below(path: &Path) {
         if GzDecoder::new(&data[..]).read_to_end(&mut unpacked).is_ok() && !unpacked.is_empty() {
             (data, is_unpacked) = (unpacked, true);
         }
-        let has_secret = String::from_utf8_lossy(&data).contains(PLANTED);
-        assert!(!has_secret, "{}", path.display());
+        let text = String::from_utf8_lossy(&data);
+        assert!(!has_secret(&text), "{}", path.display());
     }
     let is_report = path.ends_with("report.html");
     assert!(

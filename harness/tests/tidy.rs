@@ -1,5 +1,6 @@
 //! Rules about the source that no compiler checks: layering, registration, module docs, sizes.
 
+mod ordinary_words;
 mod sentences;
 mod untyped;
 

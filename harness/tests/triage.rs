@@ -513,7 +513,10 @@ fn a_pipeline_keeps_what_is_small_always_and_failing_runs_up_to_its_budget() {
     assert!(full.join("s/p-2/verdict.json").exists());
     let left = std::fs::read_to_string(full.join("left-out.txt")).unwrap();
     assert!(left.contains("s/p-2 ("), "{left}");
-    assert!(left.contains("without history.jsonl"), "{left}");
+    assert!(
+        left.contains("--artifact-budget") && left.contains("    history.jsonl"),
+        "{left}"
+    );
     // What is kept is read like the whole.
     exits(
         &tribunal(&["report", "merge", &small.display().to_string()]),

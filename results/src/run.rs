@@ -175,6 +175,11 @@ impl RunDir {
         self.0.join("nodes")
     }
 
+    /// The directory with the output of client programs.
+    pub fn clients(&self) -> PathBuf {
+        self.path().join("clients")
+    }
+
     /// The directory of a node, with `data`, `stdout` and `stderr`.
     pub fn node(&self, id: &str) -> PathBuf {
         self.nodes().join(id)

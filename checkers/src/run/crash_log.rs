@@ -158,6 +158,13 @@ pub fn is_traceback(line: &str, assume: &Assumptions) -> bool {
     find_pattern(line, TRACEBACKS).is_some() && !is_exempt(line, assume)
 }
 
+/// Every line that reports a crash or begins a stack trace contains one of these.
+#[doc(hidden)]
+pub fn list_patterns(assume: &Assumptions) -> impl Iterator<Item = &str> {
+    let custom = assume.crash_patterns.iter().map(String::as_str);
+    custom.chain(CRASH_PATTERNS).chain(TRACEBACKS)
+}
+
 fn check_record(record: &RunRecord, _: Budget) -> Verdict {
     let restarted = restarts::count_exits(&record.history, SelfExit::is_restarted);
     let (mut crashes, mut caveats) = examine_logs(record);

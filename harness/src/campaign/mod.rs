@@ -14,13 +14,13 @@
 //! | [`recorded`], [`corpus`] | finds recorded runs; keeps failing ones, to run them first |
 //! | [`known`], [`triage`] | matches violations with known issues; groups them |
 //! | [`baseline`] | saves and compares the metrics of runs |
-//! | [`artifacts`] | selects what a CI pipeline keeps |
+//! | `artifacts` | selects what a CI pipeline keeps |
 
 // Hidden from the documentation, since only the command line uses this module. Tests written in
 // Rust use `tribunal::Test`.
 #![doc(hidden)]
 
-pub mod artifacts;
+pub(crate) mod artifacts;
 pub mod baseline;
 pub mod corpus;
 pub(crate) mod engine;

@@ -103,7 +103,7 @@ impl<F: FnMut(ProofOutcome, usize, usize)> TrialPolicy for Proof<'_, F> {
             .ok()
             .filter(|it| it.verdict.class == ResultClass::Pass)
         {
-            remove_node_data(&run.directory);
+            record::data::remove_data(&RunDir::at(&run.directory));
             if let TrialOutcome::Found(_, at) = outcome {
                 operations = count_completions_until(&run.directory, at);
             }
@@ -160,14 +160,6 @@ fn list_subjects(options: &ProveOptions) -> Vec<TrialSubject<'_>> {
         is_complete: false,
     });
     subjects.collect()
-}
-
-/// Removes the data of the nodes, which can be gigabytes. Output, history and report stay.
-fn remove_node_data(directory: &Path) {
-    let nodes = std::fs::read_dir(RunDir::at(directory).nodes());
-    for node in nodes.into_iter().flatten().flatten() {
-        let _kept = std::fs::remove_dir_all(node.path().join("data"));
-    }
 }
 
 fn count_completions_until(directory: &Path, time: Nanos) -> u64 {

@@ -512,7 +512,7 @@ fn print_json(
             verdict,
         }),
     };
-    say!("{}", line.context("cannot serialize the verdict")?);
+    crate::program::terminal::print_json(&line.context("cannot serialize the verdict")?);
     Ok(())
 }
 

@@ -176,10 +176,8 @@ fn print_result(
 ) -> Result<(), CliError> {
     if args.json {
         let json = serde_json::to_string_pretty(result);
-        say!(
-            "{}",
-            json.map_err(|e| CliError::new(exit::HARNESS_ERROR, e))?
-        );
+        let json = json.map_err(|e| CliError::new(exit::HARNESS_ERROR, e))?;
+        crate::program::terminal::print_json(&json);
     } else {
         let faint = output::FAINT;
         let legend = Some(result.legend()).filter(|legend| !legend.is_empty());

@@ -39,8 +39,6 @@ use crate::suite::plan::Plan;
 
 /// The name of the replay's suite file, in the run directory.
 const FILE: &str = "replay.yaml";
-/// The subdirectory of the run directory that holds the trials.
-const REPLAYS: &str = "replays";
 /// The default number of trials.
 const DEFAULT_TRIALS: u64 = 10;
 
@@ -212,7 +210,7 @@ fn replay_run(args: &ReplayArgs, result: &mut ReplayJson) -> CliResult {
     if let Some(until) = args.until {
         return inspect_at(&case, until, &args.with);
     }
-    let inside = || case.dir.path().join(REPLAYS);
+    let inside = || case.dir.path().join(crate::record::data::REPLAYS);
     let out = args.out.clone().unwrap_or_else(inside);
     run::ensure_writable(&out)?;
     let settings = EngineSettings::new(&out, Jobs::fixed(args.jobs, processor_count()));

@@ -10,7 +10,8 @@ use tribunal_results::run::RunDir;
 use super::merge::{MergeArgs, merge_results};
 use super::run_result::RunResult;
 use super::{CliError, CliResult, check, exit, output};
-use crate::campaign::{artifacts, recorded};
+use crate::campaign::artifacts::{self, ArtifactOptions};
+use crate::campaign::recorded;
 use crate::record;
 use crate::suite::size::parse_size;
 
@@ -70,14 +71,16 @@ pub(super) fn run_report(args: &ReportArgs) -> CliResult {
 #[command(after_help = "\
 Examples:
   tribunal report artifacts results/runs --small keep/small --full keep/full
-  tribunal report artifacts results/runs --small keep/small --full keep/full --artifact-budget 2GB
+  tribunal report artifacts results/runs --small keep --full keep --with-data --artifact-budget 2GB
 
 --small always gets the small files of all runs: verdict.json, run.json, plan.yaml, JUnit,
-summary, reports (failed runs first, up to 100 MB), and the files beside the run directories.
+summary, reports (failed runs first, up to 100 MB), and the results of searches and shards.
 
---full gets the complete directories of runs that did not pass, the most severe first, up to the
-budget. Of the first run that does not fit, the smallest files are kept. left-out.txt lists what
-is missing. Characters that uploads refuse in file names, such as `:`, are percent-encoded.")]
+--full gets the records and logs of runs that did not pass, the most severe first, up to the
+budget. `report`, `check` and `replay` open them. The nodes' data and core dumps may contain
+secrets, so they are left out unless you ask for them. Of the first run that does not fit, the
+smallest files are kept. left-out.txt lists what is missing. Characters that uploads refuse in
+file names, such as `:`, are percent-encoded.")]
 struct ArtifactsArgs {
     /// Output directory of `tribunal run`
     #[arg(value_name = "DIR")]
@@ -85,12 +88,18 @@ struct ArtifactsArgs {
     /// Directory for the small files of all runs
     #[arg(long, value_name = "DIR")]
     small: PathBuf,
-    /// Directory for complete runs that did not pass; not created if all passed
+    /// Directory for the runs that did not pass; may be the same as --small
     #[arg(long, value_name = "DIR")]
     full: PathBuf,
-    /// Maximum total size of complete runs, such as 500MB or 2GiB
+    /// Maximum total size of these runs, such as 500MB or 2GiB
     #[arg(long, value_name = "SIZE", default_value = "500MB", value_parser = parse_size)]
     artifact_budget: u64,
+    /// Include the nodes' data, with any secrets in it
+    #[arg(long)]
+    with_data: bool,
+    /// Include core dumps, with every environment variable of this job
+    #[arg(long)]
+    with_core_dumps: bool,
 }
 
 fn collect_artifacts(args: &ArtifactsArgs) -> CliResult {
@@ -98,35 +107,44 @@ fn collect_artifacts(args: &ArtifactsArgs) -> CliResult {
     let from = from.with_context(|| format!("cannot read {}", args.from.display()));
     let from = from.map_err(CliError::usage)?;
     for to in [&args.small, &args.full] {
-        artifacts::apart(&from, to).map_err(CliError::usage)?;
+        artifacts::ensure_apart(&from, to).map_err(CliError::usage)?;
     }
-    let runs = recorded::find(std::slice::from_ref(&from)).map_err(CliError::usage)?;
-    let runs = runs.runs;
-    let small = artifacts::small(&from, &args.small, &runs)?;
-    let summary = artifacts::full(&from, &args.full, &runs, args.artifact_budget)?;
+    // A damaged run is copied, too, so that `report merge` counts it.
+    let recorded = recorded::find_readable(std::slice::from_ref(&from));
+    let runs = recorded.map_err(CliError::usage)?.runs;
+    let options = ArtifactOptions {
+        budget_bytes: args.artifact_budget,
+        has_data: args.with_data,
+        has_core_dumps: args.with_core_dumps,
+    };
+    let small = artifacts::copy_small(&from, &args.small, &runs)?;
+    let full = artifacts::copy_full(&from, &args.full, &runs, options)?;
     let megabytes = |bytes: u64| bytes as f64 / 1e6;
-    let (count, shown) = (runs.len() as u64, args.small.display());
     say!(
-        "small  {:.1} MB of {} in {shown}",
+        "small  {:.1} MB of {} in {}",
         megabytes(small),
-        counted(count, "run")
+        counted(runs.len() as u64, "run"),
+        args.small.display()
     );
-    let (complete, shown) = (summary.whole as u64, args.full.display());
-    match (summary.full, summary.left_out.len()) {
-        (0, 0) => say!("full   nothing: every run passed"),
-        (bytes, _) => say!(
-            "full   {:.1} MB, {} in {shown}",
-            megabytes(bytes),
-            counted(complete, "whole run")
-        ),
+    if full.runs == 0 && full.omissions.is_empty() {
+        say!("full   nothing: every run passed");
+        return Ok(exit::PASS);
     }
-    if !summary.left_out.is_empty() {
-        let (unsure, missing) = (output::UNSURE, summary.left_out.len());
+    say!(
+        "full   {:.1} MB, {} in {}",
+        megabytes(full.bytes),
+        counted(full.runs, "whole run"),
+        args.full.display()
+    );
+    let unsure = output::UNSURE;
+    for (omission, count) in &full.omissions {
         say!(
-            "{unsure}left out{unsure:#}  files of {}, to stay within the budget; {} lists them",
-            counted(missing as u64, "failed run"),
-            args.full.join(artifacts::LEFT_OUT).display()
+            "{unsure}left out{unsure:#}  {}: {omission}",
+            counted(*count, "file")
         );
+    }
+    if !full.omissions.is_empty() {
+        say!("details  {}", args.full.join(artifacts::LEFT_OUT).display());
     }
     Ok(exit::PASS)
 }

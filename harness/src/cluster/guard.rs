@@ -10,8 +10,8 @@
 //! a block.
 //!
 //! The first line on the pipe is `run MARKER`. `+GROUP` and `-GROUP` watch and forget a process
-//! group, `~PATH` names a directory to remove when all processes are gone. `*PATH` names one in
-//! which to mask secrets then, unless `alive` follows. The secrets arrive as JSON arrays.
+//! group, `~PATH` names a directory to remove when all processes are gone. `*PATH` names a run
+//! whose logs to mask then, unless `alive` follows. The secrets arrive as JSON arrays.
 //!
 //! However the run ends, the guard removes its files in `/dev/shm`, and names on stderr those that it leaves.
 //!
@@ -31,12 +31,14 @@ use nix::unistd::setsid;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
+use tribunal_results::run::RunDir;
 
 use super::error::ClusterError;
 use super::ownership::RUN_VARIABLE;
 use super::procfs::{self, kill_group, kill_process};
 use super::shared_files::SharedFiles;
 use crate::program::{lock, secrets, terminal};
+use crate::record::logs::{mark_unmasked, seal_output};
 
 /// The guard prints this on stderr when it is ready, followed by the path of its executable.
 const READY_PREFIX: &str = "watching as ";
@@ -102,12 +104,12 @@ impl GuardProcess {
         self.send_line(&format!("-{group}\n"));
     }
 
-    /// Tells the guard to mask the secrets in these directories if the controller dies.
-    pub(super) fn mask_after_death(&self, directories: &[&Path]) {
+    /// Tells the guard to finish and mask the logs of the run if the controller dies, and marks them as
+    /// unmasked until then.
+    pub(super) fn seal_after_death(&self, dir: &RunDir) -> io::Result<()> {
         secrets::share_secrets(Arc::downgrade(&self.pipe));
-        for directory in directories {
-            self.send_path('*', directory);
-        }
+        self.send_path('*', dir.path());
+        mark_unmasked(dir)
     }
 
     fn send_path(&self, command: char, directory: &Path) {
@@ -296,7 +298,7 @@ pub fn guard_main() -> ExitCode {
         watched
             .unmasked
             .iter()
-            .for_each(|path| secrets::mask_files(path));
+            .for_each(|path| seal_output(&RunDir::at(path)));
     }
     for path in tracker.into_iter().flat_map(|it| it.clean_up()) {
         terminal::print_diagnostic(format_args!("{LEFT_BEHIND}{}", path.display()));

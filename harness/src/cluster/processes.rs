@@ -35,7 +35,6 @@ use super::procfs;
 use super::spawn::{ClockSetup, NodeLocation, Spawner};
 use crate::program::clock::nanos;
 use crate::program::lock;
-use crate::record;
 
 /// The timeout of a suite's command that injects or heals a fault.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
@@ -113,11 +112,11 @@ impl Cluster {
         let spawner = Spawner::start().map_err(prepare)?;
         let lock = setup.block.duplicate_lock().map_err(prepare)?;
         setup.target.mark(RUN_VARIABLE, &run);
-        let clients = std::path::absolute(record::clients_dir(setup.dir)).map_err(prepare)?;
+        let clients = std::path::absolute(setup.dir.clients()).map_err(prepare)?;
         setup.target.keep_client_files(&clients, setup.asserts);
         let storage = plan_storage(&setup).map_err(prepare)?;
         let guard = GuardProcess::spawn(&setup.program, &marker, lock).await?;
-        guard.mask_after_death(&[&setup.dir.nodes(), &clients]);
+        guard.seal_after_death(setup.dir).map_err(prepare)?;
         let context = Arc::new(ClusterContext {
             storage,
             shares_directory: setup.target.hosting().shares_directory(setup.specs.len()),

@@ -15,7 +15,7 @@ use tribunal_results::run::RunDir;
 use tribunal_results::text::clip;
 use tribunal_results::{Assumptions, NodeLog};
 
-use crate::record::logs::LineTimes;
+use crate::record::logs::{LineTimes, LogCut};
 use crate::record::{self, ASSERTIONS, LOG_BYTES_MAX};
 
 /// Longer lines are examined in pieces of this many bytes.
@@ -59,6 +59,13 @@ pub(super) fn read_node_log(
             );
             lines.push(LogGap::Unchecked(reason).to_string());
         }
+        if filter.unexamined_bytes > 0 {
+            let reason = format!(
+                "{} bytes were cut from {name} before they were checked for crashes; let the node log less",
+                filter.unexamined_bytes
+            );
+            lines.push(LogGap::Unchecked(reason).to_string());
+        }
         // A node that was never started has no logs.
         if let Some(error) = result
             .err()
@@ -87,6 +94,7 @@ struct LogFilter {
     finding_bytes: usize,
     traceback_bytes: usize,
     dropped: u64,
+    unexamined_bytes: u64,
     /// The numbers of the lines that may be reactions to a suspension of the controller.
     reactions: Vec<Range<usize>>,
     /// The first of these lines that reports a crash.
@@ -108,6 +116,12 @@ impl LogFilter {
                 return Ok(());
             }
             remaining -= count;
+            if let Some(cut) = LogCut::parse(&piece) {
+                self.keep_cut(cut);
+                number = usize::saturating_add(number, cut.lines);
+                piece.clear();
+                continue;
+            }
             let text = String::from_utf8_lossy(&piece);
             let mut line = text.trim_end_matches(['\n', '\r']);
             if self.reactions.iter().any(|it| it.contains(&number))
@@ -123,7 +137,7 @@ impl LogFilter {
                 self.filter_line(line, assume);
             }
             let overlap = if piece.ends_with(b"\n") {
-                number += 1;
+                number = number.saturating_add(1);
                 0
             } else {
                 PIECE_OVERLAP
@@ -154,6 +168,13 @@ impl LogFilter {
             self.skipped += 1;
             line.clone_into(&mut self.previous);
         }
+    }
+
+    fn keep_cut(&mut self, cut: LogCut) {
+        if !cut.is_examined {
+            self.unexamined_bytes = self.unexamined_bytes.saturating_add(cut.bytes.max(1));
+        }
+        self.keep_line(&LogGap::Uneventful(cut.lines).to_string());
     }
 
     /// Keeps a line. If lines were skipped before it, also keeps the last of them, and a marker for

@@ -1,7 +1,8 @@
 //! Paths that stay valid when a directory tree is moved, and files that are never half written.
 
-use std::fs::Permissions;
+use std::fs::{File, Permissions};
 use std::io::{self, Write as _};
+use std::ops::Range;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
@@ -40,4 +41,34 @@ pub(crate) fn write_atomically(path: &Path, content: impl AsRef<[u8]>) -> io::Re
         .tempfile_in(path.with_file_name("."))?;
     file.write_all(content.as_ref())?;
     Ok(file.persist(path).map(drop)?)
+}
+
+/// Replaces a file with what `write` produces, and keeps its permissions. The old file does not change,
+/// so `write` may read it, and it may be a hard link to a user's file.
+pub(crate) fn rewrite_file(
+    path: &Path,
+    write: impl FnOnce(&mut dyn io::Write) -> io::Result<()>,
+) -> io::Result<()> {
+    let copy = tempfile::NamedTempFile::new_in(path.with_file_name("."))?;
+    let mut output = io::BufWriter::new(copy.as_file());
+    write(&mut output)?;
+    output.flush()?;
+    drop(output);
+    copy.as_file()
+        .set_permissions(path.metadata()?.permissions())?;
+    Ok(copy.persist(path).map(drop)?)
+}
+
+/// Frees the disk space of a range, which then reads as zeros. The file keeps its length.
+pub(crate) fn punch_hole(file: &File, range: Range<u64>) -> io::Result<()> {
+    use nix::fcntl::{FallocateFlags, fallocate};
+    let mode = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
+    let start = range.start.try_into().map_err(io::Error::other)?;
+    let length = range.end.saturating_sub(range.start);
+    Ok(fallocate(
+        file,
+        mode,
+        start,
+        length.try_into().map_err(io::Error::other)?,
+    )?)
 }

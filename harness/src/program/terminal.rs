@@ -84,6 +84,11 @@ pub(crate) fn print_results(text: Arguments<'_>) {
     print_unmasked(format_args!("{}", secrets::mask_secrets(&text.to_string())));
 }
 
+/// Prints a JSON document, which stays valid whatever the secrets are.
+pub(crate) fn print_json(json: &str) {
+    print_unmasked(format_args!("{}\n", secrets::mask_json_text(json)));
+}
+
 /// Prints results without masking, for output that another program parses. The caller must have
 /// removed the secrets.
 pub(crate) fn print_unmasked(text: Arguments<'_>) {

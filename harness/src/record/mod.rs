@@ -3,7 +3,9 @@
 //! | module | what it does |
 //! |---|---|
 //! | `logs` | the output of nodes, on the run's clock |
+//! | `data` | tells the nodes' data from the record, and frees its space |
 
+pub(crate) mod data;
 pub(crate) mod logs;
 
 use std::borrow::Cow;
@@ -28,6 +30,7 @@ use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::{Anomaly, History, MessageJournal, NodeLog, RunVerdict};
 use tribunal_targets::files::read_tail;
 
+pub(crate) use self::data::ASSERTIONS;
 use crate::suite;
 use crate::suite::plan::Plan;
 
@@ -37,12 +40,8 @@ const CHUNK_BYTES: usize = 1 << 18;
 pub(crate) const FUTURES_FILE: &str = "futures.json";
 /// The name of the file with the resolved Compose project.
 const COMPOSE_FILE: &str = "compose.json";
-/// The subdirectory for the output of client programs.
-const CLIENTS: &str = "clients";
 /// The name of client programs in reports.
 const CLIENT_NAME: &str = "a client";
-/// The file with the assertion records of one node, or of all clients.
-pub(crate) const ASSERTIONS: &str = "assertions.jsonl";
 /// How much of the end of a node's output is read, in bytes.
 pub(crate) const LOG_BYTES_MAX: u64 = 1 << 20;
 /// The maximum number of log lines per node in the report.
@@ -103,11 +102,6 @@ pub(crate) fn replicas_file(dir: &RunDir) -> PathBuf {
     dir.path().join("replicas.jsonl")
 }
 
-/// The directory for the output of a run's client programs.
-pub(crate) fn clients_dir(dir: &RunDir) -> PathBuf {
-    dir.path().join(CLIENTS)
-}
-
 /// The assertion files of a run, each with the name of its writer.
 pub(crate) fn assertion_files(dir: &RunDir) -> Vec<(String, PathBuf)> {
     let nodes = std::fs::read_dir(dir.nodes()).into_iter().flatten();
@@ -115,7 +109,7 @@ pub(crate) fn assertion_files(dir: &RunDir) -> Vec<(String, PathBuf)> {
         let name = node.file_name().to_string_lossy().into_owned();
         (name, node.path())
     });
-    let sources = nodes.chain([(CLIENT_NAME.to_owned(), clients_dir(dir))]);
+    let sources = nodes.chain([(CLIENT_NAME.to_owned(), dir.clients())]);
     let files = sources.map(|(name, directory)| (name, directory.join(ASSERTIONS)));
     files.filter(|(_, file)| file.exists()).collect()
 }
@@ -130,7 +124,7 @@ pub(crate) fn assertion_logs(dir: &RunDir) -> Vec<NodeLog> {
 
 /// The assertion records of the clients, if there are any.
 pub(crate) fn client_log(dir: &RunDir) -> Option<NodeLog> {
-    let log = read_assertion_log(CLIENT_NAME.into(), &clients_dir(dir).join(ASSERTIONS));
+    let log = read_assertion_log(CLIENT_NAME.into(), &dir.clients().join(ASSERTIONS));
     (!log.lines.is_empty()).then_some(log)
 }
 

@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use tribunal_nemesis::Pending;
-use tribunal_results::NodeId;
+use tribunal_nemesis::context::Processes as _;
 use tribunal_results::run::RunDir;
+use tribunal_results::{NodeId, NodeState};
 
 use super::assertions::AssertionCollector;
 use super::environment::{
@@ -19,7 +20,7 @@ use crate::cluster::{AdapterProcesses, BypassMonitor, ChannelFindings, Cluster};
 use crate::judge::{self, Judgement};
 use crate::program::clock::RunClock;
 use crate::program::secrets::mask_secrets;
-use crate::record::logs::LogClock;
+use crate::record::logs::{LogFollower, NodeLogs};
 use crate::suite::plan::{Plan, all_node_names};
 use crate::suite::seed;
 
@@ -38,7 +39,7 @@ impl Environment for LocalMachine {
 #[derive(Default)]
 struct LocalDeployment {
     network: Option<RunNetwork>,
-    log_clock: Option<LogClock>,
+    logs: Option<LogFollower>,
     assertions: Option<AssertionCollector>,
     nodes: Option<(Arc<Cluster>, BypassMonitor)>,
     abandoned: Option<String>,
@@ -62,7 +63,6 @@ impl LocalDeployment {
         stalls
             .watch_disk(dir)
             .context("cannot monitor this machine for stalls")?;
-        self.log_clock = start_log_clock(plan, dir, clock)?;
         let network = self
             .network
             .insert(RunNetwork::open(run, &target, &ids, clock).await?);
@@ -83,6 +83,8 @@ impl LocalDeployment {
         let is_inspected = plan.breaks_peer_links() || trigger.is_some();
         let bypass = BypassMonitor::new(&cluster, is_inspected.then_some(plan));
         let (cluster, bypass) = &*self.nodes.insert((cluster, bypass));
+        let logs = follow_logs(run, cluster, clock);
+        self.logs = Some(logs.context("cannot follow the logs of the nodes")?);
         let mut stop = run.context.stop.clone();
         let interrupted = async {
             let stuck = await_stuck_startup(trigger.map(|_| plan), cluster, bypass);
@@ -129,8 +131,10 @@ impl Deployment for LocalDeployment {
             if let Some((cluster, bypass)) = self.nodes {
                 problems.extend(bypass.end().await);
                 problems.extend(cluster.stop().await);
+                if let Some(logs) = self.logs {
+                    logs.finish();
+                }
             }
-            drop(self.log_clock);
             if let Some(assertions) = self.assertions {
                 problems.extend(assertions.finish());
             }
@@ -142,14 +146,21 @@ impl Deployment for LocalDeployment {
     }
 }
 
-/// In the deterministic machine, a further thread would change what stored runs replay.
-fn start_log_clock(plan: &Plan, dir: &RunDir, clock: RunClock) -> anyhow::Result<Option<LogClock>> {
-    let start = || LogClock::start(dir, &all_node_names(plan), clock);
-    plan.deterministic
-        .is_none()
-        .then(start)
-        .transpose()
-        .context("cannot follow the logs of the nodes")
+fn follow_logs(
+    ActiveRun { plan, dir, .. }: ActiveRun<'_>,
+    cluster: &Arc<Cluster>,
+    clock: RunClock,
+) -> std::io::Result<LogFollower> {
+    let logs = NodeLogs::new(dir, &all_node_names(plan), plan.assume())?;
+    // In the deterministic machine, a further thread would change what stored runs replay.
+    if plan.deterministic.is_some() {
+        return Ok(LogFollower::Deferred(logs.into()));
+    }
+    let cluster = Arc::downgrade(cluster);
+    logs.follow(clock, move |node| {
+        let cluster = cluster.upgrade();
+        cluster.map_or(NodeState::Stopped, |cluster| cluster.state(node))
+    })
 }
 
 /// Returns whether all nodes became ready before `interrupted` completed.

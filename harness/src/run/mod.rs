@@ -25,7 +25,7 @@
 //! | `obligations` | waits until the system works again after a fault; the operations after the last one |
 //! | [`critical_sections`] | which clients hold a lock, and which of them a fault has paused |
 //! | [`recorder`] | timestamps events and writes the history |
-//! | `redact` | removes secrets from events, and from the output of nodes and clients |
+//! | `redact` | removes secrets from events, requests and responses |
 //! | [`messages`] | the journal of messages between nodes |
 //! | `report` | judges the record, and writes the result |
 //! | `exchanges`, `single_client` | quotes the requests and responses of an anomaly; tries whether one client suffices for it |

@@ -27,7 +27,6 @@ use super::recorder::Recorder;
 use super::resources::RunningSystem;
 use crate::judge::streaming::FileGrowthWatcher;
 use crate::judge::{FrozenRun, LiveCheckProcess};
-use crate::record;
 
 /// The interval between status polls if they only serve to record changes of leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -91,7 +90,7 @@ impl NodeMonitors {
         }
         if !system.target.test_commands()?.is_empty() {
             let nodes = fault_context.nodes.iter().map(|node| dir.node(node));
-            let directories = nodes.chain([record::clients_dir(dir)]).collect();
+            let directories = nodes.chain([dir.clients()]).collect();
             tasks.spawn(stop_faults::serve_stop_requests(
                 directories,
                 Arc::clone(triggers),

@@ -72,7 +72,7 @@ fn record_paths(dir: &RunDir) -> impl Iterator<Item = (PathBuf, String)> {
         dir.messages(),
         dir.nodes(),
         dir.requests(),
-        record::clients_dir(dir),
+        dir.clients(),
         record::replicas_file(dir),
         judge::unsettled::marker_file(dir),
     ];

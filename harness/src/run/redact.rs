@@ -2,12 +2,10 @@
 
 use tribunal_results::operation::test_command::TestCommand;
 use tribunal_results::report::text::visible;
-use tribunal_results::run::RunDir;
 use tribunal_results::text::{clip, join};
 use tribunal_results::{Answer, EventBody, Outcome};
 
 use crate::program::secrets;
-use crate::record;
 
 /// Masks the human-readable text of an event. The values that checkers judge stay unchanged.
 pub(super) fn mask_event(body: &mut EventBody) {
@@ -57,10 +55,4 @@ pub(super) fn quote_masked(text: &str) -> String {
     secrets::mask_options(&mut masked);
     let line = join(masked.as_str().unwrap_or_default().split_whitespace(), " ");
     clip(&visible(&line), CHARS_MAX).into_owned()
-}
-
-/// Masks the files of nodes and clients, which must have stopped.
-pub(super) fn mask_output_files(dir: &RunDir) {
-    secrets::mask_files(&dir.nodes());
-    secrets::mask_files(&record::clients_dir(dir));
 }

@@ -35,10 +35,11 @@ use super::recorded::{RecordedRun, RecordingKind};
 use super::resources::{RunResources, RunningSystem, unless_stopped, wait_recovered};
 use super::status::StatusDisplay;
 use super::switch_trigger::SwitchTrigger;
-use super::{baseline, redact, requests};
+use super::{baseline, requests};
 use crate::cluster::{ClusterError, pending_heals};
 use crate::judge::{Diagnosis, ExecutionOutcome, FrozenRun, LiveCheckProcess};
 use crate::program::secrets;
+use crate::record;
 use crate::suite::plan::Plan;
 use crate::suite::seed;
 
@@ -166,7 +167,8 @@ async fn tear_down(
     problems.extend(pending_heals::heal_own_faults());
     let error = result.err().map(|e| format!("{e:#}"));
     let causes: Vec<String> = error.into_iter().chain(problems).collect();
-    redact::mask_output_files(run.dir);
+    record::logs::seal_output(run.dir);
+    record::data::free_preallocated_space(run.dir);
     let error = (!causes.is_empty()).then(|| secrets::mask_secrets(&causes.join("; ")));
     if let Some(error) = &error {
         tracing::error!("{error}");

@@ -125,6 +125,8 @@ fn find_unresolved(
         }
         Json::Object(map) => {
             for (key, value) in map {
+                // Plans store keys as they are, and they name groups and operations.
+                secrets::mark_public(key);
                 let is_allowed = is_allowed && key != VERBATIM_KEY;
                 find_unresolved(value, &path.key(key), is_allowed, unresolved);
             }

@@ -13,7 +13,7 @@ class Handler(socketserver.BaseRequestHandler):
                 self.request.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 6\r\n\r\n424242")
 
 
-print(sys.argv, [it for it in os.environ.values() if "Pl4" in it], file=sys.stderr, flush=True)
+print(sys.argv, [it for it in os.environ.values() if "xkqz" in it], file=sys.stderr, flush=True)
 if sys.argv[1] != "adapter":
     host, port = sys.argv[1].split(":")
     socketserver.ThreadingTCPServer.allow_reuse_address = True

@@ -5,7 +5,7 @@ use std::sync::Mutex;
 
 use serde_json::{Value as Json, json};
 
-use super::{Project, assert_no_secret_below};
+use super::{Project, SHORT, assert_no_secret_below};
 
 const SCHEMA: &str = include_str!("../../../results/schema/suite.json");
 const REFERENCE: &str = "{{env.LOGIN}}";
@@ -146,7 +146,7 @@ fn build_run(part: &str, path: &[String]) -> Json {
 fn check_option(run: &Json) -> bool {
     let project = Project::new(&json!({ "runs": [run] }).to_string());
     let variables = [
-        ("LOGIN", "Pl4nted-in-option"),
+        ("LOGIN", SHORT),
         ("GITHUB_ACTIONS", "true"),
         ("GITHUB_STEP_SUMMARY", "step.md"),
     ];
@@ -158,6 +158,7 @@ fn check_option(run: &Json) -> bool {
         execute(
             "search suite.yaml --for 1s --jobs 1 --no-shrink --keep-going --corpus corpus --junit search.xml --format json",
         );
+        execute("report artifacts runs --small small --full full");
     }
     assert_no_secret_below(project.folder.path());
     is_accepted

@@ -50,7 +50,7 @@ pub(crate) use self::shard_file::SearchShard;
 pub(crate) use self::summary::SearchSummary;
 
 /// The subdirectory of the output directory that holds the reports of all searches, and the suites of their runs.
-const FOLDER: &str = "searches";
+pub(super) const FOLDER: &str = "searches";
 /// After this many runs in a row without a verdict, the search fails.
 const CONSECUTIVE_ERRORS_MAX: u64 = 3;
 
@@ -210,6 +210,14 @@ impl<F: FnMut(&SearchTrial, &BehaviourCoverage) -> TrialResponse> TrialPolicy
                 .run
                 .iter()
                 .for_each(|run| search.remove_passed_run(&run.directory));
+        }
+        if matches!(
+            trial.outcome,
+            TrialOutcome::Nothing | TrialOutcome::Undecided(_)
+        ) && let Some(run) = &trial.run
+        {
+            // Such a run may be kept to show a gap, but its data explains no failure.
+            crate::record::data::remove_data(&RunDir::at(&run.directory));
         }
         match &trial.outcome {
             // The audit cannot see every escape, so the other runs are in doubt, too.

@@ -1,85 +1,127 @@
 //! Masks secrets in the files that nodes and clients wrote, after they have stopped.
 
 use std::fs::{self, File};
-use std::io::{self, BufRead as _, BufReader, BufWriter, Read as _, Write as _};
+use std::io::{self, BufRead as _, BufReader, Read as _};
+use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
 use tribunal_results::text::cut;
 
-use super::{mask_secrets, registry};
+use super::{mask_json_text, mask_secrets, registry};
+use crate::program::paths::rewrite_file;
 
 /// Lines longer than this many bytes are masked in pieces.
 const LINE_MAX: u64 = 1 << 20;
 /// Larger files in a node's data are skipped: they are not configuration, and may be huge.
 const DATA_FILE_MAX: u64 = 1 << 20;
+/// Files are read in blocks of this many bytes. Those without a secret are not split into lines.
+const BLOCK_BYTES: usize = 16 << 10;
 
-/// Masks the secrets in a file, or in all files below a directory. Links are not followed.
-pub(crate) fn mask_files(path: &Path) {
-    if !registry().is_empty() {
-        mask_tree(path, false);
-    }
+/// Masks the secrets in a file, or in all files below a directory. Links are not followed. Returns
+/// false if a log could not be masked.
+pub(crate) fn mask_files(path: &Path) -> bool {
+    let has_no_secrets = registry().is_empty();
+    has_no_secrets || mask_tree(path, false)
 }
 
-fn mask_tree(path: &Path, is_node_data: bool) {
+fn mask_tree(path: &Path, is_node_data: bool) -> bool {
     let Ok(metadata) = fs::symlink_metadata(path) else {
-        return;
+        return true;
     };
+    let mut is_masked = true;
     if metadata.is_dir() {
         let is_log_folder = !is_node_data && path.join("stderr").is_file();
         for entry in fs::read_dir(path).into_iter().flatten().flatten() {
             // The files in a node's directory are logs, and its subdirectories hold data.
             let is_folder = entry.file_type().is_ok_and(|kind| kind.is_dir());
-            mask_tree(&entry.path(), is_node_data || (is_log_folder && is_folder));
+            is_masked &= mask_tree(&entry.path(), is_node_data || (is_log_folder && is_folder));
         }
     } else if metadata.is_file()
         && (!is_node_data || metadata.len() <= DATA_FILE_MAX)
         && let Err(error) = mask_file(path, is_node_data)
     {
         note!("{} may contain secrets: {error}", path.display());
+        is_masked = is_node_data;
     }
+    is_masked
 }
 
 fn mask_file(path: &Path, is_node_data: bool) -> io::Result<()> {
     // Skip binary data files, which masking would damage. They are recognized by NUL bytes rather
     // than by invalid UTF-8, so that text in other encodings is still masked.
-    let is_binary = |bytes: Vec<u8>| bytes.contains(&0);
-    if (is_node_data && is_binary(fs::read(path)?)) || !copy_masked(path, &mut io::sink())? {
+    if is_node_data && fs::read(path)?.contains(&0) {
         return Ok(());
     }
-    // Replace the file instead of rewriting it: it may be a hard link to a user's file.
-    let copy = tempfile::NamedTempFile::new_in(path.parent().unwrap_or(Path::new(".")))?;
-    let mut output = BufWriter::new(copy.as_file());
-    copy_masked(path, &mut output)?;
-    output.flush()?;
-    drop(output);
-    fs::set_permissions(copy.path(), fs::metadata(path)?.permissions())?;
-    copy.persist(path)?;
+    // The checkers must still be able to parse the assertions of a node.
+    let is_json = !is_node_data && path.extension().is_some_and(|name| name == "jsonl");
+    let mask = if is_json {
+        mask_json_text
+    } else {
+        mask_secrets
+    };
+    if copy_masked(path, &mut io::sink(), mask)? {
+        rewrite_file(path, |output| copy_masked(path, output, mask).map(drop))?;
+    }
     Ok(())
 }
 
 /// Copies a file with its secrets masked. Returns whether it had any.
-fn copy_masked(path: &Path, output: &mut impl io::Write) -> io::Result<bool> {
+fn copy_masked(
+    path: &Path,
+    output: &mut dyn io::Write,
+    mask: fn(&str) -> String,
+) -> io::Result<bool> {
     let mut input = BufReader::new(File::open(path)?);
-    let (mut line, mut has_secret) = (Vec::new(), false);
-    while (&mut input).take(LINE_MAX).read_until(b'\n', &mut line)? > 0 {
-        let mut piece = Vec::with_capacity(line.len());
-        for chunk in line.utf8_chunks() {
-            let masked = mask_secrets(chunk.valid());
-            has_secret |= masked != chunk.valid();
-            piece.extend_from_slice(masked.as_bytes());
-            piece.extend_from_slice(chunk.invalid());
+    let (mut block, mut has_secret) = (Vec::new(), false);
+    while (&mut input)
+        .take(BLOCK_BYTES as u64)
+        .read_to_end(&mut block)?
+        > 0
+    {
+        (&mut input).take(LINE_MAX).read_until(b'\n', &mut block)?;
+        if registry().may_occur_in(&block) {
+            let masked = mask_lines(&block, mask);
+            has_secret |= masked != block;
+            block = masked;
         }
         // A secret may continue in the next piece of a long line, so its end is masked again.
-        let carried = if line.ends_with(b"\n") {
+        let carried = if block.ends_with(b"\n") {
             0
         } else {
             cut::MARGIN
         };
-        line = piece.split_off(piece.len().saturating_sub(carried));
-        output.write_all(&piece)?;
+        let finished = block.len().saturating_sub(carried);
+        output.write_all(&block[..finished])?;
+        block.drain(..finished);
     }
-    output.write_all(&line)?;
+    output.write_all(&block)?;
     Ok(has_secret)
+}
+
+fn mask_lines(lines: &[u8], mask: fn(&str) -> String) -> Vec<u8> {
+    let mut masked = Vec::with_capacity(lines.len());
+    for line in lines.split_inclusive(|byte| *byte == b'\n') {
+        for chunk in line.utf8_chunks() {
+            masked.extend_from_slice(mask(chunk.valid()).as_bytes());
+            masked.extend_from_slice(chunk.invalid());
+        }
+    }
+    masked
+}
+
+/// Overwrites the secrets near an offset with asterisks, so that the file can be cut there.
+pub(crate) fn mask_around(file: &File, offset: u64) -> io::Result<()> {
+    let mut position = offset.saturating_sub(cut::MARGIN as u64);
+    let mut bytes = vec![0; 2 * cut::MARGIN];
+    let length = file.read_at(&mut bytes, position)?;
+    for chunk in bytes[..length].utf8_chunks() {
+        let secrets = registry().find_occurrences(chunk.valid());
+        for secret in secrets {
+            file.write_all_at(&vec![b'*'; secret.len()], position + secret.start as u64)?;
+        }
+        position += (chunk.valid().len() + chunk.invalid().len()) as u64;
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -109,11 +151,24 @@ mod tests {
     fn a_secret_between_the_pieces_of_a_long_line_is_masked() {
         registry().define_variable("PIECE_TEST_TOKEN", "VK4VK5VK6VK");
         let file = tempfile::NamedTempFile::new().unwrap();
-        let padding = ".".repeat(LINE_MAX as usize - 5);
+        let padding = ".".repeat(BLOCK_BYTES + LINE_MAX as usize - 5);
         fs::write(file.path(), format!("{padding}VK4VK5VK6VK end")).unwrap();
         mask_files(file.path());
         let text = fs::read_to_string(file.path()).unwrap();
         assert_eq!(text.strip_prefix(&padding), Some("*** end"));
+    }
+
+    #[test]
+    fn assertions_stay_valid_json_if_a_number_equals_a_secret() {
+        registry().define_variable("NUMBER_TEST_PASSWORD", "73519");
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("assertions.jsonl");
+        fs::write(&path, r#"{"a":"\"","line":73519,"text":"with 73519"}"#).unwrap();
+        assert!(mask_files(&path));
+        assert_eq!(
+            fs::read_to_string(path).unwrap(),
+            r#"{"a":"\"","line":73519,"text":"with ***"}"#
+        );
     }
 
     #[test]

@@ -32,7 +32,7 @@ use tribunal_results::template;
 use tribunal_results::text::{byte_prefix, cut};
 use tribunal_targets::custom::command::settings::{DRAWN, VARY, VARY_LABELS, VariedSettings, fill};
 
-pub(crate) use self::files::mask_files;
+pub(crate) use self::files::{mask_around, mask_files};
 use self::find::ArgumentScanner;
 pub(crate) use self::find::is_secret_name;
 use self::registry::{SecretRegistry, TextPosition};
@@ -151,6 +151,28 @@ pub(crate) fn conceal_secrets(options: &mut Json) {
 /// Replaces the known secrets in a text with `***`.
 pub(crate) fn mask_secrets(text: &str) -> String {
     replace_ranges(text, registry().find_occurrences(text), |_| MASK.into())
+}
+
+/// Masks the secrets in the strings of a JSON text. A number that equals a secret stays, since `***`
+/// in its place would make the text unreadable.
+pub(crate) fn mask_json_text(json: &str) -> String {
+    let mut secrets = registry().find_occurrences(json);
+    secrets.retain(|secret| ends_inside_string(&json[..secret.start]));
+    replace_ranges(json, secrets, |_| MASK.into())
+}
+
+fn ends_inside_string(json: &str) -> bool {
+    let (mut is_inside, mut bytes) = (false, json.bytes());
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'"' => is_inside = !is_inside,
+            b'\\' => {
+                bytes.next();
+            }
+            _ => {}
+        }
+    }
+    is_inside
 }
 
 /// Makes `tribunal_results::text::cut` mask the secrets of this process.

@@ -17,13 +17,31 @@ use super::{GENERATED_PREFIX, replace_ranges};
 use crate::program::cache::hash_bytes;
 use crate::program::lock;
 
-/// A secret that mixes letters with digits or symbols is masked everywhere if it is this long.
-const MIXED_LENGTH_MIN: usize = 6;
-/// A secret that is a plain word or number is masked everywhere if it has at least this length.
-/// Shorter ones, such as `postgres`, also occur in ordinary text.
-const PLAIN_LENGTH_MIN: usize = 12;
+/// A shorter secret would match too much by chance. This counts its letters and digits.
+const LENGTH_MIN: usize = 4;
+/// A secret with a letter is masked even inside of other words if it has this many bytes.
+const EMBEDDED_LENGTH_MIN: usize = 6;
+/// The same for a number, which may be a part of any time or id.
+const EMBEDDED_NUMBER_LENGTH_MIN: usize = 12;
+/// The value of a variable whose name suggests no secret may still be a password. If it has only
+/// letters, it counts as one from this length.
+const UNNAMED_LENGTH_MIN: usize = 8;
+/// Words of logs and of our own messages, in lower case. A password that is one of them protects
+/// nothing, and masking it could hide a crash from the checkers. `tidy.rs` checks that the list has
+/// every word that they look for.
+const ORDINARY_WORDS: &str = include_str!("ordinary_words.txt");
 /// The start of a secret before a `…` is masked if it is this long.
 const CUT_LENGTH_MIN: usize = 3;
+
+/// Where the occurrences of a secret are masked.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum MaskScope {
+    Anywhere,
+    /// Wherever no letter or digit is next to it.
+    WholeWord,
+    /// Only where a secret is expected, such as after `password=`.
+    SecretPosition,
+}
 
 /// The position of a string in a suite's options.
 pub(super) struct TextPosition<'a> {
@@ -106,6 +124,12 @@ impl SecretRegistry {
             .unwrap_or_default()
     }
 
+    /// A quick test that rules out most texts. A secret may also be escaped, or cut before a `…`.
+    pub(super) fn may_occur_in(&self, bytes: &[u8]) -> bool {
+        let mut needles = self.values.iter().map(String::as_str).chain(["\\", "…"]);
+        needles.any(|needle| memchr::memmem::find(bytes, needle.as_bytes()).is_some())
+    }
+
     pub(super) fn add_secret_ranges(&mut self, text: &str, secrets: &[Range<usize>]) {
         for range in secrets {
             self.add_secret(&text[range.clone()]);
@@ -171,7 +195,8 @@ impl SecretRegistry {
     fn find_cut_secrets(&self, text: &str) -> Vec<Range<usize>> {
         let mut ranges = Vec::new();
         for (end, _) in text.match_indices('…') {
-            let starts = self.values.iter().flat_map(|secret| {
+            let secrets = self.values.iter().filter(|value| !is_ordinary_word(value));
+            let starts = secrets.flat_map(|secret| {
                 (CUT_LENGTH_MIN..secret.len()).filter_map(|length| secret.get(..length))
             });
             let longest = starts
@@ -191,14 +216,11 @@ impl SecretRegistry {
     }
 
     pub(super) fn define_variable(&mut self, name: &str, value: &str) {
-        // In a URL, only the password is secret. Any other value counts as a secret as a whole,
-        // unless it is a plain word or number.
+        // In a URL, only the password is secret. Any other value counts as a secret as a whole if it
+        // looks like one.
         let secrets = find::secrets_in_field(name, value);
         self.add_secret_ranges(value, &secrets);
-        let is_generated = name.starts_with(GENERATED_PREFIX);
-        if is_generated
-            || (secrets.is_empty() && has_mixed_characters(value) && !is_existing_path(value))
-        {
+        if name.starts_with(GENERATED_PREFIX) || (secrets.is_empty() && looks_like_secret(value)) {
             self.add_secret(value);
         }
         self.variables.insert(name.into(), value.into());
@@ -234,16 +256,17 @@ impl SecretRegistry {
         // A known secret may also occur in a context that does not identify it as a secret, so
         // search for its value too.
         for (name, value) in &self.variables {
-            if self.values.contains(value) && self.is_distinctive(value) {
-                let parts = find::literal_parts(text).into_iter();
-                let ranges = parts.flat_map(|part| {
-                    let matches = text[part.clone()].match_indices(value.as_str());
-                    matches
-                        .map(move |(index, _)| part.start + index..part.start + index + value.len())
-                });
-                let ranges = ranges.filter(|range| !text[..range.start].ends_with('{'));
-                *text = replace_ranges(text, ranges.collect(), |_| format_reference(name));
+            if !self.values.contains(value) {
+                continue;
             }
+            let parts = find::literal_parts(text);
+            let mut ranges = find_matches(text, value, self.scope_of(value));
+            ranges.retain(|range| {
+                let is_within =
+                    |part: &Range<usize>| part.start <= range.start && range.end <= part.end;
+                parts.iter().any(is_within) && !text[..range.start].ends_with('{')
+            });
+            *text = replace_ranges(text, ranges, |_| format_reference(name));
         }
     }
 
@@ -273,18 +296,25 @@ impl SecretRegistry {
         (replace_ranges(text, position.secrets.clone(), next), names)
     }
 
-    /// Whether a secret is unusual enough to be masked wherever it occurs.
-    fn is_distinctive(&self, secret: &str) -> bool {
-        let length_min = if has_mixed_characters(secret) {
-            MIXED_LENGTH_MIN
+    fn scope_of(&self, secret: &str) -> MaskScope {
+        let length = secret.chars().filter(|c| c.is_alphanumeric()).count();
+        let embedded_length_min = if secret.contains(char::is_alphabetic) {
+            EMBEDDED_LENGTH_MIN
         } else {
-            PLAIN_LENGTH_MIN
+            EMBEDDED_NUMBER_LENGTH_MIN
         };
-        secret.len() >= length_min && !self.public.iter().any(|text| text.contains(secret))
+        if is_ordinary_word(secret) || self.public.iter().any(|text| text.contains(secret)) {
+            MaskScope::SecretPosition
+        } else if secret.len() >= embedded_length_min {
+            MaskScope::Anywhere
+        } else if length >= LENGTH_MIN {
+            MaskScope::WholeWord
+        } else {
+            MaskScope::SecretPosition
+        }
     }
 
-    /// The byte ranges of known secrets in a text. Distinctive secrets match anywhere; others only
-    /// where a secret is expected, such as after `password=`.
+    /// The byte ranges of known secrets in a text.
     pub(super) fn find_occurrences(&self, text: &str) -> Vec<Range<usize>> {
         let mut ranges = self.find_literal_occurrences(text);
         for plain in UnescapedText::levels_of(text) {
@@ -304,11 +334,9 @@ impl SecretRegistry {
             .iter()
             .filter(|value| text.contains(value.as_str()))
         {
-            // A secret alone on a line comes from a password file, or from a program that echoes it.
-            let is_alone = secret.len() >= MIXED_LENGTH_MIN && text.trim() == secret.as_str();
-            if is_alone || self.is_distinctive(secret) {
-                let matches = text.match_indices(secret.as_str());
-                ranges.extend(matches.map(|(index, _)| index..index + secret.len()));
+            let scope = self.scope_of(secret);
+            if scope != MaskScope::SecretPosition {
+                ranges.extend(find_matches(text, secret, scope));
                 continue;
             }
             for position in positions
@@ -323,6 +351,50 @@ impl SecretRegistry {
         }
         ranges
     }
+}
+
+/// The occurrences of a secret that need no position to identify them.
+fn find_matches(text: &str, secret: &str, scope: MaskScope) -> Vec<Range<usize>> {
+    let is_whole_word = |range: &Range<usize>| {
+        let before = &text[..range.start];
+        // The code of a colour ends in a letter, and an encoded space in a digit.
+        let follows_escape = before.ends_with("%20")
+            || (before.strip_suffix('m')).is_some_and(|code| {
+                code.trim_end_matches(|c: char| c.is_ascii_digit() || c == ';')
+                    .ends_with("\x1b[")
+            });
+        (follows_escape || !before.ends_with(char::is_alphanumeric))
+            && !text[range.end..].starts_with(char::is_alphanumeric)
+    };
+    text.match_indices(secret)
+        .map(|(index, _)| index..index + secret.len())
+        .filter(|range| match scope {
+            MaskScope::Anywhere => true,
+            MaskScope::WholeWord => is_whole_word(range),
+            MaskScope::SecretPosition => false,
+        })
+        .collect()
+}
+
+/// Whether a text is an ordinary word, or a part of one.
+fn is_ordinary_word(text: &str) -> bool {
+    text.chars().all(|c| c.is_ascii_alphabetic())
+        && memchr::memmem::find(
+            ORDINARY_WORDS.as_bytes(),
+            text.to_ascii_lowercase().as_bytes(),
+        )
+        .is_some()
+}
+
+/// Whether the value of a variable may be a secret, whatever the variable's name.
+fn looks_like_secret(value: &str) -> bool {
+    let is_unusual_word = value.len() >= UNNAMED_LENGTH_MIN
+        && value.chars().all(char::is_alphabetic)
+        && !is_ordinary_word(value);
+    is_unusual_word
+        || (value.len() >= EMBEDDED_LENGTH_MIN
+            && has_mixed_characters(value)
+            && !is_existing_path(value))
 }
 
 /// Writes one line for [`SecretRegistry::receive_secrets`]. Returns whether the pipe is still open.
@@ -387,11 +459,53 @@ mod tests {
             masked("postgres", "postgres://postgres:postgres@db/postgres"),
             "postgres://postgres:***@db/postgres"
         );
-        assert_eq!(masked("48151623", "48151623\n"), "***\n");
+        for word in [
+            "panic", "FATAL", "refuse", "leader", "timeout", "exit", "pass",
+        ] {
+            let text = format!("{word}: {word}d");
+            assert_eq!(masked(word, &text), text);
+            assert_eq!(masked(word, word), word);
+        }
         assert_eq!(
             masked("1", "n1 token=1 --password 1 --id 1"),
             "n1 token=1 --password *** --id 1"
         );
+    }
+
+    #[test]
+    fn a_short_secret_is_masked_as_a_word_and_a_longer_one_anywhere() {
+        for (secret, text, expected) in [
+            ("xkqzvbnmwpr", "with xkqzvbnmwpr", "with ***"),
+            ("xkqzvb", "-pxkqzvb", "-p***"),
+            ("sunshine", "with sunshine.", "with ***."),
+            ("my-secret", "with my-secret", "with ***"),
+            ("qzx7", "qzx7 qzx77 'qzx7'", "*** qzx77 '***'"),
+            ("qzxj", "\x1b[1;31mqzxj a%20qzxj", "\x1b[1;31m*** a%20***"),
+            ("qzxj", r"a\nqzxj", r"a\n***"),
+            ("48151623", "48151623 148151623", "*** 148151623"),
+        ] {
+            assert_eq!(masked(secret, text), expected);
+        }
+    }
+
+    #[test]
+    fn a_variable_of_any_name_is_a_secret_if_its_value_looks_like_one() {
+        for (value, is_secret) in [
+            ("xkqzvbnmwpr", true),
+            ("Zq8-77x", true),
+            ("serializable", false),
+            ("no-fsync", false),
+            ("v1.25", false),
+            ("5432", false),
+        ] {
+            let mut registry = SecretRegistry::default();
+            registry.define_variable("SETTING", value);
+            assert_eq!(
+                !registry.find_occurrences(value).is_empty(),
+                is_secret,
+                "{value}"
+            );
+        }
     }
 
     #[test]

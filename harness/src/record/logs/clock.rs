@@ -1,40 +1,38 @@
 //! Records when the lines of nodes arrive, and reads them with these times.
 //!
-//! Nodes write straight to their files, so no reader can block them. A thread looks at each file, and
-//! appends `TIME COUNT` to `FILE.times` when it has new lines. Unlike offsets, counts of lines stay right
-//! when secrets are masked.
+//! `FILE.times` gets a line `TIME COUNT` whenever the log has new lines. Unlike offsets, counts of lines
+//! stay right when secrets are masked, and when the log is cut.
 
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::{self, RecvTimeoutError};
-use std::thread::JoinHandle;
-use std::time::Duration;
 
 use tribunal_results::Nanos;
 use tribunal_results::run::RunDir;
 use tribunal_results::text::cut;
 use tribunal_results::text::output::strip_colours;
 
-use crate::program::clock::RunClock;
+use super::cut::LogCut;
 
-/// A line's time is up to this much too late.
-const INTERVAL: Duration = Duration::from_millis(10);
+/// The names of a node's logs.
+pub(crate) const STREAMS: [&str; 2] = ["stdout", "stderr"];
+pub(crate) const TIMES_EXTENSION: &str = "times";
+const CHUNK_BYTES: u64 = 64 << 10;
 /// The rest of a longer line is left out.
 const LINE_BYTES_MAX: usize = 4096;
 
 /// The standard output or error of a node.
 pub(super) struct LogFile {
     pub(super) node: String,
-    path: PathBuf,
+    pub(super) path: PathBuf,
 }
 
 impl LogFile {
     pub(super) fn list(dir: &RunDir, nodes: &[String]) -> Vec<Self> {
         let files = |node: &String| {
-            ["stdout", "stderr"].map(|name| Self {
+            STREAMS.map(|name| Self {
                 node: node.clone(),
                 path: dir.node(node).join(name),
             })
@@ -46,7 +44,8 @@ impl LogFile {
         LineTimes::read(&self.path)
     }
 
-    /// Visits the lines in these ranges, which are sorted by their starts, with their numbers.
+    /// Visits the lines in these ranges, which are sorted by their starts, with their numbers. The
+    /// marker of a cut stands for all of its lines.
     pub(super) fn visit_lines(
         &self,
         ranges: impl IntoIterator<Item = Range<usize>>,
@@ -58,19 +57,21 @@ impl LogFile {
             for range in ranges {
                 while number < range.end && !file.fill_buf()?.is_empty() {
                     line.clear();
-                    if number >= range.start {
-                        (&mut file)
-                            .take((LINE_BYTES_MAX + cut::MARGIN) as u64)
-                            .read_until(b'\n', &mut line)?;
+                    (&mut file)
+                        .take((LINE_BYTES_MAX + cut::MARGIN) as u64)
+                        .read_until(b'\n', &mut line)?;
+                    if !line.ends_with(b"\n") {
+                        file.skip_until(b'\n')?;
+                    }
+                    let count = LogCut::parse(&line).map_or(1, |cut| cut.lines);
+                    let next = usize::saturating_add(number, count);
+                    if next > range.start {
                         visit(
                             number,
                             strip_colours(&cut::keep_head(&line, LINE_BYTES_MAX)).trim_end(),
                         );
                     }
-                    if !line.ends_with(b"\n") {
-                        file.skip_until(b'\n')?;
-                    }
-                    number += 1;
+                    number = next;
                 }
             }
             Ok(())
@@ -91,7 +92,7 @@ impl LineTimes {
             let (time, count) = line.split_once(' ')?;
             time.parse().ok().zip(count.parse().ok())
         };
-        let files = File::open(log.with_extension("times")).into_iter();
+        let files = File::open(log.with_extension(TIMES_EXTENSION)).into_iter();
         let mut times = Vec::from_iter(
             files
                 .flat_map(|it| BufReader::new(it).lines().map_while(Result::ok))
@@ -116,8 +117,8 @@ impl LineTimes {
     }
 }
 
-/// A file that has output, with the file of its times.
-struct FollowedLog {
+/// Records the times of the lines of one log.
+pub(super) struct LineClock {
     log: File,
     times: File,
     offset: u64,
@@ -125,24 +126,20 @@ struct FollowedLog {
     count: usize,
 }
 
-impl FollowedLog {
-    fn poll(
+impl LineClock {
+    /// Records that the log had `length` bytes at the time `now`. `state` is `None` while it is empty.
+    pub(super) fn advance(
         state: &mut Option<Self>,
-        file: &LogFile,
-        clock: RunClock,
-        buffer: &mut [u8],
+        path: &Path,
+        length: u64,
+        now: Nanos,
     ) -> io::Result<()> {
-        let (length, now) = (file.path.metadata()?.len(), clock.now());
         // A node empties its log if it opens `/dev/stdout` for writing.
-        state.take_if(|it| length < it.offset);
+        state.take_if(|state| length < state.offset);
         if state.is_none() && length > 0 {
-            let (log, times) = (
-                File::open(&file.path)?,
-                File::create(file.path.with_extension("times"))?,
-            );
             *state = Some(Self {
-                log,
-                times,
+                log: File::open(path)?,
+                times: File::create(path.with_extension(TIMES_EXTENSION))?,
                 offset: 0,
                 line_ends: 0,
                 count: 0,
@@ -150,11 +147,11 @@ impl FollowedLog {
         }
         let Some(state) = state else { return Ok(()) };
         let before = state.count;
+        let mut buffer = vec![0; (length - state.offset).min(CHUNK_BYTES) as usize];
         while state.offset < length {
-            let wanted = (length - state.offset).min(buffer.len() as u64) as usize;
-            let bytes = &mut buffer[..wanted];
+            let bytes = &mut buffer[..(length - state.offset).min(CHUNK_BYTES) as usize];
             state.log.read_exact_at(bytes, state.offset)?;
-            state.offset += wanted as u64;
+            state.offset += bytes.len() as u64;
             state.line_ends += memchr::memchr_iter(b'\n', bytes).count();
             state.count = state.line_ends + usize::from(!bytes.ends_with(b"\n"));
         }
@@ -167,41 +164,10 @@ impl FollowedLog {
     }
 }
 
-/// Dropping this records the last lines.
-pub(crate) struct LogClock(Option<(mpsc::SyncSender<()>, JoinHandle<()>)>);
-
-impl LogClock {
-    pub(crate) fn start(dir: &RunDir, nodes: &[String], clock: RunClock) -> io::Result<Self> {
-        let mut files = Vec::from_iter(LogFile::list(dir, nodes).into_iter().map(|it| (it, None)));
-        let (stop, stopped) = mpsc::sync_channel(0);
-        let thread = std::thread::Builder::new()
-            .name("log clock".into())
-            .spawn(move || {
-                let (mut buffer, mut is_running) = (vec![0; 64 << 10], true);
-                while is_running {
-                    is_running = stopped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout);
-                    for (file, state) in &mut files {
-                        // The node may not have started yet. A line without a time is never excused.
-                        let _retried = FollowedLog::poll(state, file, clock, &mut buffer);
-                    }
-                }
-            })?;
-        Ok(Self(Some((stop, thread))))
-    }
-}
-
-impl Drop for LogClock {
-    fn drop(&mut self) {
-        if let Some((stop, thread)) = self.0.take() {
-            drop(stop);
-            let _ = thread.join();
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::program::clock::RunClock;
 
     #[test]
     fn a_line_has_the_time_of_its_first_byte_however_it_is_written() {
@@ -217,7 +183,8 @@ mod tests {
             for chunk in text.chunks(size) {
                 let from = clock.now();
                 log.write_all(chunk).unwrap();
-                FollowedLog::poll(&mut state, &file, clock, &mut [0; 7]).unwrap();
+                let length = log.metadata().unwrap().len();
+                LineClock::advance(&mut state, &file.path, length, clock.now()).unwrap();
                 spans.push(from..=clock.now());
             }
             for (line, offset) in [0, 3, 4, 6, 5007].into_iter().enumerate() {

@@ -10,6 +10,7 @@ use tribunal_results::run::RunDir;
 use tribunal_results::text::is_machine_detail;
 
 use super::clock::LogFile;
+use super::cut::LogCut;
 use crate::program::secrets::mask_secrets;
 
 /// The fields of a JSON log that say what happened, in the order in which they are shown.
@@ -59,6 +60,9 @@ pub(super) fn extract_message(line: &str) -> Cow<'_, str> {
 
 /// The first words of a line that have no digits. The others are mostly times, ids and names of nodes.
 pub(crate) fn reduce_line(line: &str, words_max: usize) -> Option<String> {
+    if LogCut::parse(line.as_bytes()).is_some() {
+        return None;
+    }
     let message = extract_message(line);
     let words = message
         .split_whitespace()

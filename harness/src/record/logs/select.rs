@@ -7,6 +7,7 @@ use tribunal_results::run::RunDir;
 use tribunal_results::{History, Nanos};
 
 use super::clock::LogFile;
+use super::cut::LogCut;
 use super::pattern::{LINES_MAX, PATTERNS_MAX, UsualPatterns, extract_message, pattern_of};
 
 const UNUSUAL_LINES_MAX: usize = 4;
@@ -159,7 +160,8 @@ pub(crate) fn read_excerpts(
                 ));
             }
             entries.push(entry(EntryKind::Log, line));
-            next = number + 1;
+            let count = LogCut::parse(line.as_bytes()).map_or(1, |cut| cut.lines);
+            next = number.saturating_add(count);
         });
     }
     entries

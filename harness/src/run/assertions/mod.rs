@@ -46,7 +46,7 @@ use self::store::{RecordOrigin, RecordStore};
 use self::tail::FileTail;
 use crate::program::clock::RunClock;
 use crate::program::lock;
-use crate::record::{self, ASSERTIONS};
+use crate::record::ASSERTIONS;
 
 /// The longest pause between polls of the assertion files. It bounds the error in the timestamp of
 /// a violation.
@@ -80,9 +80,7 @@ struct AssertionSource {
 impl AssertionCollector {
     pub(super) fn start(dir: &RunDir, nodes: &[NodeId], clock: RunClock) -> Self {
         let nodes = nodes.iter().map(|id| dir.node(id));
-        let sources = nodes
-            .chain([record::clients_dir(dir)])
-            .map(AssertionSource::new);
+        let sources = nodes.chain([dir.clients()]).map(AssertionSource::new);
         let (polled_writers, writers) = {
             let folders = sources
                 .clone()

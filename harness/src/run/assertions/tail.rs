@@ -10,6 +10,7 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use super::scanner::{ObjectScanner, Segment};
+use crate::program::paths::punch_hole;
 
 /// The maximum number of bytes that one poll reads, so that a flood of records does not delay the
 /// clients.
@@ -145,22 +146,11 @@ impl FileTail {
         {
             self.own_writes += 1;
             self.released = self.offset;
-            punch_hole(
-                &file,
-                SAMPLE_BYTES as u64,
-                self.offset - 2 * SAMPLE_BYTES as u64,
-            );
+            let sample = SAMPLE_BYTES as u64;
+            if let Err(error) = punch_hole(&file, sample..self.offset - sample) {
+                tracing::debug!("cannot free the space of an assertion file: {error}");
+            }
         }
-    }
-}
-
-fn punch_hole(file: &File, start: u64, length: u64) {
-    use nix::fcntl::{FallocateFlags, fallocate};
-    let mode = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
-    if let (Ok(start), Ok(length)) = (start.try_into(), length.try_into())
-        && let Err(error) = fallocate(file, mode, start, length)
-    {
-        tracing::debug!("cannot free the space of an assertion file: {error}");
     }
 }
 

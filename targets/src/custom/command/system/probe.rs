@@ -15,6 +15,8 @@ use crate::target::{assertion_files, lock_mutex};
 
 /// How much of a log is read at once, in bytes.
 const CHUNK: u64 = 1 << 20;
+/// How much of a log one probe searches, in bytes. It must keep up with the node, since long logs are cut.
+const SEARCHED_MAX: u64 = 64 * CHUNK;
 /// How much of the end of a log is searched for its last line, in bytes.
 pub(super) const TAIL_MAX: u64 = 2048;
 /// How much of a response is read to find its status, in bytes.
@@ -122,7 +124,7 @@ impl LogSearch {
         }
     }
 
-    /// Scans new output, and returns whether any line so far has contained the text.
+    /// Scans new output, and returns whether the output so far has contained the text.
     pub(super) fn scan_for_text(&mut self, text: &str) -> io::Result<bool> {
         for (path, offset) in &mut self.files {
             if self.found {
@@ -137,20 +139,18 @@ impl LogSearch {
             if file.metadata()?.len() < *offset {
                 *offset = 0;
             }
-            file.seek(SeekFrom::Start(*offset))?;
-            let mut bytes = Vec::new();
-            file.take(CHUNK).read_to_end(&mut bytes)?;
-            let consumed = match bytes.iter().rposition(|byte| *byte == b'\n') {
-                Some(end) => end + 1,
-                // The chunk has no newline. Move past the unfinished line only if it fills the
-                // whole chunk; otherwise read it again next time.
-                None if bytes.len() as u64 == CHUNK => bytes.len(),
-                None => 0,
-            };
-            let chunk = String::from_utf8_lossy(&bytes);
-            self.found = chunk.lines().any(|line| line.contains(text));
-            // Stop before an unfinished line, so that a match across two reads is not missed.
-            *offset += consumed as u64;
+            let end = file.metadata()?.len().min(*offset + SEARCHED_MAX);
+            while !self.found && *offset < end {
+                file.seek(SeekFrom::Start(*offset))?;
+                let mut bytes = Vec::new();
+                (&mut file).take(CHUNK).read_to_end(&mut bytes)?;
+                self.found = memchr::memmem::find(&bytes, text.as_bytes()).is_some();
+                // The end is read again, so that a match across two reads is not missed.
+                *offset += bytes.len().saturating_sub(text.len()) as u64;
+                if (bytes.len() as u64) < CHUNK {
+                    break;
+                }
+            }
         }
         Ok(self.found)
     }

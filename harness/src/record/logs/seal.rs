@@ -1,0 +1,46 @@
+//! Makes the output of nodes and clients fit to be stored, once they have stopped.
+
+use std::fs;
+use std::io;
+use std::path::PathBuf;
+
+use tribunal_results::run::RunDir;
+
+use super::clock::STREAMS;
+use super::cut::close_cuts;
+use super::limit::LogLimits;
+use crate::program::secrets::mask_files;
+
+/// This file exists while the output may contain secrets.
+fn marker_file(dir: &RunDir) -> PathBuf {
+    dir.path().join("unmasked")
+}
+
+/// Must be called before any node or client starts.
+pub(crate) fn mark_unmasked(dir: &RunDir) -> io::Result<()> {
+    fs::write(marker_file(dir), "")
+}
+
+/// Whether the run is still active, or was killed together with its guard.
+pub(crate) fn is_unmasked(dir: &RunDir) -> bool {
+    marker_file(dir).exists()
+}
+
+/// Closes the cuts in the logs, and masks secrets.
+pub(crate) fn seal_output(dir: &RunDir) {
+    let nodes = fs::read_dir(dir.nodes()).into_iter().flatten().flatten();
+    for log in nodes.flat_map(|node| STREAMS.map(|name| node.path().join(name))) {
+        let is_long = |metadata: fs::Metadata| {
+            metadata.is_file() && metadata.len() > LogLimits::DEFAULT.uncut_size()
+        };
+        if log.symlink_metadata().is_ok_and(is_long)
+            && let Err(error) = close_cuts(&log)
+        {
+            note!("cannot shorten {}: {error}", log.display());
+        }
+    }
+    let are_nodes_masked = mask_files(&dir.nodes());
+    if mask_files(&dir.clients()) && are_nodes_masked {
+        let _never_marked = fs::remove_file(marker_file(dir));
+    }
+}
