@@ -43,10 +43,6 @@ macro_rules! earlier_names {
             }
         }
     };
-    (custom::command) => {
-        #[doc(hidden)]
-        pub use self::short_command as errand;
-    };
     (custom::command::groups) => {
         pub use super::compat::NodeGroup;
     };

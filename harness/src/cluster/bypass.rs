@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
-use tribunal_targets::custom::command::short_command;
+use tribunal_targets::target::short_command;
 
 use super::channels::ChannelFindings;
 use super::inspector::ChannelInspector;

@@ -20,6 +20,8 @@ pub struct UnreadyNode {
     pub taken: Option<String>,
     /// Whether it listens, but not where it is probed.
     pub listens_elsewhere: bool,
+    /// Whether the last probe failed because a command of the suite hung or printed too much.
+    pub has_faulty_probe: bool,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -129,6 +131,9 @@ fn not_ready_advice(nodes: &[UnreadyNode]) -> String {
         "nothing listens there: pass the node both its host and its port, and make it listen \
          on that host, not on 127.0.0.1. If the node just needs longer, raise `ready:` or `recovery:` in \
          the suite"
+    } else if nodes.iter().any(|node| node.has_faulty_probe) {
+        "make that command exit by itself, with a short answer. If it waits for nodes that need longer, \
+         raise `ready:` or `recovery:` in the suite"
     } else {
         "raise `ready:` or `recovery:` in the suite if the nodes need longer"
     };
@@ -141,6 +146,9 @@ fn describe_unready_nodes(nodes: &[UnreadyNode]) -> String {
             "" => "no probe was answered",
             detail => detail,
         };
+        if unready.has_faulty_probe {
+            return format!("{} ({detail})", unready.node);
+        }
         format!("{} ({detail}; see {})", unready.node, unready.log.display())
     });
     descriptions.collect::<Vec<_>>().join(", ")

@@ -8,13 +8,17 @@ use std::fs;
 use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tribunal_nemesis::context::HealDebt;
+use tribunal_targets::target::short_command::{ShortCommand, block_within};
 
 use super::ownership::{is_running, started};
 use crate::program::{cache, secrets};
+
+/// How long each command of a `command` fault may take.
+pub(super) const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A node with an injected fault that its run has not healed yet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -106,19 +110,13 @@ impl BrokenNode {
     /// If the command fails. The message includes the command, so that it can be run by hand.
     pub fn heal(&self) -> Result<(), String> {
         secrets::register_secrets(&serde_json::json!(self.heal));
-        let (program, arguments) = self.heal.split_first().ok_or("the heal command is empty")?;
-        let output = Command::new(program)
-            .args(arguments)
-            .stdin(Stdio::null())
-            .output();
-        let reason = match output {
-            Ok(output) if output.status.success() => {
-                return fs::remove_file(&self.file).map_err(|e| e.to_string());
-            }
-            Ok(output) => String::from_utf8_lossy(&output.stderr).trim().to_owned(),
-            Err(e) => e.to_string(),
+        let run = async {
+            let command = ShortCommand::new(&self.heal, &[])?;
+            command.for_option("heal").perform().await
         };
-        Err(format!("{self}, which failed: {reason}"))
+        block_within(COMMAND_TIMEOUT, run)
+            .map_err(|reason| format!("{self}, which failed: {reason}"))?;
+        fs::remove_file(&self.file).map_err(|e| e.to_string())
     }
 }
 

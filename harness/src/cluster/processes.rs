@@ -17,10 +17,10 @@ use tribunal_nemesis::fabric::switch::NodeNetwork;
 use tribunal_nemesis::{FaultRequirement, Pending, Processes};
 use tribunal_results::run::RunDir;
 use tribunal_results::{NodeEvent, NodeId, NodeState};
-use tribunal_targets::custom::command::short_command;
 use tribunal_targets::custom::command::template::TemplateVariables;
 use tribunal_targets::target::no_proxy::ProxyExemption;
 use tribunal_targets::target::shape::Hosting;
+use tribunal_targets::target::short_command::{ShortCommand, within};
 use tribunal_targets::{MemberChange, NodeSpec, Status, System};
 
 use super::addresses::AddressBlock;
@@ -29,15 +29,13 @@ use super::guard::GuardProcess;
 use super::logs::NodeLogFiles;
 use super::node::{ClusterContext, ClusterNode, ClusterPhase};
 use super::ownership::{RUN_VARIABLE, new_run_id};
-use super::pending_heals;
+use super::pending_heals::{self, COMMAND_TIMEOUT};
 use super::process_status::TerminationCause;
 use super::procfs;
 use super::spawn::{ClockSetup, NodeLocation, Spawner};
 use crate::program::clock::nanos;
 use crate::program::lock;
 
-/// The timeout of a suite's command that injects or heals a fault.
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 const STRAGGLER_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub struct ClusterSetup<'a> {
@@ -481,14 +479,9 @@ impl Processes for Cluster {
             let arguments = self.expand_command(node, arguments)?;
             // The command does not get the run's marker, so processes that it starts may outlive
             // the run.
-            let result = timeout(COMMAND_TIMEOUT, short_command::run(&arguments, &[])).await;
-            let timed_out = |_| {
-                format!(
-                    "`{}` timed out after {COMMAND_TIMEOUT:?}",
-                    arguments.join(" ")
-                )
-            };
-            result.map_err(timed_out)?.map_err(|e| e.to_string())
+            let command = ShortCommand::new(&arguments, &[]).map_err(|e| e.to_string())?;
+            let result = within(COMMAND_TIMEOUT, command.perform()).await;
+            (result.map_err(|e| e.to_string())?).map_err(|e| e.to_string())
         })
     }
 

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nix::errno::Errno;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tribunal_results::NodeState;
 use tribunal_results::text::list_first;
 use tribunal_targets::Status;
 use tribunal_targets::node::service::lifecycle::{HealthCheck, StartCondition};
+use tribunal_targets::target::short_command::{is_answer_too_long, within};
 
 use super::error::{ClusterError, UnreadyNode};
 use super::idle::IdleDetector;
@@ -140,20 +141,25 @@ impl ClusterNode {
     /// Probes the node, and returns whether it reports that it is ready. Raises `limit` if the node
     /// does not answer within it.
     async fn probe_once(&self, pid: u32, limit: &mut Duration) -> bool {
-        let (ready, detail) = match timeout(*limit, self.query_status()).await {
+        let result = within(*limit, self.query_status()).await;
+        let has_faulty_probe = match &result {
+            Ok(reply) => reply.as_ref().is_err_and(is_answer_too_long),
+            Err(timed_out) => timed_out.is_of_command(),
+        };
+        let (ready, detail) = match result {
             Ok(Ok(reply)) if reply.ready || !reply.detail.is_empty() => (reply.ready, reply.detail),
             Ok(Ok(_)) => (false, "the node reports that it is not ready".into()),
             Ok(Err(error)) => (false, error.to_string()),
-            Err(_) => {
-                let detail = format!("no answer within {limit:?}");
+            Err(timed_out) => {
                 *limit = limit.saturating_mul(2).min(PROBE_TIMEOUTS.1).max(*limit);
-                (false, detail)
+                (false, timed_out.to_string())
             }
         };
         let is_healthy = ready && self.settings.health_check().is_some();
         let lacks_port = is_healthy.then(|| !self.location.has_listener());
         self.update_status(pid, |status| {
             status.detail = detail;
+            status.has_faulty_probe = has_faulty_probe;
             if let Some(lacks_port) = lacks_port {
                 status.past.is_healthy_without_port = lacks_port;
             }
@@ -307,6 +313,7 @@ impl ClusterNode {
         let listeners = self.describe_other_listeners(&status);
         UnreadyNode {
             listens_elsewhere: listeners.is_some(),
+            has_faulty_probe: status.has_faulty_probe,
             node: self.id().clone(),
             detail: match listeners {
                 Some(text) => format!("{text}; {}", self.describe_delay(&status)),

@@ -10,7 +10,7 @@ use procfs_core::process::Status;
 use tokio::time::{sleep, timeout};
 use tribunal_results::NodeState;
 use tribunal_targets::StopMethod;
-use tribunal_targets::custom::command::short_command;
+use tribunal_targets::target::short_command::{ShortCommand, within};
 
 use super::grace::SHORT_GRACE;
 use super::node::{ClusterNode, POLL_INTERVAL};
@@ -92,15 +92,15 @@ impl ClusterNode {
             StopMethod::Signal(number) if cause == TerminationCause::Stop => number,
             StopMethod::Command(arguments) if cause == TerminationCause::Stop => {
                 let mark = [(RUN_VARIABLE.to_owned(), self.context.run.clone())];
-                let command = short_command::run(&arguments, &mark);
-                let timed_out = |_| Err(io::Error::other("it timed out"));
-                let Err(reason) = timeout(SHORT_GRACE, command)
-                    .await
-                    .unwrap_or_else(timed_out)
-                else {
+                let run = async {
+                    let command = ShortCommand::new(&arguments, &mark)?;
+                    command.for_option("stop").perform().await
+                };
+                let result = within(SHORT_GRACE, run).await;
+                let Err(reason) = result.map_err(io::Error::other).flatten() else {
                     return Ok(None);
                 };
-                tracing::warn!("{}: its stop command failed: {reason}", self.id());
+                tracing::warn!("{}: {reason}", self.id());
                 default
             }
             _ => default,

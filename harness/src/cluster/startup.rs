@@ -13,6 +13,7 @@ use tribunal_targets::custom::command::groups::group_of;
 use tribunal_targets::node::service::lifecycle::{
     RestartPolicy, ServiceDependency, StartCondition,
 };
+use tribunal_targets::target::short_command::within;
 
 use super::error::ClusterError;
 use super::node::{ClusterNode, ClusterPhase};
@@ -34,8 +35,8 @@ impl Cluster {
     ) -> Result<(), ClusterError> {
         let target = &self.context.target;
         for node in &self.nodes {
-            let reset = timeout(RESET_TIMEOUT, target.reset(&node.spec)).await;
-            let reset = reset.unwrap_or_else(|elapsed| Err(elapsed.into()));
+            let reset = within(RESET_TIMEOUT, target.reset(&node.spec)).await;
+            let reset = reset.unwrap_or_else(|error| Err(std::io::Error::other(error)));
             reset.map_err(|cause| ClusterError::Reset {
                 node: node.id().clone(),
                 cause,

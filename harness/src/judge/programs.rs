@@ -40,7 +40,8 @@ const BYTES_PER_SECOND: u64 = 200_000;
 const SELF_TEST_TIME: Duration = Duration::from_secs(5);
 /// How long a program whose output has ended may take to exit.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
-const ANSWER_BYTES_MAX: u64 = 256 << 20;
+/// The maximum size of all answers to one batch of questions.
+const ANSWER_BYTES_MAX: u64 = 128 << 20;
 /// How many lines of a program's standard error are shown while it runs, and after it has failed.
 const FORWARDED_LINES_MAX: usize = 200;
 const LAST_LINES_MAX: usize = 30;
@@ -241,6 +242,7 @@ impl Program for ProgramProcess {
         };
         let read = async {
             let mut answers = Vec::with_capacity(questions.len());
+            let mut bounded = output.take(ANSWER_BYTES_MAX);
             for question in questions {
                 let base = if *has_answered {
                     ANSWER_TIMEOUT
@@ -249,8 +251,12 @@ impl Program for ProgramProcess {
                 };
                 let limit = base + Duration::from_secs(question.len() as u64 / BYTES_PER_SECOND);
                 let limit = limit.min(remaining);
-                let (mut line, mut bounded) = (Vec::new(), (&mut *output).take(ANSWER_BYTES_MAX));
+                let mut line = Vec::new();
                 match tokio::time::timeout(limit, bounded.read_until(b'\n', &mut line)).await {
+                    Ok(_) if bounded.limit() == 0 => {
+                        let limit = ANSWER_BYTES_MAX >> 20;
+                        return Err(Some(format!("its answers exceed {limit} MiB")));
+                    }
                     Ok(Ok(1..)) => answers.push(String::from_utf8_lossy(&line).trim().to_owned()),
                     Ok(_) => return Err(None),
                     Err(_) => return Err(Some(describe_timeout(limit, question))),

@@ -20,6 +20,8 @@
 //! | [`network`] | the delay or loss of single messages, for targets whose messages the controller routes |
 //! | `no_proxy` | exempts the nodes from the user's HTTP proxy |
 //! | [`program`] | finds installed programs and their versions |
+//! | `short_command` | runs the commands that query or change a node |
+//! | `output` | reads the output of other programs, within bounds |
 //! | `reaper` | keeps all processes of a node or an adapter together |
 //! | `tls` | TLS settings of clients |
 
@@ -40,6 +42,7 @@ pub mod membership;
 pub mod network;
 #[doc(hidden)]
 pub mod no_proxy;
+pub(crate) mod output;
 pub mod program;
 #[doc(hidden)]
 pub mod reaper;
@@ -47,6 +50,8 @@ mod register_encoding;
 mod session;
 #[doc(hidden)]
 pub mod shape;
+#[doc(hidden)]
+pub mod short_command;
 #[cfg(feature = "tls")]
 pub(crate) mod tls;
 #[doc(hidden)]

@@ -3,10 +3,10 @@
 use std::env;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
-use std::sync::mpsc;
-use std::thread;
+use std::process::Command;
 use std::time::Duration;
+
+use super::short_command::{CommandOutput, ShortCommand, block_within};
 
 /// How long a program may take to print its version.
 const VERSION_TIMEOUT: Duration = Duration::from_secs(5);
@@ -61,40 +61,16 @@ impl Program {
     pub fn version(&self, path: &Path) -> Result<String, String> {
         let mut command = Command::new(path);
         command.args(self.version);
-        let text = run_with_timeout(command)?.text;
+        let text = run_with_timeout(command.into())?.combined_text();
         let line = text.lines().map(str::trim).find(|line| !line.is_empty());
         line.map(str::to_owned)
             .ok_or_else(|| format!("{} does not print its version", path.display()))
     }
 }
 
-/// The output of a command that prints a version.
-pub(crate) struct ProgramOutput {
-    pub(crate) succeeded: bool,
-    pub(crate) text: String,
-}
-
-/// Runs a short command, and returns its combined standard output and error. Fails after
-/// [`VERSION_TIMEOUT`].
-pub(crate) fn run_with_timeout(mut command: Command) -> Result<ProgramOutput, String> {
-    let shown = Path::new(command.get_program()).display().to_string();
-    command.stdin(Stdio::null());
-    let (sender, receiver) = mpsc::channel();
-    // If the program hangs, it and its thread are abandoned.
-    thread::spawn(move || sender.send(command.output()));
-    match receiver.recv_timeout(VERSION_TIMEOUT) {
-        Ok(Ok(output)) => {
-            let text = [output.stdout, output.stderr].concat();
-            Ok(ProgramOutput {
-                succeeded: output.status.success(),
-                text: String::from_utf8_lossy(&text).into_owned(),
-            })
-        }
-        Ok(Err(e)) => Err(format!("{shown} cannot be started: {e}")),
-        Err(_) => Err(format!(
-            "{shown} did not print its version within {VERSION_TIMEOUT:?}"
-        )),
-    }
+/// Runs a command that prints a version, for at most [`VERSION_TIMEOUT`].
+pub(crate) fn run_with_timeout(command: ShortCommand) -> Result<CommandOutput, String> {
+    block_within(VERSION_TIMEOUT, command.output()).map_err(|error| error.to_string())
 }
 
 /// Finds a program by its path, or by its name in `PATH`.

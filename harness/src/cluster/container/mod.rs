@@ -39,9 +39,9 @@ use nix::unistd::{getegid, geteuid, sethostname};
 use tokio::process::Command;
 use tribunal_results::NodeId;
 use tribunal_targets::custom::command::image::Image;
-use tribunal_targets::custom::command::short_command;
 use tribunal_targets::files::copy_attributes;
 use tribunal_targets::node::service::Service;
+use tribunal_targets::target::short_command;
 use tribunal_targets::{Container, ContainerMount, Launch};
 
 use self::files::{canonical, join_below, resolve_below};

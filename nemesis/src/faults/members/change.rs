@@ -14,6 +14,7 @@ use tribunal_results::history::operator::{ADDING, Attempt, CHANGES, REMOVING};
 use tribunal_results::{NodeId, NodeState};
 use tribunal_targets::MemberChange;
 use tribunal_targets::target::membership::JoinOrder;
+use tribunal_targets::target::short_command::CommandTracker;
 
 use crate::context::members::Standing;
 use crate::context::{FaultContext, INTERRUPT_GRACE, query_roles};
@@ -67,6 +68,7 @@ pub(crate) async fn change_to(
         stops_first,
         pending: None,
         last_result: "no leader reported the cluster's `members`".into(),
+        tracker: CommandTracker::default(),
         starts: BTreeMap::new(),
         added: BTreeSet::new(),
         broken: BTreeSet::new(),
@@ -84,8 +86,10 @@ pub(crate) async fn change_to(
             Ok(Ok(_)) => continue,
             Ok(Err(error)) => error,
             Err(ending) => format!(
-                "the membership change {ending} (`recovery`): {}",
-                change.last_result
+                "the membership change {ending} (`recovery`): {}{}",
+                change.last_result,
+                (change.tracker.unfinished_command())
+                    .map_or_else(String::new, |name| format!("; {name} did not finish"))
             ),
         };
         return change.give_up(error).await;
@@ -109,6 +113,8 @@ struct Change<'a> {
     /// The step that has begun, and when.
     pending: Option<(MemberChange, Instant)>,
     last_result: String,
+    /// Follows the command of the latest request.
+    tracker: CommandTracker,
     /// How often each node was started since it was emptied, and when last.
     starts: BTreeMap<NodeId, (u32, Instant)>,
     /// The nodes that it has tried to add, and those that have then failed to run.
@@ -379,7 +385,7 @@ impl Change<'_> {
         };
         let answer = tokio::select! {
             biased;
-            answer = context.processes.change_members(leader, step) => answer,
+            answer = self.tracker.track(context.processes.change_members(leader, step)) => answer,
             () = other_leader => Ok(()),
         };
         if let Err(reason) = answer {

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
-use tokio::io::AsyncReadExt as _;
 use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -17,6 +16,7 @@ use tribunal_results::history::usage::ADAPTER_ENDED;
 use tribunal_results::text::cut;
 
 use crate::target::lock_mutex;
+use crate::target::output::PacedReader;
 use crate::target::reaper::{PendingReaper, Reaper};
 
 /// How many bytes at the end of an adapter's standard error are kept for error messages.
@@ -134,13 +134,13 @@ impl Drop for OwnedProcess {
 pub(super) struct StderrTail(watch::Receiver<Vec<u8>>);
 
 impl StderrTail {
-    fn collect(mut stderr: ChildStderr) -> Self {
+    fn collect(stderr: ChildStderr) -> Self {
         let (sender, receiver) = watch::channel(Vec::new());
         tokio::spawn(async move {
-            let mut chunk = [0; 512];
-            while let Ok(count @ 1..) = stderr.read(&mut chunk).await {
+            let mut reader = PacedReader::new(stderr);
+            while let Ok(Some(chunk)) = reader.read_chunk().await {
                 sender.send_modify(|tail| {
-                    tail.extend(chunk.iter().take(count));
+                    tail.extend_from_slice(chunk);
                     tail.drain(..tail.len().saturating_sub(STDERR_TAIL_MAX + cut::MARGIN));
                 });
             }

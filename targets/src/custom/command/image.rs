@@ -110,19 +110,16 @@ impl Image {
             };
             let mut inspect = Command::new(path);
             inspect.args(["image", "inspect", "--", name]);
-            let output = program::run_with_timeout(inspect)?;
-            if !output.succeeded {
-                let line = output
-                    .text
-                    .lines()
-                    .rev()
-                    .find(|line| !line.trim().is_empty());
+            let output = program::run_with_timeout(inspect.into())?;
+            if !output.status.success() {
+                let text = output.combined_text();
+                let line = text.lines().rfind(|line| !line.trim().is_empty());
                 reasons.push(format!("{engine}: {}", line.unwrap_or("no output")));
                 continue;
             }
-            // The output includes standard error, so warnings may surround the JSON array.
-            let start = output.text.find('[').unwrap_or(0);
-            let mut images = serde_json::Deserializer::from_str(&output.text[start..])
+            // Warnings may surround the JSON array.
+            let start = output.stdout.find('[').unwrap_or(0);
+            let mut images = serde_json::Deserializer::from_str(&output.stdout[start..])
                 .into_iter::<Vec<InspectedImage>>();
             let first = images
                 .next()
@@ -161,14 +158,11 @@ impl Image {
                 Err(_) => continue,
             };
             version.args(["version", "--format", "{{.Server.Version}}"]);
-            let output = program::run_with_timeout(version)?;
-            let line = output
-                .text
-                .lines()
-                .rev()
-                .find(|line| !line.trim().is_empty());
+            let output = program::run_with_timeout(version.into())?;
+            let text = output.combined_text();
+            let line = text.lines().rfind(|line| !line.trim().is_empty());
             let line = line.unwrap_or("no output");
-            match output.succeeded {
+            match output.status.success() {
                 true => return Ok(format!("{engine} {line}")),
                 false => reasons.push(format!("{engine}: {line}")),
             }

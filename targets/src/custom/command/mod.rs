@@ -8,7 +8,6 @@
 //! | `members` | the option `members` |
 //! | [`template`] | texts with variables |
 //! | [`image`] | container images |
-//! | [`short_command`] | runs commands that query or change a node |
 //! | `settings` | the values among which a search chooses |
 //! | `system` | the target: launches nodes, probes them, and opens clients |
 //! | `compat` | the public types of earlier releases |
@@ -22,11 +21,8 @@ mod node_name;
 pub mod options;
 #[doc(hidden)]
 pub mod settings;
-pub mod short_command;
 mod system;
 pub mod template;
-
-earlier_names!(custom::command);
 
 pub use system::{CommandSystem, PID_FILE};
 

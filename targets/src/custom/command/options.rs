@@ -21,6 +21,7 @@ use crate::custom::http::{HttpTls, NO_HTTP, check_json_pointer};
 use crate::node::NodeSpec;
 use crate::node::service::lifecycle::RestartPolicy;
 use crate::target::program;
+use crate::target::short_command::ShortCommand;
 use crate::target::uses::ClientUses;
 
 earlier_names!(custom::command::options);
@@ -317,14 +318,13 @@ impl CommandOptions {
         let Some([name, arguments @ ..]) = version else {
             return Ok(None);
         };
-        let output = program::find(name).and_then(|path| {
-            let mut command = std::process::Command::new(path);
-            command.args(arguments);
-            program::run_with_timeout(command)
-        });
-        let output = output.map_err(|reason| self.not_installed_error(&reason))?;
-        let mut lines = output.text.lines().filter(|line| !line.trim().is_empty());
-        if output.succeeded {
+        let path = program::find(name).map_err(|reason| self.not_installed_error(&reason))?;
+        let mut command = std::process::Command::new(path);
+        command.args(arguments);
+        let output = program::run_with_timeout(ShortCommand::from(command).for_option("version"))?;
+        let text = output.combined_text();
+        let mut lines = text.lines().filter(|line| !line.trim().is_empty());
+        if output.status.success() {
             Ok(lines.next().map(str::to_owned))
         } else {
             // Prefer the last line that contains "Error: " to the very last line, since Node.js

@@ -1,22 +1,21 @@
 //! Has an installed Compose resolve a project. This needs no container engine.
 
 use std::ffi::OsString;
-use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
-use std::sync::mpsc;
+use std::process::Command;
 use std::time::Duration;
 
-use nix::sys::signal::{Signal, killpg};
-use nix::unistd::Pid;
 use serde_json::Value as Json;
 
 use crate::target::program;
+use crate::target::short_command::{CommandOutput, ShortCommand, block_within};
 
 /// The commands that may be Compose, in order of preference.
 const COMMANDS: [&str; 3] = ["docker compose", "docker-compose", "podman compose"];
 /// Compose usually needs a fraction of a second, but `include` may download files.
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// A resolved project includes the content of its `configs` and its environment files.
+const PROJECT_BYTES_MAX: usize = 32 << 20;
 /// How Compose 2 and later introduce themselves. Version 1 and `podman-compose` cannot print JSON.
 const VERSION_PREFIX: &str = "Docker Compose version";
 
@@ -44,7 +43,7 @@ pub(super) fn resolve(
             continue;
         };
         // Compose doubles every `$`, so that its output can be read as a Compose file again.
-        let text = String::from_utf8_lossy(&output.stdout).replace("$$", "$");
+        let text = output.stdout.replace("$$", "$");
         if let (true, Ok(model @ Json::Object(_))) =
             (output.status.success(), serde_json::from_str(&text))
         {
@@ -52,10 +51,9 @@ pub(super) fn resolve(
         }
         // Either the project is invalid, or the command is not Compose.
         let version = run(command, directory, &["version".into()])?;
-        if version.is_some_and(|it| String::from_utf8_lossy(&it.stdout).contains(VERSION_PREFIX)) {
-            let errors = String::from_utf8_lossy(&output.stderr);
+        if version.is_some_and(|version| version.stdout.contains(VERSION_PREFIX)) {
             let is_error = |line: &&str| !line.is_empty() && !line.contains("level=warning");
-            let errors: Vec<&str> = errors.lines().filter(is_error).collect();
+            let errors: Vec<&str> = output.stderr.lines().filter(is_error).collect();
             let (status, errors) = (output.status, errors.join("\n"));
             return Err(format!("`{command} config` failed ({status}): {errors}"));
         }
@@ -64,34 +62,20 @@ pub(super) fn resolve(
 }
 
 /// Runs one of [`COMMANDS`]. Returns `None` if its program is not installed.
-fn run(command: &str, directory: &Path, arguments: &[OsString]) -> Result<Option<Output>, String> {
+fn run(
+    command: &str,
+    directory: &Path,
+    arguments: &[OsString],
+) -> Result<Option<CommandOutput>, String> {
     let mut words = command.split(' ');
     let Some(path) = words.next().and_then(|name| program::find(name).ok()) else {
         return Ok(None);
     };
     let describe = |error| format!("cannot run `{command}`: {error}");
-    let child = Command::new(std::path::absolute(path).map_err(describe)?)
-        .args(words)
-        .args(arguments)
-        .current_dir(directory)
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        // `docker` starts Compose as its child, which a timeout must kill too.
-        .process_group(0)
-        .spawn()
-        .map_err(describe)?;
-    let group = i32::try_from(child.id()).map(Pid::from_raw);
-    let (sender, receiver) = mpsc::sync_channel(1);
-    std::thread::spawn(move || sender.send(child.wait_with_output()));
-    match receiver.recv_timeout(TIMEOUT) {
-        Ok(output) => output.map(Some).map_err(describe),
-        Err(_) => {
-            if let Ok(group) = group {
-                // The group may have exited just now.
-                let _ = killpg(group, Signal::SIGKILL);
-            }
-            Err(format!("`{command}` did not finish within {TIMEOUT:?}"))
-        }
-    }
+    let mut process = Command::new(std::path::absolute(path).map_err(describe)?);
+    process.args(words).args(arguments).current_dir(directory);
+    let process = ShortCommand::from(process).with_output_max(PROJECT_BYTES_MAX);
+    block_within(TIMEOUT, process.output())
+        .map(Some)
+        .map_err(describe)
 }

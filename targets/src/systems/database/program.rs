@@ -5,7 +5,7 @@
 //! nothing was committed, unless the answer also has `"unknown": true`.
 
 use std::collections::HashMap;
-use std::io;
+use std::io::{self, Write as _};
 use std::path::Path;
 use std::process::Stdio;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,18 +14,21 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
-use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
-use tokio::process::{Child, ChildStdin, ChildStdout, Command};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 use tribunal_results::Reason;
 use tribunal_results::text::non_null_text;
 
 use crate::systems::sql::{SqlConnection, SqlRow};
+use crate::target::output::{OUTPUT_MAX, PacedReader};
 use crate::target::{Failure, Pending, lock_mutex, quote_start};
 
 /// The maximum number of queued statements. Each session has at most one.
 const QUEUE_MAX: usize = 1_024;
+/// The maximum length of a line. One answer may contain all rows of a table.
+const LINE_BYTES_MAX: u64 = 64 << 20;
 
 #[derive(Debug, Deserialize)]
 struct SqlAnswer {
@@ -61,6 +64,7 @@ impl SqlProgram {
             .args(args)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
             .process_group(0)
             .kill_on_drop(true)
             .spawn()
@@ -74,6 +78,7 @@ impl SqlProgram {
         let missing = || io::Error::other("cannot open the database program's standard streams");
         let stdin = child.stdin.take().ok_or_else(missing)?;
         let stdout = child.stdout.take().ok_or_else(missing)?;
+        tokio::spawn(forward_errors(child.stderr.take().ok_or_else(missing)?));
         let (lines, queue) = mpsc::channel(QUEUE_MAX);
         let waiting: Arc<WaitingSessions> = Arc::new(Mutex::new(Ok(HashMap::new())));
         tokio::spawn(write_lines(stdin, queue));
@@ -117,6 +122,22 @@ async fn write_lines(mut stdin: ChildStdin, mut queue: mpsc::Receiver<String>) {
     }
 }
 
+/// Shows what the program prints for debugging, up to a limit. The cut is between two lines, so that it
+/// leaves no part of a secret.
+async fn forward_errors(stderr: ChildStderr) {
+    let (mut stderr, mut line) = (BufReader::new(stderr).take(OUTPUT_MAX as u64), Vec::new());
+    // A closed or full output must change no verdict, so write errors are ignored.
+    while let Ok(1..) = stderr.read_until(b'\n', &mut line).await {
+        if stderr.limit() == 0 {
+            line = b"further output of the database program is not shown\n".into();
+        }
+        let _ = io::stderr().write_all(&line);
+        line.clear();
+    }
+    let mut rest = PacedReader::new(stderr.into_inner());
+    while let Ok(Some(_)) = rest.read_chunk().await {}
+}
+
 /// Parses an answer. Lines that do not begin with a brace are other output, and are ignored.
 fn parse_response_line(line: &str) -> Result<Option<SqlAnswer>, String> {
     if !line.trim_start().starts_with('{') {
@@ -138,11 +159,18 @@ fn parse_response_line(line: &str) -> Result<Option<SqlAnswer>, String> {
 /// Dispatches answers to sessions. When the program exits or writes an invalid answer, all waiting
 /// sessions fail.
 async fn dispatch_responses(stdout: ChildStdout, waiting: Arc<WaitingSessions>) {
-    let mut lines = BufReader::new(stdout).lines();
+    let (mut stdout, mut line) = (BufReader::new(stdout).take(LINE_BYTES_MAX), String::new());
     let mut reason = ENDED.to_owned();
-    while let Ok(Some(line)) = lines.next_line().await {
-        match parse_response_line(&line) {
-            Ok(None) => {}
+    while let Ok(1..) = stdout.read_line(&mut line).await {
+        if stdout.limit() == 0 {
+            let limit = LINE_BYTES_MAX >> 20;
+            reason = format!("the database program printed a line of more than {limit} MiB");
+            break;
+        }
+        stdout.set_limit(LINE_BYTES_MAX);
+        match parse_response_line(std::mem::take(&mut line).trim_end()) {
+            // Buffered lines never block, so a flood of them would hold up the clients.
+            Ok(None) => tokio::task::coop::consume_budget().await,
             Ok(Some(answer)) => {
                 let mut sessions = lock_mutex(&waiting);
                 let sender = sessions.as_mut().ok();

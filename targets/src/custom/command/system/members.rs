@@ -27,9 +27,9 @@ impl CommandSystem {
         (leader, address): (&NodeId, SocketAddr),
         change: &MemberChange,
     ) -> io::Result<()> {
-        let (argv, member) = match change {
-            MemberChange::Add(member) => (options.add.as_ref(), member),
-            MemberChange::Remove(member) => (Some(&options.remove), member),
+        let (option, argv, member) = match change {
+            MemberChange::Add(member) => ("members.add", options.add.as_ref(), member),
+            MemberChange::Remove(member) => ("members.remove", Some(&options.remove), member),
         };
         let Some(argv) = argv else {
             return Ok(());
@@ -52,7 +52,8 @@ impl CommandSystem {
         let argv = argv.iter().map(|it| variables.fill_with(it, &values));
         let argv: Result<Vec<String>, _> = argv.collect();
         let argv = argv.map_err(io::Error::other)?;
-        self.run_rendered(leader, &argv).await.map(drop)
+        let command = self.command_for_node(leader, &argv)?;
+        command.for_option(option).perform().await.map(drop)
     }
 
     /// Replaces addresses by names in the members that a node has reported.

@@ -42,8 +42,7 @@ use self::test_template::ClientFiles;
 use super::groups::{CommandGroup, group_of};
 use super::image::Image;
 use super::members::MemberOptions;
-use super::options::{CommandOptions, HttpQuery, StopOption};
-use super::short_command;
+use super::options::{CommandOptions, StopOption};
 use super::template::TemplateVariables;
 use crate::custom::adapter::{AdapterPool, START_WITHIN};
 use crate::node::service::Service;
@@ -51,6 +50,7 @@ use crate::node::service::network::layout::NodeLayout;
 use crate::node::{Launch, MemberChange, NodeSpec, Status, StopMethod};
 use crate::target::membership::MemberState;
 use crate::target::shape::Hosting;
+use crate::target::short_command::ShortCommand;
 use crate::target::{
     Client, ClientSpec, Configured, Facts, Pending, lock_mutex, numbered_node_names,
 };
@@ -92,6 +92,13 @@ pub struct CommandSystem {
     running: OnceLock<Vec<SocketAddr>>,
     #[cfg(feature = "http")]
     http_state: Arc<crate::custom::http::client::HttpRunState>,
+}
+
+/// What a suite can ask a node, with a command or a GET request.
+#[derive(Clone, Copy, Debug)]
+enum NodeQuery {
+    Status,
+    Leader,
 }
 
 fn render_argv(argv: &[String], variables: &TemplateVariables<'_>) -> io::Result<Vec<String>> {
@@ -141,32 +148,27 @@ impl CommandSystem {
         node.ok_or_else(|| io::Error::other(format!("no node listens at {address}")))
     }
 
-    /// Runs a command for a node, in its container if it has one, and returns its output.
-    async fn run_for_node(
+    /// Fills in the variables of a node's command.
+    fn render_command(
         &self,
         argv: &[String],
         variables: &TemplateVariables<'_>,
-    ) -> io::Result<String> {
+    ) -> io::Result<ShortCommand> {
         let (spec, mut variables) = (variables.spec, *variables);
         if self.node_options(&spec.id).image.is_some() {
             // Inside the container, use the listen address, not the one that the controller dials.
             variables.address = spec.listen;
         }
-        self.run_rendered(&spec.id, &render_argv(argv, &variables)?)
-            .await
+        self.command_for_node(&spec.id, &render_argv(argv, &variables)?)
     }
 
-    async fn run_rendered(&self, node: &NodeId, argv: &[String]) -> io::Result<String> {
+    /// A command that runs in the node's container, if it has one.
+    fn command_for_node(&self, node: &NodeId, argv: &[String]) -> io::Result<ShortCommand> {
         if self.node_options(node).image.is_some() {
-            return self.run_in_container(node, argv).await;
+            let pid = self.container_pid(node)?.unwrap_or_default();
+            return ShortCommand::in_container(pid, argv, &self.container_env(node));
         }
-        let mark = lock_mutex(&self.mark).clone();
-        short_command::run(argv, &mark).await
-    }
-
-    async fn run_in_container(&self, node: &NodeId, argv: &[String]) -> io::Result<String> {
-        let pid = self.container_pid(node)?.unwrap_or_default();
-        short_command::run_within(pid, argv, &self.container_env(node)).await
+        ShortCommand::new(argv, &lock_mutex(&self.mark))
     }
 
     /// The address at which a node listens, given the address that the harness assigned to it.
@@ -218,11 +220,17 @@ impl CommandSystem {
     /// configured.
     async fn run_query(
         &self,
-        (command, get): (&Option<Vec<String>>, &Option<HttpQuery>),
+        query: NodeQuery,
         variables: &TemplateVariables<'_>,
     ) -> io::Result<Option<String>> {
+        let options = self.node_options(&variables.spec.id);
+        let (option, command, get) = match query {
+            NodeQuery::Status => ("status", &options.status, &options.status_http),
+            NodeQuery::Leader => ("leader", &options.leader, &options.leader_http),
+        };
         if let Some(argv) = command {
-            return self.run_for_node(argv, variables).await.map(Some);
+            let command = self.render_command(argv, variables)?;
+            return command.for_option(option).query().await.map(Some);
         }
         let Some(get) = get else {
             return Ok(None);
@@ -482,9 +490,9 @@ impl Configured for CommandSystem {
         let Some(argv) = &self.node_options(&spec.id).reset else {
             return Ok(());
         };
-        self.run_for_node(argv, &TemplateVariables::of(&self.with_listen_ports(spec)))
-            .await
-            .map(drop)
+        let spec = self.with_listen_ports(spec);
+        let command = self.render_command(argv, &TemplateVariables::of(&spec))?;
+        command.for_option("reset").perform().await.map(drop)
     }
 
     fn launch(&self, spec: &NodeSpec) -> Launch {

@@ -5,7 +5,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tribunal_results::NodeId;
 
 use super::{CommandSystem, PLACEHOLDER_PORT, probe};
@@ -13,6 +13,7 @@ use crate::custom::command::image::Image;
 use crate::custom::command::options::{ReadinessProbe, StopOption};
 use crate::custom::command::template::{TemplateVariables, with_version};
 use crate::node::service::lifecycle::Lifecycle;
+use crate::target::short_command::within;
 use crate::target::{Configured as _, lock_mutex};
 
 /// How long a service may take to open its preferred port after another one.
@@ -100,7 +101,10 @@ impl CommandSystem {
             ReadinessProbe::Http(url) => {
                 probe::check_http(&text(url)?, self.common.client.tls()).await
             }
-            ReadinessProbe::Command(argv) => self.run_for_node(argv, variables).await.map(drop),
+            ReadinessProbe::Command(argv) => {
+                let command = self.render_command(argv, variables)?;
+                command.for_option("ready").perform().await.map(drop)
+            }
             ReadinessProbe::Log(wanted) => self.check_log_contains(variables.spec, &text(wanted)?),
         }
     }
@@ -115,7 +119,11 @@ impl CommandSystem {
         let lifecycle = self.resolve_lifecycle(node);
         if !lifecycle.is_compose {
             return match (image.health_command(), address.port()) {
-                (Some(argv), _) => self.run_for_node(&argv, variables).await.map(drop),
+                (Some(argv), _) => self
+                    .render_command(&argv, variables)?
+                    .perform()
+                    .await
+                    .map(drop),
                 // The image declares no port, so there is nothing to probe.
                 (None, PLACEHOLDER_PORT) => Ok(()),
                 _ => probe::check_tcp(&address.to_string()).await,
@@ -126,9 +134,9 @@ impl CommandSystem {
             return self.check_ports(node, address.ip(), ports).await;
         };
         // The command is not a template: `{{` in it belongs to the service.
-        let result = timeout(check.timeout, self.run_in_container(node, &check.command)).await;
-        let timed_out = |_| io::Error::other(format!("timed out after {:?}", check.timeout));
-        (result.map_err(timed_out).flatten())
+        let run = async { self.command_for_node(node, &check.command)?.perform().await };
+        let result = within(check.timeout, run).await;
+        (result.map_err(io::Error::other).flatten())
             .map_err(|e| io::Error::new(e.kind(), format!("its health check failed: {e}")))?;
         if ports.len() > 1 && self.serves_clients(node) {
             // This only chooses the clients' port. The health check alone decides readiness.

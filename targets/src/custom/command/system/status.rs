@@ -9,7 +9,7 @@ use tribunal_results::NodeId;
 use tribunal_results::history::replica::ReplicaReport;
 use tribunal_results::text::unquoted;
 
-use super::CommandSystem;
+use super::{CommandSystem, NodeQuery};
 use crate::custom::command::options::{CommandOptions, ReadinessProbe};
 use crate::custom::command::template::TemplateVariables;
 use crate::node::Status;
@@ -40,17 +40,20 @@ impl CommandSystem {
         }
         let variables = TemplateVariables::of_running(&spec, address, version.as_deref());
         let options = self.node_options(node);
-        let source = (&options.status, &options.status_http);
         let mut output = None;
         if status_proves_readiness(options) {
-            output = self.run_query(source, &variables).await.ok().flatten();
+            output = self
+                .run_query(NodeQuery::Status, &variables)
+                .await
+                .ok()
+                .flatten();
         }
         if output.is_none() {
             let probed = self.check_ready(&variables).await;
             probed.map_err(|error| {
                 io::Error::new(error.kind(), self.describe_unready(&spec, &error))
             })?;
-            output = self.run_query(source, &variables).await?;
+            output = self.run_query(NodeQuery::Status, &variables).await?;
         }
         let mut status = Status {
             ready: true,
@@ -68,8 +71,7 @@ impl CommandSystem {
                 status.leader = Some(node.clone());
             }
         }
-        let source = (&options.leader, &options.leader_http);
-        if let Some(leader) = self.run_query(source, &variables).await? {
+        if let Some(leader) = self.run_query(NodeQuery::Leader, &variables).await? {
             status.leader = (!leader.is_empty()).then(|| leader.as_str().into());
         }
         Ok(status)
@@ -84,9 +86,7 @@ impl CommandSystem {
         let (spec, version) = self.spec_and_version(node).ok()?;
         let address = self.listen_address(node, address);
         let variables = TemplateVariables::of_running(&spec, address, version.as_deref());
-        let options = self.node_options(node);
-        let source = (&options.status, &options.status_http);
-        self.run_query(source, &variables).await.ok()?
+        self.run_query(NodeQuery::Status, &variables).await.ok()?
     }
 }
 

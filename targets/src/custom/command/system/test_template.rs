@@ -16,9 +16,9 @@ use tribunal_results::{NodeId, Operation, Outcome, Reason};
 
 use super::CommandSystem;
 use super::probe::TAIL_MAX;
-use crate::custom::command::short_command::{self, CommandSetting};
 use crate::files::read_tail;
 use crate::target::assertion_files;
+use crate::target::short_command::ShortCommand;
 use crate::target::{Client, ClientSpec, Configured as _, Failure, Pending, lock_mutex};
 
 /// The variable that passes the nodes to test commands: `n1=127.0.0.1:4000,n2=…`.
@@ -231,12 +231,12 @@ impl TestCommandClient {
             Ok(file) => file,
             Err(e) => return not_run(e),
         };
-        let setting = CommandSetting {
-            container: self.container,
-            env,
-            output,
+        let process = match self.container {
+            Some(pid) => ShortCommand::in_container(pid, &argv, &env),
+            None => ShortCommand::new(&argv, &env),
         };
-        let result = timeout(command.within(), short_command::run_to_file(&argv, setting)).await;
+        let run = async { process?.run_with_log(output).await };
+        let result = timeout(command.within(), run).await;
         let is_empty = |file: &PathBuf| file.metadata().is_ok_and(|metadata| metadata.len() == 0);
         if let Some(file) = assertions.filter(is_empty) {
             // Remove an empty assertion file: most commands assert nothing, and a run may execute
