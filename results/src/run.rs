@@ -184,14 +184,4 @@ impl RunDir {
     pub fn node(&self, id: &str) -> PathBuf {
         self.nodes().join(id)
     }
-
-    /// Replaces a file atomically.
-    pub fn write(&self, path: &Path, content: &[u8]) -> std::io::Result<()> {
-        let mut name = path.file_name().unwrap_or_default().to_owned();
-        name.push(".part");
-        let temporary = path.with_file_name(name);
-        // Write to a sibling and rename it, so that readers never see a partial file.
-        std::fs::write(&temporary, content)?;
-        std::fs::rename(&temporary, path)
-    }
 }

@@ -13,6 +13,7 @@ use tribunal_results::statistics;
 use tribunal_results::verdict::gates::{FIGURES, GateMetric, MetricUnit};
 
 use crate::campaign::recorded::RecordedRun;
+use crate::program::paths::write_atomically;
 use crate::record;
 
 const FORMAT: &str = "tribunal-baseline";
@@ -183,10 +184,7 @@ impl Baseline {
     pub fn write(&self, path: &Path) -> anyhow::Result<()> {
         let mut json = serde_json::to_vec_pretty(self)?;
         json.push(b'\n');
-        let folder = path.parent().unwrap_or(Path::new("."));
-        tribunal_results::run::RunDir::at(folder)
-            .write(path, &json)
-            .with_context(|| format!("cannot write {}", path.display()))
+        write_atomically(path, json).with_context(|| format!("cannot write {}", path.display()))
     }
 }
 

@@ -9,7 +9,6 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use clap::Args;
 use clap::builder::PossibleValuesParser;
-use tempfile::TempPath;
 use tribunal_results::export::{self, ExportError, ExportFormat, ExportedHistory, FORMATS};
 use tribunal_results::history::journal::JournalHeader;
 use tribunal_results::report::text::{counted, some_of};
@@ -19,6 +18,7 @@ use tribunal_results::{History, NodeId, import};
 use super::history_input::{self, CheckProgress};
 use super::{CliError, CliResult, exit};
 use crate::program::escape::EscapingWriter;
+use crate::program::temporary::{SHARED, TemporaryName, TemporaryPath};
 use crate::program::terminal;
 use crate::record;
 
@@ -242,36 +242,25 @@ fn write_temporary(
     format: &ExportFormat,
     path: &Path,
     exported: &ExportedHistory<'_>,
-) -> Result<TempPath, CliError> {
+) -> Result<TemporaryPath, CliError> {
     // The same directory means the same file system, so the final rename is atomic.
     let folder = match path.parent() {
         Some(folder) if folder != Path::new("") => folder,
         _ => Path::new("."),
     };
     let context = || format!("cannot write {}", path.display());
-    let part = tempfile::NamedTempFile::new_in(folder)
+    let (file, part) = TemporaryPath::create_file(folder, TemporaryName::HIDDEN, SHARED)
         .with_context(context)
         .map_err(CliError::usage)?;
-    let mut output = BufWriter::with_capacity(1 << 18, part);
+    let mut output = BufWriter::with_capacity(1 << 18, file);
     write_history(format, &mut output, exported, path)?;
-    let part = output.into_inner().map_err(|e| e.into_error());
-    Ok(part.with_context(context)?.into_temp_path())
+    Ok(part)
 }
 
-fn move_into_place(part: TempPath, path: &Path) -> Result<(), CliError> {
-    part.persist(path)
+fn move_into_place(part: TemporaryPath, path: &Path) -> Result<(), CliError> {
+    part.rename(path)
         .with_context(|| format!("cannot write {}", path.display()))?;
-    make_world_readable(path);
     Ok(())
-}
-
-/// Makes the exported file readable by others: temporary files are private to their owner.
-fn make_world_readable(path: &Path) {
-    use std::os::unix::fs::PermissionsExt as _;
-    let mode = std::fs::Permissions::from_mode(0o644);
-    if let Err(e) = std::fs::set_permissions(path, mode) {
-        tracing::warn!("cannot make {} world-readable: {e}", path.display());
-    }
 }
 
 fn write_history(

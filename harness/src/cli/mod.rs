@@ -60,7 +60,7 @@ use tribunal_results::ResultClass;
 pub(crate) use tribunal_results::run::quoted;
 
 use crate::cluster::guard;
-use crate::program::{abort, escape, name_service, secrets, terminal};
+use crate::program::{abort, escape, name_service, secrets, temporary, terminal};
 use crate::suite::SuiteError;
 
 const AFTER_HELP: &str = "\
@@ -150,6 +150,9 @@ enum Command {
     /// Kill the processes that a run leaves behind (internal)
     #[command(hide = true)]
     Guard,
+    /// Remove the temporary files that a command leaves behind (internal)
+    #[command(hide = true)]
+    Sweep,
     /// Run as the first process of the deterministic machine (internal)
     #[command(hide = true)]
     Guest(node::GuestArgs),
@@ -236,6 +239,14 @@ pub fn main() -> ExitCode {
             "cannot install the abort handler, so running out of memory gives an undocumented exit code: {e}"
         );
     }
+    // The deterministic machine ends as a whole, and a further process would change what it replays.
+    if !matches!(
+        command,
+        Some(Command::Guest(_) | Command::Record(_) | Command::Guard)
+    ) && let Ok(program) = std::env::current_exe()
+    {
+        temporary::enable_sweeper(program);
+    }
     // The panic hook has already printed the message.
     let code = catch_unwind(AssertUnwindSafe(|| run_command(command))).unwrap_or_else(|_| {
         let bad = output::BAD;
@@ -244,6 +255,7 @@ pub fn main() -> ExitCode {
         );
         exit::HARNESS_ERROR
     });
+    temporary::dismiss_sweeper();
     ExitCode::from(exit_code_after_output(code, only_prints))
 }
 
@@ -318,6 +330,10 @@ fn run_command(command: Option<Command>) -> u8 {
             Ok(exit::PASS)
         }
         Some(Command::Guard) => Ok(u8::from(guard::guard_main() != ExitCode::SUCCESS)),
+        Some(Command::Sweep) => {
+            temporary::run_sweeper();
+            Ok(exit::PASS)
+        }
         Some(Command::Judge(args)) => check::judge_process::run_judge_process(&args),
         Some(Command::HostScript(args)) => node::host_script(&args),
         Some(Command::Guest(_)) => Ok(node::run_guest_init()),

@@ -1,15 +1,12 @@
 //! `tribunal replay`: repeats a recorded run, and counts how often it fails.
 
-use std::fs::Permissions;
 use std::io::{IsTerminal as _, stdin, stdout};
 use std::num::NonZeroUsize;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use clap::Args;
 use nix::sys::termios::{self, SetArg, Termios};
-use tempfile::TempPath;
 use terminal_size::{Height, Width, terminal_size};
 use tribunal_results::options::HumanDuration;
 use tribunal_results::report::text::{clip, count, counted, instant, visible};
@@ -29,6 +26,7 @@ use crate::campaign::regression::{FailureStore, is_failure_file, read_source};
 use crate::campaign::replay::ReplayCase;
 use crate::campaign::shrink::format_rate;
 use crate::program::clock::{RunClock, nanos};
+use crate::program::temporary::{SHARED, TemporaryName, TemporaryPath};
 use crate::run::deterministic::{
     DeterministicReplay, HistoryComparison, InspectionSession, collect_shell_tools,
     compare_histories, was_interrupted,
@@ -248,23 +246,23 @@ fn replay_run(args: &ReplayArgs, result: &mut ReplayJson) -> CliResult {
 
 /// Writes the suite of the trials into the run directory, or into `out` if that is read-only.
 fn write_suite(dir: &RunDir, plan: &Plan, out: &Path) -> Result<PathBuf, CliError> {
-    let write_in = |folder: &Path| -> anyhow::Result<TempPath> {
-        let file = tempfile::Builder::new()
-            .prefix("replay-")
-            .suffix(".yaml")
-            .permissions(Permissions::from_mode(0o666))
-            .tempfile_in(folder)
+    let write_in = |folder: &Path| -> anyhow::Result<TemporaryPath> {
+        let name = TemporaryName {
+            prefix: "replay-",
+            suffix: ".yaml",
+        };
+        let (_, file) = TemporaryPath::create_file(folder, name, SHARED)
             .with_context(|| format!("cannot write to {}", folder.display()))?;
-        write_plan(file.path(), plan)?;
-        Ok(file.into_temp_path())
+        write_plan(&file, plan)?;
+        Ok(file)
     };
     // Replace the file atomically: the trials of another replay may be reading it.
     let file = dir.path().join(FILE);
-    if write_in(dir.path()).is_ok_and(|written| written.persist(&file).is_ok()) {
+    if write_in(dir.path()).is_ok_and(|written| written.rename(&file).is_ok()) {
         return Ok(file);
     }
     // Keep the unique name, so that a user's own `replay.yaml` in `out` is not overwritten.
-    Ok(write_in(out)?.keep().context("cannot keep the suite")?)
+    Ok(write_in(out)?.keep())
 }
 
 pub(super) fn read_replay_case(path: &Path) -> Result<ReplayCase, CliError> {
@@ -345,9 +343,9 @@ const LINE_MAX: usize = 400;
 
 /// Replays a deterministic run, and checks that its history is identical.
 fn replay_exactly(case: &ReplayCase, out: &Path) -> CliResult {
-    let folder = tempfile::Builder::new().prefix("again-").tempdir_in(out);
+    let folder = TemporaryPath::create_directory(out, TemporaryName::starting_with("again-"));
     let folder = folder.context("cannot create a temporary directory")?;
-    let again = RunDir::at(folder.path());
+    let again = RunDir::at(&*folder);
     let mut result = None;
     let interrupted = stop::block_on_with_stop("cancelling the replay", async |stop| {
         let mut unused = stop.clone();

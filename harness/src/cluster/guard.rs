@@ -10,8 +10,8 @@
 //! a block.
 //!
 //! The first line on the pipe is `run MARKER`. `+GROUP` and `-GROUP` watch and forget a process
-//! group, `~PATH` names a directory to remove when all processes are gone. `*PATH` names a run
-//! whose logs to mask then, unless `alive` follows. The secrets arrive as JSON arrays.
+//! group. `*PATH` names a run whose logs to mask when all processes are gone, unless `alive`
+//! follows. The secrets arrive as JSON arrays.
 //!
 //! However the run ends, the guard removes its files in `/dev/shm`, and names on stderr those that it leaves.
 //!
@@ -172,8 +172,8 @@ impl GuardProcess {
     }
 }
 
-/// Kills the processes and removes the directories that a Tribunal subcommand creates outside of a
-/// run. The clean-up happens when this guard is ended or dropped, and also when Tribunal is killed.
+/// Kills the processes that a Tribunal subcommand starts outside of a run. The clean-up happens when
+/// this guard is ended or dropped, and also when Tribunal is killed.
 #[derive(Debug)]
 pub struct CleanupGuard {
     guard: GuardProcess,
@@ -203,13 +203,7 @@ impl CleanupGuard {
         (RUN_VARIABLE.into(), self.id.clone())
     }
 
-    /// Registers a directory to be removed at the end, with its contents.
-    pub fn remove(&self, directory: &Path) {
-        self.guard.send_path('~', directory);
-    }
-
-    /// Kills the guarded processes and removes the registered directories now. Returns an error
-    /// message if the guard failed.
+    /// Kills the guarded processes now. Returns an error message if the guard failed.
     pub async fn end(self) -> Option<String> {
         self.guard.clean_up_and_wait().await
     }
@@ -310,7 +304,6 @@ pub fn guard_main() -> ExitCode {
 struct CleanupTargets {
     marker: Option<String>,
     groups: BTreeSet<u32>,
-    directories: BTreeSet<PathBuf>,
     unmasked: BTreeSet<PathBuf>,
 }
 
@@ -325,10 +318,6 @@ impl CleanupTargets {
             self.groups.insert(group);
         } else if let Some(group) = line.strip_prefix('-').and_then(group) {
             self.groups.remove(&group);
-        } else if let Some(path) = line.strip_prefix('~').map(Path::new)
-            && path.is_absolute()
-        {
-            self.directories.insert(path.to_owned());
         } else if let Some(path) = line.strip_prefix('*').map(Path::new)
             && path.is_absolute()
         {
@@ -358,8 +347,7 @@ impl CleanupTargets {
         ExitCode::FAILURE
     }
 
-    /// Kills all remaining processes. Returns true if no process was left and all registered
-    /// directories have been removed.
+    /// Kills all remaining processes. Returns true if no process was left.
     fn run_cleanup_round(&self) -> bool {
         for &group in &self.groups {
             kill_group(group);
@@ -373,19 +361,7 @@ impl CleanupTargets {
             kill_process(pid);
         }
         let mut groups = self.groups.iter();
-        let is_clean =
-            marked.is_empty() && groups.all(|&group| procfs::group_members(group).is_empty());
-        is_clean && self.remove_directories()
-    }
-
-    /// Removes the registered directories, and returns whether all of them are gone. Removal can
-    /// fail while a process still writes to a directory.
-    fn remove_directories(&self) -> bool {
-        let remove = |path: &PathBuf| match std::fs::remove_dir_all(path) {
-            Ok(()) => true,
-            Err(error) => error.kind() == io::ErrorKind::NotFound,
-        };
-        self.directories.iter().filter(|path| !remove(path)).count() == 0
+        marked.is_empty() && groups.all(|&group| procfs::group_members(group).is_empty())
     }
 }
 
@@ -406,7 +382,7 @@ mod tests {
     #[test]
     fn lines_that_would_hit_others_are_ignored() {
         let mut watched = CleanupTargets::default();
-        for line in ["+0", "+1", "+-1", "+", "", "7", "~", "~here", "*", "*here"] {
+        for line in ["+0", "+1", "+-1", "+", "", "7", "*", "*here"] {
             watched.apply_command(line);
         }
         assert_eq!(watched, CleanupTargets::default());

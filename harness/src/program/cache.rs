@@ -2,20 +2,19 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read as _, Seek as _, SeekFrom};
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use nix::errno::Errno;
 use nix::unistd::{Whence, lseek};
 use sha2::{Digest as _, Sha256};
-use tempfile::TempDir;
 use tribunal_targets::files::cache_directory;
+
+use super::temporary::{TemporaryName, TemporaryPath};
 
 /// The prefix of entries that are not complete yet.
 const INCOMPLETE_PREFIX: &str = "new-";
-/// The number of random characters at the end of an incomplete entry's name.
-const RANDOM_LENGTH: usize = 6;
 /// The hint in errors about an unwritable cache.
 const ADVICE: &str = "free some space, or set TRIBUNAL_CACHE to another directory";
 
@@ -32,8 +31,9 @@ pub(crate) fn ensure_directory(name: &str) -> anyhow::Result<PathBuf> {
 /// A cache entry under construction. Only one process at a time can build an entry of one name.
 #[derive(Debug)]
 pub(crate) struct CacheAddition {
-    /// The temporary directory of the entry. It is removed on drop, unless the entry is committed.
-    new: TempDir,
+    /// The temporary directory of the entry. It is removed on drop, unless the entry is committed. It is
+    /// private, because the memory of a machine snapshot contains the plan's secrets.
+    new: TemporaryPath,
     _lock: FileLock,
 }
 
@@ -81,7 +81,7 @@ impl CacheAddition {
                 // whose names match our pattern and that have a lock file.
                 let parts = file_name.rsplit_once('.');
                 let Some((other, _)) = parts.filter(|(other, random)| {
-                    random.len() == RANDOM_LENGTH && lock_path(other).exists()
+                    random.len() == TemporaryName::RANDOM_LENGTH && lock_path(other).exists()
                 }) else {
                     continue;
                 };
@@ -92,20 +92,15 @@ impl CacheAddition {
                 }
             }
             let prefix = format!("{INCOMPLETE_PREFIX}{name}.");
-            let new = tempfile::Builder::new()
-                .prefix(&prefix)
-                .rand_bytes(RANDOM_LENGTH)
-                // Only the owner gets access, because the memory of a machine snapshot contains the
-                // plan's secrets.
-                .permissions(fs::Permissions::from_mode(0o700))
-                .tempdir_in(directory)?;
+            let new =
+                TemporaryPath::create_directory(directory, TemporaryName::starting_with(&prefix))?;
             Ok(Self { new, _lock: lock })
         };
         begin().with_context(|| format!("cannot write to {}: {ADVICE}", directory.display()))
     }
 
     pub(crate) fn path(&self) -> &Path {
-        self.new.path()
+        &self.new
     }
 
     /// Fails unless the disk has this many bytes free.

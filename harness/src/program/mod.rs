@@ -9,6 +9,7 @@
 //! | `cache` | the user's cache directory |
 //! | `name_service` | restricts a static binary to built-in name lookups |
 //! | `pages` | enables huge pages for the heap |
+//! | `temporary` | temporary files and directories, which are removed even after a kill |
 //! | `scratch` | temporary directories outside of runs |
 //! | `paths` | relative paths, and atomic writes |
 //! | `secrets` | keeps credentials out of files and output |
@@ -32,6 +33,7 @@ pub(crate) mod paths;
 pub(crate) mod scratch;
 pub(crate) mod seccomp;
 pub(crate) mod secrets;
+pub(crate) mod temporary;
 
 /// Creates a single-threaded runtime.
 pub(crate) fn new_runtime() -> anyhow::Result<Runtime> {

@@ -1,10 +1,11 @@
 //! Paths that stay valid when a directory tree is moved, and files that are never half written.
 
-use std::fs::{File, Permissions};
+use std::fs::File;
 use std::io::{self, Write as _};
 use std::ops::Range;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
+
+use super::temporary::{PRIVATE, SHARED, TemporaryName, TemporaryPath};
 
 /// Resolves the links in the directory of an existing file, but not the file itself.
 pub(crate) fn real_path(file: &Path) -> io::Result<PathBuf> {
@@ -36,11 +37,10 @@ pub(crate) fn relative_to_cwd(path: &Path) -> &Path {
 
 /// After a kill or on a full disk, the file has its old content or the new one.
 pub(crate) fn write_atomically(path: &Path, content: impl AsRef<[u8]>) -> io::Result<()> {
-    let mut file = tempfile::Builder::new()
-        .permissions(Permissions::from_mode(0o666))
-        .tempfile_in(path.with_file_name("."))?;
+    let folder = path.with_file_name(".");
+    let (mut file, temporary) = TemporaryPath::create_file(&folder, TemporaryName::HIDDEN, SHARED)?;
     file.write_all(content.as_ref())?;
-    Ok(file.persist(path).map(drop)?)
+    temporary.rename(path)
 }
 
 /// Replaces a file with what `write` produces, and keeps its permissions. The old file does not change,
@@ -49,14 +49,13 @@ pub(crate) fn rewrite_file(
     path: &Path,
     write: impl FnOnce(&mut dyn io::Write) -> io::Result<()>,
 ) -> io::Result<()> {
-    let copy = tempfile::NamedTempFile::new_in(path.with_file_name("."))?;
-    let mut output = io::BufWriter::new(copy.as_file());
+    let folder = path.with_file_name(".");
+    let (file, copy) = TemporaryPath::create_file(&folder, TemporaryName::HIDDEN, PRIVATE)?;
+    let mut output = io::BufWriter::new(&file);
     write(&mut output)?;
     output.flush()?;
-    drop(output);
-    copy.as_file()
-        .set_permissions(path.metadata()?.permissions())?;
-    Ok(copy.persist(path).map(drop)?)
+    file.set_permissions(path.metadata()?.permissions())?;
+    copy.rename(path)
 }
 
 /// Frees the disk space of a range, which then reads as zeros. The file keeps its length.
@@ -65,10 +64,6 @@ pub(crate) fn punch_hole(file: &File, range: Range<u64>) -> io::Result<()> {
     let mode = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
     let start = range.start.try_into().map_err(io::Error::other)?;
     let length = range.end.saturating_sub(range.start);
-    Ok(fallocate(
-        file,
-        mode,
-        start,
-        length.try_into().map_err(io::Error::other)?,
-    )?)
+    let length = length.try_into().map_err(io::Error::other)?;
+    Ok(fallocate(file, mode, start, length)?)
 }

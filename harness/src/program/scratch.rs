@@ -2,22 +2,23 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use nix::unistd::Uid;
-use tempfile::TempDir;
+
+use super::temporary::{TemporaryName, TemporaryPath};
 
 const PREFIX: &str = "tribunal-";
 /// This file in each directory is locked while the directory is in use.
 const LOCK: &str = "in-use";
 const FILES: &str = "files";
 
-/// A directory that is removed on drop. If the process is killed first, the next process that
-/// creates a scratch directory removes it.
+/// A private directory that is removed on drop. If even the sweeper is killed first, the next process that
+/// creates a scratch directory removes it, since the input of an emulated machine can contain secrets.
 #[derive(Debug)]
 pub(crate) struct ScratchDirectory {
-    folder: TempDir,
+    folder: TemporaryPath,
     path: PathBuf,
     _lock: File,
 }
@@ -31,17 +32,11 @@ impl ScratchDirectory {
         remove_abandoned(parent);
         loop {
             let prefix = format!("{PREFIX}{purpose}-");
-            // Only the owner gets access, because the directory may hold the input of an emulated
-            // machine, which can contain secrets.
-            let private = fs::Permissions::from_mode(0o700);
-            let mut builder = tempfile::Builder::new();
-            let folder = builder
-                .prefix(&prefix)
-                .permissions(private)
-                .tempdir_in(parent)?;
-            let lock = File::create(folder.path().join(LOCK))?;
+            let folder =
+                TemporaryPath::create_directory(parent, TemporaryName::starting_with(&prefix))?;
+            let lock = File::create(folder.join(LOCK))?;
             lock.lock()?;
-            let path = folder.path().join(FILES);
+            let path = folder.join(FILES);
             // Another process may have removed the directory before it was locked.
             match fs::create_dir(&path) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -62,7 +57,7 @@ impl ScratchDirectory {
 
     /// Keeps the directory, and excludes it from later clean-ups.
     pub(crate) fn persist(self) {
-        let _ignored = fs::remove_file(self.folder.path().join(LOCK));
+        let _ignored = fs::remove_file(self.folder.join(LOCK));
         let _path = self.folder.keep();
     }
 }

@@ -31,6 +31,7 @@ use tribunal_results::{Anomaly, History, MessageJournal, NodeLog, RunVerdict};
 use tribunal_targets::files::read_tail;
 
 pub(crate) use self::data::ASSERTIONS;
+use crate::program::paths::write_atomically;
 use crate::suite;
 use crate::suite::plan::Plan;
 
@@ -190,13 +191,13 @@ pub fn read_json<T: DeserializeOwned>(path: &Path) -> anyhow::Result<T> {
 
 /// Writes `run.json`.
 pub fn write_info(dir: &RunDir, info: &RunInfo) -> anyhow::Result<()> {
-    write_json(dir, &dir.info(), info)
+    write_json(&dir.info(), info)
 }
 
 /// Writes the resolved Compose project of a plan, if it has one, without its secrets.
 pub(crate) fn write_compose_project(dir: &RunDir, plan: &Plan) -> anyhow::Result<()> {
     suite::compose::masked_project(plan).map_or(Ok(()), |project| {
-        write_json(dir, &dir.path().join(COMPOSE_FILE), &project)
+        write_json(&dir.path().join(COMPOSE_FILE), &project)
     })
 }
 
@@ -208,7 +209,7 @@ pub fn write_all(
     verdict: &RunVerdict,
     plan: &Plan,
 ) -> anyhow::Result<()> {
-    write_json(dir, &dir.verdict(), verdict)?;
+    write_json(&dir.verdict(), verdict)?;
     write_info(dir, info)?;
     let history = history_for_display(dir, info).map_or_else(
         |e| {
@@ -252,12 +253,12 @@ pub fn write_all(
     let html =
         report::html::render_with_logs(&report, &requests.unwrap_or_default(), (&account, &merged))
             .context("cannot render the report")?;
-    write_file(dir, &dir.report(), html.as_bytes())?;
+    write_file(&dir.report(), html.as_bytes())?;
     let runs = [(info, verdict)];
     let junit = report::junit::render(&runs).context("cannot render the JUnit report")?;
-    write_file(dir, &dir.junit(), junit.as_bytes())?;
+    write_file(&dir.junit(), junit.as_bytes())?;
     let summary = report::markdown::render(&runs);
-    write_file(dir, &dir.summary(), summary.as_bytes())
+    write_file(&dir.summary(), summary.as_bytes())
 }
 
 const ACCOUNT_FILE: &str = "account.json";
@@ -270,7 +271,7 @@ fn write_account(dir: &RunDir, report: &RunReport<'_>) -> anyhow::Result<Account
             &report.info.nodes,
             (&account, report.history),
         ));
-        write_json(dir, &dir.path().join(ACCOUNT_FILE), &account)?;
+        write_json(&dir.path().join(ACCOUNT_FILE), &account)?;
     }
     Ok(account)
 }
@@ -334,15 +335,14 @@ pub(crate) fn draw_requests(
     report::requests::draw_lines(&log, &history, &anomaly)
 }
 
-fn write_json(dir: &RunDir, path: &Path, value: &impl Serialize) -> anyhow::Result<()> {
+fn write_json(path: &Path, value: &impl Serialize) -> anyhow::Result<()> {
     let mut json = serde_json::to_vec_pretty(value)?;
     json.push(b'\n');
-    write_file(dir, path, &json)
+    write_file(path, &json)
 }
 
-fn write_file(dir: &RunDir, path: &Path, content: &[u8]) -> anyhow::Result<()> {
-    dir.write(path, content)
-        .with_context(|| format!("cannot write {}", path.display()))
+fn write_file(path: &Path, content: &[u8]) -> anyhow::Result<()> {
+    write_atomically(path, content).with_context(|| format!("cannot write {}", path.display()))
 }
 
 /// Describes what all anomalies of a run have in common. Returns `None` if nothing is notable, or

@@ -21,6 +21,7 @@ use super::recorded::{RecordedRun, ShelvedRecord};
 use super::resources::RunningSystem;
 use crate::judge::{self, ExecutionOutcome};
 use crate::program::clock::nanos;
+use crate::program::paths::write_atomically;
 use crate::record;
 use crate::record::logs::UsualPatterns;
 use crate::suite::plan::{Plan, client_nodes, node_names};
@@ -46,7 +47,10 @@ pub(crate) fn profile_file(dir: &RunDir) -> PathBuf {
 /// The run itself then starts with empty nodes.
 pub(super) fn replace_record(dir: &RunDir, profile: &SystemProfile) -> anyhow::Result<()> {
     drop(ShelvedRecord::take(dir)?);
-    Ok(dir.write(&profile_file(dir), &serde_json::to_vec_pretty(profile)?)?)
+    Ok(write_atomically(
+        &profile_file(dir),
+        serde_json::to_vec_pretty(profile)?,
+    )?)
 }
 
 /// What a baseline shows besides its record.

@@ -17,7 +17,9 @@ use tribunal_targets::target::shape::Hosting;
 
 use super::context::RunContext;
 use crate::judge::pass::PassSummary;
+use crate::program::paths::write_atomically;
 use crate::program::secrets;
+use crate::program::temporary::{TemporaryName, TemporaryPath};
 use crate::suite::plan::{Plan, all_node_names};
 use crate::{record, suite};
 
@@ -50,8 +52,7 @@ pub(super) fn write_plan(
 ) -> anyhow::Result<RunInfo> {
     let info = build_info(plan, context, started, dir);
     let yaml = suite::plan_to_yaml(plan).context("cannot serialize the plan as YAML")?;
-    dir.write(&dir.plan(), yaml.as_bytes())
-        .context("cannot write the plan")?;
+    write_atomically(&dir.plan(), yaml).context("cannot write the plan")?;
     record::write_info(dir, &info)?;
     record::write_compose_project(dir, plan)?;
     Ok(info)
@@ -267,9 +268,9 @@ pub(crate) fn link_latest(dir: &RunDir) {
         return;
     }
     // Create the link under another name and rename it, so that `latest` changes atomically.
-    let temporary = suite.join(format!(".latest-{}", std::process::id()));
-    let linked =
-        std::os::unix::fs::symlink(name, &temporary).and_then(|()| fs::rename(&temporary, latest));
+    let create_link = |path: &Path| std::os::unix::fs::symlink(name, path);
+    let linked = TemporaryPath::create_with(suite, TemporaryName::HIDDEN, create_link)
+        .and_then(|((), link)| link.rename(&latest));
     if let Err(e) = linked {
         tracing::warn!("cannot update the `latest` link: {e}");
     }

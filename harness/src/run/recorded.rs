@@ -4,13 +4,13 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
-use tempfile::TempDir;
 use tribunal_results::run::RunDir;
 use tribunal_targets::target::exchanges::Exchange;
 
 use super::requests::ObservedRequests;
 use crate::cluster::ChannelFindings;
 use crate::judge::{self, ExecutionOutcome};
+use crate::program::temporary::{TemporaryName, TemporaryPath};
 use crate::record;
 use crate::suite::system_profile::SystemProfile;
 
@@ -64,7 +64,7 @@ impl RecordedRun {
 }
 
 /// A record that was moved out of the way of the next one. Dropping this deletes it.
-pub(super) struct ShelvedRecord(TempDir);
+pub(super) struct ShelvedRecord(TemporaryPath);
 
 fn record_paths(dir: &RunDir) -> impl Iterator<Item = (PathBuf, String)> {
     let paths = [
@@ -89,9 +89,9 @@ fn move_if_present(from: &Path, to: &Path) -> anyhow::Result<()> {
 impl ShelvedRecord {
     /// Moving also works for files that a container has left under another user.
     pub(super) fn take(dir: &RunDir) -> anyhow::Result<Self> {
-        let folder = tempfile::tempdir_in(dir.path())?;
+        let folder = TemporaryPath::create_directory(dir.path(), TemporaryName::HIDDEN)?;
         for (path, name) in record_paths(dir) {
-            move_if_present(&path, &folder.path().join(name))?;
+            move_if_present(&path, &folder.join(name))?;
         }
         Ok(Self(folder))
     }
@@ -100,7 +100,7 @@ impl ShelvedRecord {
     pub(super) fn restore(self, dir: &RunDir) -> anyhow::Result<()> {
         drop(Self::take(dir)?);
         for (path, name) in record_paths(dir) {
-            move_if_present(&self.0.path().join(name), &path)?;
+            move_if_present(&self.0.join(name), &path)?;
         }
         Ok(())
     }

@@ -18,6 +18,7 @@ use super::recorded::{RecordedRun, RecordingKind};
 use super::resources::unless_stopped;
 use crate::program::child::die_with_parent;
 use crate::program::secrets;
+use crate::program::temporary::{PRIVATE, TemporaryName, TemporaryPath};
 use crate::suite::plan_to_yaml;
 
 /// What the child process prints.
@@ -50,12 +51,16 @@ pub(super) async fn record_on_switch(
 }
 
 async fn run_child(run: ActiveRun<'_>, kind: RecordingKind) -> anyhow::Result<SwitchReport> {
-    let mut plan = tempfile::NamedTempFile::with_suffix_in(".yaml", run.dir.path())?;
-    plan.write_all(plan_to_yaml(run.plan)?.as_bytes())?;
-    let report = tempfile::NamedTempFile::new_in(run.dir.path())?;
+    let name = TemporaryName {
+        suffix: ".yaml",
+        ..TemporaryName::HIDDEN
+    };
+    let (mut file, plan) = TemporaryPath::create_file(run.dir.path(), name, PRIVATE)?;
+    file.write_all(plan_to_yaml(run.plan)?.as_bytes())?;
+    let (_, report) = TemporaryPath::create_file(run.dir.path(), TemporaryName::HIDDEN, PRIVATE)?;
     let mut command = Command::new(std::env::current_exe()?);
     command.arg("record-on-switch");
-    command.args([run.dir.path(), plan.path(), report.path()]);
+    command.args([run.dir.path(), &plan, &report]);
     for (flag, is_set) in [
         ("--baseline", kind == RecordingKind::Baseline),
         ("--quiet", run.status.is_quiet()),
@@ -79,6 +84,6 @@ async fn run_child(run: ActiveRun<'_>, kind: RecordingKind) -> anyhow::Result<Sw
             child.wait().await?
         }
     };
-    crate::record::read_json(report.path())
+    crate::record::read_json(&report)
         .with_context(|| format!("the switch's process ended without a result ({status})"))
 }

@@ -14,6 +14,7 @@ use tribunal_targets::target::program;
 use tribunal_workloads::Workload;
 
 use super::outcome::TestOutcome;
+use crate::program::temporary::enable_sweeper;
 use crate::run::status::StatusDisplay;
 use crate::run::{ControllerRuntimes, RunContext, execute};
 use crate::suite::catalogue::PlanParts;
@@ -320,7 +321,9 @@ impl Test {
 
     fn execute_blocking(&self, repeat_command: String) -> anyhow::Result<TestOutcome> {
         let mut plan = self.plan()?;
-        plan.parts.program = Some(find_program(plan.parts.program.as_deref())?);
+        let program = find_program(plan.parts.program.as_deref())?;
+        enable_sweeper(program.clone());
+        plan.parts.program = Some(program);
         let ControllerRuntimes { fabric, scheduler } = ControllerRuntimes::start()?;
         let from_environment = || std::env::var_os(OUT_VARIABLE).map(PathBuf::from);
         let out = self.out.clone().or_else(from_environment);

@@ -9,6 +9,7 @@ use anyhow::{Context as _, bail};
 use walkdir::WalkDir;
 
 use crate::program::cache::{self, CacheAddition};
+use crate::program::temporary::{TemporaryName, TemporaryPath};
 
 /// Modules that the machine may need; they may be built into the kernel. `qemu_fw_cfg` is no longer
 /// needed, but cached kernels have it, and new ones must behave in the same way.
@@ -49,12 +50,12 @@ impl Kernel {
         if let Some(cached) = Self::load_cached(&cache) {
             return Ok(cached);
         }
-        let fetched = tempfile::tempdir_in(new.path())?;
+        let fetched = TemporaryPath::create_directory(new.path(), TemporaryName::HIDDEN)?;
         let root = match InstalledKernel::find(Path::new("/")) {
             Some(_) => Path::new("/"),
             None => {
-                download_kernel(fetched.path()).context(NO_KERNEL_MESSAGE)?;
-                fetched.path()
+                download_kernel(&fetched).context(NO_KERNEL_MESSAGE)?;
+                &fetched
             }
         };
         let installed_kernel =

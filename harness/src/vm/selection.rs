@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::image::ImageFiles;
 use crate::program::cache;
+use crate::program::paths::write_atomically;
 
 /// File names that mark the root directory of a project. Those of a repository are tried first,
 /// then the manifests of build tools.
@@ -131,11 +132,10 @@ impl FileSelection {
     }
 
     pub(crate) fn save_to_cache(&self, name: &str) -> anyhow::Result<()> {
-        let path = Self::cache_path(name)?;
-        let mut new = tempfile::NamedTempFile::new_in(path.parent().unwrap_or(Path::new(".")))?;
-        serde_json::to_writer(&mut new, self)?;
-        new.persist(path)?;
-        Ok(())
+        Ok(write_atomically(
+            &Self::cache_path(name)?,
+            serde_json::to_vec(self)?,
+        )?)
     }
 
     fn cache_path(name: &str) -> anyhow::Result<PathBuf> {

@@ -23,7 +23,6 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tempfile::TempPath;
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinError, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior};
@@ -36,6 +35,7 @@ pub(crate) use self::trial::{
     class_of, round_seed, trial_seed,
 };
 use super::known::tickets_alone;
+use crate::program::temporary::TemporaryPath;
 use crate::suite::known::KnownIssue;
 
 /// How often progress is reported, and the number of jobs adapted.
@@ -138,7 +138,7 @@ struct RunningTrial<T> {
     stop: watch::Sender<bool>,
     /// Present if nothing of the trial is kept, so that it need not end in an orderly way.
     kill: Option<AbortHandle>,
-    warning_file: Option<Arc<TempPath>>,
+    warning_file: Option<Arc<TemporaryPath>>,
     has_warned: bool,
 }
 
@@ -261,8 +261,8 @@ impl TrialEngine<'_> {
         trials: impl Iterator<Item = &'t mut RunningTrial<P::Tag>>,
     ) {
         let described = trials.filter_map(|trial| {
-            let text =
-                (trial.warning_file.as_deref()).and_then(|it| std::fs::read_to_string(it).ok());
+            let text = (trial.warning_file.as_deref())
+                .and_then(|file| std::fs::read_to_string(&**file).ok());
             let warning = text.filter(|it| !it.is_empty());
             if let Some(warning) = warning.as_ref().filter(|_| !trial.has_warned) {
                 self.report_step(warning);

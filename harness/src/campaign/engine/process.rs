@@ -9,7 +9,6 @@ use std::process::Stdio;
 use anyhow::Context as _;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use tempfile::TempDir;
 use tokio::process::Command;
 use tokio::sync::watch;
 
@@ -18,22 +17,22 @@ use crate::cluster::CleanupGuard;
 use crate::cluster::guard::LEFT_BEHIND;
 use crate::program::child::die_with_parent;
 use crate::program::secrets;
+use crate::program::temporary::{TemporaryName, TemporaryPath};
 use crate::suite::{self, plan::Plan};
 
 pub(crate) struct ProcessExecutor {
     /// Holds the runs that are kept.
     out: PathBuf,
-    /// Holds temporary suites and runs. The guard removes it even if this process is killed.
-    scratch: TempDir,
+    /// Holds temporary suites and runs.
+    scratch: TemporaryPath,
     guard: CleanupGuard,
 }
 
 impl ProcessExecutor {
     pub(crate) async fn start(out: &Path) -> anyhow::Result<Self> {
         let guard = CleanupGuard::start().await?;
-        let scratch = tempfile::tempdir_in(out)
+        let scratch = TemporaryPath::create_directory(out, TemporaryName::HIDDEN)
             .with_context(|| format!("cannot create a directory in {}", out.display()))?;
-        guard.remove(scratch.path());
         let out = out.to_owned();
         Ok(Self {
             out,
@@ -49,16 +48,16 @@ impl ProcessExecutor {
     }
 
     /// Returns the trial's temporary folder, and all its arguments.
-    fn prepare(&self, request: TrialRequest) -> anyhow::Result<(TempDir, Vec<OsString>)> {
-        let folder =
-            TempDir::new_in(&self.scratch).context("cannot create a temporary directory")?;
-        let (mut arguments, file) = (request.arguments, folder.path().join("trial.yaml"));
+    fn prepare(&self, request: TrialRequest) -> anyhow::Result<(TemporaryPath, Vec<OsString>)> {
+        let folder = TemporaryPath::create_directory(&self.scratch, TemporaryName::HIDDEN)
+            .context("cannot create a temporary directory")?;
+        let (mut arguments, file) = (request.arguments, folder.join("trial.yaml"));
         if let Some(plan) = &request.plan {
             write_plan(&file, plan)?;
             arguments.insert(0, file.into());
         }
         let out = if request.is_disposable {
-            folder.path()
+            &*folder
         } else {
             &self.out
         };
@@ -92,8 +91,8 @@ pub(crate) fn write_plan(file: &Path, plan: &Plan) -> anyhow::Result<()> {
     std::fs::write(file, yaml).with_context(|| format!("cannot write {}", file.display()))
 }
 
-/// The kernel kills the child if the future is dropped, or the calling thread ends. The guard waits for
-/// the child with this `mark`, which could otherwise create its folder again.
+/// The kernel kills the child if the future is dropped, or the calling thread ends. The guard kills
+/// the descendants that have inherited this `mark`.
 async fn run_tribunal(
     arguments: Vec<OsString>,
     mark: (String, String),

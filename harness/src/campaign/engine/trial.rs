@@ -6,12 +6,12 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use serde::Deserialize;
-use tempfile::{NamedTempFile, TempDir, TempPath};
 use tokio::sync::watch;
 use tribunal_results::run::{RunDir, RunInfo};
 use tribunal_results::statistics::MeasuredRate;
 use tribunal_results::{Anomaly, Nanos, ResultClass, RunVerdict};
 
+use crate::program::temporary::{PRIVATE, TemporaryName, TemporaryPath};
 use crate::run::{RunOutcome, directory};
 use crate::suite::plan::Plan;
 use crate::suite::seed;
@@ -28,7 +28,7 @@ pub(crate) struct TrialRequest {
     /// Whether the run's directory is deleted when the policy has seen it.
     pub(crate) is_disposable: bool,
     /// The file in which the run keeps its current warning, which the engine shows.
-    pub(crate) warning_file: Option<Arc<TempPath>>,
+    pub(crate) warning_file: Option<Arc<TemporaryPath>>,
 }
 
 impl TrialRequest {
@@ -56,7 +56,7 @@ impl TrialRequest {
 
     /// Shows the run's warnings while it runs. Their file is in this folder.
     pub(crate) fn showing_warnings(mut self, folder: &Path) -> std::io::Result<Self> {
-        let file = NamedTempFile::new_in(folder)?.into_temp_path();
+        let (_, file) = TemporaryPath::create_file(folder, TemporaryName::HIDDEN, PRIVATE)?;
         self = self.with(["--warning-file".as_ref(), file.as_os_str()]);
         self.warning_file = Some(file.into());
         Ok(self)
@@ -121,7 +121,7 @@ impl From<RunOutput> for RunOutcome {
 /// A run, or the reason why there is none.
 pub(crate) type TrialResult = Result<RunOutput, String>;
 /// A result, and the temporary folder that belongs to it.
-pub(crate) type Execution = (TrialResult, Option<TempDir>);
+pub(crate) type Execution = (TrialResult, Option<TemporaryPath>);
 
 pub(crate) trait TrialExecutor {
     /// The trial ends early when `stop` turns true, and is killed when the future is dropped.

@@ -162,7 +162,7 @@ impl SearchOptions {
         engine: TrialEngine<'_>,
     ) -> anyhow::Result<Option<Result<SystemProfile, SearchTrial>>> {
         let (file, mut result) = (write_suite(&self.out, plan)?, None);
-        let request = TrialRequest::of_suite(&file).with(["--only-baseline"]);
+        let request = TrialRequest::of_suite(&*file).with(["--only-baseline"]);
         let request = request.with(plan.may_use_switch(origin).then_some("--choose-fabric"));
         let lines = origin.operation_lines.iter();
         let request =

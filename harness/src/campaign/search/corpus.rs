@@ -4,8 +4,6 @@
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
-use std::io::Write as _;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
@@ -17,6 +15,7 @@ use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::history::points::FaultCoverage;
 
 use crate::campaign::scenario::{Scenario, remove_coverage_options};
+use crate::program::paths::write_atomically;
 use crate::program::secrets::mask_secrets;
 use crate::suite::plan::{Plan, node_names};
 
@@ -212,15 +211,8 @@ impl SearchCorpus {
     pub(super) fn store(&mut self, entry: &CorpusEntry) -> anyhow::Result<()> {
         let bytes = serde_json::to_vec(entry)?;
         let name = format!("{}.json", short_hash(&bytes));
-        let write = || {
-            // Searches on a shared volume may run as different users.
-            let mut file = tempfile::Builder::new()
-                .permissions(std::fs::Permissions::from_mode(0o644))
-                .tempfile_in(&self.folder)?;
-            file.write_all(&bytes)?;
-            file.persist(self.folder.join(&name)).map_err(|e| e.error)
-        };
-        write().with_context(|| format!("cannot write to the corpus {}", self.folder.display()))?;
+        write_atomically(&self.folder.join(&name), bytes)
+            .with_context(|| format!("cannot write to the corpus {}", self.folder.display()))?;
         self.seen.insert(name.into());
         self.counts.stored += 1;
         Ok(())

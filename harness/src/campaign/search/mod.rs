@@ -27,7 +27,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
-use tempfile::TempPath;
 use tribunal_results::run::RunDir;
 
 use self::planner::Planner;
@@ -37,6 +36,7 @@ use super::engine::{
 };
 use crate::campaign::scenario::Scenario;
 use crate::program::clock::RunClock;
+use crate::program::temporary::{PRIVATE, TemporaryName, TemporaryPath};
 use crate::record::logs::UsualPatterns;
 use crate::suite::plan::Plan;
 use crate::suite::{PlanOrigin, seed};
@@ -78,7 +78,7 @@ struct SearchCandidate {
     plan_index: usize,
     description: String,
     /// The suite of this run. It is kept only if the run fails.
-    file: TempPath,
+    file: TemporaryPath,
 }
 
 #[derive(Clone, Debug)]
@@ -178,7 +178,7 @@ impl<F: FnMut(&SearchTrial, &BehaviourCoverage) -> TrialResponse> TrialPolicy
         let candidate = candidate.map_err(|error| search.error = Some(error)).ok()?;
         let fail_fast =
             (!search.options.keeps_going && !search.has_known_issue).then_some("--fail-fast");
-        let request = TrialRequest::of_suite(&candidate.file).with(fail_fast);
+        let request = TrialRequest::of_suite(&*candidate.file).with(fail_fast);
         let request = request.showing_warnings(&search.options.out.join(FOLDER));
         let request = request.map_err(|error| search.error = Some(error.into()));
         Some((candidate, request.ok()?))
@@ -199,12 +199,13 @@ impl<F: FnMut(&SearchTrial, &BehaviourCoverage) -> TrialResponse> TrialPolicy
     fn record(&mut self, candidate: Self::Tag, result: TrialResult) -> Flow {
         let Self(search, on_trial) = self;
         let trial = search.learn_from(&candidate, result);
+        // The callback reports the failure with this suite, so a kill must no longer remove it.
+        let suite = trial.is_found().then(|| candidate.file.keep());
         let response = on_trial(&trial, &search.coverage);
         search.planners[candidate.plan_index].avoid(&response.avoided_faults, trial.seed);
         if response.is_redundant {
             trial.run.iter().for_each(RunOutput::remove);
-        } else if trial.is_found() {
-            let _path = candidate.file.keep();
+            let _may_remain = suite.map(std::fs::remove_file);
         } else if trial.outcome == TrialOutcome::Nothing && !response.is_example {
             trial
                 .run
@@ -276,15 +277,16 @@ fn find_only_listed_fault(plan: &Plan) -> Option<String> {
     (is_alone && plan.nemesis.schedule.is_empty()).then(|| name.to_owned())
 }
 
-fn write_suite(out: &Path, plan: &Plan) -> anyhow::Result<TempPath> {
+fn write_suite(out: &Path, plan: &Plan) -> anyhow::Result<TemporaryPath> {
     let (folder, prefix) = (out.join(FOLDER), format!("{}-", plan.seed));
-    let file = tempfile::Builder::new()
-        .prefix(&prefix)
-        .suffix(".yaml")
-        .tempfile_in(&folder);
-    let file = file.with_context(|| format!("cannot write to {}", folder.display()))?;
-    write_plan(file.path(), plan)?;
-    Ok(file.into_temp_path())
+    let name = TemporaryName {
+        prefix: &prefix,
+        suffix: ".yaml",
+    };
+    let (_, file) = TemporaryPath::create_file(&folder, name, PRIVATE)
+        .with_context(|| format!("cannot write to {}", folder.display()))?;
+    write_plan(&file, plan)?;
+    Ok(file)
 }
 
 impl<'a> SearchState<'a> {

@@ -109,7 +109,7 @@ impl UsualPatterns {
     /// Makes these the patterns with which a run's logs are compared. Returns whether there are any.
     pub(crate) fn store(&self, dir: &RunDir) -> std::io::Result<bool> {
         if !self.counts.is_empty() {
-            dir.write(&Self::file(dir), &serde_json::to_vec(self)?)?;
+            crate::program::paths::write_atomically(&Self::file(dir), serde_json::to_vec(self)?)?;
         }
         Ok(!self.counts.is_empty())
     }

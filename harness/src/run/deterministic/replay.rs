@@ -15,6 +15,7 @@ use tribunal_results::run::{DETERMINISTIC_MACHINE, RunDir, RunInfo};
 use tribunal_targets::target::program;
 
 use super::host::{CONSOLE, EMULATOR, INTERRUPTED_KEY, PreparedMachine};
+use crate::program::scratch::ScratchDirectory;
 use crate::record;
 use crate::run::status::StatusDisplay;
 use crate::suite::plan::Plan;
@@ -177,7 +178,7 @@ const SHELL_SCRIPT: &str = include_str!("shell.sh");
 pub(crate) struct InspectionSession {
     session: MachineSession,
     /// Holds the output of the machine's console.
-    folder: tempfile::TempDir,
+    folder: ScratchDirectory,
 }
 
 impl InspectionSession {
@@ -187,7 +188,7 @@ impl InspectionSession {
         until: Nanos,
         status: &StatusDisplay,
     ) -> anyhow::Result<Option<Self>> {
-        let folder = tempfile::tempdir()?;
+        let folder = ScratchDirectory::new("console")?;
         let console = folder.path().join(CONSOLE);
         let mut session = replay.start_session(until, &console, status).await?;
         let is_paused = session.wait_until_paused().await?;
