@@ -588,9 +588,10 @@ fn subprocess_controller() {
             "lock": ground.block.lock(),
         });
         let held = serde_json::to_vec(&held).unwrap();
-        RunDir::at(&dir)
-            .write(&ground.dir.join("held"), &held)
-            .unwrap();
+        // The other process must not see a part of the file.
+        let draft = ground.dir.join("held.new");
+        std::fs::write(&draft, held).unwrap();
+        std::fs::rename(draft, ground.dir.join("held")).unwrap();
         std::future::pending::<()>().await;
     });
 }

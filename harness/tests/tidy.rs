@@ -264,6 +264,22 @@ fn the_record_and_the_checkers_touch_nothing_outside() {
     }
 }
 
+/// Other named temporary files would stay after a SIGKILL. The kernel removes those without a name.
+#[test]
+fn one_module_creates_all_named_temporary_files() {
+    for source in SOURCES.iter() {
+        let file = source.file.to_string_lossy();
+        let is_exempt = file.ends_with("program/temporary.rs")
+            || file.ends_with("tests.rs")
+            || file.contains("/simulation/");
+        let code = source.production.replace("tempfile::tempfile_in(", "");
+        assert!(
+            is_exempt || !code.contains("tempfile::"),
+            "{file} must use `TemporaryPath`"
+        );
+    }
+}
+
 #[test]
 fn the_top_of_a_crate_shows_its_structure() {
     for (name, _) in LAYERS {

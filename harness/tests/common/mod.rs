@@ -44,7 +44,7 @@ pub(crate) fn tribunal(arguments: &[&str]) -> Output {
     command(arguments).output().unwrap()
 }
 
-fn command(arguments: &[&str]) -> Command {
+pub(crate) fn command(arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_tribunal"));
     command
         .args(arguments)
@@ -227,6 +227,16 @@ impl Run {
         let _may_be_absent = std::fs::remove_dir_all(self.out());
     }
 
+    /// Builds `interposed.c`, and returns the variable that loads it.
+    pub(crate) fn interpose(&self) -> (&'static str, PathBuf) {
+        let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/common/interposed.c");
+        let library = self.folder().join("interposed.so");
+        let mut compiler = Command::new("cc");
+        compiler.args(["-shared", "-fPIC", source, "-ldl", "-o"]);
+        assert_output(&compiler.arg(&library).output().unwrap(), 0, &[]);
+        ("LD_PRELOAD", library)
+    }
+
     /// Starts the binary.
     pub(crate) fn start(&self, arguments: &[&str]) -> Child {
         command(arguments)
@@ -275,4 +285,17 @@ pub(crate) fn wait_until(what: &str, mut so: impl FnMut() -> bool) {
         std::thread::sleep(step);
         waited += step;
     }
+}
+
+/// A run of `shared_store.py` on one node, without faults.
+pub(crate) fn shared_store_plan() -> serde_json::Value {
+    let store = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/shared_store.py");
+    serde_json::json!({
+        "target": { "type": "command", "options": {
+            "command": ["python3", "-S", store, "{{node.addr}}", "{{data_dir}}"],
+            "client": { "adapter": ["python3", "-S", store], "operations": ["read", "write"] },
+        } },
+        "workload": "register", "nodes": 1, "clients": 2, "rate": 100, "nemesis": "none",
+        "time": "2s", "timeout": "5s", "recovery": "10s", "ready": "30s",
+    })
 }

@@ -20,7 +20,7 @@ mod run;
 pub mod service;
 mod spec;
 pub mod stamp;
-mod stderr;
+pub(crate) mod stderr;
 mod wal;
 pub mod wire;
 

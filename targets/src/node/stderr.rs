@@ -10,3 +10,8 @@ use std::io::{self, Write as _};
 pub(super) fn log_line(text: &str) {
     let _ = writeln!(io::stderr(), "{:.6} {text}", jiff::Timestamp::now());
 }
+
+/// Passes on a line of a child process. Write errors are ignored.
+pub(crate) fn forward_line(text: &str) {
+    let _ = writeln!(io::stderr(), "{text}");
+}

@@ -5,7 +5,7 @@
 //! nothing was committed, unless the answer also has `"unknown": true`.
 
 use std::collections::HashMap;
-use std::io::{self, Write as _};
+use std::io;
 use std::path::Path;
 use std::process::Stdio;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,8 +19,9 @@ use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 use tribunal_results::Reason;
-use tribunal_results::text::non_null_text;
+use tribunal_results::text::{cut, non_null_text};
 
+use crate::node::stderr::forward_line;
 use crate::systems::sql::{SqlConnection, SqlRow};
 use crate::target::output::{OUTPUT_MAX, PacedReader};
 use crate::target::{Failure, Pending, lock_mutex, quote_start};
@@ -126,12 +127,11 @@ async fn write_lines(mut stdin: ChildStdin, mut queue: mpsc::Receiver<String>) {
 /// leaves no part of a secret.
 async fn forward_errors(stderr: ChildStderr) {
     let (mut stderr, mut line) = (BufReader::new(stderr).take(OUTPUT_MAX as u64), Vec::new());
-    // A closed or full output must change no verdict, so write errors are ignored.
     while let Ok(1..) = stderr.read_until(b'\n', &mut line).await {
         if stderr.limit() == 0 {
-            line = b"further output of the database program is not shown\n".into();
+            line = b"further output of the database program is not shown".into();
         }
-        let _ = io::stderr().write_all(&line);
+        forward_line(&cut::keep_head(line.trim_ascii_end(), OUTPUT_MAX));
         line.clear();
     }
     let mut rest = PacedReader::new(stderr.into_inner());
