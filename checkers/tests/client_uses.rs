@@ -4,7 +4,9 @@ use tribunal_checkers::run::recovery::Waiter;
 use tribunal_checkers::{Budget, find};
 use tribunal_results::Validity::{Invalid, Valid};
 use tribunal_results::history::usage::{ADAPTER_ENDED, CANCELLED, CallUsage};
-use tribunal_results::{Answer, EventBody, LockGrant, Nanos, Operation, Outcome, Reason, Validity};
+use tribunal_results::{
+    Answer, EventBody, LockGrant, MachineStall, Nanos, Operation, Outcome, Reason, Validity,
+};
 
 use crate::probed_run::{DONE, LIMIT, MS, Run, fail, read, value};
 
@@ -248,6 +250,27 @@ fn a_wait_for_a_free_lock_is_a_hazard_and_then_a_violation() {
             text.contains("sleeping-waiter"),
             "{text}"
         );
+    }
+}
+
+#[test]
+fn a_failed_wait_for_a_free_lock_is_no_hazard_if_the_machine_stalled() {
+    for has_stalled in [false, true] {
+        let mut run = Run::new(1, |_| {});
+        run.take_turns(&[0, 1], &DONE);
+        run.record(Some("n1"), EventBody::Invoke(acquire()));
+        run.now += 1_500 * MS;
+        if has_stalled {
+            let stall = MachineStall {
+                what: MachineStall::PROCESSOR.into(),
+                lasted: 1_500 * MS,
+            };
+            run.record(None, EventBody::Machine(stall));
+        }
+        run.record(Some("n1"), EventBody::Complete(acquire(), fail("held")));
+        run.take_turns(&[0], &DONE);
+        let (_, text) = run.finish(&mut |_, _, _, _| DONE);
+        assert_eq!(text.contains("gave up on"), !has_stalled, "{text}");
     }
 }
 

@@ -106,6 +106,7 @@ mod slow_systems;
 mod stores;
 mod suite;
 mod surroundings;
+mod suspension;
 mod switch;
 mod temporary_files;
 mod tidy;

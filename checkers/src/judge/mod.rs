@@ -4,6 +4,7 @@
 //! state ([`initial`]). Its anomalies are then derived again by independent code ([`confirmed`]),
 //! and annotated with the orders of calls that were ruled out ([`orders`]), with releases by
 //! former holders ([`late_release`]), and with writes that may have been repeated ([`repeated_write`]).
+//! An age that spans a suspension of the controller is undecided ([`suspended`]).
 
 mod confirm;
 mod cycle;
@@ -12,6 +13,7 @@ mod initial;
 mod late_release;
 mod orders;
 mod repeated_write;
+mod suspended;
 mod types;
 mod values;
 pub(crate) mod verify;
@@ -52,6 +54,7 @@ pub(crate) fn judge_with(
         Some(_) if initial::ignores_initial_state(checker) => initial::unsupported_verdict(checker),
         _ => check_and_verify(&with_initial(record)),
     };
+    let verdict = suspended::withdraw_suspended_ages(&record.history, verdict);
     let verdict = late_release::add_late_releases(&record.history, verdict);
     let verdict = orders::add_refuted_orders(&record.history, verdict);
     repeated_write::add_repeated_writes(&record.history, verdict)

@@ -7,6 +7,7 @@ use tribunal_results::report::text::{count, counted, visible};
 
 use super::output::FAINT;
 use crate::campaign::engine::{TrialEvent, TrialProgress};
+use crate::program::suspension::{ActiveClock, active_now};
 use crate::program::terminal;
 
 /// Without a terminal each update is a new line in the log, so the interval doubles within these
@@ -17,7 +18,7 @@ const JOBS_SHOWN_MAX: usize = 10;
 pub(super) struct TrialDisplay {
     is_quiet: bool,
     is_verbose: bool,
-    start: Instant,
+    start: ActiveClock,
     /// When the counts were last logged, from the start.
     logged_at: Duration,
     deadline: Option<Instant>,
@@ -34,7 +35,7 @@ impl TrialDisplay {
         Self {
             is_quiet,
             is_verbose,
-            start: Instant::now(),
+            start: ActiveClock::start(),
             logged_at: Duration::ZERO,
             deadline: None,
             phase: String::new(),
@@ -105,7 +106,7 @@ impl TrialDisplay {
         };
         let limit = self
             .deadline
-            .map(|it| it.saturating_duration_since(Instant::now()));
+            .map(|it| it.saturating_duration_since(active_now()));
         let bound = if limit.is_some() { "up to" } else { "about" };
         let left = match limit.or(progress.time_left).map(|time| time.as_secs()) {
             Some(0) if limit.is_some() => "; time is up, these are the last".to_owned(),
@@ -151,7 +152,7 @@ mod tests {
         );
 
         display.show(TrialEvent::Deadline(
-            Instant::now() + Duration::from_secs(600),
+            active_now() + Duration::from_secs(600),
         ));
         display.show(TrialEvent::Phase("shrinking".into()));
         display.show(TrialEvent::Running(vec![(

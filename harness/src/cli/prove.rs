@@ -143,7 +143,7 @@ fn run_trials(
     options: &ProveOptions,
     proof: &mut ProofReport,
 ) -> anyhow::Result<bool> {
-    let clock = crate::program::clock::RunClock::start();
+    let clock = crate::program::suspension::ActiveClock::start();
     let faint = output::FAINT;
     say!(
         "{faint}{:<WIDTH$} {:>9} {:>10} {:>8} {:>8} {:>7}  found as{faint:#}",

@@ -25,7 +25,8 @@ use crate::campaign::engine::{
 use crate::campaign::regression::{FailureStore, is_failure_file, read_source};
 use crate::campaign::replay::ReplayCase;
 use crate::campaign::shrink::format_rate;
-use crate::program::clock::{RunClock, nanos};
+use crate::program::clock::nanos;
+use crate::program::suspension::ActiveClock;
 use crate::program::temporary::{SHARED, TemporaryName, TemporaryPath};
 use crate::run::deterministic::{
     DeterministicReplay, HistoryComparison, InspectionSession, collect_shell_tools,
@@ -174,7 +175,7 @@ pub(super) fn run_replay(args: &ReplayArgs) -> CliResult {
     use ResultClass::{HarnessError, Inconclusive, Insufficient, Interrupted, Pass, Violation};
     args.format.begin();
     let (clock, mut result) = (
-        RunClock::start(),
+        ActiveClock::start(),
         ReplayJson {
             format: "tribunal-replay",
             version: 1,

@@ -1,30 +1,9 @@
-//! The one clock of a run. All recorded times are from this clock, so they can be compared.
+//! The clock of a run, and the pauses between polls.
 
 use std::time::Duration;
 
-use tokio::time::Instant;
 use tribunal_results::Nanos;
-
-/// A monotonic clock that counts nanoseconds since it was started. It follows tokio's clock, which tests can pause.
-#[derive(Clone, Copy, Debug)]
-pub struct RunClock(Instant);
-
-impl RunClock {
-    /// Starts a clock at 0.
-    pub fn start() -> Self {
-        Self(Instant::now())
-    }
-
-    /// Nanoseconds since the start.
-    pub fn now(&self) -> Nanos {
-        u64::try_from(self.0.elapsed().as_nanos()).unwrap_or(u64::MAX)
-    }
-
-    /// Converts a time on this clock to an `Instant`, for timers.
-    pub fn moment(&self, at: Nanos) -> std::time::Instant {
-        self.0.into_std() + Duration::from_nanos(at)
-    }
-}
+pub use tribunal_targets::target::clock::RunClock;
 
 /// The pause between polls is this many times as long as one poll takes, so that polling uses about
 /// 1 % of the time.

@@ -6,6 +6,7 @@
 //! | `escape` | keeps printed text from acting on a terminal or a CI runner |
 //! | `abort` | sets the exit code for when memory runs out |
 //! | [`clock`] | the one clock of a run |
+//! | `suspension` | the time without Ctrl-Z and sleep, for the limits of commands |
 //! | `cache` | the user's cache directory |
 //! | `name_service` | restricts a static binary to built-in name lookups |
 //! | `pages` | enables huge pages for the heap |
@@ -33,6 +34,7 @@ pub(crate) mod paths;
 pub(crate) mod scratch;
 pub(crate) mod seccomp;
 pub(crate) mod secrets;
+pub(crate) mod suspension;
 pub(crate) mod temporary;
 
 /// Creates a single-threaded runtime.

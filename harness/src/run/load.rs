@@ -65,7 +65,7 @@ pub(super) fn open_clients(
         }
     }
     let (encoding, locks) = (plan.register_encoding(), Arc::clone(&sections.clients));
-    let (exchanges, origin) = (run.exchanges.cloned(), system.recorder.clock().moment(0));
+    let (exchanges, clock) = (run.exchanges.cloned(), *system.recorder.clock());
     let open = move |node: usize, process: u64| {
         // The plan was checked: there is at least one node.
         let (node, address) = addresses[node % addresses.len()].clone();
@@ -81,7 +81,7 @@ pub(super) fn open_clients(
         )
         .with_encoding(encoding)
         .with_renewed_leases(renews_lease)
-        .with_exchange_log(exchanges.clone(), origin)
+        .with_exchange_log(exchanges.clone(), clock)
         .with_lock_clients(Arc::clone(&locks))
     };
     let workload = plan.parts.workload(&plan.workload.workload);

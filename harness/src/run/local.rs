@@ -69,7 +69,7 @@ impl LocalDeployment {
         let fabric = Arc::clone(&network.fabric);
         fabric.set_secret_mask(mask_secrets);
         if startup.logs_requests {
-            fabric.start_request_log(clock.moment(0));
+            fabric.start_request_log(clock);
         }
         target.attach(Arc::clone(&fabric) as _, seed::stream(plan.seed, "target"));
         self.assertions = plan

@@ -1,8 +1,9 @@
 //! Detects stalls of this machine, so that they are not blamed on the system under test.
 //!
-//! A late timer in the controller shows that the CPU was starved. A slow append to a file on the
-//! run's disk shows that the disk stalled. The kernel also counts how long nodes waited for a CPU
-//! ([`StarvationTracker`]). Stalls are recorded, and do not count towards time limits.
+//! A late timer in the controller shows that the CPU was starved, that the controller was stopped, or
+//! that the machine slept. A slow append to a file on the run's disk shows that the disk stalled. The
+//! kernel also counts how long nodes waited for a CPU ([`StarvationTracker`]).
+//! Stalls are recorded, and do not count towards time limits.
 
 use std::fs::File;
 use std::io::Write as _;

@@ -38,6 +38,7 @@ use super::switch_trigger::SwitchTrigger;
 use super::{baseline, requests};
 use crate::cluster::{ClusterError, pending_heals};
 use crate::judge::{Diagnosis, ExecutionOutcome, FrozenRun, LiveCheckProcess};
+use crate::program::clock::RunClock;
 use crate::program::secrets;
 use crate::record;
 use crate::suite::plan::Plan;
@@ -446,10 +447,10 @@ async fn drive_clients(
 ) -> Option<FrozenRun> {
     let mut halted =
         (fail_fast.as_ref()).map_or_else(|| stop.clone(), FailFastMonitor::halt_signal);
-    let planned_end = tokio::time::Instant::now() + plan.time.0;
+    let clock = RunClock::start();
     let overtime = || {
         let stopped = triggers.stopped_time();
-        let is_due = tokio::time::Instant::now() >= planned_end + stopped;
+        let is_due = Duration::from_nanos(clock.now()) >= plan.time.0 + stopped;
         let for_evidence = if is_due {
             progress
                 .evidence_overtime()
@@ -479,8 +480,8 @@ async fn continue_while(
     stop: &watch::Receiver<bool>,
 ) {
     const POLL_INTERVAL: Duration = Duration::from_millis(50);
-    let start = tokio::time::Instant::now();
-    let overtime = || (start.elapsed() + POLL_INTERVAL) * u32::from(is_waiting());
+    let clock = RunClock::start();
+    let overtime = || (Duration::from_nanos(clock.now()) + POLL_INTERVAL) * u32::from(is_waiting());
     clients
         .run_for_at_least(Duration::ZERO, overtime, generator, &mut stop.clone())
         .await;

@@ -12,6 +12,7 @@ use tribunal_results::NodeId;
 use tribunal_results::history::request::ObservedRequest;
 use tribunal_targets::Router;
 use tribunal_targets::node::service::network::layout::NodeLayout;
+use tribunal_targets::target::clock::RunClock;
 
 use super::isolation::PortOwner;
 use super::links::fate::CorruptionContext;
@@ -526,10 +527,10 @@ impl Fabric {
         self.requests.set_mask(mask);
     }
 
-    /// Starts to log requests, with their times since `origin`.
+    /// Starts to log requests, with their times on this clock.
     #[doc(hidden)]
-    pub fn start_request_log(&self, origin: std::time::Instant) {
-        self.requests.start_log(origin.into());
+    pub fn start_request_log(&self, clock: RunClock) {
+        self.requests.start_log(clock);
     }
 
     /// Takes the logged requests, and the number of older ones that were dropped.

@@ -1,4 +1,4 @@
-//! The periods in which the controller did not run, as after Ctrl-Z.
+//! The periods in which the controller did not run, as after Ctrl-Z or while the machine slept.
 //!
 //! The links and disks of the nodes stop with it, but their timers do not. So a correct node may give up, and
 //! what it does then is undecided. A wrong answer stays a violation.
@@ -48,9 +48,12 @@ impl Suspensions {
     /// Whether a call was pending during a suspension, or within `grace` after one.
     pub fn overlaps(&self, call: &Call, grace: Nanos) -> bool {
         let completed = call.completed.map_or(Nanos::MAX, |it| it.time);
-        self.periods
-            .iter()
-            .any(|(from, to)| *from <= completed && call.invoked.time <= to.saturating_add(grace))
+        self.intersects(call.invoked.time.saturating_sub(grace), completed)
+    }
+
+    /// Whether a part of a suspension lies between two times.
+    pub fn intersects(&self, start: Nanos, end: Nanos) -> bool {
+        (self.periods.iter()).any(|(from, to)| *from <= end && start <= *to)
     }
 
     /// The times at which an exit or a fatal message may be a reaction to a suspension.

@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
-use std::time::Instant;
 
 use serde::{Deserialize, Serialize};
 use tribunal_results::support::lock_mutex;
@@ -10,6 +9,7 @@ use tribunal_results::text::cut;
 use tribunal_results::{Nanos, Outcome};
 
 use super::client::Pending;
+use super::clock::RunClock;
 
 /// More than is ever shown, since secrets that the suite does not know are found by their context.
 const TEXT_BYTES_MAX: usize = 512;
@@ -69,18 +69,18 @@ impl Drop for PendingExchange<'_> {
     }
 }
 
-/// Awaits a call, and logs its exchange with the time since the given instant.
+/// Awaits a call, and logs its exchange with the time on the given clock.
 pub(super) async fn capture_exchange(
-    log: Option<&(Arc<ExchangeLog>, Instant)>,
+    log: Option<&(Arc<ExchangeLog>, RunClock)>,
     process: u64,
     call: Pending<'_, Outcome>,
 ) -> Outcome {
-    let Some((log, origin)) = log else {
+    let Some((log, clock)) = log else {
         return call.await;
     };
     let exchange = Arc::new(Mutex::new(Exchange {
         process,
-        time: tokio::time::Instant::from_std(*origin).elapsed().as_nanos() as Nanos,
+        time: clock.now(),
         ..Exchange::default()
     }));
     let _pending = PendingExchange(log, Arc::clone(&exchange));

@@ -7,6 +7,7 @@
 //! | `shape` | the groups and the client of a system, as types |
 //! | `membership` | how nodes join a described system |
 //! | `client` | the trait [`Client`]: one connection to one node |
+//! | `clock` | the one clock of a run |
 //! | `dependency` | servers that a user's application needs |
 //! | `exchanges` | the requests and responses of calls |
 //! | `session` | [`Session`]: a worker's connections, with timeouts |
@@ -27,6 +28,8 @@
 
 pub mod assertion_files;
 mod client;
+#[doc(hidden)]
+pub mod clock;
 mod configured;
 pub(crate) mod dependency;
 #[doc(hidden)]

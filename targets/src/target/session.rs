@@ -1,7 +1,7 @@
 //! A worker's session with its node, which spans a sequence of connections.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::Value as Json;
 use tokio::time::{sleep, timeout};
@@ -10,6 +10,7 @@ use tribunal_results::history::usage::{ABANDONED, CallUsage};
 use tribunal_results::operation::watch::WatchOperation;
 use tribunal_results::{Answer, Operation, OperationKind, Outcome, Reason};
 
+use super::clock::RunClock;
 use super::exchanges::{ExchangeLog, capture_exchange};
 use super::kept_clients::{ClientGroup, NumberedClient};
 use super::limits::limit_depth;
@@ -35,7 +36,7 @@ pub struct Session {
     encoding: RegisterEncoding,
     locks: Arc<LockClients>,
     renewal: RenewalLease,
-    exchanges: Option<(Arc<ExchangeLog>, Instant)>,
+    exchanges: Option<(Arc<ExchangeLog>, RunClock)>,
 }
 
 impl Session {
@@ -89,11 +90,11 @@ impl Session {
         self
     }
 
-    /// Keeps requests and responses in a log, with their times since `origin`.
+    /// Keeps requests and responses in a log, with their times on this clock.
     #[doc(hidden)]
     #[must_use]
-    pub fn with_exchange_log(mut self, log: Option<Arc<ExchangeLog>>, origin: Instant) -> Self {
-        self.exchanges = log.map(|log| (log, origin));
+    pub fn with_exchange_log(mut self, log: Option<Arc<ExchangeLog>>, clock: RunClock) -> Self {
+        self.exchanges = log.map(|log| (log, clock));
         self
     }
 

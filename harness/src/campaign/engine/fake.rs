@@ -1,6 +1,6 @@
 //! An executor for tests, whose trials only take virtual time.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::pin::Pin;
 use std::time::Duration;
 
@@ -33,6 +33,7 @@ pub(crate) struct FakeExecutor<F> {
     /// Maps the number of a trial and its request to its duration in seconds and its result.
     script: F,
     pub(crate) requests: RefCell<Vec<TrialRequest>>,
+    pub(crate) suspended: Cell<Duration>,
     pub(crate) stop: (watch::Sender<bool>, watch::Receiver<bool>),
 }
 
@@ -42,6 +43,7 @@ impl<F: Fn(usize, &TrialRequest) -> (u64, RunOutput)> FakeExecutor<F> {
         Self {
             script,
             requests,
+            suspended: Cell::default(),
             stop,
         }
     }
@@ -59,6 +61,10 @@ impl<F: Fn(usize, &TrialRequest) -> (u64, RunOutput)> FakeExecutor<F> {
 }
 
 impl<F: Fn(usize, &TrialRequest) -> (u64, RunOutput)> TrialExecutor for FakeExecutor<F> {
+    fn time_suspended(&self) -> Duration {
+        self.suspended.get()
+    }
+
     fn execute(
         &self,
         request: TrialRequest,

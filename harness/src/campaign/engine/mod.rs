@@ -1,6 +1,9 @@
 //! The one loop that runs trials. A [`TrialPolicy`] says which trials to run and when to stop. The
 //! [`TrialEngine`] owns the jobs, the time limit and Ctrl-C, and emits [`TrialEvent`]s.
 //!
+//! The time limit leaves out the time in which the command was suspended. A trial that was suspended has
+//! lost a part of its load and its faults, so it is repeated unless it has found an anomaly.
+//!
 //! `harness/src/cli/progress.rs` shows the events. Tests of policies use a fake executor in virtual
 //! time.
 //!
@@ -8,10 +11,12 @@
 //! |---|---|
 //! | `trial` | what is run and with which seed; how it ended, and how that counts |
 //! | `process` | runs each trial in its own process |
+//! | `job_control` | stops and continues those processes with this one |
 //! | `jobs`, `machine` | how many trials run at once; what the machine has left for them |
 
 #[cfg(test)]
 pub(super) mod fake;
+mod job_control;
 mod jobs;
 mod machine;
 mod process;
@@ -20,11 +25,10 @@ mod tests;
 mod trial;
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::task::{AbortHandle, JoinError, JoinSet};
+use tokio::task::{AbortHandle, Id, JoinError, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior};
 use tribunal_results::ResultClass;
 
@@ -35,11 +39,13 @@ pub(crate) use self::trial::{
     class_of, round_seed, trial_seed,
 };
 use super::known::tickets_alone;
-use crate::program::temporary::TemporaryPath;
+use crate::program::suspension::{ActiveClock, active_now};
 use crate::suite::known::KnownIssue;
 
 /// How often progress is reported, and the number of jobs adapted.
 const TICK: Duration = Duration::from_millis(1500);
+/// A machine that stalls all the time must not keep a trial from ending.
+const REPETITIONS_MAX: u32 = 5;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Flow {
@@ -107,7 +113,7 @@ pub(crate) enum TrialEvent {
     Phase(String),
     /// What has been achieved so far.
     Achieved(String),
-    /// No trial of the whole command starts after this.
+    /// No trial of the whole command starts after this time of [`active_now`].
     Deadline(Instant),
     /// The age of each running trial, and what it tries.
     Running(Vec<(Duration, String)>),
@@ -125,7 +131,7 @@ pub(crate) struct TrialEngine<'a> {
     pub(crate) jobs: Jobs,
     /// Turns true when the user interrupts the command.
     pub(crate) stop: &'a watch::Receiver<bool>,
-    /// No trial starts after it.
+    /// No trial starts after this time of [`active_now`].
     pub(crate) deadline: Option<Instant>,
     /// They are marked in the verdicts of trials.
     pub(crate) known: &'a [KnownIssue],
@@ -134,12 +140,47 @@ pub(crate) struct TrialEngine<'a> {
 
 struct RunningTrial<T> {
     tag: T,
-    start: Instant,
+    request: TrialRequest,
+    start: ActiveClock,
+    /// The executor's total of suspended time at the start.
+    suspended_before: Duration,
+    /// How often it was repeated because of a suspension.
+    repetitions: u32,
     stop: watch::Sender<bool>,
     /// Present if nothing of the trial is kept, so that it need not end in an orderly way.
     kill: Option<AbortHandle>,
-    warning_file: Option<Arc<TemporaryPath>>,
     has_warned: bool,
+}
+
+/// The trials that run, by the ids of their tasks.
+struct RunningTrials<T> {
+    tasks: JoinSet<Execution>,
+    trials: HashMap<Id, RunningTrial<T>>,
+}
+
+impl<T> RunningTrials<T> {
+    fn start(
+        &mut self,
+        executor: &dyn TrialExecutor,
+        tag: T,
+        request: TrialRequest,
+        repetitions: u32,
+    ) {
+        let (stop, stopped) = watch::channel(false);
+        let task = self.tasks.spawn(executor.execute(request.clone(), stopped));
+        let id = task.id();
+        let trial = RunningTrial {
+            tag,
+            start: ActiveClock::start(),
+            suspended_before: executor.time_suspended(),
+            repetitions,
+            stop,
+            kill: request.is_disposable.then_some(task),
+            request,
+            has_warned: false,
+        };
+        self.trials.insert(id, trial);
+    }
 }
 
 impl<T> RunningTrial<T> {
@@ -152,7 +193,7 @@ impl<T> RunningTrial<T> {
 impl TrialEngine<'_> {
     /// The engine with a time limit that starts now. An earlier limit still holds.
     pub(crate) fn within(self, limit: Duration) -> Self {
-        let deadline = Instant::now().checked_add(limit.min(self.time_left()));
+        let deadline = active_now().checked_add(limit.min(self.time_left()));
         Self { deadline, ..self }
     }
 
@@ -161,7 +202,7 @@ impl TrialEngine<'_> {
     }
 
     pub(crate) fn time_left(&self) -> Duration {
-        let until = |deadline: Instant| deadline.saturating_duration_since(Instant::now());
+        let until = |deadline: Instant| deadline.saturating_duration_since(active_now());
         self.deadline.map_or(Duration::MAX, until)
     }
 
@@ -194,7 +235,10 @@ impl TrialEngine<'_> {
 
     /// Returns when no trial runs, and none will start.
     pub(crate) async fn run<P: TrialPolicy>(&self, policy: &mut P) {
-        let (mut tasks, mut running) = (JoinSet::new(), HashMap::<_, RunningTrial<_>>::new());
+        let mut running = RunningTrials {
+            tasks: JoinSet::new(),
+            trials: HashMap::new(),
+        };
         let (mut flow, mut jobs, mut stop) = (Flow::Continue, self.jobs, self.stop.clone());
         let (mut progress, mut busy_time) = (TrialProgress::default(), Duration::ZERO);
         let mut ticks = tokio::time::interval(TICK);
@@ -206,47 +250,37 @@ impl TrialEngine<'_> {
                 (_, true) => flow.max(P::AT_TIME_LIMIT).max(Flow::Drain),
                 _ => flow,
             };
-            let unwanted = running.values();
+            let unwanted = running.trials.values();
             let unwanted = unwanted.filter(|it| flow == Flow::Cancel || !policy.is_wanted(&it.tag));
             unwanted.for_each(RunningTrial::cancel);
             while flow == Flow::Continue
-                && running.len() < jobs.count()
+                && running.trials.len() < jobs.count()
                 && let Some((tag, request)) = policy.next_trial(time_left)
             {
-                let ((stop, stopped), is_disposable) =
-                    (watch::channel(false), request.is_disposable);
-                let warning_file = request.warning_file.clone();
-                let task = tasks.spawn(self.executor.execute(request, stopped));
-                let (id, start, kill) = (task.id(), Instant::now(), is_disposable.then_some(task));
-                running.insert(
-                    id,
-                    RunningTrial {
-                        tag,
-                        start,
-                        stop,
-                        kill,
-                        warning_file,
-                        has_warned: false,
-                    },
-                );
+                running.start(self.executor, tag, request, 0);
             }
             tokio::select! {
                 biased;
-                joined = tasks.join_next_with_id() => {
+                joined = running.tasks.join_next_with_id() => {
                     let Some(joined) = joined else { break };
                     let id = joined.as_ref().map_or_else(JoinError::id, |(id, _)| *id);
-                    if let Some(trial) = running.remove(&id) {
-                        busy_time += trial.start.elapsed();
-                        let execution = joined.map(|(_, execution)| execution);
-                        flow = flow.max(self.finish(policy, (trial, execution), &mut progress));
+                    let Some(trial) = running.trials.remove(&id) else { continue };
+                    let execution = joined.map(|(_, execution)| execution);
+                    if let Ok((result, _)) = &execution && self.must_repeat(&trial, result) {
+                        result.iter().for_each(RunOutput::remove);
+                        self.report_step("repeating a run that was suspended");
+                        running.start(self.executor, trial.tag, trial.request, trial.repetitions + 1);
+                        continue;
                     }
+                    busy_time += trial.start.elapsed();
+                    flow = flow.max(self.finish(policy, (trial, execution), &mut progress));
                 }
                 Ok(_) = stop.wait_for(|is_set| *is_set), if !is_stopped => {}
                 () = tokio::time::sleep(time_left), if !time_left.is_zero() => {}
                 _ = ticks.tick() => {
-                    jobs.adapt(running.len());
-                    self.report_running(&*policy, running.values_mut());
-                    (progress.running, progress.expected) = (running.len() as u64, policy.expected_trials());
+                    jobs.adapt(running.trials.len());
+                    self.report_running(&*policy, running.trials.values_mut());
+                    (progress.running, progress.expected) = (running.trials.len() as u64, policy.expected_trials());
                     progress.time_left = self.estimate_time_left(progress, busy_time);
                     (self.on_event)(TrialEvent::Progress(progress));
                 }
@@ -255,13 +289,21 @@ impl TrialEngine<'_> {
         (self.on_event)(TrialEvent::Idle);
     }
 
+    fn must_repeat<T>(&self, trial: &RunningTrial<T>, result: &TrialResult) -> bool {
+        let has_anomaly = |run: &RunOutput| run.verdict.anomalies().next().is_some();
+        self.executor.time_suspended() > trial.suspended_before
+            && !result.iter().any(has_anomaly)
+            && !*trial.stop.borrow()
+            && trial.repetitions < REPETITIONS_MAX
+    }
+
     fn report_running<'t, P: TrialPolicy<Tag: 't>>(
         &self,
         policy: &P,
         trials: impl Iterator<Item = &'t mut RunningTrial<P::Tag>>,
     ) {
         let described = trials.filter_map(|trial| {
-            let text = (trial.warning_file.as_deref())
+            let text = (trial.request.warning_file.as_deref())
                 .and_then(|file| std::fs::read_to_string(&**file).ok());
             let warning = text.filter(|it| !it.is_empty());
             if let Some(warning) = warning.as_ref().filter(|_| !trial.has_warned) {

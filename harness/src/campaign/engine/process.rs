@@ -5,6 +5,7 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::process::Stdio;
+use std::time::Duration;
 
 use anyhow::Context as _;
 use nix::sys::signal::{Signal, kill};
@@ -12,11 +13,13 @@ use nix::unistd::Pid;
 use tokio::process::Command;
 use tokio::sync::watch;
 
+use super::job_control::{JobControl, TrialGroup};
 use super::trial::{Execution, NOT_BEGUN, TrialExecutor, TrialRequest, TrialResult};
 use crate::cluster::CleanupGuard;
 use crate::cluster::guard::LEFT_BEHIND;
 use crate::program::child::die_with_parent;
 use crate::program::secrets;
+use crate::program::suspension::{Heartbeat, time_suspended};
 use crate::program::temporary::{TemporaryName, TemporaryPath};
 use crate::suite::{self, plan::Plan};
 
@@ -26,6 +29,8 @@ pub(crate) struct ProcessExecutor {
     /// Holds temporary suites and runs.
     scratch: TemporaryPath,
     guard: CleanupGuard,
+    _job_control: JobControl,
+    _heartbeat: Heartbeat,
 }
 
 impl ProcessExecutor {
@@ -38,6 +43,8 @@ impl ProcessExecutor {
             out,
             scratch,
             guard,
+            _job_control: JobControl::install().context("cannot listen for Ctrl-Z")?,
+            _heartbeat: Heartbeat::start().context("cannot start a thread")?,
         })
     }
 
@@ -68,6 +75,10 @@ impl ProcessExecutor {
 }
 
 impl TrialExecutor for ProcessExecutor {
+    fn time_suspended(&self) -> Duration {
+        time_suspended()
+    }
+
     fn execute(
         &self,
         request: TrialRequest,
@@ -114,6 +125,7 @@ async fn run_tribunal(
     let child = command.spawn();
     let child = child.map_err(|e| format!("cannot start the run: {e}"))?;
     let pid = child.id();
+    let _group = pid.and_then(TrialGroup::register);
     let output = child.wait_with_output();
     tokio::pin!(output);
     let output = tokio::select! {

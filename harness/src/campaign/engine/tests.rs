@@ -43,6 +43,39 @@ async fn the_policy_the_time_limit_and_the_user_each_end_the_trials() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_suspended_trial_is_repeated_unless_it_has_found_an_anomaly() {
+    use ResultClass::{HarnessError, Inconclusive, Pass, Violation};
+    for (first, is_always_suspended, started, expected) in [
+        (Violation, false, 1, Violation),
+        (Pass, false, 2, Pass),
+        (Inconclusive, false, 2, Pass),
+        (HarnessError, false, 2, Pass),
+        (Pass, true, 1 + REPETITIONS_MAX as usize, Pass),
+    ] {
+        let script = |number, _: &_| (10, trial_with(if number == 0 { first } else { Pass }));
+        let executor = FakeExecutor::new(script);
+        // The engine reports its progress while each trial runs.
+        let suspend = |_| {
+            if is_always_suspended || executor.requests.borrow().len() == 1 {
+                (executor.suspended).update(|total| total + Duration::from_secs(1));
+            }
+        };
+        let engine = TrialEngine {
+            on_event: &suspend,
+            ..executor.engine(1)
+        };
+        let mut recorded = Vec::new();
+        let record = |result| {
+            recorded.push(class_of(&result));
+            Flow::Continue
+        };
+        engine.run_each(requests(1), record).await;
+        assert_eq!(recorded, [expected]);
+        assert_eq!(executor.requests.borrow().len(), started, "{first:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn long_trials_report_progress() {
     let executor = FakeExecutor::new(|_, _| (10, trial_with(ResultClass::Violation)));
     let events = RefCell::new(Vec::new());

@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::Deserialize;
 use tokio::sync::watch;
@@ -124,6 +125,9 @@ pub(crate) type TrialResult = Result<RunOutput, String>;
 pub(crate) type Execution = (TrialResult, Option<TemporaryPath>);
 
 pub(crate) trait TrialExecutor {
+    /// A total that grows whenever the trials are suspended, as by Ctrl-Z.
+    fn time_suspended(&self) -> Duration;
+
     /// The trial ends early when `stop` turns true, and is killed when the future is dropped.
     fn execute(
         &self,

@@ -9,7 +9,7 @@ use super::{SearchOptions, SearchTrial, write_suite};
 use crate::campaign::engine::{Flow, TrialEngine, TrialRequest};
 use crate::judge::Diagnosis;
 use crate::judge::plan_gaps::UNPROXIED_PORT;
-use crate::program::clock::RunClock;
+use crate::program::suspension::ActiveClock;
 use crate::record;
 use crate::run::profile_file;
 use crate::suite::plan::Plan;
@@ -25,7 +25,7 @@ impl SearchOptions {
         &mut self,
         engine: TrialEngine<'_>,
     ) -> anyhow::Result<Vec<SearchTrial>> {
-        let (clock, mut failures) = (RunClock::start(), Vec::new());
+        let (clock, mut failures) = (ActiveClock::start(), Vec::new());
         let mut index = 0;
         while index < self.plans.len() {
             let measured = match self.plans[index].baseline_plan(&self.origins[index]) {

@@ -35,7 +35,7 @@ use super::engine::{
     Flow, RunOutput, TrialOutcome, TrialPolicy, TrialRequest, TrialResult, write_plan,
 };
 use crate::campaign::scenario::Scenario;
-use crate::program::clock::RunClock;
+use crate::program::suspension::ActiveClock;
 use crate::program::temporary::{PRIVATE, TemporaryName, TemporaryPath};
 use crate::record::logs::UsualPatterns;
 use crate::suite::plan::Plan;
@@ -144,7 +144,7 @@ struct TrialResponse {
 }
 
 struct SearchState<'a> {
-    clock: RunClock,
+    clock: ActiveClock,
     tally: SearchTally,
     options: &'a SearchOptions,
     started: usize,
@@ -304,7 +304,7 @@ impl<'a> SearchState<'a> {
             options,
             started: 0,
             turn: 0,
-            clock: RunClock::start(),
+            clock: ActiveClock::start(),
             tally: SearchTally::default(),
             coverage: BehaviourCoverage::default(),
             usual_patterns: vec![UsualPatterns::default(); options.plans.len()],

@@ -25,8 +25,8 @@ use crate::campaign::replay::ReplayCase;
 use crate::campaign::scenario::Scenario;
 use crate::campaign::shard::ShardManifest;
 use crate::campaign::shrink::{self, ShrinkOptions, ShrinkOutcome};
-use crate::program::clock::RunClock;
 use crate::program::paths::write_atomically;
+use crate::program::suspension::ActiveClock;
 use crate::run::directory::link_latest;
 
 pub(crate) enum SearchEvent<'a> {
@@ -66,7 +66,7 @@ pub(crate) struct SearchSession<'a> {
     provisional: BTreeSet<PathBuf>,
     /// The runs that passed, but are kept to show a gap.
     examples: Vec<RunOutput>,
-    clock: RunClock,
+    clock: ActiveClock,
     on_event: &'a dyn Fn(SearchEvent<'_>),
 }
 
@@ -99,7 +99,7 @@ impl<'a> SearchSession<'a> {
             reports: [own, out.join(format!("search-{name}"))],
             provisional: BTreeSet::new(),
             examples: Vec::new(),
-            clock: RunClock::start(),
+            clock: ActiveClock::start(),
             on_event,
         })
     }
@@ -119,7 +119,7 @@ impl<'a> SearchSession<'a> {
         engine: TrialEngine<'_>,
     ) -> anyhow::Result<()> {
         let mut options = stated.clone();
-        self.clock = RunClock::start();
+        self.clock = ActiveClock::start();
         self.summary.seed = Some(options.seed);
         engine.report_phase("measuring the system without faults");
         engine.within(options.lasts).report_deadline();
@@ -137,7 +137,7 @@ impl<'a> SearchSession<'a> {
                 options.drop_plan(&trial.name);
             }
         }
-        let (mut tally, clock) = (SearchTally::default(), RunClock::start());
+        let (mut tally, clock) = (SearchTally::default(), ActiveClock::start());
         loop {
             let mut search = SearchState::new(&options, corpus.as_deref_mut());
             (search.coverage, search.clock) = (std::mem::take(&mut self.coverage), clock);

@@ -30,7 +30,7 @@ use self::reduce::Ddmin;
 use super::engine::{Jobs, TrialEngine};
 use super::replay::ReplayCase;
 use super::scenario::Scenario;
-use crate::program::clock::RunClock;
+use crate::program::suspension::ActiveClock;
 use crate::suite;
 use crate::suite::plan::{CLIENT_USES, Plan};
 use crate::suite::setting::SettingSource;
@@ -135,7 +135,7 @@ pub(crate) async fn shrink(
         options,
         file,
         engine,
-        clock: RunClock::start(),
+        clock: ActiveClock::start(),
         trials: 0,
         min_share,
         confirmations,
@@ -174,7 +174,7 @@ struct ShrinkState<'a> {
     options: ShrinkOptions,
     file: PathBuf,
     engine: TrialEngine<'a>,
-    clock: RunClock,
+    clock: ActiveClock,
     trials: u64,
     /// The fraction of trials in which a candidate plan must reproduce the anomaly. It is never
     /// higher than the fraction measured for the recorded faults.

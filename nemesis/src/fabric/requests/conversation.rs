@@ -11,9 +11,9 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use tokio::sync::oneshot;
-use tokio::time::Instant;
 use tribunal_results::NodeId;
 use tribunal_results::history::request::{ObservedRequest, RequestKind};
+use tribunal_targets::target::clock::RunClock;
 use tribunal_targets::target::network::CLIENTS;
 
 use super::held::{HeldMessage, RequestIdentity};
@@ -66,8 +66,8 @@ impl RequestObserver {
         self.mask.get_or_init(|| mask);
     }
 
-    pub(crate) fn start_log(&self, origin: Instant) {
-        self.log.get_or_init(|| Arc::new(RequestLog::new(origin)));
+    pub(crate) fn start_log(&self, clock: RunClock) {
+        self.log.get_or_init(|| Arc::new(RequestLog::new(clock)));
     }
 
     pub(crate) fn take_log(&self) -> (Vec<ObservedRequest>, u64) {
@@ -403,7 +403,7 @@ mod tests {
 
     fn logged_conversation() -> Conversation {
         let (observer, from) = (Arc::<RequestObserver>::default(), Some("a".into()));
-        observer.start_log(Instant::now());
+        observer.start_log(RunClock::start());
         Conversation::new(
             &observer,
             Site {

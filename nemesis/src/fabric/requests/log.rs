@@ -3,9 +3,9 @@
 use std::collections::VecDeque;
 use std::sync::Mutex;
 
-use tokio::time::Instant;
 use tribunal_results::Nanos;
 use tribunal_results::history::request::ObservedRequest;
+use tribunal_targets::target::clock::RunClock;
 
 use crate::lock_mutex;
 
@@ -14,7 +14,7 @@ const REQUESTS_MAX: usize = 200_000;
 
 #[derive(Debug)]
 pub(super) struct RequestLog {
-    origin: Instant,
+    clock: RunClock,
     entries: Mutex<LogEntries>,
 }
 
@@ -25,13 +25,13 @@ struct LogEntries {
 }
 
 impl RequestLog {
-    pub(super) fn new(origin: Instant) -> Self {
+    pub(super) fn new(clock: RunClock) -> Self {
         let entries = Mutex::default();
-        Self { origin, entries }
+        Self { clock, entries }
     }
 
     pub(super) fn now(&self) -> Nanos {
-        self.origin.elapsed().as_nanos() as Nanos
+        self.clock.now()
     }
 
     /// Appends a request, and returns its number.

@@ -22,11 +22,11 @@ impl Locks {
                 format_seconds(time)
             )
         } else {
-            let lock = self.all.iter().max_by_key(|it| it.free.longest_wait)?;
+            let lock = (self.all.iter()).max_by_key(|lock| lock.free.find_longest_wait(stalls))?;
             format!(
                 "a client gave up on {} after waiting for {} in which no client held it",
                 lock.name(),
-                format_seconds(lock.free.longest_wait?)
+                format_seconds(lock.free.find_longest_wait(stalls)?)
             )
         };
         Some(Gap::new(GapKind::Hazard, text).with_subject("sleeping waiter"))

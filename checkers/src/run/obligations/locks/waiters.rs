@@ -43,8 +43,8 @@ pub(super) struct FreeTimes {
     last_denied: Nanos,
     /// Whether the last request had to start its kept client.
     is_starting_client: bool,
-    /// The longest time for which another request waited, and failed, although the lock was free.
-    pub(super) longest_wait: Option<Nanos>,
+    /// The spans in which other requests waited for long, and failed, although the lock was free.
+    failed_waits: Vec<(Nanos, Nanos)>,
 }
 
 impl FreeTimes {
@@ -83,10 +83,9 @@ impl FreeTimes {
             return self.end(call.invoked);
         }
         self.last_denied = self.last_denied.max(call.invoked);
-        let wait = self.find_free_time(call).map(|(from, to)| to - from);
+        let wait = self.find_free_time(call);
         if call.usage.wait_ms == 0 && !self.is_starting_client {
-            self.longest_wait =
-                (self.longest_wait).max(wait.filter(|it| *it >= REPORTED_OUTAGE_MIN));
+            (self.failed_waits).extend(wait.filter(|(from, to)| to - from >= REPORTED_OUTAGE_MIN));
         }
     }
 
@@ -145,6 +144,11 @@ impl FreeTimes {
         self.waiters
             .values()
             .any(|it| *it < self.released_at && it + REPORTED_OUTAGE_MIN / 2 <= now)
+    }
+
+    pub(super) fn find_longest_wait(&self, stalls: &Stalls) -> Option<Nanos> {
+        let times = (self.failed_waits.iter()).map(|span| stalls.running_time(*span));
+        times.max().filter(|time| *time >= REPORTED_OUTAGE_MIN)
     }
 
     pub(super) fn find_longest_sleep(&self, stalls: &Stalls) -> Option<Nanos> {
