@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use crate::common::{Run, assert_output, exit, text_of, tribunal};
-use serde_json::Value as Json;
+use crate::common::{Run, assert_output, exit, processes_of, text_of, tribunal, wait_until};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use serde_json::{Value as Json, json};
 use tribunal_results::history::journal;
 use tribunal_results::{FaultPhase, RunVerdict, Validity};
 
@@ -223,6 +225,114 @@ runs:
     ];
     // The trial must end before the fault, but needs some operations to pass.
     exit(3, &parts).check(run.folder(), ["200ms", "700ms", "1500ms"], replay_for);
+}
+
+/// Records a run that ends during a removal which has caused an anomaly: by `signal`, or else at that anomaly.
+/// Later removals end.
+fn record_unfinished_removal(run: &Run, signal: Option<Signal>) -> String {
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/slow_removal.py");
+    let command = |action, node| {
+        json!([
+            "python3",
+            script,
+            action,
+            "{{data_dir}}",
+            node,
+            "{{node.addr}}"
+        ])
+    };
+    let options = json!({
+        "env": { "FLAGS": run.folder() },
+        "command": command("serve", "{{node.id}}"),
+        "status": command("status", "{{node.id}}"),
+        "members": {
+            "add": command("add", "{{member.id}}"),
+            "remove": command("remove", "{{member.id}}"),
+            "join": command("serve", "{{node.id}}"),
+        },
+        "client": { "http": { "operations": {
+            "read": { "method": "GET", "path": "/{{key}}", "value": "" },
+            "write": { "method": "PUT", "path": "/{{key}}", "body": "{{value}}" },
+        } } },
+    });
+    let plan = json!({
+        "target": { "type": "command", "options": options }, "workload": "register", "fabric": "proxy",
+        "nodes": 3, "clients": 4, "rate": 60, "time": "60s", "recovery": "60s",
+        "nemesis": { "faults": [{ "type": "remove-node", "nodes": ["n3"] }], "quiet": "1s" },
+    });
+    let suite = run.write_suite(&json!({ "suite": "removal", "runs": [plan] }).to_string());
+    for flag in ["bug", "stuck"] {
+        std::fs::write(run.folder().join(flag), "").unwrap();
+    }
+    let out = run.out();
+    let mut arguments = vec!["run", &suite, "--out", &out];
+    arguments.extend(signal.is_none().then_some("--fail-fast"));
+    let mut controller = run.start(&arguments);
+    if let Some(signal) = signal {
+        wait_until("the anomaly is recorded", || {
+            let history = || std::fs::read_to_string(run.only_run("removal").join("history.jsonl"));
+            run.recorded("removal") > 0 && history().is_ok_and(|text| text.contains(":-7"))
+        });
+        kill(Pid::from_raw(controller.id() as i32), signal).unwrap();
+    }
+    let (code, dir) = (controller.wait().unwrap().code(), run.only_run("removal"));
+    wait_until("no process is left", || processes_of(run).is_empty());
+    if signal == Some(Signal::SIGKILL) {
+        assert_output(&tribunal(&["check", dir.to_str().unwrap()]), 1, &[]);
+    } else {
+        assert_eq!(code, Some(1), "{signal:?}");
+    }
+    std::fs::remove_file(run.folder().join("stuck")).unwrap();
+    let plan = std::fs::read_to_string(dir.join("plan.yaml")).unwrap();
+    let shorter = plan
+        .replace("time: 1m", "time: 5s")
+        .replace("time: 60s", "time: 5s");
+    assert_ne!(plan, shorter);
+    std::fs::write(dir.join("plan.yaml"), shorter).unwrap();
+    dir.display().to_string()
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_change_of_members_is_replayed_however_the_run_has_ended_during_it() {
+    for signal in [None, Some(Signal::SIGINT), Some(Signal::SIGKILL)] {
+        let run = Run::new();
+        let dir = record_unfinished_removal(&run, signal);
+        let replay = || tribunal(&["replay", &dir, "--times", "1"]);
+        assert_output(
+            &replay(),
+            1,
+            &["with the 1 recorded faults", "in 1 of 1 trials"],
+        );
+        std::fs::remove_file(run.folder().join("bug")).unwrap();
+        assert_output(&replay(), 0, &[]);
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_begun_change_of_an_earlier_release_can_fail_a_replay_but_not_pass_it() {
+    let run = Run::new();
+    let dir = record_unfinished_removal(&run, None);
+    let file = Path::new(&dir).join("history.jsonl");
+    let text = std::fs::read_to_string(&file).unwrap();
+    let without_injection = |line: &str| match line.split_once(r#","injection":"#) {
+        Some((start, _)) => format!("{start}}}}}\n"),
+        None => format!("{line}\n"),
+    };
+    std::fs::write(
+        &file,
+        text.lines().map(without_injection).collect::<String>(),
+    )
+    .unwrap();
+    let replay = || tribunal(&["replay", &dir, "--times", "1"]);
+    assert_output(&replay(), 1, &["in 1 of 1 trials"]);
+    std::fs::remove_file(run.folder().join("bug")).unwrap();
+    assert_output(
+        &replay(),
+        3,
+        &["passed, but the run ended during `remove n3`"],
+    );
 }
 
 #[test]

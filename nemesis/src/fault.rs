@@ -9,6 +9,7 @@ use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
+use tokio::sync::watch;
 use tribunal_results::NodeId;
 use tribunal_results::history::fault::{ABANDONED, INCOMPLETE};
 use tribunal_results::options::{OptionError, OptionsSchema, decode};
@@ -94,7 +95,8 @@ pub struct Injection {
 
 impl Injection {
     /// Whether this strikes the first start of a node, which comes before the schedule.
-    pub(crate) fn is_at_first_start(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_at_first_start(&self) -> bool {
         self.detail.get("first_start_points").is_some()
     }
 
@@ -349,8 +351,26 @@ pub trait AimedFault: Send + Sync {
 /// An aimed fault that has reached its point. If this is dropped, the system continues unharmed.
 #[doc(hidden)]
 pub struct Strike {
-    /// The injection, with its point.
-    pub(crate) injection: Injection,
-    /// Injects the fault. Returns the injection with all that it did, and the outcome.
-    pub(crate) action: Pending<'static, (Injection, InjectionOutcome)>,
+    /// The injection, with its point and with all that the action has chosen so far.
+    pub(crate) injection: watch::Receiver<Injection>,
+    /// Injects the fault.
+    pub(crate) action: Pending<'static, InjectionOutcome>,
+}
+
+impl Strike {
+    /// The run may end at any of the action's waits. So the action adds each further choice to the
+    /// injection as soon as it has made it.
+    pub(crate) fn new<F>(
+        injection: Injection,
+        action: impl FnOnce(watch::Sender<Injection>) -> F,
+    ) -> Self
+    where
+        F: Future<Output = InjectionOutcome> + Send + 'static,
+    {
+        let (progress, injection) = watch::channel(injection);
+        Self {
+            injection,
+            action: Box::pin(action(progress)),
+        }
+    }
 }

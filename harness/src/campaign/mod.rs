@@ -7,6 +7,7 @@
 //! | [`prove`] | runs every planted bug with several seeds |
 //! | `scenario` | the load, options and faults by which a run differs from its suite |
 //! | [`search`] | varies faults until a run fails |
+//! | `executed` | the faults that a run has begun, as a schedule; which of them a trial has repeated |
 //! | [`replay`], [`shrink`] | repeats a recorded run; reduces a failing one |
 //! | `symptom`, `stored_symptom`, `problem` | tell failures apart; group those of a search |
 //! | `regression`, `fix_verdict` | saves a failure, and decides whether it is fixed |
@@ -24,6 +25,7 @@ pub(crate) mod artifacts;
 pub mod baseline;
 pub mod corpus;
 pub(crate) mod engine;
+mod executed;
 pub(crate) mod fix_verdict;
 pub(crate) mod futures;
 pub mod known;

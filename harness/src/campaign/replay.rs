@@ -1,30 +1,23 @@
 //! Replays a recorded run with the same faults, and counts how often it fails in the same way.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use serde_json::Value as Json;
-use tribunal_nemesis::Injection;
-use tribunal_nemesis::schedule::{NemesisPlan, ScheduleStep, StepAction, StepStart};
-use tribunal_results::options::HumanDuration;
+use tribunal_nemesis::schedule::{NemesisPlan, ScheduleStep, StepStart};
 use tribunal_results::run::{RunDir, RunInfo};
 use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::verdict::gap_tally::GapTally;
-use tribunal_results::{Anomaly, FaultPhase, History, Nanos, RunVerdict};
+use tribunal_results::{Anomaly, History, Nanos, RunVerdict};
 
 use super::engine::{
     Flow, TrialEngine, TrialOutcome, TrialRequest, TrialResult, TrialTally, trial_seed,
 };
+use super::executed::{ExecutedSchedule, list_reactions};
 use super::symptom::Symptom;
-use crate::program::clock::nanos;
 use crate::record;
 use crate::suite::{self, plan::Plan};
-
-/// A fault that was still active when the recorded history ended lasts this much longer in the
-/// replay.
-const UNHEALED_EXTRA_HOLD: Duration = Duration::from_millis(500);
 
 /// The workload of a replay lasts at least this long after the start of its last fault.
 const LAST_FAULT_MARGIN: Duration = Duration::from_millis(10);
@@ -85,8 +78,7 @@ pub struct ReplayCase {
     pub plan: Plan,
     pub info: RunInfo,
     pub sought: SoughtAnomalies,
-    /// The injected faults, as steps that repeat them.
-    pub executed: Vec<ScheduleStep>,
+    pub(crate) executed: ExecutedSchedule,
     pub(crate) verdict: RunVerdict,
     /// When the nemesis started.
     pub(super) load_start: Nanos,
@@ -104,7 +96,7 @@ impl ReplayCase {
         Ok(Self {
             reaction: reactions.iter().map(|it| it.1).sum::<Duration>()
                 / reactions.len().max(1) as u32,
-            executed: executed_steps(&journal.history, &plan.nemesis, load_start),
+            executed: ExecutedSchedule::read(&journal.history, &plan.nemesis, load_start),
             sought: SoughtAnomalies::of(&plan, &verdict),
             dir,
             plan,
@@ -128,6 +120,21 @@ impl ReplayCase {
 
     pub(crate) fn first_anomaly(&self) -> Option<&Anomaly> {
         self.sought.find(&self.verdict)
+    }
+
+    /// Whether all calls of the anomaly are known to have ended within this many events of the history.
+    pub(crate) fn has_anomaly_within(&self, events: u64) -> bool {
+        let (Some(anomaly), Ok(journal)) =
+            (self.first_anomaly(), record::history(&self.dir.history()))
+        else {
+            return false;
+        };
+        let has_ended = |invocation: &u64| {
+            let call = journal.history.call_at(*invocation);
+            call.and_then(|call| call.completed)
+                .is_some_and(|end| end.index < events)
+        };
+        !anomaly.calls.is_empty() && anomaly.calls.iter().all(has_ended)
     }
 
     /// When the anomaly ended, measured from the start of the nemesis. A line of a log has no time.
@@ -164,17 +171,19 @@ impl ReplayCase {
         // A trial seeks only anomalies.
         plan.gates.clear();
         plan.nemesis = NemesisPlan {
-            schedule: self.executed.clone(),
+            schedule: self.executed.steps.clone(),
             ..NemesisPlan::default()
         };
-        if self.executed.iter().any(|step| step.has_events()) {
+        if self.executed.steps.iter().any(|step| step.has_events()) {
             // Such a step has no recorded time, which would keep it within the budget.
             plan.nemesis.budget = self.plan.nemesis.budget;
         }
         let has_stops = (self.plan.nemesis.schedule.iter()).any(ScheduleStep::stops_schedule);
-        if has_stops || plan.nemesis.can_fall_behind() {
+        // Random faults go on while a run waits for evidence, and failed work is retried after its time.
+        let has_late_faults = !self.plan.nemesis.faults.is_empty() || plan.has_operator_work();
+        if has_stops || has_late_faults || plan.nemesis.can_fall_behind() {
             // The recorded run may itself have lasted longer than its time.
-            for step in &self.executed {
+            for step in &self.executed.steps {
                 if let StepStart::At(at) = step.start {
                     let hold = step.hold.0 * u32::from(step.has_until());
                     plan.time.0 = plan.time.0.max(at.0 + hold + LAST_FAULT_MARGIN);
@@ -211,7 +220,11 @@ impl ReplayCase {
                 Err(reason) => totals.gaps.add_missing_verdict(reason, false),
             }
             let passed = result.iter().find(|_| outcome == TrialOutcome::Nothing);
-            let doubt = passed.and_then(|run| self.describe_missed_faults(&run.directory));
+            let doubt = passed.and_then(|run| {
+                record::history(&RunDir::at(&run.directory).history())
+                    .and_then(|journal| self.describe_missed_faults(&journal.history))
+                    .unwrap_or_else(|error| Some(format!("its faults are unknown: {error:#}")))
+            });
             totals.incomplete += u64::from(doubt.is_some());
             on_trial(totals.tally.total(), (&outcome, &result), doubt);
             match until_fail && totals.tally.found > 0 {
@@ -223,28 +236,23 @@ impl ReplayCase {
         totals
     }
 
-    fn describe_missed_faults(&self, trial: &Path) -> Option<String> {
-        let (journal, total) = (
-            record::history(&RunDir::at(trial).history()),
-            self.executed.len(),
-        );
-        let count = |history: &History| {
-            let mut missed = count_missed_steps(&self.executed, history);
-            if self.executed.iter().any(ScheduleStep::has_until) {
-                let recorded = record::history(&self.dir.history())?.history;
-                let wanted = list_reactions(&self.plan.nemesis.schedule, &recorded).len();
-                missed = missed
-                    .max(wanted.saturating_sub(list_reactions(&self.executed, history).len()));
-            }
-            Ok(missed)
-        };
-        match journal.and_then(|it| count(&it.history)) {
-            Ok(0) => None,
-            Ok(missed) => Some(format!(
-                "{missed} of the {total} faults could not be repeated in full"
-            )),
-            Err(e) => Some(format!("its faults are unknown: {e:#}")),
+    /// Says why a trial with this history, which has passed, says little.
+    fn describe_missed_faults(&self, trial: &History) -> anyhow::Result<Option<String>> {
+        if let Some(fault) = self.executed.find_partly_recorded() {
+            return Ok(Some(format!(
+                "the run ended during `{fault}`, and its record lacks some of that fault's choices"
+            )));
         }
+        let steps = &self.executed.steps;
+        let mut missed = self.executed.count_missed_in(trial);
+        if steps.iter().any(ScheduleStep::has_until) {
+            let recorded = record::history(&self.dir.history())?.history;
+            let wanted = list_reactions(&self.plan.nemesis.schedule, &recorded).len();
+            missed = missed.max(wanted.saturating_sub(list_reactions(steps, trial).len()));
+        }
+        let total = steps.len();
+        Ok((missed > 0)
+            .then(|| format!("{missed} of the {total} faults could not be repeated in full")))
     }
 }
 
@@ -266,55 +274,12 @@ impl ReplayTotals {
         }
         if incomplete > 0 {
             let text = format!("{incomplete} of the trials passed without repeating every fault");
-            let remedy = "lower --jobs; if the system has changed, replay the failure that `shrink` has saved";
+            let remedy = "lower --jobs; if the system has changed or the record is incomplete, replay the failure that `shrink` has saved";
             let gap = Gap::new(GapKind::UnusedFault, text).with_remedy(remedy);
             gaps.push(gap.required_if(incomplete == self.tally.passed));
         }
         gaps
     }
-}
-
-/// Counts the steps that a history does not repeat in full.
-pub(super) fn count_missed_steps(steps: &[ScheduleStep], history: &History) -> usize {
-    count_missing(steps, &executed_steps(history, &NemesisPlan::default(), 0))
-}
-
-/// For each step whose `until` has occurred, its fault and the time until then. A step during which the
-/// run was frozen counts, with no time.
-pub(super) fn list_reactions(steps: &[ScheduleStep], history: &History) -> Vec<(String, Duration)> {
-    let spans = history.fault_spans().into_iter();
-    let complete = spans.filter(|it| it.skipped.is_none() && it.shortfall().is_none());
-    Vec::from_iter(complete.filter_map(|span| {
-        let step = steps.get(span.id as usize).filter(|it| it.has_until())?;
-        let length = Duration::from_nanos(span.to.unwrap_or(span.from).saturating_sub(span.from));
-        Some((span.fault, length.saturating_sub(step.hold.0)))
-    }))
-}
-
-fn count_missing(recorded: &[ScheduleStep], repeated: &[ScheduleStep]) -> usize {
-    fn fault_and_points(step: &ScheduleStep) -> (&str, Option<(&Json, &Json)>) {
-        let StepAction::Given { injection } = &step.act else {
-            return (step.act.fault(), None);
-        };
-        let detail = &injection.detail;
-        (
-            &injection.fault,
-            detail
-                .get("points")
-                .or(detail.get("point"))
-                .map(|it| (it, &detail["retries"])),
-        )
-    }
-    let mut missing: Vec<_> = recorded.iter().map(fault_and_points).collect();
-    for fault in repeated.iter().map(fault_and_points) {
-        if let Some(index) = missing
-            .iter()
-            .position(|it| *it == fault || *it == (fault.0, None))
-        {
-            missing.swap_remove(index);
-        }
-    }
-    missing.len()
 }
 
 /// Returns when the nemesis started: with the first operation after the workload's preparation.
@@ -325,161 +290,5 @@ fn workload_start(history: &History, info: &RunInfo) -> Nanos {
     first.unwrap_or(0).saturating_add(preparation)
 }
 
-#[derive(Default)]
-struct RecordedFault {
-    inject: Option<Nanos>,
-    injected: Option<(Nanos, Injection)>,
-    heal: Option<Nanos>,
-}
-
-/// Converts the injected faults to schedule steps. Triggered steps keep their triggers. Times are
-/// relative to `load_start`, since startup takes longer in some runs.
-fn executed_steps(history: &History, plan: &NemesisPlan, load_start: Nanos) -> Vec<ScheduleStep> {
-    let mut faults: BTreeMap<u64, RecordedFault> = BTreeMap::new();
-    for (time, event) in history.fault_events() {
-        let fault = faults.entry(event.id).or_default();
-        match event.phase {
-            FaultPhase::Inject => fault.inject = Some(time),
-            FaultPhase::Injected if event.skipped.is_none() => {
-                let injection = serde_json::from_value(event.injection.clone());
-                fault.injected = injection.ok().map(|i| (time, without_pids(i)));
-            }
-            FaultPhase::Heal => fault.heal = Some(time),
-            FaultPhase::Injected | FaultPhase::Healed => {}
-        }
-    }
-    let end = history.end().map_or(0, |end| end.time) + UNHEALED_EXTRA_HOLD.as_nanos() as Nanos;
-    let has_stops = plan.schedule.iter().any(ScheduleStep::stops_schedule);
-    // The clock of the replay is paused during the waits for reactions.
-    let mut waited = 0;
-    let step = |(id, fault): (u64, RecordedFault)| {
-        // Skipped faults have no injection, and yield no step.
-        let (injected, injection) = fault.injected?;
-        let at = fault.inject?.saturating_sub(load_start + waited);
-        let hold = fault.heal.unwrap_or(end).saturating_sub(injected);
-        let planned = usize::try_from(id)
-            .ok()
-            .and_then(|id| plan.schedule.get(id));
-        // Its events and their node may differ in a replay, and the fault must follow them.
-        if let Some(step) = planned.filter(|step| step.has_events()) {
-            let mut step = step.clone();
-            // It has waited for the random faults before it, which are steps now.
-            if step.stops_schedule()
-                && !plan.faults.is_empty()
-                && matches!(step.start, StepStart::At(_))
-            {
-                step.start = StepStart::At(truncate_to_micros(at));
-                waited += hold.saturating_sub(nanos(step.hold.0));
-            }
-            return Some(step);
-        }
-        let start = match planned.map(|step| &step.start) {
-            Some(StepStart::When(trigger)) => StepStart::When(trigger.clone()),
-            // Its recorded time includes the waits of other steps.
-            Some(start) if has_stops && plan.faults.is_empty() => start.clone(),
-            _ => StepStart::At(truncate_to_micros(at)),
-        };
-        Some(ScheduleStep {
-            start,
-            hold: truncate_to_micros(hold.max(1000)),
-            act: StepAction::Given { injection },
-        })
-    };
-    let mut steps: Vec<(u64, RecordedFault)> = faults.into_iter().collect();
-    steps.sort_by_key(|(_, fault)| fault.inject);
-    steps.into_iter().filter_map(step).collect()
-}
-
-/// Clears the process ids, which are set anew when the fault is injected again.
-fn without_pids(mut injection: Injection) -> Injection {
-    if let Some(Json::Object(pids)) = injection.detail.get_mut("pids") {
-        pids.values_mut().for_each(|pid| *pid = Json::Null);
-    }
-    injection
-}
-
-/// Rounds a time down to microseconds, the resolution of plans.
-fn truncate_to_micros(nanos: Nanos) -> HumanDuration {
-    HumanDuration(Duration::from_micros(nanos / 1000))
-}
-
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use serde_json::json;
-    use tribunal_results::history::journal;
-
-    const HISTORY: &str = r#"{"format":"tribunal-history","version":1,"nodes":["n1","n2"]}
-{"index":0,"time":100000000,"process":0,"node":"n1","type":"invoke","f":"read","key":1}
-{"index":1,"time":600000000,"process":"nemesis","type":"invoke","f":"kill","value":{"id":1,"phase":"inject"}}
-{"index":2,"time":610000000,"process":"nemesis","type":"info","f":"kill","value":{"id":1,"phase":"injected","injection":{"fault":"kill","nodes":["n1"],"links":[],"what":"kill n1","detail":{"pids":{"n1":7}}}}}
-{"index":3,"time":700000000,"process":"nemesis","type":"invoke","f":"delay","value":{"id":0,"phase":"inject"}}
-{"index":4,"time":700000000,"process":"nemesis","type":"info","f":"delay","value":{"id":0,"phase":"injected","skipped":"no node"}}
-{"index":5,"time":910000000,"process":"nemesis","type":"invoke","f":"kill","value":{"id":1,"phase":"heal"}}
-{"index":6,"time":950000000,"process":"nemesis","type":"invoke","f":"pause","value":{"id":2,"phase":"inject"}}
-{"index":7,"time":960000000,"process":"nemesis","type":"info","f":"pause","value":{"id":2,"phase":"injected","injection":{"fault":"pause","nodes":["n2"],"links":[],"what":"pause n2","detail":{}}}}
-{"index":8,"time":1160000000,"process":0,"node":"n1","type":"info","f":"read","key":1}
-"#;
-
-    fn history() -> History {
-        journal::read(HISTORY.as_bytes()).unwrap().history
-    }
-
-    #[test]
-    fn executed_steps_are_relative_to_the_first_operation_and_omit_skipped_faults() {
-        let start = workload_start(&history(), &RunInfo::default());
-        let steps = json!(executed_steps(&history(), &NemesisPlan::default(), start));
-        assert_eq!(steps.as_array().unwrap().len(), 2, "{steps}");
-        assert_eq!(
-            (&steps[0]["at"], &steps[0]["hold"]),
-            (&json!("500ms"), &json!("300ms"))
-        );
-        assert_eq!(steps[0]["injection"]["what"], "kill n1");
-        // In force until the end, and a little longer.
-        assert_eq!(
-            (&steps[1]["at"], &steps[1]["hold"]),
-            (&json!("850ms"), &json!("700ms"))
-        );
-    }
-
-    #[test]
-    fn the_preparation_is_not_part_of_the_schedule() {
-        let info = RunInfo {
-            phases: vec![("connect".into(), 7.0), ("preparation".into(), 250.5)],
-            ..RunInfo::default()
-        };
-        assert_eq!(workload_start(&history(), &info), 350_500_000);
-    }
-
-    #[test]
-    fn a_fault_is_missing_unless_all_its_points_were_struck() {
-        let crashes = |sequences: &[&[&str]]| -> Vec<ScheduleStep> {
-            let step = |points| {
-                let injection =
-                    json!({"fault": "crash-point", "nodes": [], "detail": {"points": points}});
-                serde_json::from_value(json!({"at": "1s", "injection": injection})).unwrap()
-            };
-            sequences.iter().map(step).collect()
-        };
-        let recorded = crashes(&[&["a"], &["a"], &["a", "b"]]);
-        assert_eq!(count_missing(&recorded, &recorded), 0);
-        assert_eq!(
-            count_missing(&recorded, &crashes(&[&["a"], &["a"], &["a"]])),
-            1
-        );
-        assert_eq!(count_missing(&recorded, &crashes(&[&["a"]])), 2);
-    }
-
-    #[test]
-    fn triggered_steps_keep_their_trigger() {
-        let delay = json!({"at": "1s", "hold": "1s", "type": "delay"});
-        let kill = json!({"when": {"ok": "read", "count": 9}, "hold": "1s", "type": "kill"});
-        let plan = NemesisPlan {
-            schedule: serde_json::from_value(json!([delay, kill])).unwrap(),
-            ..NemesisPlan::default()
-        };
-        let steps = json!(executed_steps(&history(), &plan, 0));
-        assert_eq!(steps[0]["when"], json!({"ok": "read", "count": 9}));
-        assert_eq!(steps[0]["injection"]["nodes"], json!(["n1"]));
-    }
-}
+mod tests;

@@ -291,7 +291,7 @@ fn print_replay_header(case: &ReplayCase) {
         info.plan,
         info.seed,
         info.target,
-        case.executed.len(),
+        case.executed.steps.len(),
         case.sought,
     );
 }
@@ -371,11 +371,15 @@ fn replay_exactly(case: &ReplayCase, out: &Path) -> CliResult {
     }
     let other_emulator = result.context("nothing was replayed")??;
     match compare_histories(&case.dir.history(), &again.history())? {
-        HistoryComparison::Identical(events) => report_identical(case, events),
+        HistoryComparison::Identical(events) => {
+            say!("identical: {}", counted(events, "event"));
+            Ok(report_repeated_anomaly(case, None))
+        }
         HistoryComparison::Parted { event, .. } if was_interrupted(&case.info) => {
-            let events = counted(event.saturating_sub(1), "event");
+            let identical = event.saturating_sub(1);
+            let events = counted(identical, "event");
             say!("identical up to where the run was interrupted: {events}");
-            Ok(exit::PASS)
+            Ok(report_repeated_anomaly(case, Some(identical)))
         }
         HistoryComparison::Parted { event, lines } => {
             // Keep the directory, so that both records can be compared.
@@ -397,18 +401,26 @@ fn replay_exactly(case: &ReplayCase, out: &Path) -> CliResult {
     }
 }
 
-fn report_identical(case: &ReplayCase, events: u64) -> CliResult {
-    say!("identical: {}", counted(events, "event"));
+/// Returns the exit code of an exact replay. `identical` is the number of events that it has repeated,
+/// unless that is all.
+fn report_repeated_anomaly(case: &ReplayCase, identical: Option<u64>) -> u8 {
     let Some(anomaly) = case.first_anomaly() else {
-        return Ok(exit::PASS);
+        return exit::PASS;
     };
+    if identical.is_some_and(|count| !case.has_anomaly_within(count)) {
+        say!(
+            "these events do not show the run's {}; try `--times 10`",
+            anomaly.name
+        );
+        return exit::INSUFFICIENT;
+    }
     let at = instant(anomaly.span.1);
     say!("{} occurred again at {at}", anomaly.name);
     say!(
         "to inspect the nodes at that instant: tribunal replay {} --until contradiction",
         tribunal_results::run::quoted(&case.dir.path().display().to_string())
     );
-    Ok(exit::VIOLATION)
+    exit::VIOLATION
 }
 
 #[derive(Clone, Copy, Debug)]

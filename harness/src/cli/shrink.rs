@@ -201,7 +201,7 @@ pub(super) fn print_outcome(case: &ReplayCase, shrunk: &ShrinkOutcome) {
     };
     say!(
         "shrunk from {} to {} after {} in {}",
-        counted(case.executed.len() as u64, "fault"),
+        counted(case.executed.steps.len() as u64, "fault"),
         shrunk.plan.nemesis.schedule.len(),
         counted(shrunk.trials, "trial"),
         minutes(shrunk.took)

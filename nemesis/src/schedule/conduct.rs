@@ -23,7 +23,7 @@ use self::steps::{RunningStep, StepProgress};
 use super::NemesisPlan;
 use super::admission::{AdmissionOutcome, FaultAdmission, FaultClaim, RecoveringNodes};
 use super::draw::{FaultMix, FaultTurn};
-use super::events::{event_after_inject, event_before_inject};
+use super::events::{UnfinishedStrike, event_after_inject, event_before_inject};
 use super::observed::TrafficObserver;
 use super::reach::find_effective_stream;
 use super::time_limits::{
@@ -450,12 +450,10 @@ impl NemesisRunner {
     ) -> Option<Result<Strike, String>> {
         let (Ok(injection), Some(aimed)) = (&resolved, fault.as_aimed()) else {
             let context = self.context.clone();
-            return Some(resolved.map(|injection| Strike {
-                injection: injection.clone(),
-                action: Box::pin(async move {
-                    let outcome = fault.inject(&injection, &context).await;
-                    (injection, outcome)
-                }),
+            return Some(resolved.map(|injection| {
+                Strike::new(injection.clone(), |_| async move {
+                    fault.inject(&injection, &context).await
+                })
             }));
         };
         tokio::select! {
@@ -466,7 +464,8 @@ impl NemesisRunner {
         }
     }
 
-    /// Reports that a fault begins, and injects it.
+    /// Reports that a fault begins, and injects it. The report has all that a replay needs, since the run
+    /// may end before any further event.
     async fn inject(
         &self,
         fault: &dyn Fault,
@@ -477,8 +476,9 @@ impl NemesisRunner {
         pending.iter().for_each(PendingStrike::begin_strike);
         self.context.end_warm_up();
         self.context.end_stale_excuses();
-        let injection = strike.as_ref().ok().map(|strike| &strike.injection);
-        let mut event = event_before_inject(fault, id, injection);
+        let injection = (strike.as_ref().ok()).map(|strike| strike.injection.borrow().clone());
+        let mut event = event_before_inject(fault, id, injection.as_ref());
+        event.injection = json!(injection);
         if let Some(members) = self.context.current_members() {
             event.proof = json!(KnownMembers { members });
         }
@@ -493,7 +493,9 @@ impl NemesisRunner {
         if is_tracked {
             timeline.begin_injection(id);
         }
+        let unfinished = UnfinishedStrike::new(fault, id, &strike, &self.report);
         let (injection, outcome) = inject_with_timeout(fault, strike, &self.context).await;
+        unfinished.dismiss();
         timeline.end_injection(id);
         (Some(injection), outcome)
     }

@@ -1,9 +1,10 @@
 //! Builds the events that report the injection of a fault.
 
 use serde_json::{Value as Json, json};
+use tokio::sync::{mpsc, watch};
 use tribunal_results::{FaultEvent, FaultPhase};
 
-use crate::fault::{Fault, Injection, InjectionOutcome};
+use crate::fault::{Fault, Injection, InjectionOutcome, Strike};
 
 pub(super) fn event_before_inject(
     fault: &dyn Fault,
@@ -37,4 +38,48 @@ pub(super) fn event_after_inject(
         InjectionOutcome::Skipped(reason) => event.skipped = Some(reason),
     }
     event
+}
+
+/// Reports what an aimed fault has done so far, if `--fail-fast` aborts the nemesis during its strike.
+/// Such a fault is active from its first point on, and makes further choices meanwhile.
+pub(super) struct UnfinishedStrike<'a> {
+    fault: &'a dyn Fault,
+    id: u64,
+    /// `None` if there is nothing to report.
+    injection: Option<watch::Receiver<Injection>>,
+    report: &'a mpsc::Sender<FaultEvent>,
+}
+
+impl<'a> UnfinishedStrike<'a> {
+    pub(super) fn new(
+        fault: &'a dyn Fault,
+        id: u64,
+        strike: &Strike,
+        report: &'a mpsc::Sender<FaultEvent>,
+    ) -> Self {
+        Self {
+            fault,
+            id,
+            injection: fault.as_aimed().map(|_| strike.injection.clone()),
+            report,
+        }
+    }
+
+    /// The strike has ended, and its outcome is reported instead.
+    pub(super) fn dismiss(mut self) {
+        self.injection = None;
+    }
+}
+
+impl Drop for UnfinishedStrike<'_> {
+    fn drop(&mut self) {
+        let Some(injection) = &self.injection else {
+            return;
+        };
+        let injection = injection.borrow();
+        let event = event_before_inject(self.fault, self.id, Some(&injection));
+        let outcome = InjectionOutcome::Installed(Json::Null);
+        let event = event_after_inject(&event, Some(&injection), outcome);
+        let _record_may_have_ended = self.report.try_send(event);
+    }
 }

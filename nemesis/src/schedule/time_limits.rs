@@ -48,9 +48,10 @@ pub(super) async fn choose_with_timeout(
 /// stopped a node is recorded as abandoned instead.
 pub(super) async fn inject_with_timeout(
     fault: &dyn Fault,
-    Strike { injection, action }: Strike,
+    strike: Strike,
     context: &FaultContext,
 ) -> (Injection, InjectionOutcome) {
+    let injection = strike.injection.borrow().clone();
     let processes = &context.processes;
     let victims = fault.disables(&injection, context).into_iter();
     let pids = Vec::from_iter(victims.map(|node| (processes.pid(&node), node)));
@@ -63,13 +64,15 @@ pub(super) async fn inject_with_timeout(
     let _closing = (fault.profile().scope == crate::profile::FaultScope::External
         && fault.requires() != Some(crate::fault::Requirement::Locks))
     .then(tribunal_targets::custom::http::InjectedClose::begin);
-    match run_with_fault_timeout("injecting the fault", context, limits, action).await {
-        Ok((injection, InjectionOutcome::Skipped(reason))) if pids.iter().any(was_stopped) => {
-            (injection, InjectionOutcome::abandoned(&reason))
+    let action = run_with_fault_timeout("injecting the fault", context, limits, strike.action);
+    let outcome = match action.await {
+        Ok(InjectionOutcome::Skipped(reason)) if pids.iter().any(was_stopped) => {
+            InjectionOutcome::abandoned(&reason)
         }
-        Ok(result) => result,
-        Err(reason) => (injection, InjectionOutcome::abandoned(&reason)),
-    }
+        Ok(outcome) => outcome,
+        Err(reason) => InjectionOutcome::abandoned(&reason),
+    };
+    (strike.injection.borrow().clone(), outcome)
 }
 
 /// Heals the fault; if that fails, heals everything with [`heal_all`].

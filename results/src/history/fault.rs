@@ -65,7 +65,8 @@ pub struct FaultEvent {
     /// the phase [`FaultPhase::Healed`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bit: Option<bool>,
-    /// The choices that the nemesis made when it injected the fault. `tribunal replay` repeats them.
+    /// The choices that the nemesis has made for the fault, up to this event. `tribunal replay` repeats
+    /// them. Set only in the phases [`FaultPhase::Inject`] and [`FaultPhase::Injected`].
     #[serde(default, skip_serializing_if = "Json::is_null")]
     pub injection: Json,
 }

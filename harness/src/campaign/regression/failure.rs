@@ -45,7 +45,7 @@ pub(crate) struct Measurement {
     pub(super) operations: u64,
     /// The faults that took effect in each trial that failed.
     pub(super) faults: BTreeSet<String>,
-    /// The most steps of the schedule that a trial which failed could not repeat.
+    /// The most steps of the schedule that a trial which failed could not repeat in full.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) missed_steps: Option<std::num::NonZeroUsize>,
     /// The fewest steps whose `until` has occurred in a trial that failed.

@@ -14,7 +14,7 @@ use super::promise::{list_exercised, list_required_assertions};
 use crate::campaign::engine::{
     Flow, RunOutput, TrialEngine, TrialOutcome, TrialRequest, TrialResult, TrialTally,
 };
-use crate::campaign::replay::{count_missed_steps, list_reactions};
+use crate::campaign::executed::{Repetition, list_reactions, list_repetitions};
 use crate::record;
 use crate::suite::plan::Plan;
 
@@ -152,7 +152,8 @@ impl MeasuredScenario {
             .iter()
             .filter(|(_, of)| self.operations.contains(*of));
         measured.involved = Some(involved.map(|(name, _)| name.clone()).collect());
-        let missed = NonZeroUsize::new(count_missed_steps(&self.plan.nemesis.schedule, history));
-        measured.missed_steps = measured.missed_steps.max(missed);
+        let mut missed = list_repetitions(&self.plan.nemesis.schedule, history);
+        missed.retain(|repetition| *repetition != Repetition::Full);
+        measured.missed_steps = measured.missed_steps.max(NonZeroUsize::new(missed.len()));
     }
 }

@@ -33,7 +33,8 @@ pub(super) fn list_recorded(case: &ReplayCase) -> Vec<Plan> {
         plan
     };
     let mut injected = case.again();
-    injected.nemesis.schedule = steps_in_roles(case).unwrap_or_else(|_| case.executed.clone());
+    injected.nemesis.schedule =
+        steps_in_roles(case).unwrap_or_else(|_| case.executed.steps.clone());
     match [cut(injected), cut(case.plan.clone())] {
         [injected, _] if injected.nemesis.schedule.is_empty() => vec![injected],
         // A planned schedule follows the roles of nodes, which differ from trial to trial.

@@ -56,7 +56,7 @@ async fn save(per_second: f64, limit: u64, seed: u64) -> (SavedFailure, u64, Pla
         plan: plan.clone(),
         info: run.run,
         sought: Default::default(),
-        executed: Vec::new(),
+        executed: Default::default(),
         verdict: run.verdict,
         load_start: 0,
     };

@@ -14,7 +14,7 @@ use std::time::Duration;
 use tribunal_nemesis::schedule::{ScheduleStep, StepStart};
 use tribunal_results::report::text::counted;
 use tribunal_results::run::RunDir;
-use tribunal_results::{FaultPhase, History, ResultClass, RunVerdict};
+use tribunal_results::{History, ResultClass, RunVerdict};
 
 use super::achievements::{Achievement, Achievements};
 use super::conditions::{FaultGap, list_fault_gaps};
@@ -24,8 +24,8 @@ use super::promise::describe_unchecked;
 use crate::campaign::engine::{
     Flow, Jobs, RunOutput, TrialEngine, TrialPolicy, TrialRequest, TrialResult,
 };
+use crate::campaign::executed::{Repetition, list_reactions, list_repetitions};
 use crate::campaign::fix_verdict::{FixStatus, FixVerdict, TrialTotals};
-use crate::campaign::replay::{count_missed_steps, list_reactions};
 use crate::campaign::symptom::Symptom;
 use crate::record;
 use crate::suite::plan::Plan;
@@ -198,22 +198,30 @@ impl TrialPolicy for Verification<'_> {
 
 /// An awaited event does not occur every time, even with the bug. So a trial may miss some repetitions of
 /// a step that awaits one. A trial with the bug may have missed many only because the bug ended it.
+/// Likewise, a step may fail or be abandoned only if that has also happened with the bug.
 fn has_missed_steps(measured: &Measurement, steps: &[ScheduleStep], history: &History) -> bool {
     let awaiting = steps.iter().filter(|it| it.has_await()).count();
     let tolerated = measured.missed_steps.map_or(0, usize::from);
-    // The id of a scheduled fault is the index of its step.
-    let events = history.fault_events().map(|(_, event)| event);
-    let injected = events.filter(|it| it.phase == FaultPhase::Injected && it.skipped.is_none());
-    let done: BTreeSet<usize> = injected.map(|event| event.id as usize).collect();
-    let is_covered = |(index, step): (usize, &ScheduleStep)| {
-        let mut others = done.iter().filter_map(|other| steps.get(*other));
-        done.contains(&index) || (step.has_await() && others.any(|other| other.act == step.act))
-    };
+    let repetitions = list_repetitions(steps, history);
+    let (mut begun, mut missed, mut short_count) = (Vec::new(), Vec::new(), 0);
+    for (step, repetition) in steps.iter().zip(repetitions) {
+        match repetition {
+            Repetition::Full => begun.push(step),
+            Repetition::Short(_) => {
+                begun.push(step);
+                short_count += 1;
+            }
+            Repetition::Missed => missed.push(step),
+        }
+    }
+    let is_covered =
+        |step: &&ScheduleStep| step.has_await() && begun.iter().any(|other| other.act == step.act);
     let waiting = steps.iter().filter(|it| it.has_until()).count();
     let reactions = measured.reactions.map_or(0, usize::from).min(waiting);
-    count_missed_steps(steps, history) > tolerated.min(awaiting / 2)
+    missed.len() + short_count > tolerated
+        || missed.len() > awaiting / 2
+        || !missed.iter().all(is_covered)
         || list_reactions(steps, history).len() < reactions
-        || (awaiting > 0 && !steps.iter().enumerate().all(is_covered))
 }
 
 impl Verification<'_> {
@@ -473,6 +481,21 @@ mod tests {
 {"index":0,"time":1,"process":"nemesis","type":"invoke","f":"kill","value":{"id":0,"phase":"inject"}}
 {"index":1,"time":2,"process":"nemesis","type":"info","f":"kill","value":{"id":0,"phase":"injected","injection":{"fault":"kill","nodes":["n1"],"links":[],"what":"kill n1","detail":{}}}}
 "#;
+
+    #[test]
+    fn a_step_may_be_abandoned_only_if_that_has_happened_with_the_bug() {
+        let abandoned = r#""phase":"injected","proof":{"abandoned":true,"incomplete":"it hung"}"#;
+        let text = ONE_KILL.replace(r#""phase":"injected""#, abandoned);
+        let history = journal::read(text.as_bytes()).unwrap().history;
+        let steps = [serde_json::from_value(json!({ "at": "1s", "type": "kill" })).unwrap()];
+        for (missed_with_bug, expected) in [(0, true), (1, false)] {
+            let measured = Measurement {
+                missed_steps: std::num::NonZeroUsize::new(missed_with_bug),
+                ..Measurement::default()
+            };
+            assert_eq!(has_missed_steps(&measured, &steps, &history), expected);
+        }
+    }
 
     #[test]
     fn a_trial_may_miss_only_steps_that_await_events_and_at_most_half_of_them() {

@@ -423,7 +423,7 @@ impl<'a> SearchSession<'a> {
         problem.client_uses = shrunk.list_needed_uses();
         if shrunk.rate.hits > 0 {
             let steps = &shrunk.plan.nemesis.schedule;
-            problem.is_shrunk = steps.len() < case.executed.len().max(2);
+            problem.is_shrunk = steps.len() < case.executed.steps.len().max(2);
             // The steps of a run that was not reduced include those without effect.
             if problem.is_shrunk {
                 problem.triggers = Trigger::of_steps(steps);

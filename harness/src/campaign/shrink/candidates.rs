@@ -20,7 +20,7 @@ const ROTATED_MAX: usize = 4;
 /// Schedules from which delta debugging is faster than from the recorded one, the smallest first.
 pub(super) fn shorter_schedules(case: &ReplayCase) -> Vec<Candidate> {
     let (base, found_at) = (case.again(), case.found_at().unwrap_or(Duration::MAX));
-    if case.executed.is_empty() {
+    if case.executed.steps.is_empty() {
         return Vec::new();
     }
     let mut candidates = vec![Candidate::new(
@@ -28,7 +28,7 @@ pub(super) fn shorter_schedules(case: &ReplayCase) -> Vec<Candidate> {
         with_compact_steps(&base, &[]),
     )];
     let nodes: Vec<NodeId> = node_names(&base).into_iter().map(NodeId::from).collect();
-    let suspects = reduce::suspect_steps(&case.executed, found_at);
+    let suspects = reduce::suspect_steps(&case.executed.steps, found_at);
     // Roles may differ in a trial, so a suspect fault visits every node.
     for (longer, step) in [1, 2].into_iter().flat_map(|factor| {
         suspects
@@ -40,15 +40,15 @@ pub(super) fn shorter_schedules(case: &ReplayCase) -> Vec<Candidate> {
         step.hold = HumanDuration(step.hold.0 * longer);
         let turns = reduce::rotate_over_nodes(&step, &nodes, GAP).unwrap_or_default();
         let end: Duration = turns.iter().map(|turn| turn.hold.0 + GAP).sum();
-        if (2..case.executed.len()).contains(&turns.len()) && end < base.time.0 {
+        if (2..case.executed.steps.len()).contains(&turns.len()) && end < base.time.0 {
             let (name, ms) = (step.act.fault(), step.hold.0.as_millis());
             let label = format!("only {name}, for {ms} ms each, on each node in turn");
             candidates.push(Candidate::new(label, with_compact_steps(&base, &turns)));
         }
     }
     // Faults that began after the anomaly cannot have caused it.
-    let early = reduce::steps_before(&case.executed, found_at);
-    if (1..case.executed.len()).contains(&early.len()) {
+    let early = reduce::steps_before(&case.executed.steps, found_at);
+    if (1..case.executed.steps.len()).contains(&early.len()) {
         let label = format!("only the {} faults before the anomaly", early.len());
         candidates.push(Candidate::new(label, with_compact_steps(&base, &early)));
     }
@@ -56,7 +56,7 @@ pub(super) fn shorter_schedules(case: &ReplayCase) -> Vec<Candidate> {
         let label = format!("at most {} ms between faults", gap.as_millis());
         candidates.push(Candidate::new(
             label,
-            reduce::with_steps(&base, &case.executed, gap),
+            reduce::with_steps(&base, &case.executed.steps, gap),
         ));
     }
     candidates

@@ -24,8 +24,8 @@ pub(in crate::campaign) fn repeat(plan: &Plan, times: u32) -> Plan {
     let (mut longer, period) = (plan.clone(), plan.time.0);
     longer.time.0 *= times;
     let copy = |round: u32, step: &ScheduleStep| {
-        let is_at_first_start = matches!(&step.act, StepAction::Given { injection }
-            if !injection.detail["first_start_points"].is_null());
+        let is_at_first_start =
+            matches!(&step.act, StepAction::Given { injection } if injection.is_at_first_start());
         match step.start {
             StepStart::At(at) if at.0 < period && (round == 0 || !is_at_first_start) => {
                 Some(ScheduleStep {

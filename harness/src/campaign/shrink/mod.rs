@@ -243,7 +243,7 @@ impl ShrinkState<'_> {
                 (Duration::from_nanos(self.case.load_start) + waits).min(self.case.trial_time());
         }
         let (recorded, left) = (
-            self.case.executed.len(),
+            self.case.executed.steps.len(),
             self.smallest_plan().nemesis.schedule.len(),
         );
         self.engine.report_phase(match recorded {
@@ -307,7 +307,7 @@ impl ShrinkState<'_> {
     async fn replay_recorded(&mut self) -> anyhow::Result<()> {
         let (trials, faults) = (
             self.options.trials,
-            counted(self.case.executed.len() as u64, "fault"),
+            counted(self.case.executed.steps.len() as u64, "fault"),
         );
         let mut recorded = [Candidate::new(
             format!("recorded schedule, {faults}"),
@@ -481,7 +481,7 @@ impl ShrinkState<'_> {
              # Shows {} in {}{whole}.\n\
              # This is a snapshot. To test a fix, use the failure that is saved beside the suite.\n{yaml}",
             case.dir.path().display(),
-            case.executed.len(),
+            case.executed.steps.len(),
             outcome.plan.nemesis.schedule.len(),
             case.plan.time,
             outcome.plan.time,

@@ -78,7 +78,7 @@ pub(super) fn guess_candidates(case: &ReplayCase) -> anyhow::Result<Vec<Candidat
         ));
         if let Some(before) = index
             .checked_sub(1)
-            .and_then(|previous| case.executed.get(previous))
+            .and_then(|previous| case.executed.steps.get(previous))
         {
             let label = format!("{label}, and the {} before it", before.act.fault());
             candidates.push(Candidate::new(
@@ -97,8 +97,9 @@ pub(super) fn guess_candidates(case: &ReplayCase) -> anyhow::Result<Vec<Candidat
     }
     candidates.extend(singles);
     // A guess is worth its trials only if it has fewer faults than the recorded run.
-    candidates
-        .retain(|candidate| candidate.plan.nemesis.schedule.len() < case.executed.len().max(1));
+    candidates.retain(|candidate| {
+        candidate.plan.nemesis.schedule.len() < case.executed.steps.len().max(1)
+    });
     candidates.splice(..0, prolong_overtakings(case, &suspects));
     Ok(candidates)
 }
@@ -106,7 +107,12 @@ pub(super) fn guess_candidates(case: &ReplayCase) -> anyhow::Result<Vec<Candidat
 /// An overtaking has its effect only now and then, so it is tried for the whole time of the run.
 fn prolong_overtakings(case: &ReplayCase, suspects: &[Suspect]) -> Vec<Candidate> {
     let base = case.again();
-    let first = case.executed.first().map(start_time).unwrap_or_default();
+    let first = case
+        .executed
+        .steps
+        .first()
+        .map(start_time)
+        .unwrap_or_default();
     let prolong = |Suspect { step, label, .. }: &Suspect| {
         let step = ScheduleStep {
             start: StepStart::At(HumanDuration(first)),
@@ -166,6 +172,7 @@ fn rank_suspects(case: &ReplayCase) -> anyhow::Result<Vec<Suspect>> {
     };
     let mut steps: Vec<_> = case
         .executed
+        .steps
         .iter()
         .enumerate()
         .filter(|(_, step)| start_time(step) < found_at)
@@ -194,7 +201,7 @@ fn rank_suspects(case: &ReplayCase) -> anyhow::Result<Vec<Suspect>> {
 /// The recorded faults, each [in its role](in_its_role).
 pub(crate) fn steps_in_roles(case: &ReplayCase) -> anyhow::Result<Vec<ScheduleStep>> {
     let history = record::history(&case.dir.history())?.history;
-    let steps = case.executed.iter().enumerate();
+    let steps = case.executed.steps.iter().enumerate();
     Ok(steps
         .map(|(index, step)| in_its_role(index, step, case, &history).step)
         .collect())

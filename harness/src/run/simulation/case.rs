@@ -5,7 +5,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use rand_pcg::Pcg64Mcg;
 use serde_json::{Value as Json, json};
 use tribunal_results::OperationKind;
-use tribunal_results::history::fault_type::FaultType;
+use tribunal_results::history::fault_type::{FaultReach, FaultType};
 use tribunal_results::history::holds::HeldUntil;
 use tribunal_targets::target::membership::{JoinOrder, MemberShape};
 use tribunal_targets::target::uses::{ClientUse, ClientUses};
@@ -14,7 +14,7 @@ use tribunal_targets::target::uses::{ClientUse, ClientUses};
 pub(super) type Millis = u64;
 
 #[rustfmt::skip]
-const SIMULATED_FAULTS: [FaultType; 14] = [
+pub(crate) const SIMULATED_FAULTS: [FaultType; 14] = [
     FaultType::Kill, FaultType::KillStarting, FaultType::Terminate, FaultType::Restart, FaultType::Pause,
     FaultType::Partition, FaultType::Delay, FaultType::Hold, FaultType::KillHolder, FaultType::PauseHolder,
     FaultType::PartitionHolder, FaultType::AddNode, FaultType::RemoveNode, FaultType::ReplaceNode,
@@ -286,6 +286,28 @@ impl Case {
             recovery: None,
             faults: Vec::new(),
             ..Self::draw_with_operator(0)
+        }
+    }
+
+    /// A correct system that this fault can strike. The suite also has an action.
+    pub(crate) fn correct_with(fault: FaultType) -> Self {
+        let service = match fault {
+            FaultType::Hold => Service::Lock(HeldUntil::Lease),
+            _ if fault.reach() == FaultReach::Holders => Service::Lock(HeldUntil::Session),
+            _ => Service::Register,
+        };
+        let listed = if fault == FaultType::Command {
+            FaultType::Kill
+        } else {
+            fault
+        };
+        Self {
+            service,
+            faults: vec![listed],
+            election: 200,
+            startup: 500,
+            lease: 500,
+            ..Self::draw_cluster_with_action()
         }
     }
 

@@ -38,6 +38,8 @@ pub(crate) struct Simulation {
     target: &'static ModelTarget,
     /// The nodes of the last recording.
     last_world: Arc<Mutex<Option<Arc<World>>>>,
+    /// When the user stops each run.
+    stop_time: Option<Duration>,
 }
 
 impl Simulation {
@@ -48,10 +50,18 @@ impl Simulation {
                 world: Arc::default(),
             })),
             last_world: Arc::default(),
+            stop_time: None,
         }
     }
 
-    fn load_suite(&self) -> (Plan, PlanOrigin) {
+    pub(crate) fn stopping_at(self, time: Duration) -> Self {
+        Self {
+            stop_time: Some(time),
+            ..self
+        }
+    }
+
+    pub(crate) fn load_suite(&self) -> (Plan, PlanOrigin) {
         let source = SuiteSource::Text {
             name: "simulation".into(),
             yaml: self.target.case.to_suite().to_string(),
@@ -98,6 +108,7 @@ impl Simulation {
         SimulatedRun {
             case: world.case.clone(),
             plan,
+            dir: outcome.dir,
             verdict: outcome.verdict,
             history,
             sightings,
@@ -108,7 +119,14 @@ impl Simulation {
     fn execute(&self, mut plan: Plan, measuring: Measuring) -> (Plan, RunOutcome, TempDir) {
         let (simulation, (sender, receiver)) = (self.clone(), channel());
         let run = async move {
-            let (folder, (_halt, stop)) = (tempfile::tempdir().unwrap(), watch::channel(false));
+            let (folder, (halt, stop)) = (tempfile::tempdir().unwrap(), watch::channel(false));
+            if let Some(time) = simulation.stop_time {
+                let halt = halt.clone();
+                tokio::spawn(async move {
+                    tokio::time::sleep(time).await;
+                    halt.send_replace(true);
+                });
+            }
             let context = RunContext {
                 out: folder.path().into(),
                 command: Vec::new(),

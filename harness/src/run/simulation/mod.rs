@@ -24,5 +24,6 @@ mod target;
 mod tests;
 mod world;
 
-pub(crate) use self::case::Case;
+pub(crate) use self::case::{Case, SIMULATED_FAULTS};
 pub(crate) use self::machine::Simulation;
+pub(crate) use self::oracle::SimulatedRun;

@@ -3,6 +3,7 @@
 use tempfile::TempDir;
 use tribunal_results::history::fault_type::FaultReach;
 use tribunal_results::history::holds::HeldUntil;
+use tribunal_results::run::RunDir;
 use tribunal_results::verdict::gap::GapKind;
 use tribunal_results::verdict::is_liveness_checker;
 use tribunal_results::{
@@ -16,6 +17,7 @@ use crate::suite::plan::Plan;
 pub(crate) struct SimulatedRun {
     pub(super) case: Case,
     pub(crate) plan: Plan,
+    pub(crate) dir: RunDir,
     pub(crate) verdict: RunVerdict,
     pub(crate) history: History,
     pub(super) sightings: Vec<(Millis, Sighting)>,

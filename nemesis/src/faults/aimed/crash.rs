@@ -7,6 +7,7 @@ use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tribunal_results::history::fault::LOST_SETUP;
 use tribunal_results::history::points::PowerOutcome;
@@ -361,29 +362,27 @@ impl AimedFault for Crash {
             let (hit, occasion) = self
                 .await_call((injection, &mut detail), &scope, context, settings)
                 .await?;
-            let mut sequence = CrashSequence {
-                fault: *self,
-                injection: refreshed(injection, context),
-                context: context.clone(),
-                detail,
-                scope,
-                settings: AimSettings {
-                    // One of several crashed nodes may not get ready without the others.
-                    is_healed_at_once: settings.is_healed_at_once && injection.nodes.len() == 1,
-                    ..settings
-                },
-                crashes: Vec::new(),
+            let settings = AimSettings {
+                // One of several crashed nodes may not get ready without the others.
+                is_healed_at_once: settings.is_healed_at_once && injection.nodes.len() == 1,
+                ..settings
             };
-            let noun = self.noun();
-            sequence.injection.what = format!(
-                "{noun} of {}{occasion} {}",
-                injection.nodes.join(","),
-                hit.occurrence.text
-            );
-            Ok(Strike {
-                injection: sequence.injection.clone(),
-                action: Box::pin(sequence.run(hit)),
-            })
+            let (noun, nodes) = (self.noun(), injection.nodes.join(","));
+            let mut injection = refreshed(injection, context);
+            injection.what = format!("{noun} of {nodes}{occasion} {}", hit.occurrence.text);
+            injection.detail["points"] = json!([hit.point]);
+            Ok(Strike::new(injection, |injection| {
+                let sequence = CrashSequence {
+                    fault: *self,
+                    injection,
+                    context: context.clone(),
+                    detail,
+                    scope,
+                    settings,
+                    crashes: Vec::new(),
+                };
+                sequence.run(hit)
+            }))
         })
     }
 }
@@ -391,7 +390,7 @@ impl AimedFault for Crash {
 /// The crashes of one injection.
 struct CrashSequence {
     fault: Crash,
-    injection: Injection,
+    injection: watch::Sender<Injection>,
     context: FaultContext,
     detail: CrashDetail,
     scope: TrapScope,
@@ -401,27 +400,33 @@ struct CrashSequence {
 }
 
 impl CrashSequence {
-    async fn run(mut self, first: Hit<HeldCall>) -> (Injection, InjectionOutcome) {
+    async fn run(mut self, first: Hit<HeldCall>) -> InjectionOutcome {
         let (point, node) = (first.point.clone(), first.occurrence.site.node.clone());
-        let nodes = self.injection.nodes.clone();
+        let nodes = self.injection.borrow().nodes.clone();
         let crashed = async {
             self.crash(&nodes, first, 0).await?;
             self.crash_during_recovery(&node, &point).await
         };
         if let Err(reason) = crashed.await {
-            return (self.injection, InjectionOutcome::Skipped(reason));
-        }
-        let field = |name: &str| self.crashes.iter().map(|it| it[name].clone()).collect();
-        self.injection.detail["points"] = field("point");
-        if self.fault.loses_power {
-            self.injection.detail["outcomes"] = field("outcome");
-            self.injection.detail["is_deferred"] = self.detail.is_deferred.into();
+            return InjectionOutcome::Skipped(reason);
         }
         let mut proof = json!({ "point": point, "crashes": self.crashes });
         if let Some(count) = self.detail.first_start_points {
             proof["first_start_points"] = count.into();
         }
-        (self.injection, InjectionOutcome::Installed(proof))
+        InjectionOutcome::Installed(proof)
+    }
+
+    /// Writes the crashes so far into the injection, with the point of one that is about to happen.
+    fn note_crashes(&self, next_point: Option<&str>) {
+        let field = |name: &'static str| self.crashes.iter().map(move |crash| crash[name].clone());
+        self.injection.send_modify(|Injection { detail, .. }| {
+            detail["points"] = field("point").chain(next_point.map(Json::from)).collect();
+            if self.fault.loses_power {
+                detail["outcomes"] = field("outcome").collect();
+                detail["is_deferred"] = self.detail.is_deferred.into();
+            }
+        });
     }
 
     /// Kills the nodes while the call of `hit` is held, and lets their disks lose power. `number` is
@@ -432,6 +437,7 @@ impl CrashSequence {
         hit: Hit<HeldCall>,
         number: usize,
     ) -> Result<(), String> {
+        self.note_crashes(Some(&hit.point));
         for killed in on_each(nodes, &self.context, kill_node).await.into_values() {
             killed?;
         }
@@ -440,7 +446,9 @@ impl CrashSequence {
             .transpose()?;
         let outcome = failure.and_then(|failure| failure.outcome);
         if self.detail.is_deferred && number == 0 {
-            self.injection.what = format!("crash of {} {}", nodes.join(","), hit.occurrence.text);
+            let text = format!("crash of {} {}", nodes.join(","), hit.occurrence.text);
+            self.injection
+                .send_modify(|injection| injection.what = text);
             failure = None;
         }
         let (mut losses, mut lost_setup) = (Vec::new(), json!({}));
@@ -469,6 +477,7 @@ impl CrashSequence {
         self.crashes.push(json!({
             "point": hit.point, "losses": losses, "outcome": outcome, LOST_SETUP: lost_setup,
         }));
+        self.note_crashes(None);
         Ok(())
     }
 
@@ -525,7 +534,7 @@ impl CrashSequence {
         let is_slow = is_replay || self.detail.is_deferred;
         let limits = if is_slow { LONG_LIMITS } else { FIRST_LIMITS };
         let deadline = Instant::now() + limits.total;
-        let first_crash = self.injection.what.clone();
+        let first_crash = self.injection.borrow().what.clone();
         let mut is_down = true;
         for depth in 0.. {
             let trap = match self.detail.points.split_first() {
@@ -565,7 +574,9 @@ impl CrashSequence {
                 table.note_restart(trap, first, duration);
                 break;
             };
-            self.injection.what = self.describe(&first_crash, &hit);
+            let text = self.describe(&first_crash, &hit);
+            self.injection
+                .send_modify(|injection| injection.what = text);
             self.crash(std::slice::from_ref(node), hit, depth + 1)
                 .await?;
         }

@@ -67,21 +67,19 @@ pub(super) async fn aim(
         settings,
     )
     .await?;
-    let (mut injection, context) = (refreshed(injection, context), context.clone());
-    Ok(Strike {
-        injection: crash_at(&injection, std::slice::from_ref(&first)),
-        action: Box::pin(async move {
-            let hits = gather(&context.fabric.requests.table, scope, first, &recorded).await;
-            injection = crash_at(&injection, &hits);
-            let outcome = match crash(&injection.nodes, hits, &context).await {
-                Ok(()) => {
-                    InjectionOutcome::Installed(json!({ "point": injection.detail["points"][0] }))
-                }
-                Err(reason) => InjectionOutcome::Skipped(reason),
-            };
-            (injection, outcome)
-        }),
-    })
+    let (injection, context) = (refreshed(injection, context), context.clone());
+    let at_first_hit = crash_at(&injection, std::slice::from_ref(&first));
+    Ok(Strike::new(at_first_hit, |progress| async move {
+        let hits = gather(&context.fabric.requests.table, scope, first, &recorded).await;
+        let injection = crash_at(&injection, &hits);
+        progress.send_replace(injection.clone());
+        match crash(&injection.nodes, hits, &context).await {
+            Ok(()) => {
+                InjectionOutcome::Installed(json!({ "point": injection.detail["points"][0] }))
+            }
+            Err(reason) => InjectionOutcome::Skipped(reason),
+        }
+    }))
 }
 
 /// The injection that strikes these hits. It spares the groups that have none.

@@ -238,12 +238,9 @@ fn prepare_strike(
         links: Vec::new(),
         detail: json!(detail),
     };
-    Ok(Strike {
-        injection: injection.clone(),
-        action: Box::pin(async move {
-            tokio::time::sleep(delay.0).await;
-            drop(held);
-            (injection, outcome)
-        }),
-    })
+    Ok(Strike::new(injection, |_| async move {
+        tokio::time::sleep(delay.0).await;
+        drop(held);
+        outcome
+    }))
 }

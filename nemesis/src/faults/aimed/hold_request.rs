@@ -209,16 +209,10 @@ fn prepare_strike(mut detail: HoldRequestDetail, hit: Hit<HeldMessage>) -> Strik
         occurrence.text
     );
     let injection = POINTS.struck((client, server), what, json!(detail));
-    Strike {
-        injection: injection.clone(),
-        action: Box::pin(async move {
-            held.annotate(format!("{note} for {delay}"));
-            tokio::time::sleep(delay.0).await;
-            drop(held);
-            (
-                injection,
-                InjectionOutcome::Installed(json!({ "point": point })),
-            )
-        }),
-    }
+    Strike::new(injection, |_| async move {
+        held.annotate(format!("{note} for {delay}"));
+        tokio::time::sleep(delay.0).await;
+        drop(held);
+        InjectionOutcome::Installed(json!({ "point": point }))
+    })
 }

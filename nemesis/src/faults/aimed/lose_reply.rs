@@ -9,6 +9,7 @@ use rand_pcg::Pcg64Mcg;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
+use tokio::sync::watch;
 use tokio::time::timeout;
 use tribunal_results::options::{DurationRange, HumanDuration, OptionError, OptionsSchema, decode};
 use tribunal_targets::Pending;
@@ -78,7 +79,7 @@ impl Default for LoseReplyOptions {
 }
 
 /// The `detail` of an injection.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 struct LoseReplyDetail {
     #[serde(default, skip_serializing_if = "RequestPatterns::is_all")]
     requests: RequestPatterns,
@@ -226,11 +227,13 @@ impl AimedFault for LoseReply {
     }
 }
 
-/// Watches for retries from now on. The result loses their replies, and returns how many.
+/// Watches for retries from now on. The result loses their replies, counts them in `progress`, and returns
+/// how many.
 fn lose_retries(
     (detail, loss): (&LoseReplyDetail, ReplyLoss),
     first: &HeldMessage,
     context: &FaultContext,
+    progress: watch::Sender<Injection>,
 ) -> impl Future<Output = u32> + use<> {
     let (observer, request) = (
         std::sync::Arc::clone(&context.fabric.requests),
@@ -253,9 +256,10 @@ fn lose_retries(
                 held.annotate("reply lost again".into());
                 let loss =
                     Some(loss).filter(|it| *it == ReplyLoss::HttpError && held.supports(*it));
+                count += 1;
+                progress.send_modify(|injection| injection.detail["retries"] = count.into());
                 held.lose(loss.unwrap_or(ReplyLoss::Close), Duration::ZERO)
                     .await;
-                count += 1;
             }
             Some(())
         };
@@ -277,7 +281,7 @@ fn prepare_strike(
     let loss = detail.how.iter().copied().find(|loss| held.supports(*loss));
     let (loss, delay) = (loss.unwrap_or(ReplyLoss::Close), detail.delay);
     detail.retries = detail.retries.filter(|_| is_write(&occurrence));
-    let retries = lose_retries((&detail, loss), &held, context);
+    let planned = detail.clone();
     (detail.how, detail.retries) = (vec![loss], None);
     detail.exact |= detail.point.is_none();
     detail.point.get_or_insert_with(|| point.clone());
@@ -292,13 +296,13 @@ fn prepare_strike(
     let link = format!("{client} → {server}");
     let describe =
         move |instead: &str| format!("lost reply to {} ({link}, {instead})", occurrence.text);
-    let mut injection = POINTS.struck((client, server), describe(&instead), json!(detail));
-    Strike {
-        injection: injection.clone(),
-        action: Box::pin(async move {
+    let injection = POINTS.struck((client, server), describe(&instead), json!(detail));
+    Strike::new(injection, |progress| {
+        let retries = lose_retries((&planned, loss), &held, context, progress.clone());
+        async move {
             if !held.has_connection() {
                 let reason = "the connection ended before its reply was lost";
-                return (injection, InjectionOutcome::Skipped(reason.into()));
+                return InjectionOutcome::Skipped(reason.into());
             }
             let annotate = held.annotator();
             annotate(format!("reply lost: {instead}"));
@@ -310,18 +314,15 @@ fn prepare_strike(
                     format!("{instead}, resend unanswered")
                 };
                 annotate(format!("reply lost: {instead}"));
-                injection.what = describe(&instead);
+                progress.send_modify(|injection| injection.what = describe(&instead));
             }
             if retries > 0 {
-                injection.what += &format!(", and to {retries} more with the same values");
-                injection.detail["retries"] = retries.into();
+                let more = format!(", and to {retries} more with the same values");
+                progress.send_modify(|injection| injection.what += &more);
             }
-            (
-                injection,
-                InjectionOutcome::Installed(json!({ "point": point })),
-            )
-        }),
-    }
+            InjectionOutcome::Installed(json!({ "point": point }))
+        }
+    })
 }
 
 #[cfg(test)]

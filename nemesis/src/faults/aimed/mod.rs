@@ -39,7 +39,7 @@ fn aim_and_strike<'a>(
 ) -> Pending<'a, InjectionOutcome> {
     Box::pin(async move {
         match fault.aim(injection, context, AimSettings::default()).await {
-            Ok(strike) => strike.action.await.1,
+            Ok(strike) => strike.action.await,
             Err(reason) => InjectionOutcome::Skipped(reason),
         }
     })

@@ -21,7 +21,7 @@ use super::rounds::{Aim, FIXED_ROUNDS, FixedRound, Round, Turn};
 use super::sampler::Sampler;
 use super::space::ScenarioSpace;
 use super::trigger::Trigger;
-use crate::campaign::replay::list_reactions;
+use crate::campaign::executed::list_reactions;
 use crate::campaign::scenario::{Load, Scenario};
 use crate::campaign::shrink::start_time;
 use crate::suite::plan::Plan;
