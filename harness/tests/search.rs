@@ -240,8 +240,74 @@ fn a_known_issue_is_named_and_the_search_goes_on() {
         "--known-issues",
         &file,
     ];
-    let expected = exit(0, &["known issue KV-1", "no new violation"]);
+    let expected = exit(0, &["known issue KV-1:", "no new violation"]);
     run.assert_search(&write_suite(&run), "1s", &args, expected);
+}
+
+/// Every read of this system returns a value that nobody wrote.
+const ALWAYS_WRONG: &str = r#"
+runs:
+  - name: wrong
+    target:
+      type: command
+      options:
+        command: [sleep, "1000"]
+        ready: { command: ["true"] }
+        client:
+          adapter: [sh, -c, 'while read -r line; do id=${line#*:}; echo "{\"id\":${id%%,*},\"type\":\"ok\",\"value\":-7}"; done']
+          operations: [read, write]
+    workload: { type: register, cas_share: 0, overtime: 1s }
+    nodes: 1
+    rate: 30
+    time: 1s
+    timeout: 30s
+    evidence: { concurrency: 0, cross_observations: 0 }
+"#;
+
+#[test]
+#[ignore = "slow"]
+fn each_command_counts_a_known_issue_in_each_of_its_outputs() {
+    let run = Run::new();
+    let (suite, issues) = (run.write_suite(ALWAYS_WRONG), write_known_issues(&run));
+    let text = std::fs::read_to_string(&issues).unwrap();
+    std::fs::write(&issues, text.replace("quorum-register/read-one", "command")).unwrap();
+    let search = [
+        "search", &suite, "--for", "1s", "--jobs", "1", "--out", "shards", "--shard",
+    ];
+    for arguments in [
+        [&search[..], &["1/2"]].concat(),
+        [&search[..], &["2/2"]].concat(),
+        vec!["report", "merge", "shards"],
+        vec!["run", &suite, "--out", "runs"],
+        vec!["report", "merge", "runs"],
+    ] {
+        let output = std::process::Command::new(env!("CARGO_BIN_EXE_tribunal"))
+            .args(&arguments)
+            .args([
+                "--known-issues",
+                &issues,
+                "--summary",
+                "summary.md",
+                "--junit",
+                "junit.xml",
+            ])
+            .env("GITHUB_ACTIONS", "true")
+            .env_remove("GITHUB_STEP_SUMMARY")
+            .current_dir(run.folder())
+            .output()
+            .unwrap();
+        let text = text_of(&output);
+        assert_eq!(output.status.code(), Some(0), "{arguments:?}: {text}");
+        let read = |file| std::fs::read_to_string(run.folder().join(file)).unwrap();
+        for (text, part) in [
+            (&text, "\nknown issue KV-1 "),
+            (&text, "::warning title=Known issues::known issue KV-1 in "),
+            (&read("summary.md"), "- known issue KV-1 in "),
+            (&read("junit.xml"), "known issue KV-1"),
+        ] {
+            assert!(text.contains(part), "{arguments:?} lacks {part:?}: {text}");
+        }
+    }
 }
 
 fn assert_insufficient(run: &Run, suite: &str, args: &[&str], parts: &[&str]) {

@@ -2,6 +2,8 @@
 //!
 //! A known issue changes the exit code, never the result class of a run.
 
+use std::collections::BTreeSet;
+
 use jiff::civil::Date;
 use tribunal_results::run::RunInfo;
 use tribunal_results::statistics::MeasuredRate;
@@ -173,6 +175,18 @@ pub fn tickets(
     tickets.sort();
     tickets.dedup();
     tickets
+}
+
+/// The tickets of the issues that a run has shown, even if it also has a new violation.
+pub(crate) fn list_shown_tickets<'a>(
+    issues: &'a [KnownIssue],
+    info: &RunInfo,
+    verdict: &RunVerdict,
+) -> BTreeSet<&'a str> {
+    let is_shown =
+        |issue: &&KnownIssue| narrow_signatures(&[issue], info, verdict).contains(&issue.signature);
+    let shown = issues.iter().filter(is_shown);
+    shown.map(|issue| issue.ticket.as_str()).collect()
 }
 
 /// Returns the issues whose expiry date is `today` or later.

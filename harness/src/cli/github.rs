@@ -10,6 +10,7 @@ use tribunal_results::run::RunInfo;
 use tribunal_results::text::join;
 use tribunal_results::verdict::gap::Gap;
 use tribunal_results::verdict::gap_tally::tally_runs;
+use tribunal_results::verdict::known_issues::KnownIssueCounts;
 use tribunal_results::{ResultClass, RunVerdict};
 
 use crate::campaign::search::SearchReport;
@@ -46,6 +47,9 @@ pub(super) fn report_runs(runs: &[(&RunInfo, &RunVerdict)]) -> anyhow::Result<()
     for line in error_annotations(runs) {
         print_workflow_command(&line);
     }
+    annotate_known_issues(&KnownIssueCounts::of(
+        runs.iter().map(|(_, verdict)| *verdict),
+    ));
     annotate_gaps(&tally_runs(runs.iter().copied()));
     append_to_step_summary(&markdown::render(runs))
 }
@@ -61,19 +65,26 @@ pub(super) fn report_search(report: &SearchReport<'_>) -> anyhow::Result<()> {
     )) {
         print_workflow_command(&line);
     }
+    annotate_known_issues(&report.summary.count_known_issues());
     annotate_gaps(&report.gaps);
     append_to_step_summary(&report.to_markdown()?)
 }
 
-/// Emits one warning for all gaps. It goes to standard error, which GitHub reads, too, since standard
-/// output may be JSON.
 pub(super) fn annotate_gaps(gaps: &[Gap]) {
-    const GAPS_TEXT_MAX: usize = 4_000;
-    if is_in_actions() && !gaps.is_empty() {
-        let text = escape_data(&clip(&join(gaps, "\n"), GAPS_TEXT_MAX));
-        note_workflow_command(&format!(
-            "::warning title=Not tested or not decided::{text}"
-        ));
+    warn("Not tested or not decided", &join(gaps, "\n"));
+}
+
+pub(super) fn annotate_known_issues(counts: &KnownIssueCounts) {
+    warn("Known issues", &counts.describe().join("\n"));
+}
+
+/// Emits one warning, unless the text is empty. It goes to standard error, which GitHub reads, too, since
+/// standard output may be JSON.
+fn warn(title: &str, text: &str) {
+    const WARNING_TEXT_MAX: usize = 4_000;
+    if is_in_actions() && !text.is_empty() {
+        let text = escape_data(&clip(text, WARNING_TEXT_MAX));
+        note_workflow_command(&format!("::warning title={title}::{text}"));
     }
 }
 

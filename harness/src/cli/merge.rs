@@ -217,6 +217,7 @@ fn write_reports(
             &(markdown.clone() + &tribunal_results::report::markdown::render(results)),
         )?;
     }
+    github::annotate_known_issues(&summary.count_known_issues());
     github::append_to_step_summary(&markdown)?;
     github::report_runs(results)
 }

@@ -28,6 +28,7 @@ pub(super) struct TrialDisplay {
     /// Of all phases together.
     finished: u64,
     failed: u64,
+    known: u64,
 }
 
 impl TrialDisplay {
@@ -43,6 +44,7 @@ impl TrialDisplay {
             running: Vec::new(),
             finished: 0,
             failed: 0,
+            known: 0,
         }
     }
 
@@ -62,9 +64,16 @@ impl TrialDisplay {
             TrialEvent::Achieved(text) => replace(&mut self.achieved, text),
             TrialEvent::Deadline(time) => self.deadline = Some(time),
             TrialEvent::Running(trials) => self.running = trials,
-            TrialEvent::Finished { has_failed } => {
-                (self.finished, self.failed) =
-                    (self.finished + 1, self.failed + u64::from(has_failed))
+            TrialEvent::Finished {
+                has_failed,
+                is_known,
+            } => {
+                self.finished += 1;
+                if has_failed {
+                    self.failed += 1;
+                } else if is_known {
+                    self.known += 1;
+                }
             }
             TrialEvent::Idle => terminal::set_status_lines(&[]),
             TrialEvent::Progress(_) if self.is_quiet => {}
@@ -115,8 +124,12 @@ impl TrialDisplay {
             Some(seconds @ ..7200) => format!(", {bound} {} min left", seconds.div_ceil(60)),
             Some(seconds) => format!(", {bound} {} h left", seconds.div_ceil(3600)),
         };
+        let known = match self.known {
+            0 => String::new(),
+            runs => format!(", {} with a known issue", count(runs)),
+        };
         format!(
-            "{finished} done, {} failed, {} running{left}",
+            "{finished} done, {} failed{known}, {} running{left}",
             count(self.failed),
             progress.running
         )
@@ -127,12 +140,29 @@ impl TrialDisplay {
 mod tests {
     use super::*;
 
+    #[test]
+    fn runs_with_known_issues_are_counted_apart() {
+        let mut display = TrialDisplay::new(true, false);
+        for is_known in [true, false, true] {
+            let has_failed = false;
+            display.show(TrialEvent::Finished {
+                has_failed,
+                is_known,
+            });
+        }
+        assert_eq!(
+            display.render(TrialProgress::default()),
+            ["3 runs done, 0 failed, 2 with a known issue, 0 running"]
+        );
+    }
+
     #[tokio::test(start_paused = true)]
     async fn the_counters_and_the_countdown_span_all_phases() {
         let mut display = TrialDisplay::new(true, false);
         (0..20).for_each(|it| {
             display.show(TrialEvent::Finished {
                 has_failed: it == 0,
+                is_known: false,
             })
         });
         let mut progress = TrialProgress {

@@ -5,6 +5,7 @@ use std::fmt::{self, Write as _};
 use super::text::{clip, counted, listed, run_evidence_line};
 use crate::run::RunInfo;
 use crate::verdict::gap_tally::tally_runs;
+use crate::verdict::known_issues::KnownIssueCounts;
 use crate::{ResultClass, RunVerdict};
 
 /// The maximum length of a summary, in bytes. GitHub Actions allows 1 MiB of summary per job step.
@@ -28,6 +29,7 @@ pub fn render(runs: &[(&RunInfo, &RunVerdict)]) -> String {
             write!(row, "{}", SummaryRow(info, verdict))
         });
     write_omitted_count(&mut out, omitted_rows, "runs");
+    write_known_issues(&mut out, runs);
     let failing: Vec<_> = runs
         .iter()
         .filter(|(_, verdict)| verdict.class != ResultClass::Pass)
@@ -40,6 +42,19 @@ pub fn render(runs: &[(&RunInfo, &RunVerdict)]) -> String {
     write_omitted_count(&mut out, omitted_sections, "runs that did not pass");
     write_gaps(&mut out, runs);
     out
+}
+
+fn write_known_issues(out: &mut String, runs: &[(&RunInfo, &RunVerdict)]) {
+    let lines = KnownIssueCounts::of(runs.iter().map(|(_, verdict)| *verdict)).describe();
+    if lines.is_empty() {
+        return;
+    }
+    out.push_str("\n### Known issues\n\n");
+    let lines: Vec<&String> = lines.iter().collect();
+    let omitted = write_items_within(out, BYTES_MAX, &lines, |out, line| {
+        writeln!(out, "- {}", cell(line))
+    });
+    write_omitted_count(out, omitted, "known issues");
 }
 
 fn write_gaps(out: &mut String, runs: &[(&RunInfo, &RunVerdict)]) {

@@ -10,6 +10,8 @@ pub mod gap;
 pub mod gap_tally;
 pub mod gates;
 pub mod held;
+#[doc(hidden)]
+pub mod known_issues;
 pub mod once;
 #[doc(hidden)]
 pub mod outages;

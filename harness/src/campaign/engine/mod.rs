@@ -119,6 +119,8 @@ pub(crate) enum TrialEvent {
     Running(Vec<(Duration, String)>),
     Finished {
         has_failed: bool,
+        /// Whether known issues excuse its violation.
+        is_known: bool,
     },
     Progress(TrialProgress),
     /// The last trial of a policy has ended.
@@ -339,7 +341,10 @@ impl TrialEngine<'_> {
         progress.finished += 1;
         let has_failed = P::is_failure(&result) && !is_known;
         progress.failed += u64::from(has_failed);
-        (self.on_event)(TrialEvent::Finished { has_failed });
+        (self.on_event)(TrialEvent::Finished {
+            has_failed,
+            is_known,
+        });
         policy.record(trial.tag, result)
     }
 

@@ -103,12 +103,13 @@ impl SearchReport<'_> {
                 )),
             ),
         };
-        let claim = claim.unwrap_or_else(|| format!("no violation in {runs}"));
+        let new = if tally.tickets.is_empty() { "" } else { "new " };
+        let claim = claim.unwrap_or_else(|| format!("no {new}violation in {runs}"));
         let is_unproven = tally.runs == 0 || gaps.iter().any(|it| it.is_required);
+        let known_issues = tally.known_issues.clone().with_tickets(&tally.tickets);
+        let known_issues = known_issues.describe().join(", ");
         let skipped = match class {
-            ResultClass::Pass if !tally.tickets.is_empty() => {
-                Some(format!("known issue {}", join(&tally.tickets, ", ")))
-            }
+            ResultClass::Pass if !known_issues.is_empty() => Some(known_issues.clone()),
             ResultClass::Pass if is_unproven => {
                 Some("the search ended before it had tested this run".to_owned())
             }
@@ -130,6 +131,7 @@ impl SearchReport<'_> {
             };
         }
         let mut facts = vec![("runs", tally.runs.to_string())];
+        facts.extend((!known_issues.is_empty()).then_some(("known-issues", known_issues)));
         facts.extend(describe_outages(&tally.outages, usize::MAX));
         JunitCase {
             name: name.to_owned(),
@@ -168,7 +170,7 @@ mod tests {
     fn summary_of(verdict: &RunVerdict) -> SearchSummary {
         let (mut summary, mut info) = (SearchSummary::default(), RunInfo::default());
         info.plan = "kv".into();
-        summary.tally.add_verdict(&info, verdict);
+        summary.tally.add_verdict(&info, verdict, &[]);
         summary
     }
 

@@ -34,7 +34,9 @@ pub(crate) struct SearchJson<'a> {
     problems: Vec<ProblemJson<'a>>,
     saved_failures: &'a [FixVerdict],
     /// The tickets of the known issues that occurred.
-    known_issues: &'a BTreeSet<String>,
+    known_issues: BTreeSet<String>,
+    /// How many runs showed each of them; 0 if only a saved failure did.
+    known_issue_runs: BTreeMap<String, u64>,
     /// By checker.
     promises: &'a BTreeMap<String, PromiseTally>,
     /// The successful operations, by name.
@@ -77,6 +79,7 @@ impl<'a> SearchJson<'a> {
         (gaps, facts): (&'a [Gap], Vec<(&'static str, String)>),
     ) -> Self {
         let (tally, problems) = (&summary.tally, summary.problems.0.iter());
+        let known_issue_runs = summary.count_known_issues().0;
         Self {
             format: "tribunal-search",
             version: 1,
@@ -99,7 +102,8 @@ impl<'a> SearchJson<'a> {
                 })
                 .collect(),
             saved_failures: &summary.saved_failures,
-            known_issues: &summary.tickets,
+            known_issues: known_issue_runs.keys().cloned().collect(),
+            known_issue_runs,
             promises: &tally.promises,
             operations: &tally.operations,
             outages: &tally.outages,

@@ -3,8 +3,8 @@
 //! Its progress is measured in *behaviours*: how operations ended, how the
 //! leader changed, what nodes logged, and which assertions held.
 //! The `planner` draws a scenario for each run.
-//! The `session` saves and shrinks what is found. The `summary` decides the result, and the `report` shows it, with the counts of the `tally` and
-//! the `run_list`. `json`, `cases` and `shard_file` are its forms for programs.
+//! The `session` saves and shrinks what is found. The `summary` decides the result, and the `report` shows it, with the counts of the `tally`,
+//! the `run_list` and the `survival` of faults. `json`, `cases` and `shard_file` are its forms for programs.
 
 mod assertions;
 mod baseline;
@@ -12,6 +12,8 @@ mod behaviour;
 mod cases;
 mod corpus;
 mod json;
+#[cfg(test)]
+mod known_issue_tests;
 mod learn;
 mod planner;
 mod points;
@@ -21,6 +23,7 @@ mod session;
 mod settings;
 mod shard_file;
 mod summary;
+mod survival;
 mod tally;
 
 use std::path::{Path, PathBuf};

@@ -73,13 +73,8 @@ impl SearchReport<'_> {
         } = self.summary;
         match (self.class, &problems.0[..]) {
             (ResultClass::Pass, _) => format!(
-                "No {}violation in {}, with {} under {}",
-                if self.summary.tickets.is_empty() {
-                    ""
-                } else {
-                    "new "
-                },
-                counted(self.summary.passed + self.summary.known, "run"),
+                "No {}, with {} under {}",
+                self.summary.describe_absence(),
                 counted(tally.operations.values().sum(), "successful operation"),
                 self.summary.describe_fault_coverage(),
             ),

@@ -19,6 +19,9 @@ pub(crate) struct ListedRun {
     /// Its faults and its load, in words.
     pub(crate) scenario: String,
     pub(crate) class: ResultClass,
+    /// The tickets of the known issues that excuse its violation.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) known_issues: Vec<String>,
     /// From the start of the search.
     pub(crate) start_ms: u64,
     pub(crate) duration_ms: u64,
@@ -76,6 +79,7 @@ impl ListedRun {
             seed: run.seed,
             scenario: scenario.to_owned(),
             class: verdict.class,
+            known_issues: verdict.known.clone(),
             start_ms: (end / 1_000_000).saturating_sub(duration_ms),
             duration_ms,
             faults: verdict.evidence.faults_bitten.keys().cloned().collect(),

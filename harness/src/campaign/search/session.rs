@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use tribunal_results::ResultClass;
 use tribunal_results::run::RunDir;
+use tribunal_results::text::join;
 
 use super::baseline::LatePort;
 use super::{
@@ -218,7 +219,7 @@ impl<'a> SearchSession<'a> {
             Duration::from_nanos(self.clock.now()),
         ));
         let (is_first, mut response) = (!self.summary.has_violation(), TrialResponse::default());
-        self.summary.count(trial, options);
+        self.summary.count(trial, options, engine.known);
         if let Some(run) = trial
             .run
             .as_ref()
@@ -267,11 +268,11 @@ impl<'a> SearchSession<'a> {
             return "found a violation; Ctrl-C keeps the result".into();
         }
         let planned = BTreeSet::from_iter(options.plans.iter().flat_map(|it| it.nemesis.kinds()));
-        match Vec::from_iter(
+        let mut text = match Vec::from_iter(
             planned
                 .iter()
                 .copied()
-                .filter(|it| self.summary.has_tested(it)),
+                .filter(|it| self.summary.has_survived(it)),
         ) {
             survived if survived.is_empty() => "no fault survived yet".into(),
             survived => format!(
@@ -280,7 +281,11 @@ impl<'a> SearchSession<'a> {
                 planned.len(),
                 survived.join(", ")
             ),
+        };
+        if !self.summary.tickets.is_empty() {
+            text += &format!("; known issues: {}", join(&self.summary.tickets, ", "));
         }
+        text
     }
 
     fn open_case(problem: &Problem) -> anyhow::Result<ReplayCase> {

@@ -8,13 +8,15 @@ use tribunal_results::report::text::counted;
 use tribunal_results::run::RunInfo;
 use tribunal_results::verdict::gap::{Gap, GapKind, classify, sort_gaps};
 use tribunal_results::verdict::gap_tally::{FAULT_LIST, GapTally};
+use tribunal_results::verdict::known_issues::KnownIssueCounts;
 use tribunal_results::{Evidence, ResultClass};
 
 use super::planner::{Planner, find_lag_gap};
 use super::settings::{MORE_TIME, TestedSettings};
+use super::survival::FaultSurvival;
 use super::tally::SearchTally;
 use super::{BehaviourCoverage, SearchOptions, SearchTrial, demands_each_fault};
-use crate::campaign::engine::TrialOutcome;
+use crate::campaign::engine::{RunOutput, TrialOutcome};
 use crate::campaign::fix_verdict::{FixStatus, FixVerdict};
 use crate::campaign::problem::{Problem, Problems};
 use crate::judge::plan_gaps::{
@@ -22,6 +24,7 @@ use crate::judge::plan_gaps::{
     local_traffic_gap, unproxied_gap, untried_command_gap,
 };
 use crate::program::paths::relative_to_cwd;
+use crate::suite::known::KnownIssue;
 use crate::suite::plan::Plan;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,7 +40,8 @@ pub(crate) struct SearchSummary {
     examples: BTreeSet<String>,
     /// For each plan that was run, whether any of its runs passed or showed a known issue.
     decided: BTreeMap<String, bool>,
-    /// For each plan with `nemesis: auto`, the faults that it must have survived, and whether it has.
+    /// For each plan with `nemesis: auto`, the faults that must take effect in a run that passed or showed
+    /// a known issue, and whether they have.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     survived: BTreeMap<String, BTreeMap<String, bool>>,
     /// The claim of the first run that failed.
@@ -79,6 +83,8 @@ struct SearchedPlanGaps {
     has_met_fault_minimum: Option<bool>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     skip_reasons: BTreeMap<String, String>,
+    #[serde(default)]
+    survival: FaultSurvival,
     #[serde(skip)]
     settings: TestedSettings,
 }
@@ -196,6 +202,18 @@ impl SearchSummary {
         self.gaps.values().any(|it| it.of_runs.has_tested(fault))
     }
 
+    /// Whether the fault took effect in a run that passed.
+    pub(crate) fn has_survived(&self, fault: &str) -> bool {
+        self.gaps
+            .values()
+            .any(|plan| plan.survival.has_survived(fault))
+    }
+
+    /// The known issues of the runs and of the saved failures.
+    pub(crate) fn count_known_issues(&self) -> KnownIssueCounts {
+        self.tally.total().known_issues.with_tickets(&self.tickets)
+    }
+
     /// The planned faults that were tested, and the others.
     pub(crate) fn split_faults(&self) -> (BTreeSet<&str>, BTreeSet<&str>) {
         self.gaps
@@ -258,7 +276,12 @@ impl SearchSummary {
         self.saved_failures.push(verdict);
     }
 
-    pub(crate) fn count(&mut self, trial: &SearchTrial, options: &SearchOptions) {
+    pub(crate) fn count(
+        &mut self,
+        trial: &SearchTrial,
+        options: &SearchOptions,
+        issues: &[KnownIssue],
+    ) {
         let is_nothing = matches!(trial.outcome, TrialOutcome::Nothing);
         *self.decided.entry(trial.name.clone()).or_default() |= is_decisive(trial, options);
         let gaps = self.gaps.entry(trial.name.clone()).or_default();
@@ -291,7 +314,7 @@ impl SearchSummary {
         if is_nothing && tally.has_example(&info.directory) {
             self.examples.insert(directory_name(&run.directory));
         }
-        self.tally.add_verdict(&run.run, &run.verdict);
+        self.tally.add_verdict(&run.run, &run.verdict, issues);
         for (phase, millis) in &run.run.phases {
             *self.phase_ms.entry(phase.clone()).or_default() += *millis as u64;
         }
@@ -308,13 +331,20 @@ impl SearchSummary {
                 &run.verdict.evidence,
             );
         }
+        self.count_outcome(trial, run);
+    }
+
+    fn count_outcome(&mut self, trial: &SearchTrial, run: &RunOutput) {
+        let survival = &mut self.gaps.entry(trial.name.clone()).or_default().survival;
         if trial.is_found() {
             self.violation.get_or_insert(run.verdict.claim.clone());
         } else if !run.verdict.known.is_empty() {
             self.known += 1;
             self.tickets.extend(run.verdict.known.iter().cloned());
-        } else if is_nothing {
+            survival.add_run_with_known_issue(&run.verdict);
+        } else if trial.outcome == TrialOutcome::Nothing {
             self.passed += 1;
+            survival.add_passed_run(&run.verdict);
         } else {
             self.undecided.insert(directory_name(&run.directory));
         }
@@ -459,6 +489,9 @@ impl SearchSummary {
             for gap in open.into_iter().chain(plan.of_plan.iter().cloned()) {
                 gaps.push(adapt_remedy(plan.apply_demands(gap)));
             }
+            let others = shards.iter().filter_map(|shard| shard.gaps.get(name));
+            let others: Vec<_> = others.map(|other| &other.survival).collect();
+            gaps.extend(plan.survival.find_gap(name, &others));
         }
         sort_gaps(&mut gaps);
         gaps
@@ -504,6 +537,16 @@ impl SearchSummary {
             self.undecided.len(),
             counted(self.behaviours.len() as u64, "behaviour")
         )
+    }
+
+    /// What a search without a violation has not found, such as `new violation in 5 runs`.
+    pub(crate) fn describe_absence(&self) -> String {
+        let runs = counted(self.passed + self.known, "run");
+        match self.known {
+            0 if self.tickets.is_empty() => format!("violation in {runs}"),
+            0 => format!("new violation in {runs}"),
+            known => format!("new violation in {runs}, {known} of them with a known issue"),
+        }
     }
 
     /// Says where the time went, so that a slow start or recovery can be seen.

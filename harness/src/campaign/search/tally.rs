@@ -5,12 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use tribunal_results::run::RunInfo;
 use tribunal_results::verdict::active_faults::ActiveFaults;
+use tribunal_results::verdict::known_issues::KnownIssueCounts;
 use tribunal_results::verdict::outages::Outages;
 use tribunal_results::verdict::{Evidence, OutcomeCounts};
 use tribunal_results::{FaultPhase, History, ResultClass, RunVerdict, Validity};
 use tribunal_targets::custom::command::groups::group_of;
 
 use super::run_list::ListedRun;
+use crate::campaign::known::list_shown_tickets;
+use crate::suite::known::KnownIssue;
 
 /// The runs in which one checker gave each verdict.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
@@ -42,6 +45,8 @@ pub(crate) struct PlanTally {
     /// The runs with a violation that no known issue excuses, and the tickets of the others.
     pub(super) failed: u64,
     pub(super) tickets: BTreeSet<String>,
+    /// Of all runs, including those that failed. Earlier releases did not count them.
+    pub(super) known_issues: KnownIssueCounts,
     pub(super) duration_ms: u64,
     pub(super) operations: OutcomeCounts,
     /// How many of them overlapped a fault, and how many answers showed another client's effect.
@@ -82,6 +87,9 @@ impl PlanTally {
         self.runs += other.runs;
         self.failed += other.failed;
         self.tickets.extend(other.tickets.iter().cloned());
+        for (ticket, runs) in &other.known_issues.0 {
+            self.known_issues.add(ticket, *runs);
+        }
         self.duration_ms += other.duration_ms;
         self.operations.ok += other.operations.ok;
         self.operations.fail += other.operations.fail;
@@ -125,7 +133,8 @@ impl SearchTally {
         total
     }
 
-    pub(super) fn add_verdict(&mut self, info: &RunInfo, run: &RunVerdict) {
+    pub(super) fn add_verdict(&mut self, info: &RunInfo, run: &RunVerdict, issues: &[KnownIssue]) {
+        let shown_tickets = list_shown_tickets(issues, info, run).into_iter();
         self.plans
             .entry(info.plan.clone())
             .or_default()
@@ -134,6 +143,9 @@ impl SearchTally {
                 runs: 1,
                 failed: u64::from(run.class == ResultClass::Violation && run.known.is_empty()),
                 tickets: run.known.iter().cloned().collect(),
+                known_issues: KnownIssueCounts(
+                    shown_tickets.map(|ticket| (ticket.to_owned(), 1)).collect(),
+                ),
                 duration_ms: info.phases.iter().map(|(_, millis)| *millis as u64).sum(),
                 operations: run.evidence.total,
                 overlapping: (run.evidence.overlap * count_calls(run.evidence.total) as f64).round()

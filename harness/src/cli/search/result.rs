@@ -11,7 +11,7 @@ use tribunal_results::verdict::gap::{Gap, GapKind};
 use crate::campaign::search::{
     BehaviourCoverage, GapSections, SearchOptions, SearchReport, SearchSummary,
 };
-use crate::cli::output::{BAD, Block, FAINT, NextStep, OutputDetail, style_for_class};
+use crate::cli::output::{BAD, Block, FAINT, NextStep, OutputDetail, UNSURE, style_for_class};
 use crate::cli::run_result::{OUTAGES_MAX, is_broken_setup};
 use crate::judge::pass::describe_gap_count;
 
@@ -119,6 +119,7 @@ impl SearchResult<'_> {
             .for_each(|gap| block.add_gap(gap, self.detail));
         self.add_tried(&mut block);
         self.add_unusual_runs(&mut block);
+        add_known_issues(&mut block, summary);
         self.add_verdict(&mut block);
         self.add_open_gaps(&mut block, &gaps);
         let is_unavailable = |it: &Gap| it.is_required && it.kind == GapKind::UnavailableFault;
@@ -136,11 +137,10 @@ impl SearchResult<'_> {
             reason,
             ..
         } = self.report;
-        let runs = counted(summary.passed + summary.known, "run");
-        let reason = match (class, summary.known) {
-            (ResultClass::Pass | ResultClass::Interrupted, known) => format!(
-                "no {}violation in {runs}; {}",
-                if known > 0 { "new " } else { "" },
+        let reason = match class {
+            ResultClass::Pass | ResultClass::Interrupted => format!(
+                "no {}; {}",
+                summary.describe_absence(),
                 describe_gap_count(gaps.len() as u64)
             ),
             _ => reason.clone(),
@@ -237,9 +237,16 @@ impl SearchResult<'_> {
     }
 }
 
-/// In brief, only the faults that each problem needs.
+fn add_known_issues(block: &mut Block, summary: &SearchSummary) {
+    for line in summary.count_known_issues().describe() {
+        block.add_line(format!("{UNSURE}{}{UNSURE:#}", visible(&line)));
+    }
+}
+
+/// The known issues, and then the problems. In brief, only the faults that each problem needs.
 pub(in crate::cli) fn describe_problems(summary: &SearchSummary, detail: OutputDetail) -> Block {
     let mut block = Block::default();
+    add_known_issues(&mut block, summary);
     for (number, problem) in (1..).zip(&summary.problems.0) {
         let (triggers, runs) = (
             problem.describe_needs(),
