@@ -235,6 +235,7 @@ fn record_unfinished_removal(run: &Run, signal: Option<Signal>) -> String {
         json!([
             "python3",
             script,
+            run.folder(),
             action,
             "{{data_dir}}",
             node,
@@ -242,7 +243,6 @@ fn record_unfinished_removal(run: &Run, signal: Option<Signal>) -> String {
         ])
     };
     let options = json!({
-        "env": { "FLAGS": run.folder() },
         "command": command("serve", "{{node.id}}"),
         "status": command("status", "{{node.id}}"),
         "members": {
@@ -316,9 +316,12 @@ fn a_begun_change_of_an_earlier_release_can_fail_a_replay_but_not_pass_it() {
     let dir = record_unfinished_removal(&run, None);
     let file = Path::new(&dir).join("history.jsonl");
     let text = std::fs::read_to_string(&file).unwrap();
-    let without_injection = |line: &str| match line.split_once(r#","injection":"#) {
-        Some((start, _)) => format!("{start}}}}}\n"),
-        None => format!("{line}\n"),
+    let without_injection = |line: &str| {
+        let mut event: Json = serde_json::from_str(line).unwrap();
+        if let Some(value) = event.get_mut("value").and_then(Json::as_object_mut) {
+            value.remove("injection");
+        }
+        format!("{event}\n")
     };
     std::fs::write(
         &file,

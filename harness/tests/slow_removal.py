@@ -1,19 +1,18 @@
 """Nodes that share their registers and members through files, and the commands that change the members.
 
-Files in the folder FLAGS set the behaviour. With `bug`, reads return -7 once a removal has begun. With
+Files in the folder `flags` set the behaviour. With `bug`, reads return -7 once a removal has begun. With
 `stuck`, a removal never ends.
 """
 
 import fcntl
 import json
-import os
 import signal
 import sys
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
-action, data, name, *address = sys.argv[1:]
-flags, shared = Path(os.environ["FLAGS"]), Path(data).parent.parent / "shared"
+flags, action, data, name, *address = sys.argv[1:]
+flags, shared = Path(flags), Path(data).parent.parent / "shared"
 shared.mkdir(exist_ok=True)
 
 

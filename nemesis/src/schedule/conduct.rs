@@ -573,3 +573,7 @@ mod tests;
 #[cfg(test)]
 #[path = "step_tests.rs"]
 mod step_tests;
+
+#[cfg(test)]
+#[path = "unfinished_tests.rs"]
+mod unfinished_tests;

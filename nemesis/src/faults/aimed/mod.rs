@@ -5,7 +5,7 @@
 //!
 //! | module | faults |
 //! |---|---|
-//! | `crash`, `crash_options` | `crash-point` and `power-failure`, at file calls |
+//! | `crash`, `crash_options`, `crash_sequence` | `crash-point` and `power-failure`, at file calls |
 //! | `crash_at_requests` | `crash-point`, at requests |
 //! | `lose_reply`, `hold_request` | `lose-reply` and `hold-request` |
 //! | `hold_file_call` | `hold-file-call` |
@@ -17,6 +17,7 @@
 pub(super) mod crash;
 mod crash_at_requests;
 mod crash_options;
+mod crash_sequence;
 mod first_start;
 pub(super) mod hold_file_call;
 pub(super) mod hold_request;
