@@ -100,6 +100,14 @@ impl RunOutput {
         self.verdict.reason == crate::judge::FAULT_AUDIT
     }
 
+    /// Removes the nodes' data, unless it may explain a violation or why the run could not be done.
+    pub(crate) fn remove_needless_data(&self) {
+        let class = self.verdict.class;
+        if !matches!(class, ResultClass::Violation | ResultClass::HarnessError) {
+            crate::record::data::remove_data(&RunDir::at(&self.directory));
+        }
+    }
+
     pub(crate) fn remove(&self) {
         // A directory that remains does no harm.
         let _ignored = std::fs::remove_dir_all(&self.directory);

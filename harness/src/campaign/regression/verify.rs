@@ -323,6 +323,7 @@ impl Verification<'_> {
             ]
         };
         let own = rank(status, &run);
+        run.remove_needless_data();
         if self
             .witness
             .as_ref()

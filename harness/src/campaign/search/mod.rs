@@ -215,13 +215,8 @@ impl<F: FnMut(&SearchTrial, &BehaviourCoverage) -> TrialResponse> TrialPolicy
                 .iter()
                 .for_each(|run| search.remove_passed_run(&run.directory));
         }
-        if matches!(
-            trial.outcome,
-            TrialOutcome::Nothing | TrialOutcome::Undecided(_)
-        ) && let Some(run) = &trial.run
-        {
-            // Such a run may be kept to show a gap, but its data explains no failure.
-            crate::record::data::remove_data(&RunDir::at(&run.directory));
+        if !trial.is_found() {
+            trial.run.iter().for_each(RunOutput::remove_needless_data);
         }
         match &trial.outcome {
             // The audit cannot see every escape, so the other runs are in doubt, too.
