@@ -29,13 +29,14 @@ spec:
                   # New failures must outlive the pod, so their folder is a copy on the volume.
                   mkdir -p "$out/suite.failures"
                   [ ! -d tribunal/suite.failures ] || cp -R tribunal/suite.failures "$out"
-                  tribunal search tribunal/suite.yaml --for 1h --keep-going --corpus /corpus --shard "$shard/8" --seed-corpus "$out/suite.failures" --out /tmp/runs &
+                  # `env` undoes the effect of `&` on signals, which the nodes would inherit.
+                  env --default-signal tribunal search tribunal/suite.yaml --for 1h --keep-going --corpus /corpus --shard "$shard/8" --seed-corpus "$out/suite.failures" --out /tmp/runs &
                   # If the pod is stopped, the search ends early, and its results are still kept.
-                  trap 'kill $!; wait $! || true' TERM
-                  wait $! || status=$?
+                  trap 'kill $! 2>/dev/null || true' TERM
+                  while wait $!; status=$?; kill -0 $! 2>/dev/null; do :; done
                   # The volume gets no data and no core dumps of nodes, which may contain secrets.
                   tribunal report artifacts /tmp/runs --small "$out" --full "$out"
-                  exit "${status:-0}"
+                  exit "$status"
               # Each job has a directory of its own, so that the results of earlier jobs do not count.
               env:
                 - name: JOB_UID

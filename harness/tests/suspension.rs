@@ -5,6 +5,7 @@
 )]
 
 use std::fs;
+use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
@@ -25,6 +26,8 @@ fn start(run: &Run, plan: &Json, subcommand: &str, options: &[&str]) -> Child {
         .envs([run.interpose(), ("SLEPT_FILE", run.folder().join("slept"))])
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
+        // As in a shell. SIGTSTP does not stop a process whose group has no parent in its session.
+        .process_group(0)
         .spawn()
         .unwrap()
 }

@@ -22,7 +22,7 @@ use crate::campaign::search;
 use crate::campaign::shard::ShardManifest;
 use crate::record;
 use crate::record::data::{self, REPLAYS, RunFileKind};
-use crate::record::logs::is_unmasked;
+use crate::record::seal::is_unmasked;
 
 const SUMMARY_FILES: [&str; 5] = [
     "run.json",
@@ -63,7 +63,7 @@ impl fmt::Display for Omission {
             Self::CoreDump => {
                 "core dumps, which contain the whole environment; --with-core-dumps adds them"
             }
-            Self::Unmasked => "logs that were not masked, since their run is active or was killed",
+            Self::Unmasked => "logs that were not masked, and results that quote them; the run is active or was killed",
             Self::Unreadable => "files and folders that cannot be read",
             Self::OverBudget => "files that exceed --artifact-budget",
         })
@@ -86,19 +86,19 @@ pub(crate) fn copy_small(from: &Path, to: &Path, runs: &[RecordedRun]) -> anyhow
     let mut files = list_result_files(from)?;
     let mut report_budget = REPORTS_BYTES_MAX;
     for RecordedRun { dir, .. } in sorted_by_severity(runs) {
-        files.extend(SUMMARY_FILES.map(|name| dir.path().join(name)));
-        if !is_unmasked(dir) {
-            files.extend(
-                record::assertion_files(dir)
-                    .into_iter()
-                    .map(|(_, file)| file),
-            );
-        }
+        let mut own = Vec::from(SUMMARY_FILES.map(|name| dir.path().join(name)));
+        own.extend(
+            record::assertion_files(dir)
+                .into_iter()
+                .map(|(_, file)| file),
+        );
         let report_bytes = dir.report().metadata().map_or(0, |report| report.len());
         if report_bytes <= report_budget {
             report_budget -= report_bytes;
-            files.push(dir.report());
+            own.push(dir.report());
         }
+        own.retain(|file| RunFileKind::of(dir, file) == RunFileKind::Record || !is_unmasked(dir));
+        files.append(&mut own);
     }
     files.retain(|file| file.symlink_metadata().is_ok_and(|file| file.is_file()));
     files.iter().map(|file| copy_artifact(from, to, file)).sum()
@@ -219,7 +219,9 @@ fn find_omission(
         (Ok(true), _) => (!options.has_core_dumps).then_some(Omission::CoreDump),
         (_, RunFileKind::Data) if !options.has_data => Some(Omission::Data),
         (Err(_), _) => Some(Omission::Unreadable),
-        (_, RunFileKind::Output) if is_unmasked(dir) => Some(Omission::Unmasked),
+        (_, RunFileKind::Output | RunFileKind::Result) if is_unmasked(dir) => {
+            Some(Omission::Unmasked)
+        }
         _ => None,
     }
 }
@@ -254,6 +256,10 @@ fn write_placeholder(
     omission: Omission,
 ) -> anyhow::Result<()> {
     let target = create_target(from, to, &file.path)?;
+    // The small artifact may be in the same directory, and has the assertions.
+    if target.exists() {
+        return Ok(());
+    }
     let gap = LogGap::Unchecked(format!("the artifact leaves out {omission}"));
     std::fs::write(&target, format!("{gap}\n"))
         .with_context(|| format!("cannot write {}", target.display()))

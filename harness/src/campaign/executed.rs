@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use serde::Deserialize as _;
+use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use tribunal_nemesis::faults::aim::NodeSelector;
 use tribunal_nemesis::schedule::{
@@ -23,13 +23,24 @@ use crate::program::clock::nanos;
 /// replay.
 const UNHEALED_EXTRA_HOLD: Duration = Duration::from_millis(500);
 
-/// Why an injection that may have acted did not reach its goal.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum InjectionFailure {
-    /// The user's command has run and failed. The history calls that skipped, since it tests nothing.
-    Command,
-    /// With the reason.
-    Abandoned(String),
+/// Identifies how an injection that may have acted has missed its goal. Saved failures store it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct InjectionFailure(u32);
+
+impl InjectionFailure {
+    /// Hashes what is the same whenever the fault fails in this way. Times, addresses, paths and the quoted
+    /// command line are not, but an exit code is.
+    fn new(fault: &str, reason: &str) -> Self {
+        let unquoted: String = reason.split('`').step_by(2).collect();
+        let (mut kept, mut previous) = (vec![fault], "");
+        for word in unquoted.split_whitespace() {
+            if previous == "status:" || !word.contains(|c: char| c.is_ascii_digit() || c == '/') {
+                kept.push(word);
+            }
+            previous = word;
+        }
+        Self(const_fnv1a_hash::fnv1a_hash_str_32(&kept.join(" ")))
+    }
 }
 
 /// A fault that may have acted.
@@ -48,7 +59,7 @@ fn list_begun_faults(history: &History) -> Vec<BegunFault> {
     let begin = |span: FaultSpan| {
         let reason = span.shortfall().filter(|_| span.is_abandoned());
         let fault = BegunFault {
-            failure: reason.map(|reason| InjectionFailure::Abandoned(reason.to_owned())),
+            failure: reason.map(|reason| InjectionFailure::new(&span.fault, reason)),
             injection: None,
             injected_at: None,
             heal_at: None,
@@ -69,8 +80,11 @@ fn list_begun_faults(history: &History) -> Vec<BegunFault> {
             FaultPhase::Heal => fault.heal_at = Some(time),
             FaultPhase::Inject | FaultPhase::Healed => {}
         }
-        if event.skipped.is_some() && !Attempt::list(event).is_empty() {
-            fault.failure = Some(InjectionFailure::Command);
+        // The history calls a command that has run and failed skipped, since it tests nothing.
+        if let Some(reason) = &event.skipped
+            && !Attempt::list(event).is_empty()
+        {
+            fault.failure = Some(InjectionFailure::new(&fault.span.fault, reason));
         }
     }
     let mut faults: Vec<_> = faults.into_values().collect();

@@ -38,7 +38,7 @@ use super::ownership::RUN_VARIABLE;
 use super::procfs::{self, kill_group, kill_process};
 use super::shared_files::SharedFiles;
 use crate::program::{lock, secrets, terminal};
-use crate::record::logs::{mark_unmasked, seal_output};
+use crate::record::seal::{mark_unmasked, seal_output};
 
 /// The guard prints this on stderr when it is ready, followed by the path of its executable.
 const READY_PREFIX: &str = "watching as ";

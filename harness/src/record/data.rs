@@ -8,6 +8,7 @@ use std::path::Path;
 use nix::errno::Errno;
 use nix::unistd::{Whence, lseek};
 use tribunal_results::run::RunDir;
+use tribunal_targets::custom::maelstrom::WIRE_LOG;
 use walkdir::{DirEntry, WalkDir};
 
 use super::logs::{STREAMS, TIMES_EXTENSION};
@@ -17,6 +18,12 @@ use crate::program::paths::punch_hole;
 pub(crate) const REPLAYS: &str = "replays";
 /// The file with the assertion records of one node, or of all clients.
 pub(crate) const ASSERTIONS: &str = "assertions.jsonl";
+/// The file with the events and log lines around the first anomaly.
+pub(super) const ACCOUNT_FILE: &str = "account.json";
+/// The file with the output of the deterministic machine's console.
+pub(crate) const CONSOLE: &str = "console.log";
+/// The files directly in a run's directory that have the output of other programs.
+pub(super) const OUTPUT_FILES: [&str; 2] = [CONSOLE, WIRE_LOG];
 /// Smaller files are not worth a look for unused space.
 const PREALLOCATED_BYTES_MIN: u64 = 1 << 20;
 
@@ -26,6 +33,8 @@ pub(crate) enum RunFileKind {
     Record,
     /// The output of a node or client, which is masked when the run ends.
     Output,
+    /// Tribunal wrote it, but it may quote that output.
+    Result,
     /// Anything else. It may contain secrets.
     Data,
 }
@@ -43,7 +52,19 @@ impl RunFileKind {
             && STREAMS
                 .iter()
                 .any(|name| file.with_extension("").ends_with(name));
-        if folder == dir.path() || (is_of_node && is_times) {
+        let account = dir.path().join(ACCOUNT_FILE);
+        let results = [
+            dir.verdict(),
+            dir.report(),
+            dir.junit(),
+            dir.summary(),
+            account,
+        ];
+        if results.iter().any(|result| result == file) {
+            Self::Result
+        } else if folder == dir.path() && has_name(&OUTPUT_FILES) {
+            Self::Output
+        } else if folder == dir.path() || (is_of_node && is_times) {
             Self::Record
         } else if (is_of_node && has_name(&STREAMS))
             || (is_of_clients && has_extension("log"))

@@ -4,9 +4,11 @@
 //! |---|---|
 //! | `logs` | the output of nodes, on the run's clock |
 //! | `data` | tells the nodes' data from the record, and frees its space |
+//! | `seal` | finishes the logs when the nodes have stopped, and masks their secrets |
 
 pub(crate) mod data;
 pub(crate) mod logs;
+pub(crate) mod seal;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -30,6 +32,7 @@ use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::{Anomaly, History, MessageJournal, NodeLog, RunVerdict};
 use tribunal_targets::files::read_tail;
 
+use self::data::ACCOUNT_FILE;
 pub(crate) use self::data::ASSERTIONS;
 use crate::program::paths::write_atomically;
 use crate::suite;
@@ -260,8 +263,6 @@ pub fn write_all(
     let summary = report::markdown::render(&runs);
     write_file(&dir.summary(), summary.as_bytes())
 }
-
-const ACCOUNT_FILE: &str = "account.json";
 
 fn write_account(dir: &RunDir, report: &RunReport<'_>) -> anyhow::Result<Account> {
     let mut account = Account::new(report.verdict, report.history);

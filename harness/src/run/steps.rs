@@ -168,7 +168,7 @@ async fn tear_down(
     problems.extend(pending_heals::heal_own_faults());
     let error = result.err().map(|e| format!("{e:#}"));
     let causes: Vec<String> = error.into_iter().chain(problems).collect();
-    record::logs::seal_output(run.dir);
+    record::seal::seal_output(run.dir);
     record::data::free_preallocated_space(run.dir);
     let error = (!causes.is_empty()).then(|| secrets::mask_secrets(&causes.join("; ")));
     if let Some(error) = &error {

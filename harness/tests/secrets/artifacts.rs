@@ -7,7 +7,7 @@ use std::process::Command;
 use serde_json::{Value as Json, json};
 
 use super::{Project, SHORT, assert_no_secret_below};
-use crate::common::text_of;
+use crate::common::{text_of, tribunal};
 
 const INHERITED: (&str, &str) = ("DEPLOY_TOKEN", "Pl4nted-inherited");
 
@@ -99,14 +99,22 @@ fn a_log_that_was_never_masked_is_left_out_and_its_run_cannot_pass() {
     let original = project.path("runs").join(&run);
     assert!(!original.join("unmasked").exists());
     fs::write(original.join("unmasked"), "").unwrap();
-    fs::write(original.join("nodes/n1/stderr"), SHORT).unwrap();
-    fs::remove_file(original.join("verdict.json")).unwrap();
+    fs::write(original.join("nodes/n1/stderr"), format!("panic: {SHORT}")).unwrap();
+    fs::write(original.join("console.log"), SHORT).unwrap();
+    // A later check quotes the log, and does not know the secret.
+    assert_eq!(
+        tribunal(&["check", original.to_str().unwrap()])
+            .status
+            .code(),
+        Some(1)
+    );
 
     let text = project.run(
         "report artifacts runs --small small --full full --with-data",
         &[0],
     );
     assert!(text.contains("logs that were not masked"), "{text}");
+    assert_no_secret_below(&project.path("small"));
     assert_no_secret_below(&project.path("full"));
     let text = project.run(&format!("check full/{}", run.display()), &[2]);
     assert!(text.contains("the artifact leaves out"), "{text}");

@@ -43,12 +43,7 @@ pub(super) struct JobControl {
 
 impl JobControl {
     pub(super) fn install() -> nix::Result<Self> {
-        let handler = SigHandler::Handler(stop_with_trials);
-        let previous = set_action(&SigAction::new(
-            handler,
-            SaFlags::SA_RESTART,
-            SigSet::empty(),
-        ))?;
+        let previous = set_action(&stop_action())?;
         // A parent that has the signal ignored would not continue this process.
         if matches!(previous.handler(), SigHandler::SigIgn) {
             set_action(&previous)?;
@@ -63,21 +58,31 @@ impl Drop for JobControl {
     }
 }
 
+/// While the handler runs, the signal has its default action again, and is not blocked.
+fn stop_action() -> SigAction {
+    SigAction::new(
+        SigHandler::Handler(stop_with_trials),
+        SaFlags::SA_RESTART | SaFlags::SA_RESETHAND | SaFlags::SA_NODEFER,
+        SigSet::empty(),
+    )
+}
+
 #[expect(
     unsafe_code,
     reason = "`sigaction` is unsafe because the handler can interrupt any code"
 )]
 fn set_action(action: &SigAction) -> nix::Result<SigAction> {
     // SAFETY: the handler is either the one that was installed before, or `stop_with_trials`, which only
-    // reads atomics and makes async-signal-safe calls (killpg, raise).
+    // reads atomics and makes async-signal-safe calls (killpg, raise, sigaction).
     unsafe { sigaction(Signal::SIGTSTP, action) }
 }
 
 extern "C" fn stop_with_trials(_: libc::c_int) {
     let errno = Errno::last_raw();
     signal_trials(Signal::SIGSTOP);
-    // This returns after SIGCONT.
-    let _cannot_fail = raise(Signal::SIGSTOP);
+    // This returns after SIGCONT. Unlike SIGSTOP, it does nothing if no shell could continue this process.
+    let _cannot_fail = raise(Signal::SIGTSTP);
+    let _was_valid_before = set_action(&stop_action());
     signal_trials(Signal::SIGCONT);
     Errno::set_raw(errno);
 }

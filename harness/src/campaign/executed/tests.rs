@@ -210,3 +210,30 @@ fn a_begun_fault_of_an_earlier_release_is_taken_from_the_plan() {
         assert_eq!(executed.find_partly_recorded(), expected, "{plan}");
     }
 }
+
+#[test]
+fn a_failure_is_the_same_only_with_the_same_exit_code_and_words() {
+    let failure = |reason| InjectionFailure::new("command", reason);
+    let recorded = failure("`/a/ctl 127.0.0.2:80` ended with exit status: 1: no leader at 10:04");
+    for (reason, is_same) in [
+        (
+            "`/b/c/ctl 127.9.0.2:80` ended with exit status: 1: no leader at 11:30",
+            true,
+        ),
+        (
+            "`/a/ctl 127.0.0.2:80` ended with exit status: 127: no leader at 10:04",
+            false,
+        ),
+        (
+            "`/a/ctl 127.0.0.2:80` ended with exit status: 1: No module named etcd",
+            false,
+        ),
+        (
+            "cannot start `/a/ctl 127.0.0.2:80`: No such file or directory",
+            false,
+        ),
+        ("`/a/ctl 127.0.0.2:80` did not finish within 60s", false),
+    ] {
+        assert_eq!(failure(reason) == recorded, is_same, "{reason}");
+    }
+}

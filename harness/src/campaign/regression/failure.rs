@@ -19,6 +19,7 @@ use tribunal_targets::target::shape::Hosting;
 
 use super::achievements::{Achievement, Achievements, FailoverCounts};
 use super::conditions::TestConditions;
+use crate::campaign::executed::InjectionFailure;
 use crate::campaign::problem::{Problem, Trigger};
 use crate::campaign::scenario::{Load, Scenario, remove_coverage_options};
 use crate::campaign::symptom::Symptom;
@@ -45,9 +46,12 @@ pub(crate) struct Measurement {
     pub(super) operations: u64,
     /// The faults that took effect in each trial that failed.
     pub(super) faults: BTreeSet<String>,
-    /// The most steps of the schedule that a trial which failed could not repeat in full.
+    /// The most steps of the schedule that a trial which failed has skipped or not finished.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) missed_steps: Option<std::num::NonZeroUsize>,
+    /// The ways in which steps have failed or were abandoned in those trials.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) step_failures: BTreeSet<InjectionFailure>,
     /// The fewest steps whose `until` has occurred in a trial that failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) reactions: Option<std::num::NonZeroUsize>,

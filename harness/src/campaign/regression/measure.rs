@@ -152,8 +152,16 @@ impl MeasuredScenario {
             .iter()
             .filter(|(_, of)| self.operations.contains(*of));
         measured.involved = Some(involved.map(|(name, _)| name.clone()).collect());
-        let mut missed = list_repetitions(&self.plan.nemesis.schedule, history);
-        missed.retain(|repetition| *repetition != Repetition::Full);
-        measured.missed_steps = measured.missed_steps.max(NonZeroUsize::new(missed.len()));
+        let mut missed = 0;
+        for repetition in list_repetitions(&self.plan.nemesis.schedule, history) {
+            match repetition {
+                Repetition::Full => {}
+                Repetition::Short(failure) => {
+                    measured.step_failures.insert(failure);
+                }
+                Repetition::Missed => missed += 1,
+            }
+        }
+        measured.missed_steps = measured.missed_steps.max(NonZeroUsize::new(missed));
     }
 }

@@ -198,19 +198,19 @@ impl TrialPolicy for Verification<'_> {
 
 /// An awaited event does not occur every time, even with the bug. So a trial may miss some repetitions of
 /// a step that awaits one. A trial with the bug may have missed many only because the bug ended it.
-/// Likewise, a step may fail or be abandoned only if that has also happened with the bug.
+/// Likewise, a step may fail or be abandoned only in a way in which that has happened with the bug.
 fn has_missed_steps(measured: &Measurement, steps: &[ScheduleStep], history: &History) -> bool {
     let awaiting = steps.iter().filter(|it| it.has_await()).count();
     let tolerated = measured.missed_steps.map_or(0, usize::from);
     let repetitions = list_repetitions(steps, history);
-    let (mut begun, mut missed, mut short_count) = (Vec::new(), Vec::new(), 0);
+    let (mut begun, mut missed) = (Vec::new(), Vec::new());
     for (step, repetition) in steps.iter().zip(repetitions) {
         match repetition {
             Repetition::Full => begun.push(step),
-            Repetition::Short(_) => {
+            Repetition::Short(failure) if measured.step_failures.contains(&failure) => {
                 begun.push(step);
-                short_count += 1;
             }
+            Repetition::Short(_) => return true,
             Repetition::Missed => missed.push(step),
         }
     }
@@ -218,8 +218,7 @@ fn has_missed_steps(measured: &Measurement, steps: &[ScheduleStep], history: &Hi
         |step: &&ScheduleStep| step.has_await() && begun.iter().any(|other| other.act == step.act);
     let waiting = steps.iter().filter(|it| it.has_until()).count();
     let reactions = measured.reactions.map_or(0, usize::from).min(waiting);
-    missed.len() + short_count > tolerated
-        || missed.len() > awaiting / 2
+    missed.len() > tolerated.min(awaiting / 2)
         || !missed.iter().all(is_covered)
         || list_reactions(steps, history).len() < reactions
 }
@@ -485,17 +484,26 @@ mod tests {
 
     #[test]
     fn a_step_may_be_abandoned_only_if_that_has_happened_with_the_bug() {
-        let abandoned = r#""phase":"injected","proof":{"abandoned":true,"incomplete":"it hung"}"#;
-        let text = ONE_KILL.replace(r#""phase":"injected""#, abandoned);
-        let history = journal::read(text.as_bytes()).unwrap().history;
+        let abandon = |reason: &str| {
+            let proof = json!({ "abandoned": true, "incomplete": reason });
+            let fields = format!(r#""phase":"injected","proof":{proof}"#);
+            let text = ONE_KILL.replace(r#""phase":"injected""#, &fields);
+            journal::read(text.as_bytes()).unwrap().history
+        };
         let steps = [serde_json::from_value(json!({ "at": "1s", "type": "kill" })).unwrap()];
-        for (missed_with_bug, expected) in [(0, true), (1, false)] {
-            let measured = Measurement {
-                missed_steps: std::num::NonZeroUsize::new(missed_with_bug),
-                ..Measurement::default()
-            };
-            assert_eq!(has_missed_steps(&measured, &steps, &history), expected);
-        }
+        // That another step was missed with the bug excuses nothing.
+        let mut measured = Measurement {
+            missed_steps: std::num::NonZeroUsize::new(1),
+            ..Measurement::default()
+        };
+        assert!(has_missed_steps(&measured, &steps, &abandon("n1 hung")));
+
+        let [Repetition::Short(failure)] = list_repetitions(&steps, &abandon("n2 hung"))[..] else {
+            panic!("the step was abandoned");
+        };
+        measured.step_failures.insert(failure);
+        assert!(!has_missed_steps(&measured, &steps, &abandon("n1 hung")));
+        assert!(has_missed_steps(&measured, &steps, &abandon("n1 is gone")));
     }
 
     #[test]

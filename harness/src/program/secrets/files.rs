@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufReader, Read as _};
 use std::os::unix::fs::FileExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use tribunal_results::text::cut;
 
@@ -18,32 +18,37 @@ const DATA_FILE_MAX: u64 = 1 << 20;
 const BLOCK_BYTES: usize = 16 << 10;
 
 /// Masks the secrets in a file, or in all files below a directory. Links are not followed. Returns
-/// false if a log could not be masked.
-pub(crate) fn mask_files(path: &Path) -> bool {
-    let has_no_secrets = registry().is_empty();
-    has_no_secrets || mask_tree(path, false)
+/// the files that could not be masked.
+pub(crate) fn mask_files(path: &Path) -> Vec<PathBuf> {
+    let mut failed = Vec::new();
+    if !registry().is_empty() {
+        mask_tree(path, false, &mut failed);
+    }
+    failed
 }
 
-fn mask_tree(path: &Path, is_node_data: bool) -> bool {
+fn mask_tree(path: &Path, is_node_data: bool, failed: &mut Vec<PathBuf>) {
     let Ok(metadata) = fs::symlink_metadata(path) else {
-        return true;
+        return;
     };
-    let mut is_masked = true;
     if metadata.is_dir() {
         let is_log_folder = !is_node_data && path.join("stderr").is_file();
         for entry in fs::read_dir(path).into_iter().flatten().flatten() {
             // The files in a node's directory are logs, and its subdirectories hold data.
             let is_folder = entry.file_type().is_ok_and(|kind| kind.is_dir());
-            is_masked &= mask_tree(&entry.path(), is_node_data || (is_log_folder && is_folder));
+            mask_tree(
+                &entry.path(),
+                is_node_data || (is_log_folder && is_folder),
+                failed,
+            );
         }
     } else if metadata.is_file()
         && (!is_node_data || metadata.len() <= DATA_FILE_MAX)
         && let Err(error) = mask_file(path, is_node_data)
     {
         note!("{} may contain secrets: {error}", path.display());
-        is_masked = is_node_data;
+        failed.push(path.to_owned());
     }
-    is_masked
 }
 
 fn mask_file(path: &Path, is_node_data: bool) -> io::Result<()> {
@@ -164,7 +169,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("assertions.jsonl");
         fs::write(&path, r#"{"a":"\"","line":73519,"text":"with 73519"}"#).unwrap();
-        assert!(mask_files(&path));
+        assert!(mask_files(&path).is_empty());
         assert_eq!(
             fs::read_to_string(path).unwrap(),
             r#"{"a":"\"","line":73519,"text":"with ***"}"#

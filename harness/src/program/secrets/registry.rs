@@ -37,7 +37,7 @@ const CUT_LENGTH_MIN: usize = 3;
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum MaskScope {
     Anywhere,
-    /// Wherever no letter or digit is next to it.
+    /// Wherever no letter or digit is next to it, and where a secret is expected.
     WholeWord,
     /// Only where a secret is expected, such as after `password=`.
     SecretPosition,
@@ -335,8 +335,8 @@ impl SecretRegistry {
             .filter(|value| text.contains(value.as_str()))
         {
             let scope = self.scope_of(secret);
-            if scope != MaskScope::SecretPosition {
-                ranges.extend(find_matches(text, secret, scope));
+            ranges.extend(find_matches(text, secret, scope));
+            if scope == MaskScope::Anywhere {
                 continue;
             }
             for position in positions
@@ -357,8 +357,8 @@ impl SecretRegistry {
 fn find_matches(text: &str, secret: &str, scope: MaskScope) -> Vec<Range<usize>> {
     let is_whole_word = |range: &Range<usize>| {
         let before = &text[..range.start];
-        // The code of a colour ends in a letter, and an encoded space in a digit.
-        let follows_escape = before.ends_with("%20")
+        // The code of a colour and a percent-encoded character end in a letter or a digit.
+        let follows_escape = matches!(before.as_bytes(), [.., b'%', _, _])
             || (before.strip_suffix('m')).is_some_and(|code| {
                 code.trim_end_matches(|c: char| c.is_ascii_digit() || c == ';')
                     .ends_with("\x1b[")
@@ -483,6 +483,11 @@ mod tests {
             ("qzxj", "\x1b[1;31mqzxj a%20qzxj", "\x1b[1;31m*** a%20***"),
             ("qzxj", r"a\nqzxj", r"a\n***"),
             ("48151623", "48151623 148151623", "*** 148151623"),
+            (
+                "48151623",
+                "mysql -p48151623 a%3D48151623",
+                "mysql -p*** a%3D***",
+            ),
         ] {
             assert_eq!(masked(secret, text), expected);
         }

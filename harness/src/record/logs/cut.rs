@@ -52,7 +52,7 @@ impl fmt::Display for LogCut {
 }
 
 /// Removes the holes from a log whose node has stopped.
-pub(super) fn close_cuts(path: &Path) -> io::Result<()> {
+pub(crate) fn close_cuts(path: &Path) -> io::Result<()> {
     const PIECE_BYTES_MAX: u64 = 64 << 10;
     let (mut input, mut line) = (BufReader::new(File::open(path)?), Vec::new());
     rewrite_file(path, |output| {

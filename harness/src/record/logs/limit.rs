@@ -22,7 +22,7 @@ use crate::program::secrets;
 
 /// The sizes that decide what is kept, in bytes. Head, tail and the two budgets add up to the limit.
 #[derive(Clone, Copy)]
-pub(super) struct LogLimits {
+pub(crate) struct LogLimits {
     head: u64,
     tail: u64,
     /// The budget for crashes, exits and violations of a protocol.
@@ -42,7 +42,7 @@ pub(super) struct LogLimits {
 
 impl LogLimits {
     /// `docs/reference/results.md` states these. The tail covers what is read when a node exits.
-    pub(super) const DEFAULT: Self = Self {
+    pub(crate) const DEFAULT: Self = Self {
         head: 4 << 20,
         tail: 8 << 20,
         crashes: 3 << 20,
@@ -54,7 +54,7 @@ impl LogLimits {
     };
 
     /// The size up to which a log is never cut.
-    pub(super) const fn uncut_size(self) -> u64 {
+    pub(crate) const fn uncut_size(self) -> u64 {
         self.head + self.tail
     }
 }
@@ -173,7 +173,10 @@ impl LogLimiter {
     /// Keeps the output around the exit of a process, which has left the log with this length.
     pub(super) fn keep_exit(&mut self, length: u64) {
         if length > self.limits.head && self.has_budget_for_context() {
-            self.keep(length - 1..length, Finding::Crash);
+            let LogLimits { context, line, .. } = self.limits;
+            self.crash_bytes += self.keep(length.saturating_sub(context)..length + context);
+            // The lines at both ends stay whole.
+            self.crash_bytes += line;
         }
     }
 
@@ -211,12 +214,14 @@ impl LogLimiter {
             .write(true)
             .custom_flags(nix::libc::O_NOFOLLOW)
             .open(&self.path)?;
-        let search_end = goal + self.limits.context + 2 * self.limits.line;
+        // How far a finding can keep lines in each direction.
+        let reach = self.limits.context + 2 * self.limits.line;
+        let search_end = goal + reach;
         // The byte before the first tells whether a line starts there.
         let start = self.settled.saturating_sub(1);
         let mut window = LogWindow {
             start,
-            bytes: vec![0; (search_end + self.limits.line - start) as usize],
+            bytes: vec![0; (search_end + reach - start) as usize],
             line_max: self.limits.line,
         };
         file.read_exact_at(&mut window.bytes, start)?;
@@ -252,7 +257,7 @@ impl LogLimiter {
             // The pieces of a long line overlap, so that no pattern is split.
             self.searched = line_end.unwrap_or(offset + line_max / 2);
             if let Some(finding) = matcher.classify(window.slice(line.clone())) {
-                self.keep(line, finding);
+                self.keep_finding(window, line, finding);
             }
         }
         self.crash_bytes <= self.limits.crashes
@@ -263,27 +268,32 @@ impl LogLimiter {
     }
 
     /// Keeps a line with its context, and charges that to its budget.
-    fn keep(&mut self, line: Range<u64>, finding: Finding) {
-        // One byte keeps a whole line, since cuts remove only whole lines.
+    fn keep_finding(&mut self, window: &LogWindow, line: Range<u64>, finding: Finding) {
+        // One byte keeps a whole line.
         let context = match finding {
             Finding::Traceback if self.traceback_bytes > self.limits.tracebacks => return,
             Finding::Crash if !self.has_budget_for_context() => 1,
             _ => self.limits.context,
         };
-        let range = line.start.saturating_sub(context)..line.end + context;
-        // The lines at both ends are assumed to be as long as this one.
-        let overhead = MARKER_BYTES_MAX + 2 * (line.end - line.start);
-        let added: u64 = self.kept.gaps(&range).map(|gap| gap.end - gap.start).sum();
-        let cost = if self.kept.overlaps(&range) {
-            added
-        } else {
-            added + overhead
-        };
+        let start = line.start.saturating_sub(context).max(window.start);
+        let end = line.end + context;
+        let cost = self.keep(
+            window.line_start(start).unwrap_or(start)..window.line_end(end - 1).unwrap_or(end),
+        );
         match finding {
             Finding::Crash => self.crash_bytes += cost,
             Finding::Traceback => self.traceback_bytes += cost,
         }
+    }
+
+    /// Returns how many bytes this adds to the log. A separate range also needs a further marker.
+    fn keep(&mut self, range: Range<u64>) -> u64 {
+        let mut cost: u64 = self.kept.gaps(&range).map(|gap| gap.end - gap.start).sum();
+        if !self.kept.overlaps(&range) {
+            cost += MARKER_BYTES_MAX;
+        }
         self.kept.insert(range);
+        cost
     }
 
     /// Cuts the whole lines within a range that need not be kept.

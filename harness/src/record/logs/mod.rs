@@ -5,7 +5,6 @@
 //! | `follow` | looks at all logs while the nodes run |
 //! | `clock` | records when lines arrive, and reads them with these times |
 //! | `limit`, `cut` | keep a log within its limit; mark what was removed |
-//! | `seal` | finishes the logs when the nodes have stopped, and masks their secrets |
 //! | `pattern` | reduces lines to patterns, and counts the runs that have each |
 //! | `select` | chooses the lines for the account of a violation, and for the report |
 
@@ -14,12 +13,12 @@ mod cut;
 mod follow;
 mod limit;
 mod pattern;
-mod seal;
 mod select;
 
 pub(crate) use self::clock::{LineTimes, STREAMS, TIMES_EXTENSION};
 pub(crate) use self::cut::LogCut;
+pub(super) use self::cut::close_cuts;
 pub(crate) use self::follow::{LogFollower, NodeLogs};
+pub(super) use self::limit::LogLimits;
 pub(crate) use self::pattern::{UsualPatterns, reduce_line};
-pub(crate) use self::seal::{is_unmasked, mark_unmasked, seal_output};
 pub(crate) use self::select::{find_unusual_lines, read_excerpts};

@@ -17,6 +17,8 @@ use super::{ENDING, GuestReport, prepend_variables, uses_external_programs};
 use crate::judge::ExecutionOutcome;
 use crate::program::clock::nanos;
 use crate::program::secrets;
+use crate::record::data::CONSOLE;
+use crate::record::seal::{mark_unmasked, seal_output};
 use crate::run::context::PhaseTimer;
 use crate::run::environment::ActiveRun;
 use crate::run::resources::{Recording, unless_stopped};
@@ -33,8 +35,6 @@ use crate::vm::work::{GuestWork, RunPart};
 /// How often a run is attempted if its nodes access files that the machine lacks.
 const ATTEMPTS_MAX: usize = 4;
 const STOPPED_MESSAGE: &str = "the run was stopped before it started";
-/// The file in the run directory with the output of the machine's console.
-pub(super) const CONSOLE: &str = "console.log";
 /// The entry of `run.json` with the version of the emulator.
 pub(super) const EMULATOR: &str = "emulator";
 /// The entry of `run.json` that marks a run as interrupted by the user. A replay cannot end such a
@@ -47,7 +47,7 @@ pub(in crate::run) async fn run_in_machine(
     info: &mut RunInfo,
 ) -> ExecutionOutcome {
     let mut result = try_run_in_machine(run, phases, info).await;
-    secrets::mask_files(&run.dir.path().join(CONSOLE));
+    seal_output(run.dir);
     let interrupted = *run.context.stop.borrow();
     if result.is_err() && interrupted && !run.dir.history().exists() {
         result = write_empty_history(run.plan, run.dir).await;
@@ -95,6 +95,7 @@ async fn try_run_in_machine(
     let (plan, dir) = (run.plan, run.dir);
     run.status.phase("preparing the machine");
     check_nodes_supported(plan)?;
+    mark_unmasked(dir).context("cannot write to the run's directory")?;
     let emulator = Emulator::find()?;
     let mut programs = None;
     if uses_external_programs(plan) {

@@ -14,9 +14,10 @@ use tribunal_results::Nanos;
 use tribunal_results::run::{DETERMINISTIC_MACHINE, RunDir, RunInfo};
 use tribunal_targets::target::program;
 
-use super::host::{CONSOLE, EMULATOR, INTERRUPTED_KEY, PreparedMachine};
+use super::host::{EMULATOR, INTERRUPTED_KEY, PreparedMachine};
 use crate::program::scratch::ScratchDirectory;
 use crate::record;
+use crate::record::data::CONSOLE;
 use crate::run::status::StatusDisplay;
 use crate::suite::plan::Plan;
 use crate::vm::emulator::Emulator;

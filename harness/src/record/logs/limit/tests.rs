@@ -140,6 +140,14 @@ fn the_last_words_of_a_process_stay() {
 fn a_cut_that_may_hide_a_crash_says_so() {
     let crashes = limit_log(&"panic: boom\n".repeat(50_000), 10_000, LIMITS, None);
     assert!(!is_examined(&crashes) && crashes.len() < 45_000);
+    let neighbours = format!("{}\n", "x".repeat(390)).repeat(3);
+    let crashes = limit_log(
+        &format!("{neighbours}FATAL x\n").repeat(900),
+        10_000,
+        LIMITS,
+        None,
+    );
+    assert!(!is_examined(&crashes) && crashes.len() < 45_000);
     let text = filler(100_000);
     assert!(!is_examined(&limit_log(&text, text.len(), LIMITS, None)));
 }

@@ -6,9 +6,8 @@ use std::path::PathBuf;
 
 use tribunal_results::run::RunDir;
 
-use super::clock::STREAMS;
-use super::cut::close_cuts;
-use super::limit::LogLimits;
+use super::data::{OUTPUT_FILES, RunFileKind};
+use super::logs::{LogLimits, STREAMS, close_cuts};
 use crate::program::secrets::mask_files;
 
 /// This file exists while the output may contain secrets.
@@ -39,8 +38,11 @@ pub(crate) fn seal_output(dir: &RunDir) {
             note!("cannot shorten {}: {error}", log.display());
         }
     }
-    let are_nodes_masked = mask_files(&dir.nodes());
-    if mask_files(&dir.clients()) && are_nodes_masked {
+    let others = OUTPUT_FILES.map(|name| dir.path().join(name));
+    let paths = [dir.nodes(), dir.clients()].into_iter().chain(others);
+    let failed: Vec<PathBuf> = paths.flat_map(|path| mask_files(&path)).collect();
+    // Artifacts leave out the data anyway.
+    if (failed.iter()).all(|file| RunFileKind::of(dir, file) == RunFileKind::Data) {
         let _never_marked = fs::remove_file(marker_file(dir));
     }
 }
