@@ -152,6 +152,13 @@ programs! {
     status:
         ends(70, "printed more than 1 MiB); make that command exit"), ends(70, "s); make that command exit"),
         |plan, program| set_probe(plan, "status", json!([program]));
+    status_after_the_start:
+        ends(70, "printed more than 1 MiB"), None,
+        |plan, program| {
+            let script = r#"if grep -qs '"invoke"' "$1/../../../history.jsonl"; then exec "$0"; fi"#;
+            set_probe(plan, "status", json!(["sh", "-c", script, program, "{{data_dir}}"]));
+            plan["recovery"] = json!("3s");
+        };
     leader:
         ends(70, "n1 (the `leader` command"), ends(70, "n1 (the `leader` command"),
         |plan, program| set_probe(plan, "leader", json!([program]));

@@ -260,7 +260,10 @@ fn write_placeholder(
     if target.exists() {
         return Ok(());
     }
-    let gap = LogGap::Unchecked(format!("the artifact leaves out {omission}"));
+    let gap = LogGap::Unchecked(format!(
+        "{} is missing, since the artifact leaves out {omission}",
+        file.path.file_name().unwrap_or_default().display()
+    ));
     std::fs::write(&target, format!("{gap}\n"))
         .with_context(|| format!("cannot write {}", target.display()))
 }

@@ -20,8 +20,16 @@ pub struct UnreadyNode {
     pub taken: Option<String>,
     /// Whether it listens, but not where it is probed.
     pub listens_elsewhere: bool,
-    /// Whether the last probe failed because a command of the suite hung or printed too much.
-    pub has_faulty_probe: bool,
+    /// Set if the last probe failed because of a command of the suite.
+    pub probe_fault: Option<ProbeFault>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ProbeFault {
+    /// The command may have waited for the node.
+    Hung,
+    /// Its answer exceeds our limit, so it says nothing about the node.
+    AnswerTooLong,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -131,7 +139,7 @@ fn not_ready_advice(nodes: &[UnreadyNode]) -> String {
         "nothing listens there: pass the node both its host and its port, and make it listen \
          on that host, not on 127.0.0.1. If the node just needs longer, raise `ready:` or `recovery:` in \
          the suite"
-    } else if nodes.iter().any(|node| node.has_faulty_probe) {
+    } else if nodes.iter().any(|node| node.probe_fault.is_some()) {
         "make that command exit by itself, with a short answer. If it waits for nodes that need longer, \
          raise `ready:` or `recovery:` in the suite"
     } else {
@@ -146,7 +154,7 @@ fn describe_unready_nodes(nodes: &[UnreadyNode]) -> String {
             "" => "no probe was answered",
             detail => detail,
         };
-        if unready.has_faulty_probe {
+        if unready.probe_fault.is_some() {
             return format!("{} ({detail})", unready.node);
         }
         format!("{} ({detail}; see {})", unready.node, unready.log.display())

@@ -81,7 +81,7 @@ pub(crate) use self::bypass::explain_bypass;
 pub(crate) use self::channels::{ChannelFindings, Suspicion};
 pub(crate) use self::client_processes::{AdapterProcesses, Adapters, Impairment};
 pub use self::container::unpack_images;
-pub use self::error::{ClusterError, UnreadyNode};
+pub use self::error::{ClusterError, ProbeFault, UnreadyNode};
 pub use self::guard::{CleanupGuard, guard_main};
 pub(crate) use self::logs::{find_address_conflict, last_log_lines};
 pub(crate) use self::nodes::Nodes;

@@ -10,6 +10,7 @@ use tribunal_results::history::fault::SelfExit;
 use tribunal_results::{Nanos, NodeState};
 use tribunal_targets::StopMethod;
 
+use super::error::ProbeFault;
 use super::logs::LogStart;
 
 /// Why a process was asked to exit, and by which signal.
@@ -69,8 +70,8 @@ pub(super) struct ProcessStatus {
     pub(super) exit: String,
     /// The last log lines if the process died, or otherwise the response to the last readiness probe.
     pub(super) detail: String,
-    /// Whether the last probe failed because a command of the suite hung or printed too much.
-    pub(super) has_faulty_probe: bool,
+    /// Set if the last probe failed because of a command of the suite.
+    pub(super) probe_fault: Option<ProbeFault>,
     /// The process that listens at the node's address, if it is not the node's.
     pub(super) foreign_listener: Option<String>,
     /// If the node is unresponsive, the time that it was given to become ready.
@@ -97,7 +98,7 @@ impl ProcessStatus {
             log_start: LogStart::default(),
             exit: String::new(),
             detail: String::new(),
-            has_faulty_probe: false,
+            probe_fault: None,
             foreign_listener: None,
             time_allowed: None,
             version: None,

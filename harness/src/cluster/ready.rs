@@ -12,7 +12,7 @@ use tribunal_targets::Status;
 use tribunal_targets::node::service::lifecycle::{HealthCheck, StartCondition};
 use tribunal_targets::target::short_command::{is_answer_too_long, within};
 
-use super::error::{ClusterError, UnreadyNode};
+use super::error::{ClusterError, ProbeFault, UnreadyNode};
 use super::idle::IdleDetector;
 use super::node::ClusterNode;
 use super::process_status::ProcessStatus;
@@ -142,9 +142,10 @@ impl ClusterNode {
     /// does not answer within it.
     async fn probe_once(&self, pid: u32, limit: &mut Duration) -> bool {
         let result = within(*limit, self.query_status()).await;
-        let has_faulty_probe = match &result {
-            Ok(reply) => reply.as_ref().is_err_and(is_answer_too_long),
-            Err(timed_out) => timed_out.is_of_command(),
+        let probe_fault = match &result {
+            Ok(Err(error)) if is_answer_too_long(error) => Some(ProbeFault::AnswerTooLong),
+            Err(timed_out) if timed_out.is_of_command() => Some(ProbeFault::Hung),
+            _ => None,
         };
         let (ready, detail) = match result {
             Ok(Ok(reply)) if reply.ready || !reply.detail.is_empty() => (reply.ready, reply.detail),
@@ -159,7 +160,7 @@ impl ClusterNode {
         let lacks_port = is_healthy.then(|| !self.location.has_listener());
         self.update_status(pid, |status| {
             status.detail = detail;
-            status.has_faulty_probe = has_faulty_probe;
+            status.probe_fault = probe_fault;
             if let Some(lacks_port) = lacks_port {
                 status.past.is_healthy_without_port = lacks_port;
             }
@@ -313,7 +314,7 @@ impl ClusterNode {
         let listeners = self.describe_other_listeners(&status);
         UnreadyNode {
             listens_elsewhere: listeners.is_some(),
-            has_faulty_probe: status.has_faulty_probe,
+            probe_fault: status.probe_fault,
             node: self.id().clone(),
             detail: match listeners {
                 Some(text) => format!("{text}; {}", self.describe_delay(&status)),

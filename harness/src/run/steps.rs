@@ -36,7 +36,7 @@ use super::resources::{RunResources, RunningSystem, unless_stopped, wait_recover
 use super::status::StatusDisplay;
 use super::switch_trigger::SwitchTrigger;
 use super::{baseline, requests};
-use crate::cluster::{ClusterError, pending_heals};
+use crate::cluster::{ClusterError, ProbeFault, UnreadyNode, pending_heals};
 use crate::judge::{Diagnosis, ExecutionOutcome, FrozenRun, LiveCheckProcess};
 use crate::program::clock::RunClock;
 use crate::program::secrets;
@@ -526,10 +526,11 @@ async fn heal_and_wait_ready(
         return Ok(true);
     };
     tracing::warn!("after healing: {e}");
+    let is_unknown = |node: &UnreadyNode| node.probe_fault == Some(ProbeFault::AnswerTooLong);
     match e {
-        ClusterError::NotReady { nodes, .. } => {
+        ClusterError::NotReady { nodes, .. } if !nodes.iter().all(is_unknown) => {
             let time_allowed = system.stalls.elapsed_since(since);
-            for unready in nodes {
+            for unready in nodes.iter().filter(|node| !is_unknown(node)) {
                 system
                     .cluster
                     .mark_unresponsive(&unready.node, time_allowed);

@@ -6,6 +6,8 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, Weak};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use percent_encoding::percent_decode_str;
 use serde_json::Value as Json;
 use tribunal_results::template;
@@ -17,12 +19,12 @@ use super::{GENERATED_PREFIX, replace_ranges};
 use crate::program::cache::hash_bytes;
 use crate::program::lock;
 
-/// A shorter secret would match too much by chance. This counts its letters and digits.
+/// A shorter secret would match too much by chance.
 const LENGTH_MIN: usize = 4;
-/// A secret with a letter is masked even inside of other words if it has this many bytes.
-const EMBEDDED_LENGTH_MIN: usize = 6;
-/// The same for a number, which may be a part of any time or id.
+/// A shorter number may be a part of any time or id.
 const EMBEDDED_NUMBER_LENGTH_MIN: usize = 12;
+/// A shorter text is not likely to be a secret, or the Base64 of one.
+const MIXED_LENGTH_MIN: usize = 6;
 /// The value of a variable whose name suggests no secret may still be a password. If it has only
 /// letters, it counts as one from this length.
 const UNNAMED_LENGTH_MIN: usize = 8;
@@ -37,8 +39,8 @@ const CUT_LENGTH_MIN: usize = 3;
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum MaskScope {
     Anywhere,
-    /// Wherever no letter or digit is next to it, and where a secret is expected.
-    WholeWord,
+    /// Wherever no further digit is next to it.
+    WholeNumber,
     /// Only where a secret is expected, such as after `password=`.
     SecretPosition,
 }
@@ -169,6 +171,9 @@ impl SecretRegistry {
                 encoded,
             ]);
         }
+        if !is_ordinary_word(secret) {
+            values.extend(list_base64_parts(secret));
+        }
         values.retain(|value| !value.is_empty() && self.values.insert(value.clone()));
         if !values.is_empty() {
             self.followers
@@ -297,20 +302,15 @@ impl SecretRegistry {
     }
 
     fn scope_of(&self, secret: &str) -> MaskScope {
-        let length = secret.chars().filter(|c| c.is_alphanumeric()).count();
-        let embedded_length_min = if secret.contains(char::is_alphabetic) {
-            EMBEDDED_LENGTH_MIN
-        } else {
-            EMBEDDED_NUMBER_LENGTH_MIN
-        };
-        if is_ordinary_word(secret) || self.public.iter().any(|text| text.contains(secret)) {
+        let is_number = secret.chars().all(|c| c.is_ascii_digit());
+        let is_short = secret.trim().chars().count() < LENGTH_MIN;
+        let is_public = self.public.iter().any(|text| text.contains(secret));
+        if is_short || is_public || is_ordinary_word(secret) {
             MaskScope::SecretPosition
-        } else if secret.len() >= embedded_length_min {
+        } else if is_number && secret.len() < EMBEDDED_NUMBER_LENGTH_MIN {
+            MaskScope::WholeNumber
+        } else {
             MaskScope::Anywhere
-        } else if length >= LENGTH_MIN {
-            MaskScope::WholeWord
-        } else {
-            MaskScope::SecretPosition
         }
     }
 
@@ -336,7 +336,7 @@ impl SecretRegistry {
         {
             let scope = self.scope_of(secret);
             ranges.extend(find_matches(text, secret, scope));
-            if scope == MaskScope::Anywhere {
+            if scope != MaskScope::SecretPosition {
                 continue;
             }
             for position in positions
@@ -355,22 +355,20 @@ impl SecretRegistry {
 
 /// The occurrences of a secret that need no position to identify them.
 fn find_matches(text: &str, secret: &str, scope: MaskScope) -> Vec<Range<usize>> {
-    let is_whole_word = |range: &Range<usize>| {
-        let before = &text[..range.start];
-        // The code of a colour and a percent-encoded character end in a letter or a digit.
-        let follows_escape = matches!(before.as_bytes(), [.., b'%', _, _])
-            || (before.strip_suffix('m')).is_some_and(|code| {
-                code.trim_end_matches(|c: char| c.is_ascii_digit() || c == ';')
-                    .ends_with("\x1b[")
-            });
-        (follows_escape || !before.ends_with(char::is_alphanumeric))
-            && !text[range.end..].starts_with(char::is_alphanumeric)
+    let is_whole_number = |range: &Range<usize>| {
+        let starts_number = match text.as_bytes()[..range.start] {
+            // These digits belong to an escape, as in `%20` or `\x00`.
+            [.., b'%', _, _] | [.., b'\\', b'x', _, _] => true,
+            [.., before] => !before.is_ascii_digit(),
+            [] => true,
+        };
+        starts_number && !text[range.end..].starts_with(|c: char| c.is_ascii_digit())
     };
     text.match_indices(secret)
         .map(|(index, _)| index..index + secret.len())
         .filter(|range| match scope {
             MaskScope::Anywhere => true,
-            MaskScope::WholeWord => is_whole_word(range),
+            MaskScope::WholeNumber => is_whole_number(range),
             MaskScope::SecretPosition => false,
         })
         .collect()
@@ -392,7 +390,7 @@ fn looks_like_secret(value: &str) -> bool {
         && value.chars().all(char::is_alphabetic)
         && !is_ordinary_word(value);
     is_unusual_word
-        || (value.len() >= EMBEDDED_LENGTH_MIN
+        || (value.len() >= MIXED_LENGTH_MIN
             && has_mixed_characters(value)
             && !is_existing_path(value))
 }
@@ -409,6 +407,17 @@ fn send_secrets(
             .as_mut()
             .is_some_and(|pipe| pipe.write_all(line.as_bytes()).is_ok())
     })
+}
+
+/// What a secret becomes within a longer text in Base64, as in a header for basic authentication. That
+/// depends on its offset, and the characters at its ends also depend on its neighbours.
+fn list_base64_parts(secret: &str) -> impl Iterator<Item = String> {
+    let parts = (0..3_usize).filter_map(move |offset| {
+        let encoded = STANDARD.encode(" ".repeat(offset) + secret);
+        let own = (8 * offset).div_ceil(6)..8 * (offset + secret.len()) / 6;
+        encoded.get(own).map(str::to_owned)
+    });
+    parts.filter(|part| part.len() >= MIXED_LENGTH_MIN)
 }
 
 /// Writes non-ASCII characters as `\uXXXX`, as Python's JSON encoder does.
@@ -473,13 +482,15 @@ mod tests {
     }
 
     #[test]
-    fn a_short_secret_is_masked_as_a_word_and_a_longer_one_anywhere() {
+    fn a_short_secret_is_masked_anywhere_but_within_a_longer_number() {
         for (secret, text, expected) in [
             ("xkqzvbnmwpr", "with xkqzvbnmwpr", "with ***"),
             ("xkqzvb", "-pxkqzvb", "-p***"),
             ("sunshine", "with sunshine.", "with ***."),
             ("my-secret", "with my-secret", "with ***"),
-            ("qzx7", "qzx7 qzx77 'qzx7'", "*** qzx77 '***'"),
+            ("qzx7", "qzx7 qzx77 'qzx7'", "*** ***7 '***'"),
+            ("zebra", r"-pzebra b'\x00zebra'", r"-p*** b'\x00***'"),
+            ("482193", r"a%20482193 \x00482193", r"a%20*** \x00***"),
             ("qzxj", "\x1b[1;31mqzxj a%20qzxj", "\x1b[1;31m*** a%20***"),
             ("qzxj", r"a\nqzxj", r"a\n***"),
             ("48151623", "48151623 148151623", "*** 148151623"),
@@ -490,6 +501,15 @@ mod tests {
             ),
         ] {
             assert_eq!(masked(secret, text), expected);
+        }
+    }
+
+    #[test]
+    fn a_secret_is_masked_in_base64_at_every_offset() {
+        for user in ["a", "ab", "abc"] {
+            let header = STANDARD.encode(format!("{user}:hunter2"));
+            let remainder = masked("hunter2", &header).replace(['*', '='], "");
+            assert!(remainder.len() <= user.len() + 4, "{remainder}");
         }
     }
 

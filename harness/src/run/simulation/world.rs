@@ -455,7 +455,7 @@ impl Nodes for World {
                     log: PathBuf::new(),
                     taken: None,
                     listens_elsewhere: false,
-                    has_faulty_probe: false,
+                    probe_fault: None,
                 };
                 ClusterError::NotReady {
                     within,
