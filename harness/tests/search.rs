@@ -40,6 +40,25 @@ fn search(run: &Run, args: &[&str]) -> (Option<i32>, String) {
 }
 
 #[test]
+#[ignore = "slow"]
+fn a_search_keeps_the_data_of_nodes_only_after_a_failure() {
+    let undecidable = SUITE.replace("ok_operations: 1,", "ok_operations: 100000000,");
+    for (name, code, has_data) in [("calm", 3, false), ("wrong", 1, true)] {
+        let run = Run::new();
+        let options = ["--only", name, "--jobs", "1", "--no-shrink"];
+        run.assert_search(
+            &run.write_suite(&undecidable),
+            "4s",
+            &options,
+            exit(code, &[]),
+        );
+        let node = run.latest("searched").join("nodes/n1");
+        assert!(node.join("stderr").exists(), "{name}");
+        assert_eq!(node.join("data").exists(), has_data, "{name}");
+    }
+}
+
+#[test]
 fn a_search_says_what_it_covered_and_leaves_only_its_reports() {
     let run = Run::new();
     let expected = exit(0, &["no violation in ", "chance of a new behaviour"]);

@@ -28,6 +28,7 @@ pub(crate) fn is_unmasked(dir: &RunDir) -> bool {
 /// Closes the cuts in the logs, and masks secrets.
 pub(crate) fn seal_output(dir: &RunDir) {
     let nodes = fs::read_dir(dir.nodes()).into_iter().flatten().flatten();
+    let nodes = nodes.filter(|node| node.file_type().is_ok_and(|kind| kind.is_dir()));
     for log in nodes.flat_map(|node| STREAMS.map(|name| node.path().join(name))) {
         let is_long = |metadata: fs::Metadata| {
             metadata.is_file() && metadata.len() > LogLimits::DEFAULT.uncut_size()
