@@ -262,6 +262,10 @@ fn errors_show_no_secret() {
             "env: { DB_PASSWORD: \"Pl4nted-p@ss'#:\" }",
             "env: DB_PASSWORD=Pl4nted-text",
         ),
+        (
+            "operations: [read, write]",
+            "supports: [{ cancel: [\"{{env.LOGIN}}\"] }]",
+        ),
         ("nodes: 1", "name: \"{{env.LOGIN}}\""),
     ] {
         Project::new(&SUITE.replacen(right, wrong, 1)).run("run suite.yaml", &[64]);

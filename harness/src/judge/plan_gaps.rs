@@ -9,7 +9,6 @@ use tribunal_nemesis::fault::Requirement;
 use tribunal_nemesis::schedule::{FaultPlan, ScheduleStep};
 use tribunal_results::history::fault::Shortfall;
 use tribunal_results::history::fault_type::FaultType;
-use tribunal_results::history::operator::command_label;
 use tribunal_results::history::points::uncovered_figure;
 use tribunal_results::report::text::counted;
 use tribunal_results::text::join;
@@ -21,6 +20,7 @@ use tribunal_results::verdict::outages::Outages;
 use tribunal_results::{Evidence, Nanos, Verdict};
 
 use crate::program::clock::nanos;
+use crate::suite::operators::label_command;
 use crate::suite::plan::{Plan, WorkloadType, client_nodes};
 
 /// The work that a run should get done, even on a busy machine.
@@ -137,7 +137,7 @@ fn find_failed_work(plan: &Plan, evidence: &Evidence, tally: &AttemptTally) -> V
         .faults
         .iter()
         .filter(|it| it.fault_type() == FaultType::Command);
-    let random = BTreeSet::from_iter(random.map(|it| command_label(&it.options)));
+    let random = random.map(label_command).collect::<BTreeSet<_>>();
     let reason = evidence.skip_reasons.get(FaultType::Command.name());
     let untried = untried.map(|label| {
         let is_required = random.contains(&label);

@@ -127,7 +127,9 @@ fn find_unresolved(
             for (key, value) in map {
                 // Plans store keys as they are, and they name groups and operations.
                 secrets::mark_public(key);
-                let is_allowed = is_allowed && key != VERBATIM_KEY;
+                // A search copies the operations of `cancel` into the workload, which is stored as it is.
+                let is_cancel = key == "cancel" && path_keys(path).any(|key| key == "supports");
+                let is_allowed = is_allowed && key != VERBATIM_KEY && !is_cancel;
                 find_unresolved(value, &path.key(key), is_allowed, unresolved);
             }
         }
@@ -138,7 +140,7 @@ fn find_unresolved(
 fn unresolved_problem(name: &str, is_allowed: bool) -> SuiteProblem {
     if !is_allowed {
         return SuiteProblem::new(format!("`{{{{env.{name}}}}}` is not allowed here")).help(
-            "use environment variables in the options of the target (except `crash`) and of faults",
+            "use environment variables in the options of the target (except `crash` and `cancel`) and of faults",
         );
     }
     let problem = SuiteProblem::new(format!("the environment variable `{name}` is not set"));

@@ -65,7 +65,7 @@ mod load;
 mod locate;
 mod name;
 mod naming;
-mod operators;
+pub(crate) mod operators;
 mod origin;
 mod overrides;
 pub mod plan;

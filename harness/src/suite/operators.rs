@@ -2,10 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use tribunal_nemesis::schedule::FaultPlan;
 use tribunal_results::history::fault_type::{FaultEffect, FaultType};
 use tribunal_results::history::operator::command_label;
 
 use super::plan::{Plan, node_names};
+use crate::program::secrets::conceal_secrets;
 
 impl Plan {
     /// Whether `auto` may change the members, or else why not.
@@ -37,6 +39,13 @@ impl Plan {
             .filter_map(|it| it.drawn_fault());
         let entries = self.nemesis.faults.iter().cloned().chain(steps);
         let commands = entries.filter(|it| it.fault_type() == FaultType::Command);
-        commands.map(|it| command_label(&it.options)).collect()
+        commands.map(|entry| label_command(&entry)).collect()
     }
+}
+
+/// The label that a command has in a history, which refers to its secrets by their variables.
+pub(crate) fn label_command(entry: &FaultPlan) -> String {
+    let mut options = entry.options.clone();
+    conceal_secrets(&mut options);
+    command_label(&options)
 }

@@ -38,6 +38,7 @@ use super::engine::{
     Flow, RunOutput, TrialOutcome, TrialPolicy, TrialRequest, TrialResult, write_plan,
 };
 use crate::campaign::scenario::Scenario;
+use crate::program::secrets::mask_secrets;
 use crate::program::suspension::ActiveClock;
 use crate::program::temporary::{PRIVATE, TemporaryName, TemporaryPath};
 use crate::record::logs::UsualPatterns;
@@ -323,7 +324,7 @@ impl<'a> SearchState<'a> {
         Ok(SearchCandidate {
             plan,
             plan_index,
-            description,
+            description: mask_secrets(&description),
             file,
         })
     }
