@@ -30,7 +30,8 @@ spec:
                   mkdir -p "$out/suite.failures"
                   [ ! -d tribunal/suite.failures ] || cp -R tribunal/suite.failures "$out"
                   # `env` undoes the effect of `&` on signals, which the nodes would inherit.
-                  env --default-signal tribunal search tribunal/suite.yaml --for 1h --keep-going --corpus /corpus --shard "$shard/8" --seed-corpus "$out/suite.failures" --out /tmp/runs &
+                  env --default-signal \
+                    tribunal search tribunal/suite.yaml --for 1h --keep-going --corpus /corpus --shard "$shard/8" --seed-corpus "$out/suite.failures" --out /tmp/runs &
                   # If the pod is stopped, the search ends early, and its results are still kept.
                   trap 'kill $! 2>/dev/null || true' TERM
                   while wait $!; status=$?; kill -0 $! 2>/dev/null; do :; done

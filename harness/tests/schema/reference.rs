@@ -71,7 +71,7 @@ fn render_suite(schema: &Json) -> String {
         "A suite is a YAML file. `tribunal schema suite` prints its JSON schema.\n\n\
          In all tables, `a.b` is the key `b` of the mapping `a`, `a[]` is an item of the list `a`, and \
          `NAME` is a key of your choice. Any string may contain `{{suite.dir}}`, the directory of the \
-         suite. Strings in the options of targets (except `crash`) and faults may contain `{{env.NAME}}`.\n\n",
+         suite. Strings in the options of targets (except `crash` and `cancel`) and faults may contain `{{env.NAME}}`.\n\n",
     );
     page += &section("suite", "The top level of the file", &[]);
     page += &tables.render("suite", schema, &["defaults", "runs"]);
