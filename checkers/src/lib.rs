@@ -90,9 +90,6 @@
 //! To check operations that are not part of a history, use [`model::linearize`].
 #![forbid(unsafe_code)]
 
-#[macro_use]
-mod compat;
-
 pub mod catalogue;
 pub mod checker;
 pub mod clocks;
@@ -115,12 +112,6 @@ mod rounds;
 
 /// Linearizability checking against a custom sequential specification.
 pub mod model {
-    // Aliases that keep the names from earlier releases working.
-    #[doc(hidden)]
-    pub use crate::linearizability::custom::LinearizationOutcome as Decision;
-    #[doc(hidden)]
-    pub use crate::linearizability::model::TimedStep as Op;
-
     pub use crate::linearizability::custom::{LinearizationOutcome, OPEN_MAX, judge, linearize};
     pub use crate::linearizability::model::{Model, TimedStep};
 }
@@ -138,8 +129,6 @@ pub use run::evidence::gather;
 pub use transactions::dependencies::{
     LevelStance, forbids, level_called, level_implies, levels, other_names, stance, tabled,
 };
-
-earlier_names!(crate);
 
 #[doc(hidden)]
 pub mod verify {

@@ -7,7 +7,7 @@ use proptest::test_runner::TestRunner;
 use serde_json::{Value as Json, json};
 use tribunal_checkers::Budget;
 use tribunal_checkers::custom::{CustomSpec, ResourceReads, check_resources, check_retention};
-use tribunal_results::{History, Validity, Verdict, journal};
+use tribunal_results::{History, Validity, Verdict, history::journal};
 
 /// The calls run one after another. A result is a status for a refusal, and null if unknown.
 fn to_history(calls: &[(&str, Json, Json)]) -> History {

@@ -17,9 +17,6 @@
 //! | `program` | this program as a process: output, exit code, clock, child processes |
 
 #[macro_use]
-mod compat;
-
-#[macro_use]
 mod program;
 
 pub mod campaign;
@@ -47,5 +44,3 @@ pub use {
 // For benchmarks and tests.
 #[doc(hidden)]
 pub use program::clock;
-
-earlier_names!(crate);

@@ -284,10 +284,7 @@ fn one_module_creates_all_named_temporary_files() {
 fn the_top_of_a_crate_shows_its_structure() {
     for (name, _) in LAYERS {
         let entries = std::fs::read_dir(root().join(name).join("src")).unwrap();
-        let count = entries
-            .flatten()
-            .filter(|it| it.file_name() != "compat.rs")
-            .count();
+        let count = entries.count();
         assert!(
             count <= ENTRIES_MAX,
             "{name}/src has {count} entries, more than {ENTRIES_MAX}: group them in folders"
@@ -320,7 +317,7 @@ fn imports<'a>(
         if module.ends_with("mod") {
             module.pop();
         }
-        if !matches!(module.to_str(), Some("lib" | "main" | "compat")) {
+        if !matches!(module.to_str(), Some("lib" | "main")) {
             modules.insert(module, source);
         }
     }

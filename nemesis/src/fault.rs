@@ -20,8 +20,6 @@ use crate::fabric;
 use crate::points::AimSettings;
 use crate::profile::FaultProfile;
 
-earlier_names!(fault);
-
 /// The most waits of a fault for one node. An upgrade has a stop, a start and two queries.
 const WAITS_PER_NODE: u32 = 4;
 /// Time limit for the work of a fault besides its waits for the system.

@@ -15,9 +15,6 @@
 // Only TUN devices (`fabric/switch/device.rs`) and signals to threads (`context/disk/holds.rs`) need unsafe code.
 #![deny(unsafe_code)]
 
-#[macro_use]
-mod compat;
-
 pub mod context;
 pub mod fabric;
 pub mod fault;
@@ -33,5 +30,3 @@ pub use fault::{Fault, FaultRequirement, HealOutcome, Injection, InjectionOutcom
 pub use faults::{ALL, find};
 pub(crate) use tribunal_results::support::lock_mutex;
 pub use tribunal_targets::{MemberChange, Pending, Status};
-
-earlier_names!(crate);

@@ -19,9 +19,6 @@
 //! | `support` | small helpers that the other crates share |
 //! | `report` | HTML, JUnit and Markdown reports (feature `report`) |
 
-#[macro_use]
-mod compat;
-
 pub mod assertion;
 pub mod export;
 pub mod history;
@@ -55,8 +52,6 @@ pub use operation::{Operation, OperationKind};
 pub use record::{NodeLog, RunRecord};
 pub use verdict::signature::Signature;
 pub use verdict::{Anomaly, Evidence, ResultClass, RunVerdict, Validity, Verdict};
-
-earlier_names!(crate);
 
 /// Name of a node, such as `n1`.
 pub type NodeId = std::sync::Arc<str>;

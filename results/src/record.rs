@@ -5,8 +5,6 @@ use std::fmt;
 use crate::verdict::EvidenceFloor;
 use crate::{Anomaly, Assumptions, History, MessageJournal, Nanos, NodeId, RunVerdict};
 
-earlier_names!(record);
-
 /// The prefix of a log line that reports a violation of the protocol between node and controller.
 pub const VIOLATION: &str = "protocol violation:";
 

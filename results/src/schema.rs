@@ -11,8 +11,6 @@ use crate::history::usage::CallUsage;
 use crate::run::RunInfo;
 use crate::verdict::reasons::{self, ReasonScope};
 
-earlier_names!(schema);
-
 /// A published schema.
 #[derive(Clone, Debug)]
 pub struct PublishedSchema {

@@ -21,9 +21,6 @@ compile_error!(
     "Tribunal needs Linux. On another system, use a container: see docs/how-to/install.md"
 );
 
-#[macro_use]
-mod compat;
-
 pub mod custom;
 #[doc(hidden)]
 pub mod files;
@@ -49,17 +46,17 @@ pub static ALL: &[&dyn Target] = &concat_lists::<
 /// `custom` knows only their interface.
 static DEPENDENCIES: &[&target::dependency::DependencyServer] = &[
     #[cfg(feature = "etcd")]
-    &etcd::DEPENDENCY,
+    &systems::etcd::DEPENDENCY,
     #[cfg(feature = "mariadb")]
-    &mariadb::DEPENDENCY,
+    &systems::mariadb::DEPENDENCY,
     #[cfg(feature = "nats")]
-    &nats::DEPENDENCY,
+    &systems::nats::DEPENDENCY,
     #[cfg(feature = "postgres")]
-    &postgres::DEPENDENCY,
+    &systems::postgres::DEPENDENCY,
     #[cfg(feature = "rabbitmq")]
-    &rabbitmq::DEPENDENCY,
+    &systems::rabbitmq::DEPENDENCY,
     #[cfg(feature = "redis")]
-    &redis::DEPENDENCY,
+    &systems::redis::DEPENDENCY,
 ];
 
 fn find_dependency(name: &str) -> Option<&'static target::dependency::DependencyServer> {
@@ -90,5 +87,3 @@ pub(crate) const fn concat_lists<T: Copy, const COUNT: usize>(lists: &[&[T]]) ->
 pub fn find(name: &str) -> Option<&'static dyn Target> {
     ALL.iter().copied().find(|target| target.name() == name)
 }
-
-earlier_names!(crate);

@@ -10,7 +10,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpListener;
 use tribunal_results::operation::watch::{Notice, Subscription, WatchOperation};
 use tribunal_results::{Answer, Outcome};
-use tribunal_targets::custom::http;
+use tribunal_targets::System;
 use tribunal_targets::target::ClientSpec;
 
 /// The values that a stream delivers, and the `Last-Event-ID` of the next request.
@@ -114,9 +114,9 @@ async fn read_with_client(chunks: &[Vec<u8>]) -> StreamResult {
         timeout: Duration::from_secs(60),
     };
     let api = json!({ "operations": { "subscribe": { "method": "GET", "path": "/" } } });
-    let mut client = http::open(Arc::new(serde_json::from_value(api).unwrap()), &spec)
-        .await
-        .unwrap();
+    let options = json!({ "command": ["true"], "client": { "http": api } });
+    let system = System::new(tribunal_targets::find("command").unwrap(), &options).unwrap();
+    let mut client = system.open(&spec).await.unwrap();
     let _connection_for_writes = listener.accept().await.unwrap();
     let mut subscription = Subscription::default();
     let subscribe = WatchOperation::Subscribe(subscription.clone()).to_operation();

@@ -16,8 +16,6 @@ use crate::workload::{
     LoadContext, TypedWorkload, WorkloadGenerators, WorkloadOptions, retry_until_ok,
 };
 
-earlier_names!(echo);
-
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Options {

@@ -14,9 +14,6 @@
 //! [`ALL`].
 #![forbid(unsafe_code)]
 
-#[macro_use]
-mod compat;
-
 pub mod choice;
 pub mod collections;
 pub mod consistency;
@@ -43,13 +40,7 @@ pub use workload::{
 #[doc(hidden)]
 pub use workload::{Variation, VariationContext};
 
-earlier_names!(crate);
-
 /// Every workload.
-#[expect(
-    unused_qualifications,
-    reason = "full paths are intended: the short ones are only compatibility aliases"
-)]
 pub static ALL: &[&dyn Workload] = &[
     &locks::lock::LOCK,
     &locks::lock::MUTEX,

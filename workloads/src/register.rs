@@ -30,8 +30,6 @@ use crate::workload::{
     retry_until_ok,
 };
 
-earlier_names!(register);
-
 /// The fraction of the threads on each key that only read.
 const READERS_SHARE: f64 = 0.4;
 

@@ -14,8 +14,6 @@ use tribunal_results::{Assumptions, LockGrant, Nanos, NodeId, Operation, Operati
 use crate::ReadBackGoal;
 use crate::generator::{FromFn, Generator, Seed, Stagger, TimeLimit, UntilOk};
 
-earlier_names!(workload);
-
 /// The parameters of the run that a workload depends on.
 #[derive(Clone, Debug)]
 pub struct WorkloadContext {

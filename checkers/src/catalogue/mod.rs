@@ -16,8 +16,6 @@ use crate::checker::{Budget, Checker};
 use crate::judge::judge;
 use crate::{clocks, collections, consistency, custom, linearizability, locks, run, transactions};
 
-earlier_names!(catalogue);
-
 /// The registry of all built-in checkers.
 pub static ALL: &[&dyn Checker] = &[
     &linearizability::linearizable::LinearizableChecker,

@@ -7,8 +7,6 @@ use crate::catalogue::isolation::IsolationJudge;
 use crate::checker::Budget;
 use crate::judge::judge;
 
-earlier_names!(catalogue::strongest);
-
 /// Whether a history satisfies a model.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ModelStatus {

@@ -10,8 +10,6 @@ use crate::checker::{Budget, define_checker};
 use crate::clocks::trace::causes::TrueVectorClocks;
 use crate::clocks::trace::{self, CausalTrace, ClockFindings, EventIndex};
 
-earlier_names!(clocks::causal_delivery);
-
 define_checker! {
     CausalDeliveryChecker, "causal-delivery";
     about: "no node delivers a message before another one that causally precedes it (Birman and \

@@ -11,8 +11,6 @@ use crate::clocks::trace::scalar::ScalarClock;
 use crate::clocks::trace::{self, CausalTrace, ClockFindings};
 use crate::findings::explain::to_milliseconds;
 
-earlier_names!(clocks::hybrid_clocks);
-
 define_checker! {
     HybridClocksChecker, "hybrid-clocks";
     about: "hybrid logical clocks increase at every event of a node and from send to receipt; they \

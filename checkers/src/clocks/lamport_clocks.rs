@@ -11,8 +11,6 @@ use crate::checker::{Budget, define_checker};
 use crate::clocks::trace::scalar::ScalarClock;
 use crate::clocks::trace::{self, CausalTrace, ClockFindings, EventIndex};
 
-earlier_names!(clocks::lamport_clocks);
-
 define_checker! {
     LamportClocksChecker, "lamport-clocks";
     about: "Lamport clocks increase at every event of a node and from send to receipt; if \

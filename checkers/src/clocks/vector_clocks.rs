@@ -17,8 +17,6 @@ use crate::clocks::trace::causes::TrueVectorClocks;
 use crate::clocks::trace::{self, CausalTrace, ClockFindings, EventIndex};
 use crate::graph::set_at;
 
-earlier_names!(clocks::vector_clocks);
-
 define_checker! {
     VectorClocksChecker, "vector-clocks";
     about: "vector clocks order two events exactly if one happened before the other (Fidge 1988, \

@@ -21,8 +21,6 @@ use crate::findings::contradiction::ProvenFinding;
 use crate::findings::explain;
 use crate::findings::tally::{self, RankedFindings};
 
-earlier_names!(collections::cache);
-
 define_checker! {
     CacheChecker, "cache";
     about: "a cache never returns an unwritten, deleted or expired value; its nodes report enough \

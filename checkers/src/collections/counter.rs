@@ -17,8 +17,6 @@ use crate::findings::contradiction::ProvenFinding;
 use crate::findings::explain;
 use crate::findings::tally::{self, ObjectFold, PerObjectFold, RankedFindings};
 
-earlier_names!(collections::counter);
-
 define_checker! {
     CounterChecker, "counter";
     about: "each read of a counter is between the sum that was certainly added and the sum that may \

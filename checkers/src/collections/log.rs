@@ -19,8 +19,6 @@ pub(crate) use self::parse::{
     LogOperation, count_cross_client_polls, polled_messages, sent_message,
 };
 
-earlier_names!(collections::log);
-
 define_checker! {
     LogChecker, "log";
     about: "each acknowledged message stays in its log at one offset, and no poll skips it \

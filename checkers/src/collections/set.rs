@@ -12,8 +12,6 @@ use crate::findings::contradiction::ProvenFinding;
 use crate::findings::explain;
 use crate::findings::tally::{self, ElementCalls, ElementListing, RankedFindings, SetCalls};
 
-earlier_names!(collections::set);
-
 define_checker! {
     SetChecker, "set";
     about: "the last read of a set has every acknowledged element, and none that was never added (Jepsen's `set`)",

@@ -25,8 +25,6 @@ use crate::findings::contradiction::ProvenFinding;
 use crate::findings::explain;
 use crate::findings::tally::{self, ElementCalls, ElementListing, RankedFindings, SetCalls};
 
-earlier_names!(collections::set_full);
-
 define_checker! {
     SetFullChecker, "set-full";
     about: "reads return every element that is known to be in a set (Jepsen's `set-full`); none may \

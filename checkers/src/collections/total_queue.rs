@@ -21,8 +21,6 @@ use crate::findings::explain;
 use crate::findings::tally::{self, ElementListing, RankedFindings};
 use crate::history::intern::ScalarInterner;
 
-earlier_names!(collections::total_queue);
-
 define_checker! {
     TotalQueueChecker, "total-queue";
     about: "each enqueued element is dequeued at least once (Jepsen's `total-queue`)",

@@ -13,8 +13,6 @@ use crate::findings::explain;
 use crate::findings::tally::{self, ElementListing, ObjectFold, PerObjectFold, RankedFindings};
 use crate::history::intern::ScalarInterner;
 
-earlier_names!(collections::unique_ids);
-
 define_checker! {
     UniqueIdsChecker, "unique-ids";
     about: "no identifier is returned twice (Jepsen's `unique-ids`)",

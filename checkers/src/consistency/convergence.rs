@@ -17,8 +17,6 @@ use crate::consistency::replicas::{ReplicatedObject, group_by_object, monotone, 
 use crate::findings::explain;
 use crate::history::followers::find_follower_refusals;
 
-earlier_names!(consistency::convergence);
-
 define_checker! {
     ConvergenceChecker, "convergence";
     about: "the final reads of all nodes agree on a state that the updates explain, and replicas of \

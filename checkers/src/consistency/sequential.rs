@@ -4,8 +4,6 @@
 use crate::checker::define_checker;
 use crate::consistency::order;
 
-earlier_names!(consistency::sequential);
-
 define_checker! {
     SequentialChecker, "sequential";
     about: "a single order of all operations respects session order and explains every read (Lamport 1979)",

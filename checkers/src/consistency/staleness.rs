@@ -16,8 +16,6 @@ use crate::consistency::replicas::{ReplicatedKind, ReplicatedObject, group_by_ob
 use crate::findings::contradiction::ProvenFinding;
 use crate::findings::explain::{self, to_milliseconds};
 
-earlier_names!(consistency::staleness);
-
 define_checker! {
     StalenessChecker, "staleness";
     about: "reads lag by at most `staleness_ms`; also measures the lag in versions and in time \

@@ -9,8 +9,6 @@ use std::collections::BinaryHeap;
 
 use tribunal_results::{History, Verdict};
 
-earlier_names!(history::stream);
-
 /// The invocation or completion of an operation, identified by its index in [`History::calls`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CallEvent {

@@ -34,8 +34,6 @@ use growing::LinearizableFold;
 pub(crate) use tally::merge_verdicts;
 use tally::{LinearizabilityFigures, LinearizabilityTally};
 
-earlier_names!(linearizability::linearizable);
-
 define_checker! {
     LinearizableChecker, "linearizable";
     about: "each operation takes effect atomically between its invocation and its completion (Herlihy & Wing 1990; Gibbons & Korach 1997; Lowe 2017)",

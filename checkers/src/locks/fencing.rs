@@ -27,8 +27,6 @@ use crate::locks::holds::{
     self, EndedHolds, HistoryPoint, HoldChange, HoldTracker, LeaseClockDrift, LockHold, LockHolds,
 };
 
-earlier_names!(locks::fencing);
-
 define_checker! {
     FencingChecker, "fencing";
     about: "fencing tokens increase with each grant, and the guarded resource refuses a token \

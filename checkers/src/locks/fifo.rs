@@ -17,8 +17,6 @@ use crate::history::stream;
 use crate::history::stream::{CallEvent, HistoryFold};
 use crate::locks::holds::{self, EndedHolds, HoldChange, HoldTracker, LockHold, LockHolds};
 
-earlier_names!(locks::fifo);
-
 define_checker! {
     FifoChecker, "fifo";
     about: "a lock is granted in the order of acknowledged requests (first come, first served: \

@@ -20,8 +20,6 @@ use crate::history::stream;
 use crate::history::stream::{CallEvent, HistoryFold};
 use crate::locks::holds::{self, HoldChange, HoldTracker, LeaseClockDrift, LeaseLapse, LockHolds};
 
-earlier_names!(locks::leases);
-
 define_checker! {
     LeasesChecker, "leases";
     about: "a lease is honoured until it expires; an expired lease is refused once another client \

@@ -20,8 +20,6 @@ use crate::history::stream;
 use crate::history::stream::{CallEvent, HistoryFold};
 use crate::locks::holds::{self, HoldChange, HoldTracker, LockHolds, ReleaseOutcome};
 
-earlier_names!(locks::mutual_exclusion);
-
 define_checker! {
     MutualExclusionChecker, "mutual-exclusion";
     about: "no two clients certainly hold a lock at the same time, and only its holder releases it \

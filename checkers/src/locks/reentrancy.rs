@@ -18,8 +18,6 @@ use crate::locks::holds::{
     self, HoldChange, HoldTracker, LeaseClockDrift, LockHolds, ReleaseOutcome,
 };
 
-earlier_names!(locks::reentrancy);
-
 define_checker! {
     ReentrancyChecker, "reentrancy";
     about: "a client re-enters its lock with the same token, no more often than allowed, and \

@@ -29,8 +29,6 @@ use crate::history::stream;
 use crate::history::stream::{CallEvent, HistoryFold};
 use crate::locks::holds::{self, LeaseClockDrift};
 
-earlier_names!(locks::semaphore);
-
 define_checker! {
     SemaphoreChecker, "semaphore";
     about: "clients never certainly hold more permits than there are, and only a holder releases \

@@ -23,8 +23,6 @@ use crate::checker::{Budget, define_checker};
 use crate::findings::contradiction::ProvenFinding;
 use crate::findings::explain;
 
-earlier_names!(locks::wakeup);
-
 define_checker! {
     WakeupChecker, "wakeup";
     about: "permits go to the client that has waited longest, and each release wakes a waiting \

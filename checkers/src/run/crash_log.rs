@@ -20,8 +20,6 @@ use super::restarts;
 use crate::checker::{Budget, define_checker};
 use crate::findings::explain;
 
-earlier_names!(run::crash_log);
-
 define_checker! {
     CrashLogChecker, "crash-log";
     about: "no node logged a crash or exited unexpectedly",

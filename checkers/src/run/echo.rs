@@ -8,8 +8,6 @@ use crate::findings::contradiction::ProvenFinding;
 use crate::findings::explain;
 use crate::findings::tally::RankedFindings;
 
-earlier_names!(run::echo);
-
 define_checker! {
     EchoChecker, "echo";
     about: "each response to an echo request equals the request (Maelstrom's `echo`)",

@@ -27,8 +27,6 @@ use crate::findings::explain;
 use crate::locks::holds;
 use crate::run::stats;
 
-earlier_names!(run::evidence);
-
 define_checker! {
     EvidenceChecker, "evidence";
     about: "the run had at least the operations, observations and faults that the plan requires",

@@ -8,8 +8,6 @@ use tribunal_results::{Anomaly, NodeLog, RunRecord, Verdict};
 use crate::checker::{Budget, define_checker};
 use crate::findings::explain;
 
-earlier_names!(run::protocol);
-
 define_checker! {
     ProtocolChecker, "protocol";
     about: "nodes print only protocol messages, addressed to known receivers; other output is a \

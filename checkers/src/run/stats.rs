@@ -18,8 +18,6 @@ use super::uses::find_untested_uses;
 use crate::checker::{Budget, define_checker};
 use crate::findings::explain;
 
-earlier_names!(run::stats);
-
 define_checker! {
     StatsChecker, "stats";
     about: "every kind of operation that was invoked succeeded at least once",

@@ -24,8 +24,6 @@ use final_balances::check_final_balances;
 #[doc(hidden)]
 pub use ledger::TransferLedger;
 
-earlier_names!(transactions::bank);
-
 define_checker! {
     BankChecker, "bank";
     about: "every read returns the same accounts and the same total, and no account is overdrawn \

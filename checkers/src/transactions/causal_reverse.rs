@@ -16,8 +16,6 @@ use crate::findings::explain;
 use crate::findings::tally::{self, GroupReads, RankedFindings, SetCalls};
 use crate::history::normal::TransactionHistory;
 
-earlier_names!(transactions::causal_reverse);
-
 define_checker! {
     CausalReverseChecker, "causal-reverse";
     about: "a read that sees a write also sees every write acknowledged before that write was invoked (Jepsen's \

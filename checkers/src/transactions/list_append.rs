@@ -14,8 +14,6 @@ use crate::transactions::dependencies::{LevelStance, inferred_stance, with_cycle
 use crate::transactions::exact_level::confirm_level;
 use crate::transactions::verdict::{self, TransactionAnalysis};
 
-earlier_names!(transactions::list_append);
-
 define_checker! {
     ListAppendChecker, "list-append";
     about: "transactions on lists are strictly serializable (Kingsbury & Alvaro, Elle, 2020; Adya 1999)",

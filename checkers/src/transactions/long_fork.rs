@@ -17,8 +17,6 @@ use crate::findings::explain;
 use crate::findings::tally::{self, GroupRead, GroupReads, RankedFindings};
 use crate::history::normal::TransactionHistory;
 
-earlier_names!(transactions::long_fork);
-
 define_checker! {
     LongForkChecker, "long-fork";
     about: "no two transactions see two writes in opposite orders; parallel snapshot isolation allows \

@@ -16,8 +16,6 @@ use crate::findings::contradiction::ProvenFinding;
 use crate::findings::explain;
 use crate::findings::tally::{self, RankedFindings};
 
-earlier_names!(transactions::monotonic);
-
 define_checker! {
     MonotonicChecker, "monotonic";
     about: "each insert stores the largest value plus one, so values must grow with their timestamps: \

@@ -26,8 +26,6 @@ use crate::transactions::registers;
 use crate::transactions::verdict::{self, TransactionAnalysis};
 use order::{SOURCES, VersionDependencies};
 
-earlier_names!(transactions::rw_register);
-
 define_checker! {
     RwRegisterChecker, "rw-register";
     about: "transactions on registers are strictly serializable (Kingsbury & Alvaro, Elle, 2020)",

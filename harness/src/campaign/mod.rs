@@ -47,5 +47,3 @@ pub use self::known::failed;
 pub use self::rounds::CampaignTotals;
 pub(crate) use self::rounds::{CampaignOptions, CampaignRun};
 pub use self::shard::Shard;
-
-earlier_names!(campaign);

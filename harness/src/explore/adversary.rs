@@ -29,8 +29,6 @@ use tribunal_targets::reference;
 
 use super::case::node_spec;
 
-earlier_names!(explore::adversary);
-
 const NODES: usize = 3;
 /// Clocks advance by this much between deliveries.
 const STEP: Nanos = MILLISECOND;

@@ -10,8 +10,6 @@ use tribunal_targets::reference::database;
 
 use super::Case;
 
-earlier_names!(explore::isolation);
-
 /// The isolation levels, the weakest first.
 pub const LEVELS: [&str; 6] = [
     "read-uncommitted",

@@ -1,8 +1,4 @@
 //! The judging process: started by [`in_child`], it runs the checkers and prints their verdicts.
-#![expect(
-    unused_qualifications,
-    reason = "the short names are compatibility aliases"
-)]
 
 use std::io::Write;
 use std::os::unix::process::ExitStatusExt as _;
@@ -33,8 +29,6 @@ use crate::record::{self, client_log};
 use crate::suite::catalogue::ALWAYS;
 use crate::suite::common_options::ErrorPolicy;
 use crate::suite::plan::{JudgePlan, Plan, WorkloadType};
-
-earlier_names!(judge::child);
 
 /// The environment variable with the memory limit of the judging process, in MiB.
 pub const MEMORY_VARIABLE: &str = "TRIBUNAL_JUDGE_MEMORY_MIB";

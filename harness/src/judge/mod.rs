@@ -39,5 +39,3 @@ pub use self::conclude::{ExecutionOutcome, FrozenRun, conclude};
 pub use self::diagnosis::Diagnosis;
 pub use self::streaming::{LiveCheckProcess, follow};
 pub use crate::suite::catalogue::ALWAYS;
-
-earlier_names!(judge);

@@ -94,5 +94,3 @@ pub(crate) use self::recorded::RecordingKind;
 pub(crate) use self::switch_child::SwitchRecording;
 pub use crate::judge::{ExecutionOutcome, FrozenRun};
 pub use crate::suite::plan::node_names;
-
-earlier_names!(run);

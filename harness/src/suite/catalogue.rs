@@ -219,8 +219,6 @@ fn findable_anomalies(workload_checkers: &[&str], parts: &PlanParts) -> Vec<&'st
     names
 }
 
-earlier_names!(suite::catalogue);
-
 /// Parts that a test adds to the built-in ones.
 #[derive(Clone, Default)]
 pub struct PlanParts {

@@ -99,5 +99,3 @@ pub use self::write::plan_to_yaml;
 pub(crate) use self::write::plan_to_yaml_with;
 pub(crate) use self::write::{conceal_secrets, render_inline};
 pub(crate) use resolve::faults::{AIMED_HOLD, AIMED_QUIET};
-
-earlier_names!(suite);

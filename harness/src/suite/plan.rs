@@ -33,8 +33,6 @@ use super::name::NameFormat;
 use super::size::MemoryFormat;
 use super::topology::Topology;
 
-earlier_names!(suite::plan);
-
 /// The complete description of one run of a suite. Two runs with equal plans make the same random
 /// choices.
 ///

@@ -14,8 +14,6 @@ use super::document::{expect_mapping, read_yaml_file, reject_unknown_keys};
 use super::error::{SuiteError, SuiteProblem, SuiteProblems};
 use super::locate::{EntryPart, ValuePath};
 
-earlier_names!(suite::profiles);
-
 /// The file's name.
 pub const FILE: &str = ".tribunal.yaml";
 

@@ -32,5 +32,3 @@ mod outcome;
 
 pub use self::builder::{OwnPart, TargetPart, Test, WorkloadPart, own};
 pub use self::outcome::TestOutcome;
-
-earlier_names!(test);

@@ -13,8 +13,6 @@ pub use holders::{HolderAction, HolderControl};
 #[doc(hidden)]
 pub use members::NodeLifecycle;
 
-earlier_names!(context);
-
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::path::PathBuf;

@@ -49,8 +49,6 @@ pub(crate) use requests::{HeldMessage, RETRY_DELAY_MAX, ReplyLoss, RequestObserv
 #[doc(hidden)]
 pub use usage::UsedLink;
 
-earlier_names!(fabric);
-
 use std::fmt;
 
 use schemars::JsonSchema;

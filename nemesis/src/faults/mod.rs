@@ -30,8 +30,6 @@ pub mod members;
 pub mod network;
 pub mod process;
 
-earlier_names!(faults);
-
 use clock::ClockFaultWrapper;
 use network::LinkFaultWrapper;
 use schemars::JsonSchema;

@@ -24,8 +24,6 @@ use crate::history::journal::{JournalHeader, JournalWriter};
 use crate::history::usage::CallUsage;
 use crate::{Call, FaultEvent, History, LeaderEvent, Nanos, NodeEvent};
 
-earlier_names!(export);
-
 /// A file format for histories.
 #[derive(Debug)]
 pub struct ExportFormat {

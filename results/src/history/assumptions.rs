@@ -7,8 +7,6 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::Scalar;
 
-earlier_names!(history::assumptions);
-
 /// What checkers assume about objects and clocks. It is stored in the history's header, so that a
 /// history gets the same verdict wherever it is checked.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]

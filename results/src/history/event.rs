@@ -9,8 +9,6 @@ use crate::history::fault::{FaultEvent, FaultPhase, LeaderEvent, MachineStall, N
 use crate::operation::{Answer, EventValue, Operation, OperationKind, Outcome, Reason};
 use crate::{Nanos, NodeId, Scalar};
 
-earlier_names!(history::event);
-
 /// The process that an event belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Process {

@@ -9,8 +9,6 @@ use serde_json::Value as Json;
 use super::fault_type::FaultType;
 use crate::{Nanos, NodeId};
 
-earlier_names!(history::fault);
-
 /// The phases of a fault, in order. The history has one event for each phase.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]

@@ -21,8 +21,6 @@ use crate::history::usage::CallUsage;
 use crate::history::{History, HistoryBuilder};
 use fast_path::FastLineReader;
 
-earlier_names!(history::journal);
-
 /// The value of the field `format` in the header line of a history file.
 pub const FORMAT: &str = "tribunal-history";
 /// The version of the format that this crate writes. It also reads all earlier versions.

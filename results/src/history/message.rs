@@ -18,8 +18,6 @@ use crate::history::journal::{
 };
 use crate::{Nanos, NodeId};
 
-earlier_names!(history::message);
-
 /// The value of the field `format` in the header line of a message journal.
 pub const FORMAT: &str = "tribunal-messages";
 /// The version of the format that this crate writes and reads.

@@ -49,8 +49,6 @@ use crate::operation::{Answer, Operation, Outcome};
 use crate::{Nanos, NodeId, Scalar};
 pub use builder::HistoryBuilder;
 
-earlier_names!(history);
-
 /// In a history without timestamps, the time `EVENT_BASE + n` stands for event number `n`; see
 /// [`EventPosition`]. Real times never get this large, since that would take 146 years.
 const EVENT_BASE: Nanos = 1 << 62;

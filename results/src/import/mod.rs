@@ -59,8 +59,6 @@ pub use locks::LockHistory;
 pub use objects::ImportedObjectKind;
 pub(crate) use value::is_portable_keyword;
 
-earlier_names!(import);
-
 /// A file format for histories.
 #[derive(Debug)]
 pub struct ImportFormat {

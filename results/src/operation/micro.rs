@@ -11,8 +11,6 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::Scalar;
 
-earlier_names!(operation::micro);
-
 /// What a read in a transaction returned.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize)]
 #[serde(untagged)]

@@ -30,8 +30,6 @@ pub use crate::operation::outcome::{Answer, LockGrant, Outcome, Reason, TableRow
 use crate::operation::table::TableStep;
 pub(crate) use json::{EventValue, FastParse};
 
-earlier_names!(operation);
-
 /// Declares [`OperationKind`], [`Operation`] and their accessors. Each row gives the key field, the
 /// arguments, and the name used in suites, histories and reports.
 macro_rules! operations {

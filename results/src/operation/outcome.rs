@@ -9,8 +9,6 @@ use crate::Scalar;
 use crate::operation::micro::{MicroOp, write_comma_separated};
 use crate::operation::table::TableStep;
 
-earlier_names!(operation::outcome);
-
 /// A grant of a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct LockGrant {

@@ -15,8 +15,6 @@ use serde_json::Value as Json;
 use super::{DurationRange, HumanDuration};
 use crate::text::is_name_character;
 
-earlier_names!(options::forms);
-
 /// The longest duration that is accepted.
 const TIME_MAX: Duration = Duration::from_secs(24 * 3600);
 /// The maximum length of a suite or run name, in bytes. It is limited because these names become

@@ -9,8 +9,6 @@ use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value as Json;
 
-earlier_names!(options);
-
 pub mod forms;
 mod schema;
 

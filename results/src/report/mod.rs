@@ -55,8 +55,6 @@ use futures::FutureShare;
 
 use crate::{Anomaly, History, MessageJournal, NodeLog, RunVerdict, Verdict};
 
-earlier_names!(report);
-
 /// The data for the page about a run.
 #[derive(Clone, Copy, Debug)]
 #[expect(

@@ -14,8 +14,6 @@ use crate::{Nanos, ResultClass, RunVerdict};
 
 pub use crate::text::clip;
 
-earlier_names!(report::text);
-
 /// A count with thousands separators: `12,406`.
 pub fn count(n: u64) -> String {
     let digits = n.to_string();

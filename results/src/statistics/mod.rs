@@ -6,7 +6,6 @@
 //! Trials must be independent.
 
 pub mod proof;
-earlier_names!(statistics);
 
 use serde::{Deserialize, Serialize};
 

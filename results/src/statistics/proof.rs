@@ -7,8 +7,6 @@ use serde::{Deserialize, Serialize};
 
 pub use crate::statistics::MeasuredRate;
 
-earlier_names!(statistics::proof);
-
 /// A trial with an unexpected result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnexpectedTrial {

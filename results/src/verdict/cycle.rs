@@ -9,8 +9,6 @@ use serde_json::Value as Json;
 use super::Verdict;
 use crate::{Anomaly, Scalar};
 
-earlier_names!(verdict::cycle);
-
 /// The key in a verdict's `figures` under which its list of [`Cycle`]s is stored.
 pub const FIGURE: &str = "cycles";
 

@@ -13,8 +13,6 @@ use crate::options::HumanDuration;
 use crate::text::unquoted;
 use crate::verdict::{Evidence, RecoveryTimes};
 
-earlier_names!(verdict::gates);
-
 /// The unit of a metric, which defines how thresholds are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MetricUnit {

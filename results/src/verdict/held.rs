@@ -11,8 +11,6 @@ use serde::{Deserialize, Serialize};
 use super::Verdict;
 use crate::Nanos;
 
-earlier_names!(verdict::held);
-
 /// The key in a verdict's `figures` under which its [`HoldTimes`] are stored.
 pub const FIGURE: &str = "held";
 

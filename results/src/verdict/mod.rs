@@ -36,8 +36,6 @@ use crate::verdict::gates::GateOutcome;
 use crate::verdict::proof::{Proof, ProvenAnomaly};
 use crate::{Nanos, Scalar};
 
-earlier_names!(verdict);
-
 /// The maximum number of anomalies that a verdict lists. The rest are only counted.
 pub const ANOMALIES_LISTED_MAX: usize = 16;
 /// The key in a verdict's `figures` that holds the names of all anomalies. It is present only if

@@ -5,8 +5,6 @@
 
 use super::RunVerdict;
 
-earlier_names!(verdict::once);
-
 /// A run's verdict in which an anomaly that several checkers found is listed only once.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DeduplicatedVerdict {

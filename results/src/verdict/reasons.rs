@@ -3,8 +3,6 @@
 //! The `reason` of a run is one of [`REASONS`], or the name of an anomaly, which the checkers define.
 //! Codes are never reused; new ones may be added.
 
-earlier_names!(verdict::reasons);
-
 /// A code with its meaning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReasonCode {

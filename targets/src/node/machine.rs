@@ -11,8 +11,6 @@ use tribunal_results::{Assumptions, NodeId, OperationKind};
 use super::wire::{Message, MessageBody, WireError};
 use super::{MemberChange, NodeSpec, PlantedBug, Status, TopologyShape};
 
-earlier_names!(node::machine);
-
 /// Nanoseconds on a monotonic clock that starts with the node's process.
 pub type Nanos = u64;
 

@@ -35,8 +35,6 @@ pub use spec::{
     StopMethod, TopologyShape,
 };
 
-earlier_names!(node);
-
 /// Splits a table of test cases into rows, and each row into `N` cells separated by `|`.
 #[cfg(test)]
 pub(crate) fn table_rows<const N: usize>(table: &str) -> Vec<[&str; N]> {

@@ -21,8 +21,6 @@ use tribunal_results::NodeId;
 
 use crate::node::wire::MessageBody;
 
-earlier_names!(node::stamp);
-
 /// The name of the body field that holds the stamp.
 pub const FIELD: &str = "clocks";
 /// The name of the event file in a node's data directory.

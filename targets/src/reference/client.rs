@@ -21,8 +21,6 @@ use crate::target::{
     write_request,
 };
 
-earlier_names!(reference::client);
-
 /// Builds the request for an operation. `timeout` is how long the client waits for the reply.
 pub fn request(operation: &Operation, timeout: Duration) -> MessageBody {
     let body = operation::request(operation);

@@ -19,8 +19,6 @@ use crate::workload::{
     WorkloadGenerators, WorkloadOptions, check_in_range, retry_until_ok,
 };
 
-earlier_names!(collections::cache);
-
 /// The number of distinct keys whose owner is queried. Many keys are needed, because ownership bugs
 /// tend to affect only the few keys near the boundaries of a hash ring.
 const KEYS_INSPECTED: u64 = 2_000;

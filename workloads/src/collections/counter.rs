@@ -11,8 +11,6 @@ use crate::collections::objects::{ObjectLoad, ObjectLoadKind, Options};
 use crate::generator::Seed;
 use crate::workload::{LoadContext, TypedWorkload, WorkloadGenerators};
 
-earlier_names!(collections::counter);
-
 /// The counter workload.
 pub struct CounterWorkload;
 

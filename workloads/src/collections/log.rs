@@ -22,8 +22,6 @@ use crate::workload::{
     WorkloadOptions, check_fraction, check_in_range,
 };
 
-earlier_names!(collections::log);
-
 /// The pause before the final polls, in nanoseconds.
 const SETTLE_TIME: u64 = 500_000_000;
 /// At the end of the run, a thread stops polling after this many polls have returned no messages.

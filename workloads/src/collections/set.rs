@@ -19,8 +19,6 @@ use crate::workload::{
     WorkloadOptions,
 };
 
-earlier_names!(collections::set);
-
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub(crate) struct SetOptions(Options);

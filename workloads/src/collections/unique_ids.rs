@@ -13,8 +13,6 @@ use crate::workload::{
     LoadContext, TypedWorkload, WorkloadGenerators, WorkloadOptions, retry_until_ok,
 };
 
-earlier_names!(collections::unique_ids);
-
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Options {}

@@ -26,8 +26,6 @@ use crate::workload::{
     retry_until_ok,
 };
 
-earlier_names!(consistency::causal);
-
 /// The number of most recent keys that are read at the end.
 const FINAL_KEYS: u64 = 12;
 

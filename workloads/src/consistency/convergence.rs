@@ -12,8 +12,6 @@ use crate::collections::objects::{ObjectLoad, ObjectLoadKind, Options, supports_
 use crate::generator::Seed;
 use crate::workload::{LoadContext, TypedWorkload, WorkloadGenerators};
 
-earlier_names!(consistency::convergence);
-
 /// The convergence workload.
 pub struct ConvergenceWorkload;
 

@@ -48,8 +48,6 @@ pub(crate) use per_key::divide_evenly;
 pub use per_key::{KeyAssignment, PerKey, RecentKeys};
 pub use random::{FromFn, Seed, TurnRng};
 
-earlier_names!(generator);
-
 use smallvec::SmallVec;
 use tribunal_results::{Nanos, Operation, Outcome, Reason};
 

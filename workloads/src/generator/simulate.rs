@@ -23,8 +23,6 @@ use tribunal_results::{Answer, Nanos, Operation, Outcome};
 
 use super::{ClientThreads, Completion, Generator, GeneratorContext, Offer, Proposal};
 
-earlier_names!(generator::simulate);
-
 /// Maximum number of simulated operations.
 pub const STEPS_MAX: usize = 2_000_000;
 

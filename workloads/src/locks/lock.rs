@@ -33,8 +33,6 @@ use crate::workload::{
     WorkloadGenerators, check_fraction, check_in_range,
 };
 
-earlier_names!(locks::lock);
-
 const LOCKS_MAX: usize = 10_000;
 
 /// The number of locks that the option `idle` adds.

@@ -4,5 +4,3 @@ mod latency;
 pub mod lock;
 pub mod semaphore;
 mod stall;
-
-earlier_names!(locks);

@@ -34,8 +34,6 @@ use crate::workload::{
     WorkloadGenerators, WorkloadOptions, check_fraction, check_in_range,
 };
 
-earlier_names!(locks::semaphore);
-
 /// Maximum number of permits in one acquire.
 const PERMITS_MAX: u32 = 1_000;
 

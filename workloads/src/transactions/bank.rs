@@ -28,8 +28,6 @@ use crate::workload::{
     retry_until_ok,
 };
 
-earlier_names!(transactions::bank);
-
 const BANK: &str = "bank";
 const FINAL_PAUSE: Nanos = 100_000_000;
 /// A final reader gives up after this many failures in a row.

@@ -10,8 +10,6 @@ use super::{Options, TransactionDataType, build_generators};
 use crate::ReadBackGoal;
 use crate::workload::{LoadContext, TypedWorkload, WorkloadGenerators};
 
-earlier_names!(transactions::list_append);
-
 /// The list-append workload.
 pub struct ListAppendWorkload;
 

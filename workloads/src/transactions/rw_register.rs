@@ -9,8 +9,6 @@ use super::{IsolationLevelEntry, Options, TransactionDataType, build_generators}
 use crate::ReadBackGoal;
 use crate::workload::{LoadContext, TypedWorkload, WorkloadGenerators};
 
-earlier_names!(transactions::rw_register);
-
 /// The rw-register workload.
 pub struct RwRegisterWorkload;
 

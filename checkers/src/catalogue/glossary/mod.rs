@@ -145,8 +145,6 @@ macro_rules! example {
 }
 use {example, left_before};
 
-earlier_names!(catalogue::glossary);
-
 /// The kind of ordering constraint between transactions that an anomaly's dependency cycle may use,
 /// in addition to the dependencies between reads and writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -50,8 +50,6 @@ use clocks::MessagesByNode;
 use facts::FactCheck;
 use index::{IndexedObject, ObjectIndex};
 
-earlier_names!(judge::verify);
-
 /// Why an anomaly was not confirmed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum VerificationError {

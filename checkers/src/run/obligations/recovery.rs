@@ -14,8 +14,6 @@ use super::verdict::{find_interrupted_outage, judge_undecided, judge_violations}
 use crate::checker::{Budget, define_checker};
 use crate::findings::explain::{format_seconds, pluralize};
 
-earlier_names!(run::recovery);
-
 define_checker! {
     RecoveryChecker, "recovery";
     about: "after each fault, every node becomes ready, and each kind of operation and background \

@@ -42,5 +42,3 @@ pub use device::loopback_up;
 pub use refusal::Refusal;
 pub(super) use start::Switch;
 pub use start::{NetworkNamespace, NodeNetwork, PrivateNetwork, enter};
-
-earlier_names!(fabric::switch);

@@ -13,8 +13,6 @@ pub mod truncate;
 pub mod wipe;
 mod written;
 
-earlier_names!(faults::disk);
-
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;

@@ -2,8 +2,6 @@
 
 mod change;
 
-earlier_names!(faults::members);
-
 use std::time::Duration;
 
 use rand_pcg::Pcg64Mcg;

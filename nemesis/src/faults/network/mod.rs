@@ -15,7 +15,6 @@ pub mod slow_close;
 pub mod stall;
 pub mod throttle;
 
-earlier_names!(faults::network);
 pub use partition::{
     PartitionCut, PartitionShape, bridge, halves, lone, majorities_ring, majority, one_way, part,
     primaries, ring_cut, separate,

@@ -18,8 +18,6 @@ use crate::history::usage::CallUsage;
 use crate::history::{EventStamp, History, HistoryBuilder};
 use crate::{Nanos, Operation, OperationKind, Outcome, Scalar};
 
-earlier_names!(history::journal::index);
-
 /// The maximum number of operations in an index.
 pub const OPERATIONS_MAX: usize = 4_000_000;
 /// The sentinel file offset for the completion of an operation that never completed.

@@ -18,8 +18,6 @@ use super::template::dummy_node_spec;
 use crate::node::service::Service;
 use crate::target::dependency::{DependencyServer, ServerSettings};
 
-earlier_names!(custom::command::groups);
-
 /// The option in which the target `compose` passes the resolved project.
 pub(crate) const COMPOSE_PROJECT: &str = "compose_project";
 /// Options that all groups share.

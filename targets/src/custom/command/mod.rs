@@ -10,10 +10,8 @@
 //! | [`image`] | container images |
 //! | `settings` | the values among which a search chooses |
 //! | `system` | the target: launches nodes, probes them, and opens clients |
-//! | `compat` | the public types of earlier releases |
 
 mod checks;
-mod compat;
 pub mod groups;
 pub mod image;
 mod members;

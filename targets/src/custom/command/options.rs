@@ -24,8 +24,6 @@ use crate::target::program;
 use crate::target::short_command::ShortCommand;
 use crate::target::uses::ClientUses;
 
-earlier_names!(custom::command::options);
-
 /// How a node is stopped at the end of the run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]

@@ -8,9 +8,8 @@ use serde_json::Value as Json;
 use tribunal_results::operation::watch::WatchOperation;
 use tribunal_results::{Answer, Operation, OperationKind, Outcome, Reason, Scalar};
 
-use super::config::{HttpConfig, RequestConfig};
+use super::config::RequestConfig;
 use super::events::{self, ServerEvents, receive_notices};
-use super::released::HttpApi;
 use super::resource::{ResourceLayout, perform_resource_call};
 use super::response::HttpReply;
 use super::sender::{HttpEndpoint, REDIRECTS_MAX, RequestSender, RequestTemplate};
@@ -43,16 +42,6 @@ struct HttpClient {
 ///
 /// # Errors
 /// The connection or the TLS handshake failed.
-pub async fn open(api: Arc<HttpApi>, spec: &ClientSpec) -> Result<Box<dyn Client>, Reason> {
-    let endpoint = HttpEndpoint {
-        api: Arc::new(HttpConfig::from(Arc::unwrap_or_clone(api))),
-        address: spec.address,
-        authority: None,
-        has_login: false,
-    };
-    open_endpoint(endpoint, Arc::default(), spec).await
-}
-
 pub(crate) async fn open_endpoint(
     endpoint: HttpEndpoint,
     shared: Arc<HttpRunState>,

@@ -12,7 +12,6 @@
 //! | `login` | the requests before a client's first operation |
 //! | `pages` | follows the pages of a list |
 //! | `ranges` | recognizes partial lists |
-//! | `released` | the public subset of the options |
 //! | `resource`, `resource_config` | the client of the workload `resource`, and its options |
 //! | `response` | finds the outcome of an operation in a response |
 //! | `sender` | builds and sends requests, with cookies |
@@ -40,7 +39,6 @@ mod login;
 mod pages;
 #[cfg(feature = "http")]
 mod ranges;
-mod released;
 #[cfg(feature = "http")]
 mod resource;
 #[cfg_attr(
@@ -59,12 +57,9 @@ mod tls;
 #[cfg(feature = "http")]
 mod variables;
 
-#[cfg(feature = "http")]
-pub use client::open;
 #[doc(hidden)]
 pub use closes::InjectedClose;
 pub(crate) use config::{NO_HTTP, check_json_pointer};
-pub use released::{HttpApi, HttpMethod, HttpOperation};
 pub use tls::HttpTls;
 
 #[cfg(test)]
@@ -110,7 +105,7 @@ mod tests {
     #[test]
     fn errors_have_their_path() {
         let check = |call: Json| {
-            let api: HttpApi = decode(&json!({ "operations": { "read": call } }))?;
+            let api: config::HttpConfig = decode(&json!({ "operations": { "read": call } }))?;
             api.check()
         };
         let good = json!({ "method": "GET", "path": "/{{key}}", "value": "" });
@@ -128,7 +123,7 @@ mod tests {
             assert_eq!(check(call).unwrap_err().path, path);
         }
         assert!(
-            decode::<HttpApi>(&json!({ "operations": {} }))
+            decode::<config::HttpConfig>(&json!({ "operations": {} }))
                 .unwrap()
                 .check()
                 .is_err()

@@ -25,8 +25,6 @@ mod hosted;
 pub mod options;
 mod service;
 
-earlier_names!(custom::maelstrom);
-
 pub use self::dialect::MaelstromWorkload;
 pub use self::hosted::Maelstrom;
 use crate::target::Typed;

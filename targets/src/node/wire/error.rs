@@ -5,8 +5,6 @@ use tribunal_results::{Outcome, Reason};
 
 use super::MessageBody;
 
-earlier_names!(node::wire::error);
-
 /// The kind of an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErrorCode {

@@ -4,8 +4,6 @@ use std::io;
 
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 
-earlier_names!(node::wire::lines);
-
 /// The maximum length of a line in bytes, including the newline. A longer line closes the connection.
 pub const LINE_BYTES_MAX: usize = 1 << 20;
 

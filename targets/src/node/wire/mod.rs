@@ -23,8 +23,6 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value as Json, json};
 use tribunal_results::NodeId;
 
-earlier_names!(node::wire);
-
 /// One message between two nodes, or between a client and a node.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Message {

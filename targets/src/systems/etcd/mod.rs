@@ -17,10 +17,8 @@
 //! | `client` | operations |
 //! | `replica` | the revision and hash of a member |
 //! | `watch` | writes to a feed, and watches |
-//! | `compat` | the public options of earlier releases |
 
 mod client;
-mod compat;
 mod gateway;
 mod replica;
 mod watch;
@@ -41,7 +39,6 @@ use tribunal_results::history::replica::ReplicaReport;
 use tribunal_results::options::{HumanDuration, OptionError, OptionsSchema, decode};
 use tribunal_results::{NodeId, Reason};
 
-pub use self::compat::Options;
 use self::gateway::{Gateway, parse_integer};
 use crate::node::{Launch, NodeSpec, Status, StopMethod};
 use crate::systems::setting_flags;
@@ -49,8 +46,6 @@ use crate::target::dependency::{DependencyServer, ServerSettings};
 use crate::target::program::Program;
 use crate::target::shape::Hosting;
 use crate::target::{Client, ClientSpec, Configured, Facts, Failure, Typed};
-
-earlier_names!(systems::etcd);
 
 /// The target `etcd`.
 pub static TARGET: Typed<Etcd> = Typed::unconfigured();

@@ -45,8 +45,6 @@ use crate::target::program::Program;
 use crate::target::shape::Hosting;
 use crate::target::{Client, ClientSpec, Configured, Facts, Pending, Typed};
 
-earlier_names!(systems::nats);
-
 /// The target `nats`.
 pub static TARGET: Typed<Nats> = Typed::unconfigured();
 

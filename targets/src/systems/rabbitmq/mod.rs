@@ -45,8 +45,6 @@ use crate::target::program::Program;
 use crate::target::shape::Hosting;
 use crate::target::{Client, ClientSpec, Configured, Facts, Typed};
 
-earlier_names!(systems::rabbitmq);
-
 /// The target `rabbitmq`.
 pub static TARGET: Typed<RabbitMq> = Typed::unconfigured();
 

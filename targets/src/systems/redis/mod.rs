@@ -46,8 +46,6 @@ use crate::target::program::Program;
 use crate::target::shape::Hosting;
 use crate::target::{Client, ClientSpec, Configured, Facts, Failure, Typed, lock_mutex};
 
-earlier_names!(systems::redis);
-
 /// The target `redis`.
 pub static TARGET: Typed<Redis> = Typed::unconfigured();
 
