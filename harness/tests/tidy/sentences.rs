@@ -17,7 +17,7 @@ const READERS: &[(&str, usize)] = &[
     ("harness/src/campaign/stored_symptom.rs", 2),
     ("harness/src/campaign/symptom.rs", 1),
     ("harness/src/record/logs/cut.rs", 2),
-    ("harness/src/run/deterministic", 2),
+    ("harness/src/run/network/deterministic", 2),
     ("harness/src/suite/environment.rs", 1),
     ("nemesis/src/faults/aimed/lose_reply.rs", 1),
     ("results/src/history", 4),

@@ -19,10 +19,10 @@ use crate::judge::Judgement;
 use crate::judge::child::judge_in_place;
 use crate::program::lock;
 use crate::record;
-use crate::run::environment::{
+use crate::run::context::environment::{
     ActiveRun, Deployed, Deployment, DeploymentFindings, Environment, Startup,
 };
-use crate::run::status::StatusDisplay;
+use crate::run::context::status::StatusDisplay;
 use crate::run::{Measuring, RunContext, RunOutcome, execute_with, profile_file};
 use crate::suite::catalogue::PlanParts;
 use crate::suite::plan::Plan;

@@ -1,0 +1,116 @@
+//! The boundary between the code that waits and decides, and the machine on which the nodes run.
+//!
+//! `local` implements it with processes, and the simulation with a model in virtual time.
+
+use std::sync::Arc;
+
+use tokio::sync::mpsc;
+use tribunal_nemesis::Pending;
+use tribunal_nemesis::fabric::Fabric;
+use tribunal_results::NodeEvent;
+use tribunal_results::run::{RunDir, RunInfo};
+use tribunal_targets::System;
+use tribunal_targets::target::exchanges::ExchangeLog;
+
+use super::RunContext;
+use super::status::StatusDisplay;
+use crate::cluster::{Adapters, BypassMonitor, ChannelFindings, Nodes};
+use crate::judge::Judgement;
+use crate::program::clock::RunClock;
+use crate::run::network::switch_trigger::SwitchTrigger;
+use crate::run::recorder::stalls::StallMonitor;
+use crate::suite::plan::Plan;
+
+pub(crate) trait Environment: Sync {
+    /// The place for the nodes of one recording.
+    fn new_deployment(&self) -> Box<dyn Deployment>;
+
+    /// Runs the checkers on a record.
+    fn judge<'a>(&'a self, dir: &'a RunDir, plan: &'a Plan) -> Pending<'a, Judgement>;
+}
+
+/// The network and the nodes of one recording.
+pub(crate) trait Deployment: Send + Sync {
+    /// Returns once all nodes are ready; `None` if the user stops the run, or the start-up is abandoned.
+    fn start<'a: 'b, 'b>(
+        &'a mut self,
+        run: ActiveRun<'b>,
+        startup: Startup<'b>,
+    ) -> Pending<'b, anyhow::Result<Option<Deployed<'a>>>>;
+
+    fn inspect(&self) -> Pending<'_, DeploymentFindings>;
+
+    /// Releases whatever was set up, and returns the errors.
+    fn stop(self: Box<Self>, dir: &RunDir) -> Pending<'_, Vec<String>>;
+}
+
+/// What a deployment gets from its recording.
+pub(crate) struct Startup<'a> {
+    pub(in crate::run) target: System,
+    pub(crate) clock: RunClock,
+    /// The record cannot end before this is dropped.
+    pub(crate) events: mpsc::UnboundedSender<NodeEvent>,
+    pub(in crate::run) stalls: &'a mut StallMonitor,
+    pub(in crate::run) logs_requests: bool,
+    /// Set if the start-up may be given up in favour of the switch.
+    pub(in crate::run) trigger: Option<SwitchTrigger>,
+}
+
+/// A deployment whose nodes are ready.
+pub(crate) struct Deployed<'a> {
+    pub(crate) fabric: Arc<Fabric>,
+    pub(crate) nodes: Arc<dyn Nodes>,
+    pub(crate) adapters: Arc<dyn Adapters>,
+    /// `None` if no traffic can bypass the fabric.
+    pub(crate) bypass: Option<&'a BypassMonitor>,
+}
+
+#[derive(Default)]
+pub(crate) struct DeploymentFindings {
+    /// `None` if it was never opened.
+    pub(crate) fabric: Option<Arc<Fabric>>,
+    /// Why the start-up was given up in favour of the switch.
+    pub(crate) abandoned: Option<String>,
+    pub(crate) channels: ChannelFindings,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct ActiveRun<'a> {
+    pub(in crate::run) environment: &'a dyn Environment,
+    pub(crate) plan: &'a Plan,
+    pub(in crate::run) dir: &'a RunDir,
+    pub(in crate::run) context: &'a RunContext,
+    pub(in crate::run) status: &'a StatusDisplay,
+    /// The random suffix that is appended to every key after a hyphen, to separate the data of
+    /// different runs.
+    pub(in crate::run) key_suffix: Option<&'a str>,
+    pub(in crate::run) exchanges: Option<&'a Arc<ExchangeLog>>,
+}
+
+impl<'a> ActiveRun<'a> {
+    pub(in crate::run) fn new(
+        environment: &'a dyn Environment,
+        plan: &'a Plan,
+        dir: &'a RunDir,
+        info: &'a RunInfo,
+        context: &'a RunContext,
+        status: &'a StatusDisplay,
+    ) -> Self {
+        Self {
+            environment,
+            plan,
+            dir,
+            context,
+            status,
+            exchanges: None,
+            key_suffix: info
+                .machine
+                .get(crate::record::KEY_SUFFIX)
+                .map(String::as_str),
+        }
+    }
+
+    pub(in crate::run) async fn judge(self) -> Judgement {
+        self.environment.judge(self.dir, self.plan).await
+    }
+}

@@ -1,0 +1,93 @@
+//! The child's side of `switch_process`: enters the switch's network, and records a plan.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use tokio::sync::watch;
+use tribunal_nemesis::fabric::switch::{self, PrivateNetwork};
+use tribunal_results::run::RunDir;
+
+use super::switch_process::SwitchReport;
+use crate::program::pages::map_large_allocations;
+use crate::program::secrets;
+use crate::run::context::environment::ActiveRun;
+use crate::run::context::logging;
+use crate::run::context::recorded::{RecordedRun, RecordingKind, SetupStage};
+use crate::run::context::requests;
+use crate::run::context::status::StatusDisplay;
+use crate::run::context::{ControllerRuntimes, PhaseTimer, RunContext};
+use crate::run::recorder::redact;
+use crate::run::recording::record_here;
+use crate::run::step2_start::local::LocalMachine;
+use crate::{record, suite};
+
+pub(crate) struct SwitchRecording {
+    pub(crate) dir: RunDir,
+    pub(crate) plan: PathBuf,
+    pub(crate) kind: RecordingKind,
+    pub(crate) is_quiet: bool,
+    pub(crate) fail_fast: bool,
+}
+
+impl SwitchRecording {
+    /// Records the plan, and writes the outcome to `report`. The process must have only one thread.
+    /// `watch_stop` is called in a runtime.
+    pub(crate) fn run(
+        &self,
+        report: &Path,
+        watch_stop: fn() -> std::io::Result<watch::Receiver<bool>>,
+    ) -> anyhow::Result<()> {
+        let mut phases = PhaseTimer::start();
+        let recorded = match switch::enter() {
+            Ok(private) => (self.record(private, watch_stop, &mut phases))
+                .unwrap_or_else(|error| RecordedRun::from_error(&error)),
+            Err(refusal) => RecordedRun {
+                stage: SetupStage::NoSwitch,
+                ..RecordedRun::from_error(&anyhow::anyhow!("{refusal:#}"))
+            },
+        };
+        let outcome = SwitchReport {
+            recorded,
+            phases: phases.into_phases(),
+        };
+        Ok(std::fs::write(report, serde_json::to_vec(&outcome)?)?)
+    }
+
+    fn record(
+        &self,
+        private: PrivateNetwork,
+        watch_stop: fn() -> std::io::Result<watch::Receiver<bool>>,
+        phases: &mut PhaseTimer,
+    ) -> anyhow::Result<RecordedRun> {
+        let plan = suite::load_recorded_to_run(&self.plan)?.context("the plan has no run")?;
+        let (dir, info) = (&self.dir, record::read_json(&self.dir.info())?);
+        secrets::mark_public(&dir.path().display().to_string());
+        logging::start();
+        logging::to_file(&dir.log());
+        map_large_allocations();
+        let ControllerRuntimes { fabric, scheduler } = ControllerRuntimes::start()?;
+        let context = RunContext {
+            out: dir.path().into(),
+            command: Vec::new(),
+            reproduce: String::new(),
+            profile: None,
+            stop: fabric.block_on(async { watch_stop() })?,
+            fail_fast: self.fail_fast,
+            fabric: fabric.handle().clone(),
+            private: Ok(private),
+        };
+        let status = StatusDisplay::new(&plan.name, self.is_quiet);
+        let run = ActiveRun::new(&LocalMachine, &plan, dir, &info, &context, &status);
+        let mut recorded = scheduler.block_on(record_here(run, self.kind, false, phases));
+        status.phase("done");
+        // The hashes in the log must not leave this process. The controller deletes it if the run passes.
+        if recorded.profile.is_none() {
+            requests::write_log(dir, std::mem::take(&mut recorded.requests));
+        }
+        for exchange in &mut recorded.exchanges {
+            exchange.request = redact::quote_masked(&exchange.request);
+            exchange.response = redact::quote_masked(&exchange.response);
+        }
+        Ok(recorded)
+    }
+}

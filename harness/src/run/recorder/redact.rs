@@ -1,0 +1,58 @@
+//! Removes secrets from the record of a run, before it is judged.
+
+use tribunal_results::operation::test_command::TestCommand;
+use tribunal_results::report::text::visible;
+use tribunal_results::text::{clip, join};
+use tribunal_results::{Answer, EventBody, Outcome};
+
+use crate::program::secrets;
+
+/// Masks the human-readable text of an event. The values that checkers judge stay unchanged.
+pub(in crate::run) fn mask_event(body: &mut EventBody) {
+    let mask = |text: &mut String| *text = secrets::mask_secrets(text);
+    match body {
+        EventBody::Complete(_, Outcome::Fail(reason) | Outcome::Info(reason)) => {
+            mask(&mut reason.text);
+            // Checkers compare reason codes, so a normal code must stay unchanged. But an adapter
+            // may put a whole error message there, which must be masked.
+            if !reason
+                .code
+                .chars()
+                .all(|c| c.is_ascii_lowercase() || c == '-')
+            {
+                mask(&mut reason.code);
+            }
+        }
+        EventBody::Complete(operation, Outcome::Ok(Answer::Custom(output)))
+            if TestCommand::of(operation).is_some() =>
+        {
+            secrets::mask_json(output);
+        }
+        EventBody::Fault(event) => {
+            mask(&mut event.what);
+            event.skipped.iter_mut().for_each(mask);
+            secrets::mask_json(&mut event.proof);
+            if let Some(what) = event.injection.get_mut("what") {
+                secrets::mask_json(what);
+            }
+            // `replay` repeats the injection, so its secrets are stored as `{{env.NAME}}`
+            // references, which can be restored, instead of `***`.
+            if let Some(detail) = event.injection.get_mut("detail") {
+                secrets::conceal_secrets(detail);
+            }
+        }
+        EventBody::Node(event) => mask(&mut event.detail),
+        EventBody::Leader(event) => mask(&mut event.detail),
+        EventBody::Invoke(_) | EventBody::Complete(..) | EventBody::Machine(_) => {}
+    }
+}
+
+/// Masks a request or a response, and then cuts it to one short line.
+pub(in crate::run) fn quote_masked(text: &str) -> String {
+    const CHARS_MAX: usize = 160;
+    // A server may also return credentials that the suite does not know.
+    let mut masked = serde_json::Value::String(secrets::mask_secrets(text));
+    secrets::mask_options(&mut masked);
+    let line = join(masked.as_str().unwrap_or_default().split_whitespace(), " ");
+    clip(&visible(&line), CHARS_MAX).into_owned()
+}

@@ -1,0 +1,356 @@
+//! Drives a short load, judges its record, and replaces that record by the profile of the system.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use tribunal_nemesis::fabric::UsedLink;
+use tribunal_results::history::endpoint::group_name;
+use tribunal_results::history::request::ObservedRequest;
+use tribunal_results::options::HumanDuration;
+use tribunal_results::run::RunDir;
+use tribunal_results::{Answer, Call, History, LockGrant, Nanos, NodeId, NodeState, Outcome};
+use tribunal_workloads::Generator;
+use walkdir::WalkDir;
+
+use crate::judge::{self, ExecutionOutcome};
+use crate::program::clock::nanos;
+use crate::program::paths::write_atomically;
+use crate::record;
+use crate::record::logs::UsualPatterns;
+use crate::run::context::environment::ActiveRun;
+use crate::run::context::recorded::{RecordedRun, ShelvedRecord};
+use crate::run::step2_start::resources::RunningSystem;
+use crate::run::step3_drive::driver::ClientDriver;
+use crate::run::step3_drive::obligations::ObligationMonitor;
+use crate::run::step5_settle::finale::{measure_agreement, ok_and_total_counts};
+use crate::suite::plan::{Plan, client_nodes, node_names};
+use crate::suite::system_profile::{OperationProfile, SystemProfile};
+
+/// The load lasts for the first time, and up to the second until it has this many answers.
+const TIME: [Duration; 2] = [Duration::from_millis(700), Duration::from_secs(3)];
+const CALLS_MIN: u64 = 50;
+/// These may wait for another client, so only their fastest call shows the speed of the system.
+const WAITING_OPERATIONS: [&str; 6] = [
+    "acquire",
+    "try-acquire",
+    "acquire-permits",
+    "dequeue",
+    "receive",
+    "poll",
+];
+
+pub(crate) fn profile_file(dir: &RunDir) -> PathBuf {
+    dir.path().join("measured.json")
+}
+
+/// The run itself then starts with empty nodes.
+pub(in crate::run) fn replace_record(dir: &RunDir, profile: &SystemProfile) -> anyhow::Result<()> {
+    drop(ShelvedRecord::take(dir)?);
+    Ok(write_atomically(
+        &profile_file(dir),
+        serde_json::to_vec_pretty(profile)?,
+    )?)
+}
+
+/// What a baseline shows besides its record.
+#[derive(Default)]
+pub(in crate::run) struct BaselineObservations {
+    links: Vec<UsedLink>,
+    /// From when the system began to work until the end of the load.
+    load: Range<Nanos>,
+    agreement: Option<Duration>,
+}
+
+pub(in crate::run) async fn drive(
+    run: ActiveRun<'_>,
+    system: &RunningSystem<'_>,
+    (clients, monitor): (&mut ClientDriver, &ObligationMonitor),
+    generator: &mut dyn Generator,
+) -> BaselineObservations {
+    let (fabric, mut stop) = (&system.fabric, run.context.stop.clone());
+    if let Some(bypass) = system.bypass {
+        bypass.begin_baseline().await;
+    }
+    let start = system.recorder.clock().now();
+    let works_since = || {
+        system
+            .setup_check
+            .as_ref()
+            .map_or(0, |it| it.last_failure())
+    };
+    let time = || {
+        TIME[usize::from(ok_and_total_counts(system.recorder).1 < CALLS_MIN)]
+            + Duration::from_nanos(works_since().saturating_sub(start))
+    };
+    let search = async {
+        system.bypass?.search_closely().await;
+        Some(())
+    };
+    tokio::select! {
+        biased;
+        () = clients.run_for_at_least(Duration::ZERO, time, generator, &mut stop) => {}
+        Some(()) = search => {}
+    }
+    let load_end = system.recorder.clock().now();
+    let may_lag =
+        run.plan.recovery_policy().agreement.is_some() && client_nodes(run.plan).len() > 1;
+    let agreement = match may_lag && !system.is_failing() {
+        true => measure_agreement(monitor, clients, &mut stop).await,
+        false => None,
+    };
+    BaselineObservations {
+        links: fabric.used_links(),
+        load: works_since()..load_end,
+        agreement,
+    }
+}
+
+async fn has_violation(run: ActiveRun<'_>) -> bool {
+    // Another anomaly must not keep a run from finding the expected one, and stopped nodes cannot be frozen.
+    if !run.plan.expect.is_empty() || run.context.fail_fast {
+        return false;
+    }
+    let verdicts = run.judge().await.verdicts;
+    verdicts.iter().any(|verdict| !verdict.anomalies.is_empty())
+}
+
+/// Adds the profile, unless the baseline has failed.
+pub(in crate::run) async fn conclude(
+    run: ActiveRun<'_>,
+    mut recorded: RecordedRun,
+    observed: BaselineObservations,
+) -> RecordedRun {
+    if let Err(error) = std::fs::write(judge::unsettled::marker_file(run.dir), "") {
+        let text = format!("cannot mark the record as a baseline: {error}");
+        recorded.ending.error.get_or_insert(text);
+    }
+    // A short baseline may end before the first gossip.
+    recorded.ending.are_links_idle = false;
+    recorded.ending.link_gaps.clear();
+    let local_endpoint = recorded.ending.local_endpoint.take();
+    if !recorded.is_abandoned
+        && recorded.ending == ExecutionOutcome::default()
+        && !has_violation(run).await
+    {
+        match measure(run.plan, run.dir, &recorded.requests.0, observed) {
+            Ok(profile) => recorded.profile = profile,
+            Err(error) => {
+                recorded.ending.error = Some(format!("cannot measure the baseline: {error:#}"));
+            }
+        }
+    }
+    if let Some(profile) = &mut recorded.profile {
+        let mut usual = UsualPatterns::default();
+        usual.add_run(run.dir, &node_names(run.plan));
+        if let Err(error) = usual.store(run.dir) {
+            tracing::warn!("cannot keep the patterns of the baseline's logs: {error}");
+        }
+        profile.local_endpoint = local_endpoint;
+        profile.reaches_host = recorded.channels.reaches_host;
+    }
+    recorded
+}
+
+fn latency(call: &Call) -> Nanos {
+    call.completed.map_or(0, |end| end.time - call.invoked.time)
+}
+
+const fn in_micros(nanos: Nanos) -> HumanDuration {
+    HumanDuration(Duration::from_micros(nanos / 1_000))
+}
+
+fn measure_startup(history: &History) -> BTreeMap<String, HumanDuration> {
+    let (mut starting, mut longest) = (BTreeMap::new(), BTreeMap::new());
+    for (time, event) in history.node_events() {
+        if event.state == NodeState::Starting {
+            starting.insert(&event.node, *time);
+        } else if let Some(start) = starting.remove(&event.node) {
+            let longest: &mut Nanos = longest
+                .entry(group_name(&event.node).to_owned())
+                .or_default();
+            *longest = (time - start).max(*longest);
+        }
+    }
+    longest
+        .into_iter()
+        .map(|(group, time)| (group, in_micros(time)))
+        .collect()
+}
+
+/// Fewer successes, as of a rare `cas`, may all be at one follower that forwards them.
+const PRIMARY_SUCCESSES_MIN: usize = 8;
+
+fn measure_operations(calls: &[Call], seconds: f64) -> BTreeMap<String, OperationProfile> {
+    let mut kinds: BTreeMap<&str, (Vec<Nanos>, BTreeSet<NodeId>)> = BTreeMap::new();
+    for call in calls.iter().filter(|call| !call.is_info()) {
+        let (latencies, servers) = kinds.entry(call.operation.name()).or_default();
+        latencies.push(latency(call));
+        servers.extend(call.node.clone().filter(|_| call.is_ok()));
+    }
+    let measure = |(name, (mut latencies, servers)): (&str, (Vec<Nanos>, BTreeSet<_>))| {
+        let own = || calls.iter().filter(|it| it.operation.name() == name);
+        latencies.sort_unstable();
+        let rank = if WAITING_OPERATIONS.contains(&name) {
+            0
+        } else {
+            latencies.len() * 9 / 10
+        };
+        let profile = OperationProfile {
+            latency: in_micros(latencies[rank]),
+            rate: latencies.len() as f64 / seconds,
+            has_primary: servers.len() == 1
+                && own().filter(|it| it.is_ok()).count() >= PRIMARY_SUCCESSES_MIN
+                && own()
+                    .flat_map(|it| &it.node)
+                    .any(|it| !servers.contains(it)),
+            servers,
+        };
+        (name.to_owned(), profile)
+    };
+    kinds.into_iter().map(measure).collect()
+}
+
+fn find_slowest_call(calls: &[Call]) -> Nanos {
+    let mut seen = BTreeSet::new();
+    let later = calls
+        .iter()
+        .filter(|call| !seen.insert(call.process) && call.is_ok());
+    let prompt = later.filter(|call| !WAITING_OPERATIONS.contains(&call.operation.name()));
+    prompt.map(latency).max().unwrap_or_default()
+}
+
+/// When the first call was answered, if it took longer than all later calls together: it has then waited
+/// for the system to form.
+fn find_late_start(calls: &[Call]) -> Option<Nanos> {
+    let ends = || calls.iter().filter_map(|call| Some(call.completed?.time));
+    let (first, last) = (ends().min()?, ends().max()?);
+    let later_count = calls.iter().filter(|it| it.invoked.time > first).count();
+    let is_late = first - calls.first()?.invoked.time > nanos(TIME[0]).max(last - first);
+    (is_late && 2 * later_count > calls.len()).then_some(first)
+}
+
+fn has_files(folder: &Path) -> bool {
+    WalkDir::new(folder)
+        .into_iter()
+        .flatten()
+        .any(|entry| entry.file_type().is_file())
+}
+
+/// The longest lease of any grant; `None` if there is none, or one is unlimited.
+pub(crate) fn find_lease(history: &History) -> Option<Duration> {
+    let leases = history
+        .calls()
+        .iter()
+        .filter_map(|call| match &call.outcome {
+            Outcome::Ok(Answer::Grant(grant)) => Some(grant.lease_ms),
+            _ => None,
+        });
+    let lease = leases.max().filter(|it| *it != LockGrant::UNLIMITED);
+    lease.map(Duration::from_millis)
+}
+
+/// The groups whose nodes have left files in this run.
+pub(crate) fn find_writing_groups(plan: &Plan, dir: &RunDir) -> BTreeSet<String> {
+    // The files of containers are in layers and volumes.
+    let is_writing = |node: &String| {
+        !plan.container_images().is_empty() || has_files(&dir.node(node).join("data"))
+    };
+    let writers = node_names(plan).into_iter().filter(is_writing);
+    writers.map(|node| group_name(&node).to_owned()).collect()
+}
+
+/// Returns `None` if a node exited. The record then shows a violation, and must be kept.
+fn measure(
+    plan: &Plan,
+    dir: &RunDir,
+    requests: &[ObservedRequest],
+    observed: BaselineObservations,
+) -> anyhow::Result<Option<SystemProfile>> {
+    let history = record::history(&dir.history())?.history;
+    let (calls, events) = (history.calls(), history.node_events());
+    if events
+        .iter()
+        .any(|(_, event)| event.state == NodeState::Died)
+    {
+        return Ok(None);
+    }
+    let first_call = calls.first().map_or(0, |call| call.invoked.time);
+    let ready = events
+        .iter()
+        .rfind(|(time, _)| *time <= first_call)
+        .map_or(first_call, |(time, _)| *time);
+    // The calls before the first election say nothing about the speed of the system.
+    let start = find_late_start(calls)
+        .unwrap_or(first_call)
+        .max(observed.load.start);
+    let count_before = |time| calls.partition_point(|call| call.invoked.time < time);
+    let calls = &calls[count_before(start)..count_before(observed.load.end.max(start))];
+    // The last calls end one by one, so only the time until the last invocation has the full load.
+    let end = calls
+        .last()
+        .map_or(0, |call| call.invoked.time)
+        .max(start + TIME[0].as_nanos() as Nanos);
+    let busy: Nanos = calls
+        .iter()
+        .map(|call| latency(call).min(end - call.invoked.time))
+        .sum();
+    Ok(Some(SystemProfile {
+        startup: measure_startup(&history),
+        warm_up: in_micros(start - first_call),
+        clients: plan.clients,
+        connect_seconds: (first_call - ready) as f64 / 1e9,
+        concurrency: busy as f64 / (end - start) as f64,
+        operations: measure_operations(calls, (end - start) as f64 / 1e9),
+        slowest_call: in_micros(find_slowest_call(calls)),
+        lease: find_lease(&history).map(HumanDuration),
+        load_seconds: (end - start) as f64 / 1e9,
+        agreement: observed.agreement.map(|time| in_micros(nanos(time))),
+        links: observed.links,
+        writing_groups: find_writing_groups(plan, dir),
+        parsed_groups: requests
+            .iter()
+            .map(|request| group_name(&request.to).to_owned())
+            .collect(),
+        ..SystemProfile::default()
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use tribunal_results::history::journal;
+
+    use super::*;
+
+    #[test]
+    fn a_primary_must_have_served_often_what_others_have_not() {
+        for (successes, last, expected) in [
+            (20, ("n2", "fail"), true),
+            (2, ("n2", "fail"), false),
+            (20, ("n2", "ok"), false),
+            (20, ("n1", "fail"), false),
+        ] {
+            let mut text = format!(
+                "{}\n",
+                json!({ "format": "tribunal-history", "version": 1, "nodes": ["n1", "n2"] })
+            );
+            let calls = std::iter::repeat_n(("n1", "ok"), successes).chain([last]);
+            for (index, (node, kind)) in calls.flat_map(|it| [(it.0, "invoke"), it]).enumerate() {
+                let mut event = json!({ "index": index, "time": index, "process": 0, "node": node,
+                    "type": kind, "f": "write", "key": "k", "value": 1 });
+                if kind == "fail" {
+                    event["error"] = json!({ "code": "status-409" });
+                }
+                text += &format!("{event}\n");
+            }
+            let history = journal::read(text.as_bytes()).unwrap().history;
+            assert_eq!(
+                measure_operations(history.calls(), 1.0)["write"].has_primary,
+                expected,
+                "{successes} {last:?}"
+            );
+        }
+    }
+}

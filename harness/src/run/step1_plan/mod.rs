@@ -1,0 +1,3 @@
+//! Step 1: completes the plan.
+
+pub(super) mod baseline;

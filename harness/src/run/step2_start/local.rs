@@ -1,0 +1,212 @@
+//! Runs the nodes as processes on this machine, and the checkers in a child process.
+
+use std::sync::Arc;
+
+use anyhow::Context as _;
+use tribunal_nemesis::Pending;
+use tribunal_nemesis::context::Processes as _;
+use tribunal_results::run::RunDir;
+use tribunal_results::{NodeId, NodeState};
+
+use super::assertions::AssertionCollector;
+use super::fabric::RunNetwork;
+use super::resources::{unless_stopped, wait_ready};
+use crate::cluster::{AdapterProcesses, BypassMonitor, ChannelFindings, Cluster};
+use crate::judge::{self, Judgement};
+use crate::program::clock::RunClock;
+use crate::program::secrets::mask_secrets;
+use crate::record::logs::{LogFollower, NodeLogs};
+use crate::run::context::environment::{
+    ActiveRun, Deployed, Deployment, DeploymentFindings, Environment, Startup,
+};
+use crate::run::network::switch_trigger::{SwitchTrigger, await_stuck_startup};
+use crate::run::recorder::stalls::StallMonitor;
+use crate::suite::plan::{Plan, all_node_names};
+use crate::suite::seed;
+
+pub(crate) struct LocalMachine;
+
+impl Environment for LocalMachine {
+    fn new_deployment(&self) -> Box<dyn Deployment> {
+        Box::<LocalDeployment>::default()
+    }
+
+    fn judge<'a>(&'a self, dir: &'a RunDir, plan: &'a Plan) -> Pending<'a, Judgement> {
+        Box::pin(judge::in_child(dir, plan))
+    }
+}
+
+#[derive(Default)]
+struct LocalDeployment {
+    network: Option<RunNetwork>,
+    logs: Option<LogFollower>,
+    assertions: Option<AssertionCollector>,
+    nodes: Option<(Arc<Cluster>, BypassMonitor)>,
+    abandoned: Option<String>,
+}
+
+impl LocalDeployment {
+    async fn start_processes(
+        &mut self,
+        run: ActiveRun<'_>,
+        startup: Startup<'_>,
+    ) -> anyhow::Result<Option<Deployed<'_>>> {
+        let ActiveRun { plan, dir, .. } = run;
+        let Startup {
+            target,
+            clock,
+            stalls,
+            trigger,
+            ..
+        } = startup;
+        let ids: Vec<NodeId> = all_node_names(plan).into_iter().map(Into::into).collect();
+        stalls
+            .watch_disk(dir)
+            .context("cannot monitor this machine for stalls")?;
+        let network = self
+            .network
+            .insert(RunNetwork::open(run, &target, &ids, clock).await?);
+        let fabric = Arc::clone(&network.fabric);
+        fabric.set_secret_mask(mask_secrets);
+        if startup.logs_requests {
+            fabric.start_request_log(clock);
+        }
+        target.attach(Arc::clone(&fabric) as _, seed::stream(plan.seed, "target"));
+        self.assertions = plan
+            .assertions
+            .then(|| AssertionCollector::start(dir, &ids, clock));
+        let setup = network.cluster_setup(target, plan, dir, &ids, startup.events)?;
+
+        // No node starts before the monitor exists.
+        let cluster =
+            Cluster::prepare(setup, Some(Arc::clone(&fabric)), plan.restart_patience()).await?;
+        let is_inspected = plan.breaks_peer_links() || trigger.is_some();
+        let bypass = BypassMonitor::new(&cluster, is_inspected.then_some(plan));
+        let (cluster, bypass) = &*self.nodes.insert((cluster, bypass));
+        let logs = follow_logs(run, cluster, clock);
+        self.logs = Some(logs.context("cannot follow the logs of the nodes")?);
+        let mut stop = run.context.stop.clone();
+        let interrupted = async {
+            let stuck = await_stuck_startup(trigger.map(|_| plan), cluster, bypass);
+            self.abandoned = unless_stopped(&mut stop, stuck).await;
+        };
+        let is_ready = start_nodes(run, (cluster, bypass), stalls, interrupted).await?;
+        if is_ready && trigger == Some(SwitchTrigger::BeforeLoad) && plan.breaks_peer_links() {
+            self.abandoned = bypass.find_reason_for_switch().await;
+        }
+        Ok((is_ready && self.abandoned.is_none()).then(|| Deployed {
+            fabric,
+            nodes: Arc::clone(cluster) as _,
+            adapters: Arc::new(AdapterProcesses),
+            bypass: Some(bypass),
+        }))
+    }
+}
+
+impl Deployment for LocalDeployment {
+    fn start<'a: 'b, 'b>(
+        &'a mut self,
+        run: ActiveRun<'b>,
+        startup: Startup<'b>,
+    ) -> Pending<'b, anyhow::Result<Option<Deployed<'a>>>> {
+        Box::pin(self.start_processes(run, startup))
+    }
+
+    fn inspect(&self) -> Pending<'_, DeploymentFindings> {
+        Box::pin(async {
+            DeploymentFindings {
+                fabric: self.network.as_ref().map(|it| Arc::clone(&it.fabric)),
+                abandoned: self.abandoned.clone(),
+                channels: match &self.nodes {
+                    Some((_, bypass)) => bypass.collect_findings().await,
+                    None => ChannelFindings::default(),
+                },
+            }
+        })
+    }
+
+    fn stop(self: Box<Self>, dir: &RunDir) -> Pending<'_, Vec<String>> {
+        Box::pin(async move {
+            let mut problems = Vec::new();
+            if let Some((cluster, bypass)) = self.nodes {
+                problems.extend(bypass.end().await);
+                problems.extend(cluster.stop().await);
+                if let Some(logs) = self.logs {
+                    logs.finish();
+                }
+            }
+            if let Some(assertions) = self.assertions {
+                problems.extend(assertions.finish());
+            }
+            if let Some(network) = self.network {
+                problems.extend(network.close(dir).await);
+            }
+            problems
+        })
+    }
+}
+
+fn follow_logs(
+    ActiveRun { plan, dir, .. }: ActiveRun<'_>,
+    cluster: &Arc<Cluster>,
+    clock: RunClock,
+) -> std::io::Result<LogFollower> {
+    let logs = NodeLogs::new(dir, &all_node_names(plan), plan.assume())?;
+    // In the deterministic machine, a further thread would change what stored runs replay.
+    if plan.deterministic.is_some() {
+        return Ok(LogFollower::Deferred(logs.into()));
+    }
+    let cluster = Arc::downgrade(cluster);
+    logs.follow(clock, move |node| {
+        let cluster = cluster.upgrade();
+        cluster.map_or(NodeState::Stopped, |cluster| cluster.state(node))
+    })
+}
+
+/// Returns whether all nodes became ready before `interrupted` completed.
+async fn start_nodes(
+    ActiveRun { plan, status, .. }: ActiveRun<'_>,
+    (cluster, bypass): (&Arc<Cluster>, &BypassMonitor),
+    stalls: &mut StallMonitor,
+    interrupted: impl Future<Output = ()>,
+) -> anyhow::Result<bool> {
+    let warning = async {
+        // In the deterministic machine, a further timer would change what stored runs replay.
+        if plan.deterministic.is_none() && plan.hosting().is_described() {
+            status.warn(&format!(
+                "{}: {}",
+                plan.name,
+                cluster.detect_wrong_address().await
+            ));
+        }
+        std::future::pending().await
+    };
+    let interrupted = async {
+        tokio::select! {
+            biased;
+            () = interrupted => {}
+            () = warning => {}
+        }
+    };
+    let (mut interrupted, mut is_interrupted) = (std::pin::pin!(interrupted), false);
+    let noted = async {
+        interrupted.as_mut().await;
+        is_interrupted = true;
+    };
+    let patience = plan.restart_patience();
+    cluster.start_nodes(plan.ready.0, (noted, patience)).await?;
+    if is_interrupted {
+        return Ok(false);
+    }
+    bypass.start_searches();
+    (stalls.watch_nodes(cluster)).context("cannot monitor the CPU")?;
+    let is_ready = tokio::select! {
+        biased;
+        () = interrupted => Ok(false),
+        result = wait_ready(&**cluster, stalls, cluster.startup_limit(plan.ready.0)) => result.map(|()| true),
+        error = cluster.detect_restart_loop(patience) => Err(error),
+    };
+    bypass.count_setup_connections().await;
+    cluster.sync_setup();
+    Ok(is_ready?)
+}

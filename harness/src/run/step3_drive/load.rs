@@ -1,0 +1,234 @@
+//! The clients of a run, and the operations that they invoke.
+
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher as _, RandomState};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tribunal_nemesis::FaultContext;
+use tribunal_nemesis::schedule::StepTriggers;
+use tribunal_results::history::endpoint::CLIENTS;
+use tribunal_results::history::fault_type::FaultType;
+use tribunal_results::{InitialState, NodeId};
+use tribunal_targets::target::Session;
+use tribunal_targets::target::uses::ClientUse;
+use tribunal_targets::{ClientSpec, Router as _, System};
+use tribunal_workloads::custom::CustomOptions;
+use tribunal_workloads::{
+    Generator, ObjectNames, SystemFacts, Workload, WorkloadContext, WorkloadGenerators,
+};
+
+use super::bursts::find_periods;
+use super::driver::{ClientDriver, CrossNodeCalls, UsagePlan};
+use crate::program::clock::nanos;
+use crate::run::context::environment::ActiveRun;
+use crate::run::node_names;
+use crate::run::step2_start::resources::RunningSystem;
+use crate::run::step4_inject::critical_sections::CriticalSections;
+use crate::suite::plan::{Plan, WorkloadType, client_nodes, nodes_of_group};
+use crate::suite::seed;
+
+/// Letters and digits that are not easily confused.
+const SUFFIX_ALPHABET: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
+/// The index of the first digit in that alphabet. All indices that have these bits are digits.
+const FIRST_DIGIT: u64 = 0b11000;
+/// The length of the random key suffix. Among ten thousand runs, the probability that any two share
+/// a suffix is below 0.0002.
+const SUFFIX_LENGTH: u32 = 8;
+
+/// Connects the clients of a plan to the nodes, round-robin.
+pub(in crate::run) fn open_clients(
+    run: ActiveRun<'_>,
+    system: &RunningSystem<'_>,
+    fault_context: &FaultContext,
+    sections: Arc<CriticalSections>,
+) -> anyhow::Result<ClientDriver> {
+    let plan = run.plan;
+    let nodes = client_nodes(plan);
+    let locate = |node: &NodeId| match fault_context.fabric.address(CLIENTS, node) {
+        Some(address) => Ok((node.clone(), address)),
+        None => Err(anyhow::anyhow!(
+            "the fabric has no link from clients to {node}"
+        )),
+    };
+    let mut addresses: Vec<_> = nodes.iter().map(locate).collect::<Result<_, _>>()?;
+    let (timeout, renews_lease) = (plan.timeout.0, plan.workload.settings().renews_lease);
+    let (target, all_nodes) = (system.target.clone(), Arc::from(addresses.as_slice()));
+    let spare = plan.spare_for_clients();
+    addresses.extend(spare.as_ref().map(locate).transpose()?);
+    let mut routes: BTreeMap<String, Vec<(usize, NodeId)>> = BTreeMap::new();
+    for (operation, group) in plan.custom_options().iter().flat_map(CustomOptions::groups) {
+        for node in nodes_of_group(plan, group) {
+            let route = routes.entry(operation.to_owned()).or_default();
+            route.push((addresses.len(), node.clone()));
+            addresses.push(locate(&node)?);
+        }
+    }
+    let (encoding, locks) = (plan.register_encoding(), Arc::clone(&sections.clients));
+    let (exchanges, clock) = (run.exchanges.cloned(), *system.recorder.clock());
+    let open = move |node: usize, process: u64| {
+        // The plan was checked: there is at least one node.
+        let (node, address) = addresses[node % addresses.len()].clone();
+        Session::new(
+            target.clone(),
+            ClientSpec {
+                process,
+                node,
+                address,
+                nodes: Arc::clone(&all_nodes),
+                timeout,
+            },
+        )
+        .with_encoding(encoding)
+        .with_renewed_leases(renews_lease)
+        .with_exchange_log(exchanges.clone(), clock)
+        .with_lock_clients(Arc::clone(&locks))
+    };
+    let workload = plan.parts.workload(&plan.workload.workload);
+    let moves_after = workload.and_then(|load| load.moves_after(&plan.workload.own_options()));
+    let usage = UsagePlan::new(plan, &workload_context(plan).available);
+    let mut clients = ClientDriver::start_with_usage(
+        (plan.clients, usage, plan_cross_node_calls(plan)),
+        nodes,
+        moves_after,
+        Arc::clone(system.recorder),
+        Arc::new(open),
+        sections,
+    );
+    clients.routing.node_arguments = plan
+        .custom_options()
+        .map(|options| options.node_arguments())
+        .unwrap_or_default();
+    clients.routing.routes = routes;
+    clients.routing.spare = spare;
+    clients.has_sessions = plan.workload.kind() == WorkloadType::Causal;
+    clients.cluster = Some(Arc::clone(&system.cluster));
+    Ok(clients)
+}
+
+fn plan_cross_node_calls(plan: &Plan) -> CrossNodeCalls {
+    let nodes = plan.list_cross_read_nodes();
+    let mut calls = CrossNodeCalls::new(nodes, plan.clients, nanos(plan.timeout.0));
+    calls.has_idle_periods = find_periods(plan).is_some();
+    calls
+}
+
+/// The facts about the running system that the workload needs.
+///
+/// # Errors
+/// If the clients must run the project's own test commands, and cannot find them.
+pub(in crate::run) fn system_facts(
+    plan: &Plan,
+    target: &System,
+    key_suffix: Option<&str>,
+) -> anyhow::Result<SystemFacts> {
+    let names = key_suffix.map(ObjectNames::ending_in).unwrap_or_default();
+    let mut facts = planned_facts(plan, names);
+    facts.test_commands = target.test_commands()?;
+    // The driver ends the main phase, and continues it while the system recovers.
+    facts.overtime_max = u64::MAX;
+    facts.recovery = nanos(plan.recovery.0);
+    facts.awaits_convergence = plan.awaits_convergence();
+    Ok(facts)
+}
+
+fn planned_facts(plan: &Plan, names: ObjectNames) -> SystemFacts {
+    let knows_holders = plan.with_target(|target, options| target.knows_holders(options));
+    let mut facts = SystemFacts::new(knows_holders.unwrap_or(true), names);
+    facts.nodes = node_names(plan).into_iter().map(NodeId::from).collect();
+    facts.client_nodes = client_nodes(plan);
+    facts.holds_requests = plan.nemesis.has_fault(FaultType::HoldRequest);
+    facts.loses_replies = plan.nemesis.has_fault(FaultType::LoseReply);
+    facts.has_delete = plan.register_encoding().has_delete;
+    facts.clients_may_renew = plan.has_client_library();
+    facts.keeps_clients = plan.client_uses().has(ClientUse::Reuse);
+    facts.bursts = find_periods(plan);
+    facts
+}
+
+/// A random suffix for keys, if the system may still have objects of earlier runs. `None` in the
+/// deterministic machine, which always starts fresh, or if the plan specifies its keys.
+pub(in crate::run) fn random_key_suffix(plan: &Plan) -> Option<String> {
+    let starts_empty = plan.with_target(|target, options| target.starts_empty(options));
+    let names_keys = matches!(plan.judge.initial, Some(InitialState::Each(_)));
+    if starts_empty != Some(false) || names_keys || plan.deterministic.is_some() {
+        return None;
+    }
+    // The second character is always a digit, so that the names of points leave the suffix out.
+    let random = RandomState::new().hash_one(plan.seed) | (FIRST_DIGIT << 5);
+    let letter = |position: u32| {
+        let index = (random >> (5 * position)) as usize % SUFFIX_ALPHABET.len();
+        char::from(SUFFIX_ALPHABET[index])
+    };
+    Some((0..SUFFIX_LENGTH).map(letter).collect())
+}
+
+/// Returns the generators of a plan, for a system that is empty.
+///
+/// # Errors
+/// If the plan's workload does not exist, or its options are invalid.
+pub fn program(plan: &Plan) -> anyhow::Result<WorkloadGenerators> {
+    build_generators(plan, &planned_facts(plan, ObjectNames::default()))
+}
+
+/// Builds the generators of a plan's workload, for a system with these facts.
+pub(in crate::run) fn build_generators(
+    plan: &Plan,
+    system: &SystemFacts,
+) -> anyhow::Result<WorkloadGenerators> {
+    let name = &plan.workload.workload;
+    let workload = find_workload(plan)?;
+    workload
+        .program_for(
+            &plan.workload.own_options(),
+            &workload_context(plan),
+            system,
+        )
+        .map_err(|e| anyhow::anyhow!("invalid options of workload {name}: {}: {e}", e.path))
+}
+
+/// Builds the generator of the workload's setup operations, which run before all other operations
+/// and faults. `None` if it has none.
+pub(in crate::run) fn build_preparation(
+    plan: &Plan,
+    system: &SystemFacts,
+) -> anyhow::Result<Option<Box<dyn Generator>>> {
+    let options = &plan.workload.own_options();
+    Ok(find_workload(plan)?.preparation(options, &workload_context(plan), system))
+}
+
+fn find_workload(plan: &Plan) -> anyhow::Result<&dyn Workload> {
+    let name = &plan.workload.workload;
+    let found = plan.parts.workload(name);
+    found.ok_or_else(|| anyhow::anyhow!("unknown workload {name}"))
+}
+
+/// How much longer than its `time` the workload may last, if the schedule falls behind or points are
+/// not covered.
+pub(in crate::run) fn overtime_max(plan: &Plan) -> Duration {
+    let limits = plan
+        .nemesis
+        .coverage_goals()
+        .into_iter()
+        .filter_map(|goal| goal.within);
+    let for_coverage = limits.map(|within| within.saturating_sub(plan.time.0));
+    let for_delays = plan.nemesis.can_fall_behind().then_some(plan.time.0);
+    for_coverage.chain(for_delays).max().unwrap_or_default()
+}
+
+pub(in crate::run) fn build_triggers(plan: &Plan) -> Arc<StepTriggers> {
+    Arc::new(StepTriggers::of(&plan.nemesis).with_delay_max(overtime_max(plan)))
+}
+
+pub(crate) fn workload_context(plan: &Plan) -> WorkloadContext {
+    let nodes: Vec<NodeId> = node_names(plan).into_iter().map(Into::into).collect();
+    let operations = plan.with_target(|target, options| target.understands(options, &nodes));
+    WorkloadContext {
+        clients: plan.clients,
+        nodes: client_nodes(plan).len(),
+        available: operations.and_then(Result::ok).unwrap_or_default(),
+        time_limit: nanos(plan.time.0),
+        rate: plan.rate,
+        seed: seed::stream(plan.seed, "clients"),
+    }
+}

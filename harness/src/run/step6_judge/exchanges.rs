@@ -1,0 +1,140 @@
+//! Quotes the requests and responses of the calls that a verdict is about.
+
+use std::collections::BTreeMap;
+
+use tribunal_checkers::Checker as _;
+use tribunal_checkers::run::stats::{StatsChecker, is_unparsable};
+use tribunal_checkers::run::unclear_answers::{ambiguity_subject, is_ambiguous};
+use tribunal_results::verdict::gap::Gap;
+use tribunal_results::{Anomaly, Call, History, OperationKind, ResultClass, RunVerdict};
+use tribunal_targets::target::exchanges::Exchange;
+
+use crate::run::recorder::redact::quote_masked;
+
+/// The terminal shows eight lines below a headline.
+const QUOTED_CALLS_MAX: usize = 6;
+
+fn find_ambiguous_operation(gap: &Gap) -> Option<OperationKind> {
+    OperationKind::ALL
+        .into_iter()
+        .find(|it| gap.subject == Some(ambiguity_subject(*it)))
+}
+
+pub(super) fn has_ambiguous_answers(verdict: &RunVerdict) -> bool {
+    verdict
+        .gaps()
+        .iter()
+        .any(|it| find_ambiguous_operation(it).is_some())
+}
+
+pub(super) struct ExchangeQuoter<'a> {
+    pub(super) history: &'a History,
+    pub(super) exchanges: &'a [Exchange],
+    /// Where the suite describes each operation.
+    pub(super) lines: &'a BTreeMap<String, String>,
+}
+
+impl ExchangeQuoter<'_> {
+    /// `None` if the call sent nothing, or the log has dropped it.
+    fn quote_call(&self, call: &Call) -> Option<String> {
+        let span = call.invoked.time..=call.completed?.time;
+        let exchange = self
+            .exchanges
+            .iter()
+            .find(|it| it.process == call.process && span.contains(&it.time))?;
+        let response = match exchange.response.as_str() {
+            "" => "no response".to_owned(),
+            text => quote_masked(text),
+        };
+        let (name, request) = (call.operation.name(), quote_masked(&exchange.request));
+        let place = self
+            .lines
+            .get(name)
+            .map(|line| format!(" ({line})"))
+            .unwrap_or_default();
+        Some(format!(
+            "p{} {name}{place}: {request} → {response}",
+            call.process
+        ))
+    }
+
+    fn quote_last(&self, is_wanted: impl Fn(&Call) -> bool) -> Option<String> {
+        self.quote_call(self.history.calls().iter().rfind(|it| is_wanted(it))?)
+    }
+
+    /// Adds an example to each gap for ambiguous answers, and to a claim that unreadable answers or a
+    /// `failed_operation` decide.
+    pub(super) fn explain_failures(
+        &self,
+        verdict: &mut RunVerdict,
+        failed_operation: Option<&str>,
+    ) {
+        let gaps = verdict.gaps();
+        let deciding = gaps.first().filter(|it| it.is_required);
+        let quote_ambiguous = |gap: &Gap| {
+            let kind = find_ambiguous_operation(gap)?;
+            self.quote_last(|it| it.operation.kind() == kind && is_ambiguous(it))
+        };
+        let example = match failed_operation {
+            _ if !matches!(
+                verdict.class,
+                ResultClass::Insufficient | ResultClass::Inconclusive
+            ) =>
+            {
+                None
+            }
+            Some(name) => self.quote_last(|it| it.operation.name() == name && !it.is_ok()),
+            None if deciding
+                .is_some_and(|it| it.subject.as_deref() == Some(StatsChecker.name())) =>
+            {
+                self.quote_last(|it| is_unparsable(it) || is_ambiguous(it))
+            }
+            None => deciding.and_then(quote_ambiguous),
+        };
+        verdict
+            .claim
+            .extend(example.map(|it| format!("\n    {it}")));
+        for checker in &mut verdict.verdicts {
+            checker.edit_gaps(|gaps| {
+                for gap in gaps.iter_mut().filter(|it| Some(&**it) != deciding) {
+                    let example = quote_ambiguous(gap);
+                    gap.text.extend(example.map(|it| format!(", as in {it}")));
+                }
+            });
+        }
+    }
+
+    /// One line for each of the anomaly's first and last calls.
+    pub(super) fn quote_anomaly(&self, anomaly: &Anomaly) -> Vec<String> {
+        let mut calls: Vec<&Call> = anomaly
+            .calls
+            .iter()
+            .filter_map(|at| self.history.call_at(*at))
+            .collect();
+        calls.sort_by_key(|call| call.invoked.index);
+        // A read may return a strange value because the update before it sent one.
+        if let [read] = calls[..]
+            && read.operation.is_read_only()
+            && read.operation.key().is_some()
+            && let Some(update) = self.history.calls().iter().rfind(|it| {
+                it.invoked.index < read.invoked.index
+                    && !it.operation.is_read_only()
+                    && it.operation.key() == read.operation.key()
+            })
+        {
+            calls.insert(0, update);
+        }
+        let total = calls.len();
+        if total > QUOTED_CALLS_MAX {
+            calls.drain(QUOTED_CALLS_MAX / 2..total - QUOTED_CALLS_MAX / 2);
+        }
+        let mut lines: Vec<String> = calls
+            .iter()
+            .filter_map(|call| self.quote_call(call))
+            .collect();
+        if (1..total).contains(&lines.len()) {
+            lines.push(format!("({} of {total} calls are shown)", lines.len()));
+        }
+        lines
+    }
+}
