@@ -61,8 +61,8 @@ pub struct ClusterSetup<'a> {
     /// Two versions of the system, the old one first. Each is a pair of the value that is passed to
     /// the launch command and the version name that the system reports.
     pub versions: Option<[(String, String); 2]>,
-    /// Receives every change of a node's state. The channel is unbounded, since sending must
-    /// neither block nor drop an event.
+    /// Receives every change of a node's state. Sending must neither block nor drop an event, so the
+    /// channel has no capacity. It stays short only if the receiver runs on the thread of the cluster.
     pub events: mpsc::UnboundedSender<NodeEvent>,
 }
 

@@ -1,42 +1,24 @@
 //! One run, from its plan to its report.
 //!
-//! To follow a run, read in this order:
-//!
-//! 1. start: `execute`, which lists all steps; `steps`, `directory`, `resources`, `local`; then `processes`
-//!    and `node` in [`cluster`](crate::cluster)
-//! 2. clients: `load`, [`drive`], [`recorder`]
-//! 3. faults: `conduct` in `nemesis/src/schedule`; `node_monitors`
-//! 4. verdict: `child` and `conclude` in `harness/src/judge`; `harness/src/record/mod.rs`
+//! Begin with `execute`, which lists the seven steps. Steps 2 to 5 are one *recording*, and `recording`
+//! puts them together. A run may need several recordings: a baseline, or a second try on another network.
 //!
 //! | module | what it does |
 //! |---|---|
-//! | `execute`, `steps` | the order of baseline, run and report; the steps of one recording |
-//! | `baseline` | measures the system before the run |
-//! | `recorded`, `diagnosis` | the outcome of a recording; explains a set-up that does not work |
-//! | `fabric_choice`, `switch_trigger`, `switch_process`, `switch_child` | moves a run to the switch if the proxies do not suffice |
-//! | `context` | the inputs and outcome of a run; runtimes; phase timing |
-//! | `directory` | the run directory, with plan and `run.json` |
-//! | `resources` | opens the record, deploys the nodes, waits for them, and releases everything |
-//! | `environment`, `local` | the interface to the machine of the nodes; its implementation with processes |
-//! | `network` | links between nodes and clients, and their addresses |
-//! | `load`, [`drive`] | clients and generators; invokes operations and records their completions |
-//! | `probe` | finds out what an HTTP resource supports |
-//! | `bursts` | idle periods in the workload |
-//! | `obligations` | waits until the system works again after a fault; the operations after the last one |
-//! | [`critical_sections`] | which clients hold a lock, and which of them a fault has paused |
-//! | [`recorder`] | timestamps events and writes the history |
-//! | `redact` | removes secrets from events, requests and responses |
-//! | [`messages`] | the journal of messages between nodes |
-//! | `report` | judges the record, and writes the result |
-//! | `exchanges`, `single_client` | quotes the requests and responses of an anomaly; tries whether one client suffices for it |
-//! | `requests` | stores the request log of a run that failed |
-//! | `assertions` | collects the assertion records of nodes and clients |
-//! | `node_monitors` | follows the status and logs of nodes; pauses them at the first anomaly |
-//! | [`stalls`] | detects when this machine, not the system under test, is slow |
-//! | [`leftovers`] | lists what could outlive a run, and removes it |
-//! | [`status`], [`logging`] | the progress display, and the log |
-//! | [`deterministic`], `guest`, `breakpoint` | runs in the deterministic machine: on the host, and inside |
+//! | `step1_plan` | measures the system in a baseline, and derives what the suite leaves open |
+//! | `step2_start` | opens the record and the network, and starts the nodes |
+//! | `step3_drive` | connects the clients, and invokes operations |
+//! | `step4_inject` | meanwhile injects and heals faults |
+//! | `step5_settle` | heals all faults, waits for the recovery, reads the final state, and stops everything |
+//! | `step6_judge` | runs the checkers on the record |
+//! | `step7_report` | writes the verdict and the reports |
+//! | `network` | chooses where a recording takes place: with proxies, on the switch, or in the deterministic machine |
+//! | `context` | what the steps share: the state of the run, its directory, display and log |
+//! | [`recorder`] | timestamps events, and writes the history |
 //! | `simulation` | tests all of this in virtual time, against a model |
+//!
+//! `Execution` is the state of a run, and each recording sees it through an `ActiveRun`. Step 2 produces
+//! a `RunningSystem`, step 3 a `PreparedLoad`, and step 5 a `RecordedRun`, which step 6 judges.
 
 // Internal to the command line. Tests in Rust use `tribunal::Test`.
 #![doc(hidden)]
@@ -58,10 +40,11 @@ mod step7_report;
 
 pub use self::context::directory::version;
 pub(crate) use self::context::directory::{self, use_display_names};
+pub(crate) use self::context::execution::Measuring;
 pub(crate) use self::context::recorded::RecordingKind;
 pub use self::context::{ControllerRuntimes, RunContext, RunOutcome, leftovers, logging, status};
 pub use self::execute::execute;
-pub(crate) use self::execute::{Measuring, execute_with};
+pub(crate) use self::execute::execute_with;
 pub(crate) use self::network::deterministic::{self, guest};
 pub(crate) use self::network::switch_child::SwitchRecording;
 pub(crate) use self::step1_plan::baseline::{find_lease, find_writing_groups, profile_file};

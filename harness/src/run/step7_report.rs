@@ -1,49 +1,27 @@
-//! Judges the record of a run, and writes its verdict and its reports.
+//! Step 7: writes the verdict of a run and its reports. `harness/src/record/mod.rs` has the files.
 
-use tribunal_results::run::{RunDir, RunInfo};
 use tribunal_results::{ResultClass, RunVerdict};
 
-use super::context::PhaseTimer;
-use super::context::directory;
-use super::context::environment::ActiveRun;
+use super::context::execution::Execution;
 use super::context::recorded::RecordedRun;
-use super::context::requests;
-use super::step6_judge::single_client::ClientDiagnosis;
-use crate::judge;
+use super::context::{directory, requests};
 use crate::record;
-use crate::suite::plan::Plan;
 
-pub(super) async fn judge_record(
-    run: ActiveRun<'_>,
-    recorded: &mut RecordedRun,
-    diagnosis: ClientDiagnosis,
-    phases: &mut PhaseTimer,
-) -> RunVerdict {
-    let (plan, dir, ending) = (run.plan, run.dir, &mut recorded.ending);
-    if let Err(error) =
-        record::write_side_channels(dir, ending.local_endpoint.as_deref(), &ending.link_gaps)
-    {
-        let text = format!("cannot record the traffic between nodes: {error}");
-        ending.error.get_or_insert(text);
-    }
-    run.status.phase("judging");
-    let judgement = phases.measure("judge", run.judge()).await;
-    let mut verdict = judge::conclude(plan, &judgement, ending);
-    diagnosis
-        .annotate_verdict(run, recorded, &mut verdict)
-        .await;
-    verdict
-}
-
-/// Completes `info` and `verdict`, and writes them with the reports.
+/// Completes `run.json` and `verdict`, and writes them with the reports.
 pub(super) fn write_report(
-    plan: &Plan,
-    dir: &RunDir,
-    info: &mut RunInfo,
+    execution: &mut Execution<'_>,
     verdict: &mut RunVerdict,
     recorded: RecordedRun,
-    phases: PhaseTimer,
 ) {
+    execution.status.phase("writing the report");
+    let Execution {
+        plan,
+        dir,
+        info,
+        phases,
+        ..
+    } = execution;
+    info.machine.extend(recorded.machine_facts);
     requests::store_log(dir, verdict, recorded.requests);
     // A judging error is not stored in `run.json`, since the record can be judged again.
     info.error = recorded.ending.error;

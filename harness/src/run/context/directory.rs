@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
+use std::hash::{BuildHasher as _, RandomState};
 use std::io::Write as _;
 use std::path::Path;
 
@@ -11,7 +12,7 @@ use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::report::text::listed;
 use tribunal_results::run::{RunDir, RunInfo};
 use tribunal_results::text::{byte_prefix, is_name_character};
-use tribunal_results::{ResultClass, RunVerdict};
+use tribunal_results::{InitialState, ResultClass, RunVerdict};
 use tribunal_targets::Target;
 use tribunal_targets::target::shape::Hosting;
 
@@ -31,6 +32,13 @@ const RESERVED_BYTES: usize = 4 << 20;
 /// The key in `run.json` for the name and version of the tested product, if the target runs an
 /// installed product.
 const TESTED_PRODUCT_KEY: &str = "tested system";
+/// Letters and digits that are not easily confused.
+const SUFFIX_ALPHABET: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
+/// The index of the first digit in that alphabet. All indices that have these bits are digits.
+const FIRST_DIGIT: u64 = 0b11000;
+/// The length of the random key suffix. Among ten thousand runs, the probability that any two share
+/// a suffix is below 0.0002.
+const SUFFIX_LENGTH: u32 = 8;
 
 /// Creates the directory of a run, and writes its plan and `run.json`.
 pub(in crate::run) fn create_run_directory(
@@ -157,6 +165,23 @@ pub fn version() -> String {
     }
 }
 
+/// A random suffix for keys, if the system may still have objects of earlier runs. `None` in the
+/// deterministic machine, which always starts fresh, or if the plan specifies its keys.
+fn random_key_suffix(plan: &Plan) -> Option<String> {
+    let starts_empty = plan.with_target(|target, options| target.starts_empty(options));
+    let names_keys = matches!(plan.judge.initial, Some(InitialState::Each(_)));
+    if starts_empty != Some(false) || names_keys || plan.deterministic.is_some() {
+        return None;
+    }
+    // The second character is always a digit, so that the names of points leave the suffix out.
+    let random = RandomState::new().hash_one(plan.seed) | (FIRST_DIGIT << 5);
+    let letter = |position: u32| {
+        let index = (random >> (5 * position)) as usize % SUFFIX_ALPHABET.len();
+        char::from(SUFFIX_ALPHABET[index])
+    };
+    Some((0..SUFFIX_LENGTH).map(letter).collect())
+}
+
 fn machine_facts(plan: &Plan) -> BTreeMap<String, String> {
     let mut facts = BTreeMap::new();
     let mut insert = |name: &str, value: String| facts.insert(name.to_owned(), value);
@@ -168,7 +193,7 @@ fn machine_facts(plan: &Plan) -> BTreeMap<String, String> {
         let tested = secrets::mask_secrets(&tested);
         insert(TESTED_PRODUCT_KEY, tested);
     }
-    if let Some(suffix) = crate::run::step3_drive::load::random_key_suffix(plan) {
+    if let Some(suffix) = random_key_suffix(plan) {
         insert(record::KEY_SUFFIX, suffix);
     }
     if let Ok(uname) = nix::sys::utsname::uname() {

@@ -1,6 +1,6 @@
 //! The boundary between the code that waits and decides, and the machine on which the nodes run.
 //!
-//! `local` implements it with processes, and the simulation with a model in virtual time.
+//! `step2_start/local.rs` implements it with processes, and the simulation with a model in virtual time.
 
 use std::sync::Arc;
 
@@ -8,16 +8,15 @@ use tokio::sync::mpsc;
 use tribunal_nemesis::Pending;
 use tribunal_nemesis::fabric::Fabric;
 use tribunal_results::NodeEvent;
-use tribunal_results::run::{RunDir, RunInfo};
+use tribunal_results::run::RunDir;
 use tribunal_targets::System;
 use tribunal_targets::target::exchanges::ExchangeLog;
 
-use super::RunContext;
 use super::status::StatusDisplay;
-use crate::cluster::{Adapters, BypassMonitor, ChannelFindings, Nodes};
+use super::{PhaseTimer, RunContext};
+use crate::cluster::{Adapters, BypassMonitor, ChannelFindings, Cluster, Nodes};
 use crate::judge::Judgement;
 use crate::program::clock::RunClock;
-use crate::run::network::switch_trigger::SwitchTrigger;
 use crate::run::recorder::stalls::StallMonitor;
 use crate::suite::plan::Plan;
 
@@ -44,6 +43,24 @@ pub(crate) trait Deployment: Send + Sync {
     fn stop(self: Box<Self>, dir: &RunDir) -> Pending<'_, Vec<String>>;
 }
 
+/// Finds a reason to abandon a start-up, so that the recording is repeated on another network.
+pub(in crate::run) trait StartupWatcher: Sync {
+    /// Runs while the nodes start, and returns only if it finds a reason.
+    fn watch_startup<'a>(
+        &'a self,
+        plan: &'a Plan,
+        cluster: &'a Cluster,
+        bypass: &'a BypassMonitor,
+    ) -> Pending<'a, String>;
+
+    /// Runs once, when all nodes are ready.
+    fn check_ready_nodes<'a>(
+        &'a self,
+        plan: &'a Plan,
+        bypass: &'a BypassMonitor,
+    ) -> Pending<'a, Option<String>>;
+}
+
 /// What a deployment gets from its recording.
 pub(crate) struct Startup<'a> {
     pub(in crate::run) target: System,
@@ -52,8 +69,6 @@ pub(crate) struct Startup<'a> {
     pub(crate) events: mpsc::UnboundedSender<NodeEvent>,
     pub(in crate::run) stalls: &'a mut StallMonitor,
     pub(in crate::run) logs_requests: bool,
-    /// Set if the start-up may be given up in favour of the switch.
-    pub(in crate::run) trigger: Option<SwitchTrigger>,
 }
 
 /// A deployment whose nodes are ready.
@@ -74,6 +89,7 @@ pub(crate) struct DeploymentFindings {
     pub(crate) channels: ChannelFindings,
 }
 
+/// What one recording sees of its run. Steps 2 to 5 pass it on, and cannot change the run.
 #[derive(Clone, Copy)]
 pub(crate) struct ActiveRun<'a> {
     pub(in crate::run) environment: &'a dyn Environment,
@@ -81,35 +97,16 @@ pub(crate) struct ActiveRun<'a> {
     pub(in crate::run) dir: &'a RunDir,
     pub(in crate::run) context: &'a RunContext,
     pub(in crate::run) status: &'a StatusDisplay,
+    pub(in crate::run) phases: &'a PhaseTimer,
     /// The random suffix that is appended to every key after a hyphen, to separate the data of
     /// different runs.
     pub(in crate::run) key_suffix: Option<&'a str>,
     pub(in crate::run) exchanges: Option<&'a Arc<ExchangeLog>>,
+    /// Set if the start-up may be abandoned.
+    pub(in crate::run) startup_watcher: Option<&'a dyn StartupWatcher>,
 }
 
-impl<'a> ActiveRun<'a> {
-    pub(in crate::run) fn new(
-        environment: &'a dyn Environment,
-        plan: &'a Plan,
-        dir: &'a RunDir,
-        info: &'a RunInfo,
-        context: &'a RunContext,
-        status: &'a StatusDisplay,
-    ) -> Self {
-        Self {
-            environment,
-            plan,
-            dir,
-            context,
-            status,
-            exchanges: None,
-            key_suffix: info
-                .machine
-                .get(crate::record::KEY_SUFFIX)
-                .map(String::as_str),
-        }
-    }
-
+impl ActiveRun<'_> {
     pub(in crate::run) async fn judge(self) -> Judgement {
         self.environment.judge(self.dir, self.plan).await
     }

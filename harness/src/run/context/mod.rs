@@ -1,7 +1,17 @@
-//! The inputs of a run besides its plan, its outcome, and the timing of its phases.
+//! What all steps of a run share: its inputs besides the plan, its outcome, and the timing of its phases.
+//!
+//! | module | what it does |
+//! |---|---|
+//! | `execution` | the state of a run, from its directory to its report |
+//! | `environment` | what one recording sees of the run, and its interface to the machine of the nodes |
+//! | `recorded`, `requests` | the outcome of a recording, and its request log |
+//! | `directory` | the run directory, with the plan and `run.json` |
+//! | [`leftovers`] | lists what could outlive a run, and removes it |
+//! | [`status`], [`logging`] | the progress display, and the log |
 
 pub(crate) mod directory;
 pub(super) mod environment;
+pub(super) mod execution;
 pub mod leftovers;
 pub mod logging;
 pub(super) mod recorded;
@@ -9,6 +19,7 @@ pub(super) mod requests;
 pub mod status;
 
 use std::path::PathBuf;
+use std::sync::Mutex;
 
 use anyhow::Context as _;
 use tokio::runtime::{Builder, Handle, Runtime};
@@ -18,7 +29,7 @@ use tribunal_results::RunVerdict;
 use tribunal_results::run::{RunDir, RunInfo};
 
 use crate::program::clock::RunClock;
-use crate::program::new_runtime;
+use crate::program::{lock, new_runtime};
 
 const FABRIC_THREADS_MAX: usize = 2;
 
@@ -81,44 +92,44 @@ impl ControllerRuntimes {
 pub(super) struct PhaseTimer {
     clock: RunClock,
     /// The name of each phase, and its length in milliseconds.
-    phases: Vec<(String, f64)>,
+    phases: Mutex<Vec<(String, f64)>>,
 }
 
 impl PhaseTimer {
     pub(super) fn start() -> Self {
         Self {
             clock: RunClock::start(),
-            phases: Vec::new(),
+            phases: Mutex::default(),
         }
     }
 
-    pub(super) async fn measure<T>(&mut self, name: &str, phase: impl Future<Output = T>) -> T {
+    pub(super) async fn measure<T>(&self, name: &str, phase: impl Future<Output = T>) -> T {
         let started_at = self.clock.now();
         let result = phase.await;
-        self.phases
-            .push((name.into(), to_millis(self.clock.now() - started_at)));
+        let millis = to_millis(self.clock.now() - started_at);
+        lock(&self.phases).push((name.into(), millis));
         result
     }
 
-    pub(super) fn into_phases(self) -> Vec<(String, f64)> {
-        self.phases
+    pub(super) fn phases(&self) -> Vec<(String, f64)> {
+        lock(&self.phases).clone()
     }
 
     /// Adds phases that were measured elsewhere.
-    pub(super) fn add_phases(&mut self, phases: Vec<(String, f64)>) {
-        self.phases.extend(phases);
+    pub(super) fn add_phases(&self, phases: Vec<(String, f64)>) {
+        lock(&self.phases).extend(phases);
     }
 
     /// Stores the phase durations and the overhead in `info`. Overhead is all time except the
     /// workload and the operations after it.
-    pub(super) fn write_to_info(self, info: &mut RunInfo) {
+    pub(super) fn write_to_info(&self, info: &mut RunInfo) {
+        info.phases = self.phases();
         let took = |phase: &str| {
-            let entry = self.phases.iter().find(|(name, _)| name == phase);
+            let entry = info.phases.iter().find(|(name, _)| name == phase);
             entry.map_or(0.0, |(_, took)| *took)
         };
         let useful = took("workload") + took("recovery") + took("finale");
         info.overhead_ms = (to_millis(self.clock.now()) - useful).max(0.0);
-        info.phases = self.phases;
     }
 }
 
@@ -128,4 +139,17 @@ impl PhaseTimer {
 )]
 fn to_millis(nanos: u64) -> f64 {
     (nanos / 1_000) as f64 / 1e3
+}
+
+/// Runs `work`, or returns `None` if the user stops the run first.
+pub(super) async fn unless_stopped<T>(
+    stop: &mut watch::Receiver<bool>,
+    work: impl Future<Output = T>,
+) -> Option<T> {
+    tokio::select! {
+        biased;
+        // If the sender is gone, this branch is disabled.
+        Ok(_) = stop.wait_for(|stopped| *stopped) => None,
+        output = work => Some(output),
+    }
 }

@@ -1,5 +1,6 @@
 //! What the recording of a run or of a baseline leaves to the steps that follow it.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
@@ -25,6 +26,8 @@ pub(crate) enum RecordingKind {
 pub(in crate::run) enum SetupStage {
     /// This machine does not permit the switch.
     NoSwitch,
+    /// The start-up was given up in favour of the switch.
+    Abandoned,
     #[default]
     NotStarted,
     /// Its nodes were ready, but it served no call or no write.
@@ -39,8 +42,6 @@ pub(in crate::run) struct RecordedRun {
     /// What went wrong with proxies that the switch may cure.
     pub(in crate::run) network_doubt: Option<String>,
     pub(in crate::run) channels: ChannelFindings,
-    /// Whether the start-up was given up in favour of the switch.
-    pub(in crate::run) is_abandoned: bool,
     /// Set if this is a baseline that showed nothing wrong.
     pub(in crate::run) profile: Option<SystemProfile>,
     /// The name of the operation that shows a broken set-up.
@@ -49,6 +50,8 @@ pub(in crate::run) struct RecordedRun {
     pub(in crate::run) exchanges: Vec<Exchange>,
     #[serde(skip)]
     pub(in crate::run) requests: ObservedRequests,
+    /// What `run.json` says about the deterministic machine, if the recording took place there.
+    pub(in crate::run) machine_facts: BTreeMap<String, String>,
 }
 
 impl RecordedRun {

@@ -1,7 +1,121 @@
-//! Chooses the network.
+//! Chooses the network of each recording, and records there.
+//!
+//! [`Network`] lists the possibilities. [`record_run`] and [`record_baseline`] choose among them:
+//!
+//! - A plan for the deterministic machine runs there.
+//! - If the suite leaves the fabric open (`Plan::may_use_switch`), `choice` tries proxies first, and the
+//!   switch if they may not suffice. If a baseline moves to the switch, its run follows.
+//! - Any other plan gets the fabric that it names.
+//!
+//! | module | what it does |
+//! |---|---|
+//! | `choice` | the states of an open choice, and the recordings between them |
+//! | `rules` | decides whether to try the switch, which try counts, and what proxies leave untested |
+//! | `switch_trigger` | abandons a start-up with proxies that seems to need the switch |
+//! | `switch_process`, `switch_child` | record on the switch in a child process: the parent's and the child's side |
+//! | [`deterministic`] | records in an emulated machine |
+//!
+//! A new kind of network is a variant of [`Network`], with its arm in [`Network::record`], and its links
+//! in `RunNetwork::open` (`step2_start/fabric.rs`). If a run tries it by itself, it also gets a state in
+//! `choice`.
 
+mod choice;
 pub(crate) mod deterministic;
-pub(super) mod rules;
+mod rules;
 pub(super) mod switch_child;
-pub(super) mod switch_process;
-pub(super) mod switch_trigger;
+mod switch_process;
+mod switch_trigger;
+
+use tribunal_nemesis::fabric::FabricKind;
+
+use self::switch_trigger::SwitchTrigger;
+use super::context::environment::{ActiveRun, StartupWatcher};
+use super::context::execution::{Execution, Measuring};
+use super::context::recorded::{RecordedRun, RecordingKind};
+use super::recording::record_here;
+use crate::suite::plan::Plan;
+
+/// Where one recording takes place.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Network {
+    /// Every link has a proxy on a loopback address.
+    Proxies,
+    /// Proxies, but the start-up is abandoned if the nodes seem to need the switch.
+    ProxiesOnTrial(SwitchTrigger),
+    /// Every node has a network namespace. This process must have entered the switch's at its start.
+    Switch,
+    /// The switch, in a child process that enters its namespace.
+    SwitchInChild,
+    /// The plan's fabric, inside an emulated machine.
+    DeterministicMachine,
+}
+
+impl Network {
+    /// The plan's fabric. If that is the switch and this process lacks it, the recording fails, and says why.
+    fn in_this_process(plan: &Plan) -> Self {
+        match plan.fabric {
+            FabricKind::Proxy => Self::Proxies,
+            FabricKind::Switch => Self::Switch,
+        }
+    }
+
+    /// The plan's fabric, in a child process if this one lacks it.
+    pub(super) fn in_any_process(run: ActiveRun<'_>) -> Self {
+        match Self::in_this_process(run.plan) {
+            Self::Switch if run.context.private.is_err() => Self::SwitchInChild,
+            network => network,
+        }
+    }
+
+    /// Runs steps 2 to 5 on this network.
+    pub(super) async fn record(self, run: ActiveRun<'_>, kind: RecordingKind) -> RecordedRun {
+        let startup_watcher = match &self {
+            Self::Proxies | Self::Switch => None,
+            Self::ProxiesOnTrial(trigger) => Some(trigger as &dyn StartupWatcher),
+            Self::SwitchInChild => return switch_process::record_on_switch(run, kind).await,
+            Self::DeterministicMachine => {
+                return Box::pin(deterministic::run_in_machine(run)).await;
+            }
+        };
+        let run = ActiveRun {
+            startup_watcher,
+            ..run
+        };
+        // The future of a recording is too large to be part of those of all its callers.
+        Box::pin(record_here(run, kind)).await
+    }
+}
+
+/// Records the plan of a run, which step 1 has completed.
+pub(super) async fn record_run(execution: &mut Execution<'_>) -> anyhow::Result<RecordedRun> {
+    let plan = execution.plan.clone();
+    let run = execution.active_run(&plan);
+    let network = match execution.measuring {
+        _ if plan.deterministic.is_some() => Network::DeterministicMachine,
+        Measuring::OpenSettings(_) if plan.may_use_switch(&execution.origin) => {
+            return choice::record(execution, plan, RecordingKind::Run).await;
+        }
+        // In these two cases, this process did not know at its start which fabric it would need.
+        Measuring::StoredPlan => Network::in_any_process(run),
+        _ if plan.fabric != execution.given_fabric => Network::in_any_process(run),
+        _ => Network::in_this_process(&plan),
+    };
+    let mut recorded = network.record(run, RecordingKind::Run).await;
+    rules::keep_proxies(&mut recorded, None, execution.origin.profile.as_ref());
+    Ok(recorded)
+}
+
+/// Records `plan` as the baseline of a run.
+pub(super) async fn record_baseline(
+    execution: &mut Execution<'_>,
+    plan: Plan,
+) -> anyhow::Result<RecordedRun> {
+    let kind = RecordingKind::Baseline;
+    if plan.may_use_switch(&execution.origin) {
+        return choice::record(execution, plan, kind).await;
+    }
+    let run = execution.active_run(&plan);
+    let mut recorded = Network::in_this_process(&plan).record(run, kind).await;
+    rules::keep_proxies(&mut recorded, None, execution.origin.profile.as_ref());
+    Ok(recorded)
+}

@@ -1,8 +1,5 @@
-//! Decides whether a run whose suite names no fabric moves to the switch.
-//!
-//! A node with any TCP or UDP socket besides its proxied port could bypass the proxies, so its run uses
-//! the switch, or has a gap. Proxies still come first, because only with them can nodes reach servers on
-//! this machine. So the recording is repeated on the switch, and counts if the system works there.
+//! The rules of the choice between proxies and the switch. In all of them, `first` is the recording with
+//! proxies, and `second` the one on the switch.
 
 use tribunal_results::verdict::is_liveness_checker;
 
@@ -14,7 +11,7 @@ use crate::suite::system_profile::SystemProfile;
 
 /// Blocked traffic can make a node of a failed set-up exit, but it is no excuse for a wrong result of a
 /// system that must tolerate faults of links.
-pub(in crate::run) async fn has_certain_violation(run: ActiveRun<'_>, first: &RecordedRun) -> bool {
+pub(super) async fn has_certain_violation(run: ActiveRun<'_>, first: &RecordedRun) -> bool {
     let has_failed = first.has_failed() || first.network_doubt.is_some();
     let verdicts = || async { run.judge().await.verdicts };
     first.profile.is_none()
@@ -28,7 +25,7 @@ pub(in crate::run) async fn has_certain_violation(run: ActiveRun<'_>, first: &Re
 }
 
 /// The reason to repeat a recording on the switch, if there is one.
-pub(in crate::run) async fn find_doubt(
+pub(super) async fn find_doubt(
     run: ActiveRun<'_>,
     kind: RecordingKind,
     first: &RecordedRun,
@@ -71,21 +68,23 @@ fn lacks_other_route(first: &RecordedRun) -> bool {
 }
 
 /// Whether the recording on the switch, `second`, replaces the one with proxies.
-pub(in crate::run) fn prefers_switch(
+pub(super) fn prefers_switch(
     kind: RecordingKind,
     first: &RecordedRun,
     second: &RecordedRun,
 ) -> bool {
-    let is_sound = |it: &RecordedRun| match kind {
-        RecordingKind::Baseline => it.profile.is_some(),
-        RecordingKind::Run => !it.has_failed(),
+    let is_sound = |recorded: &RecordedRun| match kind {
+        RecordingKind::Baseline => recorded.profile.is_some(),
+        RecordingKind::Run => !recorded.has_failed(),
     };
     let works = second.stage == SetupStage::Working;
-    if !first.is_abandoned && !is_sound(first) {
+    let is_first_complete = first.stage != SetupStage::Abandoned;
+    if is_first_complete && !is_sound(first) {
         return works || second.stage > first.stage;
     }
+    // If nodes talk to each other only on the switch, they have bypassed the proxies.
     let is_only_carrier =
-        !first.is_abandoned && !first.channels.has_peer_traffic && second.channels.has_peer_traffic;
+        is_first_complete && !first.channels.has_peer_traffic && second.channels.has_peer_traffic;
     // What goes wrong only on the switch may come from the lack of a server on this machine.
     (is_sound(second) && !second.channels.reaches_host) || (works && is_only_carrier)
 }
@@ -128,24 +127,25 @@ fn report_port(
 }
 
 /// Completes a recording that does not move. `second` is the attempt on the switch, if there was one.
-pub(in crate::run) fn keep_proxies(
+pub(super) fn keep_proxies(
     first: &mut RecordedRun,
-    second: Option<RecordedRun>,
+    second: Option<&RecordedRun>,
     baseline: Option<&SystemProfile>,
 ) {
-    report_port(first, second.as_ref(), baseline);
+    report_port(first, second, baseline);
     let Some(RecordedRun { ending: second, .. }) = second else {
         return;
     };
     let ending = &mut first.ending;
     ending.interrupted |= second.interrupted;
     let text = ending.error.as_mut().or(ending.broken_setup.as_mut());
-    if let (Some(text), Some(cause)) = (text, second.error.or(second.broken_setup)) {
-        *text += &if is_same_error(text, &cause) {
-            "\nthe same happens with `fabric: switch`".into()
+    let cause = second.error.as_ref().or(second.broken_setup.as_ref());
+    if let (Some(text), Some(cause)) = (text, cause) {
+        if is_same_error(text, cause) {
+            *text += "\nthe same happens with `fabric: switch`";
         } else {
-            format!("\n`fabric: switch` does not help: {cause}")
-        };
+            *text += &format!("\n`fabric: switch` does not help: {cause}");
+        }
     }
 }
 
@@ -205,7 +205,7 @@ mod tests {
             first.channels.port = serde_json::from_value(port).unwrap();
             first.channels.has_peer_traffic = uses_proxies;
             let is_moved = prefers_switch(RecordingKind::Baseline, &first, &second);
-            keep_proxies(&mut first, Some(second), None);
+            keep_proxies(&mut first, Some(&second), None);
             let result = match (first.profile, first.ending.error) {
                 _ if is_moved => "switch",
                 (Some(profile), None) if profile.needs_switch => "required gap",

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use tokio::sync::watch;
 use tribunal_nemesis::fabric::switch::{self, PrivateNetwork};
-use tribunal_results::run::RunDir;
+use tribunal_results::run::{RunDir, RunInfo};
 
 use super::switch_process::SwitchReport;
 use crate::program::pages::map_large_allocations;
@@ -37,9 +37,9 @@ impl SwitchRecording {
         report: &Path,
         watch_stop: fn() -> std::io::Result<watch::Receiver<bool>>,
     ) -> anyhow::Result<()> {
-        let mut phases = PhaseTimer::start();
+        let phases = PhaseTimer::start();
         let recorded = match switch::enter() {
-            Ok(private) => (self.record(private, watch_stop, &mut phases))
+            Ok(private) => (self.record(private, watch_stop, &phases))
                 .unwrap_or_else(|error| RecordedRun::from_error(&error)),
             Err(refusal) => RecordedRun {
                 stage: SetupStage::NoSwitch,
@@ -48,7 +48,7 @@ impl SwitchRecording {
         };
         let outcome = SwitchReport {
             recorded,
-            phases: phases.into_phases(),
+            phases: phases.phases(),
         };
         Ok(std::fs::write(report, serde_json::to_vec(&outcome)?)?)
     }
@@ -57,10 +57,11 @@ impl SwitchRecording {
         &self,
         private: PrivateNetwork,
         watch_stop: fn() -> std::io::Result<watch::Receiver<bool>>,
-        phases: &mut PhaseTimer,
+        phases: &PhaseTimer,
     ) -> anyhow::Result<RecordedRun> {
         let plan = suite::load_recorded_to_run(&self.plan)?.context("the plan has no run")?;
-        let (dir, info) = (&self.dir, record::read_json(&self.dir.info())?);
+        let dir = &self.dir;
+        let info: RunInfo = record::read_json(&dir.info())?;
         secrets::mark_public(&dir.path().display().to_string());
         logging::start();
         logging::to_file(&dir.log());
@@ -77,8 +78,18 @@ impl SwitchRecording {
             private: Ok(private),
         };
         let status = StatusDisplay::new(&plan.name, self.is_quiet);
-        let run = ActiveRun::new(&LocalMachine, &plan, dir, &info, &context, &status);
-        let mut recorded = scheduler.block_on(record_here(run, self.kind, false, phases));
+        let run = ActiveRun {
+            environment: &LocalMachine,
+            plan: &plan,
+            dir,
+            context: &context,
+            status: &status,
+            phases,
+            key_suffix: info.machine.get(record::KEY_SUFFIX).map(String::as_str),
+            exchanges: None,
+            startup_watcher: None,
+        };
+        let mut recorded = scheduler.block_on(record_here(run, self.kind));
         status.phase("done");
         // The hashes in the log must not leave this process. The controller deletes it if the run passes.
         if recorded.profile.is_none() {

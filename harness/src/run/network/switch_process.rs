@@ -15,28 +15,23 @@ use tokio::process::Command;
 use crate::program::child::die_with_parent;
 use crate::program::secrets;
 use crate::program::temporary::{PRIVATE, TemporaryName, TemporaryPath};
-use crate::run::context::PhaseTimer;
 use crate::run::context::environment::ActiveRun;
 use crate::run::context::recorded::{RecordedRun, RecordingKind};
-use crate::run::step2_start::resources::unless_stopped;
+use crate::run::context::unless_stopped;
 use crate::suite::plan_to_yaml;
 
 /// What the child process prints.
 #[derive(Serialize, Deserialize)]
-pub(in crate::run) struct SwitchReport {
-    pub(in crate::run) recorded: RecordedRun,
-    pub(in crate::run) phases: Vec<(String, f64)>,
+pub(super) struct SwitchReport {
+    pub(super) recorded: RecordedRun,
+    pub(super) phases: Vec<(String, f64)>,
 }
 
 /// Records a plan that uses the switch, in a child process.
-pub(in crate::run) async fn record_on_switch(
-    run: ActiveRun<'_>,
-    kind: RecordingKind,
-    phases: &mut PhaseTimer,
-) -> RecordedRun {
+pub(super) async fn record_on_switch(run: ActiveRun<'_>, kind: RecordingKind) -> RecordedRun {
     match run.status.hide_during(run_child(run, kind)).await {
         Ok(report) => {
-            phases.add_phases(report.phases);
+            run.phases.add_phases(report.phases);
             report.recorded
         }
         Err(error) => {

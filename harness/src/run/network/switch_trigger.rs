@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
-use tribunal_nemesis::Processes as _;
+use tribunal_nemesis::{Pending, Processes as _};
 use tribunal_results::NodeId;
 
 use crate::cluster::{BypassMonitor, Cluster};
+use crate::run::context::environment::StartupWatcher;
 use crate::suite::plan::Plan;
 
 const STARTUP_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -25,15 +26,31 @@ pub(in crate::run) enum SwitchTrigger {
     BeforeLoad,
 }
 
-/// Waits for a reason to give up a start-up with proxies; without a plan, forever.
-pub(in crate::run) async fn await_stuck_startup(
-    plan: Option<&Plan>,
-    cluster: &Cluster,
-    monitor: &BypassMonitor,
-) -> String {
-    let Some(plan) = plan else {
-        return std::future::pending().await;
-    };
+impl StartupWatcher for SwitchTrigger {
+    fn watch_startup<'a>(
+        &'a self,
+        plan: &'a Plan,
+        cluster: &'a Cluster,
+        bypass: &'a BypassMonitor,
+    ) -> Pending<'a, String> {
+        Box::pin(await_stuck_startup(plan, cluster, bypass))
+    }
+
+    fn check_ready_nodes<'a>(
+        &'a self,
+        plan: &'a Plan,
+        bypass: &'a BypassMonitor,
+    ) -> Pending<'a, Option<String>> {
+        if *self == Self::BeforeLoad && plan.breaks_peer_links() {
+            Box::pin(bypass.find_reason_for_switch())
+        } else {
+            Box::pin(std::future::ready(None))
+        }
+    }
+}
+
+/// Waits for a reason to give up a start-up with proxies.
+async fn await_stuck_startup(plan: &Plan, cluster: &Cluster, monitor: &BypassMonitor) -> String {
     let has_link_faults = plan.breaks_peer_links();
     let mut checks_left = if has_link_faults {
         STARTUP_CHECKS_MAX

@@ -4,6 +4,12 @@
 //! indexes is the order of times. A writer thread writes the buffered events every
 //! `FLUSH_INTERVAL`; a second thread fsyncs, so that a slow disk never delays the write. SIGKILL
 //! of the controller loses at most the events since the last flush.
+//!
+//! | module | what it does |
+//! |---|---|
+//! | `redact` | removes secrets from events, requests and responses |
+//! | `stalls` | records when this machine, not the system under test, is slow |
+//! | `breakpoint` | pauses the deterministic machine at an instant of the history |
 
 pub(super) mod breakpoint;
 pub(super) mod redact;
@@ -44,6 +50,16 @@ pub struct OperationTotals {
     pub ok: AtomicU64,
     pub fail: AtomicU64,
     pub info: AtomicU64,
+}
+
+impl OperationTotals {
+    pub(super) fn succeeded(&self) -> u64 {
+        self.ok.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn completed(&self) -> u64 {
+        self.succeeded() + self.fail.load(Ordering::Relaxed) + self.info.load(Ordering::Relaxed)
+    }
 }
 
 /// Sees each event as it is recorded.

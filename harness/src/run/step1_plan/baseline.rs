@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use tribunal_nemesis::fabric::UsedLink;
+use tribunal_nemesis::schedule::NemesisPlan;
 use tribunal_results::history::endpoint::group_name;
 use tribunal_results::history::request::ObservedRequest;
 use tribunal_results::options::HumanDuration;
 use tribunal_results::run::RunDir;
 use tribunal_results::{Answer, Call, History, LockGrant, Nanos, NodeId, NodeState, Outcome};
-use tribunal_workloads::Generator;
 use walkdir::WalkDir;
 
 use crate::judge::{self, ExecutionOutcome};
@@ -19,17 +19,19 @@ use crate::program::clock::nanos;
 use crate::program::paths::write_atomically;
 use crate::record;
 use crate::record::logs::UsualPatterns;
+use crate::run::context::PhaseTimer;
 use crate::run::context::environment::ActiveRun;
-use crate::run::context::recorded::{RecordedRun, ShelvedRecord};
-use crate::run::step2_start::resources::RunningSystem;
-use crate::run::step3_drive::driver::ClientDriver;
-use crate::run::step3_drive::obligations::ObligationMonitor;
-use crate::run::step5_settle::finale::{measure_agreement, ok_and_total_counts};
+use crate::run::context::recorded::{RecordedRun, SetupStage, ShelvedRecord};
+use crate::run::step2_start::resources::{RunResources, RunningSystem};
+use crate::run::step3_drive::{PreparedLoad, prepare_load};
+use crate::run::step5_settle::finale::measure_agreement;
+use crate::run::step5_settle::finish_recording;
 use crate::suite::plan::{Plan, client_nodes, node_names};
 use crate::suite::system_profile::{OperationProfile, SystemProfile};
 
-/// The load lasts for the first time, and up to the second until it has this many answers.
-const TIME: [Duration; 2] = [Duration::from_millis(700), Duration::from_secs(3)];
+const TIME_MIN: Duration = Duration::from_millis(700);
+const TIME_MAX: Duration = Duration::from_secs(3);
+/// The load goes on after `TIME_MIN`, at most until `TIME_MAX`, while it has fewer answers than this.
 const CALLS_MIN: u64 = 50;
 /// These may wait for another client, so only their fastest call shows the speed of the system.
 const WAITING_OPERATIONS: [&str; 6] = [
@@ -46,7 +48,7 @@ pub(crate) fn profile_file(dir: &RunDir) -> PathBuf {
 }
 
 /// The run itself then starts with empty nodes.
-pub(in crate::run) fn replace_record(dir: &RunDir, profile: &SystemProfile) -> anyhow::Result<()> {
+pub(super) fn replace_record(dir: &RunDir, profile: &SystemProfile) -> anyhow::Result<()> {
     drop(ShelvedRecord::take(dir)?);
     Ok(write_atomically(
         &profile_file(dir),
@@ -56,52 +58,76 @@ pub(in crate::run) fn replace_record(dir: &RunDir, profile: &SystemProfile) -> a
 
 /// What a baseline shows besides its record.
 #[derive(Default)]
-pub(in crate::run) struct BaselineObservations {
+struct BaselineObservations {
     links: Vec<UsedLink>,
     /// From when the system began to work until the end of the load.
     load: Range<Nanos>,
     agreement: Option<Duration>,
 }
 
-pub(in crate::run) async fn drive(
+/// Runs the workload briefly, on nodes of its own and without faults.
+pub(in crate::run) async fn record(mut resources: RunResources, run: ActiveRun<'_>) -> RecordedRun {
+    // The phases of a baseline do not count as those of the run.
+    let phases = &PhaseTimer::start();
+    let run = ActiveRun { phases, ..run };
+    // The nodes are set up for the faults, which may slow them down. But none strikes their first start.
+    let mut calm = run.plan.clone();
+    calm.nemesis = NemesisPlan::default();
+    calm.use_clients_plainly();
+    let mut observed = BaselineObservations::default();
+    let steps = async {
+        if let Some(system) = resources.start(run).await?
+            && let Some(mut load) = prepare_load(ActiveRun { plan: &calm, ..run }, &system).await?
+        {
+            run.status.phase("measuring the baseline");
+            observed = drive(run, &system, &mut load).await;
+        }
+        Ok(())
+    };
+    let result = steps.await;
+    let recorded = finish_recording(resources, run, result, None).await;
+    conclude(run, recorded, observed).await
+}
+
+/// Runs the short load, and then measures how long the replicas take to agree.
+async fn drive(
     run: ActiveRun<'_>,
     system: &RunningSystem<'_>,
-    (clients, monitor): (&mut ClientDriver, &ObligationMonitor),
-    generator: &mut dyn Generator,
+    load: &mut PreparedLoad,
 ) -> BaselineObservations {
-    let (fabric, mut stop) = (&system.fabric, run.context.stop.clone());
+    let (clients, generator) = (&mut load.clients, &mut *load.generators.main);
+    let mut stop = run.context.stop.clone();
     if let Some(bypass) = system.bypass {
         bypass.begin_baseline().await;
     }
     let start = system.recorder.clock().now();
-    let works_since = || {
-        system
-            .setup_check
-            .as_ref()
-            .map_or(0, |it| it.last_failure())
+    let setup_check = system.setup_check.as_ref();
+    let works_since = || setup_check.map_or(0, |check| check.last_failure());
+    // The time before the system works does not count.
+    let load_time = || {
+        let has_enough_calls = system.recorder.totals().completed() >= CALLS_MIN;
+        let time = if has_enough_calls { TIME_MIN } else { TIME_MAX };
+        time + Duration::from_nanos(works_since().saturating_sub(start))
     };
-    let time = || {
-        TIME[usize::from(ok_and_total_counts(system.recorder).1 < CALLS_MIN)]
-            + Duration::from_nanos(works_since().saturating_sub(start))
-    };
-    let search = async {
+    let bypass_search = async {
         system.bypass?.search_closely().await;
         Some(())
     };
     tokio::select! {
         biased;
-        () = clients.run_for_at_least(Duration::ZERO, time, generator, &mut stop) => {}
-        Some(()) = search => {}
+        () = clients.run_for_at_least(Duration::ZERO, load_time, generator, &mut stop) => {}
+        Some(()) = bypass_search => {}
     }
     let load_end = system.recorder.clock().now();
     let may_lag =
         run.plan.recovery_policy().agreement.is_some() && client_nodes(run.plan).len() > 1;
-    let agreement = match may_lag && !system.is_failing() {
-        true => measure_agreement(monitor, clients, &mut stop).await,
-        false => None,
+    let agreement = if may_lag && !system.is_failing() {
+        measure_agreement(&load.progress, clients, &mut stop).await
+    } else {
+        None
     };
     BaselineObservations {
-        links: fabric.used_links(),
+        links: system.fabric.used_links(),
         load: works_since()..load_end,
         agreement,
     }
@@ -117,7 +143,7 @@ async fn has_violation(run: ActiveRun<'_>) -> bool {
 }
 
 /// Adds the profile, unless the baseline has failed.
-pub(in crate::run) async fn conclude(
+async fn conclude(
     run: ActiveRun<'_>,
     mut recorded: RecordedRun,
     observed: BaselineObservations,
@@ -130,11 +156,12 @@ pub(in crate::run) async fn conclude(
     recorded.ending.are_links_idle = false;
     recorded.ending.link_gaps.clear();
     let local_endpoint = recorded.ending.local_endpoint.take();
-    if !recorded.is_abandoned
+    if recorded.stage != SetupStage::Abandoned
         && recorded.ending == ExecutionOutcome::default()
         && !has_violation(run).await
     {
-        match measure(run.plan, run.dir, &recorded.requests.0, observed) {
+        let (requests, _dropped) = &recorded.requests;
+        match measure(run.plan, run.dir, requests, observed) {
             Ok(profile) => recorded.profile = profile,
             Err(error) => {
                 recorded.ending.error = Some(format!("cannot measure the baseline: {error:#}"));
@@ -226,8 +253,11 @@ fn find_slowest_call(calls: &[Call]) -> Nanos {
 fn find_late_start(calls: &[Call]) -> Option<Nanos> {
     let ends = || calls.iter().filter_map(|call| Some(call.completed?.time));
     let (first, last) = (ends().min()?, ends().max()?);
-    let later_count = calls.iter().filter(|it| it.invoked.time > first).count();
-    let is_late = first - calls.first()?.invoked.time > nanos(TIME[0]).max(last - first);
+    let later_count = calls
+        .iter()
+        .filter(|call| call.invoked.time > first)
+        .count();
+    let is_late = first - calls.first()?.invoked.time > nanos(TIME_MIN).max(last - first);
     (is_late && 2 * later_count > calls.len()).then_some(first)
 }
 
@@ -291,7 +321,7 @@ fn measure(
     let end = calls
         .last()
         .map_or(0, |call| call.invoked.time)
-        .max(start + TIME[0].as_nanos() as Nanos);
+        .max(start + TIME_MIN.as_nanos() as Nanos);
     let busy: Nanos = calls
         .iter()
         .map(|call| latency(call).min(end - call.invoked.time))

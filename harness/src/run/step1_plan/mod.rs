@@ -1,3 +1,52 @@
-//! Step 1: completes the plan.
+//! Step 1: completes the plan with the settings that the suite leaves open.
+//!
+//! They follow from a profile of the system, which `baseline` measures in a short recording without
+//! faults. The rules that derive them are in `harness/src/suite/derive.rs`.
 
 pub(super) mod baseline;
+
+use super::context::execution::{Execution, Measuring};
+use super::context::recorded::RecordedRun;
+use crate::suite::plan::Plan;
+
+pub(super) enum PlanningOutcome {
+    /// The plan is complete, and can be recorded.
+    Ready,
+    /// The system failed while it was measured. That record is judged in place of the run's.
+    BaselineFailed(Box<RecordedRun>),
+    /// The caller wants only the profile.
+    OnlyBaseline,
+}
+
+/// Measures the system if the run needs that, and derives the open settings. `record_baseline` records
+/// the plan of the baseline on the network that suits it.
+pub(super) async fn complete_plan(
+    execution: &mut Execution<'_>,
+    record_baseline: impl AsyncFnOnce(&mut Execution<'_>, Plan) -> anyhow::Result<RecordedRun>,
+) -> anyhow::Result<PlanningOutcome> {
+    let baseline_plan = match execution.measuring {
+        Measuring::Nothing | Measuring::StoredPlan => return Ok(PlanningOutcome::Ready),
+        Measuring::OnlyBaseline(_) => Some(execution.plan.clone()),
+        // The run would see what its baseline has written.
+        Measuring::OpenSettings(_) if execution.plan.may_inherit_state() => None,
+        Measuring::OpenSettings(_) => execution.plan.baseline_plan(&execution.origin),
+    };
+    if let Some(baseline_plan) = baseline_plan {
+        let mut recorded = record_baseline(execution, baseline_plan).await?;
+        let Some(profile) = recorded.profile.take() else {
+            return Ok(PlanningOutcome::BaselineFailed(recorded.into()));
+        };
+        baseline::replace_record(&execution.dir, &profile)?;
+        execution.origin.profile = Some(profile);
+    }
+    if matches!(execution.measuring, Measuring::OnlyBaseline(_)) {
+        return Ok(PlanningOutcome::OnlyBaseline);
+    }
+    let plan = &mut *execution.plan;
+    if let Some(text) = plan.derive_settings(&execution.origin) {
+        execution.status.remark(&format!("{}: {text}", plan.name));
+    }
+    plan.allow_for_unknown_timers(&execution.origin);
+    execution.write_plan()?;
+    Ok(PlanningOutcome::Ready)
+}

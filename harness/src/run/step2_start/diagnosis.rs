@@ -1,17 +1,11 @@
 //! Explains a set-up that does not work, and decides whether the proxies may be the cause.
 
-use std::sync::Arc;
-use std::task::Poll;
-use std::time::Duration;
-
-use tribunal_nemesis::schedule::{ProgressSource, SystemState};
-use tribunal_results::NodeId;
 use tribunal_results::options::HumanDuration;
 use tribunal_results::report::text::counted;
 use tribunal_results::text::{clip, join};
 
 use super::resources::SetupFindings;
-use super::setup_check::{SetupCheck, SetupFailure};
+use super::setup_check::SetupFailure;
 use crate::cluster::{Suspicion, find_address_conflict, last_log_lines};
 use crate::judge::ExecutionOutcome;
 use crate::judge::plan_gaps::{local_traffic_gap, shared_listener_gap};
@@ -23,41 +17,6 @@ use crate::run::node_names;
 
 const QUOTED_LINES: usize = 5;
 const QUOTED_CHARS_MAX: usize = 240;
-
-/// Makes random faults wait until the system works, and then for its obligations.
-#[derive(Debug)]
-pub(in crate::run) struct WorkingSystem {
-    pub(in crate::run) setup_check: Option<Arc<SetupCheck>>,
-    pub(in crate::run) obligations: Arc<dyn ProgressSource>,
-}
-
-impl ProgressSource for WorkingSystem {
-    fn delays_next_fault(&self, waited: Duration) -> bool {
-        self.setup_check.as_ref().is_some_and(|it| it.is_failing())
-            || self.obligations.delays_next_fault(waited)
-    }
-
-    fn delays_heal(&self, fault: u64, waited: Duration) -> bool {
-        self.obligations.delays_heal(fault, waited)
-    }
-
-    fn poll_state(
-        &self,
-        state: SystemState,
-        nodes: &[NodeId],
-        waited: Duration,
-    ) -> Poll<Option<NodeId>> {
-        self.obligations.poll_state(state, nodes, waited)
-    }
-
-    fn has_open_outage(&self) -> bool {
-        self.obligations.has_open_outage()
-    }
-
-    fn has_due_points(&self, label: &str) -> bool {
-        self.obligations.has_due_points(label)
-    }
-}
 
 fn describe_failure(run: ActiveRun<'_>, failure: &SetupFailure) -> String {
     let partial = format!("serves no `{}`", failure.example.operation.name());
@@ -90,14 +49,17 @@ fn describe_failure(run: ActiveRun<'_>, failure: &SetupFailure) -> String {
     mask_secrets(&text)
 }
 
-/// Must be called after the teardown, when the logs are complete and their secrets masked.
+/// Builds the outcome of a recording. Must be called after the teardown,
+/// when the logs are complete and their secrets masked.
 pub(in crate::run) fn diagnose(
     run: ActiveRun<'_>,
     findings: SetupFindings,
-    (mut ending, requests): (ExecutionOutcome, ObservedRequests),
+    mut ending: ExecutionOutcome,
+    requests: ObservedRequests,
 ) -> RecordedRun {
     let (nodes, failure) = (node_names(run.plan), findings.failure.as_ref());
     let stage = match failure {
+        _ if findings.abandoned.is_some() => SetupStage::Abandoned,
         _ if !findings.has_started => SetupStage::NotStarted,
         Some(_) => SetupStage::Started,
         None => SetupStage::Working,
@@ -133,13 +95,12 @@ pub(in crate::run) fn diagnose(
     RecordedRun {
         ending,
         stage,
-        is_abandoned: findings.abandoned.is_some(),
         network_doubt: (findings.abandoned.or(findings.channels.bypass.clone()))
             .or(conflict)
             .or(symptom),
         channels: findings.channels,
         requests,
-        failed_operation: failure.map(|it| it.example.operation.name().to_owned()),
+        failed_operation: failure.map(|failure| failure.example.operation.name().to_owned()),
         exchanges: run
             .exchanges
             .map(|log| log.take_exchanges())

@@ -10,7 +10,7 @@ use tribunal_results::{NodeId, NodeState};
 
 use super::assertions::AssertionCollector;
 use super::fabric::RunNetwork;
-use super::resources::{unless_stopped, wait_ready};
+use super::resources::wait_ready;
 use crate::cluster::{AdapterProcesses, BypassMonitor, ChannelFindings, Cluster};
 use crate::judge::{self, Judgement};
 use crate::program::clock::RunClock;
@@ -19,7 +19,7 @@ use crate::record::logs::{LogFollower, NodeLogs};
 use crate::run::context::environment::{
     ActiveRun, Deployed, Deployment, DeploymentFindings, Environment, Startup,
 };
-use crate::run::network::switch_trigger::{SwitchTrigger, await_stuck_startup};
+use crate::run::context::unless_stopped;
 use crate::run::recorder::stalls::StallMonitor;
 use crate::suite::plan::{Plan, all_node_names};
 use crate::suite::seed;
@@ -56,7 +56,6 @@ impl LocalDeployment {
             target,
             clock,
             stalls,
-            trigger,
             ..
         } = startup;
         let ids: Vec<NodeId> = all_node_names(plan).into_iter().map(Into::into).collect();
@@ -80,19 +79,22 @@ impl LocalDeployment {
         // No node starts before the monitor exists.
         let cluster =
             Cluster::prepare(setup, Some(Arc::clone(&fabric)), plan.restart_patience()).await?;
-        let is_inspected = plan.breaks_peer_links() || trigger.is_some();
+        let is_inspected = plan.breaks_peer_links() || run.startup_watcher.is_some();
         let bypass = BypassMonitor::new(&cluster, is_inspected.then_some(plan));
         let (cluster, bypass) = &*self.nodes.insert((cluster, bypass));
         let logs = follow_logs(run, cluster, clock);
         self.logs = Some(logs.context("cannot follow the logs of the nodes")?);
         let mut stop = run.context.stop.clone();
         let interrupted = async {
-            let stuck = await_stuck_startup(trigger.map(|_| plan), cluster, bypass);
+            let stuck = match run.startup_watcher {
+                Some(watcher) => watcher.watch_startup(plan, cluster, bypass),
+                None => Box::pin(std::future::pending()),
+            };
             self.abandoned = unless_stopped(&mut stop, stuck).await;
         };
-        let is_ready = start_nodes(run, (cluster, bypass), stalls, interrupted).await?;
-        if is_ready && trigger == Some(SwitchTrigger::BeforeLoad) && plan.breaks_peer_links() {
-            self.abandoned = bypass.find_reason_for_switch().await;
+        let is_ready = start_nodes(run, cluster, bypass, stalls, interrupted).await?;
+        if is_ready && let Some(watcher) = run.startup_watcher {
+            self.abandoned = watcher.check_ready_nodes(plan, bypass).await;
         }
         Ok((is_ready && self.abandoned.is_none()).then(|| Deployed {
             fabric,
@@ -166,7 +168,8 @@ fn follow_logs(
 /// Returns whether all nodes became ready before `interrupted` completed.
 async fn start_nodes(
     ActiveRun { plan, status, .. }: ActiveRun<'_>,
-    (cluster, bypass): (&Arc<Cluster>, &BypassMonitor),
+    cluster: &Arc<Cluster>,
+    bypass: &BypassMonitor,
     stalls: &mut StallMonitor,
     interrupted: impl Future<Output = ()>,
 ) -> anyhow::Result<bool> {

@@ -5,10 +5,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
-use tribunal_nemesis::FaultContext;
-use tribunal_nemesis::context::{ClusterRoles, FaultTasks};
 use tribunal_nemesis::fabric::Fabric;
 use tribunal_results::history::holds::{HeldUntil, SessionGrace};
 use tribunal_results::history::journal::JournalHeader;
@@ -20,13 +18,10 @@ use tribunal_targets::node::service::lifecycle::StartCondition;
 use super::setup_check::{SetupCheck, SetupFailure};
 use crate::cluster::{Adapters, BypassMonitor, ChannelFindings, ClusterError, Nodes};
 use crate::program::clock::{RunClock, nanos};
-use crate::run::context::PhaseTimer;
 use crate::run::context::environment::{ActiveRun, Deployment, DeploymentFindings, Startup};
-use crate::run::network::switch_trigger::SwitchTrigger;
 use crate::run::node_names;
 use crate::run::recorder::Recorder;
 use crate::run::recorder::stalls::StallMonitor;
-use crate::run::step4_inject::critical_sections::CriticalSections;
 use crate::suite::plan::{Plan, all_node_names};
 use crate::suite::system_profile::is_peer_link;
 
@@ -44,8 +39,6 @@ pub(in crate::run) struct RunResources {
     deployment: Option<Box<dyn Deployment>>,
     setup_check: Option<Arc<SetupCheck>>,
     has_started: bool,
-    /// Set if the start-up may be given up in favour of the switch.
-    trigger: Option<SwitchTrigger>,
 }
 
 /// What a recording has shown of the set-up, before its teardown.
@@ -77,10 +70,9 @@ pub(in crate::run) struct RunningSystem<'a> {
 }
 
 impl RunResources {
-    pub(in crate::run) fn new(logs_requests: bool, trigger: Option<SwitchTrigger>) -> Self {
+    pub(in crate::run) fn new(logs_requests: bool) -> Self {
         Self {
             logs_requests,
-            trigger,
             ..Self::default()
         }
     }
@@ -96,7 +88,6 @@ impl RunResources {
     pub(in crate::run) async fn start(
         &mut self,
         run: ActiveRun<'_>,
-        phases: &mut PhaseTimer,
     ) -> anyhow::Result<Option<RunningSystem<'_>>> {
         let ActiveRun {
             plan, dir, status, ..
@@ -114,10 +105,10 @@ impl RunResources {
             events: reports.nodes,
             stalls,
             logs_requests: self.logs_requests,
-            trigger: self.trigger,
         };
         let deployment = self.deployment.insert(run.environment.new_deployment());
-        let started = phases
+        let started = run
+            .phases
             .measure("startup", deployment.start(run, startup))
             .await?;
         self.has_started = started.is_some();
@@ -178,29 +169,6 @@ impl RunningSystem<'_> {
         self.setup_check.as_ref().is_some_and(|it| it.is_failing())
     }
 
-    /// Builds the context for faults, with the cluster's current members.
-    pub(in crate::run) async fn fault_context(
-        &self,
-        plan: &Plan,
-        sections: &Arc<CriticalSections>,
-    ) -> FaultContext {
-        let context = FaultContext {
-            nodes: self.cluster.ids().to_vec(),
-            processes: Arc::clone(&self.cluster) as _,
-            fabric: Arc::clone(&self.fabric),
-            clients: Arc::<CriticalSections>::clone(sections),
-            tasks: FaultTasks::default(),
-            roles: ClusterRoles::default(),
-            members: None,
-            recovery: plan.recovery.0,
-        };
-        let observed = context.with_current_roles().await;
-        FaultContext {
-            members: observed.roles.members.clone(),
-            ..observed
-        }
-    }
-
     /// The address at which the controller asks each node for its status.
     pub(in crate::run) fn status_addresses(&self) -> Vec<(NodeId, SocketAddr)> {
         let address = |node: &NodeId| Some((node.clone(), self.cluster.address(node)?));
@@ -223,19 +191,6 @@ fn describe_startup(target: &System, nodes: &[NodeId]) -> String {
     match waits.collect::<Vec<_>>().join(", ").as_str() {
         "" => "starting nodes".into(),
         waits => format!("starting nodes; waiting for {waits}"),
-    }
-}
-
-/// Runs `work`, or returns `None` if the user stops the run first.
-pub(in crate::run) async fn unless_stopped<T>(
-    stop: &mut watch::Receiver<bool>,
-    work: impl Future<Output = T>,
-) -> Option<T> {
-    tokio::select! {
-        biased;
-        // If the sender is gone, this branch is disabled.
-        Ok(_) = stop.wait_for(|stopped| *stopped) => None,
-        output = work => Some(output),
     }
 }
 
@@ -264,13 +219,19 @@ impl Recording {
         let recorder = Recorder::create(&dir.history(), &header, RunClock::start())
             .map_err(|e| anyhow::anyhow!("cannot create the history: {e}"))?;
         let recorder = Arc::new(recorder);
+        // Nodes report while they lock their status, so they cannot wait for room in a queue. The
+        // scheduler bounds this one instead. All senders are tasks on the thread of the task below,
+        // and each reports a few changes per node before it awaits a process or a timer. If the
+        // history's writer falls behind, `record` blocks that thread, and with it every sender.
         let (nodes, mut node_events) = mpsc::unbounded_channel();
         let (faults, mut fault_events) = mpsc::channel(FAULT_QUEUE_MAX);
         let task_recorder = Arc::clone(&recorder);
+        // The first event of a node tells the checkers how long a lock is held, unless by a lease.
         let mut promise = match plan.held_until() {
             HeldUntil::Lease => None,
-            it @ HeldUntil::Session => {
-                Some(format!("{it}\n{}", SessionGrace(nanos(plan.recovery.0))))
+            session @ HeldUntil::Session => {
+                let grace = SessionGrace(nanos(plan.recovery.0));
+                Some(format!("{session}\n{grace}"))
             }
             other => Some(other.to_string()),
         };

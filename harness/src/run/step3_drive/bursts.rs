@@ -10,7 +10,7 @@ use crate::suite::common_options::Bursts;
 use crate::suite::plan::{Plan, WorkloadType};
 
 /// A workload whose clock stands still while it is idle, so that it has nothing to catch up on.
-pub(in crate::run) struct BurstyLoad<F> {
+pub(super) struct BurstyLoad<F> {
     workload: Box<dyn Generator>,
     /// The lengths of a busy and an idle period; `None` if the load is steady.
     periods: Option<(Nanos, Nanos)>,
@@ -23,7 +23,7 @@ pub(in crate::run) struct BurstyLoad<F> {
 }
 
 /// The lengths of a busy and an idle period. The workload `watch` applies them itself, to its writers.
-pub(in crate::run) fn find_periods(plan: &Plan) -> Option<(Nanos, Nanos)> {
+pub(super) fn find_periods(plan: &Plan) -> Option<(Nanos, Nanos)> {
     let Bursts { busy, idle } = plan.workload.common_options().bursts?;
     // A failure before and one after an idle period must not add up to an outage.
     let policy = plan.recovery_policy();
@@ -35,7 +35,7 @@ pub(in crate::run) fn find_periods(plan: &Plan) -> Option<(Nanos, Nanos)> {
 }
 
 impl<F: Fn() -> bool> BurstyLoad<F> {
-    pub(in crate::run) fn new(workload: Box<dyn Generator>, plan: &Plan, is_needed: F) -> Self {
+    pub(super) fn new(workload: Box<dyn Generator>, plan: &Plan, is_needed: F) -> Self {
         Self {
             workload,
             periods: find_periods(plan).filter(|_| plan.workload.kind() != WorkloadType::Watch),

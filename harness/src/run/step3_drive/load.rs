@@ -1,15 +1,14 @@
 //! The clients of a run, and the operations that they invoke.
 
 use std::collections::BTreeMap;
-use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
 use tribunal_nemesis::FaultContext;
 use tribunal_nemesis::schedule::StepTriggers;
+use tribunal_results::NodeId;
 use tribunal_results::history::endpoint::CLIENTS;
 use tribunal_results::history::fault_type::FaultType;
-use tribunal_results::{InitialState, NodeId};
 use tribunal_targets::target::Session;
 use tribunal_targets::target::uses::ClientUse;
 use tribunal_targets::{ClientSpec, Router as _, System};
@@ -27,14 +26,6 @@ use crate::run::step2_start::resources::RunningSystem;
 use crate::run::step4_inject::critical_sections::CriticalSections;
 use crate::suite::plan::{Plan, WorkloadType, client_nodes, nodes_of_group};
 use crate::suite::seed;
-
-/// Letters and digits that are not easily confused.
-const SUFFIX_ALPHABET: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
-/// The index of the first digit in that alphabet. All indices that have these bits are digits.
-const FIRST_DIGIT: u64 = 0b11000;
-/// The length of the random key suffix. Among ten thousand runs, the probability that any two share
-/// a suffix is below 0.0002.
-const SUFFIX_LENGTH: u32 = 8;
 
 /// Connects the clients of a plan to the nodes, round-robin.
 pub(in crate::run) fn open_clients(
@@ -144,23 +135,6 @@ fn planned_facts(plan: &Plan, names: ObjectNames) -> SystemFacts {
     facts.keeps_clients = plan.client_uses().has(ClientUse::Reuse);
     facts.bursts = find_periods(plan);
     facts
-}
-
-/// A random suffix for keys, if the system may still have objects of earlier runs. `None` in the
-/// deterministic machine, which always starts fresh, or if the plan specifies its keys.
-pub(in crate::run) fn random_key_suffix(plan: &Plan) -> Option<String> {
-    let starts_empty = plan.with_target(|target, options| target.starts_empty(options));
-    let names_keys = matches!(plan.judge.initial, Some(InitialState::Each(_)));
-    if starts_empty != Some(false) || names_keys || plan.deterministic.is_some() {
-        return None;
-    }
-    // The second character is always a digit, so that the names of points leave the suffix out.
-    let random = RandomState::new().hash_one(plan.seed) | (FIRST_DIGIT << 5);
-    let letter = |position: u32| {
-        let index = (random >> (5 * position)) as usize % SUFFIX_ALPHABET.len();
-        char::from(SUFFIX_ALPHABET[index])
-    };
-    Some((0..SUFFIX_LENGTH).map(letter).collect())
 }
 
 /// Returns the generators of a plan, for a system that is empty.

@@ -25,7 +25,7 @@ const THROTTLED_TIME: Duration = Duration::from_secs(240);
 const READ_ATTEMPTS: u32 = 4;
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
-pub(in crate::run) async fn probe_resource_support(
+pub(super) async fn probe_resource_support(
     run: ActiveRun<'_>,
     system: &RunningSystem<'_>,
     context: &FaultContext,

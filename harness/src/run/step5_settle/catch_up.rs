@@ -18,8 +18,9 @@ use tribunal_workloads::generator::Generator;
 
 use crate::judge::programs::needs_catch_up;
 use crate::run::context::environment::ActiveRun;
+use crate::run::context::unless_stopped;
 use crate::run::recorder::Recorder;
-use crate::run::step2_start::resources::{RunningSystem, unless_stopped};
+use crate::run::step2_start::resources::RunningSystem;
 use crate::run::step3_drive::driver::ClientDriver;
 
 /// The pause between two rounds doubles, since each round makes the history longer.
@@ -27,7 +28,7 @@ pub(super) const FIRST_PAUSE: Duration = Duration::from_millis(250);
 pub(super) const PAUSE_MAX: Duration = Duration::from_secs(4);
 
 /// Returns when the rules hold, or after a round that began when the time to catch up had passed.
-pub(in crate::run) async fn repeat_finals_until_rules_hold(
+pub(super) async fn repeat_finals_until_rules_hold(
     run: ActiveRun<'_>,
     system: &RunningSystem<'_>,
     clients: &mut ClientDriver,

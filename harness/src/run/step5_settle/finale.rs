@@ -2,7 +2,6 @@
 //! its final operations, and a read-back of everything that it wrote.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -18,8 +17,8 @@ use tribunal_workloads::generator::Generator;
 
 use super::catch_up::{FIRST_PAUSE, PAUSE_MAX, read_history};
 use crate::run::context::environment::ActiveRun;
-use crate::run::recorder::{OperationTotals, Recorder};
-use crate::run::step2_start::resources::{RunningSystem, unless_stopped};
+use crate::run::context::unless_stopped;
+use crate::run::step2_start::resources::RunningSystem;
 use crate::run::step3_drive::driver::ClientDriver;
 use crate::run::step3_drive::load::build_generators;
 use crate::run::step3_drive::obligations::ObligationMonitor;
@@ -33,7 +32,7 @@ const PROGRESS_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Continues the workload until each kind of operation has succeeded since the last fault, or has
 /// exceeded its time limit. The final operations cannot show that, since they only read.
-pub(in crate::run) async fn continue_until_recovered(
+pub(super) async fn continue_until_recovered(
     monitor: &ObligationMonitor,
     clients: &mut ClientDriver,
     generator: &mut dyn Generator,
@@ -128,35 +127,43 @@ fn patience(plan: &Plan, system: &RunningSystem<'_>, monitor: &ObligationMonitor
 }
 
 /// Invokes the workload's final operations. If none succeeds, retries until the recovery time has passed.
-pub(in crate::run) async fn run_final_operations(
+pub(super) async fn run_final_operations(
     plan: &Plan,
     system: &RunningSystem<'_>,
     monitor: &ObligationMonitor,
     clients: &mut ClientDriver,
-    (mut generator, facts): (Box<dyn Generator>, &SystemFacts),
+    mut generator: Box<dyn Generator>,
+    facts: &SystemFacts,
     stop: &mut watch::Receiver<bool>,
 ) -> anyhow::Result<()> {
     let since = system.stalls.now();
     let workload = plan.parts.workload(&plan.workload.workload);
-    let extra = workload.map_or(0, |it| it.extra_finale_time(&plan.workload.own_options()));
+    let options = plan.workload.own_options();
+    let extra = workload.map_or(0, |workload| workload.extra_finale_time(&options));
     let settle = Duration::from_millis(plan.assume().settle_ms);
     // A workload that waits for background work also retries by itself.
-    let for_retries = patience(plan, system, monitor) * u32::from(extra > 0);
+    let for_retries = if extra > 0 {
+        patience(plan, system, monitor)
+    } else {
+        Duration::ZERO
+    };
     let time_limit = FINALE_TIMEOUT + settle + Duration::from_nanos(extra) + for_retries;
     clients.end_load();
     // Nothing is probed once a node is lost, so the final reads must not come early.
     let has_lost_node = clients
         .steering
         .as_ref()
-        .is_some_and(|it| it.prober().has_lost_node());
+        .is_some_and(|steering| steering.prober().has_lost_node());
     if has_lost_node && plan.awaits_convergence() {
         unless_stopped(stop, tokio::time::sleep(settle)).await;
     }
+    let totals = system.recorder.totals();
     loop {
-        let (ok, total) = ok_and_total_counts(system.recorder);
+        let succeeded_before = totals.succeeded();
+        let completed_before = totals.completed();
         clients.run_for(time_limit, &mut *generator, stop).await;
         // The final operations of a lock stay at one node, which may be a follower. Probes try all nodes.
-        if plan.takes_locks() && ok_and_total_counts(system.recorder).0 == ok {
+        if plan.takes_locks() && totals.succeeded() == succeeded_before {
             probe(
                 monitor,
                 clients,
@@ -165,9 +172,9 @@ pub(in crate::run) async fn run_final_operations(
             )
             .await;
         }
-        let (new_ok, new_total) = ok_and_total_counts(system.recorder);
         // Done if an operation succeeded, or if the generator had none.
-        let is_done = new_ok > ok || new_total == total;
+        let is_done =
+            totals.succeeded() > succeeded_before || totals.completed() == completed_before;
         let remaining = system.stalls.left(since, patience(plan, system, monitor));
         if is_done || *stop.borrow() || remaining.is_zero() {
             break;
@@ -180,8 +187,9 @@ pub(in crate::run) async fn run_final_operations(
 
 /// Probes every object and lock that the workload has not probed itself since `since`. Objects are read
 /// a second time after an idle period, and further times until they converge.
-pub(in crate::run) async fn read_back(
-    (run, system): (ActiveRun<'_>, &RunningSystem<'_>),
+pub(super) async fn read_back(
+    run: ActiveRun<'_>,
+    system: &RunningSystem<'_>,
     monitor: &ObligationMonitor,
     clients: &mut ClientDriver,
     mut since: Nanos,
@@ -201,7 +209,7 @@ pub(in crate::run) async fn read_back(
     }
     // The first round may also have shown that leases expire, and so made more permits due.
     if probe(monitor, clients, (ProbeScope::All, since), stop).await && plan.awaits_convergence() {
-        read_until_converged((run, system), monitor, clients, since, stop).await?;
+        read_until_converged(run, system, monitor, clients, since, stop).await?;
     }
     Ok(())
 }
@@ -209,7 +217,8 @@ pub(in crate::run) async fn read_back(
 /// Replicas may agree on a state that their updates do not explain yet. Then reads all objects again,
 /// until they do, or until a round has begun after the deadline. The last one began at `since`.
 async fn read_until_converged(
-    (run, system): (ActiveRun<'_>, &RunningSystem<'_>),
+    run: ActiveRun<'_>,
+    system: &RunningSystem<'_>,
     monitor: &ObligationMonitor,
     clients: &mut ClientDriver,
     mut since: Nanos,
@@ -252,11 +261,4 @@ async fn read_until_converged(
             return Ok(());
         }
     }
-}
-
-/// The number of successful operations, and of all completed ones.
-pub(in crate::run) fn ok_and_total_counts(recorder: &Recorder) -> (u64, u64) {
-    let OperationTotals { ok, fail, info } = recorder.totals();
-    let [ok, fail, info] = [ok, fail, info].map(|total| total.load(Ordering::Relaxed));
-    (ok, ok + fail + info)
 }

@@ -1,5 +1,176 @@
-//! Step 5: lets the system settle.
+//! Step 5: heals all faults and reads the final state ([`settle`]), then stops everything
+//! ([`finish_recording`]).
+//!
+//! | module | what it does |
+//! |---|---|
+//! | `finale` | the operations after the last fault |
+//! | `catch_up` | repeats the final operations until the user's rules hold |
+//! | `replicas` | samples the positions and state hashes of replicas |
 
-pub(super) mod catch_up;
+mod catch_up;
 pub(super) mod finale;
 pub(super) mod replicas;
+
+use tokio::sync::watch;
+use tribunal_nemesis::{FaultContext, schedule};
+
+use self::catch_up::repeat_finals_until_rules_hold;
+use self::finale::{continue_until_recovered, read_back, run_final_operations};
+use self::replicas::ReplicaMonitor;
+use super::context::environment::ActiveRun;
+use super::context::recorded::RecordedRun;
+use super::context::unless_stopped;
+use super::step2_start::diagnosis::diagnose;
+use super::step2_start::resources::{RunResources, RunningSystem, wait_recovered};
+use super::step3_drive::PreparedLoad;
+use super::step4_inject::node_monitors::NodeMonitors;
+use crate::cluster::{ClusterError, ProbeFault, UnreadyNode, pending_heals};
+use crate::judge::{Diagnosis, ExecutionOutcome, FrozenRun};
+use crate::program::secrets;
+use crate::record;
+use crate::suite::plan::Plan;
+
+/// Heals all faults, waits until the system has recovered, and reads its final state.
+pub(super) async fn settle(
+    run: ActiveRun<'_>,
+    system: &RunningSystem<'_>,
+    mut load: PreparedLoad,
+    monitors: NodeMonitors,
+    replicas: ReplicaMonitor,
+) -> anyhow::Result<()> {
+    let ActiveRun {
+        plan,
+        status,
+        phases,
+        ..
+    } = run;
+    let mut stop = run.context.stop.clone();
+    let (clients, progress) = (&mut load.clients, &load.progress);
+    status.phase("settling");
+    let settled = heal_and_wait_ready(plan, system, &load.fault_context, &mut stop);
+    let is_ready = phases.measure("settle", settled).await?;
+    if is_ready {
+        status.phase("waiting for operations to succeed");
+        let continued =
+            continue_until_recovered(progress, clients, &mut *load.generators.main, &mut stop);
+        phases.measure("recovery", continued).await;
+    }
+    if progress.is_system_dead() {
+        return Ok(());
+    }
+    status.phase("reading the final state");
+    let (generator, facts) = (load.generators.finale, &load.facts);
+    let finale = async {
+        let since = system.stalls.now();
+        run_final_operations(plan, system, progress, clients, generator, facts, &mut stop).await?;
+        read_back(run, system, progress, clients, since, &mut stop).await?;
+        repeat_finals_until_rules_hold(run, system, clients, &mut stop).await?;
+        replicas.finish(&mut stop).await
+    };
+    phases.measure("finale", finale).await?;
+    drop(monitors);
+    // A node that is not ready is still being probed.
+    if is_ready && let Some(bypass) = system.bypass {
+        unless_stopped(&mut stop, bypass.watch_idle_nodes()).await;
+    }
+    Ok(())
+}
+
+/// Heals everything and waits until every node is ready again. This is the liveness check;
+/// if the user stops the run, it is skipped.
+///
+/// A node that died or does not become ready is recorded as a failure of the system. A node that
+/// cannot be started or probed is a harness error. Returns whether all nodes are ready.
+async fn heal_and_wait_ready(
+    plan: &Plan,
+    system: &RunningSystem<'_>,
+    fault_context: &FaultContext,
+    stop: &mut watch::Receiver<bool>,
+) -> anyhow::Result<bool> {
+    let mut problems = schedule::heal_all(fault_context).await;
+    for problem in &problems {
+        tracing::warn!("while healing: {problem}");
+    }
+    if !fault_context.tasks.pending_heals().is_empty() {
+        anyhow::bail!("not every node could be healed");
+    }
+    let since = system.stalls.now();
+    let ready = wait_recovered(&*system.cluster, system.stalls, plan.recovery.0);
+    let Some(Err(e)) = unless_stopped(stop, ready).await else {
+        return Ok(true);
+    };
+    tracing::warn!("after healing: {e}");
+    let is_unknown = |node: &UnreadyNode| node.probe_fault == Some(ProbeFault::AnswerTooLong);
+    match e {
+        ClusterError::NotReady { nodes, .. } if !nodes.iter().all(is_unknown) => {
+            let time_allowed = system.stalls.elapsed_since(since);
+            for unready in nodes.iter().filter(|node| !is_unknown(node)) {
+                system
+                    .cluster
+                    .mark_unresponsive(&unready.node, time_allowed);
+            }
+            Ok(false)
+        }
+        ClusterError::Died { .. } => Ok(false),
+        harness_error => {
+            problems.push("after healing".into());
+            Err(anyhow::Error::new(harness_error).context(problems.join("; ")))
+        }
+    }
+}
+
+/// Ends a recording, however far it has come. `result` is that of the steps before.
+pub(super) async fn finish_recording(
+    resources: RunResources,
+    run: ActiveRun<'_>,
+    result: anyhow::Result<()>,
+    frozen: Option<FrozenRun>,
+) -> RecordedRun {
+    let findings = resources.inspect_setup(run.plan).await;
+    let ending = tear_down(resources, run, result, frozen).await;
+    let fabric = findings.logging_fabric.as_ref();
+    let requests = fabric.map(|fabric| fabric.take_request_log());
+    diagnose(run, findings, ending, requests.unwrap_or_default())
+}
+
+/// Stops everything that was started, whatever the `result`. The outcome's error lists the error of
+/// `result` first, then any from the teardown.
+async fn tear_down(
+    resources: RunResources,
+    run: ActiveRun<'_>,
+    result: anyhow::Result<()>,
+    frozen: Option<FrozenRun>,
+) -> ExecutionOutcome {
+    // Read the stop signal before the teardown. A stop during the teardown does not shorten the
+    // run, so it does not count as an interruption.
+    let interrupted = *run.context.stop.borrow();
+    run.status.phase("stopping nodes");
+    let cluster_error = result.as_ref().err().and_then(|error| error.downcast_ref());
+    let diagnosis = if cluster_error.is_some_and(ClusterError::is_wrong_address) {
+        Some(Diagnosis::WrongAddress)
+    } else {
+        resources
+            .has_lost_history()
+            .then_some(Diagnosis::LostHistory)
+    };
+    let mut problems = run
+        .phases
+        .measure("teardown", resources.release(run.dir))
+        .await;
+    problems.extend(pending_heals::heal_own_faults());
+    let error = result.err().map(|e| format!("{e:#}"));
+    let causes: Vec<String> = error.into_iter().chain(problems).collect();
+    record::seal::seal_output(run.dir);
+    record::data::free_preallocated_space(run.dir);
+    let error = (!causes.is_empty()).then(|| secrets::mask_secrets(&causes.join("; ")));
+    if let Some(error) = &error {
+        tracing::error!("{error}");
+    }
+    ExecutionOutcome {
+        error,
+        diagnosis,
+        interrupted,
+        frozen,
+        ..ExecutionOutcome::default()
+    }
+}

@@ -26,7 +26,8 @@ use tribunal_targets::System;
 use crate::cluster::Nodes;
 use crate::record;
 use crate::run::context::environment::ActiveRun;
-use crate::run::step2_start::resources::{RunningSystem, unless_stopped};
+use crate::run::context::unless_stopped;
+use crate::run::step2_start::resources::RunningSystem;
 use crate::run::step3_drive::obligations::ObligationMonitor;
 
 /// The bounds of the pause between two rounds while nothing waits for them.
@@ -72,10 +73,7 @@ impl ReplicaMonitor {
     }
 
     /// Waits until the idle replicas have caught up and can be compared, or their time is up.
-    pub(in crate::run) async fn finish(
-        self,
-        stop: &mut watch::Receiver<bool>,
-    ) -> anyhow::Result<()> {
+    pub(super) async fn finish(self, stop: &mut watch::Receiver<bool>) -> anyhow::Result<()> {
         let Self { mut task, load } = self;
         drop(load);
         match unless_stopped(stop, task.join_next()).await.flatten() {

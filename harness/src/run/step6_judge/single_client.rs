@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tribunal_nemesis::fabric::FabricKind;
 use tribunal_nemesis::schedule::NemesisPlan;
 use tribunal_results::options::HumanDuration;
 use tribunal_results::text::join;
@@ -13,15 +12,13 @@ use tribunal_results::verdict::is_liveness_checker;
 use tribunal_results::{History, ResultClass, RunVerdict, Verdict};
 
 use super::exchanges::{ExchangeQuoter, has_ambiguous_answers};
-use crate::run::context::directory;
 use crate::run::context::environment::ActiveRun;
+use crate::run::context::execution::{Execution, Measuring};
 use crate::run::context::leftovers::LeftoverRegister;
 use crate::run::context::recorded::{RecordedRun, RecordingKind};
 use crate::run::context::status::StatusDisplay;
-use crate::run::context::{PhaseTimer, RunContext};
-use crate::run::network::switch_process::record_on_switch;
-use crate::run::recording::record_here;
-use crate::run::step2_start::resources::unless_stopped;
+use crate::run::context::{RunContext, unless_stopped};
+use crate::run::network::Network;
 use crate::run::step3_drive::load;
 use crate::suite::plan::Plan;
 use crate::{judge, record};
@@ -30,16 +27,26 @@ const LOAD_TIME: HumanDuration = HumanDuration::millis(1_000);
 /// The try is given up after this time, which includes the start of the nodes.
 const TIME_LIMIT: Duration = Duration::from_secs(15);
 
-#[derive(Default)]
-pub(in crate::run) struct ClientDiagnosis {
+pub(super) struct ClientDiagnosis {
     /// Whether the run may take the time to try one client.
-    pub(in crate::run) may_try: bool,
+    may_try: bool,
     /// Where the suite describes each operation.
-    pub(in crate::run) lines: BTreeMap<String, String>,
+    lines: BTreeMap<String, String>,
 }
 
 impl ClientDiagnosis {
-    pub(in crate::run) async fn annotate_verdict(
+    pub(super) fn new(execution: &Execution<'_>) -> Self {
+        // Of the trials of a campaign, only the baseline of a search tries one client.
+        let may_try = match execution.measuring {
+            Measuring::Nothing | Measuring::StoredPlan => false,
+            Measuring::OpenSettings(_) => !execution.origin.is_stored_plan,
+            Measuring::OnlyBaseline(_) => true,
+        };
+        let lines = execution.origin.operation_lines.clone();
+        Self { may_try, lines }
+    }
+
+    pub(super) async fn annotate_verdict(
         &self,
         run: ActiveRun<'_>,
         recorded: &RecordedRun,
@@ -103,16 +110,23 @@ impl ClientDiagnosis {
         if !self.may_try || run.context.fail_fast || *run.context.stop.borrow() {
             return Ok(None);
         }
-        let Some(plan) = plan_for_one_client(run.plan) else {
+        let Some(mut plan) = plan_for_one_client(run.plan) else {
             return Ok(None);
         };
         crate::program::abort::set_abort_exit_code(ResultClass::Violation.exit_code());
         run.status.phase("trying one client without faults");
-        // A run directory of its own lets `doctor --clean` find what a killed controller leaves.
-        let (dir, info) = directory::create_run_directory(&plan, run.context)?;
-        let leftovers = LeftoverRegister::begin(&dir)?;
         let status = StatusDisplay::new(&plan.name, true);
-        let run = ActiveRun::new(run.environment, &plan, &dir, &info, run.context, &status);
+        // A run directory of its own lets `doctor --clean` find what a killed controller leaves.
+        let execution = Execution::create(
+            run.environment,
+            &mut plan,
+            Measuring::Nothing,
+            run.context,
+            &status,
+        )?;
+        let Execution { dir, info, .. } = &execution;
+        let leftovers = LeftoverRegister::begin(dir)?;
+        let run = execution.active_run(execution.plan);
         let recorded = record_briefly(run).await;
         let verdicts = if recorded.has_failed() || recorded.ending.interrupted {
             Vec::new()
@@ -126,13 +140,16 @@ impl ClientDiagnosis {
         {
             tracing::warn!("cannot remove {}: {error}", dir.path().display());
         }
-        let found = verdicts.iter().find(|it| it.checker == checker);
-        let Some(anomaly) = found.and_then(|it| it.anomalies.first()) else {
+        let found = verdicts.iter().find(|verdict| verdict.checker == checker);
+        let Some(anomaly) = found.and_then(|verdict| verdict.anomalies.first()) else {
             return Ok(None);
         };
         let history = journal?.history;
         // A call that timed out may overlap with later ones.
-        let mut reasons = history.calls().iter().filter_map(|it| it.outcome.reason());
+        let mut reasons = history
+            .calls()
+            .iter()
+            .filter_map(|call| call.outcome.reason());
         if reasons.any(|reason| reason.code == "timeout") {
             return Ok(None);
         }
@@ -147,14 +164,13 @@ impl ClientDiagnosis {
             anomaly.name
         )];
         for line in quoter.quote_anomaly(anomaly) {
-            lines.push(record::without_key_suffix(&info, &line).into_owned());
+            lines.push(record::without_key_suffix(info, &line).into_owned());
         }
-        let mut nodes = Vec::from_iter(
-            anomaly
-                .calls
-                .iter()
-                .filter_map(|it| history.call_at(*it)?.node.as_ref()),
-        );
+        let calls = anomaly
+            .calls
+            .iter()
+            .filter_map(|index| history.call_at(*index));
+        let mut nodes: Vec<_> = calls.filter_map(|call| call.node.as_ref()).collect();
         nodes.dedup();
         if nodes.len() > 1 {
             lines.push(format!(
@@ -207,12 +223,9 @@ async fn record_briefly(run: ActiveRun<'_>) -> RecordedRun {
         context: &context,
         ..run
     };
-    let mut phases = PhaseTimer::start();
-    let recorded = if run.plan.fabric == FabricKind::Switch && context.private.is_err() {
-        record_on_switch(run, RecordingKind::Run, &mut phases).await
-    } else {
-        Box::pin(record_here(run, RecordingKind::Run, false, &mut phases)).await
-    };
+    let recorded = Network::in_any_process(run)
+        .record(run, RecordingKind::Run)
+        .await;
     timer.abort();
     recorded
 }

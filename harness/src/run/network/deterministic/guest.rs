@@ -24,10 +24,12 @@ use crate::run::context::status::StatusDisplay;
 use crate::run::context::{PhaseTimer, RunContext};
 use crate::run::network::rules::keep_proxies;
 use crate::run::recorder::breakpoint;
-use crate::run::recording::{finish_recording, prepare_load, run_load};
+use crate::run::recording::run_load;
 use crate::run::step2_start::local::LocalMachine;
 use crate::run::step2_start::resources::RunResources;
 use crate::run::step3_drive::load::build_triggers;
+use crate::run::step3_drive::prepare_load;
+use crate::run::step5_settle::finish_recording;
 use crate::suite::plan::Plan;
 use crate::suite::{self, Catalogue, Overrides, SuiteSource, seed};
 use crate::vm::work::{GuestWork, RunPart};
@@ -108,24 +110,26 @@ async fn record_plan(
     let status = StatusDisplay::for_guest(&plan.name);
     let leftovers = LeftoverRegister::begin(dir)?;
     logging::to_file(&dir.log());
-    let mut phases = PhaseTimer::start();
+    let phases = PhaseTimer::start();
     let run = ActiveRun {
         environment: &LocalMachine,
         plan,
         dir,
         context,
         status: &status,
+        phases: &phases,
         key_suffix: None,
         exchanges: None,
+        startup_watcher: None,
     };
     let (mut resources, mut frozen) = (RunResources::default(), None);
     let result = guest
-        .start_and_run_load(&mut resources, run, &mut phases, &mut frozen)
+        .start_and_run_load(&mut resources, run, &mut frozen)
         .await;
-    let mut recorded = finish_recording(resources, run, &mut phases, result, frozen).await;
+    let mut recorded = finish_recording(resources, run, result, frozen).await;
     keep_proxies(&mut recorded, None, None);
     let ending = recorded.ending;
-    let phases = phases.into_phases();
+    let phases = phases.phases();
     let report = serde_json::to_vec(&GuestReport { ending, phases })?;
     std::fs::write(dir.path().join(ENDING), report)?;
     leftovers.end()?;
@@ -170,10 +174,9 @@ impl Guest {
         &self,
         resources: &mut RunResources,
         run: ActiveRun<'_>,
-        phases: &mut PhaseTimer,
         frozen: &mut Option<FrozenRun>,
     ) -> anyhow::Result<()> {
-        let Some(system) = resources.start(run, phases).await? else {
+        let Some(system) = resources.start(run).await? else {
             return Ok(());
         };
         let next_plan = self.receive_plan()?;
@@ -186,10 +189,10 @@ impl Guest {
         // The preparation records events, so the run may already fork there.
         let triggers = build_triggers(plan);
         reseed_at_forks(&triggers, &system.fabric);
-        let Some(load) = prepare_load(run, &system, phases).await? else {
+        let Some(load) = prepare_load(run, &system).await? else {
             return Ok(());
         };
-        run_load(run, &system, load, triggers, phases, frozen).await
+        run_load(run, &system, load, triggers, frozen).await
     }
 
     /// Called when the nodes are ready. If several runs share this startup, waits for the host to

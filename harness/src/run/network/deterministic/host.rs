@@ -4,13 +4,13 @@
 //! Every run resumes from a snapshot of the machine's memory. If many runs fork from the same
 //! instant, that instant gets its own snapshot.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
 use tribunal_results::Nanos;
-use tribunal_results::run::{DETERMINISTIC_MACHINE, RunDir, RunInfo};
+use tribunal_results::run::{DETERMINISTIC_MACHINE, RunDir};
 
 use super::programs::{GuestPrograms, add_suite_files, format_paths};
 use super::{ENDING, GuestReport, prepend_variables, uses_external_programs};
@@ -19,10 +19,11 @@ use crate::program::clock::nanos;
 use crate::program::secrets;
 use crate::record::data::CONSOLE;
 use crate::record::seal::{mark_unmasked, seal_output};
-use crate::run::context::PhaseTimer;
 use crate::run::context::environment::ActiveRun;
+use crate::run::context::recorded::RecordedRun;
 use crate::run::context::status::StatusDisplay;
-use crate::run::step2_start::resources::{Recording, unless_stopped};
+use crate::run::context::unless_stopped;
+use crate::run::step2_start::resources::Recording;
 use crate::suite;
 use crate::suite::plan::{MachinePlan, Plan, ProcessorSpeed, node_names};
 use crate::vm::emulator::{Emulator, IcountShift};
@@ -41,22 +42,24 @@ pub(super) const EMULATOR: &str = "emulator";
 /// run at the same instruction.
 pub(super) const INTERRUPTED_KEY: &str = "ended by hand";
 
-pub(in crate::run) async fn run_in_machine(
-    run: ActiveRun<'_>,
-    phases: &mut PhaseTimer,
-    info: &mut RunInfo,
-) -> ExecutionOutcome {
-    let mut result = try_run_in_machine(run, phases, info).await;
+pub(in crate::run) async fn run_in_machine(run: ActiveRun<'_>) -> RecordedRun {
+    let mut machine_facts = BTreeMap::new();
+    let mut result = try_run_in_machine(run, &mut machine_facts).await;
     seal_output(run.dir);
     let interrupted = *run.context.stop.borrow();
     if result.is_err() && interrupted && !run.dir.history().exists() {
         result = write_empty_history(run.plan, run.dir).await;
     }
-    result.unwrap_or_else(|error| ExecutionOutcome {
+    let ending = result.unwrap_or_else(|error| ExecutionOutcome {
         error: Some(secrets::mask_secrets(&format!("{error:#}"))),
         interrupted,
         ..ExecutionOutcome::default()
-    })
+    });
+    RecordedRun {
+        ending,
+        machine_facts,
+        ..RecordedRun::default()
+    }
 }
 
 /// Writes an empty history for a run that the user stopped before it began.
@@ -89,10 +92,11 @@ fn check_nodes_supported(plan: &Plan) -> anyhow::Result<()> {
 
 async fn try_run_in_machine(
     run: ActiveRun<'_>,
-    phases: &mut PhaseTimer,
-    info: &mut RunInfo,
+    facts: &mut BTreeMap<String, String>,
 ) -> anyhow::Result<ExecutionOutcome> {
-    let (plan, dir) = (run.plan, run.dir);
+    let ActiveRun {
+        plan, dir, phases, ..
+    } = run;
     run.status.phase("preparing the machine");
     check_nodes_supported(plan)?;
     mark_unmasked(dir).context("cannot write to the run's directory")?;
@@ -108,7 +112,7 @@ async fn try_run_in_machine(
         let mut stop = run.context.stop.clone();
         let machine = phases.measure("machine", unless_stopped(&mut stop, machine));
         let (metadata, machine) = machine.await.context(STOPPED_MESSAGE)??;
-        record_machine_facts(&metadata, info);
+        record_machine_facts(&metadata, facts);
         let emulated = emulate_run(run, &machine);
         let report = phases.measure("emulation", emulated).await?;
         missing = match &mut programs {
@@ -127,7 +131,7 @@ async fn try_run_in_machine(
                 });
             }
             if report.ending.interrupted {
-                info.machine.insert(INTERRUPTED_KEY.into(), "yes".into());
+                facts.insert(INTERRUPTED_KEY.into(), "yes".into());
             }
             return Ok(report.ending);
         }
@@ -330,8 +334,8 @@ pub(crate) fn describe_machine() -> anyhow::Result<String> {
 }
 
 /// Writes everything that determines the history into `run.json`.
-fn record_machine_facts(metadata: &SnapshotMetadata, info: &mut RunInfo) {
-    let mut insert = |name: &str, value: String| info.machine.insert(name.into(), value);
+fn record_machine_facts(metadata: &SnapshotMetadata, facts: &mut BTreeMap<String, String>) {
+    let mut insert = |name: &str, value: String| facts.insert(name.into(), value);
     insert(DETERMINISTIC_MACHINE, metadata.key.clone());
     insert(EMULATOR, metadata.emulator.clone());
     insert("emulated machine", metadata.machine_type().to_owned());

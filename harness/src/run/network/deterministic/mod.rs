@@ -1,7 +1,7 @@
-//! The host's side of runs in the deterministic machine.
+//! Runs in the deterministic machine.
 //!
-//! The machine starts the nodes and records the whole run (see `guest` in `harness/src/run`). The
-//! host then judges the record like any other.
+//! The machine starts the nodes and records the whole run. The host then judges the record like any
+//! other.
 //!
 //! The nodes start once for all plans with the same `Plan::startup_plan`, and every run continues
 //! from a snapshot.
@@ -9,6 +9,7 @@
 //! | module | what it does |
 //! |---|---|
 //! | `host` | boots machines, runs plans in them, and extracts the records |
+//! | `guest` | records the run inside the machine |
 //! | `programs` | finds the files that nodes and clients need, by a trial run on the host |
 //! | `replay` | replays a recorded run, compares the histories, and opens a shell at an instant |
 //! | `interleavings` | uses the seed to choose which threads are delayed, and when |
@@ -24,7 +25,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::host::describe_machine;
-pub(in crate::run) use self::host::run_in_machine;
+pub(super) use self::host::run_in_machine;
 pub(crate) use self::interleavings::delay_threads;
 pub(crate) use self::replay::{
     DeterministicReplay, HistoryComparison, InspectionSession, collect_shell_tools,
