@@ -1,4 +1,4 @@
-//! Lists the commands in groups in `tribunal --help`, since clap has only one heading for them.
+//! Arranges the long lists of `--help` under headings: the commands, and the options of a command.
 
 use std::fmt::Write as _;
 
@@ -25,6 +25,163 @@ const GROUPS: [(&str, &[&str]); 5] = [
     ),
 ];
 
+/// The headings of one command. Its common options are not listed here, and come first.
+struct OptionGroups {
+    /// The names of the command and of its subcommand, if any.
+    command: &'static [&'static str],
+    /// Each heading, with the long names of its options.
+    headings: &'static [(&'static str, &'static [&'static str])],
+}
+
+const OPTION_GROUPS: [OptionGroups; 5] = [
+    OptionGroups {
+        command: &["run"],
+        headings: &[
+            (
+                "System and load",
+                &[
+                    "nodes",
+                    "clients",
+                    "rate",
+                    "binary",
+                    "skip-missing",
+                    "without-bug",
+                    "deterministic",
+                ],
+            ),
+            (
+                "Repetition",
+                &[
+                    "repeat",
+                    "for",
+                    "until-fail",
+                    "claim",
+                    "jobs",
+                    "retries",
+                    "shard",
+                ],
+            ),
+            (
+                "Failures",
+                &[
+                    "fail-fast",
+                    "seed-corpus",
+                    "known-issues",
+                    "require-assertions",
+                ],
+            ),
+            ("Output", &["format", "junit", "summary"]),
+        ],
+    },
+    OptionGroups {
+        command: &["search"],
+        headings: &[
+            ("Long searches", &["corpus", "shard", "deterministic"]),
+            (
+                "Failures",
+                &["keep-going", "no-shrink", "seed-corpus", "known-issues"],
+            ),
+            ("Output", &["format", "junit", "summary"]),
+        ],
+    },
+    OptionGroups {
+        command: &["check"],
+        headings: &[
+            (
+                "Input",
+                &[
+                    "format",
+                    "object",
+                    "messages",
+                    "ignore-unknown",
+                    "follow",
+                    "fail-fast",
+                ],
+            ),
+            (
+                "Your own model and rules",
+                &["custom-model", "custom-rules", "key", "trust"],
+            ),
+            ("Limits", &["time", "memory"]),
+        ],
+    },
+    OptionGroups {
+        command: &["prove"],
+        headings: &[
+            ("System", &["binary", "skip-missing", "deterministic"]),
+            (
+                "Pass criteria",
+                &["within", "at-least", "until-found", "bugs-only"],
+            ),
+            ("Output", &["json", "html", "markdown"]),
+        ],
+    },
+    OptionGroups {
+        command: &["maelstrom", "test"],
+        headings: &[
+            (
+                "Network and faults",
+                &[
+                    "latency",
+                    "latency-dist",
+                    "topology",
+                    "fifo",
+                    "nemesis",
+                    "nemesis-interval",
+                ],
+            ),
+            (
+                "Transactions",
+                &[
+                    "consistency-models",
+                    "key-count",
+                    "max-txn-length",
+                    "max-writes-per-key",
+                ],
+            ),
+            (
+                "Pass criteria",
+                &["availability", "settle", "strict-protocol"],
+            ),
+            (
+                "Output",
+                &["quiet", "out", "log-stderr", "log-net-send", "log-net-recv"],
+            ),
+        ],
+    },
+];
+
+pub(super) fn group_options(mut root: Command) -> Command {
+    for groups in &OPTION_GROUPS {
+        let command = groups
+            .command
+            .iter()
+            .try_fold(&mut root, |parent, name| parent.find_subcommand_mut(name));
+        if let Some(command) = command {
+            *command = groups.apply(std::mem::take(command));
+        }
+    }
+    root
+}
+
+impl OptionGroups {
+    /// `mut_arg` moves an option to the end, so the headings appear in the order of the table.
+    fn apply(&self, mut command: Command) -> Command {
+        for (heading, names) in self.headings {
+            for name in *names {
+                let option = command
+                    .get_arguments()
+                    .find(|option| option.get_long() == Some(name));
+                if let Some(id) = option.map(|option| option.get_id().clone()) {
+                    command = command.mut_arg(id, |option| option.help_heading(heading));
+                }
+            }
+        }
+        command
+    }
+}
+
+/// Clap has only one heading for commands, so this writes their list itself.
 pub(super) fn group_commands(root: Command) -> Command {
     let visible = || {
         root.get_subcommands()
@@ -62,4 +219,35 @@ pub(super) fn group_commands(root: Command) -> Command {
         "\n{style}Options:{style:#}\n{{options}}{{after-help}}"
     );
     root.help_template(template)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+
+    /// Checks a command and its subcommands. Returns how many of their options are under a heading.
+    fn check_headings(command: &Command) -> usize {
+        let mut sizes = BTreeMap::<_, usize>::new();
+        for option in command
+            .get_arguments()
+            .filter(|option| !option.is_hide_set() && !option.is_positional())
+        {
+            *sizes.entry(option.get_help_heading()).or_default() += 1;
+        }
+        assert!(
+            sizes.values().all(|size| *size <= 12),
+            "`{command}` needs more headings: {sizes:?}"
+        );
+        sizes.remove(&None);
+        sizes.values().sum::<usize>() + command.get_subcommands().map(check_headings).sum::<usize>()
+    }
+
+    #[test]
+    fn no_list_of_options_is_long_and_every_listed_option_exists() {
+        let headings = OPTION_GROUPS.iter().flat_map(|groups| groups.headings);
+        let listed: usize = headings.map(|(_, names)| names.len()).sum();
+        assert_eq!(check_headings(&crate::cli::definition()), listed);
+    }
 }

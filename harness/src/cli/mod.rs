@@ -204,7 +204,7 @@ fn parse_command() -> Result<Option<Command>, clap::Error> {
 /// The definition of the command line. A test generates the reference from it.
 #[doc(hidden)]
 pub fn definition() -> clap::Command {
-    help::group_commands(Cli::command())
+    help::group_commands(help::group_options(Cli::command()))
 }
 
 /// Runs the command line, and returns the documented [exit code](exit).
