@@ -30,6 +30,7 @@ pub mod record;
 pub mod run;
 #[cfg(feature = "serve")]
 pub mod serve;
+#[doc(hidden)]
 pub mod suite;
 pub mod test;
 mod vm;

@@ -3,12 +3,12 @@
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json};
 use tribunal_nemesis::schedule::{FaultPlan, NemesisPlan};
-use tribunal_results::options::HumanDuration;
+use tribunal_results::options::{HumanDuration, OptionError};
 use tribunal_targets::custom::command::settings::VariedSettings;
 use tribunal_targets::target::uses::ClientUses;
 
 use crate::suite::AIMED_HOLD;
-use crate::suite::plan::{CLIENT_USES, Plan};
+use crate::suite::plan::{CLIENT_USES, Plan, Setting};
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Load {
@@ -19,6 +19,13 @@ pub(crate) struct Load {
 }
 
 impl Load {
+    const SETTINGS: [Setting; 4] = [
+        Setting::Clients,
+        Setting::Rate,
+        Setting::Time,
+        Setting::Timeout,
+    ];
+
     pub(crate) const fn of(plan: &Plan) -> Self {
         Self {
             clients: plan.clients,
@@ -54,7 +61,16 @@ impl Scenario {
         }
     }
 
-    pub(crate) fn apply_to(&self, original: &Plan) -> Plan {
+    /// Fails if the scenario, which may come from a file, has an invalid option for the workload.
+    pub(crate) fn apply_to(&self, original: &Plan) -> Result<Plan, OptionError> {
+        Ok(Plan {
+            workload: original.workload.with_drawn_options(&self.shape)?,
+            ..self.apply_without_shape(original)
+        })
+    }
+
+    /// Applies everything except the options of the workload.
+    pub(crate) fn apply_without_shape(&self, original: &Plan) -> Plan {
         let Load {
             clients,
             rate,
@@ -77,7 +93,9 @@ impl Scenario {
             // An outage takes several timeouts to prove.
             plan.allow_recovery(timeout.0.saturating_mul(3));
         }
-        plan.workload.set_drawn_options(&self.shape);
+        if self.load.is_some() {
+            plan.origin.drawn.extend(Load::SETTINGS);
+        }
         VariedSettings::set_drawn(&mut plan.target.options, &self.settings);
         // The suite's thresholds are meant for its own load. The search as a whole must meet `evidence`.
         plan.gates.clear();

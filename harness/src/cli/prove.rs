@@ -81,8 +81,7 @@ pub(super) struct ProveArgs {
 }
 
 pub(super) fn run_prove(args: &ProveArgs) -> CliResult {
-    let loaded = select::load_matching_plans(&args.suite, &args.only, args.deterministic)?;
-    let mut plans = select::without_origins(loaded);
+    let mut plans = select::load_matching_plans(&args.suite, &args.only, args.deterministic)?;
     for binary in &args.binary {
         select::apply_binary_option(&mut plans, binary)?;
     }
@@ -114,10 +113,11 @@ pub(super) fn run_prove(args: &ProveArgs) -> CliResult {
         suite: args.suite.clone(),
         seeds: args.seeds,
         within_s: args.within.0.as_secs_f64(),
-        at_least: match args.until_found {
-            // With --until-found, it is enough that one of the seeds finds the bug.
-            true => 1.0 / args.seeds as f64,
-            false => args.at_least,
+        // With --until-found, it is enough that one of the seeds finds the bug.
+        at_least: if args.until_found {
+            1.0 / args.seeds as f64
+        } else {
+            args.at_least
         },
         took_s: 0.0,
         detections: Vec::new(),

@@ -14,7 +14,7 @@ use crate::campaign::regression::{
     FailureStore, Measurement, SavedFailure, verify_fix, write_source,
 };
 use crate::suite::plan::Plan;
-use crate::suite::{self, PlanOrigin, SuiteError};
+use crate::suite::{self, SuiteError};
 
 /// A saved failure with the plan of its trials, or the reason why the suite no longer allows any.
 pub(super) type Regression = (PathBuf, SavedFailure, Result<Plan, String>);
@@ -28,10 +28,11 @@ pub(super) fn to_usage_error(error: anyhow::Error) -> CliError {
 
 /// Applies a failure's scenario to the suite's plan, and validates the result like a suite.
 pub(super) fn prepare_regression(
-    (file, mut failure): (PathBuf, SavedFailure),
-    current: Option<(&Plan, &PlanOrigin)>,
+    file: PathBuf,
+    mut failure: SavedFailure,
+    current: Option<&Plan>,
 ) -> Result<Regression, CliError> {
-    let Some((current, origin)) = current else {
+    let Some(current) = current else {
         let run = &failure.run;
         let reason =
             format!("the suite has no run {run:?}; correct `run` in the file, or delete it");
@@ -45,20 +46,24 @@ pub(super) fn prepare_regression(
         );
         return Ok((file, failure, Err(reason)));
     }
-    failure.compare_with_suite(current, origin);
-    let plan = failure.to_plan(current, origin);
+    let plan = failure.to_plan(current).map_err(|error| {
+        usage!(
+            "{}: `workload.{}` {}",
+            file.display(),
+            error.path,
+            error.message
+        )
+    })?;
+    failure.compare_with_suite(current, &plan);
     let name = format!("{}, applied to its suite", file.display());
     suite::check_plan(name, &plan).map_err(to_usage_error)?;
     let faults = tribunal_nemesis::schedule::check(&plan.nemesis);
-    faults.map_err(|it| usage!("{}: `{}` {}", file.display(), it.path, it.message))?;
+    faults.map_err(|error| usage!("{}: `{}` {}", file.display(), error.path, error.message))?;
     Ok((file, failure, Ok(plan)))
 }
 
 /// Loads the suite's plan that has this name, or had it.
-pub(super) fn load_current_plan(
-    suite: &str,
-    name: &str,
-) -> Result<Option<(Plan, PlanOrigin)>, CliError> {
+pub(super) fn load_current_plan(suite: &str, name: &str) -> Result<Option<Plan>, CliError> {
     let plans = select::load_matching_plans(suite, &[], false)?;
     // A default name changes with the faults, which a saved failure does not use.
     let is_alone = plans.len() == 1;
@@ -69,14 +74,14 @@ pub(super) fn load_current_plan(
                 plan.target.target, plan.workload.workload
             ))
     };
-    let mut plans = plans.into_iter().map(|(_, it)| (it.plan, it.origin));
-    Ok(plans.find(|(plan, _)| plan.name == name || is_renamed(plan)))
+    let mut plans = plans.into_iter().map(|(_, plan)| plan);
+    Ok(plans.find(|plan| plan.name == name || is_renamed(plan)))
 }
 
 /// The saved failures of the `selected` plans, and those that belong to no plan of the suite.
 pub(super) fn load_regressions(
     store: Option<&FailureStore>,
-    selected: &[(&Plan, &PlanOrigin)],
+    selected: &[Plan],
 ) -> Result<Vec<Regression>, CliError> {
     let Some(store) = store else {
         return Ok(Vec::new());
@@ -89,17 +94,17 @@ pub(super) fn load_regressions(
     }
     let mut regressions = Vec::new();
     for (file, failure) in store.load().map_err(to_usage_error)? {
-        let find = |name: &str| selected.iter().find(|(plan, _)| plan.name == name);
+        let find = |name: &str| selected.iter().find(|plan| plan.name == name);
         let mut current = find(&failure.run);
         if current.is_none()
-            && let Some((plan, _)) = load_current_plan(&store.suite, &failure.run)?
+            && let Some(plan) = load_current_plan(&store.suite, &failure.run)?
         {
             current = find(&plan.name);
             if current.is_none() {
                 continue;
             }
         }
-        regressions.push(prepare_regression((file, failure), current.copied())?);
+        regressions.push(prepare_regression(file, failure, current)?);
     }
     Ok(regressions)
 }

@@ -116,10 +116,10 @@ fn verify_saved_failure(args: &ReplayArgs, result: &mut ReplayJson) -> CliResult
     let (suite, failure) = FailureStore::open(&args.run).map_err(regression::to_usage_error)?;
     result.seed = failure.seed;
     let current = regression::load_current_plan(&suite, &failure.run)?;
-    let current = current.as_ref().map(|(plan, origin)| (plan, origin));
     let regressions = vec![regression::prepare_regression(
-        (args.run.clone(), failure),
-        current,
+        args.run.clone(),
+        failure,
+        current.as_ref(),
     )?];
     let out = args
         .out
@@ -146,9 +146,14 @@ fn verify_saved_failure(args: &ReplayArgs, result: &mut ReplayJson) -> CliResult
 
 /// A gap if the run's suite now describes another system or workload than the recorded plan.
 fn find_suite_change(case: &ReplayCase) -> Option<Gap> {
-    let (suite, recorded) = (read_source(case.dir.path())?, &case.plan);
-    let (mut current, _) = regression::load_current_plan(&suite, &recorded.name).ok()??;
-    (current.workload).set_options(&recorded.workload.drawn_options());
+    let suite = read_source(case.dir.path())?;
+    let recorded = &case.plan;
+    let mut current = regression::load_current_plan(&suite, &recorded.name).ok()??;
+    // The choices of a search are no change of the suite.
+    current.workload = current
+        .workload
+        .with_options(&recorded.workload.drawn_options())
+        .ok()?;
     VariedSettings::set_drawn(
         &mut current.target.options,
         &VariedSettings::of(&recorded.target.options).drawn(),

@@ -1,6 +1,6 @@
 //! `tribunal run`: runs a suite.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use anyhow::Context as _;
 use tokio::sync::watch;
@@ -28,13 +28,9 @@ use crate::run::status::StatusDisplay;
 use crate::run::{
     ControllerRuntimes, LocalMachine, Measuring, RunContext, RunOutcome, execute_with,
 };
+use crate::suite;
 use crate::suite::known::KnownIssue;
-use crate::suite::plan::Plan;
-use crate::suite::setting::Setting;
-use crate::suite::{self, PlanOrigin};
-
-/// By the names of suite and run.
-type PlanOrigins = BTreeMap<(String, String), PlanOrigin>;
+use crate::suite::plan::{Plan, Setting};
 
 pub(super) fn run_suite(mut args: RunArgs) -> CliResult {
     if let Some(name) = args.profile.take() {
@@ -43,15 +39,11 @@ pub(super) fn run_suite(mut args: RunArgs) -> CliResult {
         args.of_profile = Some(name);
     }
     check_files(&args)?;
-    let loaded = select::load_checked_plans(&args.suite, &args.overrides(), args.deterministic)?;
-    let explanations = Vec::from_iter(loaded.iter().filter_map(|(_, plan)| explain_auto(plan)));
-    let origins = PlanOrigins::from_iter(loaded.iter().map(|(_, it)| {
-        (
-            (it.plan.suite.clone(), it.plan.name.clone()),
-            it.origin.clone(),
-        )
-    }));
-    let mut plans = select::without_origins(loaded);
+    let mut plans = select::load_checked_plans(&args.suite, &args.overrides(), args.deterministic)?;
+    let explanations: Vec<String> = plans
+        .iter()
+        .filter_map(|(_, plan)| explain_auto(plan))
+        .collect();
     apply_target_options(&args, &mut plans)?;
     if args.skip_missing {
         plans.retain(|(_, plan)| select::check_installed(plan));
@@ -61,7 +53,7 @@ pub(super) fn run_suite(mut args: RunArgs) -> CliResult {
         }
     }
     let known = args.known.load_issues()?;
-    let (saved, stopped) = try_saved_failures(&args, (&plans, &origins), &known)?;
+    let (saved, stopped) = try_saved_failures(&args, &plans, &known)?;
     if stopped {
         let outcome = SuiteOutcome {
             gaps: Vec::new(),
@@ -77,18 +69,16 @@ pub(super) fn run_suite(mut args: RunArgs) -> CliResult {
         let code = run_in_process(
             &args,
             plans.into_iter().map(|(_, plan)| plan).collect(),
-            &origins,
-            (&known, &saved),
+            &known,
+            &saved,
         )?;
         if args.dry_run && !explanations.is_empty() {
             say!("{}", explanations.join("\n\n"));
         }
         return Ok(code);
     }
-    let (options, unexpired) = (
-        args.campaign_options(plans),
-        known::unexpired_issues(&known),
-    );
+    let options = args.campaign_options(plans);
+    let unexpired = known::unexpired_issues(&known);
     if options.total() == Some(0) {
         return campaign::report_empty_shard(options.shard);
     }
@@ -120,15 +110,13 @@ fn check_files(args: &RunArgs) -> Result<(), CliError> {
 /// run, as a campaign does of its processes. Of several shards, the first tries all failures.
 fn try_saved_failures(
     args: &RunArgs,
-    (plans, origins): (&[(String, Plan)], &PlanOrigins),
+    plans: &[(String, Plan)],
     known: &[KnownIssue],
 ) -> Result<(Vec<FixVerdict>, bool), CliError> {
     let is_due = args.seed.is_none() && args.campaign.shard.share_of(1) == 1;
     let store = FailureStore::of(&args.suite, args.seed_corpus.as_deref()).filter(|_| is_due);
-    let selected = plans.iter().filter_map(|(_, plan)| {
-        Some((plan, origins.get(&(plan.suite.clone(), plan.name.clone()))?))
-    });
-    let regressions = regression::load_regressions(store.as_ref(), &Vec::from_iter(selected))?;
+    let selected: Vec<Plan> = plans.iter().map(|(_, plan)| plan.clone()).collect();
+    let regressions = regression::load_regressions(store.as_ref(), &selected)?;
     let known = &known::unexpired_issues(known);
     if regressions.is_empty() || args.dry_run {
         return Ok((Vec::new(), false));
@@ -146,19 +134,21 @@ fn try_saved_failures(
 
 /// Prints the plans, their Compose projects, and each distinct reason why one cannot run on this machine.
 /// Fails if a model or rules crash at their start.
-fn print_plans(plans: &[Plan], origins: &PlanOrigins) -> CliResult {
-    let (mut reasons, mut projects) = (BTreeSet::new(), BTreeSet::new());
+fn print_plans(plans: &[Plan]) -> CliResult {
+    let mut reasons = BTreeSet::new();
+    let mut projects = BTreeSet::new();
     for plan in plans {
-        let origin = origins.get(&(plan.suite.clone(), plan.name.clone()));
-        let comment = match origin.map(|origin| plan.list_open_settings(origin)) {
-            Some(open) if !open.is_empty() => format!(
+        let open = plan.list_open_settings();
+        let comment = if open.is_empty() {
+            "The settings of this run, with all defaults.".into()
+        } else {
+            format!(
                 "The baseline may still change these settings: {}.",
                 open.join(", ")
-            ),
-            _ => "The settings of this run, with all defaults.".into(),
+            )
         };
         let mut shown = plan.clone();
-        origin.inspect(|origin| shown.allow_for_unknown_timers(origin));
+        shown.allow_for_unknown_timers();
         let yaml =
             suite::plan_to_yaml_with(&shown, &comment).context("cannot write the plan as YAML")?;
         say!("# {}\n{yaml}", plan.name);
@@ -184,7 +174,6 @@ fn print_plans(plans: &[Plan], origins: &PlanOrigins) -> CliResult {
 fn prepend_stored_plans(
     args: &RunArgs,
     corpus: Option<&Corpus>,
-    origins: &PlanOrigins,
     plans: &mut Vec<Plan>,
 ) -> anyhow::Result<Vec<Plan>> {
     let mut stored = corpus.map_or(Ok(Vec::new()), |corpus| corpus.like(plans))?;
@@ -193,10 +182,8 @@ fn prepend_stored_plans(
     }
     plans.retain(|plan| {
         let mut derived = plan.clone();
-        if let Some(origin) = origins.get(&(plan.suite.clone(), plan.name.clone())) {
-            derived.derive_settings(origin);
-            derived.allow_for_unknown_timers(origin);
-        }
+        derived.derive_settings();
+        derived.allow_for_unknown_timers();
         !stored.contains(plan) && !stored.contains(&derived)
     });
     plans.splice(0..0, stored.clone());
@@ -206,19 +193,19 @@ fn prepend_stored_plans(
 fn run_in_process(
     args: &RunArgs,
     mut plans: Vec<Plan>,
-    origins: &PlanOrigins,
-    (known, saved): (&[KnownIssue], &[FixVerdict]),
+    known: &[KnownIssue],
+    saved: &[FixVerdict],
 ) -> CliResult {
     let corpus = args.seed_corpus.as_deref().map(Corpus::at).transpose();
     let corpus = corpus.map_err(CliError::usage)?;
-    let stored = prepend_stored_plans(args, corpus.as_ref(), origins, &mut plans)
-        .map_err(CliError::usage)?;
+    let stored =
+        prepend_stored_plans(args, corpus.as_ref(), &mut plans).map_err(CliError::usage)?;
     let plans: Vec<Plan> = args.campaign.shard.of(plans.into_iter()).collect();
     if plans.is_empty() {
         return campaign::report_empty_shard(args.campaign.shard);
     }
     if args.dry_run {
-        return print_plans(&plans, origins);
+        return print_plans(&plans);
     }
     ensure_writable(&args.out.out)?;
     let manifest = ShardManifest::begin(args.campaign.shard, &args.suite);
@@ -251,7 +238,6 @@ fn run_in_process(
         private,
         corpus: corpus.as_ref(),
         stored: &stored,
-        origins,
     };
     let result = scheduler.block_on(execute_plans(args, &plans, context, &mut runs));
     let outcome = SuiteOutcome {
@@ -328,7 +314,6 @@ struct SuiteContext<'a> {
     corpus: Option<&'a Corpus>,
     /// The plans from the corpus, which are repeated as they are.
     stored: &'a [Plan],
-    origins: &'a PlanOrigins,
 }
 
 /// Moves this process to its own network namespace if any plan of the suite uses `fabric: switch`. A
@@ -349,58 +334,30 @@ async fn execute_plans(
     context: SuiteContext<'_>,
     runs: &mut Vec<RunOutcome>,
 ) -> anyhow::Result<()> {
-    let SuiteContext {
-        fabric,
-        stop,
-        private,
-        corpus,
-        stored,
-        origins,
-    } = context;
+    // The plans whose nodes no client could reach.
     let mut unreachable: Vec<&Plan> = Vec::new();
     for plan in plans {
-        if *stop.borrow() {
+        if *context.stop.borrow() {
             break;
         }
-        if let Some(first) = unreachable.iter().find(|it| it.starts_like(plan)) {
-            let (name, first) = (&plan.name, &first.name);
-            note!("{name}: not run, since it starts like {first}");
+        if let Some(first) = unreachable.iter().find(|earlier| earlier.starts_like(plan)) {
+            note!(
+                "{}: not run, since it starts like {}",
+                plan.name,
+                first.name
+            );
             continue;
         }
-        let run_context = RunContext {
-            out: args.out.out.clone(),
-            command: std::env::args().collect(),
-            reproduce: args.reproduce_command(plan),
-            profile: args.of_profile.clone(),
-            stop: stop.clone(),
-            fail_fast: args.fail_fast,
-            fabric: fabric.clone(),
-            private: private.clone(),
-        };
-        let mut status = StatusDisplay::new(&plan.name, args.quiet);
-        status.warning_file.clone_from(&args.warning_file);
-        let is_human = args.format == RunOutputFormat::Human;
-        if is_human {
-            github::begin_group(&plan.name);
+        let mut executed = plan.clone();
+        let finished = execute_plan(args, &mut executed, &context).await?;
+        if Diagnosis::of(&finished.verdict) == Some(Diagnosis::WrongAddress) {
+            unreachable.push(plan);
         }
-        if !args.quiet && is_human {
-            print_run_header(plan);
-        }
-        let origin = origins.get(&(plan.suite.clone(), plan.name.clone()));
-        let measuring = choose_measuring(args, origin.filter(|_| !stored.contains(plan)));
-        let (stated, mut plan) = (plan, plan.clone());
-        let finished =
-            execute_with(&LocalMachine, &mut plan, measuring, &run_context, &status).await;
-        drop(status);
-        if is_human {
-            github::end_group();
-        }
-        let finished = finished?;
-        let is_unreachable = Diagnosis::of(&finished.verdict) == Some(Diagnosis::WrongAddress);
-        unreachable.extend(is_unreachable.then_some(stated));
         report_run(args, &finished)?;
-        if let (Some(corpus), ResultClass::Violation) = (corpus, finished.verdict.class) {
-            corpus.keep(&plan, &finished.verdict)?;
+        if let Some(corpus) = context.corpus
+            && finished.verdict.class == ResultClass::Violation
+        {
+            corpus.keep(&executed, &finished.verdict)?;
         }
         // With --fail-fast, an expected anomaly freezes the nodes but does not end the suite.
         let failed = finished.frozen && finished.verdict.class != ResultClass::Pass;
@@ -410,6 +367,47 @@ async fn execute_plans(
         }
     }
     Ok(())
+}
+
+/// Executes one plan, with its header and its progress. Leaves the derived settings in `plan`.
+async fn execute_plan(
+    args: &RunArgs,
+    plan: &mut Plan,
+    suite: &SuiteContext<'_>,
+) -> anyhow::Result<RunOutcome> {
+    let context = RunContext {
+        out: args.out.out.clone(),
+        command: std::env::args().collect(),
+        reproduce: args.reproduce_command(plan),
+        profile: args.of_profile.clone(),
+        stop: suite.stop.clone(),
+        fail_fast: args.fail_fast,
+        fabric: suite.fabric.clone(),
+        private: suite.private.clone(),
+    };
+    let mut status = StatusDisplay::new(&plan.name, args.quiet);
+    status.warning_file.clone_from(&args.warning_file);
+    let is_human = args.format == RunOutputFormat::Human;
+    if is_human {
+        github::begin_group(&plan.name);
+    }
+    if !args.quiet && is_human {
+        print_run_header(plan);
+    }
+    let measuring = if suite.stored.contains(plan) {
+        Measuring::StoredPlan
+    } else if args.only_baseline {
+        restore_origin(args, plan);
+        Measuring::OnlyBaseline
+    } else {
+        Measuring::OpenSettings
+    };
+    let finished = execute_with(&LocalMachine, plan, measuring, &context, &status).await;
+    drop(status);
+    if is_human {
+        github::end_group();
+    }
+    finished
 }
 
 fn report_run(args: &RunArgs, finished: &RunOutcome) -> anyhow::Result<()> {
@@ -423,25 +421,18 @@ fn report_run(args: &RunArgs, finished: &RunOutcome) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A plan without an origin is repeated as it is.
-fn choose_measuring(args: &RunArgs, origin: Option<&PlanOrigin>) -> Measuring {
-    match origin.cloned() {
-        None => Measuring::StoredPlan,
-        Some(mut origin) if args.only_baseline => {
-            if args.choose_fabric {
-                origin.stated.remove(&Setting::Fabric);
-            }
-            let lines = args
-                .operation_line
-                .iter()
-                .filter_map(|it| it.split_once('='));
-            origin.operation_lines = lines
-                .map(|(name, line)| (name.into(), line.into()))
-                .collect();
-            Measuring::OnlyBaseline(origin)
-        }
-        Some(origin) => Measuring::OpenSettings(origin),
+/// A search passes the plan of its baseline as a file, which states every setting. What that file cannot
+/// say arrives on the command line.
+fn restore_origin(args: &RunArgs, plan: &mut Plan) {
+    if args.choose_fabric {
+        plan.origin.stated.remove(&Setting::Fabric);
     }
+    plan.origin.operation_lines = args
+        .operation_line
+        .iter()
+        .filter_map(|argument| argument.split_once('='))
+        .map(|(operation, line)| (operation.into(), line.into()))
+        .collect();
 }
 
 fn print_run_header(plan: &Plan) {
@@ -470,9 +461,13 @@ fn print_run_header(plan: &Plan) {
 }
 
 /// The choices of `auto` as comments, so that the output remains YAML.
-fn explain_auto(loaded: &suite::LoadedPlan) -> Option<String> {
-    let lines = loaded.auto_explanation.as_ref()?.replace('\n', "\n#   ");
-    Some(format!("# `auto` in {}:\n#   {lines}", loaded.plan.name))
+fn explain_auto(plan: &Plan) -> Option<String> {
+    let lines = plan
+        .origin
+        .auto_explanation
+        .as_ref()?
+        .replace('\n', "\n#   ");
+    Some(format!("# `auto` in {}:\n#   {lines}", plan.name))
 }
 
 fn apply_target_options(args: &RunArgs, plans: &mut [(String, Plan)]) -> Result<(), CliError> {

@@ -8,7 +8,7 @@ use tribunal_targets::Target;
 
 use super::{CliError, exit, output};
 use crate::suite::plan::{Plan, SystemVersions};
-use crate::suite::{self, Catalogue, LoadSettings, LoadedPlan, Overrides, SuiteSource};
+use crate::suite::{self, Catalogue, LoadSettings, Overrides, SuiteSource};
 
 pub(super) const DEFAULT_SUITE: &str = "demo";
 
@@ -20,7 +20,7 @@ const FINDINGS: &str = "findings";
 const GROUPS: [&str; 2] = [ALL_SUITES, FINDINGS];
 
 /// Each plan with the name or file of its suite.
-type SuitePlans = Vec<(String, LoadedPlan)>;
+type SuitePlans = Vec<(String, Plan)>;
 
 /// Loads the plans of a suite or group. Fails if any `--only` pattern matches nothing.
 pub(super) fn load_checked_plans(
@@ -38,10 +38,7 @@ pub(super) fn load_checked_plans(
         // No run matched, but the patterns may name suites of a group.
         Err(failure) => return load_named_suites(suite, settings).ok_or(failure)?,
     };
-    let names: Vec<String> = plans
-        .iter()
-        .map(|(_, loaded)| loaded.plan.name.clone())
-        .collect();
+    let names: Vec<String> = plans.iter().map(|(_, plan)| plan.name.clone()).collect();
     // Every pattern must match something, so that a typo does not silently skip a test.
     let only = overrides.only.as_deref().unwrap_or_default();
     match suite::match_run_names(only, &names).1.first() {
@@ -64,13 +61,6 @@ pub(super) fn load_matching_plans(
         ..Overrides::default()
     };
     load_checked_plans(suite, &overrides, deterministic)
-}
-
-pub(super) fn without_origins(plans: SuitePlans) -> Vec<(String, Plan)> {
-    plans
-        .into_iter()
-        .map(|(suite, loaded)| (suite, loaded.plan))
-        .collect()
 }
 
 pub(super) fn join_only_patterns(patterns: &[String]) -> Option<String> {

@@ -106,21 +106,20 @@ pub(super) fn run_shrink(args: &ShrinkArgs) -> CliResult {
         }
         current
     });
-    let (case, problem) = (&case, &problem);
     let saver = store.as_ref().zip(current.as_ref());
-    let saver = saver.map(|(store, it)| FailureSaver {
+    let saver = saver.map(|(store, current)| FailureSaver {
         store,
-        problem,
-        case,
-        current: (&it.0, &it.1),
+        problem: &problem,
+        case: &case,
+        current,
     });
     let settings = EngineSettings {
         is_verbose: true,
         on_stop: "keeping the best result so far",
-        ..EngineSettings::new(&args.out.out, shrink::default_jobs(args.jobs, case))
+        ..EngineSettings::new(&args.out.out, shrink::default_jobs(args.jobs, &case))
     };
     let (result, is_interrupted) =
-        settings.run(async |engine| shrink_and_print(args, (case, file), saver, engine).await)?;
+        settings.run(async |engine| shrink_and_print(args, &case, file, saver, engine).await)?;
     result?;
     Ok(if is_interrupted {
         exit::INTERRUPTED
@@ -131,18 +130,20 @@ pub(super) fn run_shrink(args: &ShrinkArgs) -> CliResult {
 
 async fn shrink_and_print(
     args: &ShrinkArgs,
-    (case, file): (&ReplayCase, PathBuf),
+    case: &ReplayCase,
+    file: PathBuf,
     saver: Option<FailureSaver<'_>>,
     engine: TrialEngine<'_>,
 ) -> anyhow::Result<ShrinkOutcome> {
-    let (trials, confirm, at_least) = (args.trials, args.confirm, args.at_least.clamp(0.0, 1.0));
     let options = ShrinkOptions {
-        trials,
-        confirm,
-        at_least,
+        trials: args.trials,
+        confirm: args.confirm,
+        at_least: args.at_least.clamp(0.0, 1.0),
         ..DEFAULT
     };
-    let saving = saver.as_ref().map(|it| (it, Jobs::for_gates(args.jobs)));
+    let saving = saver
+        .as_ref()
+        .map(|saver| (saver, Jobs::for_gates(args.jobs)));
     let print = |outcome: &ShrinkOutcome| print_outcome(case, outcome);
     let (shrunk, measured) = shrink_and_save(
         case,

@@ -27,7 +27,7 @@ use super::replicas::{read_replica_log, replica_checkers};
 use crate::program::child::die_with_parent;
 use crate::record::{self, client_log};
 use crate::suite::catalogue::ALWAYS;
-use crate::suite::common_options::ErrorPolicy;
+use crate::suite::plan::ErrorPolicy;
 use crate::suite::plan::{JudgePlan, Plan, WorkloadType};
 
 /// The environment variable with the memory limit of the judging process, in MiB.
@@ -90,7 +90,7 @@ impl JudgeMessage {
 /// The names of a plan's checkers, in the order in which they run.
 pub fn checkers_of(plan: &Plan) -> Vec<&'static str> {
     let workload = plan.parts.workload(&plan.workload.workload);
-    let workload_checkers = workload.map_or(&[][..], |w| w.judges(&plan.workload.own_options()));
+    let workload_checkers = workload.map_or(&[][..], |w| w.judges(plan.workload.own_options()));
     let assume = plan.assume();
     // The `wakeup` checker needs the configured waiting time to decide whether a request was woken
     // too late.
@@ -109,9 +109,7 @@ pub fn checkers_of(plan: &Plan) -> Vec<&'static str> {
         .chain(has_protocol.then_some("protocol"))
         .chain(ALWAYS)
         .chain(plan.recovery_policy().has_read_back.then_some("read-back"))
-        .chain(
-            (plan.workload.common_options().errors == ErrorPolicy::Violation).then_some("errors"),
-        )
+        .chain((plan.workload.common.errors == ErrorPolicy::Violation).then_some("errors"))
         .collect()
 }
 
@@ -243,16 +241,15 @@ fn timeout_reason(plan: &Plan) -> (&'static str, String) {
 /// keeps running, and its verdicts are ignored.
 async fn judge_in_thread(dir: &RunDir, plan: &Plan, trust: Trust) -> Judgement {
     let mut judgement = Judgement::default();
-    let (messages, mut receiver) = tokio::sync::mpsc::unbounded_channel();
-    let (judged_dir, judged_plan) = (dir.clone(), plan.clone());
+    // The thread waits until each of its messages is taken, as a child process does with a full pipe.
+    let (sender, mut receiver) = tokio::sync::mpsc::channel(1);
+    let judged_dir = dir.clone();
+    let judged_plan = plan.clone();
     let judge = move || {
         // Sending fails only if the receiver has timed out, and then the verdicts are ignored anyway.
-        let _late = judge_and_report(
-            &judged_dir,
-            &judged_plan,
-            trust,
-            |it| Ok(messages.send(it)?),
-        );
+        let _late = judge_and_report(&judged_dir, &judged_plan, trust, |message| {
+            Ok(sender.blocking_send(message)?)
+        });
     };
     let thread = std::thread::Builder::new().name("judge".into());
     if let Err(e) = thread.spawn(judge) {

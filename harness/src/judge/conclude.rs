@@ -250,7 +250,8 @@ fn add_run_gaps(
             "the nodes never talked to each other over the network, so no fault of links could act";
         added.push(Gap::new(GapKind::Unchecked, text).with_subject("idle links"));
     }
-    let (info, total) = (evidence.total.info, evidence.total.total());
+    let info = evidence.total.info;
+    let total = evidence.total.total();
     if info > total / 2 {
         let text = format!("most operations are indeterminate ({info} of {total})");
         added.push(Gap::new(GapKind::Unchecked, text).with_subject("indeterminate operations"));
@@ -266,12 +267,12 @@ fn add_run_gaps(
     }
     add_to_evidence(verdicts, added);
     let compares_replicas = plan.workload.kind() == WorkloadType::Convergence;
-    let forbidden = plan.workload.common_options().forbid_gaps;
+    let forbidden = &plan.workload.common.forbid_gaps;
     for verdict in verdicts {
         verdict.edit_gaps(|gaps| {
             // Servers may close subscriptions. Only a library can promise to open them again.
-            gaps.retain(|it| {
-                it.subject.as_deref() != Some(ENDED_SUBSCRIPTIONS) || plan.has_client_library()
+            gaps.retain(|gap| {
+                gap.subject.as_deref() != Some(ENDED_SUBSCRIPTIONS) || plan.has_client_library()
             });
             for gap in gaps {
                 gap.is_required |= forbidden.contains(&gap.kind)
@@ -539,11 +540,12 @@ mod tests {
         broken.checker = RULES.into();
         let [ended, _, stopped] = endings();
         for (catch_up_ms, expected) in [(1000, Interrupted), (0, Violation)] {
-            let workload = serde_json::json!({
-                "type": "custom", "rules": ["rules"], "catch_up_ms": catch_up_ms,
+            let options = serde_json::json!({
+                "rules": ["rules"], "catch_up_ms": catch_up_ms,
                 "operations": { "submit": {}, "status": { "final": true } },
             });
-            plan.workload = serde_json::from_value(workload).unwrap();
+            plan.workload =
+                crate::suite::plan::WorkloadPlan::parse("custom".into(), options).unwrap();
             assert_eq!(class(&plan, vec![broken.clone()], &stopped), expected);
             assert_eq!(class(&plan, vec![broken.clone()], &ended), Violation);
         }
@@ -594,7 +596,7 @@ mod tests {
     #[test]
     fn under_auto_an_exit_leaves_waiting_rules_undecided() {
         let workload = "workload: {type: custom, rules: [x], catch_up_ms: 1, operations: {all: {final: true, read_only: true}}}";
-        let mut plan: Plan = serde_yaml::from_str(workload).unwrap();
+        let mut plan = Plan::from_yaml(workload);
         let judge_rules = |plan: &Plan, anomaly: &str| {
             let mut rules = invalid("broken");
             rules.checker = RULES.into();

@@ -24,15 +24,18 @@ impl Plan {
         if supports.is_empty() {
             return supports;
         }
-        let possible = supports
-            .filter(|it| self.takes_locks() || !matches!(it, ClientUse::Wait | ClientUse::Readers));
-        let Some(limit) = self.workload.common_options().client_uses else {
+        let possible = supports.filter(|usage| {
+            self.takes_locks() || !matches!(usage, ClientUse::Wait | ClientUse::Readers)
+        });
+        let Some(limit) = &self.workload.common.client_uses else {
             return possible;
         };
-        let uses = possible.intersection(&limit);
+        let uses = possible.intersection(limit);
         // The clients of a script always share it, and one that waits must not block the others.
         match self.hosting() {
-            Hosting::Embedded => possible.filter(|it| it <= ClientUse::Share).union(&uses),
+            Hosting::Embedded => possible
+                .filter(|usage| usage <= ClientUse::Share)
+                .union(&uses),
             _ => uses,
         }
     }

@@ -5,9 +5,7 @@ use tribunal_results::history::holds::HeldUntil;
 use tribunal_results::{NodeId, OperationKind};
 use tribunal_targets::target::shape::Hosting;
 
-use super::origin::PlanOrigin;
-use super::plan::{CROSS_NODE_READS, Plan, WorkloadType, client_nodes, node_names, spare_node};
-use super::setting::{Setting, SettingSource};
+use super::plan::{Plan, Setting, WorkloadType, client_nodes, node_names, spare_node};
 
 pub(crate) const READERS_PER_NODE: usize = 3;
 /// One more client sends updates.
@@ -50,23 +48,23 @@ impl Plan {
     }
 
     /// Enables them, unless the suite has stated the load, or depends on it.
-    pub(super) fn derive_cross_node_reads(&mut self, origin: &PlanOrigin) {
-        let is_open = |setting| !origin.is_stated(setting);
-        if origin.is_auto
+    pub(super) fn derive_cross_node_reads(&mut self) {
+        let is_open = |setting| !self.origin.is_stated(setting);
+        if self.origin.is_auto
             && is_open(Setting::Clients)
             && is_open(Setting::Rate)
             && self.gates.is_empty()
             && self.deterministic.is_none()
-            && self.workload.common_options().cross_node_reads.is_none()
+            && self.workload.common.cross_node_reads.is_none()
             && self.can_use_cross_node_reads()
         {
-            self.workload.enable_cross_node_reads();
+            self.workload.common.cross_node_reads = Some(true);
         }
     }
 
     /// The nodes that have extra clients, in the order of their indexes for sessions.
     pub(crate) fn list_cross_read_nodes(&self) -> Vec<NodeId> {
-        let is_enabled = self.workload.common_options().cross_node_reads == Some(true);
+        let is_enabled = self.workload.common.cross_node_reads == Some(true);
         if !is_enabled || !self.can_use_cross_node_reads() {
             return Vec::new();
         }
@@ -79,9 +77,7 @@ impl Plan {
 
     /// Whether the suite asks for them, although they do not apply.
     pub(crate) fn lacks_cross_node_reads(&self) -> bool {
-        self.workload.common_options().cross_node_reads == Some(true)
-            && self.workload.source(CROSS_NODE_READS) == SettingSource::Stated
-            && !self.can_use_cross_node_reads()
+        self.workload.states_cross_node_reads() && !self.can_use_cross_node_reads()
     }
 
     /// The spare node, if clients can use it.

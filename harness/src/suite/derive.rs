@@ -11,10 +11,8 @@ use tribunal_results::history::times::REACTION_MAX;
 use tribunal_results::options::HumanDuration;
 use tribunal_targets::target::shape::Hosting;
 
-use super::origin::PlanOrigin;
-use super::plan::{Plan, WorkloadType, client_nodes, node_names, workload_context};
+use super::plan::{Plan, Setting, WorkloadType, client_nodes, node_names, workload_context};
 use super::resolve::DEFAULT_READY;
-use super::setting::{Setting, SettingSource};
 use super::system_profile::SystemProfile;
 
 /// The timeout while it is being measured. A request for a lock may wait for all of it.
@@ -46,13 +44,13 @@ impl SystemProfile {
             .max(plan.clients)
     }
 
-    fn apply(&self, plan: &mut Plan, origin: &PlanOrigin) {
-        let is_open = |setting| !origin.is_stated(setting);
-        if is_open(Setting::Clients) {
-            let queue_time = if is_open(Setting::Timeout) {
-                QUEUE_TIME
-            } else {
+    /// Lowers the clients and the rate that the suite leaves open to what the system can serve.
+    fn limit_load(&self, plan: &mut Plan) {
+        if !plan.origin.is_stated(Setting::Clients) {
+            let queue_time = if plan.origin.is_stated(Setting::Timeout) {
                 plan.timeout.0 / HEADROOM
+            } else {
+                QUEUE_TIME
             };
             let fewer = self
                 .clients_within(queue_time)
@@ -63,18 +61,24 @@ impl SystemProfile {
                 plan.clients = fewer;
             }
         }
-        // Workloads size their objects by the rate. The clients stay busy, since it is above the measured one.
-        if is_open(Setting::Rate)
-            && 2.0 * self.concurrency > self.clients as f64
-            && !plan.takes_locks()
-        {
+        if plan.origin.is_stated(Setting::Rate) {
+            return;
+        }
+        // Workloads size their objects by the rate. Twice the measured rate, rounded up to a multiple of
+        // ten, still keeps the clients busy.
+        let were_clients_busy = 2.0 * self.concurrency > self.clients as f64;
+        if were_clients_busy && !plan.takes_locks() {
             plan.rate = plan.rate.min(10.0 * (self.rate() / 5.0).ceil().max(1.0));
         }
-        if let Some(rate) = self.replicable_rate().filter(|_| is_open(Setting::Rate)) {
+        if let Some(rate) = self.replicable_rate() {
             plan.rate = plan.rate.min(rate);
         }
+    }
+
+    /// Raises the time limits that the suite leaves open to what the system needs.
+    fn raise_time_limits(&self, plan: &mut Plan) {
         let raise = |setting: Setting, limit: &mut HumanDuration, needed: Duration| {
-            if is_open(setting) && needed > limit.0 {
+            if !plan.origin.is_stated(setting) && needed > limit.0 {
                 *limit = round_up(needed);
             }
         };
@@ -82,35 +86,37 @@ impl SystemProfile {
         let timeout = (self.latency() * HEADROOM).max(self.slowest_call.0 * 3 / 2);
         raise(Setting::Timeout, &mut plan.timeout, timeout);
         raise(Setting::Ready, &mut plan.ready, startup * HEADROOM);
+        // An outage takes several timeouts to prove, and an election may take as long as the first.
+        let for_outage = startup.max(self.warm_up.0).max(timeout) * HEADROOM;
         let for_lease = self
             .lease
             .map(|lease| lease.0 / 3)
             .filter(|time| *time <= LEASE_RECOVERY_MAX);
-        // An outage takes several timeouts to prove, and an election may take as long as the first.
-        raise(
-            Setting::Recovery,
-            &mut plan.recovery,
-            (startup.max(self.warm_up.0).max(timeout) * HEADROOM)
-                .max(for_lease.unwrap_or_default()),
-        );
+        let recovery = for_outage.max(for_lease.unwrap_or_default());
+        raise(Setting::Recovery, &mut plan.recovery, recovery);
         let entries = plan.nemesis.entries_mut();
-        for entry in entries.filter(|it| it.needs_startup_time()) {
+        for entry in entries.filter(|entry| entry.needs_startup_time()) {
             let startup = self.startup_of(entry.victims().group());
             entry.set_default(FaultSetting::Startup(round_up(startup)));
         }
+    }
+
+    fn apply(&self, plan: &mut Plan) {
+        self.limit_load(plan);
+        self.raise_time_limits(plan);
     }
 }
 
 /// Whether the options of the workload, such as its number of keys, work with this many clients.
 fn allows_clients(plan: &Plan, clients: usize) -> bool {
-    let nodes = Vec::from_iter(node_names(plan).into_iter().map(Into::into));
+    let nodes: Vec<_> = node_names(plan).into_iter().map(Into::into).collect();
     let supported = plan.with_target(|target, options| target.understands(options, &nodes));
     let mut context = workload_context(plan, supported.and_then(Result::ok).unwrap_or_default());
     context.clients = clients;
     let workload = plan.parts.workload(&plan.workload.workload);
     workload.is_some_and(|workload| {
         workload
-            .program(&plan.workload.own_options(), &context)
+            .program(plan.workload.own_options(), &context)
             .is_ok()
     })
 }
@@ -140,15 +146,18 @@ impl Plan {
     }
 
     /// The plan of the run that measures the baseline; `None` if this plan gets none.
-    pub(crate) fn baseline_plan(&self, origin: &PlanOrigin) -> Option<Self> {
+    pub(crate) fn baseline_plan(&self) -> Option<Self> {
         let mut plan = self.clone();
-        let has_timeout = origin.is_stated(Setting::Timeout);
+        let has_timeout = self.origin.is_stated(Setting::Timeout);
         // A stored plan states everything, and must be repeated as it is.
         let is_needed = !has_timeout
-            || origin.is_auto
-            || (self.may_use_switch(origin) && self.breaks_peer_links())
-            || (!origin.is_stated(Setting::Ready)
-                && plan.nemesis.entries_mut().any(|it| it.needs_startup_time()));
+            || self.origin.is_auto
+            || (self.may_use_switch() && self.breaks_peer_links())
+            || (!self.origin.is_stated(Setting::Ready)
+                && plan
+                    .nemesis
+                    .entries_mut()
+                    .any(|entry| entry.needs_startup_time()));
         // Gates and the deterministic machine need the same load each time.
         let is_allowed = self.hosting().is_described()
             && self.hosting() != Hosting::External
@@ -167,16 +176,18 @@ impl Plan {
     }
 
     /// The fields that the baseline of `tribunal run` may still change.
-    pub(crate) fn list_open_settings(&self, origin: &PlanOrigin) -> Vec<String> {
-        let is_measured = self.baseline_plan(origin).is_some() && !self.may_inherit_state();
-        let measured = PlanOrigin {
-            profile: is_measured.then(SystemProfile::default),
-            ..origin.clone()
-        };
-        let settings = Setting::MEASURABLE.into_iter();
-        let open = settings.filter(|it| measured.source(*it) == SettingSource::Measured);
-        let mut open = Vec::from_iter(open.map(Setting::key));
-        if is_measured && self.may_await_reactions(&measured) && self.nodes > 1 {
+    pub(crate) fn list_open_settings(&self) -> Vec<String> {
+        if self.baseline_plan().is_none() || self.may_inherit_state() {
+            return Vec::new();
+        }
+        let mut open: Vec<String> = Setting::MEASURABLE
+            .into_iter()
+            .filter(|setting| !self.origin.is_stated(*setting))
+            .map(Setting::key)
+            .collect();
+        let mut measured = self.clone();
+        measured.origin.profile = Some(SystemProfile::default());
+        if measured.may_await_reactions() && self.nodes > 1 {
             open.push("a final failover in `nemesis.schedule`".into());
         }
         open
@@ -193,45 +204,45 @@ impl Plan {
     }
 
     /// Sets what the suite leaves open, and describes what the baseline has changed.
-    pub(crate) fn derive_settings(&mut self, origin: &PlanOrigin) -> Option<String> {
+    pub(crate) fn derive_settings(&mut self) -> Option<String> {
         // The lock of a lost client stays taken for a session, whose length is unknown.
-        if self.held_until() == HeldUntil::Session && !origin.is_stated(Setting::Recovery) {
+        if self.held_until() == HeldUntil::Session && !self.origin.is_stated(Setting::Recovery) {
             self.allow_recovery(REACTION_MAX);
         }
         // A lock without a lease may rightly end with its client's connection.
-        if origin.is_auto
-            && self.takes_locks()
-            && origin.profile.as_ref().is_none_or(|it| it.lease.is_none())
-        {
+        let has_lease = self
+            .origin
+            .profile
+            .as_ref()
+            .is_some_and(|profile| profile.lease.is_some());
+        if self.origin.is_auto && self.takes_locks() && !has_lease {
             self.spare_client_link();
         }
-        self.derive_cross_node_reads(origin);
-        let original = self.clone();
-        if let Some(profile) = &origin.profile {
-            profile.apply(self, origin);
+        self.derive_cross_node_reads();
+        let before = describe_measurable_settings(self);
+        if let Some(profile) = self.origin.profile.clone() {
+            profile.apply(self);
         }
-        if !origin.is_stated(Setting::Time)
+        if !self.origin.is_stated(Setting::Time)
             && self.deterministic.is_none()
-            && self.workload.common_options().overtime.is_none()
+            && self.workload.common.overtime.is_none()
         {
             let overtime = HumanDuration(self.recovery.0.saturating_mul(3));
-            self.workload.set_overtime(overtime);
+            self.workload.common.overtime = Some(overtime);
         }
-        let settings = |plan: &Self| {
-            [
-                format!("clients {}", plan.clients),
-                format!("rate {}", plan.rate),
-                format!("timeout {}", plan.timeout),
-                format!("recovery {}", plan.recovery),
-            ]
-        };
-        let changed = Vec::from_iter(
-            settings(self)
-                .into_iter()
-                .filter(|setting| !settings(&original).contains(setting)),
-        );
+        let mut changed = describe_measurable_settings(self);
+        changed.retain(|setting| !before.contains(setting));
         (!changed.is_empty()).then(|| format!("derived from the baseline: {}", changed.join(", ")))
     }
+}
+
+fn describe_measurable_settings(plan: &Plan) -> Vec<String> {
+    vec![
+        format!("clients {}", plan.clients),
+        format!("rate {}", plan.rate),
+        format!("timeout {}", plan.timeout),
+        format!("recovery {}", plan.recovery),
+    ]
 }
 
 #[cfg(test)]
@@ -241,10 +252,9 @@ mod tests {
 
     /// Derives a plan for a server that takes `service_ms` for each call, one call at a time.
     fn derive(service_ms: u64, stated: &[Setting]) -> (Plan, Plan, SystemProfile) {
-        let original: Plan = serde_yaml::from_str(
+        let original = Plan::from_yaml(
             "{ target: { type: raft-kv }, workload: { type: register }, nodes: 1 }",
-        )
-        .unwrap();
+        );
         let write = OperationProfile {
             latency: HumanDuration::millis(10 * service_ms),
             rate: 1e3 / service_ms as f64,
@@ -257,12 +267,9 @@ mod tests {
             operations: [("write".into(), write)].into(),
             ..SystemProfile::default()
         };
-        let origin = PlanOrigin {
-            stated: stated.iter().copied().collect(),
-            ..PlanOrigin::default()
-        };
         let mut plan = original.clone();
-        baseline.apply(&mut plan, &origin);
+        plan.origin.stated = stated.iter().copied().collect();
+        baseline.apply(&mut plan);
         (plan, original, baseline)
     }
 
@@ -285,7 +292,7 @@ mod tests {
             let (_, mut plan, mut profile) = derive(5, &[]);
             (profile.concurrency, profile.load_seconds) = (1.0, 1.0);
             profile.agreement = Some(HumanDuration::millis(lag_ms));
-            profile.apply(&mut plan, &PlanOrigin::default());
+            profile.apply(&mut plan);
             assert_eq!(plan.rate, expected);
         }
     }

@@ -11,12 +11,12 @@ use super::document::{expect_mapping, reject_unknown_keys};
 use super::error::{SuiteProblem, SuiteProblems};
 use super::fields::field_names;
 use super::locate::{EntryPart, PathSegment, ValuePath};
-use super::plan::Plan;
+use super::plan::WrittenPlan;
 
 /// The names of the fields of a run, except `name`. When a matrix is expanded, the last of these
 /// fields varies fastest.
 pub(super) static FIELDS: LazyLock<Vec<&str>> = LazyLock::new(|| {
-    let fields = field_names::<Plan>().iter().copied();
+    let fields = field_names::<WrittenPlan>().iter().copied();
     fields.filter(|field| *field != "name").collect()
 });
 

@@ -5,9 +5,7 @@ use tribunal_nemesis::schedule::EventSource;
 use tribunal_results::NodeId;
 use tribunal_targets::target::shape::Hosting;
 
-use super::origin::PlanOrigin;
-use super::plan::{Plan, node_names};
-use super::setting::Setting;
+use super::plan::{Plan, Setting, node_names};
 
 impl Plan {
     fn works_on_switch(&self, fault: &str) -> bool {
@@ -42,11 +40,11 @@ impl Plan {
     }
 
     /// Whether the suite leaves the fabric open, and asks for nothing that only proxies can do.
-    pub(crate) fn may_use_switch(&self, origin: &PlanOrigin) -> bool {
+    pub(crate) fn may_use_switch(&self) -> bool {
         let mut listed = self.nemesis.clone();
         listed.faults.retain(|entry| !entry.is_from_auto());
         self.fabric == FabricKind::Proxy
-            && !origin.is_stated(Setting::Fabric)
+            && !self.origin.is_stated(Setting::Fabric)
             && self.hosting() == Hosting::Commands
             && self.deterministic.is_none()
             && !self.messages
@@ -54,12 +52,12 @@ impl Plan {
     }
 
     /// Sets the fabric, and the faults that `auto` chooses with it.
-    pub(crate) fn move_to_switch(&mut self, origin: &PlanOrigin) {
+    pub(crate) fn move_to_switch(&mut self) {
         self.fabric = FabricKind::Switch;
         let mut faults = std::mem::take(&mut self.nemesis.faults);
         faults.retain(|entry| self.works_on_switch(&entry.fault));
         let after_auto = faults.partition_point(|entry| entry.is_from_auto());
-        faults.splice(after_auto..after_auto, origin.switch_faults.clone());
+        faults.splice(after_auto..after_auto, self.origin.switch_faults.clone());
         self.nemesis.faults = faults;
     }
 }

@@ -22,23 +22,21 @@ use crate::program::clock::nanos;
 impl Plan {
     /// What the system must do after each fault.
     pub(crate) fn recovery_policy(&self) -> RecoveryPolicy {
-        let liveness = self.workload.common_options().liveness;
+        let liveness = self.workload.common.liveness;
         let workload = self.parts.workload(&self.workload.workload);
         // Test commands have their own time limits, and their own checker judges their failures.
         let has_operations = self.workload.kind() != WorkloadType::TestTemplate;
         let mut policy = RecoveryPolicy::new(nanos(self.recovery.0));
         policy.demands_progress = liveness.progress && has_operations;
         // Some faults swallow replies, so by default only a run without faults can show a hang.
-        let is_default = self.workload.settings().calls_return.is_none();
-        policy.demands_returns = liveness.calls_return
-            || (is_default
-                && self.workload.is_model_free()
-                && self.nemesis.kinds().next().is_none());
-        policy.catch_up = workload.and_then(|workload| {
-            workload.catch_up_time(&self.workload.own_options(), policy.limit)
+        policy.demands_returns = liveness.calls_return.unwrap_or_else(|| {
+            self.workload.is_model_free() && self.nemesis.kinds().next().is_none()
         });
+        policy.catch_up = workload
+            .and_then(|workload| workload.catch_up_time(self.workload.own_options(), policy.limit));
         policy.timeout = nanos(self.timeout.0);
-        let (goal, assume) = (self.read_back_goal(), self.assume());
+        let goal = self.read_back_goal();
+        let assume = self.assume();
         policy.object_reads = self.object_reads();
         policy.has_read_back = goal.is_some() || policy.object_reads.is_some();
         policy.goal = goal.unwrap_or(ReadBackGoal::Readable);
@@ -58,7 +56,7 @@ impl Plan {
         policy.majority_of = liveness.majority.then(|| self.replicas());
         policy.may_have_spares = self.shape().lists_members;
         policy.may_lack_majority = liveness.may_lack_majority;
-        policy.wake_limit = liveness.wake_within.map(|it| nanos(it.0));
+        policy.wake_limit = liveness.wake_within.map(|limit| nanos(limit.0));
         policy
     }
 
@@ -76,13 +74,17 @@ impl Plan {
 
     pub(super) fn is_judged_by(&self, checker: &str) -> bool {
         let workload = self.parts.workload(&self.workload.workload);
-        workload.is_some_and(|it| it.judges(&self.workload.own_options()).contains(&checker))
+        workload.is_some_and(|workload| {
+            workload
+                .judges(self.workload.own_options())
+                .contains(&checker)
+        })
     }
 
     /// Whether the run reads replicas until they converge, instead of pausing for `settle_ms`. An expected
     /// anomaly may be a loss that comes only late in that pause.
     pub(crate) fn awaits_convergence(&self) -> bool {
-        let forbidden = self.workload.common_options().forbid_gaps;
+        let forbidden = &self.workload.common.forbid_gaps;
         self.is_judged_by("convergence")
             && self.read_back_goal().is_some()
             && self.expect.is_empty()
@@ -126,7 +128,7 @@ impl Plan {
     /// Whether replicas must catch up. If the run expects another anomaly, a replica that the same bug
     /// has stopped must not hold back the faults which that anomaly needs.
     pub(crate) fn demands_replica_progress(&self) -> bool {
-        let liveness = self.workload.common_options().liveness;
+        let liveness = self.workload.common.liveness;
         liveness.progress
             && (self.expect.is_empty() || self.expect.iter().any(|name| name == REPLICA_STUCK))
     }

@@ -18,10 +18,8 @@ use super::document::{Document, expect_mapping};
 use super::error::{SuiteError, SuiteProblem, SuiteProblems};
 use super::name::NameFormat;
 use super::naming::{self, PlanNamer};
-use super::origin::LoadedPlan;
 use super::overrides::LoadSettings;
-use super::plan::Plan;
-use super::setting::Setting;
+use super::plan::{Plan, Setting};
 use super::suggest::advise_on_path;
 use super::vary::WrittenSettings;
 use super::{Overrides, compose, environment, expand, resolve};
@@ -41,12 +39,12 @@ pub fn load(
     load_plans(source, catalogue, overrides, ReadPurpose::Run)
 }
 
-/// Like [`load`], with further settings, and with the origin of each plan.
+/// Like [`load`], with further settings.
 pub(crate) fn load_with(
     source: &SuiteSource,
     catalogue: &Catalogue,
     settings: LoadSettings<'_>,
-) -> Result<Vec<LoadedPlan>, SuiteError> {
+) -> Result<Vec<Plan>, SuiteError> {
     read_suite(source, catalogue, settings, ReadPurpose::Run)
 }
 
@@ -115,8 +113,7 @@ fn load_plans(
         is_deterministic: false,
         find_program: &find_program,
     };
-    let plans = read_suite(source, catalogue, settings, purpose)?;
-    Ok(plans.into_iter().map(|loaded| loaded.plan).collect())
+    read_suite(source, catalogue, settings, purpose)
 }
 
 fn read_suite(
@@ -124,7 +121,7 @@ fn read_suite(
     catalogue: &Catalogue,
     settings: LoadSettings<'_>,
     purpose: ReadPurpose,
-) -> Result<Vec<LoadedPlan>, SuiteError> {
+) -> Result<Vec<Plan>, SuiteError> {
     settings.overrides.check_limits().map_err(|problem| {
         SuiteError::for_whole_file("command line", problem.title, "see --help")
     })?;
@@ -136,7 +133,11 @@ fn read_suite(
         let is_needed = environment::has_unset_secret(&text.yaml) && file.is_file();
         let original = is_needed.then(|| SuiteSource::File(file.clone()).read_suite_text());
         let original = original.and_then(|text| text.ok()?.parse().ok());
-        environment::recover_secrets(&text.yaml, &file, original.map(|(it, _)| it.root));
+        environment::recover_secrets(
+            &text.yaml,
+            &file,
+            original.map(|(document, _)| document.root),
+        );
     }
     let file = match source {
         SuiteSource::File(path) => std::path::absolute(path).ok(),
@@ -145,10 +146,9 @@ fn read_suite(
     let unresolved = environment::expand_variables(&mut document.root, file.as_deref());
     written.add_labels(&mut document.root);
     let mut unset = SuiteProblems::default();
-    unresolved
-        .problems
-        .into_iter()
-        .for_each(|it| unset.push(it));
+    for problem in unresolved.problems {
+        unset.push(problem);
+    }
     // A recorded run can be inspected without its secrets, but not executed.
     if purpose != ReadPurpose::Inspect && !unset.is_empty() {
         return Err(document.located_error(unset));
@@ -166,21 +166,20 @@ fn read_suite(
         problems.push(problem);
         Vec::new()
     });
-    let each_plan = || plans.iter().map(|loaded| &loaded.plan);
-    each_plan().for_each(compose::register_secrets);
+    plans.iter().for_each(compose::register_secrets);
     // The target's options determine which checkers apply, so refuse to judge a run whose options
     // cannot be parsed.
     let is_unusable = |plan: &Plan| matches!(plan.with_target(System::new), Some(Err(_)));
-    if unresolved.has_user_variable && (!problems.is_empty() || each_plan().any(is_unusable)) {
+    if unresolved.has_user_variable && (!problems.is_empty() || plans.iter().any(is_unusable)) {
         return Err(document.located_error(unset));
     }
     if !problems.is_empty() {
         return Err(document.located_error(problems));
     }
     if let Some(only) = &settings.overrides.only {
-        let names: Vec<String> = each_plan().map(|plan| plan.name.clone()).collect();
+        let names: Vec<String> = plans.iter().map(|plan| plan.name.clone()).collect();
         let (selected, _) = naming::match_run_names(only, &names);
-        plans.retain(|loaded| selected.contains(&loaded.plan.name));
+        plans.retain(|plan| selected.contains(&plan.name));
         if plans.is_empty() {
             return Err(SuiteError::no_matching_run(&text.file, only, &names));
         }
@@ -214,7 +213,7 @@ fn build_plans(
     settings: LoadSettings<'_>,
     is_recorded: bool,
     problems: &mut SuiteProblems,
-) -> Result<Vec<LoadedPlan>, SuiteProblem> {
+) -> Result<Vec<Plan>, SuiteProblem> {
     let example = "a minimal suite is `runs: [{target: …, workload: …}]`";
     if document.root.is_null() {
         return Err(SuiteProblem::new("the suite is empty").help(example));
@@ -225,25 +224,24 @@ fn build_plans(
     let mut names = PlanNamer::default();
     let mut plans = Vec::new();
     for draft in expand::expand_to_drafts(root, problems) {
-        let mut loaded =
+        let mut plan =
             resolve::resolve_plan(&suite, &draft, catalogue, settings, is_recorded, problems);
-        let plan = &mut loaded.plan;
-        plan.name = names.assign_name(plan, &draft);
+        plan.name = names.assign_name(&plan, &draft);
         // The seed depends only on names, so adding or reordering runs does not change it.
-        if !loaded.origin.is_stated(Setting::Seed) {
+        if !plan.origin.is_stated(Setting::Seed) {
             plan.seed = naming::default_seed(&suite, &plan.name);
         }
         if let Some(target) = draft.fields.get("target")
-            && !loaded.origin.is_stored_plan
+            && !plan.origin.is_stored_plan
         {
             let paths = plan.operation_paths().into_iter();
-            loaded.origin.operation_lines = paths
+            plan.origin.operation_lines = paths
                 .filter_map(|(name, path)| {
                     Some((name, document.locate_line(&target.path.join(&path))?))
                 })
                 .collect();
         }
-        plans.push(loaded);
+        plans.push(plan);
     }
     Ok(plans)
 }
@@ -513,13 +511,13 @@ mod tests {
             is_deterministic: false,
             find_program: &|| Err(anyhow::anyhow!("no program")),
         };
-        let loaded = load_with(&source, &Catalogue::built_in(), settings)
+        let plan = load_with(&source, &Catalogue::built_in(), settings)
             .unwrap()
             .remove(0);
-        assert!(loaded.origin.is_auto);
-        assert_eq!(loaded.origin.stated, [Setting::Rate, Setting::Hold].into());
+        assert!(plan.origin.is_auto);
+        assert_eq!(plan.origin.stated, [Setting::Rate, Setting::Hold].into());
         assert!(
-            loaded
+            plan.origin
                 .auto_explanation
                 .unwrap()
                 .contains("no program: slow-fsync")

@@ -14,7 +14,7 @@
 //!     matrix: { target: [lock-manager], seed: [1, 2, 3], nemesis: [[kill], [pause]] }
 //! ```
 //!
-//! [`plan::Plan`] declares the fields of a run. Besides them a run may have a `matrix`, which lists
+//! `plan::WrittenPlan` declares the fields of a run. Besides them a run may have a `matrix`, which lists
 //! several values for any of them and stands for all combinations. A field of a run replaces the
 //! default as a whole.
 //!
@@ -29,12 +29,12 @@
 //! | `name`, `naming`, [`seed`] | names, selection and seeds |
 //! | `cross_node` | the extra clients that ask other nodes |
 //! | `operators` | changes of members, and the commands of a suite |
-//! | `origin`, `setting` | which fields of a plan the user stated |
 //! | `system_profile`, `derive` | what was measured of a system, and the open fields that follow from it |
 //! | `reactions` | when a run may wait for the timers of a system |
 //! | `fabric_choice` | whether a plan may move to the switch, and what that changes |
 //! | `overrides` | options of the command line that replace those of the suite |
-//! | [`plan`], [`topology`], `liveness`, `common_options` | the fields of a run |
+//! | [`plan`], [`topology`] | the fields of a run: as written, and resolved with their sources |
+//! | `liveness` | what a plan demands after each fault |
 //! | `client_uses` | how a run uses its clients |
 //! | `fields` | the keys that a struct parses |
 //! | [`catalogue`] | the names that suites may use |
@@ -49,7 +49,6 @@
 
 pub mod catalogue;
 pub(crate) mod client_uses;
-pub(crate) mod common_options;
 pub(crate) mod compose;
 pub(crate) mod cross_node;
 mod derive;
@@ -66,7 +65,6 @@ mod locate;
 mod name;
 mod naming;
 pub(crate) mod operators;
-mod origin;
 mod overrides;
 pub mod plan;
 pub mod profiles;
@@ -74,7 +72,6 @@ pub(crate) mod reactions;
 mod resolve;
 mod schema;
 pub mod seed;
-pub(crate) mod setting;
 pub(crate) mod size;
 mod suggest;
 pub(crate) mod system_profile;
@@ -91,7 +88,6 @@ pub(crate) use self::error::closest_name;
 pub use self::load::{BuiltInSuite, SuiteSource, built_in, load, load_recorded};
 pub(crate) use self::load::{check_plan, load_recorded_to_run, load_with, substitute_suite_dir};
 pub(crate) use self::naming::match_run_names;
-pub(crate) use self::origin::{LoadedPlan, PlanOrigin};
 pub(crate) use self::overrides::LoadSettings;
 pub use self::overrides::Overrides;
 pub use self::schema::schema;

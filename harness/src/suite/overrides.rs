@@ -6,7 +6,7 @@ use serde_json::{Value as Json, json};
 use tribunal_results::options::{self, HumanDuration};
 
 use super::error::SuiteProblem;
-use super::plan::Plan;
+use super::plan::{Plan, Setting, WrittenPlan};
 
 /// Options of the command line that replace those of the suite.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -45,13 +45,24 @@ impl Overrides {
         let given = given.as_object().into_iter().flatten();
         let given = given.filter(|(_, value)| !value.is_null());
         let given = given.map(|(key, value)| (key.clone(), value.clone()));
-        let read = options::decode::<Plan>(&Json::Object(given.collect()));
+        let read = options::decode::<WrittenPlan>(&Json::Object(given.collect()));
         read.map(drop).map_err(|error| {
             let mut problem = SuiteProblem::from(error);
             // Name the option of the command line: `nodes` becomes `--nodes`.
             problem.title = problem.title.replacen('`', "`--", 1);
             problem
         })
+    }
+
+    /// The settings that Tribunal must leave as they are, since the command line has given them.
+    pub(super) fn stated_settings(&self) -> impl Iterator<Item = Setting> {
+        let settings = [
+            self.seed.map(|_| Setting::Seed),
+            self.time.map(|_| Setting::Time),
+            self.clients.map(|_| Setting::Clients),
+            self.rate.map(|_| Setting::Rate),
+        ];
+        settings.into_iter().flatten()
     }
 
     pub(super) fn apply_to(&self, plan: &mut Plan) {

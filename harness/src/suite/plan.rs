@@ -1,372 +1,173 @@
-//! The plan of one run. [`Plan`] declares the fields of a run in a suite, and serde and schemars
-//! derive its parser, its writer and its schema from that.
+//! The plan of one run, in two forms.
+//!
+//! [`WrittenPlan`] is what suites and `plan.yaml` contain. It is converted once, into the resolved
+//! [`Plan`], which all other code uses: every setting is a typed field, and its source is known.
+//!
+//! | module | what it does |
+//! |---|---|
+//! | `written` | the written form, with the defaults and the reference of each field |
+//! | `sections` | the types of the fields that both forms share |
+//! | `workload` | the resolved workload |
+//! | `common_options` | the options that every workload has |
+//! | `origin` | where the value of each setting comes from |
 
+mod common_options;
+mod origin;
+mod sections;
 mod workload;
+mod written;
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::anyhow;
-use schemars::{JsonSchema, Schema};
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use serde_json::{Map, Value as Json};
+use serde_json::Value as Json;
 use tribunal_nemesis::Requirement;
 use tribunal_nemesis::fabric::FabricKind;
 use tribunal_nemesis::schedule::NemesisPlan;
 use tribunal_results::history::endpoint::group_of;
-use tribunal_results::history::times::DEFAULT_RECOVERY;
-use tribunal_results::options::forms::{As, IntegerFormat, PositiveDurationFormat, RateFormat};
-use tribunal_results::options::{HumanDuration, decode};
+use tribunal_results::options::{HumanDuration, OptionError};
 use tribunal_results::verdict::EvidenceFloor;
 use tribunal_results::verdict::gates::Gates;
-use tribunal_results::{Assumptions, InitialState, NodeId, OperationKind};
+use tribunal_results::{Assumptions, NodeId, OperationKind};
 use tribunal_targets::target::shape::{Hosting, SystemShape};
 use tribunal_targets::{MemberChange, System, Target};
 use tribunal_workloads::WorkloadContext;
 use tribunal_workloads::custom::CustomOptions;
 
-pub(crate) use self::workload::{
-    CLIENT_USES, CROSS_NODE_READS, DRAWN_OPTIONS, WorkloadSettings, WorkloadType,
+pub(crate) use self::common_options::{Bursts, CLIENT_USES, CommonOptions, ErrorPolicy};
+pub use self::origin::PlanOrigin;
+pub(crate) use self::origin::{Setting, SettingSource};
+pub use self::sections::{
+    Fork, JudgePlan, MachinePlan, ProcessorSpeed, PublishedAnomaly, SystemVersions, TargetPlan,
 };
+pub use self::workload::WorkloadPlan;
+pub(crate) use self::workload::{WorkloadSettings, WorkloadType};
+pub(crate) use self::written::WrittenPlan;
 use super::catalogue::PlanParts;
-use super::name::NameFormat;
-use super::size::MemoryFormat;
 use super::topology::Topology;
 
-/// The complete description of one run of a suite. Two runs with equal plans make the same random
-/// choices.
-///
-/// The fields are in the order in which a matrix varies them: the last varies fastest.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(default, deny_unknown_fields)]
+/// One run, resolved. `WrittenPlan` describes the settings.
+#[derive(Clone, Debug)]
 pub struct Plan {
     /// The suite that it comes from.
-    #[serde(skip)]
     pub suite: String,
-    /// The name of the run, unique within the suite.
-    #[serde(with = "As::<NameFormat>")]
     pub name: String,
-    /// The system under test.
     pub target: TargetPlan,
-    /// An old and a new version of the system. The fault `upgrade` switches nodes between them.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub versions: Option<SystemVersions>,
-    /// The operations that clients invoke.
     pub workload: WorkloadPlan,
-    /// The faults to inject: none, one, several, or a schedule.
     pub nemesis: NemesisPlan,
-    /// The number of nodes.
-    #[serde(with = "As::<IntegerFormat<1, 50>>")]
     pub nodes: usize,
-    /// The number of concurrent clients.
-    #[serde(with = "As::<IntegerFormat<1, 1000>>")]
     pub clients: usize,
-    /// Operations per second, of all clients together.
-    #[serde(with = "As::<RateFormat>")]
     pub rate: f64,
-    /// How long operations are invoked. With `nemesis: auto`, the default is 30 s.
-    #[serde(with = "As::<PositiveDurationFormat>")]
     pub time: HumanDuration,
-    /// The timeout of one operation.
-    #[serde(with = "As::<PositiveDurationFormat>")]
     pub timeout: HumanDuration,
-    /// How long nodes may take to become ready at the start. With `nemesis: auto`, the default is 60 s.
-    #[serde(with = "As::<PositiveDurationFormat>")]
     pub ready: HumanDuration,
-    /// How long nodes may take to become ready after a fault, and operations to succeed again.
-    #[serde(with = "As::<PositiveDurationFormat>")]
     pub recovery: HumanDuration,
-    /// `valid`, or the anomalies of which at least one must be found.
-    #[serde(serialize_with = "serialize_expect")]
     pub expect: Vec<String>,
-    /// The minimum evidence; with less, the run's result is *insufficient*.
     pub evidence: EvidenceFloor,
-    /// The limits and assumptions of the checkers.
     pub judge: JudgePlan,
-    /// The seed of every random choice. By default, it is derived from the names of the suite and
-    /// the run.
     pub seed: u64,
-    /// The network between the nodes while no fault is active.
     pub topology: Topology,
-    /// How traffic travels between nodes. By default, proxies unless the system needs the switch.
     pub fabric: FabricKind,
-    /// Whether messages between nodes are recorded, with logical clocks.
     pub messages: bool,
-    /// Whether the nodes' own assertions are collected and judged.
-    #[serde(skip_serializing_if = "is_true")]
-    #[schemars(!skip_serializing_if)]
     pub assertions: bool,
-    /// Whether to run in the deterministic machine, where the same seed gives the same history.
-    #[serde(
-        skip_serializing_if = "Option::is_none",
-        serialize_with = "machine::write",
-        deserialize_with = "machine::read"
-    )]
-    #[schemars(with = "machine::MachineSetting")]
     pub deterministic: Option<MachinePlan>,
-    /// Thresholds for the run's metrics. If a threshold is not met, the run's result is *regression*.
-    #[serde(skip_serializing_if = "Gates::is_empty")]
     pub gates: Gates,
-    /// The published finding that the report cites if the expected anomaly is found.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub finding: Option<PublishedAnomaly>,
     /// Resolves the names of the target, the workload, checkers and faults.
-    #[serde(skip)]
     pub parts: PlanParts,
+    /// Which settings are stated, measured or drawn.
+    pub origin: PlanOrigin,
+}
+
+impl Plan {
+    /// Converts the written form. The result has no suite and no origin yet.
+    pub(crate) fn from_written(mut written: WrittenPlan) -> Result<Self, OptionError> {
+        let workload = std::mem::take(&mut written.workload);
+        let workload = WorkloadPlan::parse(workload.workload, workload.options)
+            .map_err(|error| OptionError::new(format!("workload.{}", error.path), error.message))?;
+        Ok(Self::from_parts(written, workload))
+    }
+
+    fn from_parts(written: WrittenPlan, workload: WorkloadPlan) -> Self {
+        Self {
+            suite: String::new(),
+            name: written.name,
+            target: written.target,
+            versions: written.versions,
+            workload,
+            nemesis: written.nemesis,
+            nodes: written.nodes,
+            clients: written.clients,
+            rate: written.rate,
+            time: written.time,
+            timeout: written.timeout,
+            ready: written.ready,
+            recovery: written.recovery,
+            expect: written.expect,
+            evidence: written.evidence,
+            judge: written.judge,
+            seed: written.seed,
+            topology: written.topology,
+            fabric: written.fabric,
+            messages: written.messages,
+            assertions: written.assertions,
+            deterministic: written.deterministic,
+            gates: written.gates,
+            finding: written.finding,
+            parts: PlanParts::default(),
+            origin: PlanOrigin::default(),
+        }
+    }
+
+    /// The form in which the plan is stored. It states every setting.
+    pub(crate) fn to_written(&self) -> WrittenPlan {
+        WrittenPlan {
+            name: self.name.clone(),
+            target: self.target.clone(),
+            versions: self.versions.clone(),
+            workload: self.workload.to_written(),
+            nemesis: self.nemesis.clone(),
+            nodes: self.nodes,
+            clients: self.clients,
+            rate: self.rate,
+            time: self.time,
+            timeout: self.timeout,
+            ready: self.ready,
+            recovery: self.recovery,
+            expect: self.expect.clone(),
+            evidence: self.evidence.clone(),
+            judge: self.judge.clone(),
+            seed: self.seed,
+            topology: self.topology.clone(),
+            fabric: self.fabric,
+            messages: self.messages,
+            assertions: self.assertions,
+            deterministic: self.deterministic.clone(),
+            gates: self.gates.clone(),
+            finding: self.finding.clone(),
+        }
+    }
+
+    /// Parses the written form, without the short forms and the checks of a suite.
+    #[cfg(test)]
+    pub(crate) fn from_yaml(text: &str) -> Self {
+        Self::from_written(serde_yaml::from_str(text).unwrap()).unwrap()
+    }
 }
 
 impl Default for Plan {
-    /// The defaults of a run, without a target or a workload.
     fn default() -> Self {
-        Self {
-            suite: String::new(),
-            name: String::new(),
-            target: TargetPlan::default(),
-            versions: None,
-            workload: WorkloadPlan::default(),
-            nemesis: NemesisPlan::default(),
-            nodes: 5,
-            clients: 10,
-            rate: 400.0,
-            time: HumanDuration::millis(6_000),
-            timeout: HumanDuration::millis(800),
-            ready: HumanDuration::millis(10_000),
-            recovery: HumanDuration(Duration::from_nanos(DEFAULT_RECOVERY)),
-            expect: Vec::new(),
-            evidence: EvidenceFloor::default(),
-            judge: JudgePlan::default(),
-            seed: 0,
-            topology: Topology::default(),
-            fabric: FabricKind::default(),
-            messages: false,
-            assertions: true,
-            deterministic: None,
-            gates: Gates::new(),
-            finding: None,
-            parts: PlanParts::default(),
-        }
+        Self::from_parts(WrittenPlan::default(), WorkloadPlan::default())
     }
 }
 
-/// The system under test.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields, expecting = "a name or a mapping")]
-pub struct TargetPlan {
-    /// The name of the target.
-    #[serde(rename = "type")]
-    pub target: String,
-    /// The planted bug to enable. Only reference targets have any.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub bug: Option<String>,
-    /// The options of the target, as a mapping.
-    #[serde(
-        default,
-        skip_serializing_if = "Json::is_null",
-        deserialize_with = "deserialize_options"
-    )]
-    #[schemars(with = "Option<Map<String, Json>>")]
-    pub options: Json,
-}
-
-/// Two versions of a system: programs, or values for `{{version}}` in its command.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct SystemVersions {
-    /// The version with which all nodes start.
-    pub old: String,
-    /// The version to which nodes are upgraded.
-    pub new: String,
-}
-
-/// The operations that clients invoke.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(expecting = "a name or a mapping")]
-pub struct WorkloadPlan {
-    /// The name of the workload.
-    #[serde(rename = "type")]
-    pub workload: String,
-    /// The options of the workload, as a mapping.
-    #[serde(
-        flatten,
-        skip_serializing_if = "Json::is_null",
-        deserialize_with = "deserialize_options"
-    )]
-    #[schemars(skip)]
-    pub options: Json,
-}
-
-/// A published finding about a system, which a run reproduces.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct PublishedAnomaly {
-    /// The sentence with which the report describes the finding. `{version}` is replaced by the
-    /// name and version of the system.
-    pub says: String,
-    /// Where the finding was published.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub source: Option<String>,
-}
-
-impl PublishedAnomaly {
-    /// Returns the description of the finding, with `{version}` replaced by `version`.
-    pub fn says_of(&self, version: &str) -> String {
-        self.says.replace("{version}", version)
-    }
-}
-
-const fn is_true(setting: &bool) -> bool {
-    *setting
-}
-
-/// The deterministic machine of a run.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(default, deny_unknown_fields)]
-pub struct MachinePlan {
-    /// Additional files and directories for the machine. It already gets those that nodes and
-    /// clients open in a short trial run; add those needed only after a fault, and all files with
-    /// secrets.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub files: Vec<PathBuf>,
-    /// The speed of the machine's processor. Bugs may show at one speed and not at another.
-    #[serde(skip_serializing_if = "ProcessorSpeed::is_default")]
-    #[schemars(!skip_serializing_if)]
-    pub speed: ProcessorSpeed,
-    /// Instants at which the run continues with another seed. `search` writes them.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub forks: Vec<Fork>,
-    /// Ends the run early, at this time of its history, without final operations.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(with = "Option<As<PositiveDurationFormat>>")]
-    pub ends: Option<HumanDuration>,
-}
-
-/// An instant at which the run continues with another seed.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct Fork {
-    /// The instant, in the time of the history.
-    #[serde(with = "As::<PositiveDurationFormat>")]
-    pub at: HumanDuration,
-    /// The seed of every random choice from then on.
-    pub seed: u64,
-    /// Other faults to use from then on. They cannot have a schedule.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub nemesis: Option<NemesisPlan>,
-}
-
-/// `Eq` is sound although a fork may contain floats, because suites cannot contain NaN.
-impl Eq for Fork {}
-
-/// How fast the processor of the deterministic machine is.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum ProcessorSpeed {
-    /// A billion instructions a second.
-    Double,
-    /// 500 million instructions a second.
-    #[default]
-    Usual,
-    /// 250 million instructions a second.
-    Half,
-    /// 125 million instructions a second.
-    Quarter,
-}
-
-impl ProcessorSpeed {
-    #[expect(
-        clippy::trivially_copy_pass_by_ref,
-        reason = "serde's `skip_serializing_if` requires a reference argument"
-    )]
-    fn is_default(&self) -> bool {
-        *self == Self::Usual
-    }
-}
-
-/// Reads and writes `deterministic`: a boolean, or a mapping.
-mod machine {
-    use schemars::JsonSchema;
-    use serde::{Deserialize, Deserializer, Serialize, Serializer};
-
-    use super::MachinePlan;
-
-    #[derive(Serialize, Deserialize, JsonSchema)]
-    #[serde(
-        untagged,
-        expecting = "must be `true`, `false`, or a mapping with `files`, `speed`, `forks` and `ends`"
-    )]
-    pub(super) enum MachineSetting {
-        Whether(bool),
-        With(MachinePlan),
-    }
-
-    pub(super) fn read<'de, D: Deserializer<'de>>(d: D) -> Result<Option<MachinePlan>, D::Error> {
-        Ok(match MachineSetting::deserialize(d)? {
-            MachineSetting::Whether(is_wanted) => is_wanted.then(MachinePlan::default),
-            MachineSetting::With(plan) => Some(plan),
-        })
-    }
-
-    pub(super) fn write<S: Serializer>(
-        plan: &Option<MachinePlan>,
-        s: S,
-    ) -> Result<S::Ok, S::Error> {
-        let with = plan.clone().filter(|plan| *plan != MachinePlan::default());
-        with.map_or(
-            MachineSetting::Whether(plan.is_some()),
-            MachineSetting::With,
-        )
-        .serialize(s)
-    }
-}
-
-/// The limits and assumptions of the checkers.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(default, deny_unknown_fields)]
-#[schemars(transform = add_memory_alias)]
-pub struct JudgePlan {
-    /// The time limit for checking; if it is exceeded, the verdict is *unknown*.
-    #[serde(with = "As::<PositiveDurationFormat>")]
-    pub time: HumanDuration,
-    /// The memory limit for checking: a size such as `4GiB`, or a number of MiB.
-    #[serde(alias = "memory", with = "As::<MemoryFormat>")]
-    pub memory_mib: u64,
-    /// The initial state of the objects, before the first operation: a value or a list for all
-    /// keys, or a mapping from each key to a value or list.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub initial: Option<InitialState>,
-}
-
-/// Adds `memory`, the other name of `memory_mib`, to the schema.
-fn add_memory_alias(schema: &mut Schema) {
-    let fields = schema.get_mut("properties").and_then(Json::as_object_mut);
-    if let Some(fields) = fields
-        && let Some(limit) = fields.get("memory_mib").cloned()
-    {
-        fields.insert("memory".to_owned(), limit);
-    }
-}
-
-impl Default for JudgePlan {
-    fn default() -> Self {
-        Self {
-            time: HumanDuration::millis(60_000),
-            memory_mib: 2048,
-            initial: None,
-        }
-    }
-}
-
-/// Deserializes a mapping of options. A missing or empty mapping becomes `null`.
-fn deserialize_options<'de, D: Deserializer<'de>>(d: D) -> Result<Json, D::Error> {
-    let given = Option::<Map<String, Json>>::deserialize(d)?;
-    let given = given.filter(|map| !map.is_empty());
-    Ok(given.map_or(Json::Null, Json::Object))
-}
-
-fn serialize_expect<S: Serializer>(anomalies: &[String], s: S) -> Result<S::Ok, S::Error> {
-    match anomalies {
-        [] => s.serialize_str("valid"),
-        anomalies_list => anomalies_list.serialize(s),
+/// Plans are equal if they do the same, wherever their settings come from.
+impl PartialEq for Plan {
+    fn eq(&self, other: &Self) -> bool {
+        self.suite == other.suite
+            && self.parts == other.parts
+            && self.to_written() == other.to_written()
     }
 }
 
@@ -481,9 +282,7 @@ impl Plan {
 
     /// The options of the workload `custom`; `None` for another workload, or if they are invalid.
     pub(crate) fn custom_options(&self) -> Option<CustomOptions> {
-        let is_custom = self.workload.kind() == WorkloadType::Custom;
-        let mut options: CustomOptions =
-            is_custom.then(|| decode(&self.workload.own_options()).ok())??;
+        let mut options = self.workload.custom_options()?.clone();
         if !options.node_arguments().is_empty() {
             let nodes: Vec<NodeId> = node_names(self).into_iter().map(NodeId::from).collect();
             options.bind_nodes(&nodes, &client_nodes(self));
@@ -516,7 +315,7 @@ impl Plan {
         };
         self.with_target(|target, options| target.assume(options, &mut assume));
         if let Some(workload) = self.parts.workload(&self.workload.workload) {
-            workload.assume(&self.workload.own_options(), &mut assume);
+            workload.assume(self.workload.own_options(), &mut assume);
         }
         assume.initial.clone_from(&self.judge.initial);
         // If messages are recorded with logical clocks, every event of a node is recorded, so the
@@ -612,68 +411,13 @@ mod tests {
         let text = format!(
             "{{ nemesis: {{ faults: [{{ type: kill }}] }}, deterministic: {{ forks: [{fork}] }} }}"
         );
-        let plan: Plan = serde_yaml::from_str(&text).unwrap();
+        let plan = Plan::from_yaml(&text);
         assert_eq!(
             Vec::from_iter(plan.faults_including_forks().kinds()),
             ["kill", "clock-jump"]
         );
         let clocks = "{ nemesis: { faults: [{ type: clock-jump }] } }";
-        let clocks: Plan = serde_yaml::from_str(clocks).unwrap();
+        let clocks = Plan::from_yaml(clocks);
         assert_eq!(plan.startup_plan(), clocks.startup_plan());
-    }
-
-    #[test]
-    fn deterministic_is_a_boolean_or_a_mapping() {
-        let files = vec![PathBuf::from("/opt/x")];
-        for (text, machine, written) in [
-            ("{}", None, None),
-            ("deterministic: false", None, None),
-            (
-                "deterministic: true",
-                Some(MachinePlan::default()),
-                Some("true"),
-            ),
-            (
-                "deterministic: { files: [/opt/x] }",
-                Some(MachinePlan {
-                    files,
-                    ..MachinePlan::default()
-                }),
-                Some("{ files: [/opt/x] }"),
-            ),
-            (
-                "deterministic: { speed: half }",
-                Some(MachinePlan {
-                    speed: ProcessorSpeed::Half,
-                    ..MachinePlan::default()
-                }),
-                Some("{ speed: half }"),
-            ),
-            (
-                "deterministic: { forks: [{ at: 4360ms, seed: 7 }] }",
-                Some(MachinePlan {
-                    forks: vec![Fork {
-                        at: HumanDuration::millis(4360),
-                        seed: 7,
-                        nemesis: None,
-                    }],
-                    ..MachinePlan::default()
-                }),
-                Some("{ forks: [{ at: 4360ms, seed: 7 }] }"),
-            ),
-        ] {
-            let plan: Plan = serde_yaml::from_str(text).unwrap();
-            assert_eq!(plan.deterministic, machine, "{text}");
-            let value = serde_yaml::to_value(&plan).unwrap();
-            let written = written.map(|text| serde_yaml::from_str(text).unwrap());
-            assert_eq!(value.get("deterministic").cloned(), written, "{text}");
-        }
-        let wrong = serde_yaml::from_str::<Plan>("deterministic: { file: [/x] }").unwrap_err();
-        assert!(
-            wrong
-                .to_string()
-                .contains("a mapping with `files`, `speed`, `forks` and `ends`"),
-            "{wrong}"
-        );
     }
 }

@@ -17,9 +17,8 @@ use tribunal_results::verdict::gap::GapKind;
 use tribunal_targets::target::shape::Hosting;
 
 use super::compose::has_dependants;
-use super::origin::PlanOrigin;
-use super::plan::{Plan, client_nodes, node_names};
-use super::setting::Setting;
+use super::plan::{Plan, Setting, client_nodes, node_names};
+use super::system_profile::SystemProfile;
 
 /// How long clients use the system after a reaction, and after a heal.
 pub(crate) const SERVICE: Duration = Duration::from_secs(2);
@@ -64,11 +63,19 @@ pub(crate) fn aim_at_event(fault: &FaultPlan, event: &StepEvent) -> FaultPlan {
     fault
 }
 
+/// The faults of this type that `auto` has chosen.
+fn auto_faults(plan: &Plan, fault_type: FaultType) -> impl Iterator<Item = &FaultPlan> {
+    let faults = plan.nemesis.faults.iter();
+    faults.filter(move |fault| fault.fault_type() == fault_type && fault.is_from_auto())
+}
+
 impl Plan {
     /// Whether the node and others of its group may hold state. Stateless servers in front of a store do not.
-    pub(crate) fn is_replica(&self, node: &str, origin: &PlanOrigin) -> bool {
-        let mut writers = origin.profile.iter().map(|it| &it.writing_groups);
-        let has_state = writers.all(|it| it.is_empty() || it.contains(group_name(node)));
+    /// `profile` may be newer than the plan's own.
+    pub(crate) fn is_replica(&self, node: &str, profile: Option<&SystemProfile>) -> bool {
+        let has_state = profile.is_none_or(|profile| {
+            profile.writing_groups.is_empty() || profile.writing_groups.contains(group_name(node))
+        });
         let is_peer = |other: &String| other != node && group_name(other) == group_name(node);
         self.hosting() != Hosting::Embedded && has_state && node_names(self).iter().any(is_peer)
     }
@@ -93,48 +100,46 @@ impl Plan {
     }
 
     /// Whether the system's timers are its own, and the suite lets runs and faults last until they expire.
-    pub(crate) fn may_await_reactions(&self, origin: &PlanOrigin) -> bool {
+    pub(crate) fn may_await_reactions(&self) -> bool {
         let is_real = self.hosting() == Hosting::Installed
             && self.deterministic.is_none()
             && self.gates.is_empty();
-        (is_real || origin.profile.is_some())
-            && origin.is_auto
-            && !origin.is_stated(Setting::Time)
-            && !Setting::PACE.iter().any(|it| origin.is_stated(*it))
+        (is_real || self.origin.profile.is_some())
+            && self.origin.is_auto
+            && !self.origin.is_stated(Setting::Time)
+            && !Setting::PACE
+                .iter()
+                .any(|setting| self.origin.is_stated(*setting))
             && self.nemesis.interval.is_none()
             && self.nemesis.schedule.is_empty()
     }
 
     /// Slow is not broken: a limit that the suite does not state must allow for the system's own timers.
     /// Rules for background work are exempt, since each of their violations waits out the limit.
-    pub(crate) fn may_raise_recovery(&self, origin: &PlanOrigin) -> bool {
+    pub(crate) fn may_raise_recovery(&self) -> bool {
         // Errors are excused for that long after a fault, which could be all of a calm period.
         let forbids_errors = self.is_judged_by("errors")
-            || self
-                .workload
-                .common_options()
-                .forbid_gaps
-                .contains(&GapKind::Errors);
-        ((origin.profile.is_some() && !forbids_errors) || self.may_await_reactions(origin))
+            || self.workload.common.forbid_gaps.contains(&GapKind::Errors);
+        ((self.origin.profile.is_some() && !forbids_errors) || self.may_await_reactions())
             && self.hosting() != Hosting::Embedded
-            && !origin.is_stated(Setting::Recovery)
+            && !self.origin.is_stated(Setting::Recovery)
             && self.nemesis.kinds().next().is_some()
             && self
                 .custom_options()
-                .is_none_or(|it| it.catch_up_time().is_none())
+                .is_none_or(|options| options.catch_up_time().is_none())
     }
 
     /// Prepares a run that cannot learn from others: it is patient, and ends with a failover.
-    pub(crate) fn allow_for_unknown_timers(&mut self, origin: &PlanOrigin) {
-        if self.may_raise_recovery(origin) {
+    pub(crate) fn allow_for_unknown_timers(&mut self) {
+        if self.may_raise_recovery() {
             self.allow_recovery(REACTION_MAX);
         }
-        if self.may_await_reactions(origin) {
+        if self.may_await_reactions() {
             self.schedule_holder_faults();
-            let restarts = self.build_restarts_under_locks(origin);
-            self.time.0 += restarts.iter().map(|it| it.hold.0).sum::<Duration>();
+            let restarts = self.build_restarts_under_locks();
+            self.time.0 += restarts.iter().map(|step| step.hold.0).sum::<Duration>();
             self.nemesis.schedule.extend(restarts);
-            let steps = self.build_failovers(origin).unwrap_or_default();
+            let steps = self.build_failovers().unwrap_or_default();
             self.time.0 += FAILOVER_SPACING * steps.len().saturating_sub(1) as u32;
             self.nemesis.schedule.extend(steps);
         }
@@ -142,27 +147,26 @@ impl Plan {
 
     /// Each group restarts while a paused client holds a lock, as far as the budget allows. A
     /// session may rightly end in a restart.
-    pub(crate) fn build_restarts_under_locks(&self, origin: &PlanOrigin) -> Vec<ScheduleStep> {
-        let entries = |fault: FaultType| {
-            self.nemesis
-                .faults
-                .iter()
-                .filter(move |it| it.fault_type() == fault && it.is_from_auto())
-        };
+    pub(crate) fn build_restarts_under_locks(&self) -> Vec<ScheduleStep> {
         let must_survive = matches!(self.held_until(), HeldUntil::Lease | HeldUntil::Release);
-        let Some(pause) = entries(FaultType::Hold).next().filter(|_| must_survive) else {
+        let Some(pause) = auto_faults(self, FaultType::Hold)
+            .next()
+            .filter(|_| must_survive)
+        else {
             return Vec::new();
         };
-        let restart = origin
-            .profile
-            .as_ref()
-            .map_or(SERVICE, |it| it.startup_of(None) + it.warm_up.0);
+        let restart = self.origin.profile.as_ref().map_or(SERVICE, |profile| {
+            profile.startup_of(None) + profile.warm_up.0
+        });
+        // The client stays paused for twice the time of a restart, rounded up to whole seconds.
         let hold = SERVICE + Duration::from_secs(1 + (2 * restart).as_secs());
-        let (mut steps, mut at) = (Vec::new(), SERVICE / 2);
-        for kill in entries(FaultType::Kill) {
-            let (victims, mut nodes) = (kill.victims(), node_names(self));
+        let mut steps = Vec::new();
+        let mut at = SERVICE / 2;
+        for kill in auto_faults(self, FaultType::Kill) {
+            let victims = kill.victims();
             let group = victims.group().unwrap_or_default();
-            nodes.retain(|it| group_name(it) == group);
+            let mut nodes = node_names(self);
+            nodes.retain(|node| group_name(node) == group);
             let kill = match self.nemesis.budget {
                 DisruptionBudget::Any => kill.aimed_at(&Victims::Nodes(NodeSelector::Given(nodes))),
                 _ => kill.clone(),
@@ -191,24 +195,24 @@ impl Plan {
         self.nemesis.schedule.extend(steps);
     }
 
-    /// If no leader is known, each replica is cut off in turn.
-    fn build_failovers(&self, origin: &PlanOrigin) -> Option<Vec<ScheduleStep>> {
-        let mut faults = self.nemesis.faults.iter();
-        let partition =
-            faults.find(|it| it.fault_type() == FaultType::Partition && it.is_from_auto())?;
+    /// The steps that cut off the leader until another node takes over. If no leader is known, each replica
+    /// is cut off in turn.
+    fn build_failovers(&self) -> Option<Vec<ScheduleStep>> {
+        let partition = auto_faults(self, FaultType::Partition).next()?;
+        let profile = self.origin.profile.as_ref();
         let mut nodes = node_names(self);
-        if let Some(profile) = &origin.profile {
+        if let Some(profile) = profile {
             nodes = profile.find_talkers(&nodes);
         }
-        let replicas = nodes.iter().filter(|it| self.is_replica(it, origin));
+        let replicas = nodes.iter().filter(|node| self.is_replica(node, profile));
         let node = replicas.min_by_key(|node| self.rank_for_failover(node))?;
         let group = group_name(node);
         let has_leader = !self.unmet_requirements().contains(&Requirement::Leader)
-            || origin.profile.iter().any(|it| it.has_primary());
+            || profile.is_some_and(SystemProfile::has_primary);
         let peers = nodes
             .iter()
             .map(String::as_str)
-            .filter(|it| group_name(it) == group);
+            .filter(|node| group_name(node) == group);
         let victims = if has_leader {
             vec![group]
         } else {
@@ -249,11 +253,12 @@ mod tests {
             ("etcd", 3, Setting::Time, (0, 10)),
             ("raft-kv", 3, Setting::Rate, (0, 10)),
         ] {
-            let (mut plan, mut origin) = (Plan::default(), PlanOrigin::default());
+            let mut plan = Plan::default();
             (plan.target.target, plan.nodes) = (target.into(), nodes);
             plan.nemesis.faults = vec![FaultPlan::from_auto("partition")];
-            (origin.is_auto, origin.stated) = (true, [stated].into());
-            plan.allow_for_unknown_timers(&origin);
+            plan.origin.is_auto = true;
+            plan.origin.stated = [stated].into();
+            plan.allow_for_unknown_timers();
             assert_eq!(tribunal_nemesis::schedule::check(&plan.nemesis), Ok(()));
             assert_eq!(
                 (plan.nemesis.schedule.len(), plan.recovery.0.as_secs()),

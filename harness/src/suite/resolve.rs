@@ -7,9 +7,11 @@ pub(super) mod faults;
 mod gates;
 mod operations;
 
+use std::collections::BTreeSet;
+
 use serde_json::Value as Json;
 use tribunal_nemesis::fabric;
-use tribunal_nemesis::schedule::{FaultPlan, OwnFaults, StepAction};
+use tribunal_nemesis::schedule::{OwnFaults, StepAction};
 use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::text::join;
 use tribunal_results::{NodeId, OperationKind, options};
@@ -18,14 +20,11 @@ use tribunal_targets::target::shape::Hosting;
 
 pub(super) use self::auto::{AutoOptions, DEFAULT_READY};
 use super::catalogue::{Catalogue, PlanParts, TargetEntry, WorkloadEntry};
-use super::common_options::CommonOptions;
 use super::error::{SuiteProblem, SuiteProblems};
 use super::expand::{self, PlanDraft};
 use super::locate::{PathSegment, ValuePath};
-use super::origin::{LoadedPlan, PlanOrigin};
 use super::overrides::LoadSettings;
-use super::plan::{Plan, node_names, workload_context};
-use super::setting::Setting;
+use super::plan::{Plan, PlanOrigin, Setting, node_names, workload_context};
 
 /// Parses a draft, and validates the plan unless it `is_recorded`. Name and seed may still be unset.
 pub(super) fn resolve_plan(
@@ -35,14 +34,12 @@ pub(super) fn resolve_plan(
     settings: LoadSettings<'_>,
     is_recorded: bool,
     problems: &mut SuiteProblems,
-) -> LoadedPlan {
+) -> Plan {
     let mut resolver = Resolver {
         draft,
         catalogue,
         problems,
         settings,
-        auto_explanation: None,
-        switch_faults: Vec::new(),
     };
     let mut plan = resolver.parse_fields();
     suite.clone_into(&mut plan.suite);
@@ -52,20 +49,16 @@ pub(super) fn resolve_plan(
     if settings.is_deterministic {
         plan.deterministic.get_or_insert_default();
     }
-    let mut faults = plan.nemesis.faults.iter();
-    let origin = PlanOrigin {
-        is_auto: faults.any(|fault| resolver.is_auto_entry(fault)),
-        ..PlanOrigin::of(draft, settings)
-    };
-    if origin.is_auto && !origin.is_stated(Setting::Time) {
+    plan.origin = resolver.find_origin(&plan);
+    if plan.origin.is_auto && !plan.origin.is_stated(Setting::Time) {
         plan.time = auto::DEFAULT_TIME;
     }
-    if origin.is_auto && !origin.is_stated(Setting::Ready) {
+    if plan.origin.is_auto && !plan.origin.is_stated(Setting::Ready) {
         plan.ready = DEFAULT_READY;
     }
     if !is_recorded {
         resolver.quicken_aimed_faults(&mut plan);
-        if !origin.is_stated(Setting::Time) {
+        if !plan.origin.is_stated(Setting::Time) {
             faults::run_until_covered(&mut plan);
         }
         // The remaining checks need the entries of both the target and the workload.
@@ -74,14 +67,7 @@ pub(super) fn resolve_plan(
         }
         resolver.let_holds_outlast_leases(&mut plan);
     }
-    LoadedPlan {
-        plan,
-        origin: PlanOrigin {
-            switch_faults: resolver.switch_faults,
-            ..origin
-        },
-        auto_explanation: resolver.auto_explanation,
-    }
+    plan
 }
 
 fn field_path(field: &str) -> ValuePath {
@@ -93,11 +79,35 @@ struct Resolver<'a> {
     catalogue: &'a Catalogue,
     problems: &'a mut SuiteProblems,
     settings: LoadSettings<'a>,
-    auto_explanation: Option<String>,
-    switch_faults: Vec<FaultPlan>,
 }
 
 impl<'a> Resolver<'a> {
+    /// Finds the settings that the user has stated. The options of a profile arrive as those of the
+    /// command line.
+    fn find_origin(&self, plan: &Plan) -> PlanOrigin {
+        let fields = &self.draft.fields;
+        let mut stated = BTreeSet::from([Setting::Seed, Setting::Time]);
+        stated.extend(Setting::MEASURABLE);
+        stated.retain(|setting| fields.contains_key(setting.key().as_str()));
+        if let Some(nemesis) = fields.get("nemesis") {
+            let is_stated = |setting: &Setting| nemesis.value.get(setting.key()).is_some();
+            stated.extend(Setting::PACE.into_iter().filter(is_stated));
+        }
+        stated.extend(self.settings.overrides.stated_settings());
+        // Users rarely write all of these fields, but a stored plan has every one.
+        let is_stored_plan = stated.contains(&Setting::Seed)
+            && ["expect", "evidence", "judge", "fabric", "messages"]
+                .iter()
+                .all(|field| fields.contains_key(field));
+        let mut faults = plan.nemesis.faults.iter();
+        PlanOrigin {
+            stated,
+            is_stored_plan,
+            is_auto: faults.any(|fault| self.is_auto_entry(fault)),
+            ..PlanOrigin::default()
+        }
+    }
+
     /// Reads all fields. An invalid one is reported, and gets its default.
     fn parse_fields(&mut self) -> Plan {
         for needed in ["target", "workload"] {
@@ -126,7 +136,7 @@ impl<'a> Resolver<'a> {
         // Serde stops at the first error. To report all of them, remove the invalid field and
         // decode again. Each round removes a field or returns, so the loop ends.
         loop {
-            let problem = match options::decode::<Plan>(&fields) {
+            let problem = match options::decode(&fields).and_then(Plan::from_written) {
                 Ok(plan) => return plan,
                 Err(error) => SuiteProblem::from(error),
             };
@@ -315,10 +325,10 @@ impl<'a> Resolver<'a> {
         workload: &WorkloadEntry,
     ) {
         let checked = (workload.check)(
-            &plan.workload.own_options(),
+            plan.workload.own_options(),
             &workload_context(plan, supported),
         );
-        if let Err(error) = checked.and(CommonOptions::parse(&plan.workload.options)) {
+        if let Err(error) = checked {
             self.report_problem(SuiteProblem::from(error).nested_under(&field_path("workload")));
         }
         let faults = plan.nemesis.faults.iter().enumerate();

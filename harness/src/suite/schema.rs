@@ -14,9 +14,8 @@ use tribunal_results::options::OptionsSchema;
 use tribunal_results::verdict::gates;
 
 use super::Catalogue;
-use super::common_options::CommonOptions;
 use super::load::SuiteFile;
-use super::plan::{Plan, TargetPlan};
+use super::plan::{CommonOptions, TargetPlan, WrittenPlan};
 use super::resolve::AutoOptions;
 
 type Definitions = Map<String, Json>;
@@ -32,7 +31,7 @@ pub fn schema(catalogue: &Catalogue) -> Json {
     with_variables.push("DisruptionBudget".into());
     let workload = define_workloads(catalogue, &mut definitions);
     let mut suite = OptionsSchema::of::<SuiteFile>().into_json(&mut definitions);
-    let mut run = OptionsSchema::of::<Plan>().into_json(&mut definitions);
+    let mut run = OptionsSchema::of::<WrittenPlan>().into_json(&mut definitions);
 
     let mut definitions = Json::Object(definitions);
     for name in with_variables {
@@ -43,11 +42,12 @@ pub fn schema(catalogue: &Catalogue) -> Json {
     definitions["variable"] = json!({ "type": "string", "pattern": r"\{\{\s*env\..*\}\}" });
     definitions["TargetPlan"] = target;
     definitions["WorkloadPlan"] = workload;
-    let anomalies = catalogue
+    let anomalies: BTreeSet<_> = catalogue
         .workloads
         .iter()
-        .flat_map(|workload| &workload.anomalies);
-    definitions["anomaly"] = json!({ "title": "anomaly", "enum": BTreeSet::from_iter(anomalies) });
+        .flat_map(|workload| &workload.anomalies)
+        .collect();
+    definitions["anomaly"] = json!({ "title": "anomaly", "enum": anomalies });
     add_nemesis_forms(&mut definitions);
     complete_fields(&mut run["properties"]);
 
@@ -257,7 +257,7 @@ fn add_nemesis_forms(definitions: &mut Json) {
 
 /// Adds the names and the short forms that the types of a run's fields do not show.
 fn complete_fields(fields: &mut Json) {
-    // `Plan::default` has only placeholders for these.
+    // `WrittenPlan::default` has only placeholders for these.
     for name in ["name", "target", "workload", "seed"] {
         if let Some(field) = fields[name].as_object_mut() {
             field.remove("default");

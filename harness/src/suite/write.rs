@@ -4,16 +4,16 @@ use std::fmt::Write as _;
 
 use serde::Serialize;
 use serde_json::Value as Json;
-use tribunal_nemesis::schedule::{NemesisPlan, ScheduleStep, StepAction};
+use tribunal_nemesis::schedule::{ScheduleStep, StepAction};
 
 use super::environment;
-use super::plan::Plan;
+use super::plan::{Plan, WrittenPlan};
 use crate::program::secrets;
 
 #[derive(Serialize)]
 struct SingleRunSuite<'a> {
     suite: &'a str,
-    runs: [Plan; 1],
+    runs: [WrittenPlan; 1],
 }
 
 /// Renders a plan as a suite with one run in which every default and the seed are explicit, as in
@@ -30,22 +30,16 @@ pub fn plan_to_yaml(plan: &Plan) -> Result<String, serde_yaml::Error> {
 
 /// Like [`plan_to_yaml`], with another first comment.
 pub(crate) fn plan_to_yaml_with(plan: &Plan, comment: &str) -> Result<String, serde_yaml::Error> {
-    let plan = &conceal_secrets(plan.clone());
+    let mut run = conceal_secrets(plan.clone()).to_written();
     // Serialize without the schedule, and insert it below in a compact form, one step per line.
-    let run = Plan {
-        nemesis: NemesisPlan {
-            schedule: Vec::new(),
-            ..plan.nemesis.clone()
-        },
-        ..plan.clone()
-    };
+    let schedule = std::mem::take(&mut run.nemesis.schedule);
     let suite = SingleRunSuite {
         suite: &plan.suite,
         runs: [run],
     };
     let mut yaml = serde_yaml::to_string(&suite)?;
-    if !plan.nemesis.schedule.is_empty() {
-        let steps = render_steps(&plan.nemesis.schedule, "    ");
+    if !schedule.is_empty() {
+        let steps = render_steps(&schedule, "    ");
         yaml = yaml.replacen("\n  nemesis:\n", &format!("\n  nemesis:\n{steps}"), 1);
     }
     let sources = environment::source_comments(&yaml);
@@ -55,14 +49,20 @@ pub(crate) fn plan_to_yaml_with(plan: &Plan, comment: &str) -> Result<String, se
 /// Replaces the secrets in a plan's options with references to environment variables.
 pub(crate) fn conceal_secrets(mut plan: Plan) -> Plan {
     secrets::conceal_secrets(&mut plan.target.options);
-    for (key, value) in plan.workload.options.as_object_mut().into_iter().flatten() {
-        if secrets::is_secret_name(key) {
-            let mut option = serde_json::json!({ key: value });
-            secrets::conceal_secrets(&mut option);
-            *value = option[key].take();
+    plan.workload.edit_own_options(|options| {
+        for (key, value) in options {
+            if secrets::is_secret_name(key) {
+                // The key tells `conceal_secrets` that the value is a secret.
+                let mut option = serde_json::json!({ key: value });
+                secrets::conceal_secrets(&mut option);
+                *value = option[key].take();
+            }
         }
-    }
-    let forks = plan.deterministic.iter_mut().flat_map(|it| &mut it.forks);
+    });
+    let forks = plan
+        .deterministic
+        .iter_mut()
+        .flat_map(|machine| &mut machine.forks);
     let later = forks.filter_map(|fork| fork.nemesis.as_mut());
     for nemesis in later.chain([&mut plan.nemesis]) {
         for fault in &mut nemesis.faults {

@@ -266,7 +266,6 @@ impl Test {
             suite::load_with(&source, &catalogue, settings).map_err(|e| error(e.render(false)))?;
         plans
             .pop()
-            .map(|loaded| loaded.plan)
             .ok_or_else(|| error("the generated suite contains no run".into()))
     }
 

@@ -169,8 +169,10 @@ impl<'a> OptionTables<'a> {
         let mut options = BTreeMap::new();
         for mapping in mappings.iter().copied() {
             for (key, schema) in mapping["properties"].as_object().unwrap() {
-                // `true` stands for a common option, and `…-name` for the `type` of a part.
+                // `true` stands for a common option, and `…-name` for the `type` of a part. Only
+                // Tribunal writes the options that are `readOnly`.
                 if schema.is_boolean()
+                    || schema["readOnly"] == true
                     || schema["$ref"]
                         .as_str()
                         .is_some_and(|name| name.ends_with("-name"))

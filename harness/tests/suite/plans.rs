@@ -60,7 +60,7 @@ fn each_field_is_read_in_its_full_form() {
     let plan = &plans[0];
     assert_eq!(plan.target.bug.as_deref(), Some("double-grant"));
     assert_eq!(plan.target.options, json!({"lease_ms": 1000}));
-    assert_eq!(plan.workload.options, json!({"locks": 3}));
+    assert_eq!(plan.workload.own_options(), &json!({"locks": 3}));
     assert_eq!(plan.nemesis.faults[1].options, json!({"shape": "one"}));
     assert_eq!(plan.nemesis.quiet, DurationRange::millis(200, 600));
     assert_eq!(plan.nemesis.hold, DurationRange::millis(1000, 1000));

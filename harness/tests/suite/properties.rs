@@ -54,10 +54,8 @@ fn system() -> impl Strategy<Value = (TargetPlan, WorkloadPlan, Vec<String>)> {
             bug: bug.map(str::to_owned),
             options: lease.map_or(Json::Null, |lease| json!({"lease_ms": lease})),
         };
-        let workload = WorkloadPlan {
-            workload: "lock".into(),
-            options: locks.map_or(Json::Null, |locks| json!({"locks": locks})),
-        };
+        let options = locks.map_or(Json::Null, |locks| json!({"locks": locks}));
+        let workload = WorkloadPlan::parse("lock".into(), options).unwrap();
         let expect = expect.into_iter().map(str::to_owned).collect();
         (target, workload, expect)
     })
@@ -127,6 +125,7 @@ prop_compose! {
                 ("recovery_p99".to_owned(), Gate { min: None, max: Some(serde_json::json!(judge)) })].into(),
             deterministic: None,
             parts: Default::default(),
+            origin: Default::default(),
         }
     }
 }

@@ -13,7 +13,7 @@ use super::{SOURCES, root};
 /// The files and folders that convert stored options and names to types, or register them.
 const BOUNDARIES: [&str; 11] = [
     "harness/src/campaign/regression/conditions.rs",
-    "harness/src/suite/common_options.rs",
+    "harness/src/suite/plan/common_options.rs",
     "harness/src/suite/plan/workload.rs",
     "harness/src/suite/versions.rs",
     "nemesis/src/schedule/fault_plan.rs",

@@ -15,7 +15,7 @@ use tribunal_targets::custom::command::groups::group_of;
 
 use crate::judge::plan_gaps::find_static_gaps;
 use crate::program::secrets::is_secret_name;
-use crate::suite::plan::{DRAWN_OPTIONS, Plan, node_names};
+use crate::suite::plan::{Plan, node_names};
 
 /// The options of a target or a group that decide what faults do, or what counts as a violation.
 const TARGET_OPTIONS: [&str; 10] = [
@@ -31,7 +31,7 @@ const TARGET_OPTIONS: [&str; 10] = [
     "strict_protocol",
 ];
 /// The options of a workload that cannot hide a violation.
-const NEUTRAL_OPTIONS: [&str; 3] = [DRAWN_OPTIONS, "forbid_gaps", "overtime"];
+const NEUTRAL_OPTIONS: [&str; 3] = ["drawn", "forbid_gaps", "overtime"];
 /// A suite may gain groups and operations.
 const EXTENSIBLE: [&str; 4] = [
     "groups.",
@@ -119,12 +119,13 @@ impl TestConditions {
     }
 
     fn add_workload(&mut self, plan: &Plan) {
-        for (name, value) in entries(&plan.workload.options) {
+        let drawn = plan.workload.drawn_options();
+        for (name, value) in &plan.workload.written_options() {
             let path = format!("workload.{name}");
             match name.as_str() {
                 name if NEUTRAL_OPTIONS.contains(&name) || is_secret_name(name) => {}
                 // The scenario sets these.
-                name if plan.workload.drawn_options().contains_key(name) => {}
+                name if drawn.contains_key(name) => {}
                 "operations" => {
                     for (operation, definition) in entries(value) {
                         self.set(&format!("{path}.{operation}"), json!([definition]));
@@ -274,12 +275,12 @@ mod tests {
         let mut verdict = trial_with(ResultClass::Violation).verdict;
         verdict.verdicts.push(Verdict::valid("evidence", ""));
         let subjects = |plan: &Plan| Vec::from_iter(list_fault_gaps(plan, &verdict).into_keys());
-        let mut plan: Plan = serde_yaml::from_str(
+        let mut plan = Plan::from_yaml(
             "{ target: { type: lock-manager }, workload: { type: lock, try_share: 0, cross_node_reads: true } }",
-        )
-        .unwrap();
+        );
         assert_eq!(subjects(&plan), ["cross-node reads"]);
-        (plan.workload).set_drawn_options(&plan.workload.cross_node_option());
+        let saved = plan.workload.options_to_save(&plan.workload);
+        plan.workload = plan.workload.with_drawn_options(&saved).unwrap();
         assert_eq!(subjects(&plan), [""; 0]);
         // The bug may have prevented the command, so a fix must still run it.
         let step = json!([{ "at": "1s", "hold": "1s", "type": "command", "run": ["true"] }]);
@@ -289,7 +290,7 @@ mod tests {
 
     #[test]
     fn a_change_of_the_test_counts_and_one_of_the_system_does_not() {
-        let parse = |text: &str| TestConditions::from_plan(&serde_yaml::from_str(text).unwrap());
+        let parse = |text: &str| TestConditions::from_plan(&Plan::from_yaml(text));
         for (old, new, expected) in [
             ("switch", "proxy", "fabric"),
             ("count: 3", "count: 2", "groups.db"),

@@ -10,7 +10,7 @@ use tribunal_nemesis::faults::aim::NodeSelector;
 use tribunal_nemesis::schedule::{FaultPlan, NemesisPlan, ScheduleStep, StepAction, Victims};
 use tribunal_results::history::points::PointCoverage;
 use tribunal_results::history::times::REACTION_MAX;
-use tribunal_results::options::{DurationRange, HumanDuration};
+use tribunal_results::options::{DurationRange, HumanDuration, OptionError};
 use tribunal_results::run::RunInfo;
 use tribunal_results::statistics::MeasuredRate;
 use tribunal_results::verdict::is_liveness_checker;
@@ -24,9 +24,8 @@ use crate::campaign::problem::{Problem, Trigger};
 use crate::campaign::scenario::{Load, Scenario, remove_coverage_options};
 use crate::campaign::symptom::Symptom;
 use crate::cluster::NODES_MAX;
-use crate::suite::plan::{Plan, node_names};
-use crate::suite::setting::Setting;
-use crate::suite::{self, AIMED_QUIET, PlanOrigin};
+use crate::suite::plan::{Plan, PlanOrigin, Setting, node_names};
+use crate::suite::{self, AIMED_QUIET};
 
 pub(super) const VERSION: u64 = 1;
 /// *Fixed* means that all trials would miss the bug with less than this probability.
@@ -141,14 +140,10 @@ pub(crate) struct SavedFailure {
 impl SavedFailure {
     /// An unmeasured failure with the scenario of `plan`, which was derived from the `recorded` one.
     pub(crate) fn new(problem: &Problem, plan: &Plan, recorded: &Plan) -> Self {
-        let [mut plan, mut recorded] =
-            [plan, recorded].map(|it| suite::conceal_secrets(it.clone()));
+        let mut plan = suite::conceal_secrets(plan.clone());
+        let mut recorded = suite::conceal_secrets(recorded.clone());
         remove_coverage_options(&mut plan.nemesis);
         remove_coverage_options(&mut recorded.nemesis);
-        let mut workload = Scenario::of(&plan).shape;
-        // Shrinking may have turned kinds of operations off.
-        workload.extend(plan.workload.changes_from(&recorded.workload));
-        workload.extend(plan.workload.cross_node_option());
         let schedule = std::mem::take(&mut plan.nemesis.schedule);
         let mut fallback = Vec::new();
         for entry in schedule
@@ -174,7 +169,7 @@ impl SavedFailure {
             deterministic: plan.deterministic.is_some(),
             switch: plan.fabric == FabricKind::Switch && plan.hosting() == Hosting::Commands,
             load: Load::of(&plan),
-            workload,
+            workload: plan.workload.options_to_save(&recorded.workload),
             settings: Scenario::of(&plan).settings,
             nemesis: Some(plan.nemesis).filter(|nemesis| *nemesis != NemesisPlan::default()),
             schedule,
@@ -219,7 +214,7 @@ impl SavedFailure {
     }
 
     /// The scenario, applied to the suite's plan as it is now.
-    pub(crate) fn to_plan(&self, current: &Plan, origin: &PlanOrigin) -> Plan {
+    pub(crate) fn to_plan(&self, current: &Plan) -> Result<Plan, OptionError> {
         let mut base = Plan {
             seed: self.seed,
             nodes: self.nodes,
@@ -233,18 +228,20 @@ impl SavedFailure {
             (Setting::Ready, &mut base.ready, self.ready),
             (Setting::Recovery, &mut base.recovery, self.recovery),
         ] {
-            if !origin.is_stated(setting) {
+            if !current.origin.is_stated(setting) {
                 *limit = recorded.max(*limit);
             }
         }
         if self.deterministic {
             base.deterministic.get_or_insert_default();
         }
-        if self.switch && base.may_use_switch(origin) {
-            base.move_to_switch(origin);
+        if self.switch && base.may_use_switch() {
+            base.move_to_switch();
         }
-        // A short scenario needs overtime to gather the suite's evidence.
-        base.derive_settings(&PlanOrigin::default());
+        // A short scenario needs overtime to gather the suite's evidence, even if the suite states its
+        // `time`. Nothing else may follow from the suite's baseline or from `auto`.
+        base.origin = PlanOrigin::default();
+        base.derive_settings();
         let scenario = Scenario {
             load: Some(Load {
                 timeout: self.load.timeout.max(current.timeout),
@@ -257,60 +254,60 @@ impl SavedFailure {
                 ..self.nemesis.clone().unwrap_or_default()
             },
         };
-        let mut plan = scenario.apply_to(&base);
+        let mut plan = scenario.apply_to(&base)?;
         // A trial that judges no majority says nothing about one that has stalled.
-        if !self.symptoms.iter().any(|it| it.anomaly == "not-serving") {
+        if !self
+            .symptoms
+            .iter()
+            .any(|symptom| symptom.anomaly == "not-serving")
+        {
             plan.workload.allow_unjudged_majority();
         }
-        plan
+        Ok(plan)
     }
 
     /// The time limits that the suite has raised, if the failure is a missed deadline.
-    fn list_raised_limits(&self, current: &Plan, origin: &PlanOrigin) -> TestConditions {
+    fn list_raised_limits(&self, current: &Plan) -> TestConditions {
         let is_late = self
             .symptoms
             .iter()
-            .any(|it| is_liveness_checker(&it.checker));
+            .any(|symptom| is_liveness_checker(&symptom.checker));
         let mut raised = TestConditions::default();
         for (setting, limit, recorded) in [
             (Setting::Recovery, current.recovery, self.recovery),
             (Setting::Timeout, current.timeout, self.load.timeout),
         ] {
-            if is_late && origin.is_stated(setting) && limit > recorded {
+            if is_late && current.origin.is_stated(setting) && limit > recorded {
                 raised.set(&setting.key(), json!(limit));
             }
         }
         raised
     }
 
-    /// The conditions of its trials with the suite as it is now.
-    pub(super) fn find_conditions(&self, current: &Plan, origin: &PlanOrigin) -> TestConditions {
-        let mut conditions = TestConditions::from_plan(&self.to_plan(current, origin));
+    /// The conditions of a `trial`, which [`to_plan`](Self::to_plan) has made from the `current` suite.
+    pub(super) fn find_conditions(&self, current: &Plan, trial: &Plan) -> TestConditions {
+        let mut conditions = TestConditions::from_plan(trial);
         conditions
             .settings
-            .extend(self.list_raised_limits(current, origin).settings);
+            .extend(self.list_raised_limits(current).settings);
         conditions
     }
 
     /// Notes the changes of the suite that rule out the verdict *fixed*.
-    pub(crate) fn compare_with_suite(&mut self, current: &Plan, origin: &PlanOrigin) {
+    pub(crate) fn compare_with_suite(&mut self, current: &Plan, trial: &Plan) {
         if !self.conditions.settings.is_empty() {
-            self.changes = self
-                .conditions
-                .list_changes(&self.find_conditions(current, origin));
+            let now = self.find_conditions(current, trial);
+            self.changes = self.conditions.list_changes(&now);
             return;
         }
-        // The scenario of an older file implies a few settings.
-        let plan = self.to_plan(current, origin);
-        let (mut recorded, mut now) = (
-            TestConditions::default(),
-            self.list_raised_limits(current, origin),
-        );
+        // An older file has no conditions, but its scenario implies a few settings.
+        let mut recorded = TestConditions::default();
+        let mut now = self.list_raised_limits(current);
         recorded.set("nodes", json!(self.nodes));
-        now.set("nodes", json!(plan.nodes));
+        now.set("nodes", json!(trial.nodes));
         if self.switch {
             recorded.set("fabric", json!(FabricKind::Switch));
-            now.set("fabric", json!(plan.fabric));
+            now.set("fabric", json!(trial.fabric));
         }
         for (name, limit) in [("recovery", self.recovery), ("timeout", self.load.timeout)] {
             if now.settings.contains_key(name) {

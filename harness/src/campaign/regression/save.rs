@@ -19,7 +19,6 @@ use crate::campaign::engine::TrialEngine;
 use crate::campaign::problem::Problem;
 use crate::campaign::replay::ReplayCase;
 use crate::campaign::shrink::{Candidate, Race, ShrinkOutcome, Threshold, focus};
-use crate::suite::PlanOrigin;
 use crate::suite::plan::Plan;
 
 /// At this rate, a fix needs about ten trials.
@@ -43,7 +42,7 @@ pub(crate) struct FailureSaver<'a> {
     pub(crate) problem: &'a Problem,
     pub(crate) case: &'a ReplayCase,
     /// The run of the suite.
-    pub(crate) current: (&'a Plan, &'a PlanOrigin),
+    pub(crate) current: &'a Plan,
 }
 
 impl FailureSaver<'_> {
@@ -66,12 +65,16 @@ impl FailureSaver<'_> {
         self.store.file_for(self.problem, self.case.dir.path())
     }
 
-    fn unmeasured(&self, scenario: &Plan, engine: TrialEngine<'_>) -> MeasuredScenario {
+    fn unmeasured(
+        &self,
+        scenario: &Plan,
+        engine: TrialEngine<'_>,
+    ) -> anyhow::Result<MeasuredScenario> {
         let mut failure = SavedFailure::new(self.problem, scenario, &self.case.plan);
+        let trial = failure.to_plan(self.current)?;
         failure.measured.jobs = engine.jobs.count();
-        failure.conditions = failure.find_conditions(self.current.0, self.current.1);
-        let plan = failure.to_plan(self.current.0, self.current.1);
-        MeasuredScenario::new(failure, plan)
+        failure.conditions = failure.find_conditions(self.current, &trial);
+        Ok(MeasuredScenario::new(failure, trial))
     }
 
     /// Saves the run as it was, unless it has a file already.
@@ -80,7 +83,7 @@ impl FailureSaver<'_> {
         if !file.exists() {
             let scenario = repetitions::list_recorded(self.case).swap_remove(0);
             self.store
-                .save(&file, &self.unmeasured(&scenario, engine).failure)?;
+                .save(&file, &self.unmeasured(&scenario, engine)?.failure)?;
         }
         Ok(file)
     }
@@ -98,8 +101,12 @@ impl FailureSaver<'_> {
             return Ok(saved);
         };
         let mut needed_max = saved.trials_needed();
-        let (mut tried, mut is_varying) = (vec![self.unmeasured(&scenario, engine)], true);
-        while let Some(latest) = tried.last_mut().filter(|it| it.is_worth_measuring())
+        // The last variant is the newest until it is measured, and the best after that.
+        let mut tried = vec![self.unmeasured(&scenario, engine)?];
+        let mut may_add_variants = true;
+        while let Some(latest) = tried
+            .last_mut()
+            .filter(|variant| variant.is_worth_measuring())
             && self.case.load_time(&latest.plan) < engine.time_left()
         {
             engine.report_phase("measuring how often the saved failure recurs");
@@ -113,26 +120,28 @@ impl FailureSaver<'_> {
                 .is_wasteful()
                 .then(|| self.concentrate(&scenario))
                 .flatten();
-            let (count, time) = (counted(trials, "trial"), latest.plan.time);
             engine.report_detail(format!(
-                "measuring the failure rate: {failures} of {count} of {time}"
+                "measuring the failure rate: {failures} of {} of {}",
+                counted(trials, "trial"),
+                latest.plan.time
             ));
-            tried.sort_by_key(|it| Reverse(self.rank(it)));
+            tried.sort_by_key(|variant| Reverse(self.rank(variant)));
             // A scenario that has never failed must not replace the recorded one.
-            if let Some(best) = tried
-                .last()
-                .filter(|it| it.failure.measured.failures > 0)
-                .filter(|it| it.failure.measured.trials_needed() <= needed_max)
+            if let Some(best) = tried.last()
+                && best.failure.measured.failures > 0
+                && best.failure.measured.trials_needed() <= needed_max
             {
                 self.store.save(&file, &best.failure)?;
-                (saved, needed_max) = (best.failure.measured.clone(), u64::MAX);
+                saved = best.failure.measured.clone();
+                // The file is ours now, so every newer measurement replaces it.
+                needed_max = u64::MAX;
             }
             let times =
                 repetitions_for(failures, trials).min(self.repetitions_max(&scenario, engine));
-            is_varying &= (times > 1 || concentrated.is_some()) && tried.len() < VARIANTS_MAX;
-            if is_varying {
+            may_add_variants &= (times > 1 || concentrated.is_some()) && tried.len() < VARIANTS_MAX;
+            if may_add_variants {
                 scenario = focus::repeat(&concentrated.unwrap_or(scenario), times.max(1));
-                tried.push(self.unmeasured(&scenario, engine));
+                tried.push(self.unmeasured(&scenario, engine)?);
             }
         }
         Ok(saved)
@@ -147,10 +156,11 @@ impl FailureSaver<'_> {
     }
 
     fn concentrate(&self, scenario: &Plan) -> Option<Plan> {
-        focus::concentrate(scenario, self.current.0, &focus::list_operations(self.case))
+        focus::concentrate(scenario, self.current, &focus::list_operations(self.case))
     }
 
-    /// `None` if the failure does not recur.
+    /// Chooses the scenario to measure: the shrunk one, or else the first of the recorded ones that fails
+    /// again in a race. `None` if the failure does not recur.
     async fn choose_scenario(
         &self,
         shrunk: Option<&ShrinkOutcome>,
@@ -175,14 +185,24 @@ impl FailureSaver<'_> {
             .into_iter()
             .take_while(|_| !engine.is_stopped() && engine.time_left() > 2 * self.case.trial_time())
         {
-            let repeat = |it| focus::repeat(it, times.min(self.repetitions_max(it, engine)).max(1));
-            let mut repeated = Vec::from_iter(scenarios.iter().map(repeat));
+            let repeat = |scenario| {
+                focus::repeat(
+                    scenario,
+                    times.min(self.repetitions_max(scenario, engine)).max(1),
+                )
+            };
+            let mut repeated: Vec<Plan> = scenarios.iter().map(repeat).collect();
             engine.report_phase(format!(
                 "trying to repeat the failure in trials of {}",
                 repeated[0].time
             ));
-            let candidate = |it| Candidate::new("", self.unmeasured(it, engine).plan);
-            let mut candidates = Vec::from_iter(repeated.iter().map(candidate));
+            let mut candidates = Vec::new();
+            for scenario in &repeated {
+                candidates.push(Candidate::new(
+                    "",
+                    self.unmeasured(scenario, engine).ok()?.plan,
+                ));
+            }
             let mut race = Race {
                 threshold: Threshold::of(
                     engine.jobs.count().div_ceil(candidates.len()) as u64,
@@ -199,7 +219,10 @@ impl FailureSaver<'_> {
                 .within(engine.time_left().saturating_sub(self.case.trial_time()))
                 .run(&mut race)
                 .await;
-            if let Some(index) = candidates.iter().position(|it| it.holds == Some(true)) {
+            if let Some(index) = candidates
+                .iter()
+                .position(|candidate| candidate.holds == Some(true))
+            {
                 repeated[index].seed = candidates[index].plan.seed;
                 return Some(repeated.swap_remove(index));
             }

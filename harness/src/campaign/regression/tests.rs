@@ -18,9 +18,8 @@ use crate::campaign::problem::Problem;
 use crate::campaign::replay::ReplayCase;
 use crate::campaign::shrink::focus;
 use crate::judge::child::ASSERTIONS_CHECKER;
-use crate::suite::PlanOrigin;
 use crate::suite::plan::Plan;
-use crate::suite::setting::Setting;
+use crate::suite::plan::Setting;
 
 const HISTORY: &str = r#"{"format":"tribunal-history","version":2,"nodes":["n1"]}
 {"index":0,"time":1,"process":0,"node":"n1","type":"invoke","f":"write","key":1,"value":1}
@@ -47,7 +46,7 @@ async fn save(per_second: f64, limit: u64, seed: u64) -> (SavedFailure, u64, Pla
     let folder = tempfile::tempdir().unwrap();
     let text =
         "{ name: a, target: { type: raft-kv }, workload: { type: register }, nodes: 3, time: 5s }";
-    let (plan, origin): (Plan, _) = (serde_yaml::from_str(text).unwrap(), PlanOrigin::default());
+    let plan = Plan::from_yaml(text);
     let run = trial_in(folder.path(), Violation, 1);
     let problem = &Problem::of_run(&run, |_, _| true)[0];
     let case = ReplayCase {
@@ -65,7 +64,7 @@ async fn save(per_second: f64, limit: u64, seed: u64) -> (SavedFailure, u64, Pla
         store,
         problem,
         case: &case,
-        current: (&plan, &origin),
+        current: &plan,
     };
     let executor = FakeExecutor::new(|number, request: &TrialRequest| {
         let seconds = request.plan.as_ref().unwrap().time.0.as_secs();
@@ -83,7 +82,7 @@ async fn save(per_second: f64, limit: u64, seed: u64) -> (SavedFailure, u64, Pla
         .unwrap();
     let [(_, failure)] = <[_; 1]>::try_from(store.load().unwrap()).unwrap();
     assert_eq!(failure.measured, measured);
-    let plan = failure.to_plan(&plan, &origin);
+    let plan = failure.to_plan(&plan).unwrap();
     (
         failure,
         start.elapsed().as_secs().saturating_sub(limit),
@@ -254,10 +253,8 @@ async fn a_failure_is_fixed_only_if_its_rule_model_or_assertion_is_still_checked
 
 #[test]
 fn a_repeated_schedule_keeps_its_offsets_and_no_round_reaches_into_the_next() {
-    let mut plan: Plan = serde_yaml::from_str(
-        "{ target: { type: raft-kv }, workload: { type: register }, time: 4s }",
-    )
-    .unwrap();
+    let mut plan =
+        Plan::from_yaml("{ target: { type: raft-kv }, workload: { type: register }, time: 4s }");
     let steps = json!([
         { "at": "1s", "hold": "9s", "type": "pause" },
         { "when": { "ok": "read", "count": 9 }, "hold": "1s", "type": "kill" },
@@ -278,23 +275,23 @@ fn a_repeated_schedule_keeps_its_offsets_and_no_round_reaches_into_the_next() {
 #[test]
 fn the_load_is_concentrated_only_by_options_that_the_suite_leaves_open() {
     let text = "{ target: { type: raft-kv }, workload: { type: register }, nodes: 3, clients: 10 }";
-    let mut plan: Plan = serde_yaml::from_str(text).unwrap();
+    let mut plan = Plan::from_yaml(text);
     let options = |plan: &Plan| {
         let concentrated = focus::concentrate(plan, plan, &["read".into()].into()).unwrap();
-        ["keys", "cas_share"].map(|name| concentrated.workload.options[name].clone())
+        ["keys", "cas_share"].map(|name| concentrated.workload.own_options()[name].clone())
     };
     assert_eq!(options(&plan), [1, 0]);
-    plan.workload.options["keys"] = 2.into();
+    plan.workload = plan
+        .workload
+        .with_options(json!({ "keys": 2 }).as_object().unwrap())
+        .unwrap();
     assert_eq!(options(&plan), [2, 0]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn under_other_settings_a_failure_can_still_fail_but_is_never_fixed() {
-    let (saved, _, plan) = save(1.0, 600, 0).await;
-    let origin = PlanOrigin {
-        stated: [Setting::Fabric, Setting::Recovery].into(),
-        ..PlanOrigin::default()
-    };
+    let (saved, _, mut plan) = save(1.0, 600, 0).await;
+    plan.origin.stated = [Setting::Fabric, Setting::Recovery].into();
     let symptoms = json!([{ "checker": "recovery", "anomaly": "a" }, saved.symptoms.first()]);
     for (edits, change) in [
         (json!({}), None),
@@ -314,7 +311,8 @@ async fn under_other_settings_a_failure_can_still_fail_but_is_never_fixed() {
             fields[name] = value.clone();
         }
         let mut failure: SavedFailure = serde_json::from_value(fields).unwrap();
-        failure.compare_with_suite(&plan, &origin);
+        let trial = failure.to_plan(&plan).unwrap();
+        failure.compare_with_suite(&plan, &trial);
         let (verdict, _) = verify(&failure, |_| (1, Pass, 1)).await;
         assert_eq!(
             verdict.status == FixStatus::Fixed,

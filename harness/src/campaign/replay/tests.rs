@@ -28,7 +28,7 @@ fn the_preparation_is_not_part_of_the_schedule() {
 /// A model, and a short plan with only this fault.
 fn plan_fault(fault: FaultType) -> (Simulation, Plan) {
     let simulation = Simulation::new(Case::correct_with(fault));
-    let (mut plan, _) = simulation.load_suite();
+    let mut plan = simulation.load_suite();
     plan.nemesis
         .faults
         .retain(|entry| entry.fault_type() == fault);

@@ -12,12 +12,15 @@ use crate::judge::plan_gaps::UNPROXIED_PORT;
 use crate::program::suspension::ActiveClock;
 use crate::record;
 use crate::run::profile_file;
+use crate::suite::load_recorded;
 use crate::suite::plan::Plan;
 use crate::suite::system_profile::SystemProfile;
-use crate::suite::{PlanOrigin, load_recorded};
 
-/// The index of a plan, and a port without a proxy that its baseline has not shown.
-pub(super) type LatePort = (usize, String);
+/// A port without a proxy that a run has shown, but the baseline has not.
+pub(super) struct LatePort {
+    pub(super) plan_index: usize,
+    description: String,
+}
 
 impl SearchOptions {
     /// Derives the open settings of the plans. Returns the runs in which a system failed instead.
@@ -25,107 +28,123 @@ impl SearchOptions {
         &mut self,
         engine: TrialEngine<'_>,
     ) -> anyhow::Result<Vec<SearchTrial>> {
-        let (clock, mut failures) = (ActiveClock::start(), Vec::new());
+        let clock = ActiveClock::start();
+        let mut failures = Vec::new();
+        // A failed baseline may remove later plans, so the length is read anew in each round.
         let mut index = 0;
         while index < self.plans.len() {
-            let measured = match self.plans[index].baseline_plan(&self.origins[index]) {
-                Some(plan) => self.measure(&plan, &self.origins[index], engine).await?,
-                None => None,
-            };
-            let (plan, origin) = (&mut self.plans[index], &mut self.origins[index]);
-            match measured {
-                Some(Ok(profile)) => {
-                    if let Some(choice) = &profile.fabric_choice {
-                        engine.report_step(format!("{}: {choice}", plan.name));
-                        plan.move_to_switch(origin);
-                    }
-                    if let Some(port) = &profile.unproxied {
-                        engine.report_step(format!(
-                            "{}: {port}, so faults of links may miss traffic",
-                            plan.name
-                        ));
-                    }
-                    origin.profile = Some(profile);
+            if let Some(trial) = self.apply_baseline(index, engine).await? {
+                if let Some(run) = &trial.run
+                    && !trial.is_found()
+                    && run.verdict.evidence.total.ok == 0
+                {
+                    let is_unreachable =
+                        Diagnosis::of(&run.verdict) == Some(Diagnosis::WrongAddress);
+                    self.drop_plans_like(index, is_unreachable, engine);
                 }
-                Some(Err(trial)) => {
-                    if plan.may_use_switch(origin) && has_used_switch(&trial) {
-                        plan.move_to_switch(origin);
-                    }
-                    failures.push(trial);
-                }
-                None => {}
-            }
-            if let Some(text) = plan.derive_settings(origin) {
-                engine.report_step(format!("{}: {text}", plan.name));
-            }
-            let last = failures
-                .last()
-                .filter(|it| it.name == plan.name && !it.is_found());
-            if let Some(run) = last.and_then(|it| it.run.as_ref())
-                && run.verdict.evidence.total.ok == 0
-            {
-                let is_unreachable = Diagnosis::of(&run.verdict) == Some(Diagnosis::WrongAddress);
-                self.drop_plans_like(index, is_unreachable, engine);
+                failures.push(trial);
             }
             index += 1;
         }
+        // Baselines may use up at most a quarter of the search's time.
         self.lasts -= Duration::from_nanos(clock.now()).min(self.lasts / 4);
         Ok(failures)
     }
 
+    /// Measures one plan, and derives its open settings. Returns the baseline's run if it has failed.
+    async fn apply_baseline(
+        &mut self,
+        index: usize,
+        engine: TrialEngine<'_>,
+    ) -> anyhow::Result<Option<SearchTrial>> {
+        let measured = match self.plans[index].baseline_plan() {
+            Some(plan) => self.measure(&plan, engine).await?,
+            None => None,
+        };
+        let plan = &mut self.plans[index];
+        let mut failure = None;
+        match measured {
+            Some(Ok(profile)) => {
+                if let Some(choice) = &profile.fabric_choice {
+                    engine.report_step(format!("{}: {choice}", plan.name));
+                    plan.move_to_switch();
+                }
+                if let Some(port) = &profile.unproxied {
+                    engine.report_step(format!(
+                        "{}: {port}, so faults of links may miss traffic",
+                        plan.name
+                    ));
+                }
+                plan.origin.profile = Some(profile);
+            }
+            Some(Err(trial)) => {
+                if plan.may_use_switch() && has_used_switch(&trial) {
+                    plan.move_to_switch();
+                }
+                failure = Some(trial);
+            }
+            None => {}
+        }
+        if let Some(text) = plan.derive_settings() {
+            engine.report_step(format!("{}: {text}", plan.name));
+        }
+        Ok(failure)
+    }
+
+    /// The port without a proxy that a trial has shown, if its plan may still move to the switch.
     pub(super) fn find_late_port(&self, trial: &SearchTrial) -> Option<LatePort> {
-        let index = self.plans.iter().position(|it| it.name == trial.name)?;
-        let origin = &self.origins[index];
-        let is_open = self.plans[index].may_use_switch(origin)
-            && !origin.profile.as_ref()?.rules_out_switch();
-        let mut gaps = trial
-            .run
-            .as_ref()
-            .filter(|_| is_open)?
-            .verdict
-            .gaps()
-            .into_iter();
+        let plan_index = self.plans.iter().position(|plan| plan.name == trial.name)?;
+        let plan = &self.plans[plan_index];
+        if !plan.may_use_switch() || plan.origin.profile.as_ref()?.rules_out_switch() {
+            return None;
+        }
+        let mut gaps = trial.run.as_ref()?.verdict.gaps().into_iter();
         let gap = gaps.find(|gap| gap.subject.as_deref() == Some(UNPROXIED_PORT))?;
-        Some((index, gap.text))
+        Some(LatePort {
+            plan_index,
+            description: gap.text,
+        })
     }
 
     /// Moves the plan to the switch if its baseline works there, and returns whether it does.
     pub(super) async fn try_switch(
         &mut self,
-        (index, port): LatePort,
+        port: LatePort,
         engine: TrialEngine<'_>,
     ) -> anyhow::Result<bool> {
+        let index = port.plan_index;
         let mut measured = None;
-        if let Some(mut plan) = self.plans[index].baseline_plan(&self.origins[index]) {
-            plan.move_to_switch(&self.origins[index]);
-            measured = self.measure(&plan, &self.origins[index], engine).await?;
+        if let Some(mut plan) = self.plans[index].baseline_plan() {
+            plan.move_to_switch();
+            measured = self.measure(&plan, engine).await?;
         }
-        let (plan, origin) = (&mut self.plans[index], &mut self.origins[index]);
-        match (measured, &mut origin.profile) {
+        let plan = &mut self.plans[index];
+        match (measured, &mut plan.origin.profile) {
             (Some(Ok(profile)), _) if !profile.reaches_host => {
                 engine.report_step(format!(
-                    "{}: using `fabric: switch`, since {port}",
-                    plan.name
+                    "{}: using `fabric: switch`, since {}",
+                    plan.name, port.description
                 ));
-                plan.move_to_switch(origin);
-                origin.profile = Some(profile);
+                plan.move_to_switch();
+                plan.origin.profile = Some(profile);
             }
             (_, Some(profile)) => {
                 engine.report_step(format!(
                     "{}: keeping the proxies, since the attempt on the switch failed",
                     plan.name
                 ));
-                profile.unproxied = Some(port);
+                profile.unproxied = Some(port.description);
             }
             (_, None) => {}
         }
         Ok(plan.fabric == FabricKind::Switch)
     }
 
-    /// Leaves out the later plans of a system that has served no call.
+    /// Leaves out the later plans that would fail like the one at `index`, whose baseline has served no call:
+    /// those with the same baseline, and if its nodes were unreachable, all that start the same nodes.
     fn drop_plans_like(&mut self, index: usize, is_unreachable: bool, engine: TrialEngine<'_>) {
         let baseline = |index: usize| {
-            let plan = self.plans[index].baseline_plan(&self.origins[index])?;
+            let plan = self.plans[index].baseline_plan()?;
             Some((
                 plan.target,
                 plan.workload,
@@ -138,7 +157,8 @@ impl SearchOptions {
             baseline(*other) == baseline(index)
                 || (is_unreachable && self.plans[*other].starts_like(&self.plans[index]))
         });
-        for name in Vec::from_iter(alike.map(|other| self.plans[other].name.clone())) {
+        let names: Vec<String> = alike.map(|other| self.plans[other].name.clone()).collect();
+        for name in names {
             engine.report_step(format!(
                 "{name}: not searched, since the same system has served no call"
             ));
@@ -150,25 +170,25 @@ impl SearchOptions {
     pub(super) fn drop_plan(&mut self, name: &str) {
         if let Some(index) = self.plans.iter().position(|plan| plan.name == name) {
             self.plans.remove(index);
-            self.origins.remove(index);
         }
     }
 
-    /// `None` if the user has stopped the search.
+    /// Runs a baseline in a child process. Returns the profile, or else the run in which the system has
+    /// failed. `None` if the user has stopped the search.
     async fn measure(
         &self,
         plan: &Plan,
-        origin: &PlanOrigin,
         engine: TrialEngine<'_>,
     ) -> anyhow::Result<Option<Result<SystemProfile, SearchTrial>>> {
-        let (file, mut result) = (write_suite(&self.out, plan)?, None);
+        let file = write_suite(&self.out, plan)?;
         let request = TrialRequest::of_suite(&*file).with(["--only-baseline"]);
-        let request = request.with(plan.may_use_switch(origin).then_some("--choose-fabric"));
-        let lines = origin.operation_lines.iter();
+        let request = request.with(plan.may_use_switch().then_some("--choose-fabric"));
+        let lines = plan.origin.operation_lines.iter();
         let request =
             request.with(lines.map(|(name, line)| format!("--operation-line={name}={line}")));
-        let keep = |it| {
-            result = Some(it);
+        let mut result = None;
+        let keep = |outcome| {
+            result = Some(outcome);
             Flow::Continue
         };
         let request = request.showing_warnings(&self.out)?;
@@ -183,7 +203,8 @@ impl SearchOptions {
             return Ok(Some(Ok(profile)));
         }
         let mut trial = SearchTrial::new(plan, "baseline".into(), result);
-        (trial.omits_faults, trial.listed_fault) = (true, None);
+        trial.omits_faults = true;
+        trial.listed_fault = None;
         if trial.is_found() {
             let _path = file.keep();
         }

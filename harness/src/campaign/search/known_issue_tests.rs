@@ -24,7 +24,7 @@ fn add_run(summary: &mut SearchSummary, fault: &str, anomalies: &[&str]) {
         expires: "2999-01-01".parse().unwrap(),
         max_rate: None,
     }];
-    let plan: Plan = serde_yaml::from_str("{ name: kv, workload: { type: register } }").unwrap();
+    let plan = Plan::from_yaml("{ name: kv, workload: { type: register } }");
     let mut run = trial_with(match anomalies {
         [] => ResultClass::Pass,
         _ => ResultClass::Violation,
@@ -40,7 +40,6 @@ fn add_run(summary: &mut SearchSummary, fault: &str, anomalies: &[&str]) {
     let trial = SearchTrial::new(&plan, String::new(), Ok(run));
     let options = SearchOptions {
         plans: vec![plan],
-        origins: Vec::new(),
         lasts: Duration::ZERO,
         keeps_going: false,
         shrinks: false,

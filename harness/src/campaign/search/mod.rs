@@ -43,7 +43,7 @@ use crate::program::suspension::ActiveClock;
 use crate::program::temporary::{PRIVATE, TemporaryName, TemporaryPath};
 use crate::record::logs::UsualPatterns;
 use crate::suite::plan::Plan;
-use crate::suite::{PlanOrigin, seed};
+use crate::suite::seed;
 
 pub use self::behaviour::BehaviourCoverage;
 pub(crate) use self::corpus::{CorpusCounts, SearchCorpus};
@@ -62,8 +62,6 @@ const CONSECUTIVE_ERRORS_MAX: u64 = 3;
 pub struct SearchOptions {
     /// The plans, which are run in turn.
     pub plans: Vec<Plan>,
-    /// The origin of each plan, in the same order.
-    pub(crate) origins: Vec<PlanOrigin>,
     /// Time limit of the search. No run starts after it has elapsed.
     pub lasts: Duration,
     /// Whether the search goes on after a failure. Runs then do not end at their first anomaly.
@@ -290,16 +288,9 @@ fn write_suite(out: &Path, plan: &Plan) -> anyhow::Result<TemporaryPath> {
 
 impl<'a> SearchState<'a> {
     fn new(options: &'a SearchOptions, corpus: Option<&'a mut SearchCorpus>) -> Self {
-        let planner = |(plan, origin): (&'a Plan, _)| {
-            Planner::new(plan, origin, seed::stream(options.seed, &plan.name))
-        };
+        let planner = |plan: &'a Plan| Planner::new(plan, seed::stream(options.seed, &plan.name));
         Self {
-            planners: options
-                .plans
-                .iter()
-                .zip(&options.origins)
-                .map(planner)
-                .collect(),
+            planners: options.plans.iter().map(planner).collect(),
             options,
             started: 0,
             turn: 0,
@@ -381,7 +372,7 @@ mod tests {
         .map(|(workload, faults)| {
             let text =
                 format!("{{ workload: {{ type: {workload} }}, nemesis: {{ faults: {faults} }} }}");
-            serde_yaml::from_str::<Plan>(&text).unwrap()
+            Plan::from_yaml(&text)
         });
         let (mut turn, mut counts) = (0, [0; 3]);
         (0..34).for_each(|_| counts[take_turn(&plans, &mut turn)] += 1);

@@ -114,9 +114,11 @@ impl<'a> SearchSession<'a> {
         }
     }
 
+    /// Measures the baselines, and searches. If a plan must try the switch, the search begins again.
     pub(crate) async fn run(
         &mut self,
-        (stated, mut corpus): (&SearchOptions, Option<&mut SearchCorpus>),
+        stated: &SearchOptions,
+        mut corpus: Option<&mut SearchCorpus>,
         engine: TrialEngine<'_>,
     ) -> anyhow::Result<()> {
         let mut options = stated.clone();
@@ -125,35 +127,37 @@ impl<'a> SearchSession<'a> {
         engine.report_phase("measuring the system without faults");
         engine.within(options.lasts).report_deadline();
         let baselines = options.apply_baselines(engine).await?;
-        let context @ (_, engine) = (stated, engine.within(options.lasts));
+        let engine = engine.within(options.lasts);
+        let context = (stated, engine);
         engine.report_deadline();
         for trial in baselines {
             self.record_trial(&trial, (&options, &BehaviourCoverage::default()), context);
             // Every further run would end in the same way.
             if let TrialOutcome::Undecided(_) | TrialOutcome::Broken(_) = trial.outcome {
-                trial
-                    .run
-                    .iter()
-                    .for_each(|run| (self.on_event)(SearchEvent::DecisiveRun(run)));
+                if let Some(run) = &trial.run {
+                    (self.on_event)(SearchEvent::DecisiveRun(run));
+                }
                 options.drop_plan(&trial.name);
             }
         }
-        let (mut tally, clock) = (SearchTally::default(), ActiveClock::start());
+        let mut tally = SearchTally::default();
+        let clock = ActiveClock::start();
         loop {
             let mut search = SearchState::new(&options, corpus.as_deref_mut());
-            (search.coverage, search.clock) = (std::mem::take(&mut self.coverage), clock);
+            search.coverage = std::mem::take(&mut self.coverage);
+            search.clock = clock;
             search.read_corpus()?;
             let late_port = self.run_trials(&mut search, context).await;
             tally.merge(&search.tally);
             self.coverage = search.coverage;
             let Some(port) = late_port else {
                 self.summary
-                    .finish((&self.coverage, &tally), search.planners, &options);
+                    .finish(&self.coverage, &tally, search.planners, &options);
                 self.clean_up_examples();
                 self.summary.duration_ms = self.clock.now() / 1_000_000;
                 return search.error.map_or(Ok(()), Err);
             };
-            let name = options.plans[port.0].name.clone();
+            let name = options.plans[port.plan_index].name.clone();
             if options.try_switch(port, engine).await? {
                 self.summary.forget_passes(&name);
             }
@@ -310,8 +314,7 @@ impl<'a> SearchSession<'a> {
         let current = options
             .plans
             .iter()
-            .zip(&options.origins)
-            .find(|it| it.0.name == problem.plan)?;
+            .find(|plan| plan.name == problem.plan)?;
         Some(FailureSaver {
             store,
             problem,

@@ -26,6 +26,7 @@ use crate::judge::plan_gaps::{
 use crate::program::paths::relative_to_cwd;
 use crate::suite::known::KnownIssue;
 use crate::suite::plan::Plan;
+use crate::suite::system_profile::SystemProfile;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SearchSummary {
@@ -96,6 +97,28 @@ impl SearchedPlanGaps {
         let (fault, reason) = skipped.find(|it| !self.of_runs.has_tested(it.0))?;
         (self.has_met_fault_minimum == Some(false))
             .then(|| format!("`{fault}` was skipped: {reason}"))
+    }
+
+    /// Adds the traffic that may have bypassed the fabric according to the baseline, unless a run has
+    /// settled that doubt, or has reported it already.
+    fn add_baseline_doubts(&mut self, plan: &Plan, profile: &SystemProfile) {
+        let has_tested_links = plan
+            .nemesis
+            .kinds()
+            .filter_map(tribunal_nemesis::find)
+            .any(|fault| fault.profile().strikes_links() && self.of_runs.has_tested(fault.name()));
+        if let Some(endpoint) = &profile.local_endpoint
+            && !has_tested_links
+        {
+            self.of_plan.push(local_traffic_gap(endpoint, true));
+        }
+        if let Some(port) = &profile.unproxied {
+            let is_about_port = |gap: &Gap| gap.subject.as_deref() == Some(UNPROXIED_PORT);
+            let is_reported = self.of_runs.open_gaps("", &[]).iter().any(is_about_port);
+            if profile.needs_switch || !is_reported {
+                self.of_plan.push(unproxied_gap(port, profile.needs_switch));
+            }
+        }
     }
 
     /// Gives the faults that this machine lacks a gap of their own, since more time would not test them.
@@ -188,8 +211,7 @@ fn adapt_remedy(mut gap: Gap) -> Gap {
 }
 
 fn auto_plans(options: &SearchOptions) -> impl Iterator<Item = &Plan> {
-    let plans = options.plans.iter().zip(&options.origins);
-    plans.filter_map(|(plan, origin)| origin.is_auto.then_some(plan))
+    options.plans.iter().filter(|plan| plan.origin.is_auto)
 }
 
 impl SearchSummary {
@@ -388,7 +410,8 @@ impl SearchSummary {
     /// Adds what is known only after the last run.
     pub(super) fn finish(
         &mut self,
-        (coverage, tally): (&BehaviourCoverage, &SearchTally),
+        coverage: &BehaviourCoverage,
+        tally: &SearchTally,
         planners: Vec<Planner<'_>>,
         options: &SearchOptions,
     ) {
@@ -398,9 +421,9 @@ impl SearchSummary {
             .plans
             .iter()
             .find_map(|plan| coverage.points.describe_missing_coverage(plan));
-        for ((plan, origin), planner) in options.plans.iter().zip(&options.origins).zip(planners) {
+        for (plan, planner) in options.plans.iter().zip(planners) {
             let gaps = self.gaps.entry(plan.name.clone()).or_default();
-            gaps.forbidden = plan.workload.common_options().forbid_gaps;
+            gaps.forbidden.clone_from(&plan.workload.common.forbid_gaps);
             gaps.of_runs.expect_faults(plan.nemesis.kinds());
             gaps.add_unavailable_faults(plan);
             gaps.add_operator_work(plan);
@@ -408,23 +431,10 @@ impl SearchSummary {
             gaps.of_plan
                 .extend(gaps.settings.find_gap(&plan.target.options));
             gaps.of_plan
-                .extend(find_lag_gap(plan, origin, gaps.of_runs.missed_writes()));
+                .extend(find_lag_gap(plan, gaps.of_runs.missed_writes()));
             gaps.of_plan.extend(coverage.points.find_gap(&plan.name));
-            // Only a run with a fault of links would have settled this suspicion of the baseline.
-            let endpoint = (origin.profile.iter().flat_map(|it| &it.local_endpoint)).next();
-            let mut faults = plan.nemesis.kinds().filter_map(tribunal_nemesis::find);
-            if !faults.any(|it| it.profile().strikes_links() && gaps.of_runs.has_tested(it.name()))
-            {
-                gaps.of_plan
-                    .extend(endpoint.map(|it| local_traffic_gap(it, true)));
-            }
-            if let Some(profile) = &origin.profile
-                && let Some(port) = &profile.unproxied
-            {
-                let is_listed = |gap: &Gap| gap.subject.as_deref() == Some(UNPROXIED_PORT);
-                if profile.needs_switch || !gaps.of_runs.open_gaps("", &[]).iter().any(is_listed) {
-                    gaps.of_plan.push(unproxied_gap(port, profile.needs_switch));
-                }
+            if let Some(profile) = &plan.origin.profile {
+                gaps.add_baseline_doubts(plan, profile);
             }
             if !plan.gates.is_empty() && plan.nemesis.has_auto_faults() {
                 let gap = Gap::new(

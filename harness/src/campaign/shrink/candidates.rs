@@ -102,46 +102,48 @@ pub(super) fn plans_with_fewer_uses(plan: &Plan) -> Vec<Candidate> {
 
 /// The plans that are smaller by one detail.
 pub(super) fn smaller_plans(plan: &Plan) -> Vec<Candidate> {
-    let mut plans = vec![("half the run time".to_owned(), reduce::halve_time(plan))];
+    let is_valid = |plan: &Plan| crate::run::program(plan).is_ok();
+    let mut candidates = Vec::new();
+    let mut add = |label: &str, smaller: Option<Plan>| {
+        if let Some(smaller) = smaller.filter(is_valid) {
+            candidates.push(Candidate::new(label, smaller));
+        }
+    };
+    add("half the run time", reduce::halve_time(plan));
     let count = plan.nemesis.schedule.len();
     for step in 0..count {
-        let (number, mut others) = (step + 1, plan.nemesis.schedule.clone());
-        others.remove(step);
-        plans.push((
-            format!("without fault {number} of {count}"),
-            (count <= 2).then(|| with_compact_steps(plan, &others)),
-        ));
+        let number = step + 1;
+        if count <= 2 {
+            let mut others = plan.nemesis.schedule.clone();
+            others.remove(step);
+            add(
+                &format!("without fault {number} of {count}"),
+                Some(with_compact_steps(plan, &others)),
+            );
+        }
         let shorter = reduce::halve_hold(plan, step)
             .map(|halved| with_compact_steps(&halved, &halved.nemesis.schedule));
-        plans.push((format!("half the duration of fault {number}"), shorter));
-        let fewer = (0..plan.nodes).map(|node| {
-            (
-                format!("fault {number} without its node {}", node + 1),
-                reduce::without_node(plan, step, node),
-            )
-        });
-        plans.extend(fewer);
+        add(&format!("half the duration of fault {number}"), shorter);
+        for node in 0..plan.nodes {
+            let label = format!("fault {number} without its node {}", node + 1);
+            add(&label, reduce::without_node(plan, step, node));
+        }
     }
-    for name in plan
-        .workload
-        .drawn_options()
-        .keys()
-        .filter(|it| *it != CLIENT_USES)
-    {
-        let mut plain = plan.clone();
-        plain.workload.reset_options(&[name]);
-        plans.push((format!("the default of `{name}`"), Some(plain)));
+    for name in plan.workload.drawn_options().keys() {
+        if name != CLIENT_USES {
+            add(
+                &format!("the default of `{name}`"),
+                reduce::with_default_options(plan, &[name]),
+            );
+        }
     }
-    plans.push(("two nodes fewer".into(), reduce::remove_two_nodes(plan)));
-    plans.push(("half the clients".into(), reduce::halve_clients(plan)));
-    let is_valid = |plan: &Plan| crate::run::program(plan).is_ok();
-    let kinds = reduce::without_operation_kinds(plan, is_valid).into_iter();
-    plans.extend(kinds.map(|(share, plan)| (format!("{share} 0"), Some(plan))));
-    plans.push(("half the rate".into(), reduce::halve_rate(plan)));
-    let valid = plans
-        .into_iter()
-        .filter_map(|(label, plan)| Some(Candidate::new(label, plan.filter(is_valid)?)));
-    valid.collect()
+    add("two nodes fewer", reduce::remove_two_nodes(plan));
+    add("half the clients", reduce::halve_clients(plan));
+    for (share, smaller) in reduce::without_operation_kinds(plan, is_valid) {
+        add(&format!("{share} 0"), Some(smaller));
+    }
+    add("half the rate", reduce::halve_rate(plan));
+    candidates
 }
 
 #[cfg(test)]
@@ -150,12 +152,11 @@ mod tests {
 
     #[test]
     fn each_drawn_setting_is_tried_with_its_first_value() {
-        let plan: Plan = serde_yaml::from_str(
+        let plan = Plan::from_yaml(
             "{ workload: { type: register }, target: { type: command, options: {
                 command: [db, '{{vary.a}}', '{{vary.b}}'], client: { adapter: [client] },
                 vary: { a: [1, 2], b: [1, 2] }, drawn: { a: 2, b: 2 } } } }",
-        )
-        .unwrap();
+        );
         let candidates = plans_with_fewer_settings(&plan);
         let left = candidates
             .iter()

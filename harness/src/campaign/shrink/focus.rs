@@ -69,14 +69,17 @@ pub(in crate::campaign) fn concentrate(
     };
     let workload = plan.parts.workload(&plan.workload.workload)?;
     let variations = workload
-        .variations(&suite.workload.own_options(), &context)
+        .variations(suite.workload.own_options(), &context)
         .concat();
     let objects = |options: &Json| {
         let settings = WorkloadSettings::read(options);
         settings.keys.or(settings.locks)
     };
-    let counted = variations.iter().filter(|it| objects(it).is_some());
-    let mut changes = Vec::from_iter(counted.min_by_key(|it| objects(it)).cloned());
+    let fewest_objects = variations
+        .iter()
+        .filter(|options| objects(options).is_some())
+        .min_by_key(|options| objects(options));
+    let mut changes: Vec<Json> = fewest_objects.cloned().into_iter().collect();
     if !operations.is_empty() {
         let unused = SHARES
             .iter()
@@ -86,8 +89,10 @@ pub(in crate::campaign) fn concentrate(
     }
     let mut result = plan.clone();
     for options in changes.iter().filter_map(Json::as_object) {
-        let mut changed = result.clone();
-        changed.workload.set_options(options);
+        let changed = Plan {
+            workload: result.workload.with_options(options).ok()?,
+            ..result.clone()
+        };
         if options.keys().all(|name| suite.workload.is_open(name)) && program(&changed).is_ok() {
             result = changed;
         }

@@ -11,8 +11,8 @@ use tribunal_results::history::fault_type::FaultEffect;
 use tribunal_results::history::timeline::Timeline;
 use tribunal_results::{FaultSpan, Nanos};
 
-use super::focus;
 use super::race::Candidate;
+use super::{focus, reduce};
 use crate::campaign::replay::ReplayCase;
 use crate::record;
 use crate::suite::plan::Plan;
@@ -27,22 +27,32 @@ const TRIAL_TIME: Duration = Duration::from_secs(12);
 /// as it was.
 pub(super) fn list_candidates(case: &ReplayCase) -> anyhow::Result<Vec<Candidate>> {
     let timeline = Timeline::of(&record::history(&case.dir.history())?.history);
-    let end = case.first_anomaly().map_or(0, |it| it.span.1);
-    let mut deposing = Vec::from_iter(timeline.list_deposing_faults().filter(|it| it.1 <= end));
+    let (_, anomaly_end) = case
+        .first_anomaly()
+        .map(|anomaly| anomaly.span)
+        .unwrap_or_default();
+    let mut deposing: Vec<_> = timeline
+        .list_deposing_faults()
+        .filter(|(_, failover)| *failover <= anomaly_end)
+        .collect();
+    // The latest faults are the likeliest causes.
     deposing.reverse();
-    deposing.dedup_by_key(|it| &it.0.fault);
-    let (mut candidates, operations) = (Vec::new(), focus::list_operations(case));
+    deposing.dedup_by_key(|(fault, _)| &fault.fault);
+    let operations = focus::list_operations(case);
+    let mut candidates = Vec::new();
     for (fault, failover) in deposing.into_iter().take(SUSPECTS_MAX) {
         let Some(plan) = repeat_failover(case, fault, failover - fault.from) else {
             continue;
         };
         let label = format!("only {} of the leader, repeated", fault.fault);
-        let mut open = plan.clone();
+        // The options that the search has drawn are open to change, too.
         let drawn = plan.workload.drawn_options();
-        open.workload
-            .reset_options(&Vec::from_iter(drawn.keys().map(String::as_str)));
-        let focused = focus::concentrate(&plan, &open, &operations);
-        candidates.extend(focused.map(|it| Candidate::new(format!("{label}, on few objects"), it)));
+        let drawn: Vec<&str> = drawn.keys().map(String::as_str).collect();
+        let focused = reduce::with_default_options(&plan, &drawn)
+            .and_then(|open| focus::concentrate(&plan, &open, &operations));
+        if let Some(focused) = focused {
+            candidates.push(Candidate::new(format!("{label}, on few objects"), focused));
+        }
         candidates.push(Candidate::new(label, plan));
     }
     Ok(candidates)

@@ -32,8 +32,7 @@ use super::replay::ReplayCase;
 use super::scenario::Scenario;
 use crate::program::suspension::ActiveClock;
 use crate::suite;
-use crate::suite::plan::{CLIENT_USES, Plan};
-use crate::suite::setting::SettingSource;
+use crate::suite::plan::{CLIENT_USES, Plan, SettingSource};
 
 pub(super) use self::race::{Candidate, Race, Threshold};
 pub(super) use self::reduce::{start_time, without_dangling_steps};

@@ -220,18 +220,24 @@ pub(super) fn without_operation_kinds(
     is_valid: impl Fn(&Plan) -> bool,
 ) -> Vec<(String, Plan)> {
     let without = |share: &&str| {
-        let mut fewer = plan.clone();
-        let options = &mut fewer.workload.options;
-        if options.is_null() {
-            *options = Json::Object(serde_json::Map::new());
-        }
-        let before = options
-            .as_object_mut()?
-            .insert((*share).into(), Json::from(0));
-        let is_less = before.is_none_or(|before| before.as_f64() != Some(0.0));
-        (is_less && is_valid(&fewer)).then(|| ((*share).to_owned(), fewer))
+        let is_disabled = plan.workload.own_options()[share].as_f64() == Some(0.0);
+        let mut change = serde_json::Map::new();
+        change.insert((*share).to_owned(), Json::from(0));
+        let fewer = Plan {
+            workload: plan.workload.with_options(&change).ok()?,
+            ..plan.clone()
+        };
+        (!is_disabled && is_valid(&fewer)).then(|| ((*share).to_owned(), fewer))
     };
     SHARE_OPTIONS.iter().filter_map(without).collect()
+}
+
+/// The plan in which these options of the workload have their defaults.
+pub(super) fn with_default_options(plan: &Plan, keys: &[&str]) -> Option<Plan> {
+    Some(Plan {
+        workload: plan.workload.without_options(keys).ok()?,
+        ..plan.clone()
+    })
 }
 
 /// Repeats a recorded step on other nodes, `gap` apart, until every node has been affected.
@@ -492,11 +498,11 @@ mod tests {
     fn only_supported_share_options_are_set() {
         let plan = plan(json!([]));
         let kinds = without_operation_kinds(&plan, |plan| {
-            let options = plan.workload.options.as_object().unwrap();
+            let options = plan.workload.own_options().as_object().unwrap();
             options.contains_key("cas_share")
         });
         assert_eq!(kinds.len(), 1);
-        assert_eq!(kinds[0].1.workload.options["cas_share"], 0);
+        assert_eq!(kinds[0].1.workload.own_options()["cas_share"], 0);
     }
 
     fn nodes() -> Vec<NodeId> {

@@ -119,10 +119,7 @@ fn search_options(
         let first = plans.len() as u64 * (index - 1) / of;
         plans.rotate_left(first as usize);
     }
-    let (plans, origins) = plans
-        .into_iter()
-        .map(|(_, loaded)| (loaded.plan, loaded.origin))
-        .unzip();
+    let plans = plans.into_iter().map(|(_, plan)| plan).collect();
     Ok(SearchOptions {
         seed,
         lasts: args.lasts.0,
@@ -131,19 +128,26 @@ fn search_options(
         shrinks: !args.no_shrink,
         out: args.out.out.clone(),
         plans,
-        origins,
     })
 }
 
 /// Tries the saved failures, and then searches unless one of them fails.
 async fn verify_and_search(
-    (args, session): (&SearchArgs, &mut SearchSession<'_>),
-    (options, corpus): (&SearchOptions, Option<&mut SearchCorpus>),
-    (regressions, engine): (Vec<Regression>, TrialEngine<'_>),
+    args: &SearchArgs,
+    session: &mut SearchSession<'_>,
+    options: &SearchOptions,
+    corpus: Option<&mut SearchCorpus>,
+    regressions: Vec<Regression>,
+    engine: TrialEngine<'_>,
 ) -> anyhow::Result<()> {
-    let problems = Vec::from_iter(regressions.iter().map(|(file, failure, plan)| {
-        Some(failure.to_problem(file, plan.as_ref().ok().filter(|_| args.keep_going)?))
-    }));
+    // A search that keeps going must know these problems, or it would save them again.
+    let problems: Vec<_> = regressions
+        .iter()
+        .map(|(file, failure, plan)| match plan {
+            Ok(plan) if args.keep_going => Some(failure.to_problem(file, plan)),
+            _ => None,
+        })
+        .collect();
     let for_gates = engine.with_jobs(Jobs::for_gates(args.jobs));
     let verdicts = regression::verify_all((&args.suite, regressions), for_gates, false).await;
     for (verdict, problem) in verdicts.into_iter().zip(problems) {
@@ -154,7 +158,7 @@ async fn verify_and_search(
         return Ok(());
     }
     print::print_header(args, engine.jobs);
-    session.run((options, corpus), engine).await
+    session.run(options, corpus, engine).await
 }
 
 pub(super) fn run_search(args: &SearchArgs) -> CliResult {
@@ -178,11 +182,10 @@ pub(super) fn run_search(args: &SearchArgs) -> CliResult {
     let plans = options
         .plans
         .iter()
-        .map(|it| (it.name.clone(), Default::default()));
+        .map(|plan| (plan.name.clone(), Default::default()));
     session.summary.tally.plans = plans.collect();
     let known = &known::unexpired_issues(&args.known.load_issues()?);
-    let selected = Vec::from_iter(options.plans.iter().zip(&options.origins));
-    let regressions = regression::load_regressions(session.store.as_ref(), &selected)?;
+    let regressions = regression::load_regressions(session.store.as_ref(), &options.plans)?;
     let regressions = args.shard.of(regressions.into_iter()).collect();
     let corpus = args.corpus.as_deref().map(SearchCorpus::open).transpose();
     let mut corpus = corpus.map_err(CliError::usage)?;
@@ -191,8 +194,9 @@ pub(super) fn run_search(args: &SearchArgs) -> CliResult {
         ..EngineSettings::new(&args.out.out, Jobs::adaptive(args.jobs, 1))
     };
     let (result, is_interrupted) = settings.run(async |engine| {
-        let trials = (regressions, TrialEngine { known, ..engine });
-        verify_and_search((args, &mut session), (&options, corpus.as_mut()), trials).await
+        let engine = TrialEngine { known, ..engine };
+        let corpus = corpus.as_mut();
+        verify_and_search(args, &mut session, &options, corpus, regressions, engine).await
     })?;
     if let Some(corpus) = corpus {
         print::print_corpus(corpus.counts);
@@ -204,7 +208,8 @@ pub(super) fn run_search(args: &SearchArgs) -> CliResult {
         )),
         Ok(()) => is_interrupted.then(Ending::unfinished),
     };
-    let (has_ended, report) = (ending.is_none(), session.report(ending));
+    let has_ended = ending.is_none();
+    let report = session.report(ending);
     let written = session
         .write_reports(&report, has_ended)
         .and_then(|()| print::write_copies(args, &report))

@@ -7,18 +7,18 @@ use super::environment::{ActiveRun, Environment};
 use super::status::StatusDisplay;
 use super::{PhaseTimer, RunContext, directory};
 use crate::record::KEY_SUFFIX;
-use crate::suite::PlanOrigin;
 use crate::suite::plan::Plan;
 
 /// What a run measures before step 2.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Measuring {
     Nothing,
     /// Nothing either. The plan may use the switch, although this process has not entered its network.
     StoredPlan,
     /// The baseline, if the suite leaves open what follows from it.
-    OpenSettings(PlanOrigin),
+    OpenSettings,
     /// The baseline, with this very plan. Unless that fails, the run then ends without a verdict.
-    OnlyBaseline(PlanOrigin),
+    OnlyBaseline,
 }
 
 /// One run. It may have several recordings, between which its plan changes.
@@ -28,8 +28,6 @@ pub(in crate::run) struct Execution<'a> {
     pub(in crate::run) status: &'a StatusDisplay,
     pub(in crate::run) measuring: Measuring,
     pub(in crate::run) plan: &'a mut Plan,
-    /// A copy of the origin in `measuring`, to which step 1 adds the profile of the system.
-    pub(in crate::run) origin: PlanOrigin,
     /// The plan's fabric before step 1. The caller has prepared this process only for that one.
     pub(in crate::run) given_fabric: FabricKind,
     pub(in crate::run) dir: RunDir,
@@ -48,10 +46,6 @@ impl<'a> Execution<'a> {
     ) -> anyhow::Result<Self> {
         let phases = PhaseTimer::start();
         let (dir, info) = directory::create_run_directory(plan, context)?;
-        let origin = match &measuring {
-            Measuring::Nothing | Measuring::StoredPlan => PlanOrigin::default(),
-            Measuring::OpenSettings(origin) | Measuring::OnlyBaseline(origin) => origin.clone(),
-        };
         Ok(Self {
             environment,
             context,
@@ -59,7 +53,6 @@ impl<'a> Execution<'a> {
             measuring,
             given_fabric: plan.fabric,
             plan,
-            origin,
             dir,
             info,
             phases,

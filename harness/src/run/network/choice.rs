@@ -100,7 +100,7 @@ struct ShelvedAttempt {
 impl FabricChoice<'_, '_> {
     /// What the baseline has measured, once there was one.
     fn profile(&self) -> Option<&SystemProfile> {
-        self.execution.origin.profile.as_ref()
+        self.execution.plan.origin.profile.as_ref()
     }
 
     async fn try_proxies(&self) -> ChoiceState {
@@ -137,8 +137,8 @@ impl FabricChoice<'_, '_> {
         self.execution.status.phase(&phase);
         let with_proxies = self.shelve()?;
         let mut moved = self.plan.clone();
-        moved.move_to_switch(&self.execution.origin);
-        self.execution.plan.move_to_switch(&self.execution.origin);
+        moved.move_to_switch();
+        self.execution.plan.move_to_switch();
         // Nodes may keep the keys of the first recording outside of their data directories.
         self.execution.write_plan()?;
         let run = self.execution.active_run(&moved);

@@ -92,7 +92,7 @@ pub(super) async fn record_run(execution: &mut Execution<'_>) -> anyhow::Result<
     let run = execution.active_run(&plan);
     let network = match execution.measuring {
         _ if plan.deterministic.is_some() => Network::DeterministicMachine,
-        Measuring::OpenSettings(_) if plan.may_use_switch(&execution.origin) => {
+        Measuring::OpenSettings if plan.may_use_switch() => {
             return choice::record(execution, plan, RecordingKind::Run).await;
         }
         // In these two cases, this process did not know at its start which fabric it would need.
@@ -101,7 +101,7 @@ pub(super) async fn record_run(execution: &mut Execution<'_>) -> anyhow::Result<
         _ => Network::in_this_process(&plan),
     };
     let mut recorded = network.record(run, RecordingKind::Run).await;
-    rules::keep_proxies(&mut recorded, None, execution.origin.profile.as_ref());
+    rules::keep_proxies(&mut recorded, None, execution.plan.origin.profile.as_ref());
     Ok(recorded)
 }
 
@@ -111,11 +111,11 @@ pub(super) async fn record_baseline(
     plan: Plan,
 ) -> anyhow::Result<RecordedRun> {
     let kind = RecordingKind::Baseline;
-    if plan.may_use_switch(&execution.origin) {
+    if plan.may_use_switch() {
         return choice::record(execution, plan, kind).await;
     }
     let run = execution.active_run(&plan);
     let mut recorded = Network::in_this_process(&plan).record(run, kind).await;
-    rules::keep_proxies(&mut recorded, None, execution.origin.profile.as_ref());
+    rules::keep_proxies(&mut recorded, None, execution.plan.origin.profile.as_ref());
     Ok(recorded)
 }

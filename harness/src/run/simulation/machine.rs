@@ -26,7 +26,7 @@ use crate::run::context::status::StatusDisplay;
 use crate::run::{Measuring, RunContext, RunOutcome, execute_with, profile_file};
 use crate::suite::catalogue::PlanParts;
 use crate::suite::plan::Plan;
-use crate::suite::{self, Catalogue, LoadSettings, Overrides, PlanOrigin, SuiteSource};
+use crate::suite::{self, Catalogue, LoadSettings, Overrides, SuiteSource};
 
 /// The bound on a run, in virtual time.
 const RUN_TIME_MAX: Duration = Duration::from_secs(30 * 60);
@@ -61,7 +61,7 @@ impl Simulation {
         }
     }
 
-    pub(crate) fn load_suite(&self) -> (Plan, PlanOrigin) {
+    pub(crate) fn load_suite(&self) -> Plan {
         let source = SuiteSource::Text {
             name: "simulation".into(),
             yaml: self.target.case.to_suite().to_string(),
@@ -75,29 +75,25 @@ impl Simulation {
             is_deterministic: false,
             find_program: &|| anyhow::bail!("the simulation starts no program"),
         };
-        let loaded = suite::load_with(&source, &catalogue, settings);
-        let loaded = loaded
-            .unwrap_or_else(|it| panic!("{}", it.render(false)))
-            .remove(0);
-        (loaded.plan, loaded.origin)
+        let plans = suite::load_with(&source, &catalogue, settings);
+        plans
+            .unwrap_or_else(|error| panic!("{}", error.render(false)))
+            .remove(0)
     }
 
     /// Does what `tribunal run` does.
     pub(super) fn run_suite(&self) -> SimulatedRun {
-        let (plan, origin) = self.load_suite();
-        self.run(plan, Measuring::OpenSettings(origin))
+        self.run(self.load_suite(), Measuring::OpenSettings)
     }
 
     /// Measures the system, and completes the suite's plan, as a search does first.
-    pub(crate) fn measure(&self) -> (Plan, PlanOrigin) {
-        let (mut plan, mut origin) = self.load_suite();
-        let (_, outcome, _folder) = self.execute(
-            plan.baseline_plan(&origin).unwrap(),
-            Measuring::OnlyBaseline(origin.clone()),
-        );
-        origin.profile = Some(record::read_json(&profile_file(&outcome.dir)).unwrap());
-        plan.derive_settings(&origin);
-        (plan, origin)
+    pub(crate) fn measure(&self) -> Plan {
+        let mut plan = self.load_suite();
+        let (_, outcome, _folder) =
+            self.execute(plan.baseline_plan().unwrap(), Measuring::OnlyBaseline);
+        plan.origin.profile = Some(record::read_json(&profile_file(&outcome.dir)).unwrap());
+        plan.derive_settings();
+        plan
     }
 
     pub(crate) fn run(&self, plan: Plan, measuring: Measuring) -> SimulatedRun {

@@ -26,10 +26,10 @@ pub(super) async fn complete_plan(
 ) -> anyhow::Result<PlanningOutcome> {
     let baseline_plan = match execution.measuring {
         Measuring::Nothing | Measuring::StoredPlan => return Ok(PlanningOutcome::Ready),
-        Measuring::OnlyBaseline(_) => Some(execution.plan.clone()),
+        Measuring::OnlyBaseline => Some(execution.plan.clone()),
         // The run would see what its baseline has written.
-        Measuring::OpenSettings(_) if execution.plan.may_inherit_state() => None,
-        Measuring::OpenSettings(_) => execution.plan.baseline_plan(&execution.origin),
+        Measuring::OpenSettings if execution.plan.may_inherit_state() => None,
+        Measuring::OpenSettings => execution.plan.baseline_plan(),
     };
     if let Some(baseline_plan) = baseline_plan {
         let mut recorded = record_baseline(execution, baseline_plan).await?;
@@ -37,16 +37,16 @@ pub(super) async fn complete_plan(
             return Ok(PlanningOutcome::BaselineFailed(recorded.into()));
         };
         baseline::replace_record(&execution.dir, &profile)?;
-        execution.origin.profile = Some(profile);
+        execution.plan.origin.profile = Some(profile);
     }
-    if matches!(execution.measuring, Measuring::OnlyBaseline(_)) {
+    if execution.measuring == Measuring::OnlyBaseline {
         return Ok(PlanningOutcome::OnlyBaseline);
     }
     let plan = &mut *execution.plan;
-    if let Some(text) = plan.derive_settings(&execution.origin) {
+    if let Some(text) = plan.derive_settings() {
         execution.status.remark(&format!("{}: {text}", plan.name));
     }
-    plan.allow_for_unknown_timers(&execution.origin);
+    plan.allow_for_unknown_timers();
     execution.write_plan()?;
     Ok(PlanningOutcome::Ready)
 }

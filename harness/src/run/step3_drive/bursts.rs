@@ -6,7 +6,7 @@ use tribunal_results::{Nanos, Operation, OperationKind};
 use tribunal_workloads::generator::{Completion, Generator, GeneratorContext, Offer, Proposal};
 
 use crate::program::clock::nanos;
-use crate::suite::common_options::Bursts;
+use crate::suite::plan::Bursts;
 use crate::suite::plan::{Plan, WorkloadType};
 
 /// A workload whose clock stands still while it is idle, so that it has nothing to catch up on.
@@ -24,7 +24,7 @@ pub(super) struct BurstyLoad<F> {
 
 /// The lengths of a busy and an idle period. The workload `watch` applies them itself, to its writers.
 pub(super) fn find_periods(plan: &Plan) -> Option<(Nanos, Nanos)> {
-    let Bursts { busy, idle } = plan.workload.common_options().bursts?;
+    let Bursts { busy, idle } = plan.workload.common.bursts?;
     // A failure before and one after an idle period must not add up to an outage.
     let policy = plan.recovery_policy();
     let catch_up = policy
@@ -117,7 +117,8 @@ mod tests {
     /// The virtual seconds in which a load of one operation a second invokes one.
     fn invocations(operation: Operation, idle: &str, is_needed: bool) -> Vec<u64> {
         let mut plan = Plan::default();
-        plan.workload.options = json!({ "bursts": { "busy": "2s", "idle": idle } });
+        plan.workload.common.bursts =
+            serde_json::from_value(json!({ "busy": "2s", "idle": idle })).unwrap();
         let workload = Box::new(Stagger::every(SECOND, FromFn::repeat(operation)));
         let mut load = BurstyLoad::new(workload, &plan, || is_needed);
         let (threads, mut seconds) = (ClientThreads::new(1), Vec::new());

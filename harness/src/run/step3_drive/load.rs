@@ -76,7 +76,7 @@ pub(in crate::run) fn open_clients(
         .with_lock_clients(Arc::clone(&locks))
     };
     let workload = plan.parts.workload(&plan.workload.workload);
-    let moves_after = workload.and_then(|load| load.moves_after(&plan.workload.own_options()));
+    let moves_after = workload.and_then(|load| load.moves_after(plan.workload.own_options()));
     let usage = UsagePlan::new(plan, &workload_context(plan).available);
     let mut clients = ClientDriver::start_with_usage(
         (plan.clients, usage, plan_cross_node_calls(plan)),
@@ -153,11 +153,7 @@ pub(in crate::run) fn build_generators(
     let name = &plan.workload.workload;
     let workload = find_workload(plan)?;
     workload
-        .program_for(
-            &plan.workload.own_options(),
-            &workload_context(plan),
-            system,
-        )
+        .program_for(plan.workload.own_options(), &workload_context(plan), system)
         .map_err(|e| anyhow::anyhow!("invalid options of workload {name}: {}: {e}", e.path))
 }
 
@@ -167,7 +163,7 @@ pub(in crate::run) fn build_preparation(
     plan: &Plan,
     system: &SystemFacts,
 ) -> anyhow::Result<Option<Box<dyn Generator>>> {
-    let options = &plan.workload.own_options();
+    let options = plan.workload.own_options();
     Ok(find_workload(plan)?.preparation(options, &workload_context(plan), system))
 }
 

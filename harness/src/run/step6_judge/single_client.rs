@@ -27,6 +27,7 @@ const LOAD_TIME: HumanDuration = HumanDuration::millis(1_000);
 /// The try is given up after this time, which includes the start of the nodes.
 const TIME_LIMIT: Duration = Duration::from_secs(15);
 
+#[derive(Default)]
 pub(super) struct ClientDiagnosis {
     /// Whether the run may take the time to try one client.
     may_try: bool,
@@ -38,11 +39,11 @@ impl ClientDiagnosis {
     pub(super) fn new(execution: &Execution<'_>) -> Self {
         // Of the trials of a campaign, only the baseline of a search tries one client.
         let may_try = match execution.measuring {
-            Measuring::Nothing | Measuring::StoredPlan => false,
-            Measuring::OpenSettings(_) => !execution.origin.is_stored_plan,
-            Measuring::OnlyBaseline(_) => true,
+            Measuring::Nothing | Measuring::StoredPlan => return Self::default(),
+            Measuring::OpenSettings => !execution.plan.origin.is_stored_plan,
+            Measuring::OnlyBaseline => true,
         };
-        let lines = execution.origin.operation_lines.clone();
+        let lines = execution.plan.origin.operation_lines.clone();
         Self { may_try, lines }
     }
 

@@ -1,23 +1,22 @@
-//! Converts the name and the options of a plan's workload to and from types.
+//! The workload of a resolved plan, and its conversion from and to the written form.
+//!
+//! Scenarios and stored files name options by their keys, so some methods take a mapping. They write the
+//! workload, change that mapping, and convert it again.
 
 use serde::Deserialize;
 use serde_json::{Map, Value as Json, json};
 use tribunal_results::history::holds::HeldUntil;
-use tribunal_results::options::HumanDuration;
+use tribunal_results::options::{OptionError, decode};
 use tribunal_targets::target::uses::ClientUses;
+use tribunal_workloads::custom::CustomOptions;
 
-use super::WorkloadPlan;
-use crate::suite::common_options::{CommonOptions, ErrorPolicy};
+use super::common_options::{CLIENT_USES, CROSS_NODE_READS, CommonOptions, ErrorPolicy};
+use super::origin::SettingSource;
+use super::written::WrittenWorkload;
 use crate::suite::fields::field_names;
-use crate::suite::setting::SettingSource;
-
-/// The option of a workload that names those of its options which a search has drawn.
-pub(crate) const DRAWN_OPTIONS: &str = "drawn";
-pub(crate) const CLIENT_USES: &str = "client_uses";
-pub(crate) const CROSS_NODE_READS: &str = "cross_node_reads";
 
 /// The workloads that the harness treats in a way of their own.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum WorkloadType {
     Cache,
@@ -35,15 +34,20 @@ pub(crate) enum WorkloadType {
     Set,
     TestTemplate,
     Watch,
+    #[default]
     Other,
 }
 
-/// The options that the harness needs to know, where they are set. The workload reports invalid ones.
+/// Those of a workload's own options that the harness needs to know, if they are set.
+///
+/// The workload validates them. A user's workload may give one of these names another type, which then
+/// counts as not set.
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct WorkloadSettings {
     pub(crate) held_until: HeldUntil,
     pub(crate) renews_lease: bool,
     pub(crate) is_eventual: bool,
-    pub(crate) calls_return: Option<bool>,
+    pub(crate) has_model_or_rules: bool,
     pub(crate) keys: Option<u64>,
     pub(crate) locks: Option<u64>,
     pub(crate) objects: Option<u64>,
@@ -62,7 +66,7 @@ impl WorkloadSettings {
             held_until: HeldUntil::deserialize(&options["held_until"]).unwrap_or_default(),
             renews_lease: options["renews_lease"] == true,
             is_eventual: options["eventual"] == true,
-            calls_return: options["liveness"]["calls_return"].as_bool(),
+            has_model_or_rules: !options["model"].is_null() || !options["rules"].is_null(),
             keys: options["keys"].as_u64(),
             locks: options["locks"].as_u64(),
             objects: options["objects"].as_u64(),
@@ -77,132 +81,309 @@ impl WorkloadSettings {
     }
 }
 
+/// The operations that clients invoke.
+#[derive(Clone, Debug, Default)]
+pub struct WorkloadPlan {
+    /// The name of the workload.
+    pub workload: String,
+    /// The options that every workload has.
+    pub(crate) common: CommonOptions,
+    /// The options that the workload parses itself.
+    own_options: Json,
+    kind: WorkloadType,
+    settings: WorkloadSettings,
+    custom: Option<CustomOptions>,
+    /// The common options as they were written, and as they were understood. Saved failures compare their
+    /// text, so a value that has not changed must be written back with the same spelling.
+    common_as_written: Map<String, Json>,
+    common_as_read: CommonOptions,
+}
+
 impl WorkloadPlan {
-    pub(crate) fn kind(&self) -> WorkloadType {
-        WorkloadType::deserialize(json!(self.workload)).unwrap_or(WorkloadType::Other)
+    /// Converts the written name and options. The workload checks its own options later.
+    ///
+    /// # Errors
+    /// If one of the options that every workload has is invalid.
+    pub fn parse(name: String, options: Json) -> Result<Self, OptionError> {
+        let mut plan = Self {
+            kind: WorkloadType::deserialize(json!(name)).unwrap_or_default(),
+            workload: name,
+            common: CommonOptions::parse(&options)?,
+            own_options: options,
+            ..Self::default()
+        };
+        if let Some(own_options) = plan.own_options.as_object_mut() {
+            let keys = field_names::<CommonOptions>().iter();
+            plan.common_as_written = keys
+                .filter_map(|key| own_options.remove_entry(*key))
+                .collect();
+        }
+        plan.read_own_options();
+        if plan.needs_no_code() && !plan.common_as_written.contains_key("errors") {
+            plan.common.errors = ErrorPolicy::Violation;
+        }
+        plan.common_as_read = plan.common.clone();
+        Ok(plan)
     }
 
-    pub(crate) fn settings(&self) -> WorkloadSettings {
-        WorkloadSettings::read(&self.options)
+    fn read_own_options(&mut self) {
+        self.settings = WorkloadSettings::read(&self.own_options);
+        // The workload reports invalid options, with their place in the suite.
+        self.custom = match self.kind {
+            WorkloadType::Custom => decode(&self.own_options).ok(),
+            _ => None,
+        };
     }
 
-    pub(crate) fn source(&self, option: &str) -> SettingSource {
-        let mut drawn = self.options[DRAWN_OPTIONS].as_array().into_iter().flatten();
-        match self.options[option] {
-            Json::Null => SettingSource::Default,
-            _ if drawn.any(|name| name == option) => SettingSource::Drawn,
-            _ => SettingSource::Stated,
+    pub(super) fn to_written(&self) -> WrittenWorkload {
+        let options = self.written_options();
+        WrittenWorkload {
+            workload: self.workload.clone(),
+            options: if options.is_empty() {
+                Json::Null
+            } else {
+                options.into()
+            },
         }
     }
 
-    pub(crate) fn is_open(&self, option: &str) -> bool {
-        self.source(option) == SettingSource::Default
-    }
-
-    fn select(&self, is_wanted: impl Fn(&str) -> bool) -> Map<String, Json> {
-        let mut options = self.options.as_object().cloned().unwrap_or_default();
-        options.retain(|name, _| is_wanted(name));
+    /// All options that are set, as a suite would write them.
+    pub(crate) fn written_options(&self) -> Map<String, Json> {
+        let mut options = self.own_options.as_object().cloned().unwrap_or_default();
+        options.extend(self.common_as_written.clone());
+        write_changes(
+            &mut options,
+            &json!(self.common_as_read),
+            &json!(self.common),
+        );
         options
     }
 
-    pub(crate) fn drawn_options(&self) -> Map<String, Json> {
-        self.select(|name| self.source(name) == SettingSource::Drawn)
+    /// The options without those that every workload has.
+    pub const fn own_options(&self) -> &Json {
+        &self.own_options
     }
 
-    pub(crate) fn changes_from(&self, earlier: &Self) -> Map<String, Json> {
-        self.select(|name| self.options[name] != earlier.options[name])
+    pub(crate) const fn kind(&self) -> WorkloadType {
+        self.kind
     }
 
-    pub(crate) fn set_options(&mut self, options: &Map<String, Json>) {
-        for (name, value) in options {
-            self.options[name] = value.clone();
-        }
+    pub(crate) const fn settings(&self) -> WorkloadSettings {
+        self.settings
     }
 
-    pub(crate) fn set_drawn_options(&mut self, options: &Map<String, Json>) {
-        self.set_options(options);
-        if !options.is_empty() {
-            self.options[DRAWN_OPTIONS] = json!(Vec::from_iter(options.keys()));
-        }
-    }
-
-    pub(crate) fn reset_options(&mut self, names: &[&str]) {
-        if let Some(options) = self.options.as_object_mut() {
-            options.retain(|name, _| !names.contains(&name.as_str()));
-        }
-    }
-
-    pub(crate) fn limit_client_uses(&mut self, uses: &ClientUses) {
-        let mut drawn = self.drawn_options();
-        drawn.insert(CLIENT_USES.into(), json!(uses));
-        self.set_drawn_options(&drawn);
-    }
-
-    pub(crate) fn set_overtime(&mut self, time: HumanDuration) {
-        self.options["overtime"] = json!(time);
-    }
-
-    pub(crate) fn enable_cross_node_reads(&mut self) {
-        self.options[CROSS_NODE_READS] = true.into();
-    }
-
-    /// That option, if it is set. A saved failure may depend on it.
-    pub(crate) fn cross_node_option(&self) -> Map<String, Json> {
-        self.select(|name| name == CROSS_NODE_READS)
-    }
-
-    /// Most faults leave no majority that can be judged. Drawn ones must not fail a run for that.
-    pub(crate) fn allow_unjudged_majority(&mut self) {
-        if self.common_options().liveness.majority {
-            self.options["liveness"]["may_lack_majority"] = true.into();
-        }
-    }
-
-    /// Removes the overtime, the extra clients, and the options that divide the clients among the keys.
-    pub(crate) fn prepare_for_one_client(&mut self) {
-        self.reset_options(&["overtime", CROSS_NODE_READS]);
-        if self.kind() == WorkloadType::Register {
-            self.reset_options(&["keys", "group", "skew"]);
-        }
-    }
-
-    pub(crate) fn common_options(&self) -> CommonOptions {
-        let mut common = CommonOptions::parse(&self.options).unwrap_or_default();
-        if self.needs_no_code() && self.options["errors"].is_null() {
-            common.errors = ErrorPolicy::Violation;
-        }
-        common
+    /// The options of the workload `custom`; `None` for any other.
+    pub(super) const fn custom_options(&self) -> Option<&CustomOptions> {
+        self.custom.as_ref()
     }
 
     /// Whether it is one of the first tests of a web application, which have defaults of their own.
     pub(crate) fn needs_no_code(&self) -> bool {
-        self.is_model_free() || self.kind() == WorkloadType::Resource
+        self.is_model_free() || self.kind == WorkloadType::Resource
     }
 
     /// Whether it has the user's own operations, but neither a model nor rules.
     pub(crate) fn is_model_free(&self) -> bool {
-        self.kind() == WorkloadType::Custom
-            && self.options["model"].is_null()
-            && self.options["rules"].is_null()
+        self.kind == WorkloadType::Custom && !self.settings.has_model_or_rules
     }
 
-    /// The options without those that all workloads have.
-    pub(crate) fn own_options(&self) -> Json {
-        let mut own = self.clone();
-        own.reset_options(field_names::<CommonOptions>());
-        own.options
+    /// Where the value of the option with this key comes from.
+    pub(crate) fn source(&self, key: &str) -> SettingSource {
+        if self.written_options().get(key).is_none_or(Json::is_null) {
+            SettingSource::Default
+        } else if self.common.drawn.contains(key) {
+            SettingSource::Drawn
+        } else {
+            SettingSource::Stated
+        }
+    }
+
+    pub(crate) fn is_open(&self, key: &str) -> bool {
+        self.source(key) == SettingSource::Default
+    }
+
+    pub(crate) fn states_cross_node_reads(&self) -> bool {
+        self.common.cross_node_reads == Some(true)
+            && self.source(CROSS_NODE_READS) == SettingSource::Stated
+    }
+
+    /// The options that a search has chosen.
+    pub(crate) fn drawn_options(&self) -> Map<String, Json> {
+        let mut options = self.written_options();
+        options.retain(|key, value| self.common.drawn.contains(key) && !value.is_null());
+        options
+    }
+
+    /// The options that a saved failure must keep: those that a search has chosen, those that shrinking has
+    /// changed since the `recorded` run, and the extra clients, which the suite may no longer get by default.
+    pub(crate) fn options_to_save(&self, recorded: &Self) -> Map<String, Json> {
+        let recorded = recorded.written_options();
+        let mut options = self.written_options();
+        options.retain(|key, value| {
+            let is_drawn = self.common.drawn.contains(key) && !value.is_null();
+            let is_changed = *value != *recorded.get(key).unwrap_or(&Json::Null);
+            is_drawn || is_changed || key == CROSS_NODE_READS
+        });
+        options
+    }
+
+    /// A copy in which these options replace those with the same keys.
+    pub(crate) fn with_options(&self, changes: &Map<String, Json>) -> Result<Self, OptionError> {
+        if changes.is_empty() {
+            return Ok(self.clone());
+        }
+        let mut options = self.written_options();
+        options.extend(changes.clone());
+        Self::parse(self.workload.clone(), options.into())
+    }
+
+    /// Like [`with_options`](Self::with_options), and records that a search has chosen just these.
+    pub(crate) fn with_drawn_options(
+        &self,
+        drawn: &Map<String, Json>,
+    ) -> Result<Self, OptionError> {
+        let mut changed = self.with_options(drawn)?;
+        if !drawn.is_empty() {
+            changed.common.drawn = drawn.keys().cloned().collect();
+        }
+        Ok(changed)
+    }
+
+    /// A copy in which the options with these keys have their defaults.
+    pub(crate) fn without_options(&self, keys: &[&str]) -> Result<Self, OptionError> {
+        let mut options = self.written_options();
+        options.retain(|key, _| !keys.contains(&key.as_str()));
+        Self::parse(self.workload.clone(), options.into())
+    }
+
+    /// Changes the options that the workload parses itself, if it has any.
+    pub(crate) fn edit_own_options(&mut self, edit: impl FnOnce(&mut Map<String, Json>)) {
+        if let Some(options) = self.own_options.as_object_mut() {
+            edit(options);
+            self.read_own_options();
+        }
+    }
+
+    pub(crate) fn limit_client_uses(&mut self, uses: &ClientUses) {
+        self.common.drawn = self.drawn_options().keys().cloned().collect();
+        self.common.drawn.insert(CLIENT_USES.into());
+        self.common.client_uses = Some(uses.clone());
+    }
+
+    /// Most faults leave no majority that can be judged. Drawn ones must not fail a run for that.
+    pub(crate) const fn allow_unjudged_majority(&mut self) {
+        let liveness = &mut self.common.liveness;
+        liveness.may_lack_majority |= liveness.majority;
+    }
+
+    /// Removes the overtime, the extra clients, and the options that divide the clients among the keys.
+    pub(crate) fn prepare_for_one_client(&mut self) {
+        self.common.overtime = None;
+        self.common.cross_node_reads = None;
+        if self.kind == WorkloadType::Register {
+            self.edit_own_options(|options| {
+                options.retain(|key, _| !["keys", "group", "skew"].contains(&key.as_str()));
+            });
+        }
+    }
+}
+
+impl PartialEq for WorkloadPlan {
+    fn eq(&self, other: &Self) -> bool {
+        self.to_written() == other.to_written()
+    }
+}
+
+/// Applies to `written` the differences between the mappings `before` and `after`, at any depth. A value
+/// that has become null is removed.
+fn write_changes(written: &mut Map<String, Json>, before: &Json, after: &Json) {
+    for (key, value) in after.as_object().into_iter().flatten() {
+        if *value == before[key] {
+            continue;
+        }
+        match written.get_mut(key) {
+            Some(Json::Object(inner)) if value.is_object() => {
+                write_changes(inner, &before[key], value);
+            }
+            _ if value.is_null() => {
+                written.remove(key);
+            }
+            _ => {
+                written.insert(key.clone(), value.clone());
+            }
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use tribunal_results::options::HumanDuration;
+
     use super::*;
+
+    fn parse(name: &str, options: Json) -> WorkloadPlan {
+        WorkloadPlan::parse(name.into(), options).unwrap()
+    }
 
     #[test]
     fn every_type_is_a_registered_workload() {
         let known = tribunal_workloads::ALL
             .iter()
-            .filter(|it| WorkloadType::deserialize(json!(it.name())).is_ok());
+            .filter(|workload| WorkloadType::deserialize(json!(workload.name())).is_ok());
         assert_eq!(known.count(), WorkloadType::Other as usize);
+    }
+
+    #[test]
+    fn only_changed_options_are_written_differently() {
+        let mut written = json!({
+            "keys": 3,
+            "overtime": "1s",
+            "bursts": { "busy": "2000ms", "idle": "1s" },
+            "liveness": { "majority": true, "wake_within": "3000ms" },
+        });
+        let mut workload = parse("register", written.clone());
+        assert_eq!(workload.own_options(), &json!({ "keys": 3 }));
+        assert_eq!(workload.to_written().options, written);
+
+        workload.allow_unjudged_majority();
+        workload.common.cross_node_reads = Some(true);
+        workload.common.overtime = None;
+        written["liveness"]["may_lack_majority"] = true.into();
+        written["cross_node_reads"] = true.into();
+        written.as_object_mut().unwrap().remove("overtime");
+        assert_eq!(workload.to_written().options, written);
+    }
+
+    #[test]
+    fn a_default_that_depends_on_the_workload_is_not_written() {
+        let workload = parse("resource", Json::Null);
+        assert_eq!(workload.common.errors, ErrorPolicy::Violation);
+        assert_eq!(workload.to_written().options, Json::Null);
+        let stated = parse("resource", json!({ "errors": "gap" }));
+        assert_eq!(stated.common.errors, ErrorPolicy::Gap);
+    }
+
+    #[test]
+    fn each_option_has_its_source() {
+        let drawn = json!({ "skew": 1, "bursts": { "busy": "1s", "idle": "2s" } });
+        let workload = parse("register", json!({ "keys": 3 }))
+            .with_drawn_options(drawn.as_object().unwrap())
+            .unwrap();
+        let stored = parse("register", workload.to_written().options);
+        for workload in [workload, stored] {
+            assert_eq!(workload.source("keys"), SettingSource::Stated);
+            assert_eq!(workload.source("skew"), SettingSource::Drawn);
+            assert_eq!(workload.source("bursts"), SettingSource::Drawn);
+            assert_eq!(workload.source("overtime"), SettingSource::Default);
+            let idle = workload.common.bursts.unwrap().idle;
+            assert_eq!(idle, HumanDuration::millis(2_000));
+        }
+    }
+
+    #[test]
+    fn an_invalid_common_option_is_an_error_and_not_a_default() {
+        let changes = json!({ "forbid_gaps": ["erors"] });
+        let changed = parse("register", Json::Null).with_options(changes.as_object().unwrap());
+        assert_eq!(changed.unwrap_err().path, "forbid_gaps[0]");
     }
 }

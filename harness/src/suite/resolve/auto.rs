@@ -215,9 +215,9 @@ impl Resolver<'_> {
             ..plan.clone()
         };
         if let Some(support) = FaultSupport::new(&on_switch, workload, self.settings, has_minimum) {
-            self.switch_faults = AutoSelection::new(&options, &groups, &support).faults;
-            self.switch_faults
-                .retain(|it| !selection.faults.contains(it));
+            let mut faults = AutoSelection::new(&options, &groups, &support).faults;
+            faults.retain(|fault| !selection.faults.contains(fault));
+            plan.origin.switch_faults = faults;
         }
         let explanation = selection.explain();
         plan.nemesis.faults = selection.faults;
@@ -239,7 +239,7 @@ impl Resolver<'_> {
                 .help("list the faults yourself, or write `nemesis: none`");
             self.report_problem(problem.help(explanation.as_str()).at(fault_path(*index)));
         }
-        self.auto_explanation = Some(explanation);
+        plan.origin.auto_explanation = Some(explanation);
     }
 
     fn parse_auto_options(&mut self, options: &Json, index: usize, groups: &[&str]) -> AutoOptions {

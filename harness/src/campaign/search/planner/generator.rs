@@ -20,7 +20,7 @@ use super::schedule::ScheduleGenerator;
 use super::space::{ScenarioSpace, duration};
 use crate::campaign::scenario::{Load, Scenario};
 use crate::campaign::shrink::start_time;
-use crate::suite::setting::Setting;
+use crate::suite::plan::Setting;
 use crate::suite::{AIMED_HOLD, AIMED_QUIET};
 
 /// The usual durations of runs, in seconds. Many short runs try more combinations than a few long ones.
@@ -157,17 +157,25 @@ impl ScenarioGenerator<'_> {
 
     /// Draws rounds, whose faults do not wait for each other.
     pub(super) fn draw_rounds(&mut self, theme: Theme) -> Scenario {
-        let (horizon, mut nemesis) = (self.draw_horizon(), self.without_random_faults());
-        let reaction = self.space.failovers.slowest_reaction();
-        let reaction =
-            reaction.filter(|_| self.space.has_leader && self.space.may_strike_anywhere());
-        let terms = 3.0 * reaction.unwrap_or_default().as_secs_f64();
+        let horizon = self.draw_horizon();
+        let mut nemesis = self.without_random_faults();
+        // A run that may depose the leader needs the time for three terms.
+        let may_depose = self.space.has_leader && self.space.may_strike_anywhere();
+        let failover = self
+            .space
+            .failovers
+            .slowest_reaction()
+            .filter(|_| may_depose);
+        let three_terms = 3.0 * failover.unwrap_or_default().as_secs_f64();
+        let lease = self.space.lease.unwrap_or_default().as_secs_f64();
+        let (_, usual_time_max) = TIME;
         let time = self.draw_time(match theme {
-            Theme::Strikes => (2.0 * horizon).max(0.75 * TIME.1).max(terms),
-            Theme::Failovers => terms.max(6.0 * self.space.lease.unwrap_or_default().as_secs_f64()),
+            Theme::Strikes => (2.0 * horizon).max(0.75 * usual_time_max).max(three_terms),
+            Theme::Failovers => three_terms.max(6.0 * lease),
             Theme::CatchUps => 4.0 * horizon,
             Theme::Retries | Theme::Slowdowns => 2.0 * horizon,
         });
+        // Every other time, the faults strike only one group.
         let groups = self.space.dependent_groups();
         let group = self
             .sampler
@@ -176,10 +184,8 @@ impl ScenarioGenerator<'_> {
         let confined = group.map(|group| self.space.confined_to(group));
         let mut schedule = self.schedule(time, horizon);
         schedule.space = confined.as_ref().unwrap_or(schedule.space);
-        let (steps, time) = (
-            schedule.draw(theme),
-            (schedule.start + schedule.time).as_secs_f64(),
-        );
+        let steps = schedule.draw(theme);
+        let time = (schedule.start + schedule.time).as_secs_f64();
         match theme {
             // The full load takes the others far ahead.
             Theme::CatchUps => self.with_suite_workload(steps, self.space.original.rate, time),
@@ -188,15 +194,16 @@ impl ScenarioGenerator<'_> {
                 nemesis.schedule.extend(steps);
                 let mut scenario = self.draw_workload(nemesis, time);
                 // Some clients renew at the next leader, and some at the deposed one.
-                if let Some(Json::Object(options)) =
-                    scenario.load.and_then(|it| self.space.failover_options(it))
+                if let Some(Json::Object(options)) = scenario
+                    .load
+                    .and_then(|load| self.space.failover_options(load))
                 {
                     scenario.shape = options;
                 }
                 scenario
             }
             Theme::Strikes | Theme::Slowdowns => {
-                if !self.space.origin.is_auto && theme == Theme::Strikes {
+                if !self.space.original.origin.is_auto && theme == Theme::Strikes {
                     nemesis.budget = DisruptionBudget::Minority;
                 }
                 self.complete_schedule(nemesis, steps, time, horizon)

@@ -11,8 +11,8 @@ use tribunal_results::{ResultClass, RunVerdict};
 use tribunal_targets::custom::command::groups::group_of;
 use tribunal_targets::target::shape::Hosting;
 
-use crate::suite::PlanOrigin;
 use crate::suite::plan::{Plan, node_names};
+use crate::suite::system_profile::SystemProfile;
 
 /// A cluster gets few runs with random faults. So its crashes at file calls stay due for up to this many runs,
 /// while they have points to cover.
@@ -61,14 +61,13 @@ pub(super) struct FaultKind {
 }
 
 impl FaultKind {
-    pub(super) fn list(plan: &Plan, origin: &PlanOrigin) -> Vec<Self> {
-        let mut kinds = Vec::from_iter(
-            plan.nemesis
-                .faults
-                .chunk_by(FaultPlan::is_same_kind)
-                .filter_map(|entries| Self::new(entries, plan, origin)),
-        );
-        // A power failure, which `auto` lists later, is also a crash at a file call.
+    pub(super) fn list(plan: &Plan, system: Option<&SystemProfile>) -> Vec<Self> {
+        let entries_by_kind = plan.nemesis.faults.chunk_by(FaultPlan::is_same_kind);
+        let mut kinds: Vec<Self> = entries_by_kind
+            .filter_map(|entries| Self::new(entries, plan, system))
+            .collect();
+        // A power failure, which `auto` lists later, is also a crash at a file call. So only the last
+        // kind that crashes at file calls keeps its priority, unless the suite lists the others.
         let at_files = kinds.iter_mut().filter(|kind| kind.crashes_at_file_calls());
         for subsumed in at_files.rev().skip(1).filter(|kind| !kind.is_listed) {
             subsumed.priority = FaultPriority::Low;
@@ -76,13 +75,15 @@ impl FaultKind {
         kinds
     }
 
-    fn new(entries: &[FaultPlan], plan: &Plan, origin: &PlanOrigin) -> Option<Self> {
-        let (first, system) = (entries.first()?, origin.profile.as_ref());
+    /// The kind of these entries, which differ only in their victims. `None` if none of them can matter.
+    fn new(entries: &[FaultPlan], plan: &Plan, system: Option<&SystemProfile>) -> Option<Self> {
+        let first = entries.first()?;
         let fault = plan.nemesis.fault(&first.fault)?;
-        if first.is_from_auto() && fault.waits_for_effect() && !may_lose_locks(plan, origin) {
+        if first.is_from_auto() && fault.waits_for_effect() && !may_lose_locks(plan) {
             return None;
         }
-        let (profile, requirement) = (fault.profile(), fault.needs_with(&first.options));
+        let profile = fault.profile();
+        let requirement = fault.needs_with(&first.options);
         // Processes on one directory coordinate through files, which may all be gone after the baseline.
         let shares_files = requirement.is_some() && plan.hosting().shares_directory(plan.nodes);
         let writers = system
@@ -101,7 +102,7 @@ impl FaultKind {
             } else {
                 find_victims(entry, plan)
             };
-            let is_exclusive = must_strike_alone(profile, &victims, plan, origin);
+            let is_exclusive = must_strike_alone(profile, &victims, plan);
             victims.retain(|node| {
                 writers.is_none_or(|groups| groups.contains(group_name(node)))
                     && (talkers.as_ref()).is_none_or(|nodes| is_unlikely || nodes.contains(node))
@@ -115,7 +116,7 @@ impl FaultKind {
                 confinement: None,
             })
         };
-        let choices = Vec::from_iter(entries.iter().filter_map(to_choice));
+        let choices: Vec<_> = entries.iter().filter_map(to_choice).collect();
         (!choices.is_empty()).then(|| Self {
             choices,
             name: first.label().to_owned(),
@@ -288,16 +289,11 @@ impl FaultKind {
     }
 }
 
-fn must_strike_alone(
-    profile: FaultProfile,
-    victims: &[String],
-    plan: &Plan,
-    origin: &PlanOrigin,
-) -> bool {
+fn must_strike_alone(profile: FaultProfile, victims: &[String], plan: &Plan) -> bool {
     match profile.class {
         // Without `auto`, neither a command nor a crash of unknown nodes is known to be harmless.
-        _ if !origin.is_auto && profile.scope == FaultScope::External => true,
-        FaultClass::Crash if !origin.is_auto && victims.is_empty() => true,
+        _ if !plan.origin.is_auto && profile.scope == FaultScope::External => true,
+        FaultClass::Crash if !plan.origin.is_auto && victims.is_empty() => true,
         FaultClass::Slowdown | FaultClass::Outage => false,
         FaultClass::Crash => may_restart_dependent(victims, plan),
         FaultClass::Damage | FaultClass::ClientPause => true,
@@ -305,10 +301,11 @@ fn must_strike_alone(
 }
 
 /// Whether the lock of a struck holder is freed soon enough.
-fn may_lose_locks(plan: &Plan, origin: &PlanOrigin) -> bool {
-    let mut leases = origin.profile.iter().map(|it| it.lease);
+fn may_lose_locks(plan: &Plan) -> bool {
+    let has_short_lease =
+        |profile: &SystemProfile| profile.lease.is_some_and(|lease| lease.0 <= REACTION_MAX);
     plan.held_until() == HeldUntil::Session
-        || leases.all(|lease| lease.is_some_and(|it| it.0 <= REACTION_MAX))
+        || plan.origin.profile.as_ref().is_none_or(has_short_lease)
 }
 
 /// Aimed faults already delay the requests of clients, and lose their replies. But none splits them. If the

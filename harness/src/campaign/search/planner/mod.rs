@@ -67,8 +67,8 @@ use super::behaviour::BehaviourCoverage;
 use super::settings::MORE_TIME;
 use crate::campaign::scenario::Scenario;
 use crate::run::{find_lease, find_writing_groups};
+use crate::suite::HEADROOM;
 use crate::suite::plan::Plan;
-use crate::suite::{HEADROOM, PlanOrigin};
 
 /// Maximum number of runs that are kept as a basis for forks.
 const NOVEL_RUNS_MAX: usize = 100;
@@ -98,12 +98,13 @@ pub(super) struct Planner<'a> {
 }
 
 impl<'a> Planner<'a> {
-    pub(super) fn new(original: &'a Plan, origin: &'a PlanOrigin, seed: u64) -> Self {
+    pub(super) fn new(original: &'a Plan, seed: u64) -> Self {
         let generator = ScenarioGenerator {
-            space: ScenarioSpace::new(original, origin),
+            space: ScenarioSpace::new(original),
             sampler: Sampler::new(seed),
             time_left: f64::MAX,
-            throughput: origin
+            throughput: original
+                .origin
                 .profile
                 .as_ref()
                 .map_or(original.rate, |profile| profile.rate()),
@@ -238,8 +239,7 @@ impl<'a> Planner<'a> {
     /// Quick recoveries so far do not show that the next fault starts no slower timer.
     fn allow_for_recovery(&self, plan: &mut Plan) {
         let space = &self.generator.space;
-        if space.original.may_raise_recovery(&space.origin) && plan.nemesis.kinds().next().is_some()
-        {
+        if space.original.may_raise_recovery() && plan.nemesis.kinds().next().is_some() {
             let reaction = space.failovers.slowest_reaction().unwrap_or_default();
             let limit = self.longest_recovery.max(reaction) * HEADROOM;
             plan.allow_recovery(Duration::from_secs(limit.as_secs()).max(REACTION_MAX));
@@ -247,7 +247,7 @@ impl<'a> Planner<'a> {
     }
 
     fn draw_strategy(&mut self) -> Strategy {
-        let is_auto = self.generator.space.origin.is_auto;
+        let is_auto = self.generator.space.original.origin.is_auto;
         if !is_auto && !self.has_begun {
             return Strategy::AsWritten;
         }

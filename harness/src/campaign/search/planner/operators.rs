@@ -122,7 +122,8 @@ fn once_struck(earlier: &FaultPlan, fault: FaultPlan) -> FaultPlan {
 impl ScenarioGenerator<'_> {
     pub(super) fn draw_operator_rounds(&mut self) -> Option<Scenario> {
         let mut at = duration(self.space.warm_up).0 + SERVICE / 4;
-        let (mut steps, end) = (Vec::<ScheduleStep>::new(), at + RUN_LENGTH);
+        let end = at + RUN_LENGTH;
+        let mut steps: Vec<ScheduleStep> = Vec::new();
         // Each action is first tried on a healthy system, to show that it can work.
         for action in self.space.list_actions() {
             steps.push(step(when_serving(action.clone()), at, BRIEF_HOLD));
@@ -142,15 +143,17 @@ impl ScenarioGenerator<'_> {
                 break;
             }
         }
-        steps.first()?;
+        if steps.is_empty() {
+            return None;
+        }
         for kind in &mut self.space.kinds {
             let mut faults = steps.iter().filter_map(ScheduleStep::drawn_fault);
-            kind.has_had_round |= faults.any(|it| it.label() == kind.name);
+            kind.has_had_round |= faults.any(|fault| fault.label() == kind.name);
         }
         let time = self.limit_time((at + SERVICE / 2).as_secs_f64());
         let mut scenario =
             self.with_suite_workload(steps, self.moderate_rate().min(RATE_MAX), time);
-        if !self.space.origin.is_auto {
+        if !self.space.original.origin.is_auto {
             // A list of faults does not promise that the system survives the loss of its quorum.
             scenario.nemesis.budget = DisruptionBudget::Minority;
         }

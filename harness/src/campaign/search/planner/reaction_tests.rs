@@ -7,7 +7,7 @@ use tribunal_results::options::HumanDuration;
 
 use super::tests::{SECOND, auto_plan, draw_runs, options_of, raft};
 use super::*;
-use crate::suite::setting::Setting;
+use crate::suite::plan::{Setting, WorkloadPlan};
 use crate::suite::system_profile::SystemProfile;
 
 /// A run in which the first step waits this long, and then ends with this proof.
@@ -31,15 +31,15 @@ fn history_of_wait(run: &Plan, seconds: u64, proof: &Json) -> History {
 
 #[test]
 fn rounds_keep_waiting_for_failovers_unless_the_system_has_none() {
-    let (plan, mut origin) = raft(3);
-    origin.profile = Some(SystemProfile::default());
+    let mut plan = raft(3);
+    plan.origin.profile = Some(SystemProfile::default());
     for (seconds, proof, waiting_runs, recovery) in [
         (1, Json::Null, 12..27, 75),
         (30, Json::Null, 12..27, 120),
         (75, json!({ "incomplete": "" }), 2..3, 75),
     ] {
         let (mut planner, mut limits, mut waiting) =
-            (Planner::new(&plan, &origin, 1), Vec::new(), Vec::new());
+            (Planner::new(&plan, 1), Vec::new(), Vec::new());
         for number in 0..40 {
             let (run, _) = planner.next_run(&BehaviourCoverage::default(), Duration::MAX);
             assert_eq!(check(&run.nemesis), Ok(()));
@@ -62,9 +62,9 @@ fn rounds_keep_waiting_for_failovers_unless_the_system_has_none() {
             (75, Some(&recovery))
         );
     }
-    origin.stated.insert(Setting::Recovery);
+    plan.origin.stated.insert(Setting::Recovery);
     assert!(
-        draw_runs(&(plan.clone(), origin))
+        draw_runs(&plan)
             .iter()
             .all(|run| run.recovery == plan.recovery)
     );
@@ -74,7 +74,7 @@ fn rounds_keep_waiting_for_failovers_unless_the_system_has_none() {
 fn each_group_of_replicas_fails_over_early_and_one_with_roles_first() {
     let target = "{ type: command, options: { groups: { db: { command: [db], count: 3, status: [role] }, monitor: { command: [monitor], count: 3 } }, client: { group: monitor, adapter: [client] } } }";
     let mut suite = auto_plan(target, 6);
-    suite.1.profile = Some(SystemProfile::default());
+    suite.origin.profile = Some(SystemProfile::default());
     let kills = options_of(&draw_runs(&suite)[..12], "kill");
     let waiting = kills.iter().filter(|it| !it["until"].is_null());
     assert_eq!(
@@ -85,14 +85,14 @@ fn each_group_of_replicas_fails_over_early_and_one_with_roles_first() {
 
 #[test]
 fn a_slow_system_gets_every_class_of_fault_and_crashes_that_spare_its_leader() {
-    let (plan, mut origin) = raft(3);
-    origin.profile = Some(SystemProfile {
+    let mut plan = raft(3);
+    plan.origin.profile = Some(SystemProfile {
         warm_up: HumanDuration::millis(10_000),
         writing_groups: [group_name("n1").to_owned()].into(),
         ..SystemProfile::default()
     });
     for seed in 0..5 {
-        let (mut planner, mut runs) = (Planner::new(&plan, &origin, seed), Vec::new());
+        let (mut planner, mut runs) = (Planner::new(&plan, seed), Vec::new());
         for _ in 0..24 {
             let (run, _) = planner.next_run(&BehaviourCoverage::default(), Duration::MAX);
             assert!(run.nemesis.schedule.is_empty() || run.nemesis.faults.is_empty());
@@ -108,9 +108,9 @@ fn a_slow_system_gets_every_class_of_fault_and_crashes_that_spare_its_leader() {
 
 #[test]
 fn fixed_rounds_count_for_their_classes_and_crash_a_quick_cluster_repeatedly() {
-    let (plan, mut origin) = raft(3);
-    origin.profile = Some(SystemProfile::default());
-    let mut planner = Planner::new(&plan, &origin, 1);
+    let mut plan = raft(3);
+    plan.origin.profile = Some(SystemProfile::default());
+    let mut planner = Planner::new(&plan, 1);
     let runs = [(); 4].map(|()| {
         planner
             .next_run(&BehaviourCoverage::default(), Duration::MAX)
@@ -132,12 +132,12 @@ fn fixed_rounds_count_for_their_classes_and_crash_a_quick_cluster_repeatedly() {
 
 #[test]
 fn a_cut_follows_the_leader_as_soon_as_a_failover_is_measured() {
-    let (plan, mut origin) = raft(3);
-    origin.profile = Some(SystemProfile::default());
+    let mut plan = raft(3);
+    plan.origin.profile = Some(SystemProfile::default());
     for excluded in ["", "kill", "delay", "partition"] {
         let mut plan = plan.clone();
         plan.nemesis.faults.retain(|it| it.fault != excluded);
-        let mut planner = Planner::new(&plan, &origin, 1);
+        let mut planner = Planner::new(&plan, 1);
         let runs = [(); 12].map(|()| {
             let (run, _) = planner.next_run(&BehaviourCoverage::default(), Duration::MAX);
             assert_eq!(check(&run.nemesis), Ok(()));
@@ -157,11 +157,11 @@ fn a_cut_follows_the_leader_as_soon_as_a_failover_is_measured() {
 
 #[test]
 fn a_lock_service_restarts_early_while_a_holder_is_paused() {
-    let (mut plan, mut origin) = auto_plan("{ type: lock-manager }", 3);
-    origin.profile = Some(SystemProfile::default());
-    plan.workload = serde_yaml::from_str("{ type: lock }").unwrap();
+    let mut plan = auto_plan("{ type: lock-manager }", 3);
+    plan.origin.profile = Some(SystemProfile::default());
+    plan.workload = WorkloadPlan::parse("lock".into(), Json::Null).unwrap();
     plan.nemesis.faults.push(FaultPlan::from_auto("hold"));
-    let runs = draw_runs(&(plan, origin));
+    let runs = draw_runs(&plan);
     let has_steps = |run: &Plan| {
         run.nemesis
             .schedule
@@ -178,13 +178,13 @@ fn a_lock_service_restarts_early_while_a_holder_is_paused() {
 
 #[test]
 fn a_disk_stalls_only_once_the_failover_that_it_must_outlast_is_measured() {
-    let (plan, mut origin) = raft(3);
-    origin.profile = Some(SystemProfile {
+    let mut plan = raft(3);
+    plan.origin.profile = Some(SystemProfile {
         writing_groups: [group_name("n1").to_owned()].into(),
         ..SystemProfile::default()
     });
 
-    let mut planner = Planner::new(&plan, &origin, 1);
+    let mut planner = Planner::new(&plan, 1);
     planner.record_verdict(&plan, &RunVerdict::default());
     let draw = |planner: &mut Planner<'_>| {
         [(); 20].map(|()| {
@@ -213,10 +213,10 @@ fn a_disk_stalls_only_once_the_failover_that_it_must_outlast_is_measured() {
 fn the_leader_is_cut_off_early_with_each_value_of_a_setting() {
     let target = "{ type: command, options: { command: [db, '{{vary.reads}}'], status: [role],
         vary: { reads: [quorum, local] }, client: { adapter: [client] } } }";
-    let (plan, mut origin) = auto_plan(target, 3);
-    origin.profile = Some(SystemProfile::default());
+    let mut plan = auto_plan(target, 3);
+    plan.origin.profile = Some(SystemProfile::default());
     for seed in 0..10 {
-        let mut planner = Planner::new(&plan, &origin, seed);
+        let mut planner = Planner::new(&plan, seed);
         let mut settings = Vec::new();
         for _ in 0..4 {
             let (run, _) = planner.next_run(&BehaviourCoverage::default(), Duration::MAX);
@@ -234,18 +234,18 @@ fn a_scenario_that_applies_is_a_gap_until_it_has_had_a_run() {
     let find_gap = |has_files: bool, runs: usize, seconds: u64| {
         let target = "{ type: command, options: { command: [db], status: [role],
             client: { adapter: [client] } } }";
-        let (mut plan, mut origin) = auto_plan(target, 3);
+        let mut plan = auto_plan(target, 3);
         plan.nemesis
             .faults
             .extend(["lose-unsynced", "lose-reply"].map(FaultPlan::from_auto));
-        origin.profile = Some(SystemProfile {
+        plan.origin.profile = Some(SystemProfile {
             writing_groups: has_files
                 .then(|| group_name("n1").to_owned())
                 .into_iter()
                 .collect(),
             ..SystemProfile::default()
         });
-        let mut planner = Planner::new(&plan, &origin, 1);
+        let mut planner = Planner::new(&plan, 1);
         for _ in 0..runs {
             let (run, _) = planner.next_run(&BehaviourCoverage::default(), Duration::from_secs(60));
             planner.record_verdict(&run, &RunVerdict::default());
@@ -304,8 +304,8 @@ fn history_of_slow_takeover() -> History {
 
 #[test]
 fn late_messages_outlast_the_first_write_of_the_successor() {
-    let (plan, origin) = raft(3);
-    let mut planner = Planner::new(&plan, &origin, 1);
+    let plan = raft(3);
+    let mut planner = Planner::new(&plan, 1);
     let history = history_of_slow_takeover();
     planner.record_history(&plan, &history);
     (planner.generator.space.failovers).add_write_outages(&history);
@@ -321,13 +321,13 @@ fn late_messages_outlast_the_first_write_of_the_successor() {
 
 #[test]
 fn most_stalls_of_a_disk_end_while_a_lease_is_still_being_renewed() {
-    let (plan, mut origin) = raft(3);
-    origin.profile = Some(SystemProfile {
+    let mut plan = raft(3);
+    plan.origin.profile = Some(SystemProfile {
         lease: Some(HumanDuration::millis(2_000)),
         writing_groups: [group_name("n1").to_owned()].into(),
         ..SystemProfile::default()
     });
-    let mut planner = Planner::new(&plan, &origin, 1);
+    let mut planner = Planner::new(&plan, 1);
     planner.record_history(&plan, &history_of_slow_takeover());
     planner.generator.time_left = 600.0;
     let steps = planner

@@ -79,14 +79,16 @@ pub(super) const OVERTAKING: RunKind = RunKind {
 pub(super) static RUN_KINDS: [RunKind; 27] = [
     RunKind {
         name: "a high load",
-        applies_to: |space| space.origin.is_auto,
+        applies_to: |space| space.original.origin.is_auto,
         draw: |generator, _| Some(generator.stress()),
         turns: &[Once(0)],
         ..DEFAULT
     },
     RunKind {
         name: "uses of the client",
-        applies_to: |space| space.origin.is_auto && !space.original.client_uses().is_empty(),
+        applies_to: |space| {
+            space.original.origin.is_auto && !space.original.client_uses().is_empty()
+        },
         draw: |generator, _| Some(generator.draw_calm_uses()),
         turns: &[Recurring(0)],
         ..DEFAULT
@@ -156,7 +158,7 @@ pub(super) static RUN_KINDS: [RunKind; 27] = [
     RunKind {
         name: "a listed fault",
         applies_to: |space| {
-            space.origin.is_auto && space.kinds.iter().any(FaultKind::needs_own_run)
+            space.original.origin.is_auto && space.kinds.iter().any(FaultKind::needs_own_run)
         },
         turns: &[Once(0), Once(1), Recurring(2)],
         ..DEFAULT
@@ -308,7 +310,7 @@ pub(super) static RUN_KINDS: [RunKind; 27] = [
     RunKind {
         name: "faults that meet",
         applies_to: |space| {
-            space.can_combine(false) && (space.origin.is_auto || space.nodes.len() > 2)
+            space.can_combine(false) && (space.original.origin.is_auto || space.nodes.len() > 2)
         },
         draw: |generator, _| Some(generator.draw_rounds(Theme::Strikes)),
         weights: Weights {

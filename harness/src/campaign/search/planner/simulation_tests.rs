@@ -17,8 +17,8 @@ fn check_searches(draw: fn(u64) -> Case, seeds: Range<u64>, time: Duration) {
     let mut mistakes = Vec::new();
     for seed in seeds {
         let simulation = Simulation::new(draw(seed));
-        let (plan, origin) = simulation.measure();
-        let (mut planner, mut left) = (Planner::new(&plan, &origin, seed), time);
+        let plan = simulation.measure();
+        let (mut planner, mut left) = (Planner::new(&plan, seed), time);
         while !left.is_zero() {
             let (trial, description) = planner.next_run(&BehaviourCoverage::default(), left);
             let run = simulation.run(trial, Measuring::Nothing);
@@ -49,8 +49,8 @@ fn the_runs_of_a_search_are_judged_correctly() {
 fn the_listed_and_the_plain_faults_come_first() {
     use FaultType::{Command, Kill, Partition, Pause};
     let simulation = Simulation::new(Case::draw_cluster_with_action());
-    let (plan, origin) = simulation.measure();
-    let mut planner = Planner::new(&plan, &origin, 1);
+    let plan = simulation.measure();
+    let mut planner = Planner::new(&plan, 1);
     let (mut tested, mut failovers) = (BTreeSet::new(), 0);
     for number in 0..8 {
         let (trial, _) = planner.next_run(&BehaviourCoverage::default(), Duration::from_secs(120));

@@ -18,7 +18,6 @@ use super::generator::{ScenarioGenerator, TIME};
 use super::space::{ScenarioSpace, duration};
 use crate::campaign::scenario::Scenario;
 use crate::campaign::shrink::start_time;
-use crate::suite::PlanOrigin;
 use crate::suite::plan::Plan;
 use crate::suite::reactions::{
     BRIEF_HOLD, SERVICE, aim_at_event, aim_at_server, in_millis, step, when_serving,
@@ -36,15 +35,11 @@ const LEASE_STALLS: [f64; 4] = [1.0, 1.25, 0.8, 1.0];
 const CALLS_AFTER_RENAME: [u64; 6] = [0, 1, 2, 3, 5, 8];
 
 /// A gap if no replica has missed enough writes to need a snapshot.
-pub(in crate::campaign::search) fn find_lag_gap(
-    plan: &Plan,
-    origin: &PlanOrigin,
-    missed: u64,
-) -> Option<Gap> {
-    let applies = origin.is_auto
-        && origin.profile.is_some()
+pub(in crate::campaign::search) fn find_lag_gap(plan: &Plan, missed: u64) -> Option<Gap> {
+    let applies = plan.origin.is_auto
+        && plan.origin.profile.is_some()
         && !plan.takes_locks()
-        && ScenarioSpace::new(plan, origin).is_replicated();
+        && ScenarioSpace::new(plan).is_replicated();
     let lag = match missed {
         0 => "no node was seen to fall behind".to_owned(),
         _ => format!("no node fell more than {} behind", counted(missed, "write")),
@@ -136,11 +131,11 @@ impl ScenarioGenerator<'_> {
     }
 
     pub(super) fn draw_restarts_under_locks(&self) -> Option<Scenario> {
-        let steps = self
-            .space
-            .original
-            .build_restarts_under_locks(&self.space.origin);
-        let end = steps.iter().map(|it| start_time(it) + it.hold.0).max()?;
+        let steps = self.space.original.build_restarts_under_locks();
+        let end = steps
+            .iter()
+            .map(|step| start_time(step) + step.hold.0)
+            .max()?;
         Some(self.with_suite_workload(steps, self.moderate_rate(), (end + SERVICE).as_secs_f64()))
     }
 

@@ -16,9 +16,10 @@ use super::failover::FailoverTimes;
 use super::kinds::{FaultChoice, FaultKind};
 use crate::campaign::scenario::{Load, Scenario};
 use crate::run::{program, workload_context};
-use crate::suite::PlanOrigin;
-use crate::suite::plan::{CLIENT_USES, Plan, client_nodes, node_names, nodes_of_group};
-use crate::suite::setting::{Setting, SettingSource};
+use crate::suite::plan::{
+    CLIENT_USES, Plan, Setting, SettingSource, client_nodes, node_names, nodes_of_group,
+};
+use crate::suite::system_profile::SystemProfile;
 
 const CLIENTS_MAX: usize = 128;
 /// The time that a user's model needs grows exponentially with the clients on a key.
@@ -35,8 +36,8 @@ pub(super) fn duration(seconds: f64) -> HumanDuration {
 #[derive(Clone)]
 pub(super) struct ScenarioSpace<'a> {
     pub(super) original: &'a Plan,
-    /// Its profile grows with what runs show.
-    pub(super) origin: PlanOrigin,
+    /// That of the baseline, which grows with what later runs show.
+    profile: Option<SystemProfile>,
     pub(super) kinds: Vec<FaultKind>,
     pub(super) nodes: Vec<String>,
     pub(super) has_leader: bool,
@@ -51,12 +52,13 @@ pub(super) struct ScenarioSpace<'a> {
 }
 
 impl<'a> ScenarioSpace<'a> {
-    pub(super) fn new(original: &'a Plan, origin: &PlanOrigin) -> Self {
-        let (profile, nodes) = (origin.profile.as_ref(), node_names(original));
+    pub(super) fn new(original: &'a Plan) -> Self {
+        let profile = original.origin.profile.as_ref();
+        let nodes = node_names(original);
         Self {
             original,
-            origin: origin.clone(),
-            kinds: FaultKind::list(original, origin),
+            profile: profile.cloned(),
+            kinds: FaultKind::list(original, profile),
             has_leader: nodes.len() > 1
                 && !original.unmet_requirements().contains(&Requirement::Leader),
             nodes,
@@ -79,28 +81,29 @@ impl<'a> ScenarioSpace<'a> {
 
     /// The nodes to which a node may talk: its peers, or else those of other groups.
     pub(super) fn neighbours_of(&self, node: &str) -> Vec<String> {
-        let Some(profile) = &self.origin.profile else {
+        let Some(profile) = &self.profile else {
             return self.peers_of(node);
         };
-        let linked = [self.peers_of(node), self.nodes.clone()].map(|mut nodes| {
-            nodes.retain(|other| profile.are_linked(node, other));
-            nodes
-        });
-        linked
-            .into_iter()
-            .find(|it| !it.is_empty())
-            .unwrap_or_default()
+        let is_linked = |other: &String| profile.are_linked(node, other);
+        let peers: Vec<String> = self.peers_of(node).into_iter().filter(is_linked).collect();
+        if peers.is_empty() {
+            self.nodes.iter().cloned().filter(is_linked).collect()
+        } else {
+            peers
+        }
     }
 
     /// Adds the faults of disks for groups that have written files only after the baseline.
     pub(super) fn add_writing_groups(&mut self, groups: BTreeSet<String>) {
-        let profile = self.origin.profile.as_mut();
-        let Some(profile) = profile.filter(|it| !it.writing_groups.is_superset(&groups)) else {
+        let Some(profile) = &mut self.profile else {
             return;
         };
+        if profile.writing_groups.is_superset(&groups) {
+            return;
+        }
         profile.writing_groups.extend(groups);
         self.kinds.retain(|kind| !kind.is_of_disks());
-        let kinds = FaultKind::list(self.original, &self.origin);
+        let kinds = FaultKind::list(self.original, self.profile.as_ref());
         self.kinds
             .extend(kinds.into_iter().filter(FaultKind::is_of_disks));
     }
@@ -121,11 +124,13 @@ impl<'a> ScenarioSpace<'a> {
     }
 
     pub(super) fn is_replica(&self, node: &str) -> bool {
-        self.original.is_replica(node, &self.origin)
+        self.original.is_replica(node, self.profile.as_ref())
     }
 
     pub(super) fn has_primary(&self) -> bool {
-        (self.origin.profile.as_ref()).is_some_and(|it| it.has_primary())
+        self.profile
+            .as_ref()
+            .is_some_and(SystemProfile::has_primary)
     }
 
     /// How long a leader that is cut off takes to be replaced, once that was seen.
@@ -140,11 +145,11 @@ impl<'a> ScenarioSpace<'a> {
 
     /// Whether the suite leaves it to the search when faults strike.
     pub(super) fn may_schedule(&self) -> bool {
-        self.origin.is_auto && self.may_combine_faults()
+        self.original.origin.is_auto && self.may_combine_faults()
     }
 
     pub(super) fn may_await_reactions(&self) -> bool {
-        self.original.may_await_reactions(&self.origin)
+        self.original.may_await_reactions()
     }
 
     /// Whether a schedule can combine slowdowns, or else other faults.
@@ -194,7 +199,7 @@ impl<'a> ScenarioSpace<'a> {
 
     /// A list of faults promises less than `auto`: that the system survives each of them.
     pub(super) fn may_lose_majority(&self) -> bool {
-        self.origin.is_auto && self.original.nemesis.budget == DisruptionBudget::Any
+        self.original.origin.is_auto && self.original.nemesis.budget == DisruptionBudget::Any
     }
 
     /// Whether a schedule may strike any replicas at any time.
@@ -288,26 +293,30 @@ impl<'a> ScenarioSpace<'a> {
 
     /// A list of faults has a pace for the sake of `run`. With `auto`, a stated pace is a limit.
     pub(super) fn is_pace_fixed(&self, setting: Setting) -> bool {
-        self.origin.is_auto && self.origin.is_stated(setting)
+        self.original.origin.is_auto && self.original.origin.is_stated(setting)
     }
 
     pub(super) fn may_combine_faults(&self) -> bool {
-        let has_interval = self.origin.is_auto && self.original.nemesis.interval.is_some();
-        !has_interval && !Setting::PACE.iter().any(|it| self.is_pace_fixed(*it))
+        let has_interval = self.original.origin.is_auto && self.original.nemesis.interval.is_some();
+        !has_interval
+            && !Setting::PACE
+                .iter()
+                .any(|setting| self.is_pace_fixed(*setting))
     }
 
     /// A slow system may need the stated time, and so do the suite's own steps.
     pub(super) fn fixed_time(&self) -> Option<HumanDuration> {
-        (self.origin.is_stated(Setting::Time) || !self.original.nemesis.schedule.is_empty())
-            .then_some(self.original.time)
+        (self.original.origin.is_stated(Setting::Time)
+            || !self.original.nemesis.schedule.is_empty())
+        .then_some(self.original.time)
     }
 
     /// More than the suite's load could overwhelm a system that was not measured.
     fn may_vary_load(&self, setting: Setting) -> bool {
-        match self.origin.source(setting) {
+        match self.original.origin.source(setting) {
             SettingSource::Stated => false,
             SettingSource::Measured => true,
-            SettingSource::Drawn | SettingSource::Default => self.origin.is_auto,
+            SettingSource::Drawn | SettingSource::Default => self.original.origin.is_auto,
         }
     }
 
@@ -322,7 +331,7 @@ impl<'a> ScenarioSpace<'a> {
         } else {
             CLIENTS_MAX
         };
-        let max = match &self.origin.profile {
+        let max = match &self.profile {
             Some(profile) => profile.clients_max(plan).min(limit),
             None => limit,
         };
@@ -336,15 +345,16 @@ impl<'a> ScenarioSpace<'a> {
         (min.min(max), max)
     }
 
+    /// The lowest and the highest rate that runs may have. The range includes the suite's own.
     pub(super) fn rate_range(&self) -> (f64, f64) {
         let rate = self.original.rate;
         if self.may_vary_load(Setting::Rate) {
             let replicable = self
-                .origin
                 .profile
                 .as_ref()
-                .and_then(|it| it.replicable_rate());
-            (RATE.0.min(rate), replicable.unwrap_or(RATE.1).max(rate))
+                .and_then(SystemProfile::replicable_rate);
+            let (lowest, highest) = RATE;
+            (lowest.min(rate), replicable.unwrap_or(highest).max(rate))
         } else {
             (rate, rate)
         }
@@ -360,13 +370,13 @@ impl<'a> ScenarioSpace<'a> {
             load: Some(load),
             ..Scenario::default()
         }
-        .apply_to(self.original);
+        .apply_without_shape(self.original);
         let context = VariationContext {
             run: workload_context(&plan),
             lease: self.lease,
         };
         let workload = plan.parts.workload(&plan.workload.workload)?;
-        Some(query(workload, &plan.workload.own_options(), &context))
+        Some(query(workload, plan.workload.own_options(), &context))
     }
 
     /// Whether the suite states none of these options of the workload.
@@ -408,7 +418,8 @@ impl<'a> ScenarioSpace<'a> {
     }
 
     pub(super) fn may_raise_timeout(&self) -> bool {
-        !self.origin.is_stated(Setting::Timeout) && !self.origin.is_stated(Setting::Recovery)
+        !self.original.origin.is_stated(Setting::Timeout)
+            && !self.original.origin.is_stated(Setting::Recovery)
     }
 
     /// Builds the plan of a scenario within the limits. The scenario may come from a corpus.
@@ -426,16 +437,17 @@ impl<'a> ScenarioSpace<'a> {
         });
         scenario.load = Some(load);
         scenario.nemesis.schedule.truncate(STEPS_MAX);
-        let mut plan = scenario.apply_to(self.original);
-        if program(&plan).is_err() {
+        let mut plan = match scenario.apply_to(self.original) {
+            Ok(plan) if program(&plan).is_ok() => plan,
             // Some options need a certain number of clients.
-            scenario.shape.clear();
-            scenario.load = Some(Load {
-                clients: self.original.clients,
-                ..load
-            });
-            plan = scenario.apply_to(self.original);
-        }
+            _ => {
+                scenario.load = Some(Load {
+                    clients: self.original.clients,
+                    ..load
+                });
+                scenario.apply_without_shape(self.original)
+            }
+        };
         plan.workload.allow_unjudged_majority();
         plan
     }

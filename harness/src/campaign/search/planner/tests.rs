@@ -9,7 +9,7 @@ use tribunal_results::options::HumanDuration;
 use super::rounds::Theme;
 use super::*;
 use crate::campaign::shrink::start_time;
-use crate::suite::setting::Setting;
+use crate::suite::plan::{Setting, WorkloadPlan};
 use crate::suite::system_profile::SystemProfile;
 
 const FAULTS: [&str; 6] = [
@@ -22,25 +22,21 @@ const FAULTS: [&str; 6] = [
 ];
 pub(super) const SECOND: Nanos = 1_000_000_000;
 
-pub(super) fn auto_plan(target: &str, nodes: usize) -> (Plan, PlanOrigin) {
+pub(super) fn auto_plan(target: &str, nodes: usize) -> Plan {
     let text = format!("{{ target: {target}, workload: {{ type: register }} }}");
-    let mut plan: Plan = serde_yaml::from_str(&text).unwrap();
-    (plan.nodes, plan.nemesis.faults) = (nodes, FAULTS.map(FaultPlan::from_auto).into());
-    (
-        plan,
-        PlanOrigin {
-            is_auto: true,
-            ..PlanOrigin::default()
-        },
-    )
+    let mut plan = Plan::from_yaml(&text);
+    plan.nodes = nodes;
+    plan.nemesis.faults = FAULTS.map(FaultPlan::from_auto).into();
+    plan.origin.is_auto = true;
+    plan
 }
 
-pub(super) fn raft(nodes: usize) -> (Plan, PlanOrigin) {
+pub(super) fn raft(nodes: usize) -> Plan {
     auto_plan("{ type: raft-kv }", nodes)
 }
 
-pub(super) fn draw_runs((plan, origin): &(Plan, PlanOrigin)) -> Vec<Plan> {
-    let mut planner = Planner::new(plan, origin, 1);
+pub(super) fn draw_runs(plan: &Plan) -> Vec<Plan> {
+    let mut planner = Planner::new(plan, 1);
     let draw = |_| {
         let (plan, _) = planner.next_run(&BehaviourCoverage::default(), Duration::MAX);
         assert_eq!(check(&plan.nemesis), Ok(()), "{:?}", plan.nemesis);
@@ -89,7 +85,7 @@ fn every_fault_accepts_what_is_drawn_from_its_profile() {
         .filter(|fault| fault.name() != "command")
     {
         let mut suite = raft(3);
-        suite.0.nemesis.faults = vec![FaultPlan::from_auto(fault.name())];
+        suite.nemesis.faults = vec![FaultPlan::from_auto(fault.name())];
         assert!(!options_of(&draw_runs(&suite), fault.name()).is_empty());
     }
 }
@@ -124,9 +120,9 @@ fn a_node_restarts_while_it_is_cut_off_and_loses_power_behind_a_slow_link() {
 #[test]
 fn a_majority_is_spared_under_a_budget_or_a_list_of_faults() {
     let (mut limited, mut listed) = (raft(3), raft(3));
-    limited.0.nemesis.budget = DisruptionBudget::Minority;
-    listed.1.is_auto = false;
-    listed.0.nemesis.faults = serde_json::from_value(json!([{"type": "kill"}, {"type": "pause", "nodes": "all"}, {"type": "delay", "by": "20ms"}])).unwrap();
+    limited.nemesis.budget = DisruptionBudget::Minority;
+    listed.origin.is_auto = false;
+    listed.nemesis.faults = serde_json::from_value(json!([{"type": "kill"}, {"type": "pause", "nodes": "all"}, {"type": "delay", "by": "20ms"}])).unwrap();
     let [limited, listed] = [limited, listed].each_ref().map(draw_runs);
     assert!(!kills_several(&limited) && !kills_several(&listed));
     let mut steps = limited
@@ -157,8 +153,8 @@ fn a_majority_is_spared_under_a_budget_or_a_list_of_faults() {
 fn pauses_last_from_far_below_to_beyond_the_lease() {
     for lease in [500, 5_000, 30_000].map(HumanDuration::millis) {
         let mut suite = raft(1);
-        suite.0.nemesis.faults = vec![FaultPlan::from_auto("pause")];
-        suite.1.profile = Some(SystemProfile {
+        suite.nemesis.faults = vec![FaultPlan::from_auto("pause")];
+        suite.origin.profile = Some(SystemProfile {
             lease: Some(lease),
             ..SystemProfile::default()
         });
@@ -214,8 +210,8 @@ fn replicas_that_need_others_restart_only_during_faults_within_their_group() {
 #[test]
 fn what_the_suite_states_stays_fixed() {
     let mut suite = raft(3);
-    suite.0.workload.options["read_share"] = json!(0.25);
-    suite.1.stated = [
+    suite.workload = WorkloadPlan::parse("register".into(), json!({ "read_share": 0.25 })).unwrap();
+    suite.origin.stated = [
         Setting::Clients,
         Setting::Rate,
         Setting::Time,
@@ -223,31 +219,29 @@ fn what_the_suite_states_stays_fixed() {
     ]
     .into();
     for run in draw_runs(&suite) {
-        assert_eq!(Scenario::of(&run).load, Scenario::of(&suite.0).load);
-        assert_eq!(run.workload.options["read_share"], 0.25);
-        assert!(run.nemesis.hold == suite.0.nemesis.hold && run.nemesis.schedule.is_empty());
+        assert_eq!(Scenario::of(&run).load, Scenario::of(&suite).load);
+        assert_eq!(run.workload.own_options()["read_share"], 0.25);
+        assert!(run.nemesis.hold == suite.nemesis.hold && run.nemesis.schedule.is_empty());
     }
 }
 
 #[test]
 fn a_stored_scenario_sets_only_options_that_the_workload_lets_vary() {
-    let (plan, origin) = raft(3);
+    let plan = raft(3);
     let mut scenario = Scenario::of(&plan);
     scenario
         .shape
         .insert("liveness".into(), json!({ "progress": false }));
     assert_eq!(
-        ScenarioSpace::new(&plan, &origin)
-            .build_plan(scenario)
-            .workload,
+        ScenarioSpace::new(&plan).build_plan(scenario).workload,
         plan.workload
     );
 }
 
 #[test]
 fn a_single_node_gets_aimed_faults_while_their_first_runs_are_still_going() {
-    let (plan, origin) = raft(1);
-    let mut generator = Planner::new(&plan, &origin, 1).generator;
+    let plan = raft(1);
+    let mut generator = Planner::new(&plan, 1).generator;
     let firsts = [(); 12].map(|()| generator.draw_kinds(|_| true)[0]);
     let count = |name| {
         firsts
@@ -267,8 +261,8 @@ fn a_single_node_gets_no_faults_that_aim_at_roles() {
 
 #[test]
 fn forks_differ_only_after_their_instant() {
-    let (suite, origin) = raft(3);
-    let mut generator = Planner::new(&suite, &origin, 4).generator;
+    let suite = raft(3);
+    let mut generator = Planner::new(&suite, 4).generator;
     // The suite's disk faults need nodes that are started in another way.
     let mut parent = suite.clone();
     parent.nemesis.faults.truncate(2);
@@ -305,8 +299,8 @@ fn quick_failovers_make_rounds_denser_but_leadership_transfers_do_not() {
         let history = tribunal_results::history::journal::read(text.as_bytes())
             .unwrap()
             .history;
-        let (plan, origin) = raft(3);
-        let mut planner = Planner::new(&plan, &origin, 1);
+        let plan = raft(3);
+        let mut planner = Planner::new(&plan, 1);
         planner.record_history(&plan, &history);
         (0..50)
             .map(|_| {
@@ -361,11 +355,11 @@ fn a_coarse_fault_recurs_and_any_other_strikes_at_each_kind_of_event() {
 
 #[test]
 fn every_class_of_fault_is_tried_before_any_is_repeated() {
-    let (mut plan, origin) = raft(3);
+    let mut plan = raft(3);
     let aimed = ["lose-reply", "hold-request", "crash-point"];
     plan.nemesis.faults.extend(aimed.map(FaultPlan::from_auto));
     for seed in 0..20 {
-        let mut generator = Planner::new(&plan, &origin, seed).generator;
+        let mut generator = Planner::new(&plan, seed).generator;
         let mut tried = BTreeSet::new();
         while !generator.space.list_overdue_kinds().is_empty() {
             let faults = generator.draw_sequential().nemesis.faults;
@@ -381,11 +375,11 @@ fn every_class_of_fault_is_tried_before_any_is_repeated() {
 fn no_drawn_step_begins_before_the_system_serves() {
     let mut suite = raft(3);
     let warm_up = HumanDuration::millis(3_000);
-    suite.1.profile = Some(SystemProfile {
+    suite.origin.profile = Some(SystemProfile {
         warm_up,
         ..SystemProfile::default()
     });
-    let mut generator = Planner::new(&suite.0, &suite.1, 1).generator;
+    let mut generator = Planner::new(&suite, 1).generator;
     for _ in 0..20 {
         for scenario in [Theme::Strikes, Theme::Slowdowns].map(|it| generator.draw_rounds(it)) {
             let starts = scenario.nemesis.schedule.iter().map(start_time);
@@ -396,7 +390,7 @@ fn no_drawn_step_begins_before_the_system_serves() {
 
 #[test]
 fn overtaking_has_a_turn_of_its_own_in_a_long_search() {
-    let (mut plan, origin) = raft(3);
+    let mut plan = raft(3);
     plan.nemesis.faults.push(FaultPlan::from_auto("overtake"));
     for (duration, elapsed, has_effect, has_turn) in [
         (300, 30, true, false),
@@ -407,7 +401,7 @@ fn overtaking_has_a_turn_of_its_own_in_a_long_search() {
         (900, 400, true, false),
         (900, 700, true, true),
     ] {
-        let mut planner = Planner::new(&plan, &origin, 1);
+        let mut planner = Planner::new(&plan, 1);
 
         planner.next_run(&BehaviourCoverage::default(), Duration::from_secs(duration));
         let mut verdict = RunVerdict::default();
@@ -428,14 +422,14 @@ fn overtaking_has_a_turn_of_its_own_in_a_long_search() {
 #[test]
 fn a_round_has_at_most_one_change_of_members_and_awaits_no_restart_without_a_crash() {
     let mut suite = raft(3);
-    suite.0.nemesis.faults = ["remove-node", "add-node"].map(FaultPlan::from_auto).into();
-    let mut generator = Planner::new(&suite.0, &suite.1, 1).generator;
+    suite.nemesis.faults = ["remove-node", "add-node"].map(FaultPlan::from_auto).into();
+    let mut generator = Planner::new(&suite, 1).generator;
     let runs = [(); 50].map(|()| generator.draw_rounds(Theme::Strikes));
     assert!(runs.iter().any(|run| !run.nemesis.schedule.is_empty()));
     let mut steps = runs.iter().flat_map(|run| &run.nemesis.schedule);
     assert!(steps.all(|step| !step.has_await()));
 
-    suite.0.nemesis.faults = ["pause", "partition"].map(FaultPlan::from_auto).into();
+    suite.nemesis.faults = ["pause", "partition"].map(FaultPlan::from_auto).into();
     let schedules = json!(Vec::from_iter(
         draw_runs(&suite).into_iter().map(|run| run.nemesis)
     ))
@@ -457,9 +451,9 @@ fn steps_of(scenario: &Scenario) -> Vec<(&str, &Json, u128, u128)> {
 
 #[test]
 fn a_node_that_fell_behind_under_the_full_load_restarts_while_its_peers_are_well() {
-    let (mut plan, origin) = raft(3);
+    let mut plan = raft(3);
     plan.nemesis.faults = ["partition", "kill"].map(FaultPlan::from_auto).into();
-    let mut generator = Planner::new(&plan, &origin, 1).generator;
+    let mut generator = Planner::new(&plan, 1).generator;
     let has_restart = |scenario: &Scenario| {
         assert_eq!(scenario.load.unwrap().rate, plan.rate);
         let steps = steps_of(scenario);
@@ -476,9 +470,9 @@ fn a_node_that_fell_behind_under_the_full_load_restarts_while_its_peers_are_well
 
 #[test]
 fn a_leader_is_paused_after_it_is_cut_off_and_wakes_up_before_the_heal() {
-    let (mut plan, origin) = raft(3);
+    let mut plan = raft(3);
     plan.nemesis.faults = ["partition", "pause"].map(FaultPlan::from_auto).into();
-    let mut generator = Planner::new(&plan, &origin, 1).generator;
+    let mut generator = Planner::new(&plan, 1).generator;
     let runs = [(); 20].map(|()| generator.draw_rounds(Theme::Strikes));
     assert!(runs.iter().map(steps_of).any(|steps| {
         steps.windows(2).any(|pair| {
@@ -493,8 +487,8 @@ fn a_leader_is_paused_after_it_is_cut_off_and_wakes_up_before_the_heal() {
 fn connections_break_repeatedly_behind_slow_links_unless_the_suite_forbids_it() {
     let count_runs = |fault: FaultPlan, budget| {
         let mut suite = raft(3);
-        suite.0.nemesis.faults = vec![FaultPlan::from_auto("delay"), fault];
-        suite.0.nemesis.budget = budget;
+        suite.nemesis.faults = vec![FaultPlan::from_auto("delay"), fault];
+        suite.nemesis.budget = budget;
         let is_retries = |run: &&Plan| {
             let scenario = Scenario::of(run);
             let steps = steps_of(&scenario);
@@ -517,7 +511,7 @@ fn the_replies_of_a_single_server_are_split_early() {
     let mut suite = auto_plan(target, 1);
     let (mut stall, link) = (FaultPlan::from_auto("stall"), json!(["n1", "clients"]));
     stall.options["between"] = link.clone();
-    suite.0.nemesis.faults.push(stall);
+    suite.nemesis.faults.push(stall);
     let runs = draw_runs(&suite);
     assert!(runs[..4].iter().any(|it| it.nemesis.kinds().eq(["stall"])));
     assert!(

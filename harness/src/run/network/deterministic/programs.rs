@@ -47,10 +47,11 @@ impl GuestPrograms {
         let environment = work_environment()?;
         let mut named = BTreeSet::new();
         collect_option_paths(&plan.target.options, &mut named);
-        collect_option_paths(&plan.workload.options, &mut named);
+        let workload_options = plan.workload.written_options().into();
+        collect_option_paths(&workload_options, &mut named);
         let name = format!(
-            "{:?} {:?} {named:?} {environment:?}",
-            plan.target, plan.workload
+            "{:?} {} {workload_options} {named:?} {environment:?}",
+            plan.target, plan.workload.workload
         );
         let mut added = ImageFiles::default();
         if let Some(machine) = &plan.deterministic {

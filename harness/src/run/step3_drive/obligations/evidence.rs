@@ -98,7 +98,7 @@ impl EvidenceTracker {
                 .collect(),
             calls: Vec::new(),
             next_check: Some(0),
-            overtime: plan.workload.common_options().overtime.map(|time| time.0),
+            overtime: plan.workload.common.overtime.map(|time| time.0),
             goal: WorkGoal::of(plan).zip(can_make_up.then_some(make_up_time)),
             stalled: 0,
             is_starved: None,
@@ -250,9 +250,8 @@ mod tests {
             ("faults: [{ type: kill,", true),
             ("schedule: [{ at: 1s, type: kill,", false),
         ] {
-            let mut plan: Plan =
-                serde_yaml::from_str(&format!("nemesis: {{ {nemesis} chosen_by: auto }}] }}"))
-                    .unwrap();
+            let mut plan =
+                Plan::from_yaml(&format!("nemesis: {{ {nemesis} chosen_by: auto }}] }}"));
             (
                 plan.evidence.faults_of_each,
                 plan.evidence.cross_observations,

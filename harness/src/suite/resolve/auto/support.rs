@@ -57,12 +57,12 @@ impl<'a> FaultSupport<'a> {
         has_minimum: bool,
     ) -> Option<Self> {
         let system = plan.with_target(System::new)?.ok()?;
-        let nodes = Vec::from_iter(node_names(plan).into_iter().map(NodeId::from));
+        let nodes: Vec<NodeId> = node_names(plan).into_iter().map(NodeId::from).collect();
         let mut servers = nodes.clone();
         servers.retain(|node| !is_job(&system, node));
         let mut lacks = plan.unmet_requirements();
         lacks.extend((!workload.takes_locks()).then_some(Requirement::Locks));
-        let forbidden = plan.workload.common_options().forbid_gaps;
+        let forbidden = &plan.workload.common.forbid_gaps;
         let is_strict = (has_minimum && plan.evidence.faults_of_each > 0)
             || forbidden
                 .iter()
@@ -84,7 +84,8 @@ impl<'a> FaultSupport<'a> {
         entry: &mut FaultPlan,
         is_excluded: impl Fn(FaultType) -> bool,
     ) -> Result<(), String> {
-        let (plan, name) = (self.plan, candidate.name);
+        let plan = self.plan;
+        let name = candidate.name;
         let fault = plan.nemesis.fault(name).ok_or("it is unknown")?;
         if plan
             .nemesis
@@ -111,8 +112,8 @@ impl<'a> FaultSupport<'a> {
         if !fault.works_on(plan.fabric) {
             return Err(format!("`fabric: {}` does not support it", plan.fabric));
         }
-        let liveness = plan.workload.common_options().liveness;
-        if liveness.calls_return && entry.fault_type() == FaultType::HalfOpen {
+        let liveness = plan.workload.common.liveness;
+        if liveness.calls_return == Some(true) && entry.fault_type() == FaultType::HalfOpen {
             return Err("it swallows replies, and the workload has `calls_return`".into());
         }
         if let Some(link) = &self.client_link {

@@ -1,4 +1,7 @@
-//! The options that every workload has. The harness applies them; a workload never sees them.
+//! The options that every workload has. A suite writes them among the workload's own options, but the
+//! harness applies them.
+
+use std::collections::BTreeSet;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -8,7 +11,11 @@ use tribunal_results::options::{HumanDuration, OptionError, decode};
 use tribunal_results::verdict::gap::GapKind;
 use tribunal_targets::target::uses::ClientUses;
 
-#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
+/// The names of the options that scenarios set.
+pub(crate) const CLIENT_USES: &str = "client_uses";
+pub(super) const CROSS_NODE_READS: &str = "cross_node_reads";
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub(crate) struct CommonOptions {
     /// What an error counts as if it occurs while no fault is active. For `resource`, and for `custom`
@@ -27,9 +34,9 @@ pub(crate) struct CommonOptions {
     pub(crate) cross_node_reads: Option<bool>,
     /// The liveness properties to check.
     pub(crate) liveness: Liveness,
-    /// The names of the options that a search has chosen. `tribunal search` writes this option.
-    #[serde(rename = "drawn")]
-    _drawn: Json,
+    /// The names of the options that a search has chosen.
+    #[schemars(extend("readOnly" = true))]
+    pub(super) drawn: BTreeSet<String>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -40,7 +47,7 @@ pub(crate) enum ErrorPolicy {
     Violation,
 }
 
-#[derive(Clone, Copy, Debug, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, expecting = "a mapping with `busy` and `idle`")]
 pub(crate) struct Bursts {
     /// How long clients work at the run's `rate`.
@@ -51,7 +58,7 @@ pub(crate) struct Bursts {
     pub(crate) idle: HumanDuration,
 }
 
-#[derive(Clone, Copy, Debug, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(
     default,
     deny_unknown_fields,
@@ -61,12 +68,14 @@ pub(crate) struct Liveness {
     /// Whether everything that worked before a fault must work again after it.
     pub(crate) progress: bool,
     /// Whether every call must return.
-    pub(crate) calls_return: bool,
+    #[schemars(with = "bool", extend("default" = false))]
+    pub(crate) calls_return: Option<bool>,
     /// Whether the connected majority must serve within `recovery` while only a minority is down or
     /// cut off.
     pub(crate) majority: bool,
-    /// Whether a run may pass although its faults left no majority to judge. `tribunal search` writes
-    /// this option, and demands that another of its runs judges one.
+    /// Whether a run may pass although its faults left no majority to judge. A search sets this,
+    /// and demands that another of its runs judges one.
+    #[schemars(extend("readOnly" = true))]
     pub(crate) may_lack_majority: bool,
     /// How long a request may wait for a lock that is free, without faults. The default is `recovery`.
     pub(crate) wake_within: Option<HumanDuration>,
@@ -76,7 +85,7 @@ impl Default for Liveness {
     fn default() -> Self {
         Self {
             progress: true,
-            calls_return: false,
+            calls_return: None,
             majority: false,
             may_lack_majority: false,
             wake_within: None,
@@ -86,7 +95,7 @@ impl Default for Liveness {
 
 impl CommonOptions {
     /// Finds the options among those of a workload.
-    pub(crate) fn parse(options: &Json) -> Result<Self, OptionError> {
+    pub(super) fn parse(options: &Json) -> Result<Self, OptionError> {
         let parsed: Self = decode(options)?;
         let Some(index) = parsed
             .forbid_gaps
