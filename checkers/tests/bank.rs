@@ -114,20 +114,17 @@ fn stale_reads_and_standing_orders_are_no_violation() {
     );
     let moving = Vec::from_iter((1..9).map(|amount| apply(INITIAL, (2, 3, amount, "ok"))));
     let verdict = judge(&[transfer], &moving, Some(0));
-    assert_eq!(
-        (verdict.validity, verdict.gaps().len()),
-        (Validity::Valid, 1)
-    );
+    assert_eq!((verdict.validity, verdict.gaps.len()), (Validity::Valid, 1));
 }
 
 #[test]
 fn unchecked_final_balances_are_a_gap() {
     let transfer = (0, 1, 5, "ok");
     let finals = [apply(INITIAL, transfer)];
-    let gaps = judge(&[transfer], &finals, None).gaps();
+    let gaps = judge(&[transfer], &finals, None).gaps;
     assert!(gaps[0].text.contains("only the totals"), "{gaps:?}");
     assert!(!gaps[0].is_required);
-    assert_eq!(judge(&[transfer], &finals, Some(0)).gaps(), []);
+    assert_eq!(judge(&[transfer], &finals, Some(0)).gaps, []);
 }
 
 #[test]
@@ -135,10 +132,7 @@ fn a_run_without_a_final_read_does_not_pass() {
     let mut record = record(&[(0, 1, 5, "ok")], &[], Some(0));
     for is_run in [false, true] {
         record.is_run = is_run;
-        let gaps = find("bank")
-            .unwrap()
-            .check(&record, Budget::default())
-            .gaps();
+        let gaps = find("bank").unwrap().check(&record, Budget::default()).gaps;
         assert!(gaps[0].text.contains("no read followed"), "{gaps:?}");
         assert_eq!(gaps[0].is_required, is_run);
     }

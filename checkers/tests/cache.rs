@@ -120,7 +120,7 @@ fn no_order_explains_what_is_called_invalid_and_spoilt_caches_are_caught() {
             *counts.missed.entry(blind).or_default() += 1;
         }
         for anomaly in verdict.anomalies {
-            *names.entry(anomaly.name).or_default() += 1;
+            *names.entry(anomaly.name.clone()).or_default() += 1;
         }
     }
     println!("{counts:#?} {names:#?}");
@@ -155,7 +155,11 @@ fn names(calls: &[(Operation, Answer)]) -> Vec<String> {
     let record = record(&in_turn(calls), setting);
     let verdict = check(&record);
     confirm(&record, &verdict);
-    verdict.anomalies.into_iter().map(|a| a.name).collect()
+    verdict
+        .anomalies
+        .into_iter()
+        .map(|listed| listed.anomaly.name)
+        .collect()
 }
 
 #[test]

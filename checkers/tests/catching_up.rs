@@ -102,7 +102,7 @@ fn replicas_that_agree_need_no_settling_time_unless_they_all_lack_an_update() {
             .unwrap()
             .check(&record, Budget::default());
         assert_eq!(verdict.validity, expected, "{}", verdict.summary);
-        assert_eq!(verdict.gaps().len(), usize::from(has_element));
+        assert_eq!(verdict.gaps.len(), usize::from(has_element));
     }
 }
 

@@ -33,7 +33,7 @@ fn headline(checker: &str, name: &str, ops: &[Timed]) -> Anomaly {
         .find(|anomaly| anomaly.name == name)
         .unwrap();
     assert!(!anomaly.is_unconfirmed());
-    anomaly
+    anomaly.anomaly
 }
 
 fn grant(process: u64, time: u64, token: u64) -> Timed {
@@ -240,7 +240,7 @@ fn conflicting_writes_lead_but_do_not_replace_an_earlier_stale_read() {
     let calls: Vec<_> = found
         .anomalies
         .into_iter()
-        .map(|anomaly| anomaly.calls)
+        .map(|listed| listed.anomaly.calls)
         .collect();
     assert_eq!(calls, [[6, 8], [0, 2]]);
 }

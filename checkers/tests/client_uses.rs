@@ -440,7 +440,7 @@ fn a_wait_is_not_ignored_if_the_server_rejects_the_request() {
         let gaps = find("stats")
             .unwrap()
             .check(&run.to_record(), Budget::default())
-            .gaps();
+            .gaps;
         assert!(
             gaps.iter().all(|it| it.subject.as_deref() != Some("wait")),
             "{code}"
@@ -471,7 +471,7 @@ fn a_use_that_the_adapter_ignores_prevents_a_pass() {
         let gaps = find("stats")
             .unwrap()
             .check(&run.to_record(), Budget::default())
-            .gaps();
+            .gaps;
         let required = gaps.iter().find(|it| it.is_required);
         assert_eq!(required.and_then(|it| it.subject.as_deref()), expected);
     }

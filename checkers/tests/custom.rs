@@ -554,6 +554,6 @@ fn operations_without_the_key_are_left_out_and_named() {
     });
     let text = "the model did not judge export (no argument sku)";
     assert_eq!(right.validity, Validity::Valid);
-    assert_eq!(right.figures["caveat"], text);
+    assert_eq!(json!(right)["figures"]["caveat"], text);
     assert!(wrong.anomalies[0].facts[0].contains(text));
 }

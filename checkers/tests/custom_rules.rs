@@ -103,12 +103,12 @@ fn a_rule_that_accepts_every_damaged_history_is_named() {
             assert_eq!(found.validity, Validity::Valid);
             assert_eq!(
                 found
-                    .gaps()
+                    .gaps
                     .iter()
                     .any(|gap| gap.text.contains("mine never objected")),
                 name == "lsit"
             );
-            assert_eq!(found.figures.contains_key("caveat"), name == "lsit");
+            assert_eq!(!found.gaps.is_empty(), name == "lsit");
         }
     }
 }

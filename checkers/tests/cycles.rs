@@ -2,7 +2,7 @@
 
 use crate::files::{Case, cases, record};
 use tribunal_checkers::{Budget, find, judge, with_initial};
-use tribunal_results::verdict::cycle::{self, DependencyEdge, Kind};
+use tribunal_results::verdict::cycle::{DependencyEdge, Kind};
 use tribunal_results::{
     Answer, Call, InitialState, MicroOp, Operation, Outcome, ReadObservation, Scalar, Verdict,
 };
@@ -93,10 +93,10 @@ fn every_cycle_closes_and_each_edge_is_what_its_transactions_did() {
             let is_cycle = is_cycle && case.checker != "phantoms";
             assert!(!edges.is_empty() || !is_cycle, "{name} has no edges");
             for (edge, next) in edges.iter().zip(edges.iter().cycle().skip(1)) {
-                assert_eq!(edge.to, next.from, "{name}: {:?}", told(&edges));
+                assert_eq!(edge.to, next.from, "{name}: {:?}", told(edges));
                 let call = |index| record.history.call_at(index).expect("a call");
                 let (from, to) = (call(edge.from), call(edge.to));
-                assert!(holds(edge, from, to), "{name}: {:?}", told(&edges));
+                assert!(holds(edge, from, to), "{name}: {:?}", told(edges));
                 assert!(anomaly.calls.contains(&edge.from), "{name}");
             }
             closed += usize::from(!edges.is_empty());
@@ -112,7 +112,7 @@ fn edges_name_the_key_and_the_versions_that_make_them() {
         let mut all = cases.iter();
         let case = all.find(|case| case.name == name && case.checker == checker);
         let verdict = verdict(case.expect("a case"));
-        told(&verdict.cycle(&verdict.anomalies[0]))
+        told(verdict.cycle(&verdict.anomalies[0]))
     };
     let told = |name: &str| edges(name.split('/').next().expect("a checker"), name);
     assert_eq!(
@@ -140,9 +140,14 @@ fn a_cycle_is_noted_by_the_events_of_the_history_whatever_was_there_before() {
     let checker = find("rw-register").expect("a checker");
     let verdict = judge(checker, &record, Budget::default());
     let edges = verdict.cycle(&verdict.anomalies[0]);
-    assert_eq!(told(&edges), ["0 -wr x 1-> 1", "1 -wr y 2-> 0"]);
+    assert_eq!(told(edges), ["0 -wr x 1-> 1", "1 -wr y 2-> 0"]);
     // A verdict of an earlier release has no such figure.
-    let mut old = verdict.clone();
-    old.figures.remove(cycle::FIGURE);
+    let mut old = serde_json::json!(verdict);
+    old["figures"]
+        .as_object_mut()
+        .unwrap()
+        .remove("cycles")
+        .unwrap();
+    let old: Verdict = serde_json::from_value(old).unwrap();
     assert!(old.cycle(&verdict.anomalies[0]).is_empty());
 }

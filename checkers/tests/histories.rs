@@ -64,7 +64,7 @@ fn every_checker_has_its_histories_and_every_anomaly_an_invalid_one() {
                 judge(case)
                     .anomalies
                     .into_iter()
-                    .map(|anomaly| anomaly.name),
+                    .map(|listed| listed.anomaly.name),
             );
         }
         let registered: BTreeSet<String> = checker
@@ -167,7 +167,7 @@ fn a_double_hold_says_when_each_client_held_the_lock() {
     let name = "mutual-exclusion/double-hold-of-two-clients";
     let cases = cases();
     let case = cases.iter().find(|case| case.name == name);
-    let held = judge(case.expect("a case")).held();
+    let held = judge(case.expect("a case")).held;
     let holds: Vec<(u64, u64)> = held.into_values().collect();
     let [first, second] = holds[..] else {
         panic!("{holds:?}");

@@ -191,7 +191,7 @@ fn every_witness_is_derived_again_and_none_with_a_call_removed() {
                 accepted += 1;
                 let nothing = Anomaly {
                     calls: Vec::new(),
-                    ..anomaly.clone()
+                    ..anomaly.anomaly.clone()
                 };
                 assert!(verify::witness(&record, &nothing).is_err());
                 for at in 0..anomaly.calls.len() {
@@ -217,10 +217,10 @@ fn no_operation_that_is_named_as_a_cause_begins_after_the_observation() {
     let mut checked = 0;
     let mut check_all = |record: &RunRecord, checker: &str, source: &str| {
         let verdict = tribunal_checkers::judge(find(checker).unwrap(), record, Budget::default());
-        for (anomaly, proof) in verdict.anomalies.iter().zip(&verdict.proofs) {
+        for anomaly in &verdict.anomalies {
             let call = |event: &u64| record.history.call_at(*event);
             // An impossible fact is about its first call. Otherwise all calls observe together.
-            let observers = match proof.as_ref().map(|proof| proof.facts.as_slice()) {
+            let observers = match anomaly.proof.as_ref().map(|proof| proof.facts.as_slice()) {
                 Some([fact]) if matches!(fact.fact, FactKind::TooMuch | FactKind::TooLittle) => {
                     &fact.calls[..1]
                 }
@@ -276,8 +276,13 @@ fn a_wrong_total_is_explained_by_the_fewest_transfers() {
     for seed in 0..rounds(4_000) {
         let (record, verdict) = check("bank", history(&small(seed, Theme::Bank)));
         // Otherwise money was created or lost.
-        let is_for_a_moment = |a: &&Anomaly| a.name == "wrong-total" && !a.sentence.contains(": ");
-        for anomaly in verdict.anomalies.iter().filter(is_for_a_moment) {
+        let is_for_a_moment =
+            |anomaly: &Anomaly| anomaly.name == "wrong-total" && !anomaly.sentence.contains(": ");
+        for anomaly in verdict
+            .anomalies
+            .iter()
+            .filter(|anomaly| is_for_a_moment(anomaly))
+        {
             let named = anomaly
                 .calls
                 .iter()

@@ -226,7 +226,11 @@ fn what_was_there_at_first_changes_no_verdict() {
                 case.checker, case.name, verdict.validity, usual.validity, verdict.summary
             ));
         }
-        if verdict.anomalies.iter().any(Anomaly::is_unconfirmed) {
+        if verdict
+            .anomalies
+            .iter()
+            .any(|anomaly| anomaly.is_unconfirmed())
+        {
             wrong.push(format!("{}/{}: {verdict:?}", case.checker, case.name));
         }
         for index in verdict.anomalies.iter().flat_map(|anomaly| &anomaly.calls) {

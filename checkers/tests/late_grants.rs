@@ -57,9 +57,9 @@ fn record(checker: &str, steps: &[Step]) -> RunRecord {
 }
 
 fn gap(checker: &str, record: &RunRecord) -> Option<Gap> {
-    let verdict = check(checker, record);
+    let mut verdict = check(checker, record);
     assert_eq!(verdict.validity, Validity::Valid, "{verdict:?}");
-    verdict.gaps().pop()
+    verdict.gaps.pop()
 }
 
 #[test]

@@ -206,7 +206,7 @@ fn the_calls_of_every_anomaly_contradict_each_other_without_the_rest() {
             verify::witness(&record(&whole), &anomaly)
                 .unwrap_or_else(|why| panic!("seed {seed}: {why}: {anomaly:#?}"));
             assert!(!anomaly.facts.is_empty() && !anomaly.sentence.is_empty());
-            *names.entry(anomaly.name).or_insert(0) += 1;
+            *names.entry(anomaly.name.clone()).or_insert(0) += 1;
         }
     }
     for name in [

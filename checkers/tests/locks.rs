@@ -341,9 +341,9 @@ fn too_many_permits_come_with_who_held_them_and_how_many_were_held() {
     };
     let verdict = check("semaphore", &record);
     assert_eq!(verdict.anomalies_total, 1, "{verdict:#?}");
-    let held: Vec<(u64, u64)> = verdict.held().into_values().collect();
+    let held: Vec<(u64, u64)> = verdict.held.values().copied().collect();
     assert_eq!(held, [(5, 30), (15, 40)]);
-    let permits = verdict.permits();
+    let permits = verdict.permits;
     assert_eq!(permits.limit, 3);
     let steps: Vec<_> = permits.steps.into_values().collect();
     assert_eq!(steps, [[(5, 2), (15, 4), (20, 3), (30, 1), (40, 0)]]);

@@ -45,7 +45,7 @@ fn last_disturbance(history: &History, call: &Call) -> Option<Nanos> {
 }
 
 fn is_pass(verdict: &Verdict) -> bool {
-    verdict.validity == Validity::Valid && !verdict.gaps().iter().any(|it| it.is_required)
+    verdict.validity == Validity::Valid && !verdict.gaps.iter().any(|it| it.is_required)
 }
 
 #[track_caller]
@@ -300,7 +300,7 @@ fn an_error_is_reported_once_its_client_has_worked_again() {
     };
     for run in ["register", "set", "counter", "list-append"] {
         assert_found(run, "stats", error, |it| {
-            it.gaps().iter().all(|gap| !gap.text.contains("planted"))
+            it.gaps.iter().all(|gap| !gap.text.contains("planted"))
         });
     }
 }

@@ -367,7 +367,7 @@ fn the_errors_of_followers_do_not_hide_that_of_a_stalled_leader() {
         let code = if node == 0 { "stalled" } else { "not-leader" };
         register_call(is_write, (ms >= 2_000).then_some(code))
     });
-    let facts = judge(events, &policy()).anomalies.remove(0).facts;
+    let facts = judge(events, &policy()).anomalies.remove(0).anomaly.facts;
     assert!(
         facts.contains(&"Calls at n1 failed; last error: stalled".to_owned()),
         "{facts:?}"
@@ -401,7 +401,7 @@ fn only_the_data_excuses_an_update_that_is_refused_for_ever() {
                     register_call(false, None)
                 }
             });
-            let gaps = judge(events, &policy()).gaps();
+            let gaps = judge(events, &policy()).gaps;
             let has_gap = gaps
                 .iter()
                 .any(|it| it.text.contains("worked before a fault"));
@@ -430,7 +430,7 @@ fn lasting_rejections_prevent_a_pass_but_are_no_violation() {
             });
             let verdict = judge(events, &policy());
             let has_gap = verdict
-                .gaps()
+                .gaps
                 .iter()
                 .any(|it| it.text.contains("worked before a fault"));
             assert_eq!(

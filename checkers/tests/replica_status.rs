@@ -4,6 +4,7 @@ use serde_json::{Value as Json, json};
 use tribunal_checkers::run::obligations::{ProbeOptions, Prober};
 use tribunal_checkers::run::recovery::RecoveryPolicy;
 use tribunal_checkers::{Budget, find};
+use tribunal_results::history::usage::CallUsage;
 use tribunal_results::{
     EventBody, FaultEvent, FaultPhase, History, HistoryEvent, MachineStall, NodeLog, Process,
     RunRecord, Verdict,
@@ -62,7 +63,7 @@ fn judge(checker: &str, events: &[(u64, EventBody)], rounds: &[Json]) -> String 
     match (verdict.anomalies.first(), verdict.unknown) {
         (Some(anomaly), _) => anomaly.name.clone(),
         (_, Some(reason)) => reason.code,
-        _ if verdict.figures.contains_key("caveat") => "caveat".into(),
+        _ if !verdict.gaps.is_empty() => "caveat".into(),
         _ => "valid".into(),
     }
 }
@@ -97,7 +98,7 @@ fn a_long_standstill_within_a_generous_limit_is_a_hazard() {
         let rounds = rounds.each_ref().map(positions);
         let verdict = check("replica-progress", &[], &rounds, 75 * SECOND);
         assert_eq!(verdict.anomalies, []);
-        let gaps = verdict.gaps();
+        let gaps = verdict.gaps;
         assert_eq!(gaps.first().map(|it| &it.text[..33]), expected);
     }
 }
@@ -187,13 +188,14 @@ fn the_wait_after_a_fault_ends_when_the_replica_has_caught_up_or_is_stuck() {
         };
         let mut tracker = Prober::new(RecoveryPolicy::new(LIMIT), options);
         for (time, body) in fault(1, 2) {
-            tracker.observe(&HistoryEvent {
+            let event = HistoryEvent {
                 index: 0,
                 time,
                 process: Process::Nemesis,
                 node: None,
                 body,
-            });
+            };
+            tracker.observe_with_usage(&event, CallUsage::default());
         }
         assert_eq!(
             tracker.replicas_awaited_since(2 * SECOND),

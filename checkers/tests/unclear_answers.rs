@@ -39,7 +39,7 @@ fn record(calls: &str) -> RunRecord {
 
 /// Whether the gap with this subject is required; `None` if there is none.
 fn find_gap(checker: &str, subject: &str, calls: &str) -> Option<bool> {
-    let mut gaps = check(checker, &record(calls)).gaps().into_iter();
+    let mut gaps = check(checker, &record(calls)).gaps.into_iter();
     gaps.find(|it| it.subject.as_deref() == Some(subject))
         .map(|it| it.is_required)
 }

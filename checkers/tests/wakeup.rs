@@ -259,7 +259,11 @@ fn names(ops: &[Timed]) -> Vec<String> {
     record.assume.wait_ms = Some(100);
     let verdict = check(&record);
     confirm(&record, &verdict);
-    verdict.anomalies.into_iter().map(|a| a.name).collect()
+    verdict
+        .anomalies
+        .into_iter()
+        .map(|listed| listed.anomaly.name)
+        .collect()
 }
 
 #[test]

@@ -174,7 +174,7 @@ fn anomalies(record: &RunRecord) -> BTreeSet<String> {
     verdict
         .anomalies
         .into_iter()
-        .map(|anomaly| anomaly.name)
+        .map(|listed| listed.anomaly.name)
         .collect()
 }
 

@@ -75,9 +75,9 @@ fn on_disk() -> Vec<(RunRecord, Anomaly, String)> {
     {
         let checker = find(&case.checker).expect("a checker");
         let record = record(case);
-        for anomaly in checker.check(&record, Budget::default()).anomalies {
+        for listed in checker.check(&record, Budget::default()).anomalies {
             let path = format!("{}/{}", case.checker, case.name);
-            all.push((record.clone(), anomaly, path));
+            all.push((record.clone(), listed.anomaly, path));
         }
     }
     all

@@ -3,21 +3,10 @@
 use std::fmt;
 
 use crate::verdict::EvidenceFloor;
-use crate::{Anomaly, Assumptions, History, MessageJournal, Nanos, NodeId, RunVerdict};
+use crate::{Assumptions, History, MessageJournal, Nanos, NodeId};
 
 /// The prefix of a log line that reports a violation of the protocol between node and controller.
 pub const VIOLATION: &str = "protocol violation:";
-
-impl RunVerdict {
-    /// The listed anomalies of all checkers, in checker order.
-    pub fn anomalies(&self) -> impl Iterator<Item = &Anomaly> {
-        self.verdicts.iter().flat_map(|verdict| &verdict.anomalies)
-    }
-}
-
-/// The name of the entry in a verdict's `figures` that repeats its [gaps](crate::verdict::gap) as one
-/// text.
-pub const CAVEAT: &str = crate::verdict::gap::CAVEAT;
 
 /// The figure of the checker `evidence` that describes the coverage of aimed faults, if it has no gap.
 #[doc(hidden)]

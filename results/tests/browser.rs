@@ -51,11 +51,11 @@ fn cyclic(text: &str, lengths: &[u64]) -> RunVerdict {
         let edges = calls(length).zip(kinds.into_iter().cycle());
         edges.map(edge).collect::<Vec<DependencyEdge>>()
     };
-    let checked = verdict.verdicts.remove(0);
+    let mut checked = verdict.verdicts.remove(0);
     let listed = checked.anomalies.iter().zip(lengths);
     let cycles = listed.map(|(anomaly, n)| Cycle::of(anomaly, edges(*n)));
-    let cycles = cycles.collect();
-    verdict.verdicts.push(checked.with_cycles(cycles));
+    checked.cycles = cycles.collect();
+    verdict.verdicts.push(checked);
     verdict
 }
 

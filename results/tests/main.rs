@@ -28,3 +28,4 @@ mod pages;
 #[cfg(feature = "report")]
 mod report;
 mod schema;
+mod stored_verdicts;

@@ -135,8 +135,7 @@ fn the_page_draws_the_orders_that_the_verdict_refuted() {
         calls: vec![3, 9],
         why: "it would have <read> 6".into(),
     };
-    let checked = verdict.verdicts.remove(0);
-    verdict.verdicts = vec![checked.with_refuted_orders(&[vec![], vec![refuted]])];
+    verdict.verdicts[0].anomalies[1].refuted_orders = vec![refuted];
     let orders = drawn(&verdict).unwrap();
     assert!(orders.contains("✗ p1 write"), "{orders}");
     assert!(
@@ -149,11 +148,16 @@ fn the_page_draws_the_orders_that_the_verdict_refuted() {
         json!({"a": 1}),
         json!([3, 4]),
     ] {
-        verdict.verdicts[0]
-            .figures
-            .insert("refuted-orders".into(), other);
-        assert_eq!(drawn(&verdict), None);
+        let stored = with_stored_figure(&verdict, "refuted-orders", other);
+        assert_eq!(drawn(&stored), None);
     }
+}
+
+/// The verdict as it is read from a file in which its first checker has this figure.
+fn with_stored_figure(verdict: &RunVerdict, name: &str, figure: Json) -> RunVerdict {
+    let mut stored = json!(verdict);
+    stored["verdicts"][0]["figures"][name] = figure;
+    serde_json::from_value(stored).unwrap()
 }
 
 #[test]
@@ -162,7 +166,7 @@ fn the_page_draws_the_cycle_that_the_verdict_noted_and_no_other() {
     let info = info(ResultClass::Violation, "");
     let found = anomaly("", vec![3, 5]);
     let name = found.name.clone();
-    let mut verdict = verdict(ResultClass::Violation, "", vec![found]);
+    let verdict = verdict(ResultClass::Violation, "", vec![found]);
     let drawn = |verdict: &RunVerdict| {
         let page = page(&history, &info, verdict, "");
         assert!(!page.contains("cycles <b>"));
@@ -170,13 +174,11 @@ fn the_page_draws_the_cycle_that_the_verdict_noted_and_no_other() {
     };
     // An earlier release stored none.
     assert_eq!(drawn(&verdict), [0, 0]);
-    let mut note = |calls: Json, edges: &[(u64, u64)]| {
+    let note = |calls: Json, edges: &[(u64, u64)]| {
         let edge = |(from, to): &(u64, u64)| json!({"from": from, "to": to, "kind": "wr", "key": "<x>", "values": [5]});
         let edges: Vec<Json> = edges.iter().map(edge).collect();
         let cycles = json!([{"name": name, "calls": calls, "edges": edges}]);
-        let figures = &mut verdict.verdicts[0].figures;
-        figures.insert("cycles".into(), cycles);
-        drawn(&verdict)
+        drawn(&with_stored_figure(&verdict, "cycles", cycles))
     };
     // In each of two layouts.
     assert_eq!(note(json!([3, 5]), &[(3, 5), (5, 3)]), [4, 4]);
@@ -198,13 +200,10 @@ fn the_page_draws_how_long_clients_held_a_lock() {
         ["class=\"asked\"", "class=\"both\""].map(|shape| wide(&page).matches(shape).count())
     };
     assert_eq!(shapes(&verdict), [0, 0]);
-    let checked = verdict.verdicts.remove(0);
-    let held = [(3, (10, 50)), (9, (30, 90))].into();
-    verdict.verdicts = vec![checked.with_held(&held)];
+    verdict.verdicts[0].held = [(3, (10, 50)), (9, (30, 90))].into();
     assert_eq!(shapes(&verdict), [2, 1]);
     // They held it one after the other.
-    let held = json!({"3": [10, 20], "9": [30, 90]});
-    verdict.verdicts[0].figures.insert("held".into(), held);
+    verdict.verdicts[0].held = [(3, (10, 20)), (9, (30, 90))].into();
     assert_eq!(shapes(&verdict), [2, 0]);
 }
 
@@ -212,15 +211,13 @@ fn the_page_draws_how_long_clients_held_a_lock() {
 fn the_page_draws_how_many_permits_were_held() {
     let info = info(ResultClass::Violation, "");
     let mut verdict = verdict(ResultClass::Violation, "", vec![anomaly("", vec![3, 9])]);
-    let checked = verdict.verdicts.remove(0);
-    let held = [(3, (10, 50)), (9, (30, 90))].into();
+    verdict.verdicts[0].held = [(3, (10, 50)), (9, (30, 90))].into();
     let steps = |last: u64| PermitUsage {
         limit: 3,
         steps: [(9, vec![(10, 2), (30, 4), (50, last), (90, 0)])].into(),
     };
     let mut drawn = |last: u64| {
-        let checked = checked.clone().with_held(&held).with_permits(&steps(last));
-        verdict.verdicts = vec![checked];
+        verdict.verdicts[0].permits = steps(last);
         let page = page(&history(9, ""), &info, &verdict, "");
         assert!(!page.contains("permits-held"));
         let page = wide(&page);
@@ -430,7 +427,7 @@ fn a_run_with_ten_thousand_violations_fits_everywhere() {
     let (info, history) = (info(ResultClass::Violation, ""), history(30, ""));
     let mut found = verdict(ResultClass::Violation, "", all.clone());
     // List all anomalies, which no real checker does.
-    found.verdicts[0].anomalies = all;
+    found.verdicts[0].anomalies = all.into_iter().map(Into::into).collect();
     found.verdicts[0].anomalies_total = 10_000;
     let runs = vec![(&info, &found); 50];
     let text = markdown::render(&runs);

@@ -5,7 +5,6 @@
 //! | [`workload`] | the `Workload` trait |
 //! | [`choice`] | which workload fits a system |
 //! | [`generator`] | generators of operations, and their combinators |
-//! | [`read_back`] | the final reads of all written objects |
 //! | `shape` | hot keys, idle keys and deletes |
 //! | the others | workloads, grouped like their checkers |
 //!
@@ -21,7 +20,6 @@ pub mod custom;
 pub mod echo;
 pub mod generator;
 pub mod locks;
-pub mod read_back;
 pub mod register;
 mod resource;
 mod shape;

@@ -139,49 +139,6 @@ fn the_soonest_of_any_goes_first() {
 }
 
 #[test]
-fn a_mix_keeps_to_its_weights_and_outlives_each_child() {
-    let mix = Mix::new(
-        Seed::new(4),
-        vec![
-            (3, reads("often", 100_000)),
-            (1, reads("seldom", 100_000)),
-            (1, reads("few", 10)),
-            (0, reads("not", 10)),
-        ],
-    );
-    let counts = count(keys(&run(Limit::new(20_000, mix), 5)));
-    assert_eq!(counts["few"], 10);
-    assert!((14_600..15_400).contains(&counts["often"]), "{counts:?}");
-    assert!(!counts.contains_key("not"));
-}
-
-#[test]
-fn a_pending_child_of_a_mix_does_not_block_the_others() {
-    // The first child may only use thread 0, which is busy for ever; the second waits for a
-    // time; the third could go at once.
-    let held = Reserve::new(Seed::new(0), vec![(1, reads("held", 100))], reads("-", 0));
-    let later = TimeLimit::until(50 * MS, Stagger::every(100 * MS, read("later")));
-    let mix = Mix::new(
-        Seed::new(9),
-        vec![
-            (1000, Box::new(held)),
-            (1000, Box::new(later)),
-            (1, reads("free", 20)),
-        ],
-    );
-    let mut mix = mix;
-    let trace = simulate::run(&mut mix, 2, |asked: &SimulatedRequest| {
-        match key(asked).as_str() {
-            "held" => (1000 * MS, Outcome::Ok(Answer::Done)),
-            _ => (MS, Outcome::Ok(Answer::Done)),
-        }
-    });
-    let free = trace.steps.iter().filter(|step| key(&step.asked) == "free");
-    let last = free.map(|step| step.asked.time).max().unwrap();
-    assert!(last < 30 * MS, "{trace}");
-}
-
-#[test]
 fn a_stagger_keeps_a_total_rate_with_exponential_gaps() {
     for threads in [3, 30] {
         let trace = run(
@@ -256,8 +213,6 @@ fn a_time_limit_begins_with_the_first_operation_and_bounds_invocations_only() {
 exhausted
 "
     );
-    let absolute = run(TimeLimit::until(3 * MS, read("x")), 1);
-    assert_eq!(absolute.steps.len(), 3);
 }
 
 #[test]
@@ -494,8 +449,7 @@ fn tree(seed: Seed, depth: u32) -> Box<dyn Generator> {
     if depth == 0 {
         return reads(&format!("k{amount}"), amount);
     }
-    match draws.random_range(0..10) {
-        0 => Box::new(Mix::new(seed, vec![(1, child(1)), (2, child(2))])),
+    match draws.random_range(1..10) {
         1 => Box::new(Any::new(seed, vec![child(1), child(2), child(3)])),
         2 => Box::new(Reserve::new(seed, vec![(2, child(1))], child(2))),
         3 => Box::new(Stagger::new(seed, amount as f64 * 50.0, child(1))),

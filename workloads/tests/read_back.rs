@@ -2,13 +2,15 @@
 
 use proptest::prelude::*;
 use tribunal_checkers::Budget;
+use tribunal_checkers::run::obligations::{Probe, ProbeOptions, ProbeScope, Prober};
+use tribunal_checkers::run::recovery::RecoveryPolicy;
+use tribunal_results::history::usage::CallUsage;
 use tribunal_results::{
-    Answer, EventBody, History, HistoryEvent, Nanos, Operation, Outcome, Process, Reason,
+    Answer, EventBody, History, HistoryEvent, Nanos, NodeId, Operation, Outcome, Process, Reason,
     RunRecord, Scalar, Validity, Verdict,
 };
 use tribunal_workloads::generator::simulate::{self, SimulatedRequest, SimulationOutcome};
-use tribunal_workloads::read_back::ReadBackTracker;
-use tribunal_workloads::{Completion, ReadBackGoal};
+use tribunal_workloads::{Completion, Generator, GeneratorContext, Offer, Proposal, ReadBackGoal};
 
 const MS: Nanos = 1_000_000;
 const LIMIT: Nanos = 3_000 * MS;
@@ -35,62 +37,114 @@ impl Replica {
     }
 }
 
+/// Invokes the probes of a [`Prober`], and records the history. Thread `t` uses node `t % nodes`.
+struct FinalReads {
+    prober: Prober,
+    nodes: Vec<NodeId>,
+    events: Vec<HistoryEvent>,
+}
+
+impl FinalReads {
+    fn new(node_count: usize) -> Self {
+        let nodes: Vec<NodeId> = (0..node_count)
+            .map(|node| format!("n{node}").into())
+            .collect();
+        let mut policy = RecoveryPolicy::new(LIMIT);
+        policy.goal = ReadBackGoal::Visible;
+        policy.nodes = nodes.clone();
+        Self {
+            prober: Prober::new(policy, ProbeOptions::default()),
+            nodes,
+            events: Vec::new(),
+        }
+    }
+
+    fn node_of(&self, thread: usize) -> &NodeId {
+        &self.nodes[thread % self.nodes.len()]
+    }
+
+    fn next_probe(&self, time: Nanos, threads: &[usize]) -> Option<Probe> {
+        let has_client = |node: &NodeId| threads.iter().any(|thread| self.node_of(*thread) == node);
+        self.prober.next_probe(time, has_client)
+    }
+
+    fn record(&mut self, time: Nanos, thread: usize, process: u64, body: EventBody) {
+        let event = HistoryEvent {
+            index: self.events.len() as u64,
+            time,
+            process: Process::Client(process),
+            node: Some(self.node_of(thread).clone()),
+            body,
+        };
+        self.prober.observe_with_usage(&event, CallUsage::default());
+        self.events.push(event);
+    }
+}
+
+impl Generator for FinalReads {
+    fn offer(&self, context: &GeneratorContext<'_>) -> Offer {
+        let free: Vec<usize> = context.free().collect();
+        match self.next_probe(context.time, &free) {
+            Some(probe) => {
+                let thread = free
+                    .iter()
+                    .find(|thread| *self.node_of(**thread) == probe.node);
+                let at = probe.not_before.max(context.time);
+                Offer::Invoke(Proposal::new(*thread.unwrap(), at, probe.operation))
+            }
+            None if context.all_free() => Offer::Exhausted,
+            None => Offer::Pending,
+        }
+    }
+
+    fn taken(&mut self, context: &GeneratorContext<'_>, proposal: &Proposal, _: &[u32]) {
+        let process = context.threads.process(proposal.thread);
+        if let Some(probe) = self.next_probe(proposal.at, &[proposal.thread]) {
+            self.prober.begin_probe(&probe, process);
+        }
+        let body = EventBody::Invoke(proposal.operation.clone());
+        self.record(context.time, proposal.thread, process, body);
+    }
+
+    fn completed(
+        &mut self,
+        context: &GeneratorContext<'_>,
+        completion: &Completion<'_>,
+        _: &[u32],
+    ) {
+        let body = EventBody::Complete(completion.operation.clone(), completion.outcome.clone());
+        self.record(context.time, completion.thread, completion.process, body);
+    }
+}
+
 /// Writes each object once and reads it back; `store[object][node]`. Returns the verdicts of
 /// `read-back` and `durability`.
 fn read_back(store: &[Vec<Replica>], threads: usize) -> [Verdict; 2] {
     let nodes = store[0].len();
-    let mut tracker = ReadBackTracker::new(ReadBackGoal::Visible);
-    let mut events = Vec::new();
+    let mut reads = FinalReads::new(nodes);
     for key in 0..store.len() as i64 {
         let (key, value) = (Scalar::Int(key), Scalar::Int(1));
-        let (operation, outcome) = (Operation::Write { key, value }, Outcome::Ok(Answer::Done));
-        let ended = Completion {
-            thread: 0,
-            process: 0,
-            operation: &operation,
-            outcome: &outcome,
-        };
-        tracker.observe(0, &ended);
-        events.push((0, 0, 0, EventBody::Invoke(operation.clone())));
-        events.push((0, 0, 0, EventBody::Complete(operation, outcome)));
+        let write = Operation::Write { key, value };
+        reads.record(0, 0, 0, EventBody::Invoke(write.clone()));
+        reads.record(
+            0,
+            0,
+            0,
+            EventBody::Complete(write, Outcome::Ok(Answer::Done)),
+        );
     }
+    reads.prober.begin_round(ProbeScope::All, START);
     let system = |request: &SimulatedRequest| {
         let Some(Scalar::Int(key)) = request.operation.key() else {
             panic!("{request:?}");
         };
         store[*key as usize][request.thread % nodes].answer(request.time)
     };
-    let mut reads = tracker.into_reads(nodes, LIMIT);
     let trace = simulate::run_from(&mut reads, threads, START, system);
     assert_eq!(trace.end, SimulationOutcome::Exhausted);
-    for step in trace.steps {
-        let (read, (end, outcome)) = (step.asked, step.ended.unwrap());
-        let (process, node) = (read.process, read.thread % nodes);
-        events.push((
-            read.time,
-            process,
-            node,
-            EventBody::Invoke(read.operation.clone()),
-        ));
-        events.push((
-            end,
-            process,
-            node,
-            EventBody::Complete(read.operation, outcome),
-        ));
-    }
-    events.sort_by_key(|event| event.0);
-    let events = events.into_iter().zip(0..);
-    let events = events.map(|((time, process, node, body), index)| HistoryEvent {
-        index,
-        time,
-        process: Process::Client(process),
-        node: Some(format!("n{node}").into()),
-        body,
-    });
     let record = RunRecord {
         recovery: Some(LIMIT),
-        ..History::from_events(events).unwrap().into()
+        ..History::from_events(reads.events).unwrap().into()
     };
     ["read-back", "durability"].map(|name| {
         let checker = tribunal_checkers::find(name).unwrap();

@@ -7,7 +7,6 @@
 
 use std::sync::OnceLock;
 
-use tribunal_results::verdict::proof::ProvenAnomaly;
 use tribunal_results::{History, RunRecord, Validity, Verdict};
 
 use crate::checker::Budget;
@@ -157,9 +156,7 @@ impl<'r> IsolationJudge<'r> {
                 }
             }
         };
-        let mut figures = classified.figures.clone();
-        figures.append(&mut level_verdict.figures);
-        level_verdict.figures = figures;
+        level_verdict.inherit_from(classified.clone());
         if types.is_empty() {
             return level_verdict;
         }
@@ -205,16 +202,8 @@ impl<'r> IsolationJudge<'r> {
     /// The verdict for a violated level. It lists only the anomalies of the `forbidden` types.
     fn invalid_verdict(&self, level: &str, forbidden: &[String]) -> Verdict {
         let classified = self.classified_verdict();
-        let proofs = classified
-            .proofs
-            .iter()
-            .cloned()
-            .chain(std::iter::repeat(None));
-        let pairs = classified.anomalies.iter().cloned().zip(proofs);
-        let anomalies = pairs.map(|(anomaly, proof)| ProvenAnomaly { anomaly, proof });
-        let anomalies: Vec<ProvenAnomaly> = anomalies
-            .filter(|proven| forbidden.contains(&proven.name))
-            .collect();
+        let mut anomalies = classified.anomalies.clone();
+        anomalies.retain(|anomaly| forbidden.contains(&anomaly.name));
         let allowed = (classified.anomalies.len() - anomalies.len()) as u64;
         let total = classified.anomalies_total.saturating_sub(allowed);
         let mut verdict = Verdict::proven(&classified.checker, anomalies, total);

@@ -337,9 +337,9 @@ mod tests {
         };
         let faults = FaultInterval::from_history(&history);
         let candidates = find_candidates(&faults, &anomaly, None, &history);
-        let mut verdict = tribunal_results::Verdict::invalid("some", vec![anomaly], 1);
-        verdict.add_candidates(vec![candidates]);
-        verdict.anomalies.remove(0).facts
+        let mut listed = tribunal_results::verdict::proof::ProvenAnomaly::from(anomaly);
+        listed.add_candidates(candidates);
+        listed.anomaly.facts
     }
 
     /// The lines below the heading, without times and positions.

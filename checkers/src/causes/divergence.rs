@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use tribunal_results::history::timeline::{Disturbances, Periods};
 use tribunal_results::history::times::DISAGREEMENT_MIN;
-use tribunal_results::{Anomaly, Call, History, Nanos, OperationKind, Verdict};
+use tribunal_results::verdict::proof::ProvenAnomaly;
+use tribunal_results::{Call, History, Nanos, OperationKind, Verdict};
 
 use crate::consistency::replicas::agree::describe_difference;
 use crate::consistency::replicas::settle::settle_time;
@@ -21,7 +22,7 @@ struct ReadStreak<'a> {
 /// Puts the divergence of a key before each wrong read of it. A later write may have repaired the
 /// key of the first anomaly, which is the headline, so that one gets the divergence of any key.
 pub(super) fn lead_with_divergence(history: &History, verdict: &mut Verdict) {
-    let is_wrong_read = |anomaly: &Anomaly| {
+    let is_wrong_read = |anomaly: &ProvenAnomaly| {
         let mut calls = anomaly.calls.iter().filter_map(|&at| history.call_at(at));
         anomaly.name != "diverged" && calls.any(is_read)
     };

@@ -46,13 +46,7 @@ impl<'a> FaultsAndLeaders<'a> {
     /// The anomaly's sentence remains the symptom, which includes diverged replicas.
     pub fn annotate(&self, verdict: &mut Verdict) {
         lead_with_divergence(self.history, verdict);
-        let details = verdict
-            .anomalies
-            .iter()
-            .map(|it| verdict.symptom_detail(it));
-        let details = Vec::from_iter(details);
-        let mut candidates = Vec::new();
-        for (anomaly, detail) in verdict.anomalies.iter_mut().zip(details) {
+        for anomaly in &mut verdict.anomalies {
             let rivals = self.describe_rival_leaders(anomaly);
             let client_use = describe_client_use(self.history, anomaly);
             anomaly.facts.extend(rivals.into_iter().chain(client_use));
@@ -61,10 +55,10 @@ impl<'a> FaultsAndLeaders<'a> {
             {
                 anomaly.edit_explanation(|facts| facts.insert(0, hint));
             }
-            let node = detail.as_ref().and_then(SymptomDetail::node);
-            candidates.push(find_candidates(&self.faults, anomaly, node, self.history));
+            let node = anomaly.symptom.as_ref().and_then(SymptomDetail::node);
+            let candidates = find_candidates(&self.faults, anomaly, node, self.history);
+            anomaly.add_candidates(candidates);
         }
-        verdict.add_candidates(candidates);
     }
 
     /// Describes the largest group of simultaneous leaders during the anomaly, if there were several.
@@ -106,7 +100,7 @@ mod tests {
         let history = journal::read(HISTORY.as_bytes()).unwrap().history;
         let mut verdict = Verdict::invalid("some", vec![anomaly], 1);
         FaultsAndLeaders::of(&history).annotate(&mut verdict);
-        verdict.anomalies.remove(0)
+        verdict.anomalies.remove(0).anomaly
     }
 
     fn stale_read(from: Nanos, to: Nanos) -> Anomaly {

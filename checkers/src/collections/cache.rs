@@ -307,7 +307,11 @@ mod tests {
         record.history = sequential_calls(10 * MS, calls.into_iter().map(answered));
         record.assume.staleness_ms = Some(ttl_ms);
         let verdict = CacheChecker.check(&record, Budget::default());
-        verdict.anomalies.into_iter().map(|a| a.name).collect()
+        verdict
+            .anomalies
+            .into_iter()
+            .map(|listed| listed.anomaly.name)
+            .collect()
     }
 
     #[test]

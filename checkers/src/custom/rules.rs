@@ -318,7 +318,9 @@ fn report_violations(
     // List each broken rule before the second violation of any, since the list is truncated.
     ranked.sort_by_key(|(rank, _)| *rank > 0);
     let listed = ranked.into_iter().map(|(_, anomaly)| anomaly).collect();
-    Ok(Verdict::invalid(RULES, listed, total).figure("names", json!(["rule-violated"])))
+    let mut verdict = Verdict::invalid(RULES, listed, total);
+    verdict.all_names = Some(["rule-violated".to_owned()].into());
+    Ok(verdict)
 }
 
 /// Returns a gap for each rule that no damaged copy of the calls breaks. It is not required, since a

@@ -86,6 +86,6 @@ impl<'a> ProvenFinding<'a> {
             let mut events = proof.facts.iter().flat_map(|fact| &fact.calls);
             initial.is_none_or(|call| events.all(|event| *event != call.event()))
         });
-        ProvenAnomaly { anomaly, proof }
+        ProvenAnomaly::new(anomaly, proof)
     }
 }

@@ -1,17 +1,14 @@
 //! Verifies every anomaly independently before it is reported.
 
+use serde::Serialize;
 use serde_json::{Value as Json, json};
 use tribunal_results::verdict::proof::{Proof, ProvenAnomaly};
-use tribunal_results::{Anomaly, Call, RunRecord, Validity, Verdict};
+use tribunal_results::{Anomaly, Call, Reason, RunRecord, Validity, Verdict};
 
 use crate::findings::facts;
 use crate::judge::cycle::cycle_for_report;
 use crate::judge::types;
 use crate::judge::verify::{self, VerificationError};
-
-/// The keys of the verdict figures that list anomaly names. These lists must not include anomalies
-/// that the verifier refuted.
-const ANOMALY_NAME_FIGURES: [&str; 2] = ["names", "anomaly-types"];
 
 /// Removes from a verdict the anomalies that the independent verifier refutes. If no anomaly
 /// remains, the verdict becomes unknown and quotes both the checker and the verifier, because one
@@ -26,77 +23,95 @@ pub fn confirmed(record: &RunRecord, mut verdict: Verdict) -> Verdict {
         return verdict;
     }
     let results = verify::confirmed_proofs(record, &verdict);
-    let (mut confirmed, mut kept, mut refuted) = (0, Vec::new(), Vec::new());
-    for (mut anomaly, result) in std::mem::take(&mut verdict.anomalies)
+    let mut kept = Vec::new();
+    let mut refuted = Vec::new();
+    for (mut listed, result) in std::mem::take(&mut verdict.anomalies)
         .into_iter()
         .zip(results)
     {
         match result {
             Ok(proof) => {
-                confirmed += 1;
-                apply_proof_description(record, &mut anomaly, &proof);
-                let proof = Some(proof);
-                kept.push(ProvenAnomaly { anomaly, proof });
+                apply_proof_description(record, &mut listed, &proof);
+                listed.proof = Some(proof);
+                kept.push(listed);
             }
-            Err(VerificationError::Refuted(reason)) => refuted.push((anomaly, reason)),
+            Err(VerificationError::Refuted(reason)) => refuted.push(Refutation {
+                anomaly: listed.anomaly,
+                reason,
+            }),
             Err(VerificationError::Unable(reason)) => {
-                if !verify::is_direct_observation(&anomaly) {
-                    anomaly.mark_unconfirmed(&reason);
+                if !verify::is_direct_observation(&listed) {
+                    listed.mark_unconfirmed(&reason);
                 }
-                kept.push(anomaly.into());
+                listed.proof = None;
+                kept.push(listed);
             }
         }
     }
+    let confirmed = kept.iter().filter(|listed| listed.proof.is_some()).count() as u64;
     let total = verdict.anomalies_total.saturating_sub(refuted.len() as u64);
-    let mut figures = std::mem::take(&mut verdict.figures);
-    let cycles = kept
-        .iter()
-        .filter_map(|kept| cycle_for_report(record, kept));
-    let cycles = cycles.collect();
-    let mut checked = match (kept.is_empty(), refuted.first()) {
-        (true, Some((anomaly, refutation))) => self_check_failure(&verdict, anomaly, refutation),
-        // The checker reported a violation, but listed no anomaly.
-        (true, None) => verdict,
-        (false, _) => Verdict::proven(&verdict.checker, kept, total).with_cycles(cycles),
-    };
-    let has_name = |anomaly: &Anomaly, name: &Json| Some(anomaly.name.as_str()) == name.as_str();
-    for figure in ANOMALY_NAME_FIGURES {
-        if let Some(names) = figures.get_mut(figure).and_then(Json::as_array_mut) {
-            names.retain(|name| {
-                checked
-                    .anomalies
-                    .iter()
-                    .any(|anomaly| has_name(anomaly, name))
-                    || !refuted.iter().any(|(anomaly, _)| has_name(anomaly, name))
-            });
-        }
+    remove_refuted_names(&mut verdict, &kept, &refuted);
+    if !kept.is_empty() {
+        verdict.cycles = kept
+            .iter()
+            .filter_map(|listed| cycle_for_report(record, listed))
+            .collect();
+        verdict.set_anomalies(kept, total);
+    } else if let Some(first) = refuted.first() {
+        report_self_check_failure(&mut verdict, first);
     }
-    figures.append(&mut checked.figures);
-    checked.figures = figures;
-    let is_derivable = confirmed > 0 || checked.anomalies.iter().any(|a| !a.calls.is_empty());
-    if checked.validity == Validity::Invalid && is_derivable && confirmed < total {
-        checked = checked.figure("not-verified", total - confirmed);
+    let is_derivable = confirmed > 0
+        || verdict
+            .anomalies
+            .iter()
+            .any(|anomaly| !anomaly.calls.is_empty());
+    if verdict.validity == Validity::Invalid && is_derivable && confirmed < total {
+        verdict = verdict.figure("not-verified", total - confirmed);
     }
-    let checked = types::add_type_mismatch_hints(record, checked);
+    let verdict = types::add_type_mismatch_hints(record, verdict);
     if refuted.is_empty() {
-        return checked;
+        return verdict;
     }
-    let refuted = refuted.into_iter();
-    let refuted =
-        refuted.map(|(anomaly, refutation)| json!({ "anomaly": anomaly, "refuted": refutation }));
-    checked.figure("unconfirmed", refuted.collect::<Vec<_>>())
+    verdict.figure("unconfirmed", json!(refuted))
 }
 
-/// The verdict when the checker and the verifier disagree.
-fn self_check_failure(verdict: &Verdict, anomaly: &Anomaly, refutation: &str) -> Verdict {
-    let text = format!(
-        "{checker} found {name}: {sentence}. But the independent verifier disagrees: {refutation}. \
+/// An anomaly that the verifier refuted.
+#[derive(Serialize)]
+struct Refutation {
+    anomaly: Anomaly,
+    #[serde(rename = "refuted")]
+    reason: String,
+}
+
+/// Removes from the verdict's lists of names those that only refuted anomalies have.
+fn remove_refuted_names(verdict: &mut Verdict, kept: &[ProvenAnomaly], refuted: &[Refutation]) {
+    let is_refuted = |name: &str| {
+        refuted
+            .iter()
+            .any(|refutation| refutation.anomaly.name == name)
+            && !kept.iter().any(|anomaly| anomaly.name == name)
+    };
+    if let Some(names) = &mut verdict.all_names {
+        names.retain(|name| !is_refuted(name));
+    }
+    if let Some(Json::Array(names)) = verdict.figures.get_mut("anomaly-types") {
+        names.retain(|name| !name.as_str().is_some_and(is_refuted));
+    }
+}
+
+/// Makes the result unknown, because the checker and the verifier disagree.
+fn report_self_check_failure(verdict: &mut Verdict, refutation: &Refutation) {
+    verdict.summary = format!(
+        "{checker} found {name}: {sentence}. But the independent verifier disagrees: {reason}. \
          This is a bug in Tribunal: please report this with the history",
         checker = verdict.checker,
-        name = anomaly.name,
-        sentence = anomaly.sentence,
+        name = refutation.anomaly.name,
+        sentence = refutation.anomaly.sentence,
+        reason = refutation.reason,
     );
-    Verdict::unknown(&verdict.checker, "self-check", text)
+    verdict.validity = Validity::Unknown;
+    verdict.unknown = Some(Reason::new("self-check", verdict.summary.clone()));
+    verdict.anomalies_total = 0;
 }
 
 /// Replaces the plain description of an anomaly's calls with the sentences of its proof.

@@ -30,23 +30,20 @@ type FirstWriters<'a> = FxHashMap<(&'a Scalar, &'a Scalar), Vec<u64>>;
 
 /// For each anomaly, adds to the verdict the orders of its calls that real time allows, each with
 /// the reason why it cannot explain the results.
-pub(super) fn add_refuted_orders(history: &History, verdict: Verdict) -> Verdict {
+pub(super) fn add_refuted_orders(history: &History, mut verdict: Verdict) -> Verdict {
     if verdict.checker != LINEARIZABLE || verdict.anomalies.is_empty() {
         return verdict;
     }
     let anomalies = verdict.anomalies.iter();
     let calls: Vec<_> = anomalies
-        .map(|a| register_calls(history, &a.calls))
+        .map(|anomaly| register_calls(history, &anomaly.calls))
         .collect();
     let writers = find_writers(history, calls.iter().flatten().copied());
-    let refuted = |calls: &Vec<&Call>| {
-        RefutedOrderSearch::find_refuted_orders(calls, &writers).unwrap_or_default()
-    };
-    let orders: Vec<_> = calls.iter().map(refuted).collect();
-    match orders.iter().all(Vec::is_empty) {
-        true => verdict,
-        false => verdict.with_refuted_orders(&orders),
+    for (anomaly, calls) in verdict.anomalies.iter_mut().zip(&calls) {
+        anomaly.refuted_orders =
+            RefutedOrderSearch::find_refuted_orders(calls, &writers).unwrap_or_default();
     }
+    verdict
 }
 
 /// Of an anomaly's calls, those that read the register or may have changed it. The result is empty
@@ -249,7 +246,7 @@ mod tests {
         };
         let verdict = Verdict::invalid(LINEARIZABLE, vec![anomaly], 1);
         let verdict = add_refuted_orders(&History::from_events(events).unwrap(), verdict);
-        let orders = verdict.refuted_orders(0).into_iter();
+        let orders = verdict.anomalies[0].refuted_orders.clone().into_iter();
         orders.map(|order| (order.calls, order.why)).collect()
     }
 

@@ -4,7 +4,8 @@
 //! sleeps. So the recorded age of a value says nothing about the system.
 
 use tribunal_results::history::suspensions::{MACHINE_STALLED, Suspensions};
-use tribunal_results::{Anomaly, History, Verdict};
+use tribunal_results::verdict::proof::ProvenAnomaly;
+use tribunal_results::{History, Verdict};
 
 /// The anomalies that compare an age with `staleness_ms`.
 const AGE_ANOMALIES: [&str; 3] = ["expired-value", "stale-element", "too-stale"];
@@ -15,7 +16,7 @@ pub(super) fn withdraw_suspended_ages(history: &History, verdict: Verdict) -> Ve
         return verdict;
     };
     let suspensions = Suspensions::of(history);
-    let is_explained = |anomaly: &Anomaly| {
+    let is_explained = |anomaly: &ProvenAnomaly| {
         AGE_ANOMALIES.contains(&anomaly.name.as_str())
             && suspensions.intersects(anomaly.span.0, anomaly.span.1)
     };

@@ -4,7 +4,8 @@
 //! usually at fault, not the system, so the anomaly gets a hint.
 
 use rustc_hash::{FxHashMap, FxHashSet};
-use tribunal_results::{Anomaly, Call, History, RunRecord, Scalar, Validity, Verdict};
+use tribunal_results::verdict::proof::ProvenAnomaly;
+use tribunal_results::{Call, History, RunRecord, Scalar, Validity, Verdict};
 
 use super::values::{self, KeyValue};
 use crate::findings::explain::{self, call_name};
@@ -77,7 +78,7 @@ fn retyped_variants((key, value): &KeyValue) -> impl Iterator<Item = KeyValue> {
 }
 
 impl<'a> WrittenValues<'a> {
-    fn new(history: &'a History, anomalies: &[Anomaly]) -> Self {
+    fn new(history: &'a History, anomalies: &[ProvenAnomaly]) -> Self {
         let events = anomalies.iter().flat_map(|anomaly| &anomaly.calls);
         let calls = events.filter_map(|event| history.call_at(*event));
         let mut wanted: FxHashSet<KeyValue> = FxHashSet::default();

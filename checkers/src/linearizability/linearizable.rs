@@ -26,7 +26,6 @@ use crate::linearizability::engine::{
     run_interleaved_searches,
 };
 use crate::linearizability::exact::{self, ExactOutcome, OPERATION_BYTES};
-use crate::linearizability::model::Model;
 use crate::linearizability::models::{
     self, CallGroup, CallGroupKind, DataType, ModelledObject, group_calls, register,
 };
@@ -96,20 +95,6 @@ pub fn check(history: &History, assume: &Assumptions, budget: Budget, threads: u
             None => checker.judge_object(object),
         }
     }
-    checker.tally.into_verdict()
-}
-
-/// Judges objects by a model that the caller defines.
-pub(crate) fn judge_by_model<M: Model>(
-    mut objects: Vec<ModelledObject<'_, &M>>,
-    budget: Budget,
-) -> Verdict {
-    objects.sort_by_key(|object| object.entries.len());
-    let assume = Assumptions::default();
-    let mut checker = LinearizabilityCheck::new(&assume, budget, ANOMALIES_LISTED_MAX);
-    objects
-        .iter()
-        .for_each(|object| checker.judge_by_search(object));
     checker.tally.into_verdict()
 }
 

@@ -31,7 +31,7 @@
 //!
 //! Failed compare-and-sets make a search expensive. So a register goes through steps 3 to 5
 //! without them, and again with them if it was valid. If it has both failed compare-and-sets and
-//! repeated values, step 4 is tried on all calls before that. A user's model starts at step 4.
+//! repeated values, step 4 is tried on all calls before that.
 //!
 //! An order from steps 2 to 5 is replayed before it counts, provided that it was recorded. A
 //! violation from steps 3 to 5 is reduced to a few calls by `models::shrink`.
@@ -53,9 +53,30 @@
 //! 1 to 3 do not apply. Step 4 finds the order `write 1, write 2, read 2, write 1, read 1`, and the
 //! history is valid.
 
-pub(crate) mod custom;
 pub(crate) mod engine;
 pub mod exact;
 pub mod linearizable;
-pub(crate) mod model;
+pub mod model;
 pub(crate) mod models;
+
+use self::engine::{LinearizationSearchOutcome, search_linearization};
+use self::model::{Model, TimedStep, is_linearization};
+use crate::checker::Budget;
+
+/// Decides by search alone whether operations are linearizable; `None` if the search gives up, or
+/// finds an order that the model rejects. Tests compare the exact algorithms with it.
+pub fn is_linearizable<M: Model>(
+    model: &M,
+    operations: &[TimedStep<M::Step>],
+    budget: Budget,
+) -> Option<bool> {
+    let result = models::search_relevant_ops(model, operations, budget, search_linearization);
+    match result.finding {
+        LinearizationSearchOutcome::Linearizable => match result.order {
+            Some(order) if !is_linearization(model, operations, &order) => None,
+            _ => Some(true),
+        },
+        LinearizationSearchOutcome::Stuck(_) => Some(false),
+        LinearizationSearchOutcome::Exhausted(_) | LinearizationSearchOutcome::TooWide(_) => None,
+    }
+}

@@ -109,39 +109,6 @@ impl<'a, S> CallStep<'a, S> {
     }
 }
 
-impl<M: Model> Model for &M {
-    type State = M::State;
-    type Step = M::Step;
-
-    fn initial(&self) -> M::State {
-        (**self).initial()
-    }
-
-    fn apply(&self, state: &M::State, step: &M::Step) -> Option<M::State> {
-        (**self).apply(state, step)
-    }
-
-    fn observes(&self, step: &M::Step) -> bool {
-        (**self).observes(step)
-    }
-
-    fn overwrites(&self, step: &M::Step) -> bool {
-        (**self).overwrites(step)
-    }
-
-    fn stronger(&self, step: &M::Step) -> Option<M::Step> {
-        (**self).stronger(step)
-    }
-
-    fn relevant(&self, ops: &[TimedStep<M::Step>]) -> Vec<bool> {
-        (**self).relevant(ops)
-    }
-
-    fn weight(&self, state: &M::State) -> usize {
-        (**self).weight(state)
-    }
-}
-
 /// Whether `order` is a linearization of `ops`: it contains every completed operation, and none
 /// twice, it respects real time, and the model allows each step.
 pub(crate) fn is_linearization<M: Model>(

@@ -164,7 +164,9 @@ impl HistoryFold for MutualExclusionFold {
             certain += holds().count();
             holders = holders.max(clients.len());
         }
-        build_verdict(anomalies, total, locks.len(), certain, holders).with_held(&held)
+        let mut verdict = build_verdict(anomalies, total, locks.len(), certain, holders);
+        verdict.held = held;
+        verdict
     }
 }
 

@@ -438,7 +438,7 @@ impl HistoryFold for SemaphoreFold {
         let clients = clients.unwrap_or_default();
         // The check proves nothing if all granted permits could have been held at the same time.
         let scarce = |pool: &PermitPool| pool.clients.len() > 1 && pool.granted > self.permits;
-        let verdict = if self.total > 0 {
+        let mut verdict = if self.total > 0 {
             let describe_finding = |finding: &SemaphoreFinding| {
                 describe_finding(
                     history,
@@ -479,10 +479,8 @@ impl HistoryFold for SemaphoreFold {
             );
             Verdict::valid(NAME, text)
         };
-        let (held, permits) = self.usage_for_report(history);
+        (verdict.held, verdict.permits) = self.usage_for_report(history);
         verdict
-            .with_held(&held)
-            .with_permits(&permits)
             .figure("semaphores", self.pools.len())
             .figure("grants", self.grants)
             .figure("depth-max", self.depth_max)

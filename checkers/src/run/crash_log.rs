@@ -655,7 +655,7 @@ mod tests {
             };
             let verdict = CrashLogChecker.check(&record, Budget::default());
             assert_eq!(verdict.anomalies_total > 0, is_crash, "{exit:?}: {logged}");
-            let has_remedy = verdict.gaps().iter().any(|it| it.remedy.is_some());
+            let has_remedy = verdict.gaps.iter().any(|it| it.remedy.is_some());
             assert_eq!(has_remedy, exit == Refusal);
         }
     }
@@ -807,7 +807,7 @@ mod tests {
         ] {
             let verdict = judge(log);
             assert_eq!(verdict.anomalies, [], "{log}");
-            let caveat = verdict.figures["caveat"].as_str().unwrap();
+            let caveat = join(&verdict.gaps, "; ");
             assert!(
                 caveat.contains("restarted 1 time; 1 fatal message"),
                 "{caveat}"
@@ -941,10 +941,7 @@ mod tests {
             });
             record.assume.crash_patterns.push("FATAL corrupt".into());
             let verdict = CrashLogChecker.check(&record, Budget::default());
-            (
-                verdict.names().any(|it| it == "crash"),
-                verdict.gaps().len(),
-            )
+            (verdict.names().any(|it| it == "crash"), verdict.gaps.len())
         };
         for line in [
             "  fatal: true",

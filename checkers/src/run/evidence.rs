@@ -44,7 +44,7 @@ const FINAL_PHASE_START: (Nanos, Nanos) = (9, 10);
 fn check_record(record: &RunRecord, _: Budget) -> Verdict {
     let evidence = gather(record);
     let missed = unmet_minimums(&evidence, record);
-    let verdict = if !record.is_run {
+    let mut verdict = if !record.is_run {
         let operations = explain::pluralize(evidence.total.total() as usize, "operation");
         let text = format!("{operations}; no minimum applies, since only a history was given");
         Verdict::valid(NAME, text)
@@ -57,15 +57,13 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
             format!("not enough evidence: {}", missed.join("; ")),
         )
     };
-    let verdict = match record.is_run {
-        true => service::add_outages(verdict, &record.history)
-            .with_gaps(races::find_gap(&record.history)),
-        false => verdict,
-    };
-    let verdict = AttemptTally::of(record.history.fault_events()).add_to(verdict);
+    if record.is_run {
+        verdict = service::add_outages(verdict, &record.history)
+            .with_gaps(races::find_gap(&record.history));
+    }
+    verdict.attempts = AttemptTally::of(record.history.fault_events());
     let spans = record.history.fault_spans();
-    let verdict =
-        ActiveFaults::among(spans.iter().filter(|it| !is_restoration(it))).add_to(verdict);
+    verdict.active_faults = ActiveFaults::among(spans.iter().filter(|span| !is_restoration(span)));
     coverage::add_figures(verdict, &record.history)
         .with_gaps(incomplete::find_gaps(&spans))
         .figure("ok-operations", evidence.total.ok)

@@ -96,12 +96,8 @@ pub(super) fn undecided_verdict(
 
 /// Returns the verdict `other`, but with the checker name of `verdict`, and with the statistics
 /// (`figures`) of both verdicts.
-pub(super) fn adopt_verdict(verdict: Verdict, other: Verdict) -> Verdict {
-    let mut figures = verdict.figures;
-    figures.extend(other.figures);
-    Verdict {
-        checker: verdict.checker,
-        figures,
-        ..other
-    }
+pub(super) fn adopt_verdict(verdict: Verdict, mut other: Verdict) -> Verdict {
+    other.checker.clone_from(&verdict.checker);
+    other.inherit_from(verdict);
+    other
 }

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use tribunal_checkers::Budget;
-use tribunal_checkers::model::{LinearizationOutcome, Model, TimedStep, linearize};
+use tribunal_checkers::linearizability::is_linearizable;
+use tribunal_checkers::linearizability::model::{Model, TimedStep};
 use tribunal_results::{Answer, Operation, OperationKind, Outcome, Scalar};
 
 use crate::random::Timed;
@@ -86,11 +87,7 @@ pub(crate) fn searched(ops: &[Timed], permits: i64) -> Option<bool> {
         steps: 100_000,
         ..Budget::default()
     };
-    match linearize(&definition, &steps, budget) {
-        LinearizationOutcome::Linearizable(_) => Some(true),
-        LinearizationOutcome::Stuck(_) => Some(false),
-        LinearizationOutcome::Unknown { .. } => None,
-    }
+    is_linearizable(&definition, &steps, budget)
 }
 
 /// Whether the object is an amount, not what lies in it.

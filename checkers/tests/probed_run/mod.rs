@@ -155,7 +155,7 @@ impl Run {
         let verdicts = judge_obligations(&record, self.policy);
         let texts = verdicts.each_ref().map(|verdict| {
             let names = Vec::from_iter(verdict.anomalies.iter().map(|it| &it.name));
-            format!("{names:?} {} {:?}", verdict.summary, verdict.gaps())
+            format!("{names:?} {} {:?}", verdict.summary, verdict.gaps)
         });
         (
             verdicts

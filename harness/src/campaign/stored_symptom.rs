@@ -2,13 +2,14 @@
 //! sentences. The wording below is theirs, and does not follow that of today's checkers.
 
 use tribunal_checkers::custom::{MODEL, RESOURCE};
-use tribunal_results::verdict::symptom::{FIGURE, SymptomDetail};
-use tribunal_results::{Anomaly, Verdict};
+use tribunal_results::Verdict;
+use tribunal_results::verdict::proof::ProvenAnomaly;
+use tribunal_results::verdict::symptom::SymptomDetail;
 
 /// The detail of a listed anomaly, in a verdict of any release.
-pub(super) fn read_detail(verdict: &Verdict, anomaly: &Anomaly) -> Option<SymptomDetail> {
+pub(super) fn read_detail(verdict: &Verdict, anomaly: &ProvenAnomaly) -> Option<SymptomDetail> {
     match &*verdict.checker {
-        _ if verdict.figures.contains_key(FIGURE) => verdict.symptom_detail(anomaly),
+        _ if verdict.has_symptoms() => anomaly.symptom.clone(),
         MODEL | RESOURCE => parse_rejection(&anomaly.sentence),
         "crash-log" => {
             let node = anomaly.sentence.split(' ').next()?.into();
@@ -56,6 +57,7 @@ fn list_operations(calls: &str) -> Vec<&str> {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use tribunal_results::Anomaly;
 
     use super::*;
 
@@ -82,8 +84,11 @@ mod tests {
                 sentence: sentence.into(),
                 ..Anomaly::default()
             };
-            let verdict = Verdict::invalid(checker, vec![anomaly.clone()], 1);
-            assert_eq!(json!(read_detail(&verdict, &anomaly)), expected);
+            let verdict = Verdict::invalid(checker, vec![anomaly], 1);
+            assert_eq!(
+                json!(read_detail(&verdict, &verdict.anomalies[0])),
+                expected
+            );
         }
     }
 }

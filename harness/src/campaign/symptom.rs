@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use tribunal_checkers::custom::{MODEL, RESOURCE};
 use tribunal_results::run::RunInfo;
 use tribunal_results::text::{LOGGED_ERROR, join};
+use tribunal_results::verdict::proof::ProvenAnomaly;
 use tribunal_results::verdict::symptom::SymptomDetail;
 use tribunal_results::{Anomaly, RunVerdict, Signature, Verdict};
 use tribunal_targets::custom::command::groups::group_of;
@@ -31,7 +32,7 @@ pub(crate) struct Symptom {
 }
 
 impl Symptom {
-    pub(super) fn of(verdict: &Verdict, anomaly: &Anomaly) -> Self {
+    pub(super) fn of(verdict: &Verdict, anomaly: &ProvenAnomaly) -> Self {
         let (checker, name) = (verdict.checker.clone(), &anomaly.name);
         let pattern = read_detail(verdict, anomaly).and_then(to_pattern);
         let anomaly = match (&anomaly.key, pattern) {
@@ -46,7 +47,7 @@ impl Symptom {
     pub(crate) fn list(verdict: &RunVerdict) -> impl Iterator<Item = (Self, &Anomaly)> {
         verdict.verdicts.iter().flat_map(|verdict| {
             let anomalies = verdict.anomalies.iter();
-            anomalies.map(|anomaly| (Self::of(verdict, anomaly), anomaly))
+            anomalies.map(|listed| (Self::of(verdict, listed), &listed.anomaly))
         })
     }
 
@@ -126,11 +127,11 @@ fn to_pattern(detail: SymptomDetail) -> Option<String> {
 
 /// The operations of an anomaly in which a model expects another result; none for other anomalies.
 pub(super) fn mismatched_operations(run: &RunVerdict, anomaly: &Anomaly) -> BTreeSet<String> {
-    let verdict = run
-        .verdicts
-        .iter()
-        .find(|it| it.anomalies.contains(anomaly));
-    match verdict.and_then(|it| read_detail(it, anomaly)) {
+    let detail = run.verdicts.iter().find_map(|verdict| {
+        let mut listed = verdict.anomalies.iter();
+        read_detail(verdict, listed.find(|listed| listed.anomaly == *anomaly)?)
+    });
+    match detail {
         Some(SymptomDetail::Mismatch { operations, .. }) => operations,
         _ => BTreeSet::new(),
     }
@@ -209,7 +210,7 @@ mod tests {
             };
             let verdict =
                 Verdict::with_symptoms("checker", vec![(anomaly.clone(), Some(detail))], 1);
-            let symptom = Symptom::of(&verdict, &anomaly);
+            let symptom = Symptom::of(&verdict, &verdict.anomalies[0]);
             assert_eq!(symptom.anomaly, stored);
             for (text, expected) in [
                 (stored, true),

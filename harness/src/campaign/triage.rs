@@ -83,6 +83,7 @@ fn matching_anomalies<'a>(
     let of_checker = verdicts.filter(|verdict| verdict.checker == signature.checker);
     of_checker
         .flat_map(|verdict| &verdict.anomalies)
+        .map(|listed| &listed.anomaly)
         .filter(|anomaly| signature.is_of(anomaly))
 }
 

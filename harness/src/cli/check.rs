@@ -562,7 +562,7 @@ pub(super) fn print_verdict(verdict: &Verdict, prefix: &str, duplicate_of: Optio
         None => visible(&verdict.summary).into_owned(),
     };
     say!("{style}{word:<8}{style:#} {checker:<17} {prefix}{summary}");
-    output::print_gaps(&verdict.gaps());
+    output::print_gaps(&verdict.gaps);
     if let Some(anomaly) = verdict.anomalies.first() {
         for fact in anomaly.facts.iter().filter(|_| duplicate_of.is_none()) {
             say!("  · {}", visible(fact));

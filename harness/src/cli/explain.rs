@@ -6,7 +6,7 @@ use clap::Args;
 use tribunal_checkers::catalogue::glossary::{self, AnomalyEntry, AnomalyOrder};
 use tribunal_checkers::{Budget, find};
 use tribunal_results::report::{lanes, text};
-use tribunal_results::{Anomaly, Call, RunRecord};
+use tribunal_results::{Call, RunRecord};
 
 use super::{CliError, CliResult, exit, output};
 use crate::program::terminal;
@@ -142,8 +142,10 @@ fn print_example(entry: &AnomalyEntry) -> Result<(), CliError> {
     let record = example.record().context("the example cannot be read")?;
     let checker = find(example.checker).context("the example has no checker")?;
     let verdict = checker.check(&record, Budget::default());
-    let of_name = |anomaly: &&Anomaly| anomaly.name == entry.name;
-    let anomaly = verdict.anomalies.iter().find(of_name);
+    let anomaly = verdict
+        .anomalies
+        .iter()
+        .find(|anomaly| anomaly.name == entry.name);
     let (bad, faint) = (output::BAD, output::FAINT);
     say!("{faint}Example{faint:#}");
     print_timeline(&record);

@@ -109,7 +109,7 @@ fn find_anomalies(case: &Case, seed: u64, checkers: &[&str]) -> anyhow::Result<B
     let checkers = checkers.filter_map(|name| tribunal_checkers::find(name));
     let verdicts = checkers.map(|checker| checker.check(&record, Budget::default()));
     let anomalies = verdicts.flat_map(|verdict| verdict.anomalies);
-    Ok(anomalies.map(|anomaly| anomaly.name).collect())
+    Ok(anomalies.map(|listed| listed.anomaly.name).collect())
 }
 
 impl fmt::Display for AnomalyMatrix {

@@ -10,6 +10,7 @@ use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::history::suspensions::MACHINE_STALLED;
 use tribunal_results::run::{RunDir, RunInfo};
 use tribunal_results::text::join;
+use tribunal_results::verdict::diagnosis::Diagnosis;
 use tribunal_results::verdict::gap::{BROKEN_SETUP, Gap, GapKind, classify};
 use tribunal_results::verdict::gates::{self, GateOutcome};
 use tribunal_results::verdict::is_liveness_checker;
@@ -17,7 +18,6 @@ use tribunal_results::{Anomaly, ResultClass, RunVerdict, Signature, Validity, Ve
 use tribunal_targets::custom::command::settings::VariedSettings;
 
 use super::child::Judgement;
-use super::diagnosis::Diagnosis;
 use super::pass::PassSummary;
 use super::plan_gaps::{find_plan_gaps, is_missing_reaction, local_traffic_gap};
 use crate::record;
@@ -132,7 +132,7 @@ fn withdraw_lack_of_progress(plan: &Plan, judgement: &mut Judgement) {
         verdict.validity != Validity::Invalid
             || !is_liveness_checker(&verdict.checker)
             || verdict.checker == "errors"
-            || verdict.anomalies.iter().any(stands)
+            || verdict.anomalies.iter().any(|anomaly| stands(anomaly))
     });
 }
 
@@ -269,17 +269,15 @@ fn add_run_gaps(
     let compares_replicas = plan.workload.kind() == WorkloadType::Convergence;
     let forbidden = &plan.workload.common.forbid_gaps;
     for verdict in verdicts {
-        verdict.edit_gaps(|gaps| {
-            // Servers may close subscriptions. Only a library can promise to open them again.
-            gaps.retain(|gap| {
-                gap.subject.as_deref() != Some(ENDED_SUBSCRIPTIONS) || plan.has_client_library()
-            });
-            for gap in gaps {
-                gap.is_required |= forbidden.contains(&gap.kind)
-                    || is_missing_reaction(plan, gap)
-                    || (compares_replicas && gap.subject.as_deref() == Some(UNREAD_FOLLOWERS));
-            }
+        // Servers may close subscriptions. Only a library can promise to open them again.
+        verdict.gaps.retain(|gap| {
+            gap.subject.as_deref() != Some(ENDED_SUBSCRIPTIONS) || plan.has_client_library()
         });
+        for gap in &mut verdict.gaps {
+            gap.is_required |= forbidden.contains(&gap.kind)
+                || is_missing_reaction(plan, gap)
+                || (compares_replicas && gap.subject.as_deref() == Some(UNREAD_FOLLOWERS));
+        }
     }
 }
 
@@ -288,7 +286,7 @@ fn add_to_evidence(verdicts: &mut Vec<Verdict>, added: Vec<Gap>) {
         .iter_mut()
         .find(|verdict| verdict.checker == EVIDENCE)
     {
-        Some(verdict) => verdict.edit_gaps(|gaps| gaps.extend(added)),
+        Some(verdict) => verdict.gaps.extend(added),
         None if added.is_empty() => {}
         None => verdicts.push(Verdict::valid(EVIDENCE, "").with_gaps(added)),
     }
@@ -316,7 +314,8 @@ fn describe_ending(
     let anomalies: Vec<&Anomaly> = judgement
         .verdicts
         .iter()
-        .flat_map(|v| &v.anomalies)
+        .flat_map(|verdict| &verdict.anomalies)
+        .map(|listed| &listed.anomaly)
         .collect();
     let expected = anomalies.iter().find(|a| plan.expect.contains(&a.name));
     // A violation decides the result, even if the run also had errors or was interrupted.
@@ -545,7 +544,7 @@ mod tests {
                 "operations": { "submit": {}, "status": { "final": true } },
             });
             plan.workload =
-                crate::suite::plan::WorkloadPlan::parse("custom".into(), options).unwrap();
+                suite::plan::WorkloadPlan::parse("custom".into(), options).unwrap();
             assert_eq!(class(&plan, vec![broken.clone()], &stopped), expected);
             assert_eq!(class(&plan, vec![broken.clone()], &ended), Violation);
         }
@@ -554,7 +553,9 @@ mod tests {
     #[test]
     fn a_pass_counts_indeterminate_operations_and_caveats_as_gaps() {
         let mut judgement = Judgement {
-            verdicts: vec![Verdict::valid("crash-log", "").figure("caveat", "1 traceback")],
+            verdicts: vec![
+                Verdict::valid("crash-log", "").with_gap(Gap::new(GapKind::Other, "1 traceback")),
+            ],
             ..Judgement::default()
         };
         judgement.evidence.total.ok = 51;

@@ -237,7 +237,7 @@ mod tests {
         let verdict = judge_early("Traceback (most recent call last):");
         assert_eq!(verdict.validity, Validity::Valid);
         assert_eq!(verdict.figures["lines"], 1_511);
-        assert_eq!(verdict.figures["caveat"], "1 traceback in the log of n1");
+        assert_eq!(verdict.gaps[0].text, "1 traceback in the log of n1");
     }
 
     #[test]

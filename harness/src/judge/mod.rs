@@ -8,7 +8,6 @@
 //! |---|---|
 //! | [`child`] | the judging process, and the controller's side of it |
 //! | `conclude` | derives the result of the run from the verdicts |
-//! | `diagnosis` | the cause of a result, if the run has found it |
 //! | `file_growth` | waits until a history grows |
 //! | `logs` | reads the logs of nodes for the checkers |
 //! | `pass` | says what a pass has shown |
@@ -23,7 +22,6 @@
 
 pub mod child;
 mod conclude;
-mod diagnosis;
 mod file_growth;
 mod logs;
 pub(crate) mod pass;
@@ -36,6 +34,6 @@ pub(crate) mod unsettled;
 pub use self::child::{Judgement, MEMORY_VARIABLE, checkers_of, in_child};
 pub(crate) use self::conclude::FAULT_AUDIT;
 pub use self::conclude::{ExecutionOutcome, FrozenRun, conclude};
-pub use self::diagnosis::Diagnosis;
 pub use self::streaming::{LiveCheckProcess, follow};
 pub use crate::suite::catalogue::ALWAYS;
+pub use tribunal_results::verdict::diagnosis::Diagnosis;

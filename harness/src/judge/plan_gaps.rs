@@ -16,7 +16,6 @@ use tribunal_results::verdict::attempts::AttemptTally;
 use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::verdict::gap_tally::FAULT_LIST;
 use tribunal_results::verdict::gates::GateOutcome;
-use tribunal_results::verdict::outages::Outages;
 use tribunal_results::{Evidence, Nanos, Verdict};
 
 use crate::program::clock::nanos;
@@ -71,11 +70,7 @@ pub(super) fn find_plan_gaps(
         evidence.faults_bitten.contains_key(fault)
     }));
     gaps.extend(find_unused_faults(plan, evidence));
-    gaps.extend(find_failed_work(
-        plan,
-        evidence,
-        &AttemptTally::from_verdict(verdict),
-    ));
+    gaps.extend(find_failed_work(plan, evidence, &verdict.attempts));
     gaps.extend(find_static_gaps(plan));
     gaps.extend(find_skipped_steps(plan, evidence));
     gaps.extend(find_blind_failovers(plan, verdict));
@@ -182,9 +177,9 @@ fn find_blind_failovers(plan: &Plan, evidence: &Verdict) -> Option<Gap> {
         steps.map(|it| it.drawn_fault().map(|fault| fault.options.to_string())),
     )
     .len();
-    let has_leader = Outages::from_verdict(evidence)?.total().failovers > 0
+    let has_leader = evidence.outages.as_ref()?.total().failovers > 0
         || evidence
-            .gaps()
+            .gaps
             .iter()
             .any(|it| it.kind == GapKind::NoFailover);
     (!has_leader && (1..client_nodes(plan).len()).contains(&steps)).then(|| {

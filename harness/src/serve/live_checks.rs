@@ -50,7 +50,7 @@ impl LiveCheck {
             if let Some(verdict) = process.first_contradiction().await {
                 let first = verdict.anomalies.into_iter().next();
                 sender.send_replace(Some(
-                    first.map_or(verdict.summary, |anomaly| anomaly.sentence),
+                    first.map_or(verdict.summary, |listed| listed.anomaly.sentence),
                 ));
             }
         });

@@ -194,11 +194,6 @@ const MACHINE: &str = "machine";
 const LEADER: &str = "leader";
 
 impl HistoryEvent {
-    /// Serializes the event as one JSON object, without a newline.
-    pub fn to_json(&self) -> serde_json::Result<String> {
-        serde_json::to_string(&self.to_line())
-    }
-
     /// Converts the event to the fields of its JSON object.
     pub fn to_line(&self) -> EventLine {
         let mut line = EventLine {

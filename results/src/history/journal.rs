@@ -182,15 +182,6 @@ pub fn read(input: impl BufRead) -> Result<Journal, ReadError> {
     read_with_compaction(input, usize::MAX).map(|read| read.journal)
 }
 
-/// Reads a history file. If it has more than a million calls, all on registers, they are returned in
-/// compact form, and not in the journal.
-///
-/// # Errors
-/// As [`read`].
-pub fn read_long(input: impl BufRead) -> Result<(Journal, Option<LongHistory>), ReadError> {
-    read_with_compaction(input, LONG_HISTORY_CALLS).map(|read| (read.journal, read.long))
-}
-
 /// A parsed history file. It includes the calls in compact form if the history is long, and counts
 /// of the unknown fields that were ignored.
 pub(crate) struct ReadJournal {
@@ -199,7 +190,8 @@ pub(crate) struct ReadJournal {
     pub(crate) ignored_fields: IgnoredFields,
 }
 
-/// Like [`read_long`], but compacts any history with at least `long_threshold` calls.
+/// Like [`read`]. If the history has at least `long_threshold` calls, all on registers, they are
+/// returned in compact form, and not in the journal.
 pub(crate) fn read_with_compaction(
     input: impl BufRead,
     long_threshold: usize,

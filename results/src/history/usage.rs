@@ -1,7 +1,7 @@
 //! How a call used its client: whether it could wait, was cancelled, or went through a client that is kept.
 //!
-//! Released types cannot gain fields, so events store this in the optional field `usage`, and a [`History`]
-//! keeps it beside its calls.
+//! Most calls have no usage. So files store it in the optional field `usage` of an event, and a [`History`]
+//! keeps it beside its calls, where it takes no memory for the others.
 
 use std::fmt;
 use std::ops::Not;

@@ -159,29 +159,14 @@ impl<'a> EdnReader<'a> {
         }
     }
 
-    /// The next form, or the next element of a vector or list at the top level.
-    pub fn element(&mut self) -> Option<Result<EdnForm, EdnError>> {
-        self.read_element(|_| false)
-    }
-
-    /// Like [`element`](Self::element), but returns a top-level vector whole if it starts with a
-    /// process, since `[process type f value]` is a single event.
-    pub(super) fn next_event(&mut self) -> Option<Result<EdnForm, EdnError>> {
-        self.read_element(|first| matches!(first, '0'..='9' | ':'))
-    }
-
     /// The number of characters that were read of the current line.
     pub(super) const fn characters_read(&self) -> usize {
         self.input.position().column as usize - 1
     }
 
     /// Reads the next top-level form. A top-level list or vector is returned one element at a time,
-    /// unless it is itself an event. `is_event_start` decides that from the first character of its
-    /// first element.
-    fn read_element(
-        &mut self,
-        is_event_start: fn(char) -> bool,
-    ) -> Option<Result<EdnForm, EdnError>> {
+    /// unless it starts with a process, since `[process type f value]` is a single event.
+    pub(super) fn next_event(&mut self) -> Option<Result<EdnForm, EdnError>> {
         while !self.input.has_ended() {
             self.skip_blanks();
             let close = match self.input.peek() {
@@ -199,7 +184,7 @@ impl<'a> EdnReader<'a> {
             let place = self.input.position();
             self.input.bump();
             self.skip_blanks();
-            if self.input.peek().is_some_and(is_event_start) {
+            if matches!(self.input.peek(), Some('0'..='9' | ':')) {
                 let value = self.read_sequence_rest(close).map(EdnValue::Vector);
                 return self
                     .input

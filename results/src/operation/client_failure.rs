@@ -1,5 +1,5 @@
-//! Failures that Tribunal's own clients cause. Released histories mark them in the text of a [`Reason`], and
-//! only this module knows how.
+//! Failures that Tribunal's own clients cause. The format of histories has no field for them, so
+//! they are marked in the text of a [`Reason`]. Only this module knows how.
 
 use std::fmt::Display;
 

@@ -13,6 +13,7 @@ use super::text::{clip, counted, instant, visible};
 use crate::history::fault::FaultPhase;
 use crate::history::fault_type::{FaultEffect, FaultType};
 use crate::history::timeline::LeaderClaims;
+use crate::verdict::proof::{Proof, ProvenAnomaly};
 use crate::verdict::symptom::SymptomDetail;
 use crate::{
     Anomaly, Answer, Call, FaultSpan, History, Nanos, NodeState, Operation, Outcome, RunVerdict,
@@ -91,51 +92,54 @@ pub struct Account {
 impl Account {
     /// The account of the first anomaly, without log lines.
     pub fn new(run: &RunVerdict, history: &History) -> Self {
-        let verdict = run.verdicts.iter().find(|it| !it.anomalies.is_empty());
-        let Some((verdict, anomaly)) = verdict.zip(run.headline()) else {
+        let mut verdicts = run.verdicts.iter();
+        let Some((verdict, headline)) =
+            verdicts.find_map(|verdict| Some((verdict, verdict.anomalies.first()?)))
+        else {
             return Self::default();
         };
-        let anomaly = find_exit_after(verdict, anomaly).unwrap_or(anomaly);
-        let calls = anomaly
+        let anomaly = find_exit_after(verdict, headline).unwrap_or(headline);
+        let calls: Vec<&Call> = anomaly
             .calls
             .iter()
-            .filter_map(|it| history.call_at(*it))
-            .filter(|it| it.is_recorded());
-        let calls = Vec::from_iter(calls);
-        let chosen = choose_calls(verdict, anomaly, &calls);
-        let mut entries = Vec::from_iter(chosen.iter().map(|it| describe_call(it, &calls)));
-        let times = entries.iter().map(|it| it.time);
-        let to = match times.fold(anomaly.span.1, Nanos::max) {
-            0 => history.end().map_or(0, |it| it.time),
+            .filter_map(|event| history.call_at(*event))
+            .filter(|call| call.is_recorded())
+            .collect();
+        let chosen = choose_calls(headline.proof.as_ref(), anomaly, &calls);
+        let mut entries: Vec<_> = chosen
+            .iter()
+            .map(|call| describe_call(call, &calls))
+            .collect();
+        let (anomaly_start, anomaly_end) = anomaly.span;
+        let times = entries.iter().map(|entry| entry.time);
+        let to = match times.fold(anomaly_end, Nanos::max) {
+            0 => history.end().map_or(0, |end| end.time),
             end => end,
         };
-        let first = entries.iter().map(|it| it.time).min();
-        let candidates = describe_candidates(verdict, anomaly, &chosen, history);
-        entries.extend(candidates.into_iter().filter(|it| it.time <= to));
+        let first = entries.iter().map(|entry| entry.time).min();
+        let candidates = describe_candidates(anomaly, &chosen, history);
+        entries.extend(candidates.into_iter().filter(|entry| entry.time <= to));
         // What began long before the calls is stated as lasting, so that the events stay close together.
-        let earliest = first.map_or(0, |it| it.saturating_sub(CONTEXT_TIME));
-        let times = entries
+        let earliest = first.map_or(0, |time| time.saturating_sub(CONTEXT_TIME));
+        let from = entries
             .iter()
-            .map(|it| it.time)
-            .filter(|it| *it >= earliest);
-        let from = times.fold(anomaly.span.0.max(earliest), Nanos::min);
+            .map(|entry| entry.time)
+            .filter(|time| *time >= earliest)
+            .fold(anomaly_start.max(earliest), Nanos::min);
         entries.extend(describe_leader_before(history, from));
-        for entry in entries.iter_mut().filter(|it| it.time < earliest) {
+        entries.sort_by_key(|entry| entry.time);
+        for entry in entries.iter_mut().filter(|entry| entry.time < earliest) {
             entry.text = format!("earlier, at {}: {}", instant(entry.time), entry.text);
+            entry.time = from;
         }
-        entries.sort_by_key(|it| it.time);
-        entries
-            .iter_mut()
-            .filter(|it| it.time < earliest)
-            .for_each(|it| it.time = from);
         let mut changes = list_changes(history, &[NodeState::Died, NodeState::Unresponsive]);
-        changes.retain(|it| (from..=to).contains(&it.time));
+        changes.retain(|change| (from..=to).contains(&change.time));
         let mut account = Self {
             summary: summarize_losses(verdict, history),
             span: (from.saturating_sub(LEAD_TIME), to),
             entries,
         };
-        changes.sort_by_key(|it| it.time);
+        changes.sort_by_key(|change| change.time);
         if let omitted @ 2.. = changes.len().saturating_sub(CHANGES_MAX) {
             let text = format!("… {omitted} more changes of roles and nodes");
             let note = AccountEntry::new(changes[1].time, EntryKind::Omission, None, &text);
@@ -210,11 +214,15 @@ impl Account {
 }
 
 /// A logged crash has no time, so the exit of its node stands in for it.
-fn find_exit_after<'a>(verdict: &'a Verdict, crash: &Anomaly) -> Option<&'a Anomaly> {
-    let SymptomDetail::LoggedCrash { node: crashed } = verdict.symptom_detail(crash)? else {
+fn find_exit_after<'a>(verdict: &'a Verdict, crash: &ProvenAnomaly) -> Option<&'a ProvenAnomaly> {
+    let Some(SymptomDetail::LoggedCrash { node }) = &crash.symptom else {
         return None;
     };
-    verdict.anomalies.iter().find(|it| matches!(verdict.symptom_detail(it), Some(SymptomDetail::Exit { node }) if node == crashed))
+    let exit = Some(SymptomDetail::Exit { node: node.clone() });
+    verdict
+        .anomalies
+        .iter()
+        .find(|anomaly| anomaly.symptom == exit)
 }
 
 /// Whether the anomaly's sentence names the client of a call, and one of its times.
@@ -229,27 +237,22 @@ pub(super) fn is_in_headline(anomaly: &Anomaly, call: &Call) -> bool {
 }
 
 /// The calls of the headline, then those of the proof, then the first and the last ones.
-fn choose_calls<'a>(verdict: &Verdict, anomaly: &Anomaly, calls: &[&'a Call]) -> Vec<&'a Call> {
-    let facts = verdict
-        .proofs
-        .first()
-        .into_iter()
-        .flatten()
-        .flat_map(|it| &it.facts);
-    let proven: HashSet<_> = facts.flat_map(|it| &it.calls).collect();
+fn choose_calls<'a>(proof: Option<&Proof>, anomaly: &Anomaly, calls: &[&'a Call]) -> Vec<&'a Call> {
+    let facts = proof.into_iter().flat_map(|proof| &proof.facts);
+    let proven: HashSet<_> = facts.flat_map(|fact| &fact.calls).collect();
     let end = |call: &Call| call.completed.unwrap_or(call.invoked).time;
-    let first = calls.iter().map(|it| end(it)).min();
+    let first = calls.iter().map(|call| end(call)).min();
     let mut chosen = calls.to_vec();
-    chosen.sort_by_cached_key(|it| {
+    chosen.sort_by_cached_key(|call| {
         Reverse((
-            is_in_headline(anomaly, it),
-            proven.contains(&it.invoked.index),
-            !it.is_info(),
-            Some(end(it)) == first,
-            end(it),
+            is_in_headline(anomaly, call),
+            proven.contains(&call.invoked.index),
+            !call.is_info(),
+            Some(end(call)) == first,
+            end(call),
         ))
     });
-    let named = chosen.partition_point(|it| is_in_headline(anomaly, it));
+    let named = chosen.partition_point(|call| is_in_headline(anomaly, call));
     chosen.truncate(named.clamp(CALLS_MAX, 3 * CALLS_MAX));
     chosen
 }
@@ -363,43 +366,39 @@ fn describe_heal(fault: &FaultSpan, history: &History) -> Option<(Nanos, String)
 /// The most relevant candidate faults of an anomaly, and those that did more than delay the nodes of its
 /// calls between them. Without calls or candidates, the last faults.
 fn describe_candidates(
-    verdict: &Verdict,
-    anomaly: &Anomaly,
+    anomaly: &ProvenAnomaly,
     calls: &[&Call],
     history: &History,
 ) -> Vec<AccountEntry> {
     let faults = history.fault_spans();
-    let candidates = verdict.candidates(anomaly, &faults).into_iter();
-    let mut chosen = Vec::from_iter(candidates.take(FAULTS_MAX));
-    let named = Vec::from_iter(calls.iter().filter(|it| is_in_headline(anomaly, it)));
-    let start = named
+    let mut chosen = anomaly.candidates(&faults);
+    chosen.truncate(FAULTS_MAX);
+    let named: Vec<_> = calls
         .iter()
-        .map(|it| it.invoked.time)
-        .min()
-        .unwrap_or(Nanos::MAX);
-    let end = named
-        .iter()
-        .filter_map(|it| Some(it.completed?.time))
-        .max()
-        .unwrap_or(0);
-    let is_decisive = |fault: &&FaultSpan| match calls {
-        [] => chosen.is_empty() && (anomaly.span.1 == 0 || fault.from <= anomaly.span.1),
-        _ => {
-            (fault.from < end && start < fault.end())
-                && named
-                    .iter()
-                    .any(|it| it.node.as_ref().is_some_and(|it| fault.strikes(it)))
+        .filter(|call| is_in_headline(anomaly, call))
+        .collect();
+    let invocations = named.iter().map(|call| call.invoked.time);
+    let start = invocations.min().unwrap_or(Nanos::MAX);
+    let completions = named.iter().filter_map(|call| Some(call.completed?.time));
+    let end = completions.max().unwrap_or(0);
+    let (_, anomaly_end) = anomaly.span;
+    let is_decisive = |fault: &&FaultSpan| {
+        if calls.is_empty() {
+            return chosen.is_empty() && (anomaly_end == 0 || fault.from <= anomaly_end);
         }
+        let mut nodes = named.iter().filter_map(|call| call.node.as_ref());
+        fault.from < end && start < fault.end() && nodes.any(|node| fault.strikes(node))
     };
     let others = faults.iter().rev().filter(is_decisive).filter(|fault| {
         fault.skipped.is_none()
             && !fault.fault_type().has(FaultEffect::OnlyDelays)
-            && chosen.iter().all(|it| it.id != fault.id)
+            && chosen.iter().all(|candidate| candidate.id != fault.id)
     });
-    chosen.extend(Vec::from_iter(others.take(FAULTS_MAX)));
+    let others: Vec<_> = others.take(FAULTS_MAX).collect();
     chosen
         .into_iter()
-        .flat_map(|it| describe_fault(it, history))
+        .chain(others)
+        .flat_map(|fault| describe_fault(fault, history))
         .collect()
 }
 

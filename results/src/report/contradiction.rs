@@ -21,6 +21,7 @@ use super::text::{clip, instant};
 use super::totals::{self, TotalCurve};
 use crate::text::LOGGED_ERROR;
 use crate::text::output::strip_colours;
+use crate::verdict::proof::ProvenAnomaly;
 use crate::verdict::symptom::SymptomDetail;
 use crate::{Anomaly, Answer, Call, FaultSpan, Nanos, OperationKind, Outcome, Scalar, Verdict};
 
@@ -175,12 +176,10 @@ pub(super) fn anomaly_views<'a>(
     report: &RunReport<'a>,
     spans: &[FaultSpan],
 ) -> Vec<AnomalyView<'a>> {
-    let verdicts = report.verdict.verdicts.iter();
-    let anomalies = verdicts.flat_map(|v| v.anomalies.iter().enumerate().map(move |a| (v, a)));
-    anomalies
-        .take(super::ANOMALIES_MAX)
+    report
+        .shown_anomalies()
         .enumerate()
-        .map(|(at, (verdict, (position, anomaly)))| {
+        .map(|(at, (verdict, anomaly))| {
             let calls = anomaly_calls(report, anomaly);
             let object = anomaly.key.as_ref().filter(|_| at < OBJECT_HISTORIES_MAX);
             let object =
@@ -189,11 +188,10 @@ pub(super) fn anomaly_views<'a>(
             let candidates = anomaly.candidate_text();
             let shorten = |line: &String| clip(&strip_colours(line), SENTENCE_MAX).into_owned();
             let holds = AnomalyHolds::new(verdict, &calls);
-            let orders = orders::describe_orders(report.history, &verdict.refuted_orders(position));
+            let orders = orders::describe_orders(report.history, &anomaly.refuted_orders);
             let culprit = orders.as_ref().and_then(|orders| orders.culprit);
             let culprit = culprit.or_else(|| find_wrong_read(anomaly, &calls));
-            let proof = verdict.proofs.get(position).and_then(Option::as_ref);
-            let proof = proof.filter(|_| at == 0);
+            let proof = anomaly.proof.as_ref().filter(|_| at == 0);
             AnomalyView {
                 totals: proof.and_then(|proof| totals::plot_total_balance(report.history, proof)),
                 number: at + 1,
@@ -202,14 +200,14 @@ pub(super) fn anomaly_views<'a>(
                 is_unconfirmed: anomaly.is_unconfirmed(),
                 sentence: shorten(&anomaly.sentence),
                 is_headline: report.verdict.claim.starts_with(&anomaly.sentence),
-                crash_pattern: reduce_crash(verdict, anomaly),
+                crash_pattern: reduce_crash(anomaly),
                 repeats: Vec::new(),
                 candidate_heading: candidates.heading.map(shorten),
                 candidate_faults: candidates.lines.iter().map(shorten).collect(),
                 facts: facts.map(shorten).collect(),
                 facts_left_out: anomaly.own_facts().len().saturating_sub(FACTS_MAX),
                 calls_left_out: anomaly.calls.len().saturating_sub(CALLS_MAX),
-                cycle: cycle::draw_cycle(report.history, &verdict.cycle(anomaly)),
+                cycle: cycle::draw_cycle(report.history, verdict.cycle(anomaly)),
                 drawings: draw_layouts(
                     report,
                     &calls,
@@ -237,15 +235,15 @@ fn find_wrong_read(anomaly: &Anomaly, calls: &[&Call]) -> Option<u64> {
     (!kind.mutates() || kind == OperationKind::Cas).then_some(last.invoked.index)
 }
 
-fn reduce_crash(verdict: &Verdict, anomaly: &Anomaly) -> Option<String> {
+fn reduce_crash(anomaly: &ProvenAnomaly) -> Option<String> {
     let is_crash = matches!(
-        verdict.symptom_detail(anomaly)?,
+        anomaly.symptom.as_ref()?,
         SymptomDetail::Exit { .. } | SymptomDetail::LoggedCrash { .. }
     );
     let error = anomaly
         .sentence
         .lines()
-        .find(|it| it.starts_with(LOGGED_ERROR));
+        .find(|line| line.starts_with(LOGGED_ERROR));
     is_crash.then(|| {
         error
             .unwrap_or(&anomaly.sentence)

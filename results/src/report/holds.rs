@@ -25,9 +25,9 @@ pub(super) struct AnomalyHolds {
 impl AnomalyHolds {
     pub(super) fn new(verdict: &Verdict, calls: &[&Call]) -> Self {
         let invocation_index = |call: &&Call| call.invoked.index;
-        let mut held = verdict.held();
+        let mut held = verdict.held.clone();
         held.retain(|index, _| calls.iter().any(|call| invocation_index(call) == *index));
-        let permits = verdict.permits();
+        let permits = &verdict.permits;
         let last = calls.iter().max_by_key(|call| call.completed);
         let steps = last.and_then(|call| permits.steps.get(&invocation_index(call)));
         Self {

@@ -19,10 +19,9 @@ use super::text::{clip, count, duration, instant, listed, percent, run_evidence_
 use super::{ReportError, RunReport, claim, columns, common, contradiction, text};
 use crate::history::request::RequestLog;
 use crate::verdict::active_faults::ActiveFaults;
-use crate::verdict::gap::{self, Gap};
+use crate::verdict::gap::Gap;
 use crate::verdict::once::DeduplicatedVerdict;
-use crate::verdict::outages::{self, Outage, Outages};
-use crate::verdict::{cycle, held, parts, refuted, symptom};
+use crate::verdict::outages::{Outage, Outages};
 use crate::{FaultSpan, Validity, Verdict};
 
 const ROWS_MAX: usize = 500;
@@ -478,26 +477,10 @@ const fn validity_name(verdict: &Verdict) -> &'static str {
     }
 }
 
-/// The names and formatted values of a checker's statistics, for its table. Omits the entries of
-/// `figures` that only hold gaps, or data for the drawings of anomalies.
+/// The names and formatted values of a checker's statistics, for its table.
 fn table_figures(verdict: &Verdict) -> impl Iterator<Item = (String, String)> {
-    let drawn = [
-        refuted::FIGURE,
-        held::FIGURE,
-        held::PERMITS,
-        cycle::FIGURE,
-        gap::FIGURE,
-        outages::FIGURE,
-        parts::FIGURE,
-        gap::CAVEAT,
-        symptom::FIGURE,
-        symptom::CHECKS,
-    ];
-    let figures = verdict.figures.iter();
-    let figures = figures.filter(move |(name, _)| !drawn.contains(&name.as_str()));
-    figures
-        .take(FIGURES_MAX)
-        .map(|(name, value)| format_figure(name, value))
+    let figures = verdict.plain_figures().into_iter().take(FIGURES_MAX);
+    figures.map(|(name, value)| format_figure(&name, &value))
 }
 
 /// Formats one of a checker's statistics according to its name and type. Returns the label and the

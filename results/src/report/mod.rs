@@ -53,7 +53,8 @@ use std::collections::BTreeMap;
 use crate::run::RunInfo;
 use futures::FutureShare;
 
-use crate::{Anomaly, History, MessageJournal, NodeLog, RunVerdict, Verdict};
+use crate::verdict::proof::ProvenAnomaly;
+use crate::{History, MessageJournal, NodeLog, RunVerdict, Verdict};
 
 /// The data for the page about a run.
 #[derive(Clone, Copy, Debug)]
@@ -90,10 +91,10 @@ const COLOUR_UNKNOWN: &str = "#8a929c";
 
 impl<'a> RunReport<'a> {
     /// The anomalies that the page shows, each with the verdict that lists it.
-    fn shown_anomalies(&self) -> impl Iterator<Item = (&'a Verdict, &'a Anomaly)> {
+    fn shown_anomalies(&self) -> impl Iterator<Item = (&'a Verdict, &'a ProvenAnomaly)> {
         let verdicts = self.verdict.verdicts.iter();
         let anomalies =
-            verdicts.flat_map(|verdict| verdict.anomalies.iter().map(move |a| (verdict, a)));
+            verdicts.flat_map(|verdict| std::iter::repeat(verdict).zip(&verdict.anomalies));
         anomalies.take(ANOMALIES_MAX)
     }
 

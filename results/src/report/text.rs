@@ -207,11 +207,6 @@ const CPU_WAIT_MIN: Nanos = 1_000_000_000;
 
 /// Summarizes in one line how thoroughly a run exercised the system: its operations, faults,
 /// concurrency and recovery times.
-pub fn evidence_line(evidence: &Evidence) -> String {
-    describe_evidence(evidence, 0, &ActiveFaults::default())
-}
-
-/// Like [`evidence_line`], with refusals apart from other failures, and the faults that were active at the end.
 #[doc(hidden)]
 pub fn run_evidence_line(verdict: &RunVerdict) -> String {
     describe_evidence(
@@ -460,7 +455,7 @@ mod tests {
                 .starts_with("12,406 ok · 2 refused · 1 fail · 1 info")
         );
         assert_eq!(
-            evidence_line(&evidence),
+            describe_evidence(&evidence, 0, &ActiveFaults::default()),
             "12,406 ok · 3 fail · 1 info · 9 × kill · 2 × disk skipped · 1 × pause skipped: no \
              eligible node · 71 % of operations overlapped a fault · peak concurrency 5 · 1 answer that \
              showed another client's effect · this machine stalled for 2.50 s · nodes waited up to 3.50 s for the CPU"

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{RunVerdict, Verdict};
+use super::RunVerdict;
 use crate::FaultSpan;
 
 /// How many faults of each name were active.
@@ -15,9 +15,6 @@ use crate::FaultSpan;
 pub struct ActiveFaults(pub BTreeMap<String, u64>);
 
 impl ActiveFaults {
-    /// The key in the `figures` of the checker `evidence`.
-    const FIGURE: &str = "faults-active";
-
     pub fn among<'s>(spans: impl IntoIterator<Item = &'s FaultSpan>) -> Self {
         let mut active = Self::default();
         for span in spans {
@@ -28,18 +25,12 @@ impl ActiveFaults {
         active
     }
 
-    #[must_use]
-    pub fn add_to(&self, verdict: Verdict) -> Verdict {
-        match self.0.is_empty() {
-            true => verdict,
-            false => verdict.figure(Self::FIGURE, serde_json::json!(self)),
-        }
-    }
-
     pub fn of(run: &RunVerdict) -> Self {
-        let mut verdicts = run.verdicts.iter();
-        verdicts
-            .find_map(|it| Self::deserialize(it.figures.get(Self::FIGURE)?).ok())
+        run.verdicts
+            .iter()
+            .map(|verdict| &verdict.active_faults)
+            .find(|active| !active.0.is_empty())
+            .cloned()
             .unwrap_or_default()
     }
 

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::Verdict;
 use crate::history::operator::Attempt;
 use crate::{FaultEvent, Nanos};
 
@@ -25,9 +24,6 @@ pub struct AttemptCounts {
 pub struct AttemptTally(pub BTreeMap<String, AttemptCounts>);
 
 impl AttemptTally {
-    /// The key in the `figures` of the checker `evidence`.
-    const FIGURE: &str = "operator";
-
     pub fn of<'e>(events: impl Iterator<Item = (Nanos, &'e FaultEvent)>) -> Self {
         let mut tally = Self::default();
         for (time, event) in events {
@@ -41,20 +37,5 @@ impl AttemptTally {
             }
         }
         tally
-    }
-
-    #[must_use]
-    pub fn add_to(&self, verdict: Verdict) -> Verdict {
-        match self.0.is_empty() {
-            true => verdict,
-            false => verdict.figure(Self::FIGURE, serde_json::json!(self)),
-        }
-    }
-
-    pub fn from_verdict(verdict: &Verdict) -> Self {
-        let figure = verdict.figures.get(Self::FIGURE);
-        figure
-            .and_then(|it| Self::deserialize(it).ok())
-            .unwrap_or_default()
     }
 }

@@ -1,16 +1,9 @@
 //! The dependency cycles in a verdict, from which reports draw transactional anomalies.
-//!
-//! Cycles are stored in the verdict's `figures` map. Verdicts written by earlier releases do not
-//! contain them.
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value as Json;
 
 use super::Verdict;
 use crate::{Anomaly, Scalar};
-
-/// The key in a verdict's `figures` under which its list of [`Cycle`]s is stored.
-pub const FIGURE: &str = "cycles";
 
 /// A dependency cycle: each transaction must precede the next, and the last must precede the first.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -85,54 +78,12 @@ impl Cycle {
     fn belongs_to(&self, anomaly: &Anomaly) -> bool {
         (&self.name, &self.calls) == (&anomaly.name, &anomaly.calls)
     }
-
-    /// Subtracts `offset` from all event indexes. Returns `None` if the index in an edge would
-    /// become negative.
-    #[must_use]
-    pub fn moved_back(mut self, offset: u64) -> Option<Self> {
-        self.calls = self
-            .calls
-            .iter()
-            .filter_map(|c| c.checked_sub(offset))
-            .collect();
-        for edge in &mut self.edges {
-            edge.from = edge.from.checked_sub(offset)?;
-            edge.to = edge.to.checked_sub(offset)?;
-        }
-        Some(self)
-    }
 }
 
 impl Verdict {
-    /// Stores `cycles` in the verdict. Cycles whose anomaly the verdict does not list are dropped.
-    #[must_use]
-    pub fn with_cycles(self, mut cycles: Vec<Cycle>) -> Self {
-        cycles.retain(|cycle| {
-            self.anomalies
-                .iter()
-                .any(|anomaly| cycle.belongs_to(anomaly))
-        });
-        match cycles.is_empty() {
-            true => self,
-            false => self.figure(FIGURE, serde_json::json!(cycles)),
-        }
-    }
-
-    /// All stored cycles.
-    pub fn cycles(&self) -> Vec<Cycle> {
-        let stored = self.figures.get(FIGURE).and_then(Json::as_array);
-        let stored = stored.into_iter().flatten();
-        stored
-            .filter_map(|cycle| Cycle::deserialize(cycle).ok())
-            .collect()
-    }
-
-    /// The edges of an anomaly's cycle. Empty if it has no stored cycle.
-    pub fn cycle(&self, anomaly: &Anomaly) -> Vec<DependencyEdge> {
-        let cycle = self
-            .cycles()
-            .into_iter()
-            .find(|cycle| cycle.belongs_to(anomaly));
-        cycle.map(|cycle| cycle.edges).unwrap_or_default()
+    /// The edges of an anomaly's cycle. Empty if it has none.
+    pub fn cycle(&self, anomaly: &Anomaly) -> &[DependencyEdge] {
+        let cycle = self.cycles.iter().find(|cycle| cycle.belongs_to(anomaly));
+        cycle.map_or(&[], |cycle| &cycle.edges)
     }
 }

@@ -1,22 +1,16 @@
 //! Gaps: what a run did not test, or did not decide, and the result class that follows.
 //!
 //! Checkers add gaps to their verdicts, and `harness/src/judge/plan_gaps.rs` adds those that follow
-//! from the plan. In memory, gaps are typed values in a verdict's `figures`, because a new field
-//! would break users' struct literals.
+//! from the plan.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value as Json;
 
 use super::outages::NEEDS_ALL_NODES;
 use super::reasons::{LOST_EVIDENCE, TOO_LITTLE};
 use super::{ResultClass, RunVerdict, Validity, Verdict};
 
-/// The key in a verdict's `figures` under which its gaps are kept.
-pub(crate) const FIGURE: &str = "gaps";
-/// The key in a verdict's `figures` that repeats its gaps as one text.
-pub(crate) const CAVEAT: &str = "caveat";
 /// The subject of the gap of a run whose system did not work even before its first fault.
 #[doc(hidden)]
 pub const BROKEN_SETUP: &str = "set-up";
@@ -68,15 +62,6 @@ pub enum GapKind {
 }
 
 impl GapKind {
-    /// Whether it is about what the system did, and not about what was left untested.
-    #[doc(hidden)]
-    pub const fn is_observation(self) -> bool {
-        matches!(
-            self,
-            Self::Hazard | Self::NoFailover | Self::NodeFailure | Self::Errors
-        )
-    }
-
     /// Orders gaps by their importance: a missing failover, what the system did, what was not checked, what was not tried.
     const fn rank(self) -> u8 {
         match self {
@@ -247,7 +232,7 @@ impl fmt::Display for Gap {
 }
 
 impl Verdict {
-    /// Adds a gap, and repeats it in the figure `caveat`.
+    /// Adds a gap.
     #[must_use]
     pub fn with_gap(self, gap: Gap) -> Self {
         self.with_gaps([gap])
@@ -256,20 +241,8 @@ impl Verdict {
     /// Adds any number of gaps.
     #[must_use]
     pub fn with_gaps(mut self, added: impl IntoIterator<Item = Gap>) -> Self {
-        self.edit_gaps(|gaps| gaps.extend(added));
+        self.gaps.extend(added);
         self
-    }
-
-    /// Changes the [gaps](Self::gaps), and the figure `caveat` with them.
-    #[doc(hidden)]
-    pub fn edit_gaps(&mut self, edit: impl FnOnce(&mut Vec<Gap>)) {
-        let mut gaps = self.gaps();
-        edit(&mut gaps);
-        if gaps != self.gaps() {
-            self.figures
-                .insert(CAVEAT.into(), crate::text::join(&gaps, "; ").into());
-            self.figures.insert(FIGURE.into(), serde_json::json!(gaps));
-        }
     }
 
     /// The [reported gaps](Self::gaps), after a required one for an unknown result.
@@ -288,27 +261,10 @@ impl Verdict {
             gap.code = Some(code.into());
             gap.with_subject(&self.checker).required()
         });
-        unknown.into_iter().chain(self.gaps()).collect()
-    }
-
-    /// The gaps that the checker reported. The caveat of an earlier release counts as one.
-    /// Unparsable gaps become one required gap, since any of them may have been required.
-    pub fn gaps(&self) -> Vec<Gap> {
-        // Anything but a list of objects is a statistic of a user's checker, such as the gaps in a sequence.
-        let is_ours = |figure: &&Json| {
-            figure
-                .as_array()
-                .is_some_and(|it| it.is_empty() || it.iter().any(Json::is_object))
-        };
-        let Some(stored) = self.figures.get(FIGURE).filter(is_ours) else {
-            let caveat = self.figures.get(CAVEAT).and_then(Json::as_str);
-            return Vec::from_iter(caveat.map(|text| Gap::new(GapKind::Other, text)));
-        };
-        Vec::deserialize(stored).unwrap_or_else(|error| {
-            let checker = &self.checker;
-            let text = format!("{checker}: cannot parse the reserved figure `{FIGURE}`: {error}");
-            vec![Gap::new(GapKind::Undecided, text).required()]
-        })
+        unknown
+            .into_iter()
+            .chain(self.gaps.iter().cloned())
+            .collect()
     }
 }
 
@@ -379,21 +335,6 @@ mod tests {
             assert_eq!(stored["gaps"][0]["kind"], kind);
             assert_eq!(stored["figures"], serde_json::json!({ "caveat": "a (b)" }));
             assert_eq!(Verdict::deserialize(stored).unwrap(), verdict);
-        }
-    }
-
-    #[test]
-    fn unparsable_gaps_prevent_a_pass() {
-        let class = |verdict: &Verdict| classify([], &verdict.all_gaps()).0;
-        let valid = || Verdict::valid("c", "");
-        let broken = valid().figure(FIGURE, serde_json::json!([{ "required": true }]));
-        let stored = Verdict::deserialize(serde_json::json!(broken)).unwrap();
-        let edited = broken.clone().with_gap(Gap::new(GapKind::Errors, "a"));
-        for verdict in [broken, stored, edited] {
-            assert_eq!(class(&verdict), ResultClass::Inconclusive);
-        }
-        for own in [Json::from(3), vec![3, 7].into(), "none".into()] {
-            assert_eq!(class(&valid().figure(FIGURE, own)), ResultClass::Pass);
         }
     }
 }

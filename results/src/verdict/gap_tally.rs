@@ -8,9 +8,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::active_faults::ActiveFaults;
-use super::attempts::AttemptTally;
 use super::gap::{Gap, GapKind, sort_gaps};
-use super::outages::{NEEDS_ALL_NODES, Outage, Outages, SERVED_WITHOUT_LEADER};
+use super::outages::{NEEDS_ALL_NODES, Outage, Outages};
 use super::{ResultClass, RunVerdict};
 use crate::history::fault_type::FaultType;
 use crate::run::RunInfo;
@@ -150,9 +149,9 @@ impl GapTally {
             }
         }
         for verdict in &run.verdicts {
-            self.has_served_without_leader |= verdict.figures.contains_key(SERVED_WITHOUT_LEADER);
-            for (label, counts) in AttemptTally::from_verdict(verdict).0 {
-                *self.attempts.entry(label).or_default() |= counts.ok > 0;
+            self.has_served_without_leader |= verdict.has_served_without_leader;
+            for (label, counts) in &verdict.attempts.0 {
+                *self.attempts.entry(label.clone()).or_default() |= counts.ok > 0;
             }
             // An anomaly may end a run early, which leaves the other checkers with too little.
             for gap in verdict
@@ -333,7 +332,7 @@ pub fn tally_runs<'a>(runs: impl IntoIterator<Item = (&'a RunInfo, &'a RunVerdic
 
 #[cfg(test)]
 mod tests {
-    use super::super::attempts::AttemptCounts;
+    use super::super::attempts::{AttemptCounts, AttemptTally};
     use super::super::gap::classify;
     use super::super::{Anomaly, Verdict};
     use super::*;
@@ -360,9 +359,9 @@ mod tests {
     #[test]
     fn a_fault_that_was_active_at_the_end_is_tested_only_by_a_new_anomaly() {
         for (anomalies, known, is_tested) in [(1, 0, true), (1, 1, false), (0, 0, false)] {
-            let active = ActiveFaults([("partition".into(), 1)].into());
-            let mut verdict = active.add_to(Verdict::valid("c", ""));
-            verdict.anomalies = vec![Anomaly::default(); anomalies];
+            let mut verdict = Verdict::valid("c", "");
+            verdict.active_faults = ActiveFaults([("partition".into(), 1)].into());
+            verdict.anomalies = vec![Anomaly::default().into(); anomalies];
             let run = RunVerdict {
                 class: ResultClass::Pass,
                 known: vec!["BUG-1".into(); known],
@@ -389,9 +388,9 @@ mod tests {
                 ok,
                 ..AttemptCounts::default()
             };
-            let attempts = AttemptTally([("snapshot".into(), counts)].into());
-            run.verdicts
-                .push(attempts.add_to(Verdict::valid("evidence", "")));
+            let mut verdict = Verdict::valid("evidence", "");
+            verdict.attempts = AttemptTally([("snapshot".into(), counts)].into());
+            run.verdicts.push(verdict);
             run.class = ResultClass::Pass;
             tally.add_run(&RunInfo::default(), &run);
             let gaps = tally.open_gaps("a", &[]);

@@ -5,6 +5,7 @@ pub mod active_faults;
 #[doc(hidden)]
 pub mod attempts;
 pub mod cycle;
+pub mod diagnosis;
 pub mod gap;
 #[doc(hidden)]
 pub mod gap_tally;
@@ -27,20 +28,24 @@ pub mod symptom;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
 use crate::operation::Reason;
+use crate::verdict::active_faults::ActiveFaults;
+use crate::verdict::attempts::AttemptTally;
+use crate::verdict::cycle::Cycle;
+use crate::verdict::diagnosis::Diagnosis;
+use crate::verdict::gap::Gap;
 use crate::verdict::gates::GateOutcome;
-use crate::verdict::proof::{Proof, ProvenAnomaly};
+use crate::verdict::held::{HoldTimes, PermitUsage};
+use crate::verdict::outages::Outages;
+use crate::verdict::proof::ProvenAnomaly;
+use crate::verdict::symptom::{OptionalCheck, SymptomsByName};
 use crate::{Nanos, Scalar};
 
 /// The maximum number of anomalies that a verdict lists. The rest are only counted.
 pub const ANOMALIES_LISTED_MAX: usize = 16;
-/// The key in a verdict's `figures` that holds the names of all anomalies. It is present only if
-/// more anomalies were found than are listed.
-const NAMES: &str = "names";
 
 /// A checker's result. Values are ordered from best to worst, so results combine by their maximum.
 #[derive(
@@ -100,16 +105,41 @@ pub struct Verdict {
     /// If the result is unknown, the reason: a stable code and a sentence.
     pub unknown: Option<Reason>,
     /// The anomalies, the clearest first; at most [`ANOMALIES_LISTED_MAX`].
-    pub anomalies: Vec<Anomaly>,
-    /// The proofs of the anomalies, in the same order. Files store each proof with its anomaly.
-    pub proofs: Vec<Option<Proof>>,
+    pub anomalies: Vec<ProvenAnomaly>,
     /// The total number of anomalies, including those that are not listed.
     pub anomalies_total: u64,
-    /// The checker's statistics, such as counts of what it could and could not verify.
+    /// The names of all anomalies, if the checker knows those that are not listed.
+    pub all_names: Option<BTreeSet<String>>,
+    /// What the checker did not test or decide. [`all_gaps`](Self::all_gaps) adds the gap of an
+    /// unknown result.
+    pub gaps: Vec<Gap>,
+    /// The checker's statistics, such as counts of what it could and could not verify. After reading
+    /// a file, it also has the stored figures that the other fields cannot reproduce.
     pub figures: BTreeMap<String, Json>,
+    /// The dependency cycles of the anomalies. The verdict on an isolation level also has those of
+    /// the anomalies that the level allows, which it does not list.
+    pub cycles: Vec<Cycle>,
+    /// When the clients that the anomalies involve held a lock or permits.
+    pub held: HoldTimes,
+    /// How many permits were held around each grant that exceeded the limit.
+    pub permits: PermitUsage,
+    /// The checks that depend on what a system offers, if the checker has such checks.
+    pub optional_checks: Option<Vec<OptionalCheck>>,
+    /// What faults did to the service. Only the checker `evidence` measures this.
+    pub outages: Option<Outages>,
+    /// Whether `evidence` saw a successor acknowledge writes while the leader was away.
+    pub has_served_without_leader: bool,
+    /// The commands and changes of members that `evidence` counted.
+    pub attempts: AttemptTally,
+    /// The faults that `evidence` found active at the end of the run.
+    pub active_faults: ActiveFaults,
+    /// The cause of the run's result. Only the first verdict of a run has it.
+    diagnosis: Option<Diagnosis>,
+    /// Whether the checker applies to the record.
+    applies: bool,
+    /// The details of the anomalies that are not listed; `None` if the checker records no details.
+    unlisted_symptoms: Option<SymptomsByName>,
 }
-
-const APPLIES: &str = "applies";
 
 impl Verdict {
     /// Creates a verdict that the property holds.
@@ -120,13 +150,16 @@ impl Verdict {
     /// Creates a verdict of a checker that does not apply to the record. It is valid, but shows nothing.
     #[doc(hidden)]
     pub fn inapplicable(checker: &str, reason: &str) -> Self {
-        Self::valid(checker, format!("nothing to check: {reason}")).figure(APPLIES, false)
+        Self {
+            applies: false,
+            ..Self::valid(checker, format!("nothing to check: {reason}"))
+        }
     }
 
     /// Whether it is not [`inapplicable`](Self::inapplicable).
     #[doc(hidden)]
-    pub fn applies(&self) -> bool {
-        self.figures.get(APPLIES) != Some(&Json::Bool(false))
+    pub const fn applies(&self) -> bool {
+        self.applies
     }
 
     /// Creates a verdict that the checker could not decide, with a reason code and a description.
@@ -139,8 +172,8 @@ impl Verdict {
 
     /// Creates a verdict that the property is violated. `anomalies` must not be empty, and the
     /// sentence of the first becomes the summary. At most [`ANOMALIES_LISTED_MAX`] anomalies are
-    /// kept, preferring one of each name. If some are dropped, the entry `names` in `figures` lists
-    /// all names.
+    /// kept, preferring one of each name. If some are dropped, [`names`](Self::names) still has
+    /// their names.
     pub fn invalid(checker: &str, anomalies: Vec<Anomaly>, total: u64) -> Self {
         let unproven = anomalies.into_iter().map(ProvenAnomaly::from);
         Self::proven(checker, unproven.collect(), total)
@@ -148,30 +181,46 @@ impl Verdict {
 
     /// Like [`invalid`](Self::invalid), for anomalies that may have proofs.
     pub fn proven(checker: &str, anomalies: Vec<ProvenAnomaly>, total: u64) -> Self {
-        let summary = anomalies
-            .first()
-            .map(|a| a.sentence.clone())
-            .unwrap_or_default();
-        let total = total.max(anomalies.len() as u64);
-        let names: BTreeSet<String> = anomalies.iter().map(|a| a.name.clone()).collect();
-        // Consumers assume that the entry `names` in `figures` lists every anomaly name. So store
-        // it only if the caller passed all `total` anomalies, and none of their names can be
-        // missing.
-        let needs_names_figure =
-            anomalies.len() > ANOMALIES_LISTED_MAX && anomalies.len() as u64 == total;
+        let mut verdict = Self::new(checker, Validity::Invalid, String::new());
+        verdict.set_anomalies(anomalies, total);
+        verdict
+    }
+
+    /// Replaces the anomalies and the summary, as [`invalid`](Self::invalid) sets them.
+    pub fn set_anomalies(&mut self, anomalies: Vec<ProvenAnomaly>, total: u64) {
+        let first_sentence = anomalies.first().map(|first| first.sentence.clone());
+        self.summary = first_sentence.unwrap_or_default();
+        let given = anomalies.len() as u64;
+        self.anomalies_total = total.max(given);
         // Move the first anomaly with each name to the front, so that truncating the list keeps as
         // many different names as possible.
-        let mut seen: BTreeSet<String> = BTreeSet::new();
-        let (mut listed, repeats): (Vec<_>, Vec<_>) =
-            (anomalies.into_iter()).partition(|anomaly| seen.insert(anomaly.name.clone()));
+        let mut names = BTreeSet::new();
+        let (mut listed, repeats): (Vec<_>, Vec<_>) = anomalies
+            .into_iter()
+            .partition(|anomaly| names.insert(anomaly.name.clone()));
         listed.extend(repeats);
+        // If the caller has left out anomalies, a name may be missing.
+        if listed.len() > ANOMALIES_LISTED_MAX && given == self.anomalies_total {
+            self.all_names = Some(names);
+        }
         listed.truncate(ANOMALIES_LISTED_MAX);
-        let mut verdict = Self::new(checker, Validity::Invalid, summary);
-        (verdict.anomalies, verdict.proofs) = ProvenAnomaly::split_proofs(listed);
-        verdict.anomalies_total = total;
-        match needs_names_figure {
-            true => verdict.figure(NAMES, names.into_iter().collect::<Vec<_>>()),
-            false => verdict,
+        self.anomalies = listed;
+    }
+
+    /// Takes the statistics, names, gaps and cycles that this verdict lacks from `earlier`, a
+    /// verdict on the same transactions that this one replaces.
+    pub fn inherit_from(&mut self, earlier: Self) {
+        for (name, value) in earlier.figures {
+            self.figures.entry(name).or_insert(value);
+        }
+        if self.all_names.is_none() {
+            self.all_names = earlier.all_names;
+        }
+        if self.gaps.is_empty() {
+            self.gaps = earlier.gaps;
+        }
+        if self.cycles.is_empty() {
+            self.cycles = earlier.cycles;
         }
     }
 
@@ -187,21 +236,19 @@ impl Verdict {
         let are_complete = self.names_are_complete() && other.names_are_complete();
         self.anomalies_total += other.anomalies_total;
         if are_complete {
-            let names: Vec<String> = names.into_iter().collect();
-            self.figures.insert(NAMES.into(), names.into());
+            self.all_names = Some(names);
         }
     }
 
     /// The names of the anomalies. A name may occur more than once.
     pub fn names(&self) -> impl Iterator<Item = &str> {
         let listed = self.anomalies.iter().map(|anomaly| anomaly.name.as_str());
-        let others = self.figures.get(NAMES).and_then(Json::as_array);
-        listed.chain(others.into_iter().flatten().filter_map(Json::as_str))
+        listed.chain(self.all_names.iter().flatten().map(String::as_str))
     }
 
     /// Whether [`names`](Self::names) covers every anomaly that was counted.
     pub fn names_are_complete(&self) -> bool {
-        self.anomalies_total <= self.anomalies.len() as u64 || self.figures.contains_key(NAMES)
+        self.anomalies_total <= self.anomalies.len() as u64 || self.all_names.is_some()
     }
 
     /// Stores `value` as the named statistic, replacing any earlier value.
@@ -211,19 +258,6 @@ impl Verdict {
         self
     }
 
-    /// The proof of a listed anomaly, if it has one.
-    pub fn proof(&self, anomaly: &Anomaly) -> Option<&Proof> {
-        let position = self.anomalies.iter().position(|listed| listed == anomaly)?;
-        self.proofs.get(position)?.as_ref()
-    }
-
-    /// A listed anomaly's entry in a figure that has, for each name, a list in the order of its anomalies.
-    fn anomaly_figure<T: DeserializeOwned>(&self, figure: &str, anomaly: &Anomaly) -> Option<T> {
-        let mut of_name = self.anomalies.iter().filter(|it| it.name == anomaly.name);
-        let entries = &self.figures.get(figure)?[&anomaly.name];
-        T::deserialize(&entries[of_name.position(|it| it == anomaly)?]).ok()
-    }
-
     fn new(checker: &str, validity: Validity, summary: String) -> Self {
         Self {
             checker: checker.into(),
@@ -231,9 +265,21 @@ impl Verdict {
             summary,
             unknown: None,
             anomalies: Vec::new(),
-            proofs: Vec::new(),
             anomalies_total: 0,
+            all_names: None,
+            gaps: Vec::new(),
             figures: BTreeMap::new(),
+            cycles: Vec::new(),
+            held: HoldTimes::new(),
+            permits: PermitUsage::default(),
+            optional_checks: None,
+            outages: None,
+            has_served_without_leader: false,
+            attempts: AttemptTally::default(),
+            active_faults: ActiveFaults::default(),
+            diagnosis: None,
+            applies: true,
+            unlisted_symptoms: None,
         }
     }
 }
@@ -528,7 +574,7 @@ impl RunVerdict {
             .iter()
             .filter(|verdict| is_included(&verdict.checker))
             .map(|verdict| match verdict.validity {
-                Validity::Valid if verdict.gaps().iter().any(|gap| gap.is_required) => {
+                Validity::Valid if verdict.gaps.iter().any(|gap| gap.is_required) => {
                     Validity::Unknown
                 }
                 validity => validity,
@@ -539,8 +585,12 @@ impl RunVerdict {
 
     /// The anomaly to show first: the first one of the first checker that found any.
     pub fn headline(&self) -> Option<&Anomaly> {
-        self.verdicts
-            .iter()
-            .find_map(|verdict| verdict.anomalies.first())
+        self.anomalies().next()
+    }
+
+    /// The listed anomalies of all checkers, in checker order.
+    pub fn anomalies(&self) -> impl Iterator<Item = &Anomaly> {
+        let listed = self.verdicts.iter().flat_map(|verdict| &verdict.anomalies);
+        listed.map(|proven| &proven.anomaly)
     }
 }

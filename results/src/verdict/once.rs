@@ -70,10 +70,10 @@ impl RunVerdict {
         let mut reported: Vec<ReportedAnomaly> = Vec::new();
         for checker_verdict in &mut verdict.verdicts {
             let checker = checker_verdict.checker.clone();
-            let (mut kept, mut orders, mut proofs) = (Vec::new(), Vec::new(), Vec::new());
+            let mut kept = Vec::new();
             let anomalies = std::mem::take(&mut checker_verdict.anomalies);
             let listed = anomalies.len();
-            for (position, anomaly) in anomalies.into_iter().enumerate() {
+            for anomaly in anomalies {
                 let mut calls = anomaly.calls.clone();
                 calls.sort_unstable();
                 calls.dedup();
@@ -89,7 +89,7 @@ impl RunVerdict {
                 {
                     Some(earlier) => earlier.others.push(CorroboratingChecker {
                         checker: checker.clone(),
-                        name: anomaly.name,
+                        name: anomaly.name.clone(),
                     }),
                     None => {
                         reported.push(ReportedAnomaly {
@@ -97,25 +97,15 @@ impl RunVerdict {
                             checker: checker.clone(),
                             others: Vec::new(),
                         });
-                        orders.push(checker_verdict.refuted_orders(position));
-                        proofs.push(checker_verdict.proofs.get(position).cloned().flatten());
                         kept.push(anomaly);
                     }
                 }
             }
-            // Proofs and refuted orders are stored in lists that run parallel to the list of
-            // anomalies. If a duplicate anomaly was dropped, those lists must be adjusted to match.
             let repeated = listed - kept.len();
             checker_verdict.anomalies = kept;
-            if repeated > 0 {
-                checker_verdict.proofs = proofs;
-            }
             checker_verdict.anomalies_total = checker_verdict
                 .anomalies_total
                 .saturating_sub(repeated as u64);
-            if repeated > 0 && orders.iter().any(|orders| !orders.is_empty()) {
-                *checker_verdict = checker_verdict.clone().with_refuted_orders(&orders);
-            }
         }
         DeduplicatedVerdict {
             verdict,
@@ -177,17 +167,19 @@ mod tests {
             calls: vec![1],
             why: reason.into(),
         };
-        let sessions = verdict(
+        let mut sessions = verdict(
             "monotonic-reads",
             &[("backwards", &[3, 1]), ("other", &[5])],
         );
+        sessions.anomalies[0].refuted_orders = vec![order("first")];
+        sessions.anomalies[1].refuted_orders = vec![order("second")];
         let run = RunVerdict {
             verdicts: vec![
                 verdict(
                     "linearizable",
                     &[("stale-read", &[1, 3]), ("twice", &[1, 3])],
                 ),
-                sessions.with_refuted_orders(&[vec![order("first")], vec![order("second")]]),
+                sessions,
             ],
             ..RunVerdict::default()
         };
@@ -199,7 +191,7 @@ mod tests {
         assert_eq!(names(sessions), ["other"]);
         assert_eq!(sessions.anomalies_total, 1);
         // The stored orders stay with their anomaly.
-        assert_eq!(sessions.refuted_orders(0), [order("second")]);
+        assert_eq!(sessions.anomalies[0].refuted_orders, [order("second")]);
         let backwards = CorroboratingChecker {
             checker: "monotonic-reads".into(),
             name: "backwards".into(),

@@ -5,15 +5,10 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{RunVerdict, Verdict};
+use super::RunVerdict;
 use crate::Nanos;
 
-/// The key in the `figures` of the checker `evidence`.
-pub const FIGURE: &str = "outages";
-/// The figure of a run in which a successor acknowledged writes while the leader was away.
-#[doc(hidden)]
-pub const SERVED_WITHOUT_LEADER: &str = "served-without-leader";
-/// The subject of the hazard that such a run refutes.
+/// The subject of the hazard that a run refutes if it has served writes without its leader.
 #[doc(hidden)]
 pub const NEEDS_ALL_NODES: &str = "all nodes";
 
@@ -64,12 +59,8 @@ impl Outages {
     pub fn of(run: &RunVerdict) -> Self {
         run.verdicts
             .iter()
-            .find_map(Self::from_verdict)
+            .find_map(|verdict| verdict.outages.clone())
             .unwrap_or_default()
-    }
-
-    pub fn from_verdict(verdict: &Verdict) -> Option<Self> {
-        Self::deserialize(verdict.figures.get(FIGURE)?).ok()
     }
 
     pub fn add(&mut self, fault: &str, outage: &Outage) {

@@ -1,17 +1,12 @@
-//! The parts of an anomaly, and their conversion to and from its released form.
+//! The parts of an anomaly's facts.
 //!
 //! [`Anomaly::facts`] has three parts: the mark of an unconfirmed anomaly, the explanation, and the
 //! candidate faults. Only this module knows that layout. `FORMAT.md` promises its prefixes.
 
-use std::collections::BTreeMap;
-
-use serde_json::json;
-
-use super::{Anomaly, Verdict};
+use super::Anomaly;
+use super::proof::ProvenAnomaly;
 use crate::FaultSpan;
 
-/// The key in a verdict's `figures` for the ids of each anomaly's candidate faults.
-pub(crate) const FIGURE: &str = "candidate-faults";
 const UNCONFIRMED: &str = "Unconfirmed:";
 const HEADING: &str = "Candidate faults";
 /// The most lines below the heading that are shown, whatever a stored verdict holds.
@@ -97,43 +92,38 @@ impl Anomaly {
     }
 }
 
-impl Verdict {
-    /// Adds the candidates of all listed anomalies, which are given in the same order.
+impl ProvenAnomaly {
+    /// Records the candidate faults, and describes them at the end of the facts.
     #[doc(hidden)]
-    pub fn add_candidates(&mut self, candidates: Vec<Candidates>) {
-        let mut by_name = BTreeMap::<_, Vec<_>>::new();
-        for (Anomaly { name, facts, .. }, candidates) in self.anomalies.iter_mut().zip(candidates) {
-            let mut ids = Vec::new();
-            match candidates {
-                Candidates::None { period } => {
-                    facts.push(format!("{HEADING}: none took effect {period}."));
-                }
-                Candidates::Ranked {
-                    order,
-                    listed,
-                    unlisted,
-                } => {
-                    ids.extend(listed.iter().map(|fault| fault.id));
-                    facts.push(format!("{HEADING} ({order}; the bug may need none):"));
-                    facts.extend(listed.into_iter().map(|fault| fault.line).chain(unlisted));
-                }
+    pub fn add_candidates(&mut self, candidates: Candidates) {
+        let facts = &mut self.anomaly.facts;
+        match candidates {
+            Candidates::None { period } => {
+                facts.push(format!("{HEADING}: none took effect {period}."));
             }
-            by_name.entry(name.as_str()).or_default().push(ids);
-        }
-        if by_name.values().flatten().any(|ids| !ids.is_empty()) {
-            self.figures.insert(FIGURE.into(), json!(by_name));
+            Candidates::Ranked {
+                order,
+                listed,
+                unlisted,
+            } => {
+                self.candidate_ids = listed.iter().map(|fault| fault.id).collect();
+                facts.push(format!("{HEADING} ({order}; the bug may need none):"));
+                facts.extend(listed.into_iter().map(|fault| fault.line).chain(unlisted));
+            }
         }
     }
 
-    /// The candidates of a listed anomaly among the `faults` of its run, the most relevant first.
+    /// The candidates among the `faults` of the run, the most relevant first.
     #[doc(hidden)]
-    pub fn candidates<'a>(&self, anomaly: &Anomaly, faults: &'a [FaultSpan]) -> Vec<&'a FaultSpan> {
-        let Some(ids) = self.anomaly_figure::<Vec<u64>>(FIGURE, anomaly) else {
-            let lines = anomaly.candidate_text().lines.iter();
-            return Vec::from_iter(lines.filter_map(|line| parse_old_candidate(line, faults)));
-        };
-        let find = |id| faults.iter().find(|fault| fault.id == id);
-        ids.into_iter().filter_map(find).collect()
+    pub fn candidates<'a>(&self, faults: &'a [FaultSpan]) -> Vec<&'a FaultSpan> {
+        if self.candidate_ids.is_empty() {
+            let lines = self.candidate_text().lines.iter();
+            return lines
+                .filter_map(|line| parse_old_candidate(line, faults))
+                .collect();
+        }
+        let find = |id: &u64| faults.iter().find(|fault| fault.id == *id);
+        self.candidate_ids.iter().filter_map(find).collect()
     }
 }
 
@@ -149,7 +139,10 @@ fn parse_old_candidate<'a>(line: &str, faults: &'a [FaultSpan]) -> Option<&'a Fa
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
+    use crate::Verdict;
 
     fn ranked(id: u64, line: &str) -> Candidates {
         let line = line.to_owned();
@@ -166,7 +159,9 @@ mod tests {
             ..Anomaly::default()
         };
         let mut verdict = Verdict::invalid("c", vec![anomaly; candidates.len()], 0);
-        verdict.add_candidates(candidates);
+        for (anomaly, candidates) in verdict.anomalies.iter_mut().zip(candidates) {
+            anomaly.add_candidates(candidates);
+        }
         verdict
     }
 
@@ -178,11 +173,11 @@ mod tests {
             from: 2_000_000_000,
             ..FaultSpan::default()
         });
-        let found = verdict
-            .anomalies
-            .iter()
-            .map(|it| verdict.candidates(it, &faults));
-        Vec::from_iter(found.map(|faults| faults.iter().map(|it| it.id).collect()))
+        let find_ids = |anomaly: &ProvenAnomaly| {
+            let candidates = anomaly.candidates(&faults);
+            candidates.iter().map(|fault| fault.id).collect()
+        };
+        verdict.anomalies.iter().map(find_ids).collect()
     }
 
     #[test]
@@ -195,8 +190,9 @@ mod tests {
 
     #[test]
     fn an_old_verdict_gives_its_candidates_by_time_and_description() {
-        let mut verdict = annotate(vec![ranked(1, "2.000 s to the end: pause.")]);
-        verdict.figures.clear();
+        let mut stored = json!(annotate(vec![ranked(2, "2.000 s to the end: pause.")]));
+        stored["figures"] = json!({});
+        let verdict = serde_json::from_value(stored).unwrap();
         assert_eq!(find_ids(&verdict), [[1]], "the count of others is no time");
     }
 

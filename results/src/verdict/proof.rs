@@ -4,45 +4,45 @@
 //! [`Anomaly::calls`](crate::Anomaly). `results/examples/verify.py` checks proofs against
 //! `history.jsonl` without any code from Tribunal.
 
-use std::ops::Deref;
+use std::ops::{Deref, DerefMut};
 
 use serde::{Deserialize, Serialize};
 
+use super::refuted::RefutedOrder;
+use super::symptom::SymptomDetail;
 use crate::{Anomaly, Call, Scalar};
 
-/// An anomaly with its proof.
+/// An anomaly with its proof, and with what else is known about it.
 //
-// This is a separate type because a new field in `Anomaly` would break library users who construct
-// it with a struct literal.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
+// These are no fields of `Anomaly`, because the manual has users build that with a struct literal.
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct ProvenAnomaly {
-    #[serde(flatten)]
     /// The anomaly itself.
     pub anomaly: Anomaly,
     /// Why the calls contradict each other, as facts that can be checked against the history.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub proof: Option<Proof>,
+    /// The orders of its calls that real time allows, each with the reason why it is impossible.
+    pub refuted_orders: Vec<RefutedOrder>,
+    /// What tells it apart from other anomalies of its name.
+    pub symptom: Option<SymptomDetail>,
+    /// The [ids](crate::FaultSpan::id) of its candidate faults, the most relevant first.
+    pub(super) candidate_ids: Vec<u64>,
 }
 
 impl ProvenAnomaly {
-    /// Splits into anomalies and their proofs, in the same order. The proofs are empty if no
-    /// anomaly has one.
-    pub(super) fn split_proofs(entries: Vec<Self>) -> (Vec<Anomaly>, Vec<Option<Proof>>) {
-        let (anomalies, mut proofs): (_, Vec<_>) = entries
-            .into_iter()
-            .map(|entry| (entry.anomaly, entry.proof))
-            .unzip();
-        if proofs.iter().all(Option::is_none) {
-            proofs.clear();
+    /// Pairs an anomaly with its proof, if it has one.
+    pub fn new(anomaly: Anomaly, proof: Option<Proof>) -> Self {
+        Self {
+            anomaly,
+            proof,
+            ..Self::default()
         }
-        (anomalies, proofs)
     }
 }
 
 impl From<Anomaly> for ProvenAnomaly {
     fn from(anomaly: Anomaly) -> Self {
-        let proof = None;
-        Self { anomaly, proof }
+        Self::new(anomaly, None)
     }
 }
 
@@ -51,6 +51,12 @@ impl Deref for ProvenAnomaly {
 
     fn deref(&self) -> &Anomaly {
         &self.anomaly
+    }
+}
+
+impl DerefMut for ProvenAnomaly {
+    fn deref_mut(&mut self) -> &mut Anomaly {
+        &mut self.anomaly
     }
 }
 
@@ -355,21 +361,4 @@ impl Fact {
     }
 }
 
-impl FactKind {
-    /// Whether this kind of fact orders its first call before its second.
-    pub const fn is_order(self) -> bool {
-        matches!(
-            self,
-            Self::RealTime
-                | Self::SameClient
-                | Self::ReadFrom
-                | Self::Replaced
-                | Self::Missed
-                | Self::Overwritten
-                | Self::Older
-                | Self::Newer
-                | Self::Granted
-                | Self::Queued
-        )
-    }
-}
+impl FactKind {}

@@ -56,7 +56,11 @@ impl Signature {
         };
         let per_anomaly = verdict.verdicts.iter().flat_map(|verdict| {
             let names: Vec<String> = match NAMED_BY_USER.contains(&verdict.checker.as_str()) {
-                true => verdict.anomalies.iter().map(name_given_by_user).collect(),
+                true => verdict
+                    .anomalies
+                    .iter()
+                    .map(|anomaly| name_given_by_user(anomaly))
+                    .collect(),
                 false => verdict.names().map(str::to_owned).collect(),
             };
             names

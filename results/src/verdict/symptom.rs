@@ -1,20 +1,25 @@
 //! What tells anomalies of one name apart, so that nobody has to parse their sentences.
-//!
-//! This data is stored in the verdict's `figures` map. Verdicts written by earlier releases do not
-//! contain it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 
 use super::{ANOMALIES_LISTED_MAX, Anomaly, Verdict};
 use crate::NodeId;
 
-/// The key under which the details are stored: for each name, a list in the order of its anomalies.
-pub const FIGURE: &str = "symptoms";
-/// The key under which the [optional checks](Verdict::optional_checks) are stored.
-pub const CHECKS: &str = "optional-checks";
+/// For each name, the details of the anomalies with that name, in their order.
+pub(super) type SymptomsByName = BTreeMap<String, Vec<Option<SymptomDetail>>>;
+
+/// A check that depends on what a system offers, and that was made.
+//
+// Files store it as a pair, in the order of these fields.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+pub struct OptionalCheck {
+    /// The name of the operation whose results were checked.
+    pub operation: String,
+    /// What was checked, such as `completeness`.
+    pub property: String,
+}
 
 /// The part of an anomaly that is the same each time its bug strikes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,26 +76,36 @@ impl Verdict {
         anomalies: Vec<(Anomaly, Option<SymptomDetail>)>,
         total: u64,
     ) -> Self {
-        let (mut listed, mut details) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
-        for (anomaly, detail) in anomalies {
-            let of_name = details.entry(anomaly.name.clone()).or_default();
-            of_name.extend((of_name.len() < ANOMALIES_LISTED_MAX).then_some(detail));
-            listed.push(anomaly);
+        let mut symptoms = SymptomsByName::new();
+        let mut plain = Vec::new();
+        for (anomaly, symptom) in anomalies {
+            let of_name = symptoms.entry(anomaly.name.clone()).or_default();
+            if of_name.len() < ANOMALIES_LISTED_MAX {
+                of_name.push(symptom);
+            }
+            plain.push(anomaly);
         }
-        Self::invalid(checker, listed, total).figure(FIGURE, json!(details))
+        let mut verdict = Self::invalid(checker, plain, total);
+        verdict.assign_symptoms(symptoms);
+        verdict
     }
 
-    /// The detail of a listed anomaly, if it has one.
-    #[doc(hidden)]
-    pub fn symptom_detail(&self, anomaly: &Anomaly) -> Option<SymptomDetail> {
-        self.anomaly_figure(FIGURE, anomaly)
+    /// Gives each listed anomaly its detail. The listed anomalies are the first ones of their names.
+    pub(super) fn assign_symptoms(&mut self, mut symptoms: SymptomsByName) {
+        for anomaly in &mut self.anomalies {
+            anomaly.symptom = take_first(&mut symptoms, &anomaly.name).flatten();
+        }
+        self.unlisted_symptoms = Some(symptoms);
     }
 
-    /// The checks that depend on what a system offers, and that were made: each with its operation.
-    #[doc(hidden)]
-    pub fn optional_checks(&self) -> Vec<(String, String)> {
-        let stored = self.figures.get(CHECKS);
-        let checks = stored.and_then(|checks| Vec::deserialize(checks).ok());
-        checks.unwrap_or_default()
+    /// Whether the checker recorded the details of its anomalies. Earlier releases recorded none.
+    pub const fn has_symptoms(&self) -> bool {
+        self.unlisted_symptoms.is_some()
     }
+}
+
+/// Removes the first entry from the list for the anomalies named `name`.
+pub(super) fn take_first<T>(lists: &mut BTreeMap<String, Vec<T>>, name: &str) -> Option<T> {
+    let list = lists.get_mut(name).filter(|list| !list.is_empty())?;
+    Some(list.remove(0))
 }

@@ -2,8 +2,6 @@
 
 use std::ops::Range;
 
-use smallvec::SmallVec;
-
 use super::{Completion, Generator, GeneratorContext, Offer, Proposal, Seed, TurnRng, follow};
 
 /// Finds the child generator that made a proposal, from the proposal's `route` of child indexes.
@@ -55,94 +53,6 @@ impl Generator for Any {
         route: &[u32],
     ) {
         if let Some((_, child, rest)) = child_on_route(&mut self.children, route) {
-            child.completed(context, completion, rest);
-        }
-    }
-}
-
-/// Chooses a child generator for each operation at random, by weight. A child that has no operation
-/// ready now does not block the others. If no child has one ready, the earliest proposal is used.
-/// Ends when all children have ended.
-pub struct Mix {
-    children: Vec<(u32, Box<dyn Generator>)>,
-    rng: TurnRng,
-}
-
-impl Mix {
-    /// Creates a mix of weighted children. Children with weight 0 are dropped.
-    pub fn new(seed: Seed, mut children: Vec<(u32, Box<dyn Generator>)>) -> Self {
-        children.retain(|(weight, _)| *weight > 0);
-        Self {
-            children,
-            rng: TurnRng::new(seed),
-        }
-    }
-
-    /// Picks one of the untried children, with probability proportional to its weight.
-    fn pick_child(&self, tried: &[bool], random: u64) -> Option<usize> {
-        let untried = || {
-            let children = self.children.iter().zip(tried).enumerate();
-            children.filter(|(_, (_, tried))| !**tried)
-        };
-        let total: u64 = untried()
-            .map(|(_, ((weight, _), _))| u64::from(*weight))
-            .sum();
-        let mut point = random.checked_rem(total)?;
-        for (i, ((weight, _), _)) in untried() {
-            match point.checked_sub(u64::from(*weight)) {
-                Some(rest) => point = rest,
-                None => return Some(i),
-            }
-        }
-        None
-    }
-}
-
-impl Generator for Mix {
-    fn offer(&self, context: &GeneratorContext<'_>) -> Offer {
-        let mut tried: SmallVec<[bool; 16]> = SmallVec::from_elem(false, self.children.len());
-        let mut best: Option<Proposal> = None;
-        let mut pending = false;
-        // Sample children without replacement until one can start now.
-        for n in 0..self.children.len() as u64 {
-            let Some(i) = self.pick_child(&tried, self.rng.number(n)) else {
-                break;
-            };
-            tried[i] = true;
-            match self.children[i].1.offer(context) {
-                Offer::Invoke(proposal) if proposal.at <= context.time => {
-                    return Offer::Invoke(proposal.through(i));
-                }
-                Offer::Invoke(proposal) => {
-                    if best.as_ref().is_none_or(|best| proposal.at < best.at) {
-                        best = Some(proposal.through(i));
-                    }
-                }
-                Offer::Pending => pending = true,
-                Offer::Exhausted => {}
-            }
-        }
-        match best {
-            Some(proposal) => Offer::Invoke(proposal),
-            None if pending => Offer::Pending,
-            None => Offer::Exhausted,
-        }
-    }
-
-    fn taken(&mut self, context: &GeneratorContext<'_>, proposal: &Proposal, route: &[u32]) {
-        self.rng.advance();
-        if let Some((_, (_, child), rest)) = child_on_route(&mut self.children, route) {
-            child.taken(context, proposal, rest);
-        }
-    }
-
-    fn completed(
-        &mut self,
-        context: &GeneratorContext<'_>,
-        completion: &Completion<'_>,
-        route: &[u32],
-    ) {
-        if let Some((_, (_, child), rest)) = child_on_route(&mut self.children, route) {
             child.completed(context, completion, rest);
         }
     }

@@ -21,11 +21,6 @@ impl<G: Generator> Limit<G> {
             child,
         }
     }
-
-    /// Allows a single operation.
-    pub const fn once(child: G) -> Self {
-        Self::new(1, child)
-    }
 }
 
 impl<G: Generator> Generator for Limit<G> {
@@ -54,7 +49,7 @@ impl<G: Generator> Generator for Limit<G> {
 /// Stops the child's *invocations* at a deadline. Operations in progress continue.
 pub struct TimeLimit<G> {
     window: Nanos,
-    /// The deadline. If only a duration was given, it is set when the first operation is invoked.
+    /// The deadline, which is set when the first operation is invoked.
     end: Option<Nanos>,
     child: G,
 }
@@ -65,15 +60,6 @@ impl<G: Generator> TimeLimit<G> {
         Self {
             window,
             end: None,
-            child,
-        }
-    }
-
-    /// Allows invocations before `end`, in nanoseconds since the run's origin.
-    pub const fn until(end: Nanos, child: G) -> Self {
-        Self {
-            window: 0,
-            end: Some(end),
             child,
         }
     }

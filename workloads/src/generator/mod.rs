@@ -22,7 +22,6 @@
 //! | generator | what it does |
 //! |---|---|
 //! | [`FromFn`], [`FromFn::list`] | operations from a seeded function, or from a list |
-//! | [`Mix`] | a weighted choice for each operation |
 //! | [`Any`] | the earliest proposal of its children |
 //! | [`Reserve`] | separate threads for each child, so that none starves another |
 //! | [`EachThread`] | a separate generator for each thread |
@@ -42,7 +41,7 @@ mod per_key;
 mod random;
 pub mod simulate;
 
-pub use combine::{Any, EachThread, Mix, Reserve, Sequence};
+pub use combine::{Any, EachThread, Reserve, Sequence};
 pub use limits::{LazyGenerator, Limit, Stagger, StartDelay, TimeLimit, UntilOk};
 pub(crate) use per_key::divide_evenly;
 pub use per_key::{KeyAssignment, PerKey, RecentKeys};

@@ -256,9 +256,13 @@ impl ModelTally {
             self.anomalies.truncate(ANOMALIES_LISTED_MAX);
             self.anomalies
                 .sort_by_key(|found| (found.complexity(), found.anomaly.span.1));
-            let anomalies = self.anomalies.into_iter().map(|it| (it.anomaly, it.detail));
-            Verdict::with_symptoms(MODEL, anomalies.collect(), total as u64)
-                .figure("names", vec!["not-linearizable"])
+            let anomalies = self
+                .anomalies
+                .into_iter()
+                .map(|found| (found.anomaly, found.detail));
+            let mut verdict = Verdict::with_symptoms(MODEL, anomalies.collect(), total as u64);
+            verdict.all_names = Some(["not-linearizable".to_owned()].into());
+            verdict
         } else if let Some(text) = insufficiency {
             Verdict::unknown(MODEL, "insufficient", text)
         } else if let Some((code, text)) = self.undecided.first() {

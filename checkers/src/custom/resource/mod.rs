@@ -17,7 +17,7 @@ use serde_json::json;
 use tribunal_results::operation::resource::ResourceOperation::{self, *};
 use tribunal_results::text::join;
 use tribunal_results::verdict::gap::{Gap, GapKind};
-use tribunal_results::verdict::symptom::CHECKS;
+use tribunal_results::verdict::symptom::OptionalCheck;
 use tribunal_results::{Answer, History, Operation, Outcome, Verdict};
 
 use self::facts::ResourceFacts;
@@ -54,20 +54,32 @@ pub fn check_resources(history: &History, budget: Budget) -> Verdict {
     let mut verdict = check_model(&mut ResourceModel(&facts), history, &spec, budget)
         .unwrap_or_else(|error| Verdict::unknown(RESOURCE, "unsupported", error.0));
     verdict.checker = RESOURCE.into();
-    let (is_complete, has_values) = (!facts.lists.may_have_pages, facts.lists.has_values);
-    let checks = [
-        (List, "completeness", is_complete),
-        (List, "values", has_values),
-        (RetryCreate, "copies", is_complete && has_values),
-    ];
-    let made = checks.iter().filter(|it| it.2 && checked.contains(&it.0));
+    verdict.optional_checks = Some(list_optional_checks(&checked, &facts.lists));
     verdict
-        .figure(
-            CHECKS,
-            Vec::from_iter(made.map(|it| json!([it.0.to_string(), it.1]))),
-        )
         .figure(SCOPE, format!("checked {}", join(&checked, ", ")))
         .with_gaps(find_gaps(&checked, &facts.lists))
+}
+
+/// The checks that this service allowed: they need lists without pages, or with values.
+fn list_optional_checks(
+    checked: &BTreeSet<ResourceOperation>,
+    lists: &ListFacts,
+) -> Vec<OptionalCheck> {
+    let is_complete = !lists.may_have_pages;
+    let mut checks = Vec::new();
+    for (operation, property, is_possible) in [
+        (List, "completeness", is_complete),
+        (List, "values", lists.has_values),
+        (RetryCreate, "copies", is_complete && lists.has_values),
+    ] {
+        if is_possible && checked.contains(&operation) {
+            checks.push(OptionalCheck {
+                operation: operation.to_string(),
+                property: property.to_owned(),
+            });
+        }
+    }
+    checks
 }
 
 fn find_gaps(checked: &BTreeSet<ResourceOperation>, lists: &ListFacts) -> Vec<Gap> {

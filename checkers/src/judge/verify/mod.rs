@@ -40,7 +40,7 @@ pub(crate) use accesses::{Access, CallAccesses, list_accesses};
 pub use objects::object_order;
 pub use register::register_order;
 pub use serial::{PreservedOrder, serial_order, snapshot_order};
-use tribunal_results::verdict::proof::{Fact, FactKind, KeptOrder, Proof};
+use tribunal_results::verdict::proof::{Fact, FactKind, KeptOrder, Proof, ProvenAnomaly};
 use tribunal_results::{
     Anomaly, Assumptions, Call, History, Operation, OperationKind, RunRecord, Scalar, Verdict,
 };
@@ -92,15 +92,11 @@ pub fn confirmed_proofs(
     record: &RunRecord,
     verdict: &Verdict,
 ) -> Vec<Result<Proof, VerificationError>> {
-    let given = verdict.proofs.iter().map(Option::as_ref);
-    verify_anomalies(
-        record,
-        &verdict.anomalies,
-        given.chain(std::iter::repeat(None)),
-    )
+    verify_anomalies(record, &verdict.anomalies)
 }
 
-/// Checks a proof of an anomaly.
+/// Checks a proof of an anomaly. Without one, derives the contradiction from the calls that the
+/// anomaly lists.
 ///
 /// # Errors
 /// If the proof is wrong, or cannot be checked.
@@ -109,33 +105,9 @@ pub fn check(
     anomaly: &Anomaly,
     proof: Option<&Proof>,
 ) -> Result<(), VerificationError> {
-    let mut results = verify_anomalies(record, std::slice::from_ref(anomaly), [proof].into_iter());
+    let claimed = ProvenAnomaly::new(anomaly.clone(), proof.cloned());
+    let mut results = verify_anomalies(record, &[claimed]);
     results.pop().map_or(Ok(()), |proof| proof.map(|_| ()))
-}
-
-/// Verifies an anomaly that has no proof, by deriving the contradiction from the calls that it
-/// lists. Assumptions, messages and faults are taken from the record.
-///
-/// # Errors
-/// If the calls do not contradict each other, or that cannot be decided.
-pub(crate) fn verify_without_proof(
-    record: &RunRecord,
-    anomaly: &Anomaly,
-) -> Result<(), VerificationError> {
-    let mut results = witnesses(record, std::slice::from_ref(anomaly));
-    results.pop().unwrap_or(Ok(()))
-}
-
-/// Verifies several anomalies without using the checkers' proofs, by deriving each contradiction
-/// from the calls that the anomaly lists. Needs only one pass over the history.
-pub fn witnesses(record: &RunRecord, anomalies: &[Anomaly]) -> Vec<Result<(), VerificationError>> {
-    let proofs = proofs(record, anomalies).into_iter();
-    proofs.map(|proof| proof.map(|_| ())).collect()
-}
-
-/// Like [`witnesses`], but returns the proofs.
-pub fn proofs(record: &RunRecord, anomalies: &[Anomaly]) -> Vec<Result<Proof, VerificationError>> {
-    verify_anomalies(record, anomalies, std::iter::repeat(None))
 }
 
 /// Whether an anomaly was observed directly, such as a crash, instead of being inferred from calls
@@ -144,21 +116,21 @@ pub(crate) fn is_direct_observation(anomaly: &Anomaly) -> bool {
     anomaly.calls.is_empty() && !clocks::ANOMALIES.contains(&anomaly.name.as_str())
 }
 
-/// Returns a verified proof for each anomaly. Checks the proof in `given` if there is one, and
-/// derives a proof otherwise.
-fn verify_anomalies<'p>(
+/// Returns a verified proof for each anomaly. Checks its own proof if it has one, and derives a
+/// proof otherwise.
+fn verify_anomalies(
     record: &RunRecord,
-    anomalies: &[Anomaly],
-    given: impl Iterator<Item = Option<&'p Proof>>,
+    anomalies: &[ProvenAnomaly],
 ) -> Vec<Result<Proof, VerificationError>> {
     let indexes = anomalies.iter().flat_map(|anomaly| &anomaly.calls);
     let named = indexes.filter_map(|index| record.history.call_at(*index));
     // Index only the objects that anomalies refer to, to keep memory small.
     let index = ObjectIndex::new(&record.history, named);
-    let is_clock_anomaly = |anomaly: &Anomaly| clocks::ANOMALIES.contains(&anomaly.name.as_str());
+    let is_clock_anomaly =
+        |anomaly: &ProvenAnomaly| clocks::ANOMALIES.contains(&anomaly.name.as_str());
     let journal = anomalies.iter().any(is_clock_anomaly);
     let journal = journal.then(|| MessagesByNode::new(&record.messages));
-    let prove = |(anomaly, given): (&Anomaly, Option<&Proof>)| {
+    let prove = |anomaly: &ProvenAnomaly| {
         if let Some(journal) = journal.as_ref().filter(|_| is_clock_anomaly(anomaly)) {
             return clocks::prove_clock_anomaly(record, journal, anomaly);
         }
@@ -179,7 +151,7 @@ fn verify_anomalies<'p>(
         if watches::is_about_feed(&claim) {
             return watches::prove_feed_anomaly(&claim);
         }
-        let proof = match given {
+        let proof = match &anomaly.proof {
             Some(proof) => claim.check_given_proof(proof).map(|()| proof.clone()),
             None if claim.name() == "wrong-balance" => balances::prove_wrong_balance(&claim),
             None => claim.derive_proof(),
@@ -188,7 +160,7 @@ fn verify_anomalies<'p>(
         // check whether one of its reads lacks initial content, which also confirms it.
         proof.or_else(|error| claim.prove_initial_content_missing().ok_or(error))
     };
-    anomalies.iter().zip(given).map(prove).collect()
+    anomalies.iter().map(prove).collect()
 }
 
 /// An anomaly under verification, with its calls (the *named* calls) and the rest of the record.

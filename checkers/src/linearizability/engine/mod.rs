@@ -244,7 +244,7 @@ fn max_concurrency<S>(ops: &[TimedStep<S>], timeline: &[OperationEvent]) -> usiz
     let (mut pending, mut peak) = (0_usize, 0);
     for &(_, is_return, at) in timeline {
         match is_return {
-            // Saturate, because a user of the library may pass an operation that returns before its
+            // Saturate, because a caller may pass an operation that returns before its
             // call.
             true => pending = pending.saturating_sub(1),
             false => pending += usize::from(ops.get(at).is_some_and(|op| op.ret.is_some())),

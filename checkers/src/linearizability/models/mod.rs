@@ -27,7 +27,7 @@ use crate::judge::verify;
 use crate::linearizability::engine::{
     LinearizationSearchOutcome, LinearizationSearchResult, search_linearization,
 };
-use crate::linearizability::model::{self, CallStep, Model, TimedStep};
+use crate::linearizability::model::{CallStep, Model, TimedStep};
 
 pub(crate) use counter::build_counter_object;
 pub(crate) use groups::{CallGroup, CallGroupKind, group_calls};
@@ -85,26 +85,6 @@ pub(crate) trait DataType: Model {
         let index = |at: &usize| Some(entries.get(*at)?.call.invoked.index);
         let order: Vec<u64> = order.iter().filter_map(index).collect();
         verify::object_order(entries.iter().map(|entry| entry.call), &order, assume)
-    }
-}
-
-/// Lets a user-defined model be used as a data type. Such a model has no independent verifier, so a
-/// linearization is verified by executing it on the model itself.
-impl<M: Model> DataType for &M {
-    fn is_evidence(&self, _: &M::Step) -> bool {
-        true
-    }
-
-    fn replay(
-        &self,
-        entries: &[CallStep<'_, M::Step>],
-        order: &[usize],
-        _: &Assumptions,
-    ) -> Result<(), String> {
-        let is_valid = model::is_linearization(*self, &timed_steps(entries), order);
-        is_valid
-            .then_some(())
-            .ok_or_else(|| "the model rejects the order".into())
     }
 }
 
@@ -186,7 +166,7 @@ pub(crate) fn decide_linearizable<T: DataType>(
 
 /// Runs `search` on only those operations that [`Model::relevant`] selects. The indices in the
 /// result are translated back to indices into `ops`.
-fn search_relevant_ops<M: Model>(
+pub(super) fn search_relevant_ops<M: Model>(
     model: &M,
     ops: &[TimedStep<M::Step>],
     budget: Budget,

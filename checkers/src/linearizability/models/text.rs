@@ -4,8 +4,8 @@
 use tribunal_results::{Answer, Assumptions, Call, Operation, Outcome};
 
 use super::groups::as_text;
-use super::{CallGroup, DataType, ModelledObject};
-use crate::linearizability::model::{CallStep, Model};
+use super::{CallGroup, DataType, ModelledObject, timed_steps};
+use crate::linearizability::model::{CallStep, Model, is_linearization};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum TextStep<'a> {
@@ -86,9 +86,12 @@ impl<'a> DataType for TextModel<'a> {
         &self,
         entries: &[CallStep<'_, TextStep<'a>>],
         order: &[usize],
-        assume: &Assumptions,
+        _: &Assumptions,
     ) -> Result<(), String> {
-        DataType::replay(&self, entries, order, assume)
+        if !is_linearization(self, &timed_steps(entries), order) {
+            return Err("the model rejects the order".into());
+        }
+        Ok(())
     }
 }
 

@@ -8,9 +8,7 @@ use tribunal_results::history::holds::HolderStrike;
 use tribunal_results::history::timeline::{Timeline, WriteOutage};
 use tribunal_results::history::times::{DEFAULT_RECOVERY, OFFER_TIME};
 use tribunal_results::verdict::gap::{Gap, GapKind};
-use tribunal_results::verdict::outages::{
-    self, NEEDS_ALL_NODES, Outage, Outages, SERVED_WITHOUT_LEADER,
-};
+use tribunal_results::verdict::outages::{NEEDS_ALL_NODES, Outage, Outages};
 use tribunal_results::{FaultSpan, History, NodeId, Verdict};
 
 use crate::findings::explain::format_seconds;
@@ -95,7 +93,7 @@ fn find_indispensable_node(timeline: &Timeline, history: &History) -> Option<Gap
 }
 
 /// Adds the outages, and a gap if no fault has made another node replace the leader.
-pub(super) fn add_outages(verdict: Verdict, history: &History) -> Verdict {
+pub(super) fn add_outages(mut verdict: Verdict, history: &History) -> Verdict {
     if history.fault_events().next().is_none() {
         return verdict;
     }
@@ -123,11 +121,7 @@ pub(super) fn add_outages(verdict: Verdict, history: &History) -> Verdict {
     });
     let hazard = (has_follower && !has_served_without_leader)
         .then(|| find_indispensable_node(&timeline, history));
-    let verdict = match has_served_without_leader {
-        true => verdict.figure(SERVED_WITHOUT_LEADER, true),
-        false => verdict,
-    };
-    verdict
-        .figure(outages::FIGURE, serde_json::json!(outages))
-        .with_gaps(hazard.flatten().or(gap).or(deposed))
+    verdict.has_served_without_leader = has_served_without_leader;
+    verdict.outages = Some(outages);
+    verdict.with_gaps(hazard.flatten().or(gap).or(deposed))
 }

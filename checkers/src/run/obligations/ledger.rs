@@ -107,11 +107,6 @@ impl WrittenObject {
         &self.key
     }
 
-    /// The write that was acknowledged last.
-    pub const fn last_write(&self) -> WriteId {
-        self.last_write
-    }
-
     /// Whether the object is a lock or a semaphore. These cannot be read, so the final check tries
     /// to acquire them instead.
     pub const fn is_lock(&self) -> bool {
@@ -227,11 +222,6 @@ impl WriteLedger {
         }
     }
 
-    /// The objects. Other methods refer to them by their index in this slice.
-    pub fn objects(&self) -> &[WrittenObject] {
-        &self.objects
-    }
-
     /// Records an operation, in the order of completion. Returns whether it was an attempt to write
     /// data, as opposed to a read or an operation on a lock.
     pub fn record(
@@ -343,7 +333,7 @@ impl WriteLedger {
     }
 
     /// Judges an operation as an attempt to read back written objects. For each written object that
-    /// it reads, returns the object's index in [`Self::objects`] and the result of the attempt.
+    /// it reads, returns the object's index, in the order of first writes, and the result of the attempt.
     pub fn assess(&self, operation: &Operation, outcome: &Outcome) -> Vec<(usize, ReadAttempt)> {
         let assess = |(kind, key): (ObjectKind, Scalar)| {
             let index = *self.indexes.get(&(kind, key))?;

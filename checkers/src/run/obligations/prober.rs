@@ -59,12 +59,7 @@ impl Prober {
         &self.tracker
     }
 
-    /// Records the next event.
-    pub fn observe(&mut self, event: &HistoryEvent) {
-        self.observe_with_usage(event, CallUsage::default());
-    }
-
-    /// The same, with all that is known so far about the usage of the event's call.
+    /// Records the next event, with all that is known so far about the usage of its call.
     pub fn observe_with_usage(&mut self, event: &HistoryEvent, usage: CallUsage) {
         let (was_quiet, now) = (self.tracker.period.is_some(), event.time);
         if self.is_probing_crash() {
@@ -167,13 +162,6 @@ impl Prober {
         self.round.prune(&self.tracker);
     }
 
-    /// Asks further nodes for all objects. The answers of the current round still count.
-    pub fn repeat_round_at(&mut self, nodes: Vec<NodeId>) {
-        Arc::make_mut(&mut self.tracker.owed.objects.policy).nodes = nodes;
-        (0..self.tracker.owed.objects.all.len())
-            .for_each(|index| self.round.add(Target::Object(index), &self.tracker));
-    }
-
     /// Drops the remaining probes, so that the workload's final operations run undisturbed.
     pub fn cancel_round(&mut self) {
         self.was_overdue = self.round.overdue_since.is_some();
@@ -198,11 +186,6 @@ impl Prober {
     /// If the round has found an obligation overdue, when its probes began.
     pub const fn overdue_since(&self) -> Option<Nanos> {
         self.round.overdue_since
-    }
-
-    /// Continues the round, and sets how much longer than their deadline obligations are probed.
-    pub const fn resume_round(&mut self, margin: Nanos) {
-        (self.round.margin, self.round.overdue_since) = (margin, None);
     }
 
     /// Whether anything other than a lock was written.

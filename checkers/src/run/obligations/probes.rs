@@ -131,7 +131,6 @@ pub(super) struct ProbeRound {
     pub(super) watches_progress: bool,
     /// When the last task ended.
     pub(super) progress_at: Nanos,
-    pub(super) margin: Nanos,
     /// The start of an outage that has exceeded its deadline. That decides the run, and ends the round.
     pub(super) overdue_since: Option<Nanos>,
 }
@@ -146,7 +145,6 @@ impl ProbeRound {
             last_failure: None,
             watches_progress: false,
             progress_at: since,
-            margin: DEADLINE_MARGIN,
             overdue_since: None,
         }
     }
@@ -479,12 +477,12 @@ impl ProbeRound {
                 if let (None, Some(lag)) = (&object.failures, object.lag_at(call.node)) {
                     return self.has_replication_stopped(lag, tracker)
                         || tracker.stalls.running_time((start, call.completed)) / CATCH_UP_FACTOR
-                            >= policy.lag_limit().max(self.margin);
+                            >= policy.lag_limit().max(DEADLINE_MARGIN);
                 }
                 (&object.failures, objects.nodes_of(object), None)
             }
         };
-        let limit = policy.limit.saturating_add(self.margin);
+        let limit = policy.limit.saturating_add(DEADLINE_MARGIN);
         let outage = streak.as_ref().filter(|streak| streak.has_tried(nodes));
         let proven = outage.map_or(0, |streak| {
             tracker
@@ -508,6 +506,6 @@ impl ProbeRound {
             .max(objects.progress.last_advance);
         let stalled = tracker.stalls.running_time((from, to));
         stalled >= tracker.policy.lag_limit()
-            && stalled >= objects.stall_time().saturating_add(self.margin)
+            && stalled >= objects.stall_time().saturating_add(DEADLINE_MARGIN)
     }
 }

@@ -232,8 +232,9 @@ fn stable_totals(reads: &[BalanceRead<'_>]) -> Vec<(i128, Nanos)> {
 mod tests {
     use super::super::BankChecker;
     use crate::checker::{Budget, Checker as _};
+    use tribunal_results::RunRecord;
     use tribunal_results::history::journal;
-    use tribunal_results::{Anomaly, RunRecord};
+    use tribunal_results::verdict::proof::ProvenAnomaly;
 
     /// A read of two accounts, or a transfer of 5 between them. A `Slow` transfer is still in
     /// progress during the next read.
@@ -244,7 +245,7 @@ mod tests {
     }
     use Step::{Read, Slow, Transfer};
 
-    fn anomalies(steps: &[Step]) -> Vec<Anomaly> {
+    fn anomalies(steps: &[Step]) -> Vec<ProvenAnomaly> {
         let mut lines = vec![r#"{"format":"tribunal-history","version":2}"#.to_owned()];
         let mut event = |process: usize, kind: &str, f: &str, value: &str| {
             let index = lines.len() - 1;

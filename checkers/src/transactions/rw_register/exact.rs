@@ -26,11 +26,8 @@ const LONG_HISTORY: usize = 300_000;
 /// `None` for a shorter history, or if the search cannot decide.
 pub(super) fn decide_long_history(record: &RunRecord, budget: Budget) -> Option<Verdict> {
     let is_long = record.history.calls().len() >= LONG_HISTORY;
-    let exact = is_long.then(|| isolation::STRICT_SERIALIZABLE.check(record, budget))?;
-    let exact = Verdict {
-        checker: NAME.to_owned(),
-        ..exact
-    };
+    let mut exact = is_long.then(|| isolation::STRICT_SERIALIZABLE.check(record, budget))?;
+    exact.checker = NAME.to_owned();
     match exact.validity {
         Validity::Valid => Some(exact.figure("models-satisfied", vec![STRICTEST])),
         Validity::Invalid => Some(exact),

@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
+use tribunal_results::RunVerdict;
 use tribunal_results::verdict::gap::GapKind;
 use tribunal_results::verdict::gap_tally::FAULT_LIST;
-use tribunal_results::{RunVerdict, Verdict};
 use tribunal_targets::custom::command::groups::group_of;
 
 use crate::judge::plan_gaps::find_static_gaps;
@@ -218,7 +218,7 @@ pub(super) fn list_fault_gaps(plan: &Plan, verdict: &RunVerdict) -> BTreeMap<Str
         .iter()
         .filter(|it| it.checker == "evidence");
     let gaps = of_run
-        .flat_map(Verdict::gaps)
+        .flat_map(|verdict| verdict.gaps.iter().cloned())
         // A run with an anomaly does not report these, although its fix will.
         .chain(find_static_gaps(plan))
         .filter(|gap| {
@@ -260,6 +260,8 @@ pub(super) fn list_fault_gaps(plan: &Plan, verdict: &RunVerdict) -> BTreeMap<Str
 
 #[cfg(test)]
 mod tests {
+    use tribunal_results::Verdict;
+
     use tribunal_results::ResultClass;
 
     use super::*;

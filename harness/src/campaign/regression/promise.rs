@@ -5,10 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tribunal_checkers::custom::{MODEL, RESOURCE, RULES};
+use tribunal_results::History;
 use tribunal_results::assertion::AssertionLine;
 use tribunal_results::operation::resource::ResourceOperation;
 use tribunal_results::run::RunDir;
-use tribunal_results::{History, Verdict};
 
 use super::failure::SavedFailure;
 use crate::campaign::engine::RunOutput;
@@ -43,8 +43,13 @@ pub(super) fn list_exercised(run: &RunOutput, history: &History) -> BTreeMap<Str
         .verdict
         .verdicts
         .iter()
-        .flat_map(Verdict::optional_checks);
-    let checks = checks.map(|(name, check)| (format!("{name} ({check})"), name));
+        .flat_map(|verdict| verdict.optional_checks.iter().flatten());
+    let checks = checks.map(|check| {
+        (
+            format!("{} ({})", check.operation, check.property),
+            check.operation.clone(),
+        )
+    });
     succeeded.chain(checks).collect()
 }
 

@@ -436,11 +436,11 @@ impl Verification<'_> {
                 .symptoms
                 .iter()
                 .any(|it| it.checker == verdict.checker)
-                && let Some(gap) = verdict.gaps().into_iter().next()
+                && let Some(gap) = verdict.gaps.first()
             {
                 self.shown_gaps
                     .entry(verdict.checker.clone())
-                    .or_insert(gap.text);
+                    .or_insert_with(|| gap.text.clone());
             }
         }
         Ok(())

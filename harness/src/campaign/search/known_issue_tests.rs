@@ -31,7 +31,11 @@ fn add_run(summary: &mut SearchSummary, fault: &str, anomalies: &[&str]) {
     });
     (run.run.plan, run.run.workload) = ("kv".into(), "register".into());
     run.run.target = "store".into();
-    let anomaly = |name| serde_json::from_value(json!({ "name": name, "sentence": "" })).unwrap();
+    let anomaly = |name| {
+        serde_json::from_value::<tribunal_results::Anomaly>(json!({ "name": name, "sentence": "" }))
+            .unwrap()
+            .into()
+    };
     run.verdict.verdicts[0].anomalies = anomalies.iter().map(anomaly).collect();
     run.verdict.known = tickets_alone(&issues, &run.run, &run.verdict);
     let evidence = &mut run.verdict.evidence;

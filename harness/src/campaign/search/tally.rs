@@ -167,7 +167,7 @@ impl SearchTally {
             let promise = self.promises.entry(verdict.checker.clone()).or_default();
             match verdict.validity {
                 Validity::Invalid => promise.violated += 1,
-                Validity::Valid if !verdict.gaps().iter().any(|gap| gap.is_required) => {
+                Validity::Valid if !verdict.gaps.iter().any(|gap| gap.is_required) => {
                     promise.held += 1;
                     promise.operations += run.evidence.total.ok;
                     promise.faults += run.evidence.faults_bitten.values().sum::<u64>();

@@ -12,6 +12,7 @@ use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::report::text::listed;
 use tribunal_results::run::{RunDir, RunInfo};
 use tribunal_results::text::{byte_prefix, is_name_character};
+use tribunal_results::verdict::proof::ProvenAnomaly;
 use tribunal_results::{InitialState, ResultClass, RunVerdict};
 use tribunal_targets::Target;
 use tribunal_targets::target::shape::Hosting;
@@ -240,13 +241,11 @@ pub(crate) fn use_display_names(plan: &Plan, info: &RunInfo, verdict: &mut RunVe
     }
     let mut texts = vec![&mut verdict.claim];
     for verdict in &mut verdict.verdicts {
-        verdict.edit_gaps(|gaps| {
-            for gap in gaps {
-                gap.text = record::without_key_suffix(info, &gap.text).into_owned();
-            }
-        });
+        for gap in &mut verdict.gaps {
+            gap.text = record::without_key_suffix(info, &gap.text).into_owned();
+        }
         texts.push(&mut verdict.summary);
-        for anomaly in &mut verdict.anomalies {
+        for ProvenAnomaly { anomaly, .. } in &mut verdict.anomalies {
             texts.push(&mut anomaly.sentence);
             texts.extend(&mut anomaly.facts);
         }

@@ -95,12 +95,10 @@ impl ExchangeQuoter<'_> {
             .claim
             .extend(example.map(|it| format!("\n    {it}")));
         for checker in &mut verdict.verdicts {
-            checker.edit_gaps(|gaps| {
-                for gap in gaps.iter_mut().filter(|it| Some(&**it) != deciding) {
-                    let example = quote_ambiguous(gap);
-                    gap.text.extend(example.map(|it| format!(", as in {it}")));
-                }
-            });
+            for gap in checker.gaps.iter_mut().filter(|it| Some(&**it) != deciding) {
+                let example = quote_ambiguous(gap);
+                gap.text.extend(example.map(|it| format!(", as in {it}")));
+            }
         }
     }
 
