@@ -112,7 +112,9 @@ fn stale_reads_and_standing_orders_are_no_violation() {
         validity(&[INITIAL, apply(INITIAL, transfer)], Some(5_000)),
         Validity::Valid
     );
-    let moving = Vec::from_iter((1..9).map(|amount| apply(INITIAL, (2, 3, amount, "ok"))));
+    let moving: Vec<_> = (1..9)
+        .map(|amount| apply(INITIAL, (2, 3, amount, "ok")))
+        .collect();
     let verdict = judge(&[transfer], &moving, Some(0));
     assert_eq!((verdict.validity, verdict.gaps.len()), (Validity::Valid, 1));
 }

@@ -442,7 +442,8 @@ fn a_wait_is_not_ignored_if_the_server_rejects_the_request() {
             .check(&run.to_record(), Budget::default())
             .gaps;
         assert!(
-            gaps.iter().all(|it| it.subject.as_deref() != Some("wait")),
+            gaps.iter()
+                .all(|gap| gap.subject.as_deref() != Some("wait")),
             "{code}"
         );
     }
@@ -472,7 +473,7 @@ fn a_use_that_the_adapter_ignores_prevents_a_pass() {
             .unwrap()
             .check(&run.to_record(), Budget::default())
             .gaps;
-        let required = gaps.iter().find(|it| it.is_required);
-        assert_eq!(required.and_then(|it| it.subject.as_deref()), expected);
+        let required = gaps.iter().find(|gap| gap.is_required);
+        assert_eq!(required.and_then(|gap| gap.subject.as_deref()), expected);
     }
 }

@@ -51,7 +51,7 @@ fn every_history_has_an_expected_verdict() {
 fn every_checker_has_its_histories_and_every_anomaly_an_invalid_one() {
     let cases = cases();
     // The tests in `custom.rs` provide the programs that the others need.
-    for checker in ALL.iter().filter(|it| !custom::needs_plan(**it)) {
+    for checker in ALL.iter().filter(|checker| !custom::needs_plan(**checker)) {
         let mine = || cases.iter().filter(|case| case.checker == checker.name());
         assert!(
             mine().any(|case| case.expected == Validity::Valid),

@@ -229,7 +229,7 @@ fn no_operation_that_is_named_as_a_cause_begins_after_the_observation() {
             let ends = observers
                 .iter()
                 .filter_map(call)
-                .filter_map(|it| it.completed);
+                .filter_map(|observer| observer.completed);
             let Some(end) = ends.map(|stamp| stamp.index).max() else {
                 continue;
             };

@@ -45,7 +45,7 @@ fn last_disturbance(history: &History, call: &Call) -> Option<Nanos> {
 }
 
 fn is_pass(verdict: &Verdict) -> bool {
-    verdict.validity == Validity::Valid && !verdict.gaps.iter().any(|it| it.is_required)
+    verdict.validity == Validity::Valid && !verdict.gaps.iter().any(|gap| gap.is_required)
 }
 
 #[track_caller]
@@ -286,9 +286,10 @@ fn an_error_is_reported_once_its_client_has_worked_again() {
         let mut earlier = history
             .calls()
             .iter()
-            .filter(|it| it.invoked.time > since && it.invoked < call.invoked);
-        let has_worked = earlier.any(|it| {
-            it.is_ok() && (it.process, it.operation.kind()) == (call.process, call.operation.kind())
+            .filter(|other| other.invoked.time > since && other.invoked < call.invoked);
+        let has_worked = earlier.any(|other| {
+            other.is_ok()
+                && (other.process, other.operation.kind()) == (call.process, call.operation.kind())
         });
         has_worked.then(|| {
             with_outcome(
@@ -299,8 +300,8 @@ fn an_error_is_reported_once_its_client_has_worked_again() {
         })
     };
     for run in ["register", "set", "counter", "list-append"] {
-        assert_found(run, "stats", error, |it| {
-            it.gaps.iter().all(|gap| !gap.text.contains("planted"))
+        assert_found(run, "stats", error, |verdict| {
+            verdict.gaps.iter().all(|gap| !gap.text.contains("planted"))
         });
     }
 }

@@ -404,7 +404,7 @@ fn only_the_data_excuses_an_update_that_is_refused_for_ever() {
             let gaps = judge(events, &policy()).gaps;
             let has_gap = gaps
                 .iter()
-                .any(|it| it.text.contains("worked before a fault"));
+                .any(|gap| gap.text.contains("worked before a fault"));
             assert_eq!(has_gap, is_jammed && !is_excused, "{kind}");
         }
     }
@@ -432,7 +432,7 @@ fn lasting_rejections_prevent_a_pass_but_are_no_violation() {
             let has_gap = verdict
                 .gaps
                 .iter()
-                .any(|it| it.text.contains("worked before a fault"));
+                .any(|gap| gap.text.contains("worked before a fault"));
             assert_eq!(
                 (verdict.anomalies.len(), has_gap),
                 (0, expected),

@@ -99,7 +99,7 @@ fn a_long_standstill_within_a_generous_limit_is_a_hazard() {
         let verdict = check("replica-progress", &[], &rounds, 75 * SECOND);
         assert_eq!(verdict.anomalies, []);
         let gaps = verdict.gaps;
-        assert_eq!(gaps.first().map(|it| &it.text[..33]), expected);
+        assert_eq!(gaps.first().map(|gap| &gap.text[..33]), expected);
     }
 }
 

@@ -40,8 +40,8 @@ fn record(calls: &str) -> RunRecord {
 /// Whether the gap with this subject is required; `None` if there is none.
 fn find_gap(checker: &str, subject: &str, calls: &str) -> Option<bool> {
     let mut gaps = check(checker, &record(calls)).gaps.into_iter();
-    gaps.find(|it| it.subject.as_deref() == Some(subject))
-        .map(|it| it.is_required)
+    gaps.find(|gap| gap.subject.as_deref() == Some(subject))
+        .map(|gap| gap.is_required)
 }
 
 #[test]

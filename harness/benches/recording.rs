@@ -21,7 +21,7 @@ use tribunal_results::{
 };
 use tribunal_targets::target::Session;
 use tribunal_targets::{
-    Client, ClientSpec, Launch, NodeSpec, Pending, PlantedBug, Status, System, Target,
+    Client, ClientSpec, Launch, NodeSpec, OwnTarget, Pending, RegisteredTarget, Status, Target,
 };
 use tribunal_workloads::{Completion, Generator, GeneratorContext, Offer, Proposal};
 
@@ -49,9 +49,6 @@ impl Target for Nothing {
     }
     fn operations(&self) -> &'static [OperationKind] {
         &OperationKind::ALL
-    }
-    fn bugs(&self) -> &'static [PlantedBug] {
-        &[]
     }
     fn check_options(&self, _: &Json) -> Result<(), OptionError> {
         Ok(())
@@ -100,7 +97,7 @@ impl Generator for Flood {
     fn completed(&mut self, _: &GeneratorContext<'_>, _: &Completion<'_>, _: &[u32]) {}
 }
 
-static NOTHING: Nothing = Nothing;
+static NOTHING: OwnTarget<Nothing> = OwnTarget(Nothing);
 
 fn main() -> anyhow::Result<()> {
     let folder = tempfile::tempdir()?;
@@ -138,7 +135,7 @@ fn record(path: &std::path::Path) -> anyhow::Result<()> {
                 nodes: [].into(),
                 timeout: Duration::from_secs(1),
             };
-            Session::new(System::Registered(&NOTHING), spec)
+            Session::new(NOTHING.with_options(&Json::Null), spec)
         };
         let nodes = vec!["n1".into()];
         let holds = Arc::new(CriticalSections::new(*recorder.clock()));

@@ -47,13 +47,13 @@ fn main() {
     let longest = longest.unwrap_or(30.0);
     let target = tribunal_targets::find(TARGET).expect("a target");
     let is_named = |name: &str| words.iter().any(|word| word == name);
-    let names_any = target.bugs().iter().any(|bug| is_named(bug.name));
+    let names_any = target.facts().bugs.iter().any(|bug| is_named(bug.name));
     println!(
         "{:<18} {:>14} {:>14}   times as fast",
         "bug", "random", "search"
     );
     let mut shifts = Vec::new();
-    for bug in target.bugs() {
+    for bug in target.facts().bugs {
         if names_any && !is_named(bug.name) {
             continue;
         }

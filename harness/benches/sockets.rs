@@ -20,12 +20,12 @@ use tribunal::cluster::{AddressBlock, Cluster, ClusterSetup};
 use tribunal::run::critical_sections::CriticalSections;
 use tribunal::run::drive::ClientDriver;
 use tribunal::run::recorder::Recorder;
-use tribunal_nemesis::fabric::{Fabric, LinkSpec};
+use tribunal_nemesis::fabric::{Fabric, FabricOptions, LinkSpec};
 use tribunal_results::history::journal::{self, JournalHeader};
 use tribunal_results::run::RunDir;
 use tribunal_results::{NodeId, Operation, OperationKind};
 use tribunal_targets::target::Session;
-use tribunal_targets::{ClientSpec, NodeSpec, Router, Target};
+use tribunal_targets::{ClientSpec, NodeSpec, RegisteredTarget, Router};
 use tribunal_workloads::WorkloadContext;
 use tribunal_workloads::generator::{FromFn, Generator, Seed};
 
@@ -106,7 +106,11 @@ async fn measure(
         .collect();
     let block = Arc::new(AddressBlock::reserve(None)?);
     let fabric = runtime
-        .spawn(Fabric::open(links(&nodes, &block), 1))
+        .spawn(Fabric::open(
+            FabricOptions::default(),
+            links(&nodes, &block),
+            1,
+        ))
         .await??;
     let address = |from: &str, to: usize| {
         let through = fabric.address(from, &nodes[to]);
@@ -138,7 +142,7 @@ async fn measure(
     }
     let (events, _reports) = mpsc::unbounded_channel();
     let setup = ClusterSetup {
-        target: target.into(),
+        target: target.with_options(&serde_json::Value::Null),
         specs,
         dir: &dir,
         block: Arc::clone(&block),
@@ -170,17 +174,18 @@ async fn measure(
 }
 
 async fn drive(
-    target: &'static dyn Target,
+    target: &'static dyn RegisteredTarget,
     threads: usize,
     nodes: &[NodeId],
     addresses: Vec<std::net::SocketAddr>,
     recorder: &Arc<Recorder>,
 ) -> anyhow::Result<()> {
     let names = nodes.to_vec();
+    let system = target.with_options(&serde_json::Value::Null);
     let open = move |thread: usize, process: u64| {
         let (node, address) = (names[thread % NODES].clone(), addresses[thread % NODES]);
         Session::new(
-            target,
+            Arc::clone(&system),
             ClientSpec {
                 process,
                 node,
@@ -204,8 +209,8 @@ async fn drive(
     Ok(())
 }
 
-fn load(target: &dyn Target, clients: usize) -> anyhow::Result<Box<dyn Generator>> {
-    if !target.operations().contains(&OperationKind::Acquire) {
+fn load(target: &dyn RegisteredTarget, clients: usize) -> anyhow::Result<Box<dyn Generator>> {
+    if !target.facts().operations.contains(&OperationKind::Acquire) {
         return Ok(registers());
     }
     let options = serde_json::json!({
@@ -215,7 +220,7 @@ fn load(target: &dyn Target, clients: usize) -> anyhow::Result<Box<dyn Generator
     let setting = WorkloadContext {
         clients,
         nodes: NODES,
-        available: target.operations().to_vec(),
+        available: target.facts().operations.to_vec(),
         time_limit: 2 * TIME.as_nanos() as u64,
         rate: f64::INFINITY,
         seed: 1,

@@ -13,14 +13,14 @@ use tribunal::clock::RunClock;
 use tribunal::cluster::{AddressBlock, Cluster, ClusterSetup};
 use tribunal::run::critical_sections::CriticalSections;
 use tribunal_nemesis::context::{ClusterRoles, FaultTasks};
-use tribunal_nemesis::fabric::Fabric;
+use tribunal_nemesis::fabric::{Fabric, FabricOptions};
 use tribunal_nemesis::{
-    Fault, FaultContext, FaultRequirement, HealOutcome, Injection, InjectionOutcome, Processes,
-    find, rng,
+    FaultContext, FaultRequirement, HealOutcome, Injection, InjectionOutcome, Processes,
+    RegisteredFault, find, rng,
 };
 use tribunal_results::NodeState;
 use tribunal_results::run::RunDir;
-use tribunal_targets::{NodeSpec, Target};
+use tribunal_targets::{NodeSpec, OwnTarget, RegisteredTarget};
 
 use crate::shell_nodes::{SOON, Scripts, cluster_setup, until};
 
@@ -35,16 +35,16 @@ pub(crate) struct Ground {
 impl Ground {
     pub(crate) async fn start(script: &str, needs: &[FaultRequirement]) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let target = Box::leak(Box::new(Scripts {
+        let target = Box::leak(Box::new(OwnTarget(Scripts {
             dir: dir.path().to_owned(),
             is_always_ready: true,
-        }));
+        })));
         Self::with(dir, target, json!({ "script": script }), needs).await
     }
 
     async fn with(
         dir: tempfile::TempDir,
-        target: &'static dyn Target,
+        target: &'static dyn RegisteredTarget,
         options: Json,
         needs: &[FaultRequirement],
     ) -> Self {
@@ -70,7 +70,9 @@ impl Ground {
         let field = FaultContext {
             nodes: vec!["n1".into()],
             processes: cluster.clone(),
-            fabric: Fabric::open(Vec::new(), 1).await.unwrap(),
+            fabric: Fabric::open(FabricOptions::default(), Vec::new(), 1)
+                .await
+                .unwrap(),
             clients: Arc::new(CriticalSections::new(RunClock::start())),
             tasks: FaultTasks::default(),
             roles: ClusterRoles::default(),
@@ -106,10 +108,8 @@ impl Ground {
 
     pub(crate) async fn inject(&self, name: &str, options: Json) -> (Broken<'_>, InjectionOutcome) {
         let fault = find(name).unwrap();
-        fault.check_options(&options).unwrap();
-        let injection = fault
-            .resolve(&options, &self.field, &mut rng::stream(1, &[]))
-            .unwrap();
+        let choose = fault.configure(&options).unwrap();
+        let injection = choose(&self.field, &mut rng::stream(1, &[])).unwrap();
         let injected = fault.inject(&injection, &self.field).await;
         let ground = self;
         (
@@ -129,7 +129,7 @@ impl Ground {
 
 pub(crate) struct Broken<'a> {
     ground: &'a Ground,
-    fault: &'static dyn Fault,
+    fault: &'static dyn RegisteredFault,
     injection: Injection,
 }
 

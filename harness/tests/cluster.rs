@@ -21,8 +21,8 @@ use tribunal_nemesis::fabric::FabricOptions;
 use tribunal_nemesis::fabric::{Fabric, LinkRule, LinkSpec};
 use tribunal_results::run::RunDir;
 use tribunal_results::{NodeEvent, NodeState};
-use tribunal_targets::NodeSpec;
 use tribunal_targets::Router as _;
+use tribunal_targets::{NodeSpec, OwnTarget};
 
 use crate::shell_nodes::{SOON, Scripts, TRIBUNAL, cluster_setup, until};
 
@@ -47,7 +47,7 @@ type Events = UnboundedReceiver<NodeEvent>;
 struct Ground {
     dir: PathBuf,
     block: Arc<AddressBlock>,
-    target: &'static Scripts,
+    target: &'static OwnTarget<Scripts>,
 }
 
 impl Ground {
@@ -55,10 +55,10 @@ impl Ground {
         let dir = dir.to_owned();
         Self {
             block: Arc::new(AddressBlock::reserve(None).unwrap()),
-            target: Box::leak(Box::new(Scripts {
+            target: Box::leak(Box::new(OwnTarget(Scripts {
                 dir: dir.clone(),
                 is_always_ready: false,
-            })),
+            }))),
             dir,
         }
     }
@@ -253,7 +253,7 @@ async fn a_node_that_never_gets_ready_is_named_with_what_it_last_said() {
     let ground = Ground::new(dir.path());
     let (cluster, _events) = ground.start(&[IDLE, electing]).await;
     cluster.wait_ready(&cluster.ids()[..1], SOON).await.unwrap();
-    let status = ground.target.ready_file(ground.block.node(2));
+    let status = ground.target.0.ready_file(ground.block.node(2));
     until("n2 has a status", || {
         status.metadata().is_ok_and(|file| file.len() > 0)
     })
@@ -280,7 +280,7 @@ async fn a_node_that_lost_its_readiness_is_waited_for_anew() {
     let dir = tempfile::tempdir().unwrap();
     let ground = Ground::new(dir.path());
     let (cluster, _events) = ground.start_ready(&[IDLE]).await;
-    let file = ground.target.ready_file(ground.block.node(1));
+    let file = ground.target.0.ready_file(ground.block.node(1));
     std::fs::write(&file, "no quorum").unwrap();
     // The error has the new status only once a probe has read it.
     let mut within = Duration::from_millis(300);
@@ -787,7 +787,7 @@ impl OneAddress {
             ))),
             ..FabricOptions::default()
         };
-        let fabric = Fabric::open_as(nature, links.into(), 1).await.unwrap();
+        let fabric = Fabric::open(nature, links.into(), 1).await.unwrap();
         let heard = Arc::new(Mutex::new(BTreeMap::new()));
         tokio::spawn(hear(there, Arc::clone(&heard)));
         let to = ground.block.link(3, 3).to_string().replace(':', "/");

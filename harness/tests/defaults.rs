@@ -133,7 +133,8 @@ fn pass_in_each_mode(hosting: Hosting) {
     let suite = run.folder().join("mode.yaml");
     for (workload, target) in pairs_with(|it| {
         tribunal_targets::find(it)
-            .is_some_and(|it| it.hosting() == hosting && it.carries_lines().is_none())
+            .map(|target| target.facts())
+            .is_some_and(|facts| facts.hosting == hosting && facts.carries_lines.is_none())
     }) {
         for mode in list_modes(target) {
             let text = mode.to_string();

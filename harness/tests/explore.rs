@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tribunal::explore::Case;
 use tribunal_results::Validity;
-use tribunal_targets::{PlantedBug, Target};
+use tribunal_targets::{PlantedBug, RegisteredTarget};
 
 /// Schedules that a correct target goes through, unless `TRIBUNAL_SCHEDULES` says otherwise. Without
 /// optimisation there is time for a few.
@@ -33,14 +33,14 @@ const HARD: [&str; 9] = [
 ];
 
 /// Every target, or those whose name contains `TRIBUNAL_TARGET`.
-fn targets() -> impl Iterator<Item = &'static dyn Target> {
+fn targets() -> impl Iterator<Item = &'static dyn RegisteredTarget> {
     let wanted = std::env::var("TRIBUNAL_TARGET").unwrap_or_default();
     let all = tribunal_targets::ALL.iter().copied();
     all.filter(move |target| target.name().contains(&wanted))
 }
 
 /// A correct target under one of its workloads.
-fn is_never_flagged(target: &'static dyn Target, workload: &str) {
+fn is_never_flagged(target: &'static dyn RegisteredTarget, workload: &str) {
     case_is_never_flagged(&Case::new(
         target,
         tribunal_workloads::find(workload).unwrap(),
@@ -76,7 +76,7 @@ fn case_is_never_flagged(case: &Case) {
 #[ignore = "slow"]
 fn no_correct_target_is_ever_flagged() {
     for target in targets() {
-        let workloads = target.bugs().iter().map(|bug| bug.workload);
+        let workloads = target.facts().bugs.iter().map(|bug| bug.workload);
         for workload in workloads.collect::<BTreeSet<_>>() {
             is_never_flagged(target, workload);
         }
@@ -128,7 +128,7 @@ fn no_correct_target_is_flagged_by_a_hunt() {
 #[ignore = "slow"]
 fn a_hunt_finds_a_majority_of_the_wrong_nodes_at_once() {
     let target = tribunal_targets::find("raft-kv").unwrap();
-    let mut bugs = target.bugs().iter();
+    let mut bugs = target.facts().bugs.iter();
     let bug = bugs.find(|bug| bug.name == "learner-counts").unwrap();
     let case = Case::of_bug(target, bug).unwrap();
     let shows = |seed: &u64| case.shown(&case.judge(&case.hunt(*seed).unwrap()));
@@ -136,7 +136,7 @@ fn a_hunt_finds_a_majority_of_the_wrong_nodes_at_once() {
 }
 
 /// The first schedule that shows the bug.
-fn shows(target: &'static dyn Target, bug: &'static PlantedBug) -> Option<u64> {
+fn shows(target: &'static dyn RegisteredTarget, bug: &'static PlantedBug) -> Option<u64> {
     let case = Case::of_bug(target, bug)?;
     (0..SCHEDULES_FOR_BUG).find(|&seed| case.shown(&case.judge(&case.explore(seed).unwrap())))
 }
@@ -149,7 +149,7 @@ fn every_planted_bug_shows_in_some_schedule() {
         // Schedules have nodes of one version only.
         let can_show =
             |bug: &&PlantedBug| !HARD.contains(&bug.name) && !bug.faults.contains(&"upgrade");
-        for bug in target.bugs().iter().filter(can_show) {
+        for bug in target.facts().bugs.iter().filter(can_show) {
             let first = shows(target, bug);
             let name = (bug.name, target.name());
             println!("{name:?} shows first in schedule {first:?}");
@@ -163,7 +163,7 @@ fn every_planted_bug_shows_in_some_schedule() {
 #[ignore = "slow"]
 fn a_seed_repeats_its_schedule() {
     for target in targets() {
-        let workload = target.bugs().first().map(|bug| bug.workload);
+        let workload = target.facts().bugs.first().map(|bug| bug.workload);
         let workload = workload.and_then(tribunal_workloads::find);
         let Some(workload) = workload else { continue };
         let case = Case::new(target, workload);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::{Value as Json, json};
 use tribunal_results::{Operation, Outcome};
-use tribunal_targets::{ClientSpec, Session, System};
+use tribunal_targets::{ClientSpec, Session};
 
 use crate::certificates::write_certificates;
 use crate::common::{PATIENCE, Run, exit};
@@ -84,7 +84,10 @@ impl HttpsServer {
     }
 
     async fn write(&self, options: &Json, timeout: Duration) -> Outcome {
-        let system = System::new(tribunal_targets::find("running").unwrap(), options).unwrap();
+        let system = tribunal_targets::find("running")
+            .unwrap()
+            .configure(options)
+            .unwrap();
         let address = ([127, 0, 0, 1], self.port).into();
         let spec = ClientSpec {
             process: 1,

@@ -2,7 +2,7 @@
 //! `doctor --clean` finds the run and removes its mark.
 
 use tribunal_nemesis::fabric::FabricKind;
-use tribunal_nemesis::{ALL, Fault};
+use tribunal_nemesis::{ALL, RegisteredFault};
 
 use crate::common::{Run, processes_of, text_of, tribunal, wait_until};
 
@@ -38,8 +38,9 @@ runs:
 fn nothing_is_left_of_a_controller_that_is_killed_in_the_middle_of_any_fault() {
     // What only a switch can do leaves what a switch leaves: see `switch.rs`.
     // `command` breaks nodes that Tribunal did not start: see `running.rs`.
-    let proxied =
-        |fault: &&&dyn Fault| fault.works_on(FabricKind::Proxy) && fault.name() != "command";
+    let proxied = |fault: &&&dyn RegisteredFault| {
+        fault.works_on(FabricKind::Proxy) && fault.name() != "command"
+    };
     for fault in ALL.iter().filter(proxied) {
         kill_during(fault.name());
     }

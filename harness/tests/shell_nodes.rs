@@ -14,7 +14,7 @@ use tribunal_results::options::OptionError;
 use tribunal_results::run::RunDir;
 use tribunal_results::{OperationKind, Reason};
 use tribunal_targets::{
-    Client, ClientSpec, Launch, NodeSpec, Pending, PlantedBug, Status, System, Target,
+    Client, ClientSpec, Launch, NodeSpec, Pending, RegisteredTarget, Status, Target,
 };
 
 pub(crate) const TRIBUNAL: &str = env!("CARGO_BIN_EXE_tribunal");
@@ -46,9 +46,6 @@ impl Target for Scripts {
         "nothing"
     }
     fn operations(&self) -> &'static [OperationKind] {
-        &[]
-    }
-    fn bugs(&self) -> &'static [PlantedBug] {
         &[]
     }
     fn check_options(&self, _: &Json) -> Result<(), OptionError> {
@@ -95,13 +92,13 @@ impl Target for Scripts {
 
 /// The setup of a cluster that prepares for no fault, and whose events nobody reads.
 pub(crate) fn cluster_setup<'a>(
-    target: &'static dyn Target,
+    target: &'static dyn RegisteredTarget,
     specs: Vec<NodeSpec>,
     dir: &'a RunDir,
     block: Arc<AddressBlock>,
 ) -> ClusterSetup<'a> {
     ClusterSetup {
-        target: System::Registered(target),
+        target: target.with_options(&specs[0].options),
         specs,
         dir,
         block,

@@ -1,6 +1,7 @@
 //! Rules about the source that no compiler checks: layering, registration, module docs, sizes.
 
 mod ordinary_words;
+mod ratchets;
 mod sentences;
 mod untyped;
 
@@ -599,7 +600,12 @@ fn every_part_refers_to_parts_that_exist() {
         );
     }
     for system in tribunal_targets::systems::ALL {
-        assert_eq!(system.hosting(), Hosting::Installed, "{}", system.name());
+        assert_eq!(
+            system.facts().hosting,
+            Hosting::Installed,
+            "{}",
+            system.name()
+        );
     }
     let anomalies: Vec<&str> = tribunal_checkers::ALL
         .iter()
@@ -607,12 +613,12 @@ fn every_part_refers_to_parts_that_exist() {
         .copied()
         .collect();
     for target in tribunal_targets::ALL {
-        for fault in target.survives() {
+        for fault in target.facts().survives {
             let known = tribunal_nemesis::find(fault).is_some()
                 || tribunal::explore::MESSAGE_FAULTS.contains(fault);
             assert!(known, "no fault {fault}");
         }
-        for bug in target.bugs() {
+        for bug in target.facts().bugs {
             assert!(
                 tribunal_workloads::find(bug.workload).is_some(),
                 "no {}",
@@ -687,8 +693,8 @@ fn the_docs_count_and_list_the_planted_bugs_that_exist() {
     for target in tribunal_targets::ALL {
         let start = format!("| `{}` |", target.name());
         let row = usual.lines().find(|line| line.starts_with(&start));
-        systems += usize::from(!target.bugs().is_empty());
-        for bug in target.bugs() {
+        systems += usize::from(!target.facts().bugs.is_empty());
+        for bug in target.facts().bugs {
             let name = format!("`{}`", bug.name);
             if row.is_some_and(|row| row.contains(&name)) {
                 usual_bugs += 1;

@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::Instant;
-use tribunal_nemesis::fabric::{Fabric, LinkRule, LinkSpec};
+use tribunal_nemesis::fabric::{Fabric, FabricOptions, LinkRule, LinkSpec};
 use tribunal_targets::Router;
 
 const BULK_BYTES: usize = 256 * 1024 * 1024;
@@ -204,7 +204,7 @@ async fn open(dial: SocketAddr) -> io::Result<(std::sync::Arc<Fabric>, SocketAdd
         listen: ([127, 0, 0, 1], 0).into(),
         dial,
     };
-    let fabric = Fabric::open(vec![spec], 1).await?;
+    let fabric = Fabric::open(FabricOptions::default(), vec![spec], 1).await?;
     let lost = || io::Error::other("the fabric has lost its only link");
     let address = fabric.address("clients", "n1").ok_or_else(lost)?;
     Ok((fabric, address))

@@ -26,7 +26,7 @@ use tribunal_nemesis::fabric::{Fabric, FabricOptions};
 use tribunal_results::{NodeId, Operation, Outcome};
 use tribunal_targets::custom::maelstrom;
 use tribunal_targets::target::network::{CLIENTS, Fate, Network, Way};
-use tribunal_targets::{ClientSpec, NodeSpec, System};
+use tribunal_targets::{ClientSpec, NodeSpec, RegisteredTarget as _, System};
 
 const TIME: Duration = Duration::from_secs(3);
 /// How many requests are under way at once.
@@ -154,7 +154,7 @@ fn pipe(at_once: usize) -> io::Result<(f64, f64)> {
 
 /// Nodes that are hosted.
 struct Cluster {
-    system: System,
+    system: Arc<dyn System>,
     nodes: Vec<Child>,
     carried: Arc<AtomicU64>,
     _dir: tempfile::TempDir,
@@ -164,7 +164,9 @@ impl Cluster {
     async fn start(count: usize) -> io::Result<Self> {
         let dir = tempfile::tempdir()?;
         let options = json!({ "bin": std::env::current_exe()?, "args": [NODE], "speaks": "echo" });
-        let system = System::new(&maelstrom::TARGET, &options).map_err(io::Error::other)?;
+        let system = maelstrom::TARGET
+            .configure(&options)
+            .map_err(io::Error::other)?;
         let ids: Vec<NodeId> = (1..=count).map(|n| format!("n{n}").into()).collect();
         let ends: Vec<NodeId> = ids.iter().cloned().chain([CLIENTS.into()]).collect();
         let fabric = Fabric::open_lines(FabricOptions::default(), &ends, &[], 1)?;
@@ -204,7 +206,7 @@ impl Cluster {
         for id in &ids {
             while !cluster
                 .system
-                .status_of(id, ([127, 0, 0, 1], 1).into())
+                .status(id, ([127, 0, 0, 1], 1).into())
                 .await?
                 .ready
             {

@@ -93,7 +93,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let node = NodeId::from("n1");
     let clients = NodeId::from("clients");
     let nodes = [node.clone()];
-    let fabric = Fabric::open_switch(private, &FabricOptions::default(), &nodes, &clients, 1)?;
+    let fabric = Fabric::open_switch(private, &FabricOptions::default(), &nodes, &[], &clients, 1)?;
     let home = fabric.home(&node).ok_or("the switch has lost its node")?;
     let (namespace, switched) = (home.namespace.clone(), home.listen);
     let (ready, is_ready) = channel();

@@ -1,5 +1,5 @@
-//! The [`Fault`] trait: how a fault is chosen, injected and healed, and how it proves that it took
-//! effect.
+//! How a fault is chosen, injected and healed, and how it proves that it took effect. Users implement
+//! [`Fault`]. Built-in faults implement [`RegisteredFault`], which is what a schedule uses.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -98,6 +98,15 @@ impl Injection {
         self.detail.get("first_start_points").is_some()
     }
 
+    /// The nodes that a fault disables unless it says otherwise. A fault of links disables none.
+    fn disabled_by_default(&self) -> Vec<NodeId> {
+        if self.links.is_empty() {
+            self.nodes.clone()
+        } else {
+            Vec::new()
+        }
+    }
+
     /// Decodes the fault's choices from `detail`.
     pub(crate) fn decode_detail<T: DeserializeOwned>(&self) -> Result<T, String> {
         decode(&self.detail).map_err(|e| format!("cannot parse the recorded injection: {e}"))
@@ -140,25 +149,73 @@ pub struct HealOutcome {
 pub type InjectionChooser =
     Arc<dyn Fn(&FaultContext, &mut Pcg64Mcg) -> Result<Injection, String> + Send + Sync>;
 
-/// Builds the result of [`Fault::configured`] from parsed options and a function that chooses an
-/// injection.
+/// Builds the result of [`RegisteredFault::configure`] from parsed options and a function that
+/// chooses an injection.
 pub(crate) fn build_chooser<T: Send + Sync + 'static>(
     options: Result<T, OptionError>,
     choose: impl Fn(&T, &FaultContext, &mut Pcg64Mcg) -> Result<Injection, String>
     + Send
     + Sync
     + 'static,
-) -> Option<Result<InjectionChooser, OptionError>> {
-    Some(options.map(|options| -> InjectionChooser {
-        Arc::new(move |context, rng| choose(&options, context, rng))
-    }))
+) -> Result<InjectionChooser, OptionError> {
+    let options = options?;
+    Ok(Arc::new(move |context, rng| choose(&options, context, rng)))
 }
 
-/// A fault that can be injected and healed.
-///
-/// Options come from the suite, as JSON. A fault parses them once per run in
-/// [`configured`](Self::configured), or on every call of [`resolve`](Self::resolve).
+/// A fault of your own that can be injected and healed. Options are passed as JSON, as the test has
+/// set them.
 pub trait Fault: Send + Sync {
+    /// The fault's name in suites.
+    fn name(&self) -> &'static str;
+
+    /// A one-line description.
+    fn about(&self) -> &'static str;
+
+    /// The fault's colour in reports, as `#rrggbb`.
+    fn colour(&self) -> &'static str;
+
+    /// Validates the options before the run starts.
+    ///
+    /// # Errors
+    /// Returns the path of the first invalid option, and the problem with it.
+    fn check_options(&self, _options: &Json) -> Result<(), OptionError> {
+        Ok(())
+    }
+
+    /// Chooses targets and parameters. Returns `None` if there is no eligible target now.
+    fn resolve(
+        &self,
+        options: &Json,
+        context: &FaultContext,
+        rng: &mut Pcg64Mcg,
+    ) -> Option<Injection>;
+
+    /// Injects the fault.
+    fn inject<'a>(
+        &'a self,
+        injection: &'a Injection,
+        context: &'a FaultContext,
+    ) -> Pending<'a, InjectionOutcome>;
+
+    /// Heals the fault. Must be idempotent: it is called after each fault, at the end, and on every
+    /// exit path.
+    fn heal<'a>(
+        &'a self,
+        injection: &'a Injection,
+        context: &'a FaultContext,
+    ) -> Pending<'a, HealOutcome>;
+
+    /// Returns the nodes that cannot serve requests during the fault, because they are down,
+    /// paused, or partitioned from the majority. They count against the plan's limit on unavailable
+    /// nodes (`budget`). By default these are the injection's nodes, or no nodes for a link fault.
+    fn disables(&self, injection: &Injection, _context: &FaultContext) -> Vec<NodeId> {
+        injection.disabled_by_default()
+    }
+}
+
+/// A fault that plans can name: a built-in one, or a user's [`Fault`] in an
+/// [`OwnFault`](crate::OwnFault).
+pub trait RegisteredFault: Send + Sync {
     /// The fault's name in suites.
     fn name(&self) -> &'static str;
 
@@ -180,45 +237,20 @@ pub trait Fault: Send + Sync {
         None
     }
 
-    /// Parses the options once for a run, and returns a function that chooses injections. Returns
-    /// `None` if the fault instead parses its options in [`resolve`](Self::resolve).
-    fn configured(&self, _options: &Json) -> Option<Result<InjectionChooser, OptionError>> {
-        None
-    }
-
-    /// Validates the options before the run starts.
+    /// Parses the options once for a run, and returns a function that chooses injections.
     ///
     /// # Errors
     /// Returns the path of the first invalid option, and the problem with it.
-    fn check_options(&self, options: &Json) -> Result<(), OptionError> {
-        self.configured(options).transpose().map(drop)
-    }
+    fn configure(&'static self, options: &Json) -> Result<InjectionChooser, OptionError>;
 
-    /// The setup that the fault needs when nodes start. Most faults need none.
-    fn needs(&self) -> Option<FaultRequirement> {
+    /// The setup that the fault needs when nodes start, with these options. Most faults need none.
+    fn needs(&self, _options: &Json) -> Option<FaultRequirement> {
         None
-    }
-
-    /// The setup that the fault needs with these options.
-    #[doc(hidden)]
-    fn needs_with(&self, _options: &Json) -> Option<FaultRequirement> {
-        self.needs()
     }
 
     /// The capability that the run must have, if any.
     fn requires(&self) -> Option<Requirement> {
         None
-    }
-
-    /// Chooses targets and parameters. Returns `None` if there is no eligible target now.
-    fn resolve(
-        &self,
-        options: &Json,
-        context: &FaultContext,
-        rng: &mut Pcg64Mcg,
-    ) -> Option<Injection> {
-        let choose = self.configured(options)?.ok()?;
-        choose(context, rng).ok()
     }
 
     /// Injects the fault.
@@ -236,15 +268,9 @@ pub trait Fault: Send + Sync {
         context: &'a FaultContext,
     ) -> Pending<'a, HealOutcome>;
 
-    /// Returns the nodes that cannot serve requests during the fault, because they are down,
-    /// paused, or partitioned from the majority. They count against the plan's limit on unavailable
-    /// nodes (`budget`). By default these are the injection's nodes, or no nodes for a link fault.
+    /// See [`Fault::disables`].
     fn disables(&self, injection: &Injection, _context: &FaultContext) -> Vec<NodeId> {
-        if injection.links.is_empty() {
-            injection.nodes.clone()
-        } else {
-            Vec::new()
-        }
+        injection.disabled_by_default()
     }
 
     /// Whether the fault stays active while faults of other kinds strike its nodes. By default, a later

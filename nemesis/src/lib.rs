@@ -2,7 +2,7 @@
 //!
 //! | module | what it holds |
 //! |---|---|
-//! | [`fault`] | the `Fault` trait: choose, inject, heal, report evidence |
+//! | [`fault`] | the traits of faults: choose, inject, heal, report evidence |
 //! | `profile` | a fault's class and parameters, and which systems must tolerate it |
 //! | [`faults`] | all built-in faults, grouped by what they break |
 //! | [`context`] | what faults act on: processes, clocks, disks, clients |
@@ -26,7 +26,9 @@ pub mod rng;
 pub mod schedule;
 
 pub use context::{FaultContext, Processes};
-pub use fault::{Fault, FaultRequirement, HealOutcome, Injection, InjectionOutcome, Requirement};
-pub use faults::{ALL, find};
+pub use fault::{
+    Fault, FaultRequirement, HealOutcome, Injection, InjectionOutcome, RegisteredFault, Requirement,
+};
+pub use faults::{ALL, OwnFault, find};
 pub(crate) use tribunal_results::support::lock_mutex;
 pub use tribunal_targets::{MemberChange, Pending, Status};

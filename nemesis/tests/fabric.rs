@@ -54,7 +54,7 @@ impl Net {
             listen: anywhere(),
             dial: node.local_addr().unwrap(),
         };
-        let fabric = Fabric::open_as(options, vec![spec], 1).await.unwrap();
+        let fabric = Fabric::open(options, vec![spec], 1).await.unwrap();
         Self {
             fabric,
             node,
@@ -496,8 +496,12 @@ async fn closing_leaves_no_listener_and_no_connection() {
         listen: address,
         dial,
     };
-    let again = Fabric::open(vec![spec(address)], 1).await.unwrap();
-    let taken = Fabric::open(vec![spec(address)], 1).await.unwrap_err();
+    let again = Fabric::open(FabricOptions::default(), vec![spec(address)], 1)
+        .await
+        .unwrap();
+    let taken = Fabric::open(FabricOptions::default(), vec![spec(address)], 1)
+        .await
+        .unwrap_err();
     assert!(taken.to_string().contains("for the link a→b"), "{taken}");
     again.close().await;
 }
@@ -540,7 +544,9 @@ async fn of_an_address_that_all_dial_alike_each_connection_meets_the_rules_of_it
         };
         ["a", "b", "c"].map(spec).into()
     };
-    let error = Fabric::open(specs(), 1).await.unwrap_err();
+    let error = Fabric::open(FabricOptions::default(), specs(), 1)
+        .await
+        .unwrap_err();
     assert!(
         error.to_string().contains("cannot be identified"),
         "{error}"
@@ -550,7 +556,7 @@ async fn of_an_address_that_all_dial_alike_each_connection_meets_the_rules_of_it
         owners: Some(Arc::clone(&noted) as _),
         ..FabricOptions::default()
     };
-    let fabric = Fabric::open_as(options, specs(), 1).await.unwrap();
+    let fabric = Fabric::open(options, specs(), 1).await.unwrap();
     for from in ["a", "b", "c"] {
         assert_eq!(fabric.address(from, "b"), Some(listen));
     }

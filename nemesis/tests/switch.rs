@@ -92,7 +92,7 @@ impl Net {
     fn new(private: PrivateNetwork, seed: u64) -> Self {
         let nodes: Vec<NodeId> = ["n1", "n2"].map(NodeId::from).into();
         let options = FabricOptions::default();
-        let fabric = Fabric::open_switch(private, &options, &nodes, &"clients".into(), seed);
+        let fabric = Fabric::open_switch(private, &options, &nodes, &[], &"clients".into(), seed);
         Self(fabric.unwrap(), private)
     }
 

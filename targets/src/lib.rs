@@ -34,11 +34,13 @@ pub use node::{
     Container, ContainerMount, Launch, MemberChange, NodeSpec, PlantedBug, Router, Status,
     StopMethod, TopologyShape,
 };
-pub use target::{Client, ClientSpec, Pending, Session, System, Target};
+pub use target::{
+    Client, ClientSpec, OwnTarget, Pending, RegisteredTarget, Session, System, Target,
+};
 
 /// Every target.
-pub static ALL: &[&dyn Target] = &concat_lists::<
-    &dyn Target,
+pub static ALL: &[&dyn RegisteredTarget] = &concat_lists::<
+    &dyn RegisteredTarget,
     { reference::ALL.len() + custom::ALL.len() + systems::ALL.len() },
 >(&[reference::ALL, custom::ALL, systems::ALL]);
 
@@ -84,6 +86,6 @@ pub(crate) const fn concat_lists<T: Copy, const COUNT: usize>(lists: &[&[T]]) ->
 }
 
 /// The target with this name.
-pub fn find(name: &str) -> Option<&'static dyn Target> {
+pub fn find(name: &str) -> Option<&'static dyn RegisteredTarget> {
     ALL.iter().copied().find(|target| target.name() == name)
 }

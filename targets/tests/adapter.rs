@@ -3,6 +3,7 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::json;
@@ -13,7 +14,8 @@ use tribunal_targets::custom::adapter::exam::{
 };
 use tribunal_targets::custom::command;
 use tribunal_targets::target::Session;
-use tribunal_targets::{ClientSpec, System};
+use tribunal_targets::target::uses::ClientUses;
+use tribunal_targets::{ClientSpec, RegisteredTarget as _, System};
 
 use crate::timeouts::GENEROUS;
 
@@ -33,7 +35,7 @@ fn script(cases: &str) -> String {
 }
 
 struct Ground {
-    system: System,
+    system: Arc<dyn System>,
     session: Session,
     dir: tempfile::TempDir,
 }
@@ -51,7 +53,7 @@ impl Ground {
             "command": ["true"],
             "client": { "adapter": ["sh", "-c", script], "env": { "LOG": log } },
         });
-        let system = System::new(&command::TARGET, &options).unwrap();
+        let system = command::TARGET.configure(&options).unwrap();
         let spec = ClientSpec {
             process: 1,
             node: "n1".into(),
@@ -240,7 +242,9 @@ async fn examine(
         patience,
         server,
     };
-    exam.run(|_| {}).await.unwrap()
+    exam.run(&[], &[], &ClientUses::default(), |_| {})
+        .await
+        .unwrap()
 }
 
 fn faults(checks: &[AdapterCheck]) -> Vec<&str> {

@@ -18,10 +18,10 @@ use tribunal_results::{
 };
 use tribunal_targets::node::NodeError;
 use tribunal_targets::reference;
-use tribunal_targets::{ALL, ClientSpec, NodeSpec, Session, Target, find};
+use tribunal_targets::{ALL, ClientSpec, NodeSpec, RegisteredTarget, Session, Status, find};
 
 /// The targets whose nodes are reference nodes.
-fn references() -> impl Iterator<Item = &'static &'static dyn Target> {
+fn references() -> impl Iterator<Item = &'static &'static dyn RegisteredTarget> {
     ALL.iter().filter(|target| target.reference().is_some())
 }
 
@@ -30,14 +30,14 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Nodes of one target, each a task.
 struct Cluster {
-    target: &'static dyn Target,
+    target: &'static dyn RegisteredTarget,
     specs: Vec<NodeSpec>,
     tasks: Vec<JoinHandle<Result<(), NodeError>>>,
     _data: TempDir,
 }
 
 impl Cluster {
-    async fn start(target: &'static dyn Target, count: usize) -> Self {
+    async fn start(target: &'static dyn RegisteredTarget, count: usize) -> Self {
         let data = tempfile::tempdir().unwrap();
         let nodes: Vec<NodeId> = (1..=count).map(|n| format!("n{n}").into()).collect();
         let addresses = free_addresses(count);
@@ -70,7 +70,10 @@ impl Cluster {
     async fn until_ready(&self) {
         let all = async {
             for spec in &self.specs {
-                while !self.target.status(spec.listen).await.is_ok_and(|s| s.ready) {
+                while !query_status(self.target, spec.listen)
+                    .await
+                    .is_ok_and(|s| s.ready)
+                {
                     sleep(Duration::from_millis(10)).await;
                 }
             }
@@ -102,7 +105,7 @@ impl Cluster {
             nodes: [].into(),
             timeout: PATIENCE,
         };
-        Session::new(self.target, spec)
+        Session::new(self.target.with_options(&json!(null)), spec)
     }
 }
 
@@ -113,7 +116,20 @@ impl Drop for Cluster {
 }
 
 /// Runs a node. A crashed one may still hold its log for the moment that its last write takes.
-fn spawn(target: &'static dyn Target, spec: &NodeSpec) -> JoinHandle<Result<(), NodeError>> {
+async fn query_status(
+    target: &'static dyn RegisteredTarget,
+    address: SocketAddr,
+) -> std::io::Result<Status> {
+    target
+        .with_options(&json!(null))
+        .status(&"n1".into(), address)
+        .await
+}
+
+fn spawn(
+    target: &'static dyn RegisteredTarget,
+    spec: &NodeSpec,
+) -> JoinHandle<Result<(), NodeError>> {
     let spec = spec.clone();
     tokio::spawn(async move {
         loop {
@@ -349,7 +365,7 @@ fn names_are_unique_and_in_kebab_case() {
         assert!(names.insert(target.name()), "{} twice", target.name());
         assert!(find(target.name()).is_some_and(|found| found.name() == target.name()));
         let mut bugs = BTreeSet::new();
-        for bug in target.bugs() {
+        for bug in target.facts().bugs {
             assert!(kebab(bug.name), "{}", bug.name);
             assert!(bugs.insert(bug.name), "{} twice", bug.name);
         }
@@ -359,9 +375,12 @@ fn names_are_unique_and_in_kebab_case() {
 #[test]
 fn an_unknown_option_is_refused_by_its_name() {
     for target in references() {
-        target.check_options(&json!(null)).unwrap();
-        target.check_options(&json!({})).unwrap();
-        let error = target.check_options(&json!({ "no_such": 1 })).unwrap_err();
+        target.with_options(&json!(null)).understands(&[]).unwrap();
+        target.with_options(&json!({})).understands(&[]).unwrap();
+        let error = target
+            .with_options(&json!({ "no_such": 1 }))
+            .understands(&[])
+            .unwrap_err();
         assert!(
             error.to_string().contains("no_such"),
             "{}: {error}",
@@ -417,14 +436,14 @@ async fn a_node_with_a_wrong_spec_does_not_start_and_says_why() {
 #[tokio::test]
 async fn every_bug_can_be_asked_for() {
     for target in references() {
-        for bug in target.bugs() {
+        for bug in target.facts().bugs {
             let data = tempfile::tempdir().unwrap();
             let mut spec = lone_spec(&data);
             spec.bug = Some(bug.name.to_owned());
             let address = spec.listen;
             let node = spawn(*target, &spec);
             let ready = async {
-                while !target.status(address).await.is_ok_and(|s| s.ready) {
+                while !query_status(*target, address).await.is_ok_and(|s| s.ready) {
                     assert!(!node.is_finished(), "{}", bug.name);
                     sleep(Duration::from_millis(5)).await;
                 }
@@ -441,7 +460,7 @@ async fn every_declared_operation_is_answered_by_every_node() {
         let cluster = Cluster::start(*target, 3).await;
         for node in 0..3 {
             let mut session = cluster.session(node as u64, node);
-            for kind in target.operations() {
+            for kind in target.facts().operations {
                 exercise(*kind, &mut session, "a").await;
             }
         }
@@ -467,7 +486,7 @@ async fn an_operation_that_is_not_declared_definitely_fails() {
             },
         ];
         for operation in operations {
-            if !target.operations().contains(&operation.kind()) {
+            if !target.facts().operations.contains(&operation.kind()) {
                 let outcome = session.perform(&operation).await;
                 assert!(
                     matches!(&outcome, Outcome::Fail(reason) if reason.code == "not-supported"),
@@ -510,7 +529,7 @@ async fn garbage_does_not_kill_a_node() {
         assert!(cluster.tasks.iter().all(|task| !task.is_finished()));
         cluster.until_ready().await;
         let mut session = cluster.session(1, 0);
-        for kind in target.operations() {
+        for kind in target.facts().operations {
             exercise(*kind, &mut session, "after").await;
         }
     }
@@ -521,10 +540,14 @@ async fn what_was_promised_survives_the_crash_of_all_nodes() {
     for target in references() {
         let mut cluster = Cluster::start(*target, 3).await;
         // A cache promises to forget.
-        if target.operations().contains(&OperationKind::Write) && target.name() != "cache" {
+        if target.facts().operations.contains(&OperationKind::Write) && target.name() != "cache" {
             values_survive(&mut cluster).await;
         }
-        if target.operations().contains(&OperationKind::TryAcquire) {
+        if target
+            .facts()
+            .operations
+            .contains(&OperationKind::TryAcquire)
+        {
             holds_survive(&mut cluster).await;
         }
     }
@@ -600,10 +623,10 @@ async fn a_dead_node_is_a_definite_failure() {
     for target in references() {
         let cluster = Cluster::start(*target, 1).await;
         let mut session = cluster.session(1, 0);
-        exercise(target.operations()[0], &mut session, "a").await;
+        exercise(target.facts().operations[0], &mut session, "a").await;
         cluster.tasks[0].abort();
         let gone = async {
-            while target.status(cluster.specs[0].listen).await.is_ok() {
+            while query_status(*target, cluster.specs[0].listen).await.is_ok() {
                 sleep(Duration::from_millis(5)).await;
             }
         };
@@ -628,7 +651,7 @@ async fn many_clients_at_once_are_all_answered() {
             .map(|client| {
                 let mut session = cluster.session(client as u64, client % 3);
                 tokio::spawn(async move {
-                    for kind in target.operations().iter().cycle().take(40) {
+                    for kind in target.facts().operations.iter().cycle().take(40) {
                         exercise(*kind, &mut session, &format!("k{client}")).await;
                     }
                 })

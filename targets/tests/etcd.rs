@@ -8,7 +8,7 @@ use serde_json::{Value as Json, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tribunal_results::{Answer, Operation, Outcome};
-use tribunal_targets::{ClientSpec, Session, System};
+use tribunal_targets::{ClientSpec, Session};
 
 use crate::timeouts::{GENEROUS, perform};
 
@@ -115,7 +115,7 @@ fn session(address: SocketAddr, options: &Json, timeout: Duration) -> Session {
         nodes: [("n1".into(), address)].into(),
         timeout,
     };
-    Session::new(System::new(target, options).unwrap(), spec)
+    Session::new(target.configure(options).unwrap(), spec)
 }
 
 async fn outcome_with(options: Json, script: Script, operation: &Operation) -> Outcome {

@@ -10,7 +10,6 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpListener;
 use tribunal_results::operation::watch::{Notice, Subscription, WatchOperation};
 use tribunal_results::{Answer, Outcome};
-use tribunal_targets::System;
 use tribunal_targets::target::ClientSpec;
 
 /// The values that a stream delivers, and the `Last-Event-ID` of the next request.
@@ -115,7 +114,10 @@ async fn read_with_client(chunks: &[Vec<u8>]) -> StreamResult {
     };
     let api = json!({ "operations": { "subscribe": { "method": "GET", "path": "/" } } });
     let options = json!({ "command": ["true"], "client": { "http": api } });
-    let system = System::new(tribunal_targets::find("command").unwrap(), &options).unwrap();
+    let system = tribunal_targets::find("command")
+        .unwrap()
+        .configure(&options)
+        .unwrap();
     let mut client = system.open(&spec).await.unwrap();
     let _connection_for_writes = listener.accept().await.unwrap();
     let mut subscription = Subscription::default();

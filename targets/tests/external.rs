@@ -5,6 +5,7 @@ use std::fs::{self, File};
 use std::net::{SocketAddr, TcpListener};
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command};
+use std::sync::Arc;
 use std::time::Duration;
 
 use nix::sys::signal::{Signal, killpg};
@@ -16,7 +17,7 @@ use tribunal_results::{Answer, MicroOp, Operation, Outcome, ReadObservation, Sca
 use tribunal_targets::systems::database::SqlDatabase;
 use tribunal_targets::systems::{mariadb, postgres, rabbitmq, zookeeper};
 use tribunal_targets::target::Session;
-use tribunal_targets::{ClientSpec, NodeSpec, StopMethod, System, Target};
+use tribunal_targets::{ClientSpec, NodeSpec, RegisteredTarget, StopMethod, System};
 
 /// How long one question may take.
 const ASK_WITHIN: Duration = Duration::from_secs(1);
@@ -25,7 +26,7 @@ const READY_WITHIN: Duration = Duration::from_secs(90);
 
 /// A server that ends with the test.
 struct Server {
-    system: System,
+    system: Arc<dyn System>,
     address: SocketAddr,
     child: Child,
     stop: StopMethod,
@@ -34,9 +35,9 @@ struct Server {
 
 impl Server {
     /// Starts one on a free port.
-    async fn start(target: &'static dyn Target, options: Json) -> Self {
-        target.installed(&options).unwrap();
-        let system = System::new(target, &options).unwrap();
+    async fn start(target: &'static dyn RegisteredTarget, options: Json) -> Self {
+        let system = target.configure(&options).unwrap();
+        system.installed().unwrap();
         let dir = tempfile::tempdir().unwrap();
         let address = {
             let free = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -76,7 +77,7 @@ impl Server {
         let serving = async {
             // Whoever asks bounds the time: one that is asked too early may never answer.
             let ready = async || {
-                let asked = timeout(ASK_WITHIN, server.system.status(address)).await;
+                let asked = timeout(ASK_WITHIN, server.system.status(&"n1".into(), address)).await;
                 asked.is_ok_and(|status| status.is_ok_and(|status| status.ready))
             };
             while !ready().await {

@@ -7,7 +7,7 @@ use tribunal_results::{NodeId, Operation, OperationKind};
 use tribunal_targets::node::wire::{Message, MessageBody, operation};
 use tribunal_targets::node::{Input, MILLISECOND, Machine, Nanos, Outbox};
 use tribunal_targets::reference;
-use tribunal_targets::{NodeSpec, Target};
+use tribunal_targets::{NodeSpec, RegisteredTarget};
 
 /// Messages that each target is sent. Without optimisation there is time for a few.
 const MESSAGES: usize = if cfg!(debug_assertions) {
@@ -64,7 +64,7 @@ fn nodes() -> Vec<NodeId> {
     ["n1", "n2", "n3"].map(NodeId::from).to_vec()
 }
 
-fn machine(target: &dyn Target, id: &NodeId) -> Box<dyn Machine> {
+fn machine(target: &dyn RegisteredTarget, id: &NodeId) -> Box<dyn Machine> {
     let address = ([127, 0, 0, 1], 1).into();
     let spec = NodeSpec {
         id: id.clone(),
@@ -170,7 +170,7 @@ impl Cluster {
     }
 }
 
-fn endures(target: &dyn Target) {
+fn endures(target: &dyn RegisteredTarget) {
     let chance = &mut Chance(7);
     let ids = nodes();
     let mut cluster = Cluster {
@@ -190,7 +190,7 @@ fn endures(target: &dyn Target) {
         let at = chance.below(3);
         match (chance.below(8), cluster.seen.is_empty()) {
             (0..=1, _) => {
-                let kind = *chance.of(target.operations());
+                let kind = *chance.of(target.facts().operations);
                 let body = request(kind, chance).with("msg_id", number as u64);
                 let body = if chance.below(3) == 0 {
                     spoilt(&body, chance)

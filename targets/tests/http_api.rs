@@ -9,7 +9,7 @@ use tokio::net::TcpListener;
 use tokio::sync::mpsc::{Receiver, channel};
 use tribunal_results::{Answer, Operation, Outcome};
 use tribunal_targets::custom::command::TARGET;
-use tribunal_targets::target::{ClientSpec, LoginState, Session, System, Target as _};
+use tribunal_targets::target::{ClientSpec, LoginState, RegisteredTarget as _, Session};
 
 fn options(http: &str) -> Json {
     json!({ "command": ["sh"], "client": { "http": serde_yaml::from_str::<Json>(http).unwrap() } })
@@ -31,7 +31,7 @@ async fn start(http: &str, script: &'static str) -> (Session, Receiver<String>) 
                 .nth(1)
                 .into_iter()
                 .chain(head.trim().lines().skip(2));
-            let mut request = Vec::from_iter(request).join(" | ");
+            let mut request = request.collect::<Vec<_>>().join(" | ");
             if !head.starts_with("GET") {
                 let length = head
                     .lines()
@@ -56,7 +56,10 @@ async fn start(http: &str, script: &'static str) -> (Session, Receiver<String>) 
             stream.write_all(text.as_bytes()).await.unwrap();
         }
     });
-    TARGET.understands(&options(http), &["n1".into()]).unwrap();
+    TARGET
+        .with_options(&options(http))
+        .understands(&["n1".into()])
+        .unwrap();
     let spec = ClientSpec {
         process: 3,
         node: "n1".into(),
@@ -65,7 +68,7 @@ async fn start(http: &str, script: &'static str) -> (Session, Receiver<String>) 
         timeout: Duration::from_secs(60),
     };
     (
-        Session::new(System::new(&TARGET, &options(http)).unwrap(), spec),
+        Session::new(TARGET.configure(&options(http)).unwrap(), spec),
         requests,
     )
 }
@@ -311,7 +314,8 @@ fn mistakes_have_their_path() {
     ] {
         let http = format!("{common}\noperations: {{ a: {{ method: GET, path: /, {own} }} }}");
         let error = TARGET
-            .understands(&options(&http), &["n1".into()])
+            .with_options(&options(&http))
+            .understands(&["n1".into()])
             .unwrap_err();
         assert_eq!(error.path, format!("client.http.{path}"));
         assert!(error.message.contains(text), "{error:?}");

@@ -10,7 +10,7 @@ use serde_json::{Value as Json, json};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tribunal_results::{Answer, NodeId, Operation, Outcome};
-use tribunal_targets::{ClientSpec, NodeSpec, Session, System};
+use tribunal_targets::{ClientSpec, NodeSpec, Session};
 
 use crate::timeouts::{GENEROUS, perform};
 
@@ -98,7 +98,7 @@ fn session(address: SocketAddr, timeout: Duration) -> Session {
         nodes: [("n1".into(), address)].into(),
         timeout,
     };
-    Session::new(System::new(target, &Json::Null).unwrap(), spec)
+    Session::new(target.configure(&Json::Null).unwrap(), spec)
 }
 
 async fn outcome(script: Script, operation: &Operation) -> Outcome {
@@ -277,8 +277,8 @@ mod external {
         /// Starts three servers at addresses that no other test has, and waits until they are ready.
         async fn start() -> Self {
             let target = tribunal_targets::find("nats").unwrap();
-            target.installed(&Json::Null).unwrap();
-            let target = System::new(target, &json!({ "replicas": 3 })).unwrap();
+            target.with_options(&Json::Null).installed().unwrap();
+            let target = target.configure(&json!({ "replicas": 3 })).unwrap();
             let own = std::process::id().to_be_bytes();
             let at = |last| SocketAddr::from(([127, 100 + own[2] % 100, own[3], last], 21_000));
             let ids: Vec<NodeId> = ["n1", "n2", "n3"].map(NodeId::from).into();
@@ -293,7 +293,7 @@ mod external {
                 let launch = target.launch(&NodeSpec {
                     id: id.clone(),
                     listen: *listen,
-                    peers: all.iter().filter(|(it, _)| it != id).cloned().collect(),
+                    peers: all.iter().filter(|(peer, _)| peer != id).cloned().collect(),
                     advertised: None,
                     nodes: ids.clone(),
                     data,
@@ -310,9 +310,11 @@ mod external {
             }
             for (_, listen) in &cluster.nodes {
                 let ready = async {
+                    let node = "n1".into();
                     // Whoever asks bounds the time.
-                    let ask =
-                        || tokio::time::timeout(Duration::from_secs(1), target.status(*listen));
+                    let ask = || {
+                        tokio::time::timeout(Duration::from_secs(1), target.status(&node, *listen))
+                    };
                     while !matches!(ask().await, Ok(Ok(status)) if status.ready) {
                         tokio::time::sleep(Duration::from_millis(50)).await;
                     }

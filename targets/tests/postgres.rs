@@ -12,7 +12,7 @@ use tokio::task::JoinHandle;
 use tribunal_results::{Answer, MicroOp, NodeId, Operation, Outcome};
 use tribunal_targets::systems::postgres;
 use tribunal_targets::target::Session;
-use tribunal_targets::{ClientSpec, System};
+use tribunal_targets::{ClientSpec, RegisteredTarget as _};
 
 /// What a server answers to a statement.
 #[derive(Clone, Debug)]
@@ -185,7 +185,7 @@ fn session(servers: &[&Server], options: &Json) -> Session {
         nodes: nodes.into(),
         timeout: Duration::from_secs(2),
     };
-    Session::new(System::new(&postgres::TARGET, options).unwrap(), spec)
+    Session::new(postgres::TARGET.configure(options).unwrap(), spec)
 }
 
 fn write() -> Operation {
@@ -391,8 +391,8 @@ async fn a_standby_is_ready_if_it_streams_and_only_primaries_lead() {
     ] {
         let server = Server::start(vec![(ask, Says::Row(cells.map(Some).into()))]).await;
         let node = NodeId::from("n1");
-        let postgres = System::new(&postgres::TARGET, &Json::Null).unwrap();
-        let status = postgres.status_of(&node, server.address).await;
+        let postgres = postgres::TARGET.configure(&Json::Null).unwrap();
+        let status = postgres.status(&node, server.address).await;
         let status = status.unwrap();
         assert_eq!((status.ready, &*status.role), (ready, role), "{cells:?}");
         assert_eq!(status.leader, (role == "primary").then_some(node));

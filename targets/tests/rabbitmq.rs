@@ -8,7 +8,7 @@ use serde_json::Value as Json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tribunal_results::{Answer, Operation, Outcome};
-use tribunal_targets::{ClientSpec, Session, System};
+use tribunal_targets::{ClientSpec, Session};
 
 use crate::timeouts::perform;
 
@@ -147,7 +147,7 @@ fn session(address: SocketAddr, timeout: Duration) -> Session {
         nodes: [("n1".into(), address)].into(),
         timeout,
     };
-    Session::new(System::new(target, &Json::Null).unwrap(), spec)
+    Session::new(target.configure(&Json::Null).unwrap(), spec)
 }
 
 fn add() -> Operation {

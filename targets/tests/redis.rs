@@ -10,7 +10,7 @@ use serde_json::{Value as Json, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tribunal_results::{Answer, NodeId, Operation, Outcome};
-use tribunal_targets::{ClientSpec, NodeSpec, Session, System};
+use tribunal_targets::{ClientSpec, NodeSpec, Session};
 
 use crate::timeouts::{GENEROUS, perform};
 
@@ -68,7 +68,7 @@ fn session_with_timeout(nodes: &[SocketAddr], options: &Json, timeout: Duration)
         nodes: named.collect(),
         timeout,
     };
-    Session::new(System::new(target, options).unwrap(), spec)
+    Session::new(target.configure(options).unwrap(), spec)
 }
 
 async fn outcome(options: Json, script: Script, operation: &Operation) -> Outcome {
@@ -317,8 +317,8 @@ mod external {
         /// Starts this many, and waits until they are ready.
         async fn start(count: usize, options: &Json) -> Self {
             let target = tribunal_targets::find("redis").unwrap();
-            target.installed(&Json::Null).unwrap();
-            let target = System::new(target, options).unwrap();
+            target.with_options(&Json::Null).installed().unwrap();
+            let target = target.configure(options).unwrap();
             let mut servers = Self(Vec::new());
             for _ in 0..count {
                 let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
@@ -341,9 +341,11 @@ mod external {
             }
             for (_, _, listen) in &servers.0 {
                 let ready = async {
+                    let node = "n1".into();
                     // Whoever asks bounds the time.
-                    let ask =
-                        || tokio::time::timeout(Duration::from_secs(1), target.status(*listen));
+                    let ask = || {
+                        tokio::time::timeout(Duration::from_secs(1), target.status(&node, *listen))
+                    };
                     while !matches!(ask().await, Ok(Ok(status)) if status.ready) {
                         tokio::time::sleep(Duration::from_millis(20)).await;
                     }

@@ -97,7 +97,12 @@ async fn serve(stream: TcpStream, behaviour: Behaviour, hellos: mpsc::Sender<Str
 }
 
 fn session(spec: ClientSpec) -> Session {
-    Session::new(find("quorum-register").unwrap(), spec)
+    Session::new(
+        find("quorum-register")
+            .unwrap()
+            .with_options(&serde_json::Value::Null),
+        spec,
+    )
 }
 
 fn read() -> Operation {
@@ -161,7 +166,12 @@ async fn what_a_node_told_a_session_goes_with_it_to_other_nodes_but_not_to_other
     for count in 0..3 {
         assert_eq!(session.perform(&read()).await, counted(count));
     }
-    let mut session = session.moved(Session::new(find("quorum-register").unwrap(), there));
+    let mut session = session.moved(Session::new(
+        find("quorum-register")
+            .unwrap()
+            .with_options(&serde_json::Value::Null),
+        there,
+    ));
     for count in 3..5 {
         assert_eq!(session.perform(&read()).await, counted(count));
     }
@@ -249,13 +259,15 @@ async fn node_with_status() -> (SocketAddr, Arc<AtomicUsize>) {
 #[tokio::test]
 async fn a_probe_keeps_its_connection_and_opens_another_when_that_was_closed() {
     let (address, connections) = node_with_status().await;
-    let target = find("lock-manager").unwrap();
+    let target = find("lock-manager")
+        .unwrap()
+        .with_options(&serde_json::Value::Null);
     let mut probe = target.probe(address).unwrap();
     for asked in 1..=4 {
         assert_eq!(probe.status().await.unwrap().role, "leader");
         if asked % 2 == 0 {
             // The node takes this connection when it has closed the one before.
-            target.status(address).await.unwrap();
+            target.status(&"n1".into(), address).await.unwrap();
         }
     }
     assert_eq!(connections.load(Ordering::Relaxed), 4);

@@ -11,7 +11,7 @@ use tribunal_results::{MicroOp, Operation, Outcome};
 use tribunal_targets::systems::database::{self, SqlDatabase};
 use tribunal_targets::systems::{mariadb, postgres};
 use tribunal_targets::target::Session;
-use tribunal_targets::{ClientSpec, System, Target};
+use tribunal_targets::{ClientSpec, RegisteredTarget};
 
 use crate::timeouts::{GENEROUS, perform};
 
@@ -159,12 +159,15 @@ fn spec(address: SocketAddr) -> ClientSpec {
     }
 }
 
-fn session((target, address): (&'static dyn Target, SocketAddr), timeout: Duration) -> Session {
+fn session(
+    (target, address): (&'static dyn RegisteredTarget, SocketAddr),
+    timeout: Duration,
+) -> Session {
     let spec = ClientSpec {
         timeout,
         ..spec(address)
     };
-    Session::new(System::new(target, &json!({})).unwrap(), spec)
+    Session::new(target.configure(&json!({})).unwrap(), spec)
 }
 
 async fn sessions(script: Script) -> [Session; 2] {
@@ -173,7 +176,7 @@ async fn sessions(script: Script) -> [Session; 2] {
         .map(|server| session(server, GENEROUS))
 }
 
-async fn servers(script: Script) -> [(&'static dyn Target, SocketAddr); 2] {
+async fn servers(script: Script) -> [(&'static dyn RegisteredTarget, SocketAddr); 2] {
     let bound = async || {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -187,7 +190,7 @@ async fn servers(script: Script) -> [(&'static dyn Target, SocketAddr); 2] {
     tokio::spawn(at(listener, async move |stream| {
         maria::serve(stream, script, None).await
     }));
-    let targets: [&'static dyn Target; 2] = [&postgres::TARGET, &mariadb::TARGET];
+    let targets: [&'static dyn RegisteredTarget; 2] = [&postgres::TARGET, &mariadb::TARGET];
     [(targets[0], of_postgres), (targets[1], of_mariadb)]
 }
 
@@ -323,7 +326,7 @@ async fn the_target_sql_does_not_trust_a_deadlock_at_commit_on_galera() {
             maria::serve(stream, ("commit", Does::Refuse("1213")), wsrep_on).await
         }));
         let options = json!({ "database": format!("mysql://u@{address}/d?ssl-mode=DISABLED") });
-        let system = System::new(&database::TARGET, &options).unwrap();
+        let system = database::TARGET.configure(&options).unwrap();
         let outcome = Session::new(system, spec(address)).perform(&write()).await;
         assert_eq!(word(&outcome), expected, "{wsrep_on:?}");
     }

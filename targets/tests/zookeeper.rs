@@ -10,7 +10,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tribunal_results::{Answer, Operation, Outcome};
 use tribunal_targets::systems::zookeeper;
 use tribunal_targets::target::Session;
-use tribunal_targets::{ClientSpec, System};
+use tribunal_targets::{ClientSpec, RegisteredTarget as _};
 
 use crate::timeouts::{GENEROUS, perform};
 
@@ -102,7 +102,9 @@ async fn server(timeout: i32, script: Vec<Does>) -> SocketAddr {
 }
 
 fn session(reads: &str, address: SocketAddr, timeout: Duration) -> Session {
-    let system = System::new(&zookeeper::TARGET, &json!({ "reads": reads })).unwrap();
+    let system = zookeeper::TARGET
+        .configure(&json!({ "reads": reads }))
+        .unwrap();
     Session::new(system, spec(address, timeout))
 }
 
@@ -262,7 +264,7 @@ async fn a_session_is_not_continued_by_a_server_that_has_seen_less() {
 
 #[tokio::test]
 async fn who_gets_no_session_has_asked_nothing() {
-    let system = System::new(&zookeeper::TARGET, &json!({})).unwrap();
+    let system = zookeeper::TARGET.configure(&json!({})).unwrap();
     let mut session = Session::new(system, spec(server(0, vec![done()]).await, GENEROUS));
     let outcome = session.perform(&write()).await;
     assert_eq!(word(&outcome), "fail no-connection");

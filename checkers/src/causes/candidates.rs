@@ -303,11 +303,10 @@ mod tests {
         for (id, &(description, from, to)) in faults.iter().enumerate() {
             let f = description.split(' ').next();
             for (time, kind, phase) in [(from, "invoke", "inject"), (to, "info", "healed")] {
-                let nodes = Vec::from_iter(
-                    description
-                        .split(' ')
-                        .filter(|word| ["n1", "n2"].contains(word)),
-                );
+                let nodes: Vec<_> = description
+                    .split(' ')
+                    .filter(|word| ["n1", "n2"].contains(word))
+                    .collect();
                 let mut value =
                     json!({"id": id, "phase": phase, "what": description, "nodes": nodes});
                 if let Some((_, outages)) = description.split_once(" missed ") {
@@ -327,7 +326,7 @@ mod tests {
             text += &format!("\n{event}");
         }
         let history = journal::read(text.as_bytes()).unwrap().history;
-        let (calls, span) = events_and_span(&Vec::from_iter(history.calls()));
+        let (calls, span) = events_and_span(&history.calls().iter().collect::<Vec<_>>());
         let anomaly = Anomaly {
             name: name.into(),
             key: Some("k1".into()),

@@ -655,7 +655,7 @@ mod tests {
             };
             let verdict = CrashLogChecker.check(&record, Budget::default());
             assert_eq!(verdict.anomalies_total > 0, is_crash, "{exit:?}: {logged}");
-            let has_remedy = verdict.gaps.iter().any(|it| it.remedy.is_some());
+            let has_remedy = verdict.gaps.iter().any(|gap| gap.remedy.is_some());
             assert_eq!(has_remedy, exit == Refusal);
         }
     }
@@ -941,7 +941,10 @@ mod tests {
             });
             record.assume.crash_patterns.push("FATAL corrupt".into());
             let verdict = CrashLogChecker.check(&record, Budget::default());
-            (verdict.names().any(|it| it == "crash"), verdict.gaps.len())
+            (
+                verdict.names().any(|name| name == "crash"),
+                verdict.gaps.len(),
+            )
         };
         for line in [
             "  fatal: true",

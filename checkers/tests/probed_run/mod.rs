@@ -154,7 +154,11 @@ impl Run {
         let record = self.to_record();
         let verdicts = judge_obligations(&record, self.policy);
         let texts = verdicts.each_ref().map(|verdict| {
-            let names = Vec::from_iter(verdict.anomalies.iter().map(|it| &it.name));
+            let names: Vec<_> = verdict
+                .anomalies
+                .iter()
+                .map(|anomaly| &anomaly.name)
+                .collect();
             format!("{names:?} {} {:?}", verdict.summary, verdict.gaps)
         });
         (

@@ -12,7 +12,6 @@ use tribunal_results::statistics::proof::{
     ControlResult, Detection, MeasuredRate, UnexpectedTrial,
 };
 use tribunal_results::{Nanos, ResultClass};
-use tribunal_targets::Target;
 
 use super::engine::{Flow, TrialEngine, TrialOutcome, TrialPolicy, TrialRequest, TrialResult};
 use crate::program::clock::nanos;
@@ -272,9 +271,7 @@ impl TrialSubject<'_> {
 
 /// Describes a published anomaly, naming the installed version of the system.
 fn describe_finding(finding: &PublishedAnomaly, plan: &Plan) -> String {
-    let installed = plan
-        .with_target(Target::installed)
-        .and_then(|version| version.ok()?);
+    let installed = plan.system().and_then(|system| system.installed().ok()?);
     finding.says_of(&installed.unwrap_or_else(|| plan.target.target.clone()))
 }
 

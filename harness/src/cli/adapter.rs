@@ -118,7 +118,7 @@ async fn run_checks(
     let guard = CleanupGuard::start().await.map_err(anyhow::Error::new)?;
     let (mark, supports) = ([guard.mark()], test.supports.iter().copied().collect());
     let result = tokio::select! {
-        result = options.run_with_uses(&mark, &test.operations, &supports, print_check) => Some(result),
+        result = options.run(&mark, &test.operations, &supports, print_check) => Some(result),
         _ = signals.next() => None,
     };
     if let Some(problem) = guard.end().await {

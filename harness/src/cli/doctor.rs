@@ -8,7 +8,7 @@ use serde_json::Value as Json;
 use tribunal_nemesis::fabric::switch;
 use tribunal_results::report::text::some_of;
 use tribunal_targets::custom::command::image::Image;
-use tribunal_targets::{Pending, Target};
+use tribunal_targets::{Pending, RegisteredTarget};
 
 use super::{CliResult, OutputArgs, exit, output};
 use crate::cluster::{self, AddressBlock, AddressLayout, OrphanProcess};
@@ -196,7 +196,10 @@ fn check_deterministic_machine() -> HostCheckOutcome {
 
 /// Checks which third-party systems are installed.
 fn check_installed_systems() -> impl Iterator<Item = (&'static str, HostCheckOutcome)> {
-    let state = |target: &dyn Target| match target.installed(&Json::Null) {
+    let state = |target: &'static dyn RegisteredTarget| match target
+        .with_options(&Json::Null)
+        .installed()
+    {
         Ok(version) => version.map(HostCheckOutcome::Passed),
         Err(missing) => Some(HostCheckOutcome::Degraded(missing)),
     };

@@ -104,7 +104,13 @@ fn category_items(category: ListCategory) -> Vec<ListItem> {
             .collect(),
         ListCategory::Targets => tribunal_targets::ALL
             .iter()
-            .map(|t| item(t.name(), t.about(), target_details(*t)))
+            .map(|target| {
+                item(
+                    target.name(),
+                    target.facts().about,
+                    target_details(target.facts()),
+                )
+            })
             .collect(),
         ListCategory::Workloads => tribunal_workloads::ALL
             .iter()
@@ -142,16 +148,16 @@ fn join_operations(kinds: &[OperationKind]) -> String {
     names.join(", ")
 }
 
-fn target_details(target: &dyn tribunal_targets::Target) -> Vec<String> {
+fn target_details(target: tribunal_targets::target::TargetFacts) -> Vec<String> {
     let mut details = vec![
-        format!("claims {}", target.claims()),
-        match target.survives() {
+        format!("claims {}", target.claims),
+        match target.survives {
             [] => "tolerates no faults".to_owned(),
             faults => format!("tolerates {}", faults.join(", ")),
         },
-        format!("operations {}", join_operations(target.operations())),
+        format!("operations {}", join_operations(target.operations)),
     ];
-    for bug in target.bugs() {
+    for bug in target.bugs {
         let anomalies = bug.anomalies.join(" or ");
         details.push(format!("bug {}: {} → {anomalies}", bug.name, bug.about));
     }

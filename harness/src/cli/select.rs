@@ -4,7 +4,6 @@ use std::path::{Path, PathBuf};
 
 use anyhow::anyhow;
 use serde_json::json;
-use tribunal_targets::Target;
 
 use super::{CliError, exit, output};
 use crate::suite::plan::{Plan, SystemVersions};
@@ -156,7 +155,7 @@ pub(super) fn suite_name_for_plan<'a>(plan: &Plan, requested: &'a str) -> &'a st
 
 /// Whether the system under test is installed. Prints a note if it is not.
 pub(super) fn check_installed(plan: &Plan) -> bool {
-    let missing = plan.with_target(Target::installed).and_then(Result::err);
+    let missing = plan.system().and_then(|system| system.installed().err());
     if let Some(missing) = &missing {
         let style = output::UNSURE;
         note!("{style}skipped{style:#} {}: {missing}", plan.name);

@@ -54,7 +54,7 @@ pub(super) enum ClusterPhase {
 
 pub(super) struct ClusterContext {
     pub(super) phase: watch::Sender<ClusterPhase>,
-    pub(super) target: System,
+    pub(super) target: Arc<dyn System>,
     pub(super) members: Option<MemberShape>,
     /// How long a fault waits for a node to exit.
     pub(super) patience: Duration,
@@ -132,7 +132,7 @@ impl ClusterNode {
         status.absence = context.is_spare(&spec).then_some(SelfExit::Removal);
         Self {
             settings: context.target.service(&spec.id).lifecycle.clone(),
-            serves_clients: context.target.serves_clients(&spec.options, &spec.id),
+            serves_clients: context.target.serves_clients(&spec.id),
             spec,
             has_versions,
             location,

@@ -39,7 +39,7 @@ use crate::program::lock;
 const STRAGGLER_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub struct ClusterSetup<'a> {
-    pub target: System,
+    pub target: Arc<dyn System>,
     pub specs: Vec<NodeSpec>,
     /// The run directory, for logs and data.
     pub dir: &'a RunDir,
@@ -121,7 +121,7 @@ impl Cluster {
             shared_mount: super::mount::SharedMount::default(),
             phase: watch::Sender::new(ClusterPhase::Running),
             members: (setup.specs.first())
-                .and_then(|it| setup.target.system_shape(&it.options).members),
+                .and_then(|spec| setup.target.target().system_shape(&spec.options).members),
             target: setup.target,
             patience: setup.ready.min(patience),
             stamps: setup.stamps,
@@ -173,7 +173,7 @@ impl Cluster {
         self.find_node(node).is_ok_and(|node| {
             let target = &self.context.target;
             let is_probed = node.settings.is_compose || target.hosting() == Hosting::Commands;
-            !is_probed || target.names_leader(&node.spec.options)
+            !is_probed || target.names_leader()
         })
     }
 
@@ -317,7 +317,7 @@ fn plan_storage(setup: &ClusterSetup<'_>) -> std::io::Result<super::container::R
         &setup.specs
     };
     let version = setup.versions.as_ref().map(|[(old, _), _]| old.as_str());
-    super::container::RunStorage::new(setup.dir.path(), &setup.target, specs, version)
+    super::container::RunStorage::new(setup.dir.path(), &*setup.target, specs, version)
 }
 
 async fn check_disk_support(context: &ClusterContext) -> Result<(), String> {
@@ -420,7 +420,7 @@ impl Processes for Cluster {
     ) -> Pending<'a, Result<(), String>> {
         Box::pin(async move {
             let address = self.require_node(via)?.location.probe;
-            let request = self.context.target.change_members((via, address), change);
+            let request = self.context.target.change_members(via, address, change);
             let unsupported = || "the target cannot change its members while it runs".to_owned();
             request
                 .ok_or_else(unsupported)?

@@ -171,10 +171,12 @@ impl ClusterNode {
 
     pub(super) async fn query_status(&self) -> std::io::Result<Status> {
         let target = &self.context.target;
-        let mut status = target.status_of(self.id(), self.location.probe).await?;
+        let mut status = target.status(self.id(), self.location.probe).await?;
         // Other groups, and programs without `members`, may mean something else by that field.
         let shape = self.context.members.as_ref();
-        if target.hosting().is_described() && !shape.is_some_and(|it| it.applies_to(self.id())) {
+        if target.hosting().is_described()
+            && !shape.is_some_and(|shape| shape.applies_to(self.id()))
+        {
             status.members = None;
         }
         Ok(status)

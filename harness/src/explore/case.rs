@@ -5,7 +5,7 @@ use tribunal_checkers::Budget;
 use tribunal_results::options::OptionError;
 use tribunal_results::{Nanos, NodeId, RunRecord, Verdict};
 use tribunal_targets::node::MILLISECOND;
-use tribunal_targets::{NodeSpec, PlantedBug, Target};
+use tribunal_targets::{NodeSpec, PlantedBug, RegisteredTarget};
 use tribunal_workloads::Workload;
 
 use super::faults;
@@ -15,7 +15,7 @@ use super::faults;
 #[expect(missing_docs, reason = "self-explanatory fields need no documentation")]
 pub struct Case {
     /// The target; it must have a state machine ([`Target::reference`]).
-    pub target: &'static dyn Target,
+    pub target: &'static dyn RegisteredTarget,
     pub options: Json,
     /// The planted bug of its nodes, if any.
     pub bug: Option<&'static PlantedBug>,
@@ -36,7 +36,7 @@ pub struct Case {
 
 impl Case {
     /// Combines a target and a workload, with options that suit virtual time.
-    pub fn new(target: &'static dyn Target, workload: &'static dyn Workload) -> Self {
+    pub fn new(target: &'static dyn RegisteredTarget, workload: &'static dyn Workload) -> Self {
         let mut case = Self {
             target,
             options: json!({}),
@@ -56,7 +56,7 @@ impl Case {
 
     /// Creates the case that runs a planted bug under the workload that exposes it. Returns `None`
     /// if there is no such workload.
-    pub fn of_bug(target: &'static dyn Target, bug: &'static PlantedBug) -> Option<Self> {
+    pub fn of_bug(target: &'static dyn RegisteredTarget, bug: &'static PlantedBug) -> Option<Self> {
         let workload = tribunal_workloads::find(bug.workload)?;
         let mut case = Self::new(target, workload);
         case.bug = Some(bug);
@@ -90,7 +90,7 @@ impl Case {
     pub(super) fn allowed_faults(&self) -> Vec<&'static str> {
         let needed = self.bug.map_or(&[][..], |bug| bug.faults);
         let isolates = &[faults::ISOLATE][..usize::from(self.isolates)];
-        [self.target.survives(), needed, isolates].concat()
+        [self.target.facts().survives, needed, isolates].concat()
     }
 }
 

@@ -57,7 +57,7 @@ impl Case {
         let context = WorkloadContext {
             clients: self.clients,
             nodes: self.nodes,
-            available: self.target.operations().to_vec(),
+            available: self.target.facts().operations.to_vec(),
             time_limit: self.time,
             rate: self.rate,
             seed,
@@ -82,7 +82,7 @@ impl Case {
     /// The checkers' assumptions about the target and the workload.
     fn assumptions(&self) -> Assumptions {
         let mut assume = Assumptions::default();
-        self.target.assume(&self.options, &mut assume);
+        self.target.with_options(&self.options).assume(&mut assume);
         self.workload.assume(&self.load, &mut assume);
         assume
     }

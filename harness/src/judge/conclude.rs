@@ -127,12 +127,17 @@ pub fn conclude(plan: &Plan, judgement: &Judgement, execution: &ExecutionOutcome
 
 /// A request that has never worked shows no loss of liveness. Exits and forbidden errors still count.
 fn withdraw_lack_of_progress(plan: &Plan, judgement: &mut Judgement) {
-    let stands = |it: &Anomaly| it.name == "unexpected-exit" || plan.expect.contains(&it.name);
+    let still_stands = |anomaly: &Anomaly| {
+        anomaly.name == "unexpected-exit" || plan.expect.contains(&anomaly.name)
+    };
     judgement.verdicts.retain(|verdict| {
         verdict.validity != Validity::Invalid
             || !is_liveness_checker(&verdict.checker)
             || verdict.checker == "errors"
-            || verdict.anomalies.iter().any(|anomaly| stands(anomaly))
+            || verdict
+                .anomalies
+                .iter()
+                .any(|anomaly| still_stands(anomaly))
     });
 }
 
@@ -543,8 +548,7 @@ mod tests {
                 "rules": ["rules"], "catch_up_ms": catch_up_ms,
                 "operations": { "submit": {}, "status": { "final": true } },
             });
-            plan.workload =
-                suite::plan::WorkloadPlan::parse("custom".into(), options).unwrap();
+            plan.workload = suite::plan::WorkloadPlan::parse("custom".into(), options).unwrap();
             assert_eq!(class(&plan, vec![broken.clone()], &stopped), expected);
             assert_eq!(class(&plan, vec![broken.clone()], &ended), Violation);
         }

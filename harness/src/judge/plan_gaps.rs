@@ -167,22 +167,24 @@ pub(crate) const FIXED_MEMBERS: &str = "members";
 
 /// Without a known leader, `fails-over` also holds if the step has struck a follower.
 fn find_blind_failovers(plan: &Plan, evidence: &Verdict) -> Option<Gap> {
-    let steps = plan
+    // Equal steps may all strike the same node, so they count once.
+    let distinct_steps: BTreeSet<_> = plan
         .nemesis
         .schedule
         .iter()
-        .filter(|it| it.awaits_failover());
-    // Equal steps may all strike the same node.
-    let steps = BTreeSet::from_iter(
-        steps.map(|it| it.drawn_fault().map(|fault| fault.options.to_string())),
-    )
-    .len();
-    let has_leader = evidence.outages.as_ref()?.total().failovers > 0
+        .filter(|step| step.awaits_failover())
+        .map(|step| {
+            step.drawn_fault()
+                .map(|fault| fault.written_options().to_string())
+        })
+        .collect();
+    let may_miss_leader = (1..client_nodes(plan).len()).contains(&distinct_steps.len());
+    let is_leader_known = evidence.outages.as_ref()?.total().failovers > 0
         || evidence
             .gaps
             .iter()
-            .any(|it| it.kind == GapKind::NoFailover);
-    (!has_leader && (1..client_nodes(plan).len()).contains(&steps)).then(|| {
+            .any(|gap| gap.kind == GapKind::NoFailover);
+    (may_miss_leader && !is_leader_known).then(|| {
         Gap::new(
             GapKind::InsufficientEvidence,
             "no leader is known, so a step that waits for a failover may have struck a follower",
@@ -236,7 +238,7 @@ pub(super) fn is_missing_reaction(plan: &Plan, gap: &Gap) -> bool {
 fn listed_requirement(plan: &Plan, entry: &FaultPlan) -> Option<FaultRequirement> {
     let fault = plan.nemesis.fault(&entry.fault)?;
     fault
-        .needs_with(&entry.options)
+        .needs(&entry.options)
         .filter(|_| !entry.is_from_auto())
 }
 
@@ -258,7 +260,7 @@ pub(crate) fn find_unavailable_faults(
         .nemesis
         .faults
         .iter()
-        .find_map(FaultPlan::unavailable_faults)?;
+        .find_map(|entry| entry.auto_lacks.as_ref())?;
     if plan.deterministic.is_some() {
         let text = format!(
             "`auto` injects no disk faults in the deterministic machine: {}",
@@ -269,11 +271,17 @@ pub(crate) fn find_unavailable_faults(
                 .with_remedy("also run without `deterministic`"),
         );
     }
-    let mut listed = Vec::from_iter(listed_disk_faults(plan).filter(|fault| !is_tested(fault)));
+    let mut listed: Vec<&str> = listed_disk_faults(plan)
+        .filter(|fault| !is_tested(fault))
+        .collect();
     listed.dedup();
+    let unavailable = listed
+        .iter()
+        .copied()
+        .chain(lacking.iter().map(String::as_str));
     let text = format!(
         "disk faults are unavailable on this machine: {}",
-        join(listed.iter().copied().chain(lacking), ", ")
+        join(unavailable, ", ")
     );
     let remedy =
         "they need access to /dev/fuse, and root or user namespaces; see `tribunal doctor`";

@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tribunal_nemesis::Fault;
+use tribunal_nemesis::RegisteredFault;
 use tribunal_results::assertion::{AssertionLine, AssertionTally};
 use tribunal_results::history::journal::{self, Journal};
 use tribunal_results::history::message;
@@ -360,7 +360,7 @@ pub fn common(dir: &RunDir, verdict: &RunVerdict) -> Option<String> {
 
 /// The names of the faults that partition the network completely, among the built-in faults and
 /// `custom_faults`.
-pub fn cutting(custom_faults: &[&'static dyn Fault]) -> Vec<&'static str> {
+pub fn cutting(custom_faults: &[&'static dyn RegisteredFault]) -> Vec<&'static str> {
     let faults = custom_faults.iter().chain(tribunal_nemesis::ALL);
     let cutting = faults.filter(|fault| fault.cuts_links());
     cutting.map(|fault| fault.name()).collect()
@@ -374,7 +374,7 @@ pub fn colours() -> BTreeMap<String, String> {
         .collect()
 }
 
-fn fault_colour_entry(fault: &&'static dyn Fault) -> (String, String) {
+fn fault_colour_entry(fault: &&'static dyn RegisteredFault) -> (String, String) {
     (fault.name().into(), fault.colour().into())
 }
 

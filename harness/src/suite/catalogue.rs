@@ -10,10 +10,10 @@ use std::path::PathBuf;
 use anyhow::Context as _;
 use serde_json::Value as Json;
 use tribunal_checkers::Checker;
-use tribunal_nemesis::{Fault, fabric};
+use tribunal_nemesis::{RegisteredFault, fabric};
 use tribunal_results::options::OptionError;
 use tribunal_results::{NodeId, OperationKind};
-use tribunal_targets::{PlantedBug, Target, TopologyShape};
+use tribunal_targets::{PlantedBug, RegisteredTarget, TopologyShape};
 use tribunal_workloads::{Workload, WorkloadContext};
 
 /// The checkers that judge every run, besides those of its workload.
@@ -127,14 +127,17 @@ impl Catalogue {
     }
 }
 
-fn target_entry(target: &'static dyn Target) -> TargetEntry {
+fn target_entry(target: &'static dyn RegisteredTarget) -> TargetEntry {
+    let facts = target.facts();
     TargetEntry {
-        name: target.name(),
-        operations: target.operations().to_vec(),
-        shape: target.shape(),
-        needs_own_address: Box::new(move |options| target.needs_own_address(options)),
-        bugs: target.bugs().to_vec(),
-        check: Box::new(|options, nodes| target.understands(options, nodes)),
+        name: facts.name,
+        operations: facts.operations.to_vec(),
+        shape: facts.shape,
+        needs_own_address: Box::new(move |options| {
+            target.with_options(options).needs_own_address()
+        }),
+        bugs: facts.bugs.to_vec(),
+        check: Box::new(|options, nodes| target.with_options(options).understands(nodes)),
     }
 }
 
@@ -149,15 +152,15 @@ fn workload_entry(workload: &'static dyn Workload, parts: &PlanParts) -> Workloa
     }
 }
 
-fn fault_entry(fault: &'static dyn Fault) -> FaultEntry {
+fn fault_entry(fault: &'static dyn RegisteredFault) -> FaultEntry {
     FaultEntry {
         name: fault.name(),
         only_on: required_fabric(fault),
-        check: Box::new(|options| fault.check_options(options)),
+        check: Box::new(|options| fault.configure(options).map(drop)),
     }
 }
 
-fn required_fabric(fault: &dyn Fault) -> Option<fabric::FabricKind> {
+fn required_fabric(fault: &dyn RegisteredFault) -> Option<fabric::FabricKind> {
     let is_supported = |kind: &fabric::FabricKind| fault.works_on(*kind);
     match [fabric::FabricKind::Proxy, fabric::FabricKind::Switch] {
         both if both.iter().all(is_supported) => None,
@@ -223,20 +226,20 @@ fn findable_anomalies(workload_checkers: &[&str], parts: &PlanParts) -> Vec<&'st
 #[derive(Clone, Default)]
 pub struct PlanParts {
     /// Systems to test.
-    pub targets: Vec<&'static dyn Target>,
+    pub targets: Vec<&'static dyn RegisteredTarget>,
     /// Workloads, each with its own checkers.
     pub workloads: Vec<&'static dyn Workload>,
     /// Checkers that workloads can name.
     pub checkers: Vec<&'static dyn Checker>,
     /// Faults to inject.
-    pub faults: Vec<&'static dyn Fault>,
+    pub faults: Vec<&'static dyn RegisteredFault>,
     /// The path of the `tribunal` executable; `None` to use the current executable.
     pub program: Option<PathBuf>,
 }
 
 impl PlanParts {
     /// Finds a target by its name.
-    pub fn target(&self, name: &str) -> Option<&'static dyn Target> {
+    pub fn target(&self, name: &str) -> Option<&'static dyn RegisteredTarget> {
         let own = self.targets.iter().copied().find(|own| own.name() == name);
         own.or_else(|| tribunal_targets::find(name))
     }

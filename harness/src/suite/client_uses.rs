@@ -1,6 +1,6 @@
 //! How a run uses its clients, among the ways that they support.
 
-use tribunal_nemesis::Fault;
+use tribunal_nemesis::RegisteredFault;
 use tribunal_nemesis::faults::find;
 use tribunal_results::OperationKind;
 use tribunal_targets::target::shape::Hosting;
@@ -99,6 +99,6 @@ impl Plan {
     pub(crate) fn strikes_adapters(&self) -> bool {
         self.nemesis
             .kinds()
-            .any(|name| find(name).is_some_and(Fault::waits_for_effect))
+            .any(|name| find(name).is_some_and(RegisteredFault::waits_for_effect))
     }
 }

@@ -5,7 +5,7 @@ use tribunal_results::history::holds::HeldUntil;
 use tribunal_results::{NodeId, OperationKind};
 use tribunal_targets::target::shape::Hosting;
 
-use super::plan::{Plan, Setting, WorkloadType, client_nodes, node_names, spare_node};
+use super::plan::{Plan, Setting, WorkloadType, client_nodes, spare_node};
 
 pub(crate) const READERS_PER_NODE: usize = 3;
 /// One more client sends updates.
@@ -15,10 +15,8 @@ const NODES_MAX: usize = 9;
 
 impl Plan {
     fn may_try_locks(&self) -> bool {
-        let nodes = Vec::from_iter(node_names(self).into_iter().map(NodeId::from));
-        let operations = self.with_target(|target, options| target.understands(options, &nodes));
-        let operations = operations.and_then(Result::ok).unwrap_or_default();
-        operations.contains(&OperationKind::TryAcquire)
+        self.supported_operations()
+            .contains(&OperationKind::TryAcquire)
             && self.workload.settings().try_share != Some(0.0)
     }
 
@@ -83,7 +81,8 @@ impl Plan {
     /// The spare node, if clients can use it.
     pub(crate) fn spare_for_clients(&self) -> Option<NodeId> {
         spare_node(self).map(NodeId::from).filter(|node| {
-            self.with_target(|target, options| target.serves_clients(options, node)) == Some(true)
+            self.system()
+                .is_some_and(|system| system.serves_clients(node))
         })
     }
 

@@ -11,7 +11,7 @@ use tribunal_results::history::times::REACTION_MAX;
 use tribunal_results::options::HumanDuration;
 use tribunal_targets::target::shape::Hosting;
 
-use super::plan::{Plan, Setting, WorkloadType, client_nodes, node_names, workload_context};
+use super::plan::{Plan, Setting, WorkloadType, client_nodes, workload_context};
 use super::resolve::DEFAULT_READY;
 use super::system_profile::SystemProfile;
 
@@ -109,9 +109,7 @@ impl SystemProfile {
 
 /// Whether the options of the workload, such as its number of keys, work with this many clients.
 fn allows_clients(plan: &Plan, clients: usize) -> bool {
-    let nodes: Vec<_> = node_names(plan).into_iter().map(Into::into).collect();
-    let supported = plan.with_target(|target, options| target.understands(options, &nodes));
-    let mut context = workload_context(plan, supported.and_then(Result::ok).unwrap_or_default());
+    let mut context = workload_context(plan, plan.supported_operations());
     context.clients = clients;
     let workload = plan.parts.workload(&plan.workload.workload);
     workload.is_some_and(|workload| {
@@ -196,7 +194,7 @@ impl Plan {
     /// Whether the operations of an earlier run may have changed what this one sees.
     pub(crate) fn may_inherit_state(&self) -> bool {
         let has_own_storage = self.hosting() == Hosting::Embedded
-            || self.with_target(|target, options| target.starts_empty(options)) == Some(true);
+            || self.system().is_some_and(|system| system.starts_empty());
         !has_own_storage
             && self
                 .custom_options()

@@ -10,7 +10,6 @@ use serde::Deserialize;
 use serde_json::Value as Json;
 use tribunal_results::options;
 use tribunal_results::options::forms::As;
-use tribunal_targets::System;
 use tribunal_targets::custom::command::settings::fill;
 
 use super::catalogue::Catalogue;
@@ -169,7 +168,10 @@ fn read_suite(
     plans.iter().for_each(compose::register_secrets);
     // The target's options determine which checkers apply, so refuse to judge a run whose options
     // cannot be parsed.
-    let is_unusable = |plan: &Plan| matches!(plan.with_target(System::new), Some(Err(_)));
+    let is_unusable = |plan: &Plan| {
+        plan.system()
+            .is_some_and(|system| system.option_error().is_some())
+    };
     if unresolved.has_user_variable && (!problems.is_empty() || plans.iter().any(is_unusable)) {
         return Err(document.located_error(unset));
     }

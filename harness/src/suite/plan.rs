@@ -17,10 +17,10 @@ mod sections;
 mod workload;
 mod written;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::anyhow;
-use serde_json::Value as Json;
 use tribunal_nemesis::Requirement;
 use tribunal_nemesis::fabric::FabricKind;
 use tribunal_nemesis::schedule::NemesisPlan;
@@ -30,7 +30,7 @@ use tribunal_results::verdict::EvidenceFloor;
 use tribunal_results::verdict::gates::Gates;
 use tribunal_results::{Assumptions, NodeId, OperationKind};
 use tribunal_targets::target::shape::{Hosting, SystemShape};
-use tribunal_targets::{MemberChange, System, Target};
+use tribunal_targets::{MemberChange, RegisteredTarget, System};
 use tribunal_workloads::WorkloadContext;
 use tribunal_workloads::custom::CustomOptions;
 
@@ -172,21 +172,43 @@ impl PartialEq for Plan {
 }
 
 impl Plan {
-    /// Calls `query` with the target and its options; `None` if the target is unknown.
-    pub(crate) fn with_target<R>(
-        &self,
-        query: impl FnOnce(&'static dyn Target, &Json) -> R,
-    ) -> Option<R> {
-        let target = self.parts.target(&self.target.target)?;
-        Some(query(target, &self.target.options))
+    /// The target that the plan names; `None` if it is unknown.
+    pub(crate) fn find_target(&self) -> Option<&'static dyn RegisteredTarget> {
+        self.parts.target(&self.target.target)
+    }
+
+    /// The target with its options, for questions about it. Invalid options give default answers.
+    pub(crate) fn system(&self) -> Option<Arc<dyn System>> {
+        Some(self.find_target()?.with_options(&self.target.options))
+    }
+
+    /// Whether the nodes are reference nodes, which are built into Tribunal.
+    pub(crate) fn has_reference_target(&self) -> bool {
+        self.find_target()
+            .is_some_and(|target| target.reference().is_some())
     }
 
     pub(crate) fn hosting(&self) -> Hosting {
-        self.with_target(|it, _| it.hosting()).unwrap_or_default()
+        let target = self.find_target();
+        target
+            .map(|target| target.facts().hosting)
+            .unwrap_or_default()
     }
 
     pub(crate) fn shape(&self) -> SystemShape {
-        self.with_target(Target::system_shape).unwrap_or_default()
+        let target = self.find_target();
+        target
+            .map(|target| target.system_shape(&self.target.options))
+            .unwrap_or_default()
+    }
+
+    /// The operations that the target supports; none if its options are invalid.
+    pub(crate) fn supported_operations(&self) -> Vec<OperationKind> {
+        let nodes: Vec<NodeId> = node_names(self).into_iter().map(NodeId::from).collect();
+        let operations = self
+            .system()
+            .and_then(|system| system.understands(&nodes).ok());
+        operations.unwrap_or_default()
     }
 
     /// Raises `recovery` to at least this time.
@@ -194,54 +216,53 @@ impl Plan {
         self.recovery.0 = self.recovery.0.max(time);
     }
 
-    /// The target with its options. Fails if it is not installed, or an option is wrong.
-    pub(crate) fn configured_system(&self) -> anyhow::Result<System> {
-        let system = self.with_target(System::new);
-        let system = system.ok_or_else(|| anyhow!("unknown target {}", self.target.target))?;
-        let system = system.map_err(|e| anyhow!("invalid target options: {}: {e}", e.path))?;
-        let installed = system.installed(&self.target.options);
-        installed.map_err(anyhow::Error::msg)?;
+    /// The target with its options, for a run. Fails if it is not installed, or an option is wrong.
+    pub(crate) fn configured_system(&self) -> anyhow::Result<Arc<dyn System>> {
+        let target = self
+            .find_target()
+            .ok_or_else(|| anyhow!("unknown target {}", self.target.target))?;
+        let system = target
+            .configure(&self.target.options)
+            .map_err(invalid_target_options)?;
+        system.installed().map_err(anyhow::Error::msg)?;
         Ok(system)
     }
 
     /// Checks that the target can be started on this machine.
     pub(crate) fn check_target(&self) -> anyhow::Result<()> {
-        self.configured_system()?;
         let nodes: Vec<NodeId> = node_names(self).into_iter().map(Into::into).collect();
-        let supported = self.with_target(|target, options| target.understands(options, &nodes));
-        let supported = supported.transpose().map(drop);
-        supported.map_err(|e| anyhow!("invalid target options: {}: {e}", e.path))
+        self.configured_system()?
+            .understands(&nodes)
+            .map_err(invalid_target_options)?;
+        Ok(())
     }
 
     /// The requirements of faults that the target does not meet.
     pub(crate) fn unmet_requirements(&self) -> Vec<Requirement> {
-        let options = &self.target.options;
-        let system = self.with_target(System::new).and_then(Result::ok);
-        let Some(system) = system else {
+        let Some(system) = self
+            .system()
+            .filter(|system| system.option_error().is_none())
+        else {
             return Vec::new();
         };
+        let target = system.target();
+        let has_messages = target.reference().is_some() || target.facts().carries_lines.is_some();
+        // The returned future is never polled, so this changes no member.
         let member: NodeId = "n1".into();
         let dummy_address = ([127, 0, 0, 1], 1).into();
         let change = MemberChange::Add(member.clone());
-        let has = [
-            (Requirement::Leader, system.names_leader(options)),
-            (
-                Requirement::Messages,
-                system.reference().is_some() || system.carries_lines().is_some(),
-            ),
-            (
-                // Only check whether the target supports membership changes. The returned future is
-                // never polled, so nothing is changed.
-                Requirement::Members,
-                system
-                    .change_members((&member, dummy_address), &change)
-                    .is_some(),
-            ),
+        let can_change_members = system
+            .change_members(&member, dummy_address, &change)
+            .is_some();
+        let requirements = [
+            (Requirement::Leader, system.names_leader()),
+            (Requirement::Messages, has_messages),
+            (Requirement::Members, can_change_members),
             (Requirement::Versions, self.versions.is_some()),
             (Requirement::OwnNodes, system.runs_at(&member).is_none()),
         ];
-        let lacks = has.into_iter().filter(|(_, has)| !has);
-        lacks.map(|(requirement, _)| requirement).collect()
+        let unmet = requirements.into_iter().filter(|(_, is_met)| !is_met);
+        unmet.map(|(requirement, _)| requirement).collect()
     }
 
     /// Returns the plan's nemesis, extended by the faults that its forks use.
@@ -313,7 +334,9 @@ impl Plan {
             monotone: false,
             ..Assumptions::default()
         };
-        self.with_target(|target, options| target.assume(options, &mut assume));
+        if let Some(system) = self.system() {
+            system.assume(&mut assume);
+        }
         if let Some(workload) = self.parts.workload(&self.workload.workload) {
             workload.assume(self.workload.own_options(), &mut assume);
         }
@@ -325,9 +348,13 @@ impl Plan {
     }
 }
 
+fn invalid_target_options(error: OptionError) -> anyhow::Error {
+    anyhow!("invalid target options: {}: {error}", error.path)
+}
+
 /// The names of the nodes: `n1`, `n2`, …. Some targets start at `n0`, or have named groups.
 pub fn node_names(plan: &Plan) -> Vec<String> {
-    let names = plan.with_target(|target, options| target.node_names(options, plan.nodes));
+    let names = plan.system().map(|system| system.node_names(plan.nodes));
     names.unwrap_or_else(|| (1..=plan.nodes).map(|n| format!("n{n}")).collect())
 }
 
@@ -366,10 +393,11 @@ pub(crate) fn nodes_of_group(plan: &Plan, group: &str) -> Vec<NodeId> {
 }
 
 pub(crate) fn client_nodes(plan: &Plan) -> Vec<NodeId> {
-    let nodes = node_names(plan).into_iter().map(NodeId::from);
-    let serves =
-        |node: &NodeId| plan.with_target(|target, options| target.serves_clients(options, node));
-    nodes.filter(|node| serves(node) != Some(false)).collect()
+    let mut nodes: Vec<NodeId> = node_names(plan).into_iter().map(NodeId::from).collect();
+    if let Some(system) = plan.system() {
+        nodes.retain(|node| system.serves_clients(node));
+    }
+    nodes
 }
 
 #[cfg(test)]
@@ -381,10 +409,7 @@ mod tests {
     #[test]
     fn plans_start_alike_unless_nodes_need_something_else() {
         let start = |faults: &[&str], seed| {
-            let fault = |name: &&str| FaultPlan {
-                fault: (*name).into(),
-                options: Json::Null,
-            };
+            let fault = |name: &&str| FaultPlan::new(name, serde_json::Value::Null);
             let nemesis = NemesisPlan {
                 faults: faults.iter().map(fault).collect(),
                 ..NemesisPlan::default()
@@ -413,7 +438,7 @@ mod tests {
         );
         let plan = Plan::from_yaml(&text);
         assert_eq!(
-            Vec::from_iter(plan.faults_including_forks().kinds()),
+            plan.faults_including_forks().kinds().collect::<Vec<_>>(),
             ["kill", "clock-jump"]
         );
         let clocks = "{ nemesis: { faults: [{ type: clock-jump }] } }";

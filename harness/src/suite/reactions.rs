@@ -7,7 +7,7 @@ use tribunal_nemesis::schedule::{
     DisruptionBudget, EventRole, FaultPlan, ScheduleStep, StepAction, StepEvent, StepStart,
     SystemState, Victims,
 };
-use tribunal_nemesis::{Fault, Requirement, faults::find};
+use tribunal_nemesis::{RegisteredFault, Requirement, faults::find};
 use tribunal_results::history::endpoint::group_name;
 use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::history::holds::HeldUntil;
@@ -184,10 +184,10 @@ impl Plan {
     /// Only these faults test a session, so they are not left to chance.
     fn schedule_holder_faults(&mut self) {
         let has_sessions = self.held_until() == HeldUntil::Session;
-        let faults = self.nemesis.faults.extract_if(.., |it| {
+        let faults = self.nemesis.faults.extract_if(.., |entry| {
             has_sessions
-                && it.is_from_auto()
-                && find(&it.fault).is_some_and(Fault::waits_for_effect)
+                && entry.is_from_auto()
+                && find(&entry.fault).is_some_and(RegisteredFault::waits_for_effect)
         });
         let steps = faults.zip(1..).map(|(fault, turn): (_, u32)| {
             step(aim_at_server(&fault, ""), turn * SERVICE, SERVICE / 2)

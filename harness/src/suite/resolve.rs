@@ -337,7 +337,7 @@ impl<'a> Resolver<'a> {
         let drawn = steps.filter_map(|(i, step)| Some((step_path(i), step.drawn_fault()?)));
         for (path, fault) in faults.chain(drawn) {
             let entry = self.catalogue.fault(&fault.fault);
-            if let Some(Err(error)) = entry.map(|entry| (entry.check)(&fault.own_options())) {
+            if let Some(Err(error)) = entry.map(|entry| (entry.check)(&fault.options)) {
                 self.report_problem(SuiteProblem::from(error).nested_under(&path));
             }
         }

@@ -30,7 +30,7 @@ impl Plan {
         // The version is passed to a target either through its option for the path of the
         // executable, or through `{{version}}` in its options.
         let uses_variable = with_version(&self.target.options.to_string(), "").is_some();
-        let binary = self.with_target(|target, _| target.binary()).flatten();
+        let binary = self.binary_option();
         match (&mut self.versions, binary) {
             (None, _) if uses_variable => Err((
                 "`{{version}}` has no value, since the run has no `versions`",
@@ -58,7 +58,9 @@ impl Plan {
         };
         let describe = |version: &String| {
             let options = self.options_for_version(version);
-            let reported = self.with_target(|target, _| target.installed(&options));
+            let reported = self
+                .find_target()
+                .map(|target| target.with_options(&options).installed());
             let reported = reported
                 .transpose()
                 .map_err(|reason| anyhow!("{version}: {reason}"))?;
@@ -77,21 +79,27 @@ impl Plan {
         if options.is_empty() {
             options.push(self.target.options.clone());
         }
-        let images = options
-            .iter()
-            .filter_map(|options| self.with_target(|target, _| target.images(options)));
+        let images = options.iter().filter_map(|options| {
+            self.find_target()
+                .map(|target| target.with_options(options).images())
+        });
         images.flatten().collect()
+    }
+
+    /// The name of the target's option for the path of its program, if it has one.
+    fn binary_option(&self) -> Option<&'static str> {
+        self.find_target()?.facts().binary
     }
 
     /// The program that the plan names in place of the installed one.
     pub(crate) fn program(&self) -> Option<&str> {
-        let option = self.with_target(|target, _| target.binary())??;
+        let option = self.binary_option()?;
         self.target.options[option].as_str()
     }
 
     /// `None` if the target's program cannot be replaced.
     pub(crate) fn set_program(&mut self, path: Json) -> Option<()> {
-        let option = self.with_target(|target, _| target.binary())??;
+        let option = self.binary_option()?;
         self.target.options[option] = path;
         Some(())
     }
@@ -99,7 +107,7 @@ impl Plan {
     /// The target's options for nodes of one version.
     fn options_for_version(&self, version: &str) -> Json {
         let mut options = self.target.options.clone();
-        match self.with_target(|target, _| target.binary()).flatten() {
+        match self.binary_option() {
             Some(option) => options[option] = version.into(),
             None => substitute_version(&mut options, version),
         }

@@ -69,10 +69,10 @@ pub(crate) fn conceal_secrets(mut plan: Plan) -> Plan {
             secrets::conceal_secrets(&mut fault.options);
         }
         for step in &mut nemesis.schedule {
-            secrets::conceal_secrets(match &mut step.act {
-                StepAction::Drawn(fault) => &mut fault.options,
-                StepAction::Given { injection } => &mut injection.detail,
-            });
+            match &mut step.act {
+                StepAction::Drawn(fault) => fault.edit_written_values(secrets::conceal_secrets),
+                StepAction::Given { injection } => secrets::conceal_secrets(&mut injection.detail),
+            }
         }
     }
     plan

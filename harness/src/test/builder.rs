@@ -8,9 +8,9 @@ use anyhow::{Context as _, ensure};
 use serde_json::{Map, Value as Json, json};
 use tokio::sync::watch;
 use tribunal_checkers::Checker;
-use tribunal_nemesis::Fault;
-use tribunal_targets::Target;
+use tribunal_nemesis::{Fault, OwnFault, RegisteredFault};
 use tribunal_targets::target::program;
+use tribunal_targets::{OwnTarget, RegisteredTarget, Target};
 use tribunal_workloads::Workload;
 
 use super::outcome::TestOutcome;
@@ -52,7 +52,7 @@ impl TargetPart for &str {
 
 impl<T: Target + 'static> TargetPart for OwnPart<T> {
     fn join(self, parts: &mut PlanParts) -> String {
-        let target: &'static dyn Target = Box::leak(Box::new(self.0));
+        let target: &'static dyn RegisteredTarget = Box::leak(Box::new(OwnTarget(self.0)));
         parts.targets.push(target);
         target.name().to_owned()
     }
@@ -169,7 +169,7 @@ impl Test {
 
     /// Adds a fault of your own that the nemesis may inject.
     pub fn fault(mut self, fault: impl Fault + 'static) -> Self {
-        let fault: &'static dyn Fault = Box::leak(Box::new(fault));
+        let fault: &'static dyn RegisteredFault = Box::leak(Box::new(OwnFault(fault)));
         self.faults.push(fault.name().into());
         self.parts.faults.push(fault);
         self

@@ -160,12 +160,11 @@ impl<'a> OptionTables<'a> {
     /// The keys of a mapping, of the items of a list (`[].key`), or of named entries (`NAME.key`).
     fn options(&self, schema: &'a Json) -> BTreeMap<String, OptionEntry<'a>> {
         let forms = self.forms(schema);
-        let mappings = Vec::from_iter(
-            forms
-                .iter()
-                .copied()
-                .filter(|form| form["properties"].is_object()),
-        );
+        let mappings: Vec<_> = forms
+            .iter()
+            .copied()
+            .filter(|form| form["properties"].is_object())
+            .collect();
         let mut options = BTreeMap::new();
         for mapping in mappings.iter().copied() {
             for (key, schema) in mapping["properties"].as_object().unwrap() {

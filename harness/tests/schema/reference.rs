@@ -142,22 +142,22 @@ fn render_targets(schema: &Json) -> String {
     targets.sort_by_key(|target| target.reference().is_some());
     for target in targets {
         let name = target.name();
-        let operations = match target.operations() {
+        let operations = match target.facts().operations {
             all if all == tribunal_results::OperationKind::ALL => String::new(),
             some => code_list(some),
         };
         let facts = [
-            ("Guarantees", sentence(target.claims())),
+            ("Guarantees", sentence(target.facts().claims)),
             ("Operations", operations),
-            ("Tolerated faults", links("faults", target.survives())),
+            ("Tolerated faults", links("faults", target.facts().survives)),
         ];
-        page += &section(name, target.about(), &facts);
+        page += &section(name, target.facts().about, &facts);
         page += &tables.render(
             name,
             &schema["$defs"][format!("target.{name}")]["properties"]["options"],
             &[],
         );
-        let bugs = target.bugs().iter().map(|bug| {
+        let bugs = target.facts().bugs.iter().map(|bug| {
             [
                 code_list([bug.name]),
                 sentence(bug.about),

@@ -37,10 +37,7 @@ fn fault() -> impl Strategy<Value = FaultPlan> {
         options.extend(lag.map(|lag| ("lag".into(), json!(lag.to_string()))));
         ("partition", Json::Object(options))
     });
-    prop_oneof![plain, cut].prop_map(|(fault, options)| FaultPlan {
-        fault: fault.into(),
-        options,
-    })
+    prop_oneof![plain, cut].prop_map(|(fault, options)| FaultPlan::new(fault, options))
 }
 
 fn system() -> impl Strategy<Value = (TargetPlan, WorkloadPlan, Vec<String>)> {

@@ -40,14 +40,6 @@ pub struct Skew {
     pub half_period_ns: u64,
 }
 
-impl Skew {
-    /// Returns the offset plus the drift that accumulates in `elapsed_ns`, in nanoseconds.
-    pub fn farthest(&self, elapsed_ns: u64) -> i128 {
-        let drift = i128::from(elapsed_ns) * i128::from(self.drift_ppb) / 1_000_000_000;
-        i128::from(self.offset_ns) + drift
-    }
-}
-
 /// The state of a node process's clocks, as the controller reads it from the process's memory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct ClockReading {
@@ -185,13 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_drift_adds_up() {
-        let skew = Skew {
-            offset_ns: 5,
-            drift_ppb: -500_000_000,
-            ..Skew::default()
-        };
-        assert_eq!(skew.farthest(1_000_000_000), 5 - 500_000_000);
+    fn a_negative_offset_is_written_with_its_sign() {
         assert_eq!(signed(-1_500_000_000), "-1500ms");
     }
 }

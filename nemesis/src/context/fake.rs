@@ -352,7 +352,7 @@ mod tests {
             is_framed: true,
             ..FabricOptions::default()
         };
-        let opening = Fabric::open_as(options, links.collect(), 1);
+        let opening = Fabric::open(options, links.collect(), 1);
         let fabric = opening.await.unwrap();
         let context = FaultContext {
             nodes,

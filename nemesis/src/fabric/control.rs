@@ -195,15 +195,7 @@ impl Fabric {
     /// # Errors
     /// Fails if an address cannot be bound, or is shared without a way to identify the caller. The
     /// error names the link and the address.
-    pub async fn open(specs: Vec<LinkSpec>, seed: u64) -> std::io::Result<Arc<Self>> {
-        Self::open_as(FabricOptions::default(), specs, seed).await
-    }
-
-    /// Like [`open`](Self::open), with options.
-    ///
-    /// # Errors
-    /// As [`open`](Self::open).
-    pub async fn open_as(
+    pub async fn open(
         options: FabricOptions,
         specs: Vec<LinkSpec>,
         seed: u64,
@@ -271,28 +263,15 @@ impl Fabric {
     /// connects the nodes. `clients_name` is the name that stands for the clients in links. Messages
     /// cannot be observed with a tap, because a switch sees only packets.
     ///
+    /// `layouts` has the addresses and names of each node. Nodes beyond its end get the defaults.
+    ///
     /// # Errors
     /// Fails if this machine does not permit a switch. The error suggests a fix.
     pub fn open_switch(
         private_network: switch::PrivateNetwork,
         options: &FabricOptions,
         nodes: &[NodeId],
-        clients_name: &NodeId,
-        seed: u64,
-    ) -> std::io::Result<Arc<Self>> {
-        Self::open_switch_with_layouts(private_network, options, (nodes, &[]), clients_name, seed)
-    }
-
-    /// Like [`open_switch`](Self::open_switch), with the addresses and names of each node. Nodes
-    /// beyond the end of `layouts` have the default layout.
-    ///
-    /// # Errors
-    /// As [`open_switch`](Self::open_switch).
-    #[doc(hidden)]
-    pub fn open_switch_with_layouts(
-        private_network: switch::PrivateNetwork,
-        options: &FabricOptions,
-        (nodes, layouts): (&[NodeId], &[NodeLayout]),
+        layouts: &[NodeLayout],
         clients_name: &NodeId,
         seed: u64,
     ) -> std::io::Result<Arc<Self>> {

@@ -2,8 +2,8 @@
 //!
 //! To add a fault, put a file in the folder of its kind, declare its `mod` there, and add a row to
 //! [`ALL`], to `results/src/history/fault_type.rs` and to `docs/reference/faults.md`.
-//! Implement `options_schema`, from which the suite
-//! schema and the reference are generated. Give the fault's type a doc comment of the form
+//! The suite schema and the reference are generated from the type of its options.
+//! Give the fault's type a doc comment of the form
 //! ``/// The fault `NAME`.``: a test searches for these comments to find unregistered faults.
 //! `harness/tests/faults.rs` runs every fault on real nodes. Its `FaultProfile` says whether
 //! `nemesis: auto` chooses it, and how a search varies it.
@@ -12,12 +12,13 @@
 //! |---|---|---|
 //! | [`process`] | nodes exit, freeze or restart | `ProcessFault`: an action on one node |
 //! | [`network`] | links are cut, slow or lossy | `LinkFault`, `PacketFault`: a rule for links |
-//! | [`disk`] | files are damaged, calls fail | `DiskFault`: a rule for a node's disk |
+//! | [`disk`] | files are damaged, calls fail | `DiskFault`: a rule for a node's disk; `DamageFault`: a change of its files |
 //! | `aimed` | nodes crash at a file call, replies are lost | `AimedFault`: a wait for a point |
 //! | [`clock`] | nodes read a wrong time | `ClockFault`: a clock skew |
 //! | [`members`] | nodes join or leave the system | `MemberFault` |
 //! | [`clients`] | lock holders pause, die or are cut off | |
 //! | [`elsewhere`] | externally managed nodes | |
+//! | `own` | a user's faults | |
 //! | [`aim`] | | selects the target nodes |
 
 pub mod aim;
@@ -28,9 +29,11 @@ pub mod disk;
 pub mod elsewhere;
 pub mod members;
 pub mod network;
+mod own;
 pub mod process;
 
 use clock::ClockFaultWrapper;
+use disk::damage::DamageFaultWrapper;
 use network::LinkFaultWrapper;
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
@@ -41,10 +44,12 @@ use tribunal_results::options::{OptionError, decode};
 
 use crate::context::disk::DiskRules;
 use crate::context::{FaultContext, on_each, revive};
-use crate::fault::{FAULT_TIMEOUT, Fault};
+use crate::fault::{FAULT_TIMEOUT, RegisteredFault};
+
+pub use own::OwnFault;
 
 /// Every fault. `nemesis: auto` lists them in this order, on which the hashes in a corpus depend.
-pub static ALL: &[&dyn Fault] = &[
+pub static ALL: &[&dyn RegisteredFault] = &[
     &process::kill::Kill,
     &process::kill_starting::KillStarting,
     &process::terminate::Terminate,
@@ -82,10 +87,10 @@ pub static ALL: &[&dyn Fault] = &[
     &clients::holder::PAUSE_HOLDER,
     &clients::holder::KILL_HOLDER,
     &clients::holder::PARTITION_HOLDER,
-    &disk::wipe::Wipe,
-    &disk::tear::Tear,
-    &disk::truncate::Truncate,
-    &disk::bit_flip::BitFlip,
+    &DamageFaultWrapper(disk::wipe::Wipe),
+    &DamageFaultWrapper(disk::tear::Tear),
+    &DamageFaultWrapper(disk::truncate::Truncate),
+    &DamageFaultWrapper(disk::bit_flip::BitFlip),
     &LinkFaultWrapper(network::corruption::Corruption),
     &LinkFaultWrapper(network::packets::PacketCorruption),
     &ClockFaultWrapper(clock::clock_jump::ClockJump),
@@ -96,7 +101,7 @@ pub static ALL: &[&dyn Fault] = &[
 ];
 
 /// Finds a built-in fault by its name.
-pub fn find(name: &str) -> Option<&'static dyn Fault> {
+pub fn find(name: &str) -> Option<&'static dyn RegisteredFault> {
     ALL.iter().copied().find(|fault| fault.name() == name)
 }
 
@@ -210,12 +215,20 @@ pub(crate) mod tests {
     use crate::profile::FaultClass;
     use crate::rng::stream;
 
+    /// Chooses an injection with the given seed; `None` if no node is eligible.
+    pub(crate) fn choose_injection(
+        fault: &str,
+        options: &Json,
+        context: &FaultContext,
+        seed: u64,
+    ) -> Option<Injection> {
+        let choose = find(fault).unwrap().configure(options).unwrap();
+        choose(context, &mut stream(seed, &[])).ok()
+    }
+
     /// Resolves a fault with a fixed seed.
     pub(crate) fn resolve_fault(fault: &str, options: &Json, context: &FaultContext) -> Injection {
-        let resolved = find(fault)
-            .unwrap()
-            .resolve(options, context, &mut stream(1, &[]));
-        resolved.unwrap()
+        choose_injection(fault, options, context, 1).unwrap()
     }
 
     pub(crate) async fn inject(injection: &Injection, context: &FaultContext) -> InjectionOutcome {
@@ -249,7 +262,7 @@ pub(crate) mod tests {
     }
 
     pub(crate) fn expect_option_error(fault: &str, options: Json) -> OptionError {
-        find(fault).unwrap().check_options(&options).unwrap_err()
+        find(fault).unwrap().configure(&options).err().unwrap()
     }
 
     #[test]
@@ -309,7 +322,7 @@ pub(crate) mod tests {
                 "{name}"
             );
             assert_eq!(
-                fault.needs() == Some(crate::FaultRequirement::Clocks),
+                fault.needs(&Json::Null) == Some(crate::FaultRequirement::Clocks),
                 it.has(FaultEffect::SkewsClocks),
                 "{name}"
             );
@@ -343,7 +356,7 @@ pub(crate) mod tests {
     async fn every_injection_can_be_stored_and_is_the_same_from_the_same_seed() {
         let (context, _) = fake_context(5).await;
         for fault in ALL.iter().filter(|fault| fault.name() != "command") {
-            let resolve = || fault.resolve(&Json::Null, &context, &mut stream(3, &[]));
+            let resolve = || choose_injection(fault.name(), &Json::Null, &context, 3);
             let stored = serde_json::to_string(&resolve()).unwrap();
             let read: Option<Injection> = serde_json::from_str(&stored).unwrap();
             assert!(read.is_some() && read == resolve(), "{stored}");

@@ -31,7 +31,7 @@ pub(crate) struct CoverageOptions {
     /// Without `time`, the default is 60s if coverage is required or all random faults are aimed.
     pub(crate) within: Option<HumanDuration>,
     /// The points that earlier runs have covered. `tribunal search` writes this option.
-    #[schemars(with = "Vec<serde_json::Value>")]
+    #[schemars(with = "Vec<serde_json::Value>", extend("readOnly" = true))]
     earlier: Vec<(String, PointCoverage)>,
 }
 

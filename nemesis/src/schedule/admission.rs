@@ -23,7 +23,7 @@ use tribunal_results::history::endpoint::group_name;
 use tribunal_results::text::join;
 
 use crate::context::FaultContext;
-use crate::fault::{Fault, Injection, InjectionChooser, Requirement};
+use crate::fault::{Injection, InjectionChooser, RegisteredFault, Requirement};
 use crate::faults::aim;
 use crate::faults::network::SHARED;
 use crate::lock_mutex;
@@ -85,13 +85,17 @@ pub(super) struct FaultClaim {
 }
 
 impl FaultClaim {
-    pub(super) fn new(fault: &dyn Fault, injection: &Injection, context: &FaultContext) -> Self {
+    pub(super) fn new(
+        fault: &dyn RegisteredFault,
+        injection: &Injection,
+        context: &FaultContext,
+    ) -> Self {
         let context = &context.without_completed_nodes();
         // A link fault reserves only links, so a process fault can still be injected into the nodes
         // at their ends.
         let on_links = !injection.links.is_empty();
         let is_change = fault.requires() == Some(Requirement::Members);
-        let disabled = BTreeSet::from_iter(fault.disables(injection, context));
+        let disabled: BTreeSet<_> = fault.disables(injection, context).into_iter().collect();
         let (mut members, voters) = (context.nodes.clone(), context.voters());
         members.retain(|node| voters.contains(node) || (is_change && disabled.contains(node)));
         Self {
@@ -169,7 +173,7 @@ impl FaultAdmission {
     /// Makes a fault draw again if its victims are too many for one group, or beside impaired nodes.
     pub(super) fn spare_quorums(
         &self,
-        fault: &'static dyn Fault,
+        fault: &'static dyn RegisteredFault,
         choose: &InjectionChooser,
     ) -> InjectionChooser {
         const DRAWS_MAX: usize = 32;
@@ -180,7 +184,7 @@ impl FaultAdmission {
                 budget.fits_each_group(&claim.unavailable([]), &claim.members)
             };
             let first = choose(context, rng)?;
-            let is_uniform = context.nodes.iter().all(|it| group_name(it).is_empty())
+            let is_uniform = context.nodes.iter().all(|node| group_name(node).is_empty())
                 && context.impaired_nodes().is_empty();
             if budget.is_default() || is_uniform || fits(&first) {
                 return Ok(first);

@@ -33,8 +33,8 @@ use super::timeline::PendingStrike;
 use super::triggers::{FaultPermit, NemesisChange, StepTriggers};
 use crate::context::FaultContext;
 use crate::fault::{
-    AimedFault, Fault, HealOutcome, Injection, InjectionChooser, InjectionOutcome, Requirement,
-    Strike,
+    AimedFault, HealOutcome, Injection, InjectionChooser, InjectionOutcome, RegisteredFault,
+    Requirement, Strike,
 };
 use crate::faults::process::add_shortfall;
 use crate::points::{AimSettings, SERVING_TIME_MAX};
@@ -236,8 +236,8 @@ impl NemesisRunner {
                 continue;
             }
             if turn.entry.is_from_auto {
-                let fault = (turn.entry.fault, &turn.entry.choose);
-                match find_effective_stream(fault, &self.context, &turn.rng) {
+                let entry = &turn.entry;
+                match find_effective_stream(entry.fault, &entry.choose, &self.context, &turn.rng) {
                     Some(rng) => turn.rng = rng,
                     // It gets another turn in the next round. A pace without quiet times must not spin.
                     None if run_unless_stopped(&mut stop, sleep(INSTANT_HOLD_MAX)).await => {
@@ -294,7 +294,7 @@ impl NemesisRunner {
     /// long it has waited for nodes to recover.
     pub(super) async fn run_fault(
         &self,
-        fault: &'static dyn Fault,
+        fault: &'static dyn RegisteredFault,
         source: InjectionSource,
         recovery: Duration,
         hold: Duration,
@@ -360,7 +360,7 @@ impl NemesisRunner {
     /// Heals skipped faults too: their injection may have been interrupted halfway.
     async fn heal(
         &self,
-        fault: &'static dyn Fault,
+        fault: &'static dyn RegisteredFault,
         id: u64,
         injection: Option<&Injection>,
         is_skipped: bool,
@@ -381,7 +381,7 @@ impl NemesisRunner {
     /// for which it claims `nodes` again. Like other steps that wait for the system, it postpones the later ones.
     async fn run_change<T>(
         &self,
-        fault: &dyn Fault,
+        fault: &dyn RegisteredFault,
         id: u64,
         nodes: &[NodeId],
         work: impl Future<Output = T>,
@@ -394,7 +394,7 @@ impl NemesisRunner {
         }
         let step = self.plan.schedule.get(id as usize);
         let _clock = step
-            .filter(|it| it.has_await())
+            .filter(|step| step.has_await())
             .map(|_| self.triggers.timeline.stop_clock());
         let output = work.await;
         self.admission.set_disabled(id, &[]).await;
@@ -410,14 +410,18 @@ impl NemesisRunner {
     /// conflicting fault must start, or if faults are suspended.
     async fn keep_active(
         &self,
-        fault: &dyn Fault,
+        fault: &dyn RegisteredFault,
         injection: &Injection,
         id: u64,
         hold: Duration,
         step: Option<&mut RunningStep<'_>>,
     ) {
         // The effect, such as the lease of the next holder, may be over before `hold`.
-        let hold = hold * u32::from(!fault.waits_for_effect());
+        let hold = if fault.waits_for_effect() {
+            Duration::ZERO
+        } else {
+            hold
+        };
         let required = fault.required_time(injection, &self.context);
         let (hold_min, extension) = required.unwrap_or_default();
         self.triggers.timeline.extend_workload(extension);
@@ -443,7 +447,7 @@ impl NemesisRunner {
     /// reason to skip the fault. Returns `None` if the run stops or faults are suspended first.
     async fn prepare_strike(
         &self,
-        fault: &'static dyn Fault,
+        fault: &'static dyn RegisteredFault,
         resolved: Result<Injection, String>,
         settings: AimSettings,
         stop: &mut watch::Receiver<bool>,
@@ -468,7 +472,7 @@ impl NemesisRunner {
     /// may end before any further event.
     async fn inject(
         &self,
-        fault: &dyn Fault,
+        fault: &dyn RegisteredFault,
         id: u64,
         strike: Result<Strike, String>,
         pending: Option<PendingStrike<'_>>,
@@ -505,7 +509,7 @@ impl NemesisRunner {
     /// guard that counts the fault as active. Returns `None` if the run stops first.
     async fn choose_and_admit(
         &self,
-        fault: &'static dyn Fault,
+        fault: &'static dyn RegisteredFault,
         source: &InjectionSource,
         id: Option<u64>,
         stop: &mut watch::Receiver<bool>,

@@ -7,6 +7,7 @@ use crate::faults::heal_all;
 use crate::rng::stream;
 use crate::schedule::plan::plan_from_json;
 use crate::schedule::{FaultPlan, OwnFaults};
+use crate::{Fault, OwnFault};
 use serde_json::Value as Json;
 use serde_json::json;
 use std::sync::Arc;
@@ -392,14 +393,11 @@ async fn run_clumsy_fault(how: &str) -> Vec<FaultEvent> {
     let (report, mut events) = mpsc::channel(16);
     let stop = watch::Sender::new(false);
     let plan = NemesisPlan {
-        own: OwnFaults(vec![&Clumsy]),
+        own: OwnFaults(vec![&OwnFault(Clumsy)]),
         ..NemesisPlan::default()
     };
     let runner = NemesisRunner::new(&plan, &context, 1, &report, Arc::default());
-    let wanted = FaultPlan {
-        fault: "clumsy".into(),
-        options: json!(how),
-    };
+    let wanted = FaultPlan::new("clumsy", json!(how));
     let (fault, choose) = plan.configure_fault(&wanted).unwrap();
     let choice = InjectionSource::Drawn(choose, stream(1, &[]));
     let (hold, mut stopped) = (Duration::from_secs(1), stop.subscribe());

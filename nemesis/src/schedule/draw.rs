@@ -11,7 +11,7 @@ use rand_pcg::Pcg64Mcg;
 use tokio::time::{Instant, sleep_until};
 
 use super::NemesisPlan;
-use crate::fault::{Fault, InjectionChooser};
+use crate::fault::{InjectionChooser, RegisteredFault};
 use crate::lock_mutex;
 use crate::profile::{FaultClass, FaultPriority};
 use crate::rng::stream;
@@ -105,7 +105,7 @@ impl FaultMix {
 /// A configured fault of the plan, with a label that is unique in the plan.
 pub(super) struct MixedFault {
     pub(super) label: String,
-    pub(super) fault: &'static dyn Fault,
+    pub(super) fault: &'static dyn RegisteredFault,
     pub(super) choose: InjectionChooser,
     pub(super) is_from_auto: bool,
     /// `None` unless the fault is aimed.

@@ -4,10 +4,10 @@ use serde_json::{Value as Json, json};
 use tokio::sync::{mpsc, watch};
 use tribunal_results::{FaultEvent, FaultPhase};
 
-use crate::fault::{Fault, Injection, InjectionOutcome, Strike};
+use crate::fault::{Injection, InjectionOutcome, RegisteredFault, Strike};
 
 pub(super) fn event_before_inject(
-    fault: &dyn Fault,
+    fault: &dyn RegisteredFault,
     id: u64,
     injection: Option<&Injection>,
 ) -> FaultEvent {
@@ -43,7 +43,7 @@ pub(super) fn event_after_inject(
 /// Reports what an aimed fault has done so far, if `--fail-fast` aborts the nemesis during its strike.
 /// Such a fault is active from its first point on, and makes further choices meanwhile.
 pub(super) struct UnfinishedStrike<'a> {
-    fault: &'a dyn Fault,
+    fault: &'a dyn RegisteredFault,
     id: u64,
     /// `None` if there is nothing to report.
     injection: Option<watch::Receiver<Injection>>,
@@ -52,7 +52,7 @@ pub(super) struct UnfinishedStrike<'a> {
 
 impl<'a> UnfinishedStrike<'a> {
     pub(super) fn new(
-        fault: &'a dyn Fault,
+        fault: &'a dyn RegisteredFault,
         id: u64,
         strike: &Strike,
         report: &'a mpsc::Sender<FaultEvent>,

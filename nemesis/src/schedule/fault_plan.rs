@@ -1,7 +1,4 @@
 //! A fault as plans store it, and its conversion to and from types.
-//!
-//! A new field would break users' struct literals, so victims, events and the marks of `auto` are stored
-//! among the fault's options.
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
@@ -9,29 +6,68 @@ use tribunal_results::history::endpoint::CLIENTS;
 use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::options::{HumanDuration, OptionsSchema, decode};
 
-use super::step_event::{AwaitedEvents, EventRole, StepEvent, SystemState};
+use super::step_event::{EventRole, StepEvent, StepEvents, SystemState};
 use crate::faults::aim::NodeSelector;
 use crate::faults::network::Direction;
 use crate::points::CoverageOptions;
 use crate::profile::FaultScope;
 
-/// A fault type and its options, as written in a plan.
+/// A fault type with its options, and what a plan says about it besides.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(from = "WrittenFault", into = "WrittenFault")]
 pub struct FaultPlan {
     /// The fault's name.
-    #[serde(rename = "type")]
     pub fault: String,
-    /// The fault's options, as a JSON object.
-    #[serde(flatten)]
+    /// The options that the fault itself parses, as a JSON object.
     pub options: Json,
+    /// The faults that [`AUTO`] could not use on this machine. Only the first fault of a plan lists them.
+    pub auto_lacks: Option<Vec<String>>,
+    is_from_auto: bool,
+    /// Only the fault of a step has events.
+    pub(super) events: StepEvents,
+}
+
+/// In a file, the other fields of a [`FaultPlan`] are sorted in among its options.
+#[derive(Serialize, Deserialize)]
+#[serde(expecting = "struct FaultPlan")]
+struct WrittenFault {
+    #[serde(rename = "type")]
+    fault: String,
+    #[serde(flatten)]
+    options: Json,
+}
+
+impl From<WrittenFault> for FaultPlan {
+    /// A mark with an unexpected value stays among the options, where the fault rejects it.
+    fn from(written: WrittenFault) -> Self {
+        let mut plan = Self::new(&written.fault, written.options);
+        if plan.options[CHOSEN_BY] == AUTO {
+            plan.is_from_auto = true;
+            plan.remove([CHOSEN_BY]);
+        }
+        if let Ok(lacks) = Option::deserialize(&plan.options[AUTO_LACKS]) {
+            plan.auto_lacks = lacks;
+            plan.remove([AUTO_LACKS]);
+        }
+        plan
+    }
+}
+
+impl From<FaultPlan> for WrittenFault {
+    fn from(plan: FaultPlan) -> Self {
+        Self {
+            options: plan.written_options(),
+            fault: plan.fault,
+        }
+    }
 }
 
 /// The entry of a suite that stands for all applicable faults.
 #[doc(hidden)]
 pub const AUTO: &str = "auto";
-/// The option that marks the faults which [`AUTO`] chose, also in a stored plan.
+/// The key that marks the faults which [`AUTO`] chose.
 const CHOSEN_BY: &str = "chosen_by";
-/// The option in which the first fault of a plan lists those that [`AUTO`] could not use on this machine.
+/// The key of [`FaultPlan::auto_lacks`].
 const AUTO_LACKS: &str = "auto_lacks";
 
 /// Whom a plan tells a fault to strike.
@@ -92,11 +128,21 @@ pub enum FaultSetting {
     Requests(&'static str),
     Waiter(bool),
     Down(bool),
-    AutoLacks(Vec<&'static str>),
 }
 
 #[doc(hidden)]
 impl FaultPlan {
+    /// A fault that a suite has listed, with the options that the fault itself parses.
+    pub fn new(fault: &str, options: Json) -> Self {
+        Self {
+            fault: fault.to_owned(),
+            options,
+            auto_lacks: None,
+            is_from_auto: false,
+            events: StepEvents::default(),
+        }
+    }
+
     pub fn fault_type(&self) -> FaultType {
         FaultType::of(&self.fault)
     }
@@ -106,9 +152,11 @@ impl FaultPlan {
         let chosen_by = json!({
             "enum": [AUTO],
             "description": "Marks a fault that `auto` chose. Tribunal writes this in stored plans.",
+            "readOnly": true,
         });
         let lacks = json!({
             "description": "The faults that `auto` could not use on the machine. Tribunal writes this in stored plans.",
+            "readOnly": true,
         });
         let mut schema = OptionsSchema::default();
         schema
@@ -120,34 +168,47 @@ impl FaultPlan {
     /// A fault with its default options, marked as chosen by `auto`.
     pub fn from_auto(fault: &str) -> Self {
         Self {
-            fault: fault.to_owned(),
-            options: json!({ CHOSEN_BY: AUTO }),
+            is_from_auto: true,
+            ..Self::new(fault, json!({}))
         }
     }
 
     /// Whether `auto` chose this fault.
     pub fn is_from_auto(&self) -> bool {
-        self.options[CHOSEN_BY] == AUTO
+        self.is_from_auto
     }
 
-    /// The faults that `auto` could not use on this machine, if this entry lists them.
-    pub fn unavailable_faults(&self) -> Option<impl Iterator<Item = &str>> {
-        Some((self.options[AUTO_LACKS].as_array()?.iter()).filter_map(Json::as_str))
+    /// All keys that a file has for it, besides `type`.
+    pub fn written_options(&self) -> Json {
+        let mut written = self.options.clone();
+        if self.is_from_auto {
+            written[CHOSEN_BY] = json!(AUTO);
+        }
+        if let Some(lacks) = &self.auto_lacks {
+            written[AUTO_LACKS] = json!(lacks);
+        }
+        for (role, events) in self.events.written() {
+            written[role.key()] = events.clone();
+        }
+        written
     }
 
-    /// The options that the fault itself parses: all but the marks of `auto`.
-    pub fn own_options(&self) -> Json {
-        let mut own = self.clone();
-        own.remove([AUTO_LACKS]);
-        own.remove(self.is_from_auto().then_some(CHOSEN_BY));
-        own.options
+    /// Applies `edit` to all that a suite has written for it, and so may have secrets: its options
+    /// and its events.
+    pub fn edit_written_values(&mut self, mut edit: impl FnMut(&mut Json)) {
+        edit(&mut self.options);
+        for (role, written) in self.events.clone().written() {
+            let mut edited = written.clone();
+            edit(&mut edited);
+            self.events.set(role, edited);
+        }
     }
 
     fn has(&self, key: &str) -> bool {
         !self.options[key].is_null()
     }
 
-    pub(super) fn remove(&mut self, keys: impl IntoIterator<Item = &'static str>) {
+    fn remove(&mut self, keys: impl IntoIterator<Item = &'static str>) {
         if let Some(options) = self.options.as_object_mut() {
             for key in keys {
                 // `remove` may reorder the others, and a corpus hashes their text.
@@ -172,7 +233,8 @@ impl FaultPlan {
 
     /// Removes what Tribunal adds by itself, depending on the release and the machine.
     pub fn remove_derived_settings(&mut self) {
-        self.remove(["startup", "outlast_lease", AUTO_LACKS]);
+        self.remove(["startup", "outlast_lease"]);
+        self.auto_lacks = None;
     }
 
     pub fn remove_path_filter(&mut self) {
@@ -250,26 +312,19 @@ impl FaultPlan {
         aimed
     }
 
-    pub(super) fn written_events(&self, role: EventRole) -> &[Json] {
-        match &self.options[role.key()] {
-            Json::Null => &[],
-            Json::Array(items) => items,
-            single => std::slice::from_ref(single),
-        }
-    }
-
     pub fn set_event(&mut self, role: EventRole, event: &StepEvent) {
-        self.options[role.key()] = event.to_json();
+        self.events.set(role, event.to_json());
     }
 
     pub fn set_events(&mut self, role: EventRole, events: &[StepEvent]) {
-        self.options[role.key()] = events.iter().map(StepEvent::to_json).collect();
+        let written = events.iter().map(StepEvent::to_json).collect();
+        self.events.set(role, written);
     }
 
     /// Lets the fault wait for a failover as long as any may take. Returns `false` if it awaits another event.
     pub fn await_failover(&mut self) -> bool {
-        let until = AwaitedEvents::parse(EventRole::Until, self.written_events(EventRole::Until));
-        let can_wait = until.is_ok_and(|it| it.is_empty() || it.has_state());
+        let until = self.events.get(EventRole::Until);
+        let can_wait = until.is_ok_and(|events| events.is_empty() || events.has_state());
         if can_wait {
             self.set_event(
                 EventRole::Until,
@@ -280,9 +335,10 @@ impl FaultPlan {
     }
 
     pub(super) fn without_events(&self) -> Self {
-        let mut plain = self.clone();
-        plain.remove(EventRole::ALL.map(EventRole::key));
-        plain
+        Self {
+            events: StepEvents::default(),
+            ..self.clone()
+        }
     }
 
     pub(super) fn coverage(&self) -> Option<CoverageOptions> {
@@ -329,13 +385,13 @@ mod tests {
             ("delay", json!({ "links": [["n1", "n2"]] })),
             ("delay", json!({ "between": ["n1", "clients"] })),
         ] {
-            assert_eq!(crate::find(fault).unwrap().check_options(&options), Ok(()));
-            let stated = FaultPlan {
-                fault: fault.into(),
-                options,
-            };
+            assert_eq!(
+                crate::find(fault).unwrap().configure(&options).map(drop),
+                Ok(())
+            );
+            let stated = FaultPlan::new(fault, options);
             let aimed = FaultPlan::from_auto(fault).aimed_at(&stated.victims());
-            assert_eq!(aimed.own_options(), stated.options);
+            assert_eq!(aimed.options, stated.options);
         }
     }
 }

@@ -55,9 +55,9 @@ pub use conduct::conduct;
 pub use coverage::CoverageGoal;
 pub use fault_plan::{AUTO, FaultPlan, FaultSetting, Victims};
 pub use first_start::strike_first_start;
-pub use plan::{NemesisPlan, OVERLAP_MAX, OwnFaults, STEPS_MAX, check, check_step};
+pub use plan::{NemesisPlan, OVERLAP_MAX, OwnFaults, STEPS_MAX, check};
 pub use rehearse::Conditions;
-pub use step::{CUES, ScheduleStep, StepAction, StepStart, StepTrigger, TriggerEvent};
+pub use step::{CUES, ScheduleStep, StepAction, StepStart, StepTrigger};
 #[doc(hidden)]
 pub use step_event::{AwaitedEvents, EventRole, RARE, StepEvent, SystemState};
 pub use triggers::{NemesisChange, ProgressSource, StepTriggers};

@@ -1,7 +1,6 @@
 //! The faults of one run. [`NemesisPlan`] defines the `nemesis` section of a suite.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use schemars::JsonSchema;
 use serde::de::Error as _;
@@ -14,9 +13,9 @@ use tribunal_results::options::{DurationRange, OptionError};
 use super::admission::DisruptionBudget;
 use super::fault_plan::{AUTO, FaultPlan};
 use super::step::{ScheduleStep, StepAction, StepStart};
+use super::step_event::EventRole;
 use super::waiters::EventSource;
-use crate::fault::{Fault, FaultRequirement, InjectionChooser};
-use crate::faults::aim::NodeSelector;
+use crate::fault::{FaultRequirement, InjectionChooser, RegisteredFault};
 use crate::faults::{ALL, find};
 
 /// Maximum number of random faults that may be active at once.
@@ -85,7 +84,7 @@ fn deserialize_steps<'de, D: Deserializer<'de>>(d: D) -> Result<Vec<ScheduleStep
 
 /// User-defined faults. Each overrides a built-in fault of the same name.
 #[derive(Clone, Default)]
-pub struct OwnFaults(pub Vec<&'static dyn Fault>);
+pub struct OwnFaults(pub Vec<&'static dyn RegisteredFault>);
 
 impl std::fmt::Debug for OwnFaults {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -114,7 +113,7 @@ impl NemesisPlan {
             StepAction::Given { injection } => (&injection.fault, &injection.detail["options"]),
         });
         let of_faults = (random.chain(scheduled))
-            .filter_map(|(name, options)| self.fault(name)?.needs_with(options));
+            .filter_map(|(name, options)| self.fault(name)?.needs(options));
         let of_events = self
             .awaits(EventSource::FileCall)
             .then_some(FaultRequirement::Disk);
@@ -138,12 +137,15 @@ impl NemesisPlan {
     /// [needs](Self::needs).
     pub fn start(&self) -> Self {
         let needs = self.needs();
-        let has_same_need =
-            |fault: &&&dyn Fault| fault.needs().is_some_and(|need| needs.contains(&need));
-        let faults = ALL.iter().filter(has_same_need).map(|fault| FaultPlan {
-            fault: fault.name().into(),
-            options: Map::new().into(),
-        });
+        let has_same_need = |fault: &dyn RegisteredFault| {
+            fault
+                .needs(&Json::Null)
+                .is_some_and(|need| needs.contains(&need))
+        };
+        let faults = ALL
+            .iter()
+            .filter(|fault| has_same_need(**fault))
+            .map(|fault| FaultPlan::new(fault.name(), Map::new().into()));
         Self {
             faults: faults.collect(),
             ..Self::default()
@@ -164,7 +166,7 @@ impl NemesisPlan {
     }
 
     /// Finds a fault by its name.
-    pub fn fault(&self, name: &str) -> Option<&'static dyn Fault> {
+    pub fn fault(&self, name: &str) -> Option<&'static dyn RegisteredFault> {
         let own = self.own.0.iter().copied().find(|own| own.name() == name);
         own.or_else(|| find(name))
     }
@@ -174,7 +176,7 @@ impl NemesisPlan {
         &self,
         name: &str,
         path: &str,
-    ) -> Result<&'static dyn Fault, OptionError> {
+    ) -> Result<&'static dyn RegisteredFault, OptionError> {
         self.fault(name).ok_or_else(|| {
             let names: Vec<&str> = ALL.iter().map(|fault| fault.name()).collect();
             let message = format!(
@@ -189,21 +191,12 @@ impl NemesisPlan {
     pub(super) fn configure_fault(
         &self,
         fault_plan: &FaultPlan,
-    ) -> Result<(&'static dyn Fault, InjectionChooser), OptionError> {
+    ) -> Result<(&'static dyn RegisteredFault, InjectionChooser), OptionError> {
         let fault = self.require_fault(&fault_plan.fault, "type")?;
-        let options = fault_plan.own_options();
-        if let Some(choose) = fault.configured(&options) {
-            return Ok((fault, choose?));
-        }
-        fault.check_options(&options)?;
-        let choose = move |context: &_, rng: &mut _| {
-            let injection = fault.resolve(&options, context, rng);
-            injection.ok_or_else(|| NodeSelector::Random.no_eligible_node(context))
-        };
-        Ok((fault, Arc::new(choose)))
+        Ok((fault, fault.configure(&fault_plan.options)?))
     }
 
-    fn check_step(&self, step: &ScheduleStep) -> Result<(), OptionError> {
+    pub(super) fn check_step(&self, step: &ScheduleStep) -> Result<(), OptionError> {
         if step.hold.0.is_zero() {
             let message = "must be greater than zero, such as 500ms";
             return Err(OptionError::new("hold", message));
@@ -212,7 +205,9 @@ impl NemesisPlan {
             let checked = trigger.check();
             checked.map_err(|message| OptionError::new("when", message))?;
         }
-        step.parse_events()?;
+        for role in EventRole::ALL {
+            step.events(role)?;
+        }
         match step.drawn_fault() {
             Some(entry) => self.configure_fault(&entry).map(drop),
             None => self
@@ -302,14 +297,6 @@ pub fn check(plan: &NemesisPlan) -> Result<(), OptionError> {
     Ok(())
 }
 
-/// Checks one step of a schedule before anything starts.
-///
-/// # Errors
-/// Returns the first problem and its path in the step.
-pub fn check_step(step: &ScheduleStep) -> Result<(), OptionError> {
-    NemesisPlan::default().check_step(step)
-}
-
 fn prefix_path(path: &str, error: OptionError) -> OptionError {
     let dot = if error.path.is_empty() { "" } else { "." };
     OptionError::new(format!("{path}{dot}{}", error.path), error.message)
@@ -362,6 +349,12 @@ mod tests {
     }
 
     #[test]
+    fn only_a_step_has_events() {
+        let (path, _) = error(json!([{"type": "kill", "await": {"restart": "*"}}]));
+        assert_eq!(path, "faults[0].await");
+    }
+
+    #[test]
     fn a_zero_hold_is_refused() {
         let mut plan = plan_from_json(json!([{"type": "kill"}]));
         plan.hold = DurationRange::millis(0, 0);
@@ -370,7 +363,7 @@ mod tests {
 
     #[test]
     fn names_and_colours_are_unique() {
-        let unique = |of: fn(&dyn Fault) -> &'static str| {
+        let unique = |of: fn(&dyn RegisteredFault) -> &'static str| {
             let set: BTreeSet<_> = ALL.iter().map(|f| of(*f)).collect();
             set.len()
         };

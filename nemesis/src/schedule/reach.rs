@@ -7,7 +7,7 @@ use tribunal_results::{NodeId, NodeState};
 use tribunal_targets::custom::command::groups::group_of;
 
 use crate::context::FaultContext;
-use crate::fault::{Fault, FaultRequirement, Injection, InjectionChooser};
+use crate::fault::{FaultRequirement, Injection, InjectionChooser, RegisteredFault};
 use crate::faults::network::CLIENTS;
 
 /// How many injections are drawn before a fault counts as unable to act for now.
@@ -16,7 +16,8 @@ const DRAWS_MAX: usize = 16;
 /// Returns a random stream from which the fault chooses a place where it can act: `rng` itself, if
 /// possible. `None` if no such place was found.
 pub(super) fn find_effective_stream(
-    (fault, choose): (&dyn Fault, &InjectionChooser),
+    fault: &dyn RegisteredFault,
+    choose: &InjectionChooser,
     context: &FaultContext,
     rng: &Pcg64Mcg,
 ) -> Option<Pcg64Mcg> {
@@ -29,12 +30,12 @@ pub(super) fn find_effective_stream(
     })
 }
 
-fn can_act(fault: &dyn Fault, injection: &Injection, context: &FaultContext) -> bool {
+fn can_act(fault: &dyn RegisteredFault, injection: &Injection, context: &FaultContext) -> bool {
     let Injection { links, nodes, .. } = injection;
     if !links.is_empty() {
         return links.iter().any(|link| may_be_used(link, context));
     }
-    fault.needs_with(&injection.detail["options"]) != Some(FaultRequirement::Disk)
+    fault.needs(&injection.detail["options"]) != Some(FaultRequirement::Disk)
         || nodes.iter().any(|node| may_have_files(node, context))
 }
 

@@ -11,7 +11,7 @@ use super::plan::NemesisPlan;
 use crate::context::fake::{FakeClients, FakeProcesses};
 use crate::context::{ClusterRoles, FaultContext, FaultTasks};
 use crate::fabric::{Fabric, FabricOptions};
-use crate::fault::{Fault, Requirement};
+use crate::fault::{RegisteredFault, Requirement};
 use crate::rng::stream;
 
 /// Number of random choices to try before a fault counts as impossible.
@@ -44,7 +44,7 @@ impl NemesisPlan {
         if is_elsewhere && fault.is_some_and(|fault| !fault.works_elsewhere()) {
             return impossible(Requirement::OwnNodes.lack());
         }
-        let required = fault.and_then(Fault::requires);
+        let required = fault.and_then(RegisteredFault::requires);
         if let Some(missing) = required.filter(|needed| conditions.lacks.contains(needed)) {
             return impossible(missing.lack());
         }

@@ -1,11 +1,12 @@
 //! The steps of a schedule, written by hand or recorded by an earlier run. A step starts at a given
 //! time or when a [`StepTrigger`] fires: on an operation, a new leader, a status or a log line.
 
+use std::time::Duration;
+
 use schemars::JsonSchema;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value as Json, json};
-use tribunal_results::OperationKind;
 use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::history::times::REACTION_MAX;
 use tribunal_results::options::forms::{As, DurationFormat, PositiveDurationFormat};
@@ -13,7 +14,8 @@ use tribunal_results::options::{HumanDuration, OptionError, OptionsSchema};
 
 use super::fault_plan::FaultPlan;
 use super::step_event::{
-    AwaitFormat, AwaitedEvent, AwaitedEvents, EventCondition, EventRole, StepEvent, SystemState,
+    AwaitFormat, AwaitedEvent, AwaitedEvents, EventCondition, EventRole, StepEvent, StepEvents,
+    SystemState,
 };
 use crate::fault::Injection;
 
@@ -32,18 +34,17 @@ pub struct ScheduleStep {
 }
 
 /// When a step begins.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum StepStart {
     /// This long after the workload began.
     At(HumanDuration),
     /// When this trigger fires.
-    #[serde(alias = "after")]
     When(StepTrigger),
 }
 
 /// What a step does.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(untagged)]
 pub enum StepAction {
     /// A recorded injection, with all choices already made.
@@ -115,33 +116,20 @@ const fn default_hold() -> HumanDuration {
     HumanDuration::millis(500)
 }
 
-pub(super) struct StepEvents {
-    pub(super) when: AwaitedEvents,
-    pub(super) strike_at: AwaitedEvents,
-    pub(super) until: AwaitedEvents,
-}
-
 impl ScheduleStep {
-    fn written_events(&self, role: EventRole) -> &[Json] {
-        match &self.act {
-            StepAction::Drawn(entry) => entry.written_events(role),
-            StepAction::Given { .. } => &[],
-        }
+    /// Whether it has any event in this role, even an invalid one.
+    fn has_event(&self, role: EventRole) -> bool {
+        !self.events(role).is_ok_and(|events| events.is_empty())
     }
 
     /// # Errors
     /// Describes the first invalid event.
     #[doc(hidden)]
     pub fn events(&self, role: EventRole) -> Result<AwaitedEvents, OptionError> {
-        AwaitedEvents::parse(role, self.written_events(role))
-    }
-
-    pub(super) fn parse_events(&self) -> Result<StepEvents, OptionError> {
-        Ok(StepEvents {
-            when: self.events(EventRole::When)?,
-            strike_at: self.events(EventRole::Await)?,
-            until: self.events(EventRole::Until)?,
-        })
+        match &self.act {
+            StepAction::Drawn(entry) => entry.events.get(role),
+            StepAction::Given { .. } => Ok(AwaitedEvents::default()),
+        }
     }
 
     /// The events to prepare for. A step with an invalid one is never run.
@@ -153,22 +141,21 @@ impl ScheduleStep {
     /// Whether it waits for events besides its `start`.
     #[doc(hidden)]
     pub fn has_events(&self) -> bool {
-        self.has_await() || self.has_until() || !self.written_events(EventRole::When).is_empty()
+        EventRole::ALL.into_iter().any(|role| self.has_event(role))
     }
 
     /// Whether its fault strikes at an event.
     #[doc(hidden)]
     pub fn has_await(&self) -> bool {
-        !self.written_events(EventRole::Await).is_empty()
+        self.has_event(EventRole::Await)
     }
 
     /// Whether its fault lasts until another node has taken over.
     #[doc(hidden)]
     pub fn awaits_failover(&self) -> bool {
-        let is_failover =
-            |it: &StepEvent| it.condition == EventCondition::Reaches(SystemState::FailsOver);
-        self.parse_events()
-            .is_ok_and(|events| events.until.0.iter().any(is_failover))
+        let failover = EventCondition::Reaches(SystemState::FailsOver);
+        let until = self.events(EventRole::Until).unwrap_or_default();
+        until.0.iter().any(|event| event.condition == failover)
     }
 
     /// If it awaits a failover, lets its fault last for the whole wait instead.
@@ -176,7 +163,7 @@ impl ScheduleStep {
     pub fn replace_failover_by_hold(&mut self) {
         let wait = self.awaits_failover().then(|| self.until_limit());
         if let (Some(wait), StepAction::Drawn(fault)) = (wait, &mut self.act) {
-            fault.remove([EventRole::Until.key()]);
+            fault.events.remove(EventRole::Until);
             self.hold.0 = self.hold.0.saturating_add(wait);
         }
     }
@@ -184,7 +171,7 @@ impl ScheduleStep {
     /// Whether its fault lasts until an event.
     #[doc(hidden)]
     pub fn has_until(&self) -> bool {
-        !self.written_events(EventRole::Until).is_empty()
+        self.has_event(EventRole::Until)
     }
 
     /// A type of fault whose victim it names, although none of the `earlier` steps has that type.
@@ -203,10 +190,12 @@ impl ScheduleStep {
 
     /// How long its fault may last before `hold` begins.
     #[doc(hidden)]
-    pub fn until_limit(&self) -> std::time::Duration {
-        let events = self.events(EventRole::Until).ok();
-        let stated = events.and_then(|it| it.time_limit());
-        stated.unwrap_or(REACTION_MAX) * u32::from(self.has_until())
+    pub fn until_limit(&self) -> Duration {
+        if !self.has_until() {
+            return Duration::ZERO;
+        }
+        let until = self.events(EventRole::Until).unwrap_or_default();
+        until.time_limit().unwrap_or(REACTION_MAX)
     }
 
     /// The fault without its events, unless it is a recorded injection.
@@ -228,19 +217,16 @@ impl ScheduleStep {
 impl TryFrom<StepFields> for ScheduleStep {
     type Error = String;
 
-    fn try_from(mut fields: StepFields) -> Result<Self, String> {
+    fn try_from(fields: StepFields) -> Result<Self, String> {
         let trigger = fields
             .when
             .as_ref()
-            .and_then(|it| StepTrigger::deserialize(it).ok());
-        let start = match (fields.at, fields.when, trigger) {
-            (Some(at), None, _) => StepStart::At(at),
-            (None, _, Some(trigger)) => StepStart::When(trigger),
-            // That public type cannot get further variants.
-            (at, Some(event), None) => {
-                fields.fault.insert(EventRole::When.key().into(), event);
-                StepStart::At(at.unwrap_or_default())
-            }
+            .and_then(|when| StepTrigger::deserialize(when).ok());
+        // A trigger counts from the start of the run. The wait for any other event begins at `at`.
+        let (start, when) = match (fields.at, fields.when, trigger) {
+            (Some(at), None, _) => (StepStart::At(at), None),
+            (None, _, Some(trigger)) => (StepStart::When(trigger), None),
+            (at, Some(event), None) => (StepStart::At(at.unwrap_or_default()), Some(event)),
             _ => {
                 return Err(
                     "a step needs exactly one of `at`, `after` and `when`, such as `at: 1.5s`"
@@ -248,18 +234,20 @@ impl TryFrom<StepFields> for ScheduleStep {
                 );
             }
         };
-        fields.fault.extend(
-            fields
-                .events
-                .map(|events| (EventRole::Await.key().into(), events)),
-        );
-        (fields.fault).extend(
-            fields
-                .until
-                .map(|events| (EventRole::Until.key().into(), events)),
-        );
+        let mut events = StepEvents::default();
+        for (role, written) in [
+            (EventRole::When, when),
+            (EventRole::Await, fields.events),
+            (EventRole::Until, fields.until),
+        ] {
+            if let Some(written) = written {
+                events.set(role, written);
+            }
+        }
         let act = match fields.injection {
-            Some(injection) if fields.fault.is_empty() => StepAction::Given { injection },
+            Some(injection) if fields.fault.is_empty() && events == StepEvents::default() => {
+                StepAction::Given { injection }
+            }
             Some(_) => {
                 return Err(
                     "a step with an `injection` cannot also specify a fault `type` or options"
@@ -268,7 +256,9 @@ impl TryFrom<StepFields> for ScheduleStep {
             }
             None => {
                 let fault = FaultPlan::deserialize(Json::Object(fields.fault));
-                StepAction::Drawn(fault.map_err(|e| e.to_string())?)
+                let mut fault = fault.map_err(|e| e.to_string())?;
+                fault.events = events;
+                StepAction::Drawn(fault)
             }
         };
         let hold = fields.hold;
@@ -338,19 +328,6 @@ fn deserialize_trigger<'de, D: Deserializer<'de>>(d: D) -> Result<Option<Json>, 
     Ok(Some(value))
 }
 
-/// An event that may trigger steps.
-#[derive(Clone, Copy, Debug)]
-pub enum TriggerEvent<'a> {
-    /// An operation of that kind was acknowledged.
-    Ok(OperationKind),
-    /// A node became the leader.
-    Leader(&'a str),
-    /// A node has a new status.
-    Status(&'a str, &'a str),
-    /// A node printed a line.
-    Line(&'a str, &'a str),
-}
-
 impl StepTrigger {
     /// The node that the trigger is restricted to, if any.
     pub fn node(&self) -> Option<&str> {
@@ -379,7 +356,47 @@ impl StepTrigger {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::schedule::check_step;
+    use crate::schedule::NemesisPlan;
+
+    fn check_step(step: &ScheduleStep) -> Result<(), OptionError> {
+        NemesisPlan::default().check_step(step)
+    }
+
+    /// A corpus hashes this text, so even the order of the keys and the spelling of events must stay.
+    #[test]
+    fn events_and_marks_keep_their_text_and_are_no_options() {
+        let text = concat!(
+            r#"{"at":"0s","hold":"2s","type":"delay","auto_lacks":["lose-unsynced"],"#,
+            r#""await":[{"after":"0.5s","count":1,"restart":"*"}],"by":"5ms","chosen_by":"auto","#,
+            r#""nodes":"one","until":{"system":"fails-over"},"when":{"role":"leader"}}"#,
+        );
+        let step: ScheduleStep = serde_json::from_str(text).unwrap();
+        assert_eq!(check_step(&step), Ok(()));
+        assert_eq!(serde_json::to_string(&step).unwrap(), text);
+        assert!(step.has_await() && step.awaits_failover());
+        let fault = step.drawn_fault().unwrap();
+        assert_eq!(fault.options, json!({"by": "5ms", "nodes": "one"}));
+        assert_eq!(fault.auto_lacks, Some(vec!["lose-unsynced".into()]));
+        assert!(fault.is_from_auto());
+    }
+
+    #[test]
+    fn a_secret_in_an_event_can_be_replaced() {
+        let step = json!({"at": "1s", "type": "kill", "await": {"log": "hunter2"}});
+        let mut step: ScheduleStep = serde_json::from_value(step).unwrap();
+        let StepAction::Drawn(fault) = &mut step.act else {
+            panic!("the step has no recorded injection");
+        };
+        fault.edit_written_values(|value| {
+            *value = value
+                .to_string()
+                .replace("hunter2", "hidden")
+                .parse()
+                .unwrap();
+        });
+        assert_eq!(json!(step)["await"], json!({"log": "hidden"}));
+        assert!(!format!("{step:?}").contains("hunter2"));
+    }
 
     #[test]
     fn a_step_is_written_as_it_is_read() {
@@ -410,6 +427,10 @@ mod tests {
         assert_eq!(path(option), "node");
         let trigger = json!({"when": {"ok": "wrote"}, "hold": "1s", "type": "kill"});
         assert_eq!(path(trigger), "when");
+        for key in ["await", "until", "chosen_by"] {
+            let step = json!({"at": "1s", "type": "kill", key: {"sistem": "serves"}});
+            assert_eq!(path(step), key);
+        }
         let no_time = json!({"at": "1s", "hold": "0s", "type": "kill"});
         let error = serde_json::from_value::<ScheduleStep>(no_time).unwrap_err();
         assert_eq!(error.to_string(), "must be greater than zero");
@@ -419,7 +440,7 @@ mod tests {
     fn an_invalid_event_does_not_count_as_none() {
         let step = json!({"at": "1s", "type": "kill", "until": {"sistem": "serves"}});
         let step: ScheduleStep = serde_json::from_value(step).unwrap();
-        assert!(step.has_until() && step.stops_schedule() && step.parse_events().is_err());
+        assert!(step.has_until() && step.stops_schedule() && check_step(&step).is_err());
     }
 
     #[test]

@@ -18,7 +18,7 @@ use super::waiters::{EventSource, EventWaiter};
 pub const RARE: &str = "rare";
 
 #[doc(hidden)]
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum EventRole {
     /// The step begins.
     When,
@@ -139,14 +139,19 @@ impl StepEvent {
 
 /// Events that must occur in a row; empty if a step has none in that role.
 #[doc(hidden)]
-#[derive(Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct AwaitedEvents(pub Vec<StepEvent>);
 
 impl AwaitedEvents {
-    pub(super) fn parse(role: EventRole, items: &[Json]) -> Result<Self, OptionError> {
+    /// Parses one event, or a list of them.
+    fn parse(role: EventRole, written: &Json) -> Result<Self, OptionError> {
+        let items = match written {
+            Json::Array(items) => items,
+            single => std::slice::from_ref(single),
+        };
         let parse = |item| {
-            let written: AwaitedEvent = decode(item).map_err(|error| error.to_string())?;
-            written.parse(role)
+            let event: AwaitedEvent = decode(item).map_err(|error| error.to_string())?;
+            event.parse(role)
         };
         let events = items.iter().map(parse).collect::<Result<_, String>>();
         events
@@ -174,6 +179,41 @@ impl AwaitedEvents {
     pub(super) fn references(&self) -> impl Iterator<Item = (EventSource, &str)> {
         let patterns = self.0.iter().filter_map(StepEvent::pattern);
         patterns.filter(|it| matches!(it.0, EventSource::Struck | EventSource::Healed))
+    }
+}
+
+/// The events of a step, by their role.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct StepEvents(BTreeMap<EventRole, StatedEvents>);
+
+#[derive(Clone, Debug, PartialEq)]
+struct StatedEvents {
+    /// Plans are stored in the spelling in which they were read, since a corpus hashes their text.
+    written: Json,
+    /// An invalid event is reported when the plan is checked, together with its other problems.
+    parsed: Result<AwaitedEvents, OptionError>,
+}
+
+impl StepEvents {
+    /// Sets the events of a role from their written form.
+    pub(super) fn set(&mut self, role: EventRole, written: Json) {
+        let parsed = AwaitedEvents::parse(role, &written);
+        self.0.insert(role, StatedEvents { written, parsed });
+    }
+
+    pub(super) fn remove(&mut self, role: EventRole) {
+        self.0.remove(&role);
+    }
+
+    pub(super) fn get(&self, role: EventRole) -> Result<AwaitedEvents, OptionError> {
+        match self.0.get(&role) {
+            Some(stated) => stated.parsed.clone(),
+            None => Ok(AwaitedEvents::default()),
+        }
+    }
+
+    pub(super) fn written(&self) -> impl Iterator<Item = (EventRole, &Json)> {
+        self.0.iter().map(|(role, stated)| (*role, &stated.written))
     }
 }
 
@@ -224,7 +264,7 @@ pub(super) struct AwaitedEvent {
 #[serde(untagged)]
 #[expect(
     dead_code,
-    reason = "`FaultPlan::written_events` reads both forms, with better errors"
+    reason = "`AwaitedEvents::parse` reads both forms, with better errors"
 )]
 pub(super) enum AwaitFormat {
     One(Box<AwaitedEvent>),
@@ -309,15 +349,14 @@ mod tests {
             json!({ "system": "serves", "node": "db", "count": 2 }),
             json!({ "system": "fails-over", "within": "3s" }),
         ];
-        let written = Vec::from_iter(
-            sources
-                .split(' ')
-                .map(|it| json!({ it: "write" }))
-                .chain(others),
-        );
-        let events = AwaitedEvents::parse(EventRole::Until, &written).unwrap();
+        let written: Vec<_> = sources
+            .split(' ')
+            .map(|source| json!({ source: "write" }))
+            .chain(others)
+            .collect();
+        let events = AwaitedEvents::parse(EventRole::Until, &json!(written)).unwrap();
         assert_eq!(
-            Vec::from_iter(events.0.iter().map(StepEvent::to_json)),
+            events.0.iter().map(StepEvent::to_json).collect::<Vec<_>>(),
             written
         );
     }

@@ -5,7 +5,7 @@ use super::*;
 use crate::context::Processes;
 use crate::context::fake::fake_context;
 use crate::schedule::plan::plan_from_json;
-use crate::schedule::{DisruptionBudget, EventSource, ProgressSource, SystemState, TriggerEvent};
+use crate::schedule::{DisruptionBudget, EventSource, ProgressSource, SystemState};
 use serde_json::{Value as Json, json};
 use std::task::Poll;
 use tribunal_results::options::DurationRange;
@@ -78,7 +78,7 @@ async fn a_step_awaits_its_events_in_turn_and_strikes_their_node() {
     ] {
         sleep(Duration::from_millis(wait)).await;
         assert_eq!(fake.state("n2"), NodeState::Ready);
-        run.triggers.report(source, &node.into(), name);
+        run.triggers.report(source, node, name);
     }
     let injected = run.next_events(2).await.remove(1);
     assert_eq!(injected.what, "pause n2, as n2 has acknowledged write");
@@ -126,9 +126,8 @@ async fn a_step_waits_for_its_trigger() {
     let mut run = Run::start(&plan, &context, 1);
     sleep(Duration::from_secs(60)).await;
     assert!(fake.calls().is_empty());
-    let append = TriggerEvent::Ok(tribunal_results::OperationKind::Append);
-    run.triggers.observe(&append);
-    run.triggers.observe(&append);
+    run.triggers.report(EventSource::Ok, "", "append");
+    run.triggers.report(EventSource::Ok, "", "append");
     assert_eq!(run.next_events(2).await[1].skipped, None);
     assert_eq!(fake.state("n3"), NodeState::Killed);
     assert_eq!(run.stop().await.len(), 2);
@@ -382,16 +381,15 @@ async fn every_key_takes_every_event_and_misses_none_of_a_burst() {
     let (context, fake) = fake_context(3).await;
     let mut run = Run::start(&plan, &context, 1);
     sleep(Duration::from_secs(500)).await;
-    run.triggers
-        .report(EventSource::Role, &"n3".into(), "candidate");
+    run.triggers.report(EventSource::Role, "n3", "candidate");
     sleep(Duration::from_secs(1)).await;
     for node in ["n2", "n2", "n3", "n1"] {
-        run.triggers.observe(&TriggerEvent::Line(node, "a vote"));
+        run.triggers.report(EventSource::Log, node, "a vote");
     }
     run.next_events(2).await;
     sleep(Duration::from_secs(20)).await;
     assert_eq!(fake.state("n3"), NodeState::Paused);
-    run.triggers.observe(&TriggerEvent::Leader("n1"));
+    run.triggers.report(EventSource::Leader, "n1", "n1");
     assert!(run.next_events(2).await[1].proof["incomplete"].is_null());
     run.stop().await;
 }

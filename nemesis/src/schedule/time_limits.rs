@@ -14,7 +14,8 @@ use tribunal_results::{NodeId, NodeState};
 
 use crate::context::{FaultContext, INTERRUPT_GRACE};
 use crate::fault::{
-    FAULT_TIMEOUT, Fault, HealOutcome, Injection, InjectionChooser, InjectionOutcome, Strike,
+    FAULT_TIMEOUT, HealOutcome, Injection, InjectionChooser, InjectionOutcome, RegisteredFault,
+    Strike,
 };
 use crate::faults::heal_all;
 
@@ -47,14 +48,14 @@ pub(super) async fn choose_with_timeout(
 /// Injects a fault. Checkers ignore a skipped fault, so one that hangs, panics, or fails after it has
 /// stopped a node is recorded as abandoned instead.
 pub(super) async fn inject_with_timeout(
-    fault: &dyn Fault,
+    fault: &dyn RegisteredFault,
     strike: Strike,
     context: &FaultContext,
 ) -> (Injection, InjectionOutcome) {
     let injection = strike.injection.borrow().clone();
     let processes = &context.processes;
     let victims = fault.disables(&injection, context).into_iter();
-    let pids = Vec::from_iter(victims.map(|node| (processes.pid(&node), node)));
+    let pids: Vec<_> = victims.map(|node| (processes.pid(&node), node)).collect();
     let was_stopped = |(pid, node): &(Option<u32>, NodeId)| {
         processes.pid(node) != *pid
             && !matches!(processes.state(node), NodeState::Died | NodeState::Stopped)
@@ -77,7 +78,7 @@ pub(super) async fn inject_with_timeout(
 
 /// Heals the fault; if that fails, heals everything with [`heal_all`].
 pub(super) async fn heal_with_timeout(
-    fault: &'static dyn Fault,
+    fault: &'static dyn RegisteredFault,
     injection: &Injection,
     context: &FaultContext,
 ) -> HealOutcome {

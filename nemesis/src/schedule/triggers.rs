@@ -1,6 +1,5 @@
 //! Run-time control of a schedule: fires triggers, suspends faults, and changes the plan.
 
-use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 use std::time::Duration;
@@ -10,7 +9,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tribunal_results::NodeId;
 
 use super::plan::NemesisPlan;
-use super::step::{StepStart, TriggerEvent};
+use super::step::StepStart;
 use super::step_event::SystemState;
 use super::timeline::Timeline;
 use super::waiters::{EventReceiver, EventSource, EventWaiters};
@@ -56,14 +55,13 @@ pub trait ProgressSource: std::fmt::Debug + Send + Sync {
 }
 
 /// The run-time state of the triggers of a plan's steps. The harness reports events to it with
-/// [`observe`](Self::observe).
+/// [`report`](Self::report).
 #[derive(Debug, Default)]
 pub struct StepTriggers {
     armed: Vec<Option<EventReceiver>>,
     change: watch::Sender<Option<NemesisChange>>,
     quiet: watch::Sender<QuietPeriod>,
-    /// The wrapper keeps this public type unwind safe. The source is only queried.
-    progress: OnceLock<AssertUnwindSafe<Arc<dyn ProgressSource>>>,
+    progress: OnceLock<Arc<dyn ProgressSource>>,
     pub(super) timeline: Timeline,
     pub(super) waiters: EventWaiters,
     /// The sources of the events that steps await.
@@ -139,7 +137,7 @@ impl StepTriggers {
 
     /// Makes random faults wait until the system has recovered. Only the first call has an effect.
     pub fn await_progress_of(&self, source: Arc<dyn ProgressSource>) {
-        let _ = self.progress.set(AssertUnwindSafe(source));
+        let _ = self.progress.set(source);
     }
 
     /// Waits until the system has recovered, so that the next fault cannot hide or cure what the last
@@ -297,20 +295,9 @@ impl StepTriggers {
         self.sources.iter().any(|it| sources.contains(it))
     }
 
-    /// Reports an event. Never blocks.
-    pub fn observe(&self, event: &TriggerEvent<'_>) {
-        let (source, node, text) = match *event {
-            TriggerEvent::Ok(kind) => (EventSource::Ok, "", kind.name()),
-            TriggerEvent::Leader(node) => (EventSource::Leader, node, node),
-            TriggerEvent::Status(node, text) => (EventSource::Status, node, text),
-            TriggerEvent::Line(node, text) => (EventSource::Log, node, text),
-        };
-        self.waiters.report(source, node, text);
-    }
-
-    /// Like [`observe`](Self::observe), for any source.
+    /// Reports an event at a node, with the text that patterns are matched against. Never blocks.
     #[doc(hidden)]
-    pub fn report(&self, source: EventSource, node: &NodeId, name: &str) {
+    pub fn report(&self, source: EventSource, node: &str, name: &str) {
         self.waiters.report(source, node, name);
     }
 
@@ -327,7 +314,6 @@ impl StepTriggers {
 mod tests {
     use serde_json::json;
     use tokio::time::timeout;
-    use tribunal_results::OperationKind;
 
     use super::*;
 
@@ -351,32 +337,29 @@ mod tests {
         let triggers = triggers(json!({"ok": "write", "count": 412}));
         assert!(triggers.want_operations() && !triggers.want_status() && !triggers.want_lines());
         for _ in 0..411 {
-            triggers.observe(&TriggerEvent::Ok(OperationKind::Write));
-            triggers.observe(&TriggerEvent::Ok(OperationKind::Read));
+            triggers.report(EventSource::Ok, "", "write");
+            triggers.report(EventSource::Ok, "", "read");
         }
         assert!(!has_fired(&triggers).await);
-        triggers.observe(&TriggerEvent::Ok(OperationKind::Write));
+        triggers.report(EventSource::Ok, "", "write");
         assert!(has_fired(&triggers).await);
-        triggers.observe(&TriggerEvent::Ok(OperationKind::Write));
+        triggers.report(EventSource::Ok, "", "write");
         assert!(has_fired(&triggers).await, "what was seen stays seen");
     }
 
     #[tokio::test(start_paused = true)]
     async fn leader_and_log_triggers_match_by_node() {
         let leads = triggers(json!({"leader": "n2"}));
-        leads.observe(&TriggerEvent::Leader("n1"));
+        leads.report(EventSource::Leader, "n1", "n1");
         assert!(!has_fired(&leads).await);
-        leads.observe(&TriggerEvent::Leader("n2"));
+        leads.report(EventSource::Leader, "n2", "n2");
         assert!(has_fired(&leads).await);
         let prints = triggers(json!({"log": "prepared*7", "node": "n1"}));
         for (node, line) in [("n2", "prepared 7"), ("n1", "7 prepared"), ("n1", "ready")] {
-            prints.observe(&TriggerEvent::Line(node, line));
+            prints.report(EventSource::Log, node, line);
         }
         assert!(!has_fired(&prints).await);
-        prints.observe(&TriggerEvent::Line(
-            "n1",
-            "12: prepared transaction 7 of p4",
-        ));
+        prints.report(EventSource::Log, "n1", "12: prepared transaction 7 of p4");
         assert!(has_fired(&prints).await);
     }
 
@@ -385,20 +368,20 @@ mod tests {
         let status = triggers(json!({"status": "leader*ballot 3", "node": "n2"}));
         assert!(status.want_status() && !status.want_operations() && !status.want_lines());
         for (node, text) in [("n1", "leader: ballot 3"), ("n2", "leader: ballot 2")] {
-            status.observe(&TriggerEvent::Status(node, text));
-            status.observe(&TriggerEvent::Line("n2", "leader: ballot 3"));
+            status.report(EventSource::Status, node, text);
+            status.report(EventSource::Log, "n2", "leader: ballot 3");
         }
         assert!(!has_fired(&status).await);
-        status.observe(&TriggerEvent::Status("n2", "leader: ballot 3"));
+        status.report(EventSource::Status, "n2", "leader: ballot 3");
         assert!(has_fired(&status).await);
         let third = triggers(json!({"log": "elected", "count": 3}));
         assert!(third.want_lines() && !third.want_operations() && !third.want_status());
         for node in ["n1", "n2"] {
-            third.observe(&TriggerEvent::Line(node, "n2 is elected"));
-            third.observe(&TriggerEvent::Line(node, "n2 is not"));
+            third.report(EventSource::Log, node, "n2 is elected");
+            third.report(EventSource::Log, node, "n2 is not");
             assert!(!has_fired(&third).await);
         }
-        third.observe(&TriggerEvent::Line("n3", "n3 is elected"));
+        third.report(EventSource::Log, "n3", "n3 is elected");
         assert!(has_fired(&third).await);
     }
 }

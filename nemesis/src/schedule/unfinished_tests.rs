@@ -1,6 +1,7 @@
 //! Tests of what a fault reports before its injection has ended.
 
 use serde_json::json;
+use tribunal_results::options::OptionError;
 use tribunal_targets::Pending;
 
 use super::tests::{PLAIN, Run};
@@ -24,7 +25,7 @@ async fn the_first_event_of_a_fault_has_its_injection() {
 /// Strikes one point, then another, and then waits for a third for ever.
 struct EndlessStrike;
 
-impl Fault for EndlessStrike {
+impl RegisteredFault for EndlessStrike {
     fn name(&self) -> &'static str {
         "endless-strike"
     }
@@ -35,6 +36,10 @@ impl Fault for EndlessStrike {
 
     fn colour(&self) -> &'static str {
         "#000000"
+    }
+
+    fn configure(&self, _: &serde_json::Value) -> Result<InjectionChooser, OptionError> {
+        unreachable!("the step has a recorded injection")
     }
 
     fn inject<'a>(

@@ -395,7 +395,9 @@ mod tests {
             tally.add_run(&RunInfo::default(), &run);
             let gaps = tally.open_gaps("a", &[]);
             assert_eq!(
-                Vec::from_iter(gaps.iter().map(|it| (it.kind, it.is_required))),
+                gaps.iter()
+                    .map(|gap| (gap.kind, gap.is_required))
+                    .collect::<Vec<_>>(),
                 [expected]
             );
         }

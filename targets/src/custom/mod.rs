@@ -20,25 +20,13 @@ pub mod maelstrom;
 pub mod running;
 pub mod translated;
 
-use tribunal_results::options::OptionsSchema;
-
-use crate::target::Target;
-use crate::target::shape::Hosting;
+use crate::target::RegisteredTarget;
 
 /// Every target that a suite describes.
-pub static ALL: &[&dyn Target] = &[
+pub static ALL: &[&dyn RegisteredTarget] = &[
     &command::TARGET,
     &compose::TARGET,
     &embedded::TARGET,
     &running::TARGET,
     &maelstrom::TARGET,
 ];
-
-/// The released struct has no fields for what distinguishes the translated targets in [`ALL`].
-fn describe_translated(name: &str) -> Option<(Hosting, fn() -> OptionsSchema)> {
-    match name {
-        "compose" => Some((Hosting::Compose, compose::options_schema)),
-        "running" => Some((Hosting::External, running::options_schema)),
-        _ => None,
-    }
-}

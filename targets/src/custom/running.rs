@@ -10,11 +10,14 @@ use tribunal_results::options::{OptionError, OptionsSchema, decode};
 
 use super::command::groups;
 use super::translated::TranslatedTarget;
+use crate::target::shape::Hosting;
 
 /// The target `running`.
 pub static TARGET: TranslatedTarget = TranslatedTarget {
     name: "running",
     about: "a system that is already running, on this or other machines",
+    hosting: Hosting::External,
+    options_schema,
     as_options,
 };
 
@@ -32,7 +35,7 @@ const LAUNCH_OPTIONS: &[&str] = &[
     "command", "image", "env", "files", "stop", "volumes", "groups", "members",
 ];
 
-pub(super) fn options_schema() -> OptionsSchema {
+fn options_schema() -> OptionsSchema {
     let inherited = groups::options_schema().without(LAUNCH_OPTIONS);
     // `nodes` replaces the first of these, and the others require `image`.
     let inherited = inherited.without(&["running", "aliases", "entrypoint", "user", "working_dir"]);

@@ -184,11 +184,11 @@ impl Outbox {
 }
 
 /// Describes a built-in target, whose nodes are run by the `tribunal` executable itself. The
-/// undocumented fields correspond to the methods of [`Target`](crate::target::Target) with the same
-/// names.
+/// undocumented fields correspond to those of [`TargetFacts`](crate::target::TargetFacts) with the
+/// same names.
 #[allow(
     missing_docs,
-    reason = "fields need no docs: the `Target` methods of the same names have them"
+    reason = "fields need no docs: the fields of `TargetFacts` with the same names have them"
 )]
 pub struct ReferenceTarget {
     pub name: &'static str,

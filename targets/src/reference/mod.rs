@@ -8,7 +8,7 @@
 //! | [`twophase_kv`], [`database`] | transactions |
 //! | `locks`, `replicated`, [`transaction`], [`clock`] | parts that several targets share |
 //! | [`client`] | the client for all reference targets |
-//! | `target` | the common implementation of `Target`, and of options and planted bugs |
+//! | `target` | the common implementation of `RegisteredTarget`, and of options and planted bugs |
 //!
 //! The scripts in `targets/tests/scripts` test the targets' protocols message by message.
 //! `harness/src/explore` runs the targets under faults, and checks the histories that clients
@@ -39,10 +39,10 @@ pub mod twophase_kv;
 
 pub use target::{machine, run};
 
-use crate::target::Target;
+use crate::target::RegisteredTarget;
 
 /// Every reference target.
-pub static ALL: &[&dyn Target] = &[
+pub static ALL: &[&dyn RegisteredTarget] = &[
     &lock_lamport::TARGET,
     &lock_manager::TARGET,
     &lock_quorum::TARGET,

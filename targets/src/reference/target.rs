@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
@@ -15,60 +16,68 @@ use tribunal_results::{Assumptions, NodeId, OperationKind, Reason};
 
 use super::{ALL, client};
 use crate::node::{
-    self, Launch, Machine, MemberChange, NodeError, NodeSpec, PlantedBug, ReferenceTarget, Status,
-    TopologyShape,
+    self, Launch, Machine, MemberChange, NodeError, NodeSpec, ReferenceTarget, Status,
 };
-use crate::target::{Client, ClientSpec, Pending, Probe, Target};
+use crate::target::{Client, ClientSpec, Pending, Probe, RegisteredTarget, System, TargetFacts};
 
-impl Target for ReferenceTarget {
-    fn name(&self) -> &'static str {
-        self.name
-    }
-
-    fn about(&self) -> &'static str {
-        self.about
-    }
-
-    fn claims(&self) -> &'static str {
-        self.claims
-    }
-
-    fn operations(&self) -> &'static [OperationKind] {
-        self.operations
-    }
-
-    fn survives(&self) -> &'static [&'static str] {
-        self.survives
-    }
-
-    fn shape(&self) -> TopologyShape {
-        self.shape
-    }
-
-    fn bugs(&self) -> &'static [PlantedBug] {
-        self.bugs
+impl RegisteredTarget for ReferenceTarget {
+    fn facts(&self) -> TargetFacts {
+        TargetFacts {
+            name: self.name,
+            about: self.about,
+            claims: self.claims,
+            operations: self.operations,
+            survives: self.survives,
+            shape: self.shape,
+            bugs: self.bugs,
+            ..TargetFacts::DEFAULT
+        }
     }
 
     fn options_schema(&self) -> Option<OptionsSchema> {
         (self.configure)(&Json::Null).ok()?.options_schema()
     }
 
-    fn check_options(&self, options: &Json) -> Result<(), OptionError> {
-        (self.configure)(options).map(drop)
+    fn with_options(&'static self, options: &Json) -> Arc<dyn System> {
+        Arc::new(ReferenceSystem {
+            target: self,
+            options: options.clone(),
+        })
     }
 
-    fn assume(&self, options: &Json, assume: &mut Assumptions) {
+    fn reference(&self) -> Option<&Self> {
+        Some(self)
+    }
+}
+
+/// A reference target with its options. They stay JSON, because each node parses them itself.
+struct ReferenceSystem {
+    target: &'static ReferenceTarget,
+    options: Json,
+}
+
+impl System for ReferenceSystem {
+    fn target(&self) -> &'static dyn RegisteredTarget {
+        self.target
+    }
+
+    fn understands(&self, _: &[NodeId]) -> Result<Vec<OperationKind>, OptionError> {
+        (self.target.configure)(&self.options)?;
+        Ok(self.target.operations.to_vec())
+    }
+
+    fn assume(&self, assume: &mut Assumptions) {
         // A reference node answers from its own state and persists that state, so its reads are
         // monotonic.
         assume.monotone = true;
-        // Ignore invalid options here, since `check_options` reports them.
-        if let Ok(options) = (self.configure)(options) {
+        // Ignore invalid options here, since `understands` reports them.
+        if let Ok(options) = (self.target.configure)(&self.options) {
             options.assume(assume);
         }
     }
 
     fn launch(&self, spec: &NodeSpec) -> Launch {
-        let mut args = vec!["node".to_owned(), self.name.to_owned()];
+        let mut args = vec!["node".to_owned(), self.target.name.to_owned()];
         let mut option = |name: &str, value: String| args.extend([name.to_owned(), value]);
         option("--id", spec.id.to_string());
         option("--listen", spec.listen.to_string());
@@ -99,12 +108,16 @@ impl Target for ReferenceTarget {
         })
     }
 
-    fn status(&self, address: SocketAddr) -> Pending<'_, io::Result<Status>> {
+    fn status<'a>(&'a self, _: &'a NodeId, address: SocketAddr) -> Pending<'a, io::Result<Status>> {
         Box::pin(client::status(address))
     }
 
+    fn has_cheap_status(&self) -> bool {
+        true
+    }
+
     fn has_replica_report(&self, _: &NodeId) -> bool {
-        (self.configure)(&Json::Null).is_ok_and(|options| options.has_replica_report())
+        (self.target.configure)(&Json::Null).is_ok_and(|options| options.has_replica_report())
     }
 
     fn replica_report<'a>(
@@ -125,15 +138,12 @@ impl Target for ReferenceTarget {
 
     fn change_members<'a>(
         &'a self,
-        (node, address): (&'a NodeId, SocketAddr),
+        node: &'a NodeId,
+        address: SocketAddr,
         change: &'a MemberChange,
     ) -> Option<Pending<'a, Result<(), Reason>>> {
-        let request = self.change_members?(change);
+        let request = self.target.change_members?(change);
         Some(Box::pin(client::send_admin_request(node, address, request)))
-    }
-
-    fn reference(&self) -> Option<&Self> {
-        Some(self)
     }
 }
 
@@ -306,7 +316,9 @@ mod tests {
             bug: Some("read-one".into()),
             options: serde_json::json!({ "a": 1 }),
         };
-        let launch = crate::reference::quorum_register::TARGET.launch(&spec);
+        let launch = crate::reference::quorum_register::TARGET
+            .with_options(&spec.options)
+            .launch(&spec);
         let expected = "node quorum-register --id n1 --listen 127.0.0.1:4000 --peer \
                         n2=127.0.0.2:4001 --nodes n1,n2 --data /tmp/n1 --bug read-one --options \
                         {\"a\":1}";
@@ -355,7 +367,10 @@ mod tests {
             ("database", "balance", json!(-1)),
         ] {
             let row = ALL.iter().find(|row| row.name() == target).unwrap();
-            let error = row.check_options(&json!({ name: value })).unwrap_err();
+            let error = row
+                .with_options(&json!({ name: value }))
+                .understands(&[])
+                .unwrap_err();
             assert_eq!(error.path, name, "{target}");
         }
     }

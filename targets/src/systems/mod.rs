@@ -20,7 +20,7 @@ mod sql;
 #[cfg(feature = "zookeeper")]
 pub mod zookeeper;
 
-use crate::target::Target;
+use crate::target::RegisteredTarget;
 
 /// Encodes a value for storage as JSON, so that 1 and "1" differ.
 #[cfg(any(
@@ -67,7 +67,7 @@ fn application_database_env(system: &str, script: &str) -> Vec<(String, String)>
 }
 
 /// Every real system.
-pub static ALL: &[&dyn Target] = &[
+pub static ALL: &[&dyn RegisteredTarget] = &[
     #[cfg(feature = "etcd")]
     &etcd::TARGET,
     #[cfg(feature = "mariadb")]
@@ -139,7 +139,9 @@ mod tests {
                 continue;
             };
             let nodes = NodeSpec::example(1, count.parse().unwrap()).nodes;
-            let checked = system.understands(&serde_json::from_str(options).unwrap(), &nodes);
+            let checked = system
+                .with_options(&serde_json::from_str(options).unwrap())
+                .understands(&nodes);
             let path = checked.map_or_else(|error| error.path, |_| "ok".into());
             assert_eq!(path, expected, "{name}: {options}");
         }

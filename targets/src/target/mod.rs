@@ -2,8 +2,10 @@
 //!
 //! | module | what it holds |
 //! |---|---|
-//! | `interface` | the trait [`Target`]: a system that can be tested |
-//! | `configured` | the trait [`Configured`]: a built-in system with parsed options |
+//! | `interface` | the trait [`Target`], which users implement for their own systems |
+//! | `system` | the traits that the harness uses: a [`RegisteredTarget`], and a [`System`] with its options |
+//! | `own` | presents a user's target through these traits |
+//! | `parsed` | built-in targets that parse their options into a system |
 //! | `shape` | the groups and the client of a system, as types |
 //! | `membership` | how nodes join a described system |
 //! | `client` | the trait [`Client`]: one connection to one node |
@@ -30,7 +32,6 @@ pub mod assertion_files;
 mod client;
 #[doc(hidden)]
 pub mod clock;
-mod configured;
 pub(crate) mod dependency;
 #[doc(hidden)]
 pub mod exchanges;
@@ -46,6 +47,8 @@ pub mod network;
 #[doc(hidden)]
 pub mod no_proxy;
 pub(crate) mod output;
+mod own;
+mod parsed;
 pub mod program;
 #[doc(hidden)]
 pub mod reaper;
@@ -55,6 +58,7 @@ mod session;
 pub mod shape;
 #[doc(hidden)]
 pub mod short_command;
+mod system;
 #[cfg(feature = "tls")]
 pub(crate) mod tls;
 #[doc(hidden)]
@@ -67,8 +71,7 @@ use tribunal_results::support::{GOLDEN_GAMMA, mix_bits};
 pub use client::KeptClient;
 pub use client::{Client, ClientSpec, Failure, Pending, Probe, unknown};
 pub(crate) use client::{error_reply_to_outcome, peek_readable, write_request};
-pub use configured::{Configured, Facts, Typed};
-pub use interface::{System, Target};
+pub use interface::Target;
 #[doc(hidden)]
 pub use kept_clients::{ClientGroup, KeptClients};
 #[doc(hidden)]
@@ -79,9 +82,13 @@ pub(crate) use limits::too_deep_reason;
 pub use lock_clients::{AdapterState, LockClients};
 #[doc(hidden)]
 pub use login::{LoginState, SharedLogin};
+pub use own::OwnTarget;
+pub(crate) use parsed::InvalidSystem;
+pub use parsed::ParsingTarget;
 #[doc(hidden)]
 pub use register_encoding::RegisterEncoding;
 pub use session::Session;
+pub use system::{RegisteredTarget, System, TargetFacts};
 pub(crate) use tribunal_results::support::lock_mutex;
 
 /// Returns `count` node names, numbered from `first`: `n1`, `n2` and so on.

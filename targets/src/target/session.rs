@@ -16,12 +16,12 @@ use super::kept_clients::{ClientGroup, NumberedClient};
 use super::limits::limit_depth;
 use super::lock_clients::{AdapterState, LockClients, RenewalLease};
 use super::register_encoding::RegisterEncoding;
-use super::{Client, ClientSpec, Pending, SharedLogin, System, Target, lock_mutex, unknown};
+use super::{Client, ClientSpec, Pending, SharedLogin, System, lock_mutex, unknown};
 
 /// A worker's access to its node. Connects on demand, applies timeouts, and never mistakes a late
 /// answer for that of a later operation.
 pub struct Session {
-    target: System,
+    target: Arc<dyn System>,
     spec: ClientSpec,
     client: Option<Box<dyn Client>>,
     /// Set if the run keeps its clients.
@@ -41,9 +41,9 @@ pub struct Session {
 
 impl Session {
     /// Creates a session without a connection.
-    pub fn new(target: impl Into<System>, spec: ClientSpec) -> Self {
+    pub fn new(target: Arc<dyn System>, spec: ClientSpec) -> Self {
         Self {
-            target: target.into(),
+            target,
             spec,
             client: None,
             group: None,
@@ -110,13 +110,7 @@ impl Session {
         }
     }
 
-    /// Connects ahead of the first operation. A failure is ignored: the operation retries, and
-    /// reports the error.
-    pub async fn connect(&mut self) {
-        let _reported_later = self.try_connect().await;
-    }
-
-    /// Like [`connect`](Self::connect), but returns a failure to the caller instead of ignoring it.
+    /// Connects ahead of the first operation.
     ///
     /// # Errors
     /// The connection failed or timed out.
@@ -147,24 +141,15 @@ impl Session {
     /// Performs an operation and returns its outcome. Takes at most the operation's timeout, plus
     /// the connection timeout if there is no connection yet.
     pub async fn perform(&mut self, operation: &Operation) -> Outcome {
-        self.perform_until(operation, None::<std::future::Ready<()>>)
-            .await
-    }
-
-    /// Like [`perform`](Self::perform). With a `deadline`, the call is awaited beyond its timeout,
-    /// until that future ends.
-    pub async fn perform_until(
-        &mut self,
-        operation: &Operation,
-        deadline: Option<impl Future<Output = ()>>,
-    ) -> Outcome {
         let usage = &mut CallUsage::default();
-        self.perform_as(operation, usage, deadline, std::future::pending())
+        let no_deadline = None::<std::future::Ready<()>>;
+        self.perform_as(operation, usage, no_deadline, std::future::pending())
             .await
     }
 
-    /// Like [`perform_until`](Self::perform_until), and completes `usage`. A wait comes on top of the timeout,
-    /// unless it is `abandoned`.
+    /// Like [`perform`](Self::perform), and completes `usage`. With a `deadline`, the call is awaited
+    /// beyond its timeout, until that future ends. A wait comes on top of the timeout, unless it is
+    /// `abandoned`.
     #[doc(hidden)]
     pub async fn perform_as(
         &mut self,
@@ -289,7 +274,7 @@ impl Session {
 }
 
 async fn open_with_timeout(
-    target: &dyn Target,
+    target: &dyn System,
     spec: &ClientSpec,
     login: &SharedLogin,
 ) -> Result<Box<dyn Client>, Reason> {

@@ -474,8 +474,8 @@ impl ProbeRound {
             Target::Object(index) => {
                 let objects = &tracker.owed.objects;
                 let object = &objects.all[index];
-                if let (None, Some(lag)) = (&object.failures, object.lag_at(call.node)) {
-                    return self.has_replication_stopped(lag, tracker)
+                if let (None, Some((from, to))) = (&object.failures, object.lag_at(call.node)) {
+                    return self.has_replication_stopped(from, to, tracker)
                         || tracker.stalls.running_time((start, call.completed)) / CATCH_UP_FACTOR
                             >= policy.lag_limit().max(DEADLINE_MARGIN);
                 }
@@ -495,11 +495,7 @@ impl ProbeRound {
     }
 
     /// Whether an object has lagged for long enough while nothing was written and no replica advanced.
-    fn has_replication_stopped(
-        &self,
-        (from, to): (Nanos, Nanos),
-        tracker: &ProgressTracker,
-    ) -> bool {
+    fn has_replication_stopped(&self, from: Nanos, to: Nanos, tracker: &ProgressTracker) -> bool {
         let objects = &tracker.owed.objects;
         let from = from
             .max(objects.progress.watched_since)

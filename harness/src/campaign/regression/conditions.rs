@@ -216,7 +216,7 @@ pub(super) fn list_fault_gaps(plan: &Plan, verdict: &RunVerdict) -> BTreeMap<Str
     let of_run = verdict
         .verdicts
         .iter()
-        .filter(|it| it.checker == "evidence");
+        .filter(|verdict| verdict.checker == "evidence");
     let gaps = of_run
         .flat_map(|verdict| verdict.gaps.iter().cloned())
         // A run with an anomaly does not report these, although its fix will.
@@ -244,7 +244,7 @@ pub(super) fn list_fault_gaps(plan: &Plan, verdict: &RunVerdict) -> BTreeMap<Str
             && plan
                 .nemesis
                 .fault(name)
-                .is_some_and(|it| it.needs().is_some())
+                .is_some_and(|fault| fault.needs(&Json::Null).is_some())
     });
     let skipped = skipped.map(|(name, reason)| {
         (
@@ -276,7 +276,11 @@ mod tests {
     fn a_failing_trial_has_only_those_gaps_of_its_plan_that_every_run_has() {
         let mut verdict = trial_with(ResultClass::Violation).verdict;
         verdict.verdicts.push(Verdict::valid("evidence", ""));
-        let subjects = |plan: &Plan| Vec::from_iter(list_fault_gaps(plan, &verdict).into_keys());
+        let subjects = |plan: &Plan| {
+            list_fault_gaps(plan, &verdict)
+                .into_keys()
+                .collect::<Vec<_>>()
+        };
         let mut plan = Plan::from_yaml(
             "{ target: { type: lock-manager }, workload: { type: lock, try_share: 0, cross_node_reads: true } }",
         );
@@ -321,8 +325,8 @@ mod tests {
             ("time: 1s", "time: 2s", ""),
         ] {
             let changes = parse(PLAN).list_changes(&parse(&PLAN.replace(old, new)));
-            let names = changes.iter().filter_map(|it| it.split('`').nth(1));
-            assert_eq!(String::from_iter(names), expected, "{new}");
+            let names = changes.iter().filter_map(|change| change.split('`').nth(1));
+            assert_eq!(names.collect::<String>(), expected, "{new}");
         }
     }
 }

@@ -389,20 +389,17 @@ fn find_fallback(step: &ScheduleStep, recorded: &mut NemesisPlan) -> Option<Faul
     };
     let fault = recorded
         .fault(&injection.fault)
-        .filter(|it| it.as_aimed().is_some())?;
+        .filter(|fault| fault.as_aimed().is_some())?;
     let given = &injection.detail["options"];
     let is_source = |entry: &&mut FaultPlan| {
-        entry.fault == injection.fault
-            && fault.needs_with(&entry.options) == fault.needs_with(given)
+        entry.fault == injection.fault && fault.needs(&entry.options) == fault.needs(given)
     };
     let options = recorded
         .entries_mut()
         .find(is_source)
-        .map_or_else(|| given.clone(), |entry| entry.own_options());
-    let mut entry = FaultPlan {
-        fault: injection.fault.clone(),
-        options: options.as_object().cloned().unwrap_or_default().into(),
-    };
+        .map_or_else(|| given.clone(), |entry| entry.options.clone());
+    let options = options.as_object().cloned().unwrap_or_default();
+    let mut entry = FaultPlan::new(&injection.fault, options.into());
     if fault.profile().strikes_nodes() {
         let nodes = injection.nodes.iter().map(ToString::to_string).collect();
         entry = entry.aimed_at(&Victims::Nodes(NodeSelector::Given(nodes)));

@@ -35,7 +35,7 @@ pub(super) fn list_required_assertions(
 /// The operations that succeeded in a run, and the checks of their results, each with its operation.
 pub(super) fn list_exercised(run: &RunOutput, history: &History) -> BTreeMap<String, String> {
     let calls = history.calls().iter().filter(|call| call.is_ok());
-    let names = BTreeSet::from_iter(calls.map(|call| call.operation.name()));
+    let names: BTreeSet<_> = calls.map(|call| call.operation.name()).collect();
     let succeeded = names
         .into_iter()
         .map(|name| (name.to_owned(), name.to_owned()));

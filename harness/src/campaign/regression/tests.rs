@@ -262,13 +262,13 @@ fn a_repeated_schedule_keeps_its_offsets_and_no_round_reaches_into_the_next() {
     plan.nemesis.schedule = serde_json::from_value(steps).unwrap();
     let repeated = focus::repeat(&plan, 2);
     let steps = repeated.nemesis.schedule.iter();
-    let times = steps.map(|it| {
+    let times = steps.map(|step| {
         (
-            crate::campaign::shrink::start_time(it).as_secs(),
-            it.hold.0.as_secs(),
+            crate::campaign::shrink::start_time(step).as_secs(),
+            step.hold.0.as_secs(),
         )
     });
-    assert_eq!(Vec::from_iter(times), [(1, 3), (0, 1), (5, 3)]);
+    assert_eq!(times.collect::<Vec<_>>(), [(1, 3), (0, 1), (5, 3)]);
     assert_eq!(repeated.time.0.as_secs(), 8);
 }
 

@@ -419,7 +419,7 @@ impl Verification<'_> {
         let conditions = &self.failure.conditions;
         let gaps = list_fault_gaps(plan, verdict).into_iter();
         for (subject, FaultGap { text, is_skipped }) in
-            gaps.filter(|(it, _)| !conditions.gaps.contains(it))
+            gaps.filter(|(subject, _)| !conditions.gaps.contains(subject))
         {
             // An older file does not say whether the failure occurred despite this gap.
             if conditions.settings.is_empty() && !is_skipped {
@@ -435,7 +435,7 @@ impl Verification<'_> {
                 .failure
                 .symptoms
                 .iter()
-                .any(|it| it.checker == verdict.checker)
+                .any(|symptom| symptom.checker == verdict.checker)
                 && let Some(gap) = verdict.gaps.first()
             {
                 self.shown_gaps

@@ -159,11 +159,9 @@ impl SearchTally {
         self.runs += 1;
         self.outages.merge(&Outages::of(run));
         // These checkers judge the test, not the system.
-        for verdict in run
-            .verdicts
-            .iter()
-            .filter(|it| it.applies() && !["evidence", "stats"].contains(&&*it.checker))
-        {
+        for verdict in run.verdicts.iter().filter(|verdict| {
+            verdict.applies() && !["evidence", "stats"].contains(&&*verdict.checker)
+        }) {
             let promise = self.promises.entry(verdict.checker.clone()).or_default();
             match verdict.validity {
                 Validity::Invalid => promise.violated += 1,

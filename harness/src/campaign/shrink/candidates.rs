@@ -160,9 +160,9 @@ mod tests {
         let candidates = plans_with_fewer_settings(&plan);
         let left = candidates
             .iter()
-            .filter_map(|it| VariedSettings::of(&it.plan.target.options).describe());
+            .filter_map(|candidate| VariedSettings::of(&candidate.plan.target.options).describe());
         assert_eq!(
-            Vec::from_iter(left),
+            left.collect::<Vec<_>>(),
             ["b = 2 instead of 1", "a = 2 instead of 1"]
         );
     }

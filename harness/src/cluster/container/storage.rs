@@ -93,7 +93,7 @@ impl RunStorage {
     /// Collects the mounts of all nodes, before any is started.
     pub(in crate::cluster) fn new(
         run: &Path,
-        target: &System,
+        target: &dyn System,
         specs: &[NodeSpec],
         version: Option<&str>,
     ) -> std::io::Result<Self> {

@@ -14,7 +14,6 @@ use tribunal_results::run::{RunDir, RunInfo};
 use tribunal_results::text::{byte_prefix, is_name_character};
 use tribunal_results::verdict::proof::ProvenAnomaly;
 use tribunal_results::{InitialState, ResultClass, RunVerdict};
-use tribunal_targets::Target;
 use tribunal_targets::target::shape::Hosting;
 
 use super::RunContext;
@@ -169,9 +168,9 @@ pub fn version() -> String {
 /// A random suffix for keys, if the system may still have objects of earlier runs. `None` in the
 /// deterministic machine, which always starts fresh, or if the plan specifies its keys.
 fn random_key_suffix(plan: &Plan) -> Option<String> {
-    let starts_empty = plan.with_target(|target, options| target.starts_empty(options));
+    let starts_empty = plan.system().is_none_or(|system| system.starts_empty());
     let names_keys = matches!(plan.judge.initial, Some(InitialState::Each(_)));
-    if starts_empty != Some(false) || names_keys || plan.deterministic.is_some() {
+    if starts_empty || names_keys || plan.deterministic.is_some() {
         return None;
     }
     // The second character is always a digit, so that the names of points leave the suffix out.
@@ -190,7 +189,7 @@ fn machine_facts(plan: &Plan) -> BTreeMap<String, String> {
     let versions = plan.reported_versions().ok().flatten();
     let versions = versions.filter(|[(_, old), (_, new)]| has_upgrade && old != new);
     let versions = versions.map(|[(_, old), (_, new)]| format!("{old} → {new}"));
-    if let Some(tested) = versions.or_else(|| plan.with_target(Target::installed)?.ok()?) {
+    if let Some(tested) = versions.or_else(|| plan.system()?.installed().ok()?) {
         let tested = secrets::mask_secrets(&tested);
         insert(TESTED_PRODUCT_KEY, tested);
     }
@@ -226,7 +225,7 @@ pub(in crate::run) fn tested_product(info: &RunInfo) -> &str {
 /// What users call the system of a run. `command` runs any program, so its suite names it.
 pub(crate) fn system_name(info: &RunInfo) -> &str {
     let product = tested_product(info);
-    match tribunal_targets::find(product).map(|it| it.hosting()) {
+    match tribunal_targets::find(product).map(|target| target.facts().hosting) {
         Some(Hosting::Commands) => &info.suite,
         _ => product,
     }

@@ -63,7 +63,7 @@ pub(in crate::run) trait StartupWatcher: Sync {
 
 /// What a deployment gets from its recording.
 pub(crate) struct Startup<'a> {
-    pub(in crate::run) target: System,
+    pub(in crate::run) target: Arc<dyn System>,
     pub(crate) clock: RunClock,
     /// The record cannot end before this is dropped.
     pub(crate) events: mpsc::UnboundedSender<NodeEvent>,

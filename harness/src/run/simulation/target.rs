@@ -8,11 +8,11 @@ use serde_json::Value as Json;
 use tribunal_nemesis::context::HolderAction;
 use tribunal_nemesis::fabric::Fabric;
 use tribunal_results::history::holds::HeldUntil;
-use tribunal_results::options::OptionError;
-use tribunal_results::{NodeId, OperationKind, Reason};
+use tribunal_results::{NodeId, Reason};
+use tribunal_targets::target::TargetFacts;
 use tribunal_targets::target::shape::{Hosting, SystemShape};
 use tribunal_targets::{
-    Client, ClientSpec, Launch, MemberChange, NodeSpec, Pending, Status, Target,
+    Client, ClientSpec, Launch, MemberChange, NodeSpec, Pending, RegisteredTarget, Status, System,
 };
 
 use super::case::{Case, Service};
@@ -40,33 +40,20 @@ impl fmt::Debug for ModelTarget {
     }
 }
 
-impl Target for ModelTarget {
-    fn name(&self) -> &'static str {
-        "model"
+impl RegisteredTarget for ModelTarget {
+    fn facts(&self) -> TargetFacts {
+        TargetFacts {
+            name: "model",
+            about: "a simulated system",
+            claims: "what its workload checks",
+            operations: self.case.service.operations(),
+            hosting: Hosting::Commands,
+            ..TargetFacts::DEFAULT
+        }
     }
 
-    fn about(&self) -> &'static str {
-        "a simulated system"
-    }
-
-    fn claims(&self) -> &'static str {
-        "what its workload checks"
-    }
-
-    fn operations(&self) -> &'static [OperationKind] {
-        self.case.service.operations()
-    }
-
-    fn check_options(&self, _: &Json) -> Result<(), OptionError> {
-        Ok(())
-    }
-
-    fn configured(&self, _: &Json) -> Option<Result<Arc<dyn Target>, OptionError>> {
-        Some(Ok(Arc::new(self.clone())))
-    }
-
-    fn hosting(&self) -> Hosting {
-        Hosting::Commands
+    fn with_options(&'static self, _: &Json) -> Arc<dyn System> {
+        Arc::new(self)
     }
 
     fn system_shape(&self, _: &Json) -> SystemShape {
@@ -75,11 +62,18 @@ impl Target for ModelTarget {
         shape.members = self.case.member_shape();
         shape
     }
+}
+
+impl System for &'static ModelTarget {
+    fn target(&self) -> &'static dyn RegisteredTarget {
+        *self
+    }
 
     /// The nemesis asks the world. This only says whether members can change.
     fn change_members<'a>(
         &'a self,
-        _: (&'a NodeId, SocketAddr),
+        _: &'a NodeId,
+        _: SocketAddr,
         _: &'a MemberChange,
     ) -> Option<Pending<'a, Result<(), Reason>>> {
         self.case
@@ -88,15 +82,15 @@ impl Target for ModelTarget {
     }
 
     /// Otherwise keys get a random suffix, without which the workload would not replace orphaned locks.
-    fn starts_empty(&self, _: &Json) -> bool {
+    fn starts_empty(&self) -> bool {
         self.case.service != Service::Lock(HeldUntil::Release) && self.case.supports.is_empty()
     }
 
-    fn knows_holders(&self, _: &Json) -> bool {
+    fn knows_holders(&self) -> bool {
         false
     }
 
-    fn names_leader(&self, _: &Json) -> bool {
+    fn names_leader(&self) -> bool {
         self.case.reports_roles
     }
 
@@ -104,11 +98,7 @@ impl Target for ModelTarget {
         Launch::default()
     }
 
-    fn status(&self, _: SocketAddr) -> Pending<'_, io::Result<Status>> {
-        Box::pin(async { Err(io::ErrorKind::Unsupported.into()) })
-    }
-
-    fn status_of<'a>(&'a self, node: &'a NodeId, _: SocketAddr) -> Pending<'a, io::Result<Status>> {
+    fn status<'a>(&'a self, node: &'a NodeId, _: SocketAddr) -> Pending<'a, io::Result<Status>> {
         Box::pin(async {
             self.world()
                 .report_status(node)

@@ -11,7 +11,7 @@ use tribunal_nemesis::fabric::{Fabric, FabricKind, FabricOptions, LinkSpec, TapS
 use tribunal_results::history::endpoint::CLIENTS;
 use tribunal_results::run::RunDir;
 use tribunal_results::{NodeEvent, NodeId};
-use tribunal_targets::{NodeSpec, Router, System, Target};
+use tribunal_targets::{NodeSpec, Router, System};
 
 use super::messages::{FabricJournal, LineJournal};
 use crate::cluster::{AddressBlock, ClusterSetup, ProcfsSocketOwners};
@@ -37,7 +37,7 @@ impl RunNetwork {
     /// Reserves addresses, and opens the fabric: a proxy for every link, or a switch.
     pub(super) async fn open(
         run: ActiveRun<'_>,
-        target: &System,
+        target: &dyn System,
         nodes: &[NodeId],
         clock: RunClock,
     ) -> anyhow::Result<Self> {
@@ -57,9 +57,7 @@ impl RunNetwork {
             base: plan.topology.rules(nodes, services.unwrap_or_default()),
             listener: messages.as_ref().map(|log| log.tap_setup(nodes, services)),
             // Reference nodes speak the wire protocol, and so do their clients.
-            is_framed: plan
-                .with_target(|target, _| target.reference().is_some())
-                .unwrap_or(false),
+            is_framed: plan.has_reference_target(),
         };
         let fabric = match plan.fabric {
             _ if services.is_some() => {
@@ -74,15 +72,21 @@ impl RunNetwork {
             }
             FabricKind::Proxy => {
                 let opening =
-                    Fabric::open_as(fabric_options, link_specs(nodes, &block, one_address), seed);
+                    Fabric::open(fabric_options, link_specs(nodes, &block, one_address), seed);
                 let following = async { opening.await.inspect(|fabric| fabric.follow_listeners()) };
                 run.context.fabric.spawn(following).await?
             }
             FabricKind::Switch => {
                 let private = run.context.private.clone().map_err(anyhow::Error::msg)?;
                 let layouts = target.network_layouts(nodes).map_err(anyhow::Error::msg)?;
-                let (nodes, clients) = ((nodes, &layouts[..]), &CLIENTS.into());
-                Fabric::open_switch_with_layouts(private, &fabric_options, nodes, clients, seed)
+                Fabric::open_switch(
+                    private,
+                    &fabric_options,
+                    nodes,
+                    &layouts,
+                    &CLIENTS.into(),
+                    seed,
+                )
             }
         };
         Ok(Self {
@@ -94,7 +98,7 @@ impl RunNetwork {
 
     pub(super) fn cluster_setup<'a>(
         &self,
-        target: System,
+        target: Arc<dyn System>,
         plan: &Plan,
         dir: &'a RunDir,
         nodes: &[NodeId],
@@ -162,7 +166,7 @@ impl MessageLog {
 
 /// The services besides nodes and clients, if the controller routes the target's messages.
 fn routed_services(plan: &Plan) -> Option<&'static [&'static str]> {
-    plan.with_target(|target, _| target.carries_lines())?
+    plan.find_target()?.facts().carries_lines
 }
 
 /// All endpoints of the network: the nodes, the services and the clients, in this order.
@@ -173,8 +177,8 @@ fn endpoints(nodes: &[NodeId], services: Option<&[&str]>) -> Vec<NodeId> {
 }
 
 fn advertises_one_address(plan: &Plan) -> bool {
-    plan.with_target(Target::advertises_one_address)
-        .unwrap_or(false)
+    plan.system()
+        .is_some_and(|system| system.advertises_one_address())
 }
 
 /// Returns every directed link between nodes, and from the clients to each node. Usually each link

@@ -64,7 +64,7 @@ impl LocalDeployment {
             .context("cannot monitor this machine for stalls")?;
         let network = self
             .network
-            .insert(RunNetwork::open(run, &target, &ids, clock).await?);
+            .insert(RunNetwork::open(run, &*target, &ids, clock).await?);
         let fabric = Arc::clone(&network.fabric);
         fabric.set_secret_mask(mask_secrets);
         if startup.logs_requests {

@@ -57,7 +57,7 @@ pub(in crate::run) struct SetupFindings {
 
 /// A system whose nodes are ready.
 pub(in crate::run) struct RunningSystem<'a> {
-    pub(in crate::run) target: System,
+    pub(in crate::run) target: Arc<dyn System>,
     pub(in crate::run) recorder: &'a Arc<Recorder>,
     pub(in crate::run) stalls: &'a StallMonitor,
     pub(in crate::run) fabric: Arc<Fabric>,
@@ -80,7 +80,7 @@ impl RunResources {
     pub(in crate::run) fn has_lost_history(&self) -> bool {
         self.recording
             .as_ref()
-            .is_some_and(|it| it.recorder.is_lost())
+            .is_some_and(|recording| recording.recorder.is_lost())
     }
 
     /// Opens the record and the network, and starts the nodes. Returns `None` if the user stops the
@@ -98,7 +98,7 @@ impl RunResources {
         let recorder = &self.recording.insert(recording).recorder;
         let stalls = self.stalls.insert(StallMonitor::watch(recorder));
         status.watch(recorder, plan);
-        status.phase(&describe_startup(&target, &ids));
+        status.phase(&describe_startup(&*target, &ids));
         let startup = Startup {
             target: target.clone(),
             clock: *recorder.clock(),
@@ -141,8 +141,10 @@ impl RunResources {
             are_links_idle: plan.breaks_peer_links()
                 && fabric
                     .iter()
-                    .all(|it| !it.used_links().iter().any(is_peer_link)),
-            has_connected_across_cut: fabric.iter().any(|it| it.has_connected_across_cut()),
+                    .all(|fabric| !fabric.used_links().iter().any(is_peer_link)),
+            has_connected_across_cut: fabric
+                .iter()
+                .any(|fabric| fabric.has_connected_across_cut()),
             logging_fabric: fabric.filter(|_| self.logs_requests),
             abandoned,
             channels,
@@ -166,7 +168,9 @@ impl RunResources {
 impl RunningSystem<'_> {
     /// Whether it has failed its calls since the start, without any fault.
     pub(in crate::run) fn is_failing(&self) -> bool {
-        self.setup_check.as_ref().is_some_and(|it| it.is_failing())
+        self.setup_check
+            .as_ref()
+            .is_some_and(|check| check.is_failing())
     }
 
     /// The address at which the controller asks each node for its status.
@@ -177,7 +181,7 @@ impl RunningSystem<'_> {
 }
 
 /// Names the phase in which nodes start, with the waits that a Compose file asks for.
-fn describe_startup(target: &System, nodes: &[NodeId]) -> String {
+fn describe_startup(target: &dyn System, nodes: &[NodeId]) -> String {
     let waits = nodes.iter().filter_map(|node| {
         let lifecycle = &target.service(node).lifecycle;
         if lifecycle.is_awaited(StartCondition::Completed) {

@@ -110,7 +110,7 @@ fn plan_cross_node_calls(plan: &Plan) -> CrossNodeCalls {
 /// If the clients must run the project's own test commands, and cannot find them.
 pub(in crate::run) fn system_facts(
     plan: &Plan,
-    target: &System,
+    target: &dyn System,
     key_suffix: Option<&str>,
 ) -> anyhow::Result<SystemFacts> {
     let names = key_suffix.map(ObjectNames::ending_in).unwrap_or_default();
@@ -124,8 +124,8 @@ pub(in crate::run) fn system_facts(
 }
 
 fn planned_facts(plan: &Plan, names: ObjectNames) -> SystemFacts {
-    let knows_holders = plan.with_target(|target, options| target.knows_holders(options));
-    let mut facts = SystemFacts::new(knows_holders.unwrap_or(true), names);
+    let knows_holders = plan.system().is_none_or(|system| system.knows_holders());
+    let mut facts = SystemFacts::new(knows_holders, names);
     facts.nodes = node_names(plan).into_iter().map(NodeId::from).collect();
     facts.client_nodes = client_nodes(plan);
     facts.holds_requests = plan.nemesis.has_fault(FaultType::HoldRequest);
@@ -191,12 +191,10 @@ pub(in crate::run) fn build_triggers(plan: &Plan) -> Arc<StepTriggers> {
 }
 
 pub(crate) fn workload_context(plan: &Plan) -> WorkloadContext {
-    let nodes: Vec<NodeId> = node_names(plan).into_iter().map(Into::into).collect();
-    let operations = plan.with_target(|target, options| target.understands(options, &nodes));
     WorkloadContext {
         clients: plan.clients,
         nodes: client_nodes(plan).len(),
-        available: operations.and_then(Result::ok).unwrap_or_default(),
+        available: plan.supported_operations(),
         time_limit: nanos(plan.time.0),
         rate: plan.rate,
         seed: seed::stream(plan.seed, "clients"),

@@ -70,7 +70,7 @@ pub(super) async fn prepare_load(
         let strike = strike_first_start(run, system, &fault_context);
         phases.measure("first start", strike).await;
     }
-    let mut facts = system_facts(plan, &system.target, run.key_suffix)?;
+    let mut facts = system_facts(plan, &*system.target, run.key_suffix)?;
     if plan.tests_resource() {
         let probe = unless_stopped(
             &mut stop,

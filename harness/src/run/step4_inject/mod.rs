@@ -82,7 +82,7 @@ pub(super) async fn strike_first_start(
         (plan.time.0 / 4).min(BUDGET_MAX),
     );
     // The directory of a container also holds its mount points.
-    if system.target.images(&plan.target.options).is_empty() {
+    if system.target.images().is_empty() {
         schedule::strike_first_start(
             &plan.nemesis,
             &context,

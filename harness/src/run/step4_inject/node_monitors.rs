@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinHandle, JoinSet};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use tribunal_nemesis::FaultContext;
-use tribunal_nemesis::schedule::{EventSource, StepTriggers, TriggerEvent};
+use tribunal_nemesis::schedule::{EventSource, StepTriggers};
 use tribunal_results::run::RunDir;
 use tribunal_results::{EventBody, LeaderEvent, NodeId, NodeState, Process, Verdict};
 use tribunal_targets::target::quote_start;
@@ -34,12 +34,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const TRIGGER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The interval between status polls for a target that is defined in a suite file, where each poll
 /// may start a process.
-const CONFIGURED_POLL_INTERVAL: Duration = Duration::from_millis(500);
+const COSTLY_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A poll for a trigger is followed by a pause of this many times the quickest one. The others have waited
 /// for a processor, and say nothing about the cost.
 const POLL_COST_FACTOR: u32 = 10;
 const STATUS_TIMEOUT: Duration = Duration::from_millis(200);
-const CONFIGURED_STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+const COSTLY_STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 const LEADER: &str = "leader";
 const DETAIL_MAX: usize = 200;
 /// The longest log line, in bytes. The rest of a longer one counts as a new line.
@@ -101,7 +101,7 @@ impl NodeMonitors {
 }
 
 struct StatusMonitor {
-    target: System,
+    target: Arc<dyn System>,
     node: NodeId,
     address: SocketAddr,
     fault_context: FaultContext,
@@ -112,10 +112,12 @@ struct StatusMonitor {
 
 impl StatusMonitor {
     async fn poll_status(self) {
-        let (period, limit) = match (&self.target, &self.triggers) {
-            (System::Configured(_), _) => (CONFIGURED_POLL_INTERVAL, CONFIGURED_STATUS_TIMEOUT),
-            (System::Registered(_), None) => (POLL_INTERVAL, STATUS_TIMEOUT),
-            (System::Registered(_), Some(_)) => (TRIGGER_POLL_INTERVAL, STATUS_TIMEOUT),
+        let (period, limit) = if !self.target.has_cheap_status() {
+            (COSTLY_POLL_INTERVAL, COSTLY_STATUS_TIMEOUT)
+        } else if self.triggers.is_some() {
+            (TRIGGER_POLL_INTERVAL, STATUS_TIMEOUT)
+        } else {
+            (POLL_INTERVAL, STATUS_TIMEOUT)
         };
         let mut ticks = interval(period);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -129,7 +131,7 @@ impl StatusMonitor {
                 NodeState::Ready | NodeState::Starting => {
                     let answer = match &mut probe {
                         Some(probe) => probe.status(),
-                        None => self.target.status_of(&self.node, self.address),
+                        None => self.target.status(&self.node, self.address),
                     };
                     timeout(limit, answer).await
                 }
@@ -192,11 +194,11 @@ impl StatusMonitor {
             triggers.report(EventSource::Role, &self.node, role);
         }
         if is_leader && last.role != LEADER {
-            triggers.observe(&TriggerEvent::Leader(&self.node));
+            triggers.report(EventSource::Leader, &self.node, &self.node);
         }
         let text = format!("{}: {}", status.role, status.detail);
         if text != last.text {
-            triggers.observe(&TriggerEvent::Status(&self.node, &text));
+            triggers.report(EventSource::Status, &self.node, &text);
         }
         (last.role, last.text) = (role.to_owned(), text);
     }
@@ -236,7 +238,7 @@ async fn follow_log(
             continue;
         }
         split_lines(&mut line, &chunk[..count], |text| {
-            triggers.observe(&TriggerEvent::Line(node, text));
+            triggers.report(EventSource::Log, node, text);
         });
     }
 }

@@ -84,7 +84,7 @@ impl ReplicaMonitor {
 }
 
 struct ReplicaSampler {
-    target: System,
+    target: Arc<dyn System>,
     cluster: Arc<dyn Nodes>,
     monitor: Arc<ObligationMonitor>,
     nodes: Vec<(NodeId, SocketAddr)>,

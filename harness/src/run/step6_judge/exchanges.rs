@@ -70,10 +70,10 @@ impl ExchangeQuoter<'_> {
         failed_operation: Option<&str>,
     ) {
         let gaps = verdict.gaps();
-        let deciding = gaps.first().filter(|it| it.is_required);
+        let deciding = gaps.first().filter(|gap| gap.is_required);
         let quote_ambiguous = |gap: &Gap| {
             let kind = find_ambiguous_operation(gap)?;
-            self.quote_last(|it| it.operation.kind() == kind && is_ambiguous(it))
+            self.quote_last(|call| call.operation.kind() == kind && is_ambiguous(call))
         };
         let example = match failed_operation {
             _ if !matches!(
@@ -83,21 +83,26 @@ impl ExchangeQuoter<'_> {
             {
                 None
             }
-            Some(name) => self.quote_last(|it| it.operation.name() == name && !it.is_ok()),
+            Some(name) => self.quote_last(|call| call.operation.name() == name && !call.is_ok()),
             None if deciding
-                .is_some_and(|it| it.subject.as_deref() == Some(StatsChecker.name())) =>
+                .is_some_and(|gap| gap.subject.as_deref() == Some(StatsChecker.name())) =>
             {
-                self.quote_last(|it| is_unparsable(it) || is_ambiguous(it))
+                self.quote_last(|call| is_unparsable(call) || is_ambiguous(call))
             }
             None => deciding.and_then(quote_ambiguous),
         };
         verdict
             .claim
-            .extend(example.map(|it| format!("\n    {it}")));
+            .extend(example.map(|example| format!("\n    {example}")));
         for checker in &mut verdict.verdicts {
-            for gap in checker.gaps.iter_mut().filter(|it| Some(&**it) != deciding) {
+            for gap in checker
+                .gaps
+                .iter_mut()
+                .filter(|gap| Some(&**gap) != deciding)
+            {
                 let example = quote_ambiguous(gap);
-                gap.text.extend(example.map(|it| format!(", as in {it}")));
+                gap.text
+                    .extend(example.map(|example| format!(", as in {example}")));
             }
         }
     }

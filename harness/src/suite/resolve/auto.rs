@@ -18,7 +18,7 @@ use tribunal_nemesis::FaultRequirement;
 use tribunal_nemesis::fabric::FabricKind;
 use tribunal_nemesis::faults::aim::NodeSelector;
 use tribunal_nemesis::faults::find;
-use tribunal_nemesis::schedule::{AUTO, FaultPlan, FaultSetting, Victims};
+use tribunal_nemesis::schedule::{AUTO, FaultPlan, Victims};
 use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::options::{HumanDuration, decode};
 use tribunal_targets::custom::command::groups::group_of;
@@ -144,7 +144,7 @@ impl AutoSelection {
         }
         // These faults find the groups that write files or send requests by themselves.
         let finds_groups = find(name)
-            .is_some_and(|fault| fault.needs() == Some(FaultRequirement::Disk))
+            .is_some_and(|fault| fault.needs(&Json::Null) == Some(FaultRequirement::Disk))
             && !groups
                 .iter()
                 .any(|group| options.is_spared(group, name) || support.may_damage(group, name));
@@ -208,7 +208,7 @@ impl Resolver<'_> {
         let Some(support) = FaultSupport::new(plan, workload, self.settings, has_minimum) else {
             return;
         };
-        let options = self.parse_auto_options(&entry.options, *index, &groups);
+        let options = self.parse_auto_options(&entry.written_options(), *index, &groups);
         let selection = AutoSelection::new(&options, &groups, &support);
         let on_switch = Plan {
             fabric: FabricKind::Switch,
@@ -232,7 +232,8 @@ impl Resolver<'_> {
         if let Some(first) = plan.nemesis.faults.first_mut()
             && !selection.unavailable.is_empty()
         {
-            first.set_default(FaultSetting::AutoLacks(selection.unavailable));
+            let names = selection.unavailable.into_iter().map(String::from);
+            first.auto_lacks.get_or_insert_with(|| names.collect());
         }
         if plan.nemesis.kinds().next().is_none() {
             let problem = SuiteProblem::new("`auto` finds no fault for this run")

@@ -330,7 +330,9 @@ mod tests {
             listen,
             dial: node.address,
         };
-        let fabric = Fabric::open(vec![link("a"), link("c")], 1).await.unwrap();
+        let fabric = Fabric::open(Default::default(), vec![link("a"), link("c")], 1)
+            .await
+            .unwrap();
         fabric.follow_listeners();
         (fabric, node)
     }

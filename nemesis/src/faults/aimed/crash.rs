@@ -17,8 +17,8 @@ use super::{aim_and_strike, check_paths, crash_at_requests, first_start};
 use crate::context::disk::points::HeldCall;
 use crate::context::{FaultContext, Processes, on_each, revive};
 use crate::fault::{
-    AimedFault, Fault, FaultRequirement, HealOutcome, Injection, InjectionChooser,
-    InjectionOutcome, Strike, build_chooser,
+    AimedFault, FaultRequirement, HealOutcome, Injection, InjectionChooser, InjectionOutcome,
+    RegisteredFault, Strike, build_chooser,
 };
 use crate::faults::aim::{NodeSelector, restrict_to_writing_groups};
 use crate::faults::process::{choose_running_nodes, proof_of, refreshed, replaced};
@@ -131,7 +131,7 @@ impl Crash {
     }
 }
 
-impl Fault for Crash {
+impl RegisteredFault for Crash {
     fn name(&self) -> &'static str {
         self.name
     }
@@ -164,12 +164,10 @@ impl Fault for Crash {
         }
     }
 
-    fn needs(&self) -> Option<FaultRequirement> {
-        Some(FaultRequirement::Disk)
-    }
-
-    fn needs_with(&self, options: &Json) -> Option<FaultRequirement> {
-        self.needs().filter(|_| options["requests"].is_null())
+    fn needs(&self, options: &Json) -> Option<FaultRequirement> {
+        options["requests"]
+            .is_null()
+            .then_some(FaultRequirement::Disk)
     }
 
     fn observe(&self, context: &FaultContext) {
@@ -190,19 +188,21 @@ impl Fault for Crash {
         Some(OptionsSchema::of::<CrashSelection>().merge(own))
     }
 
-    fn configured(&self, options: &Json) -> Option<Result<InjectionChooser, OptionError>> {
-        let (name, parsed) = (
-            self.name(),
-            split_options(options, &["nodes", "coverage"], |options| {
-                self.check(options)
-            }),
-        );
+    fn configure(&self, options: &Json) -> Result<InjectionChooser, OptionError> {
+        let name = self.name();
+        let parsed = split_options(options, &["nodes", "coverage"], |options| {
+            self.check(options)
+        });
         build_chooser(
             parsed,
             move |(selector, options): &(CrashSelection, CrashOptions), context, rng| {
-                let (mut options, requests) = (options.clone(), &context.fabric.requests);
+                let mut options = options.clone();
                 if options.requests.is_some() {
-                    requests.table.prime(name, &selector.coverage);
+                    context
+                        .fabric
+                        .requests
+                        .table
+                        .prime(name, &selector.coverage);
                 } else {
                     options.moment.get_or_insert(Moment::Before);
                     context.tasks.file_points().prime(name, &selector.coverage);

@@ -19,8 +19,8 @@ use super::{aim_and_strike, check_paths};
 use crate::context::FaultContext;
 use crate::context::disk::holds::{HeldProcess, SystemCall};
 use crate::fault::{
-    AimedFault, Fault, FaultRequirement, HealOutcome, Injection, InjectionChooser,
-    InjectionOutcome, Strike, build_chooser,
+    AimedFault, FaultRequirement, HealOutcome, Injection, InjectionChooser, InjectionOutcome,
+    RegisteredFault, Strike, build_chooser,
 };
 use crate::faults::aim::{NodeSelector, restrict_to_writing_groups};
 use crate::faults::process::choose_running_nodes;
@@ -114,7 +114,7 @@ fn trap_scope(nodes: &[NodeId], calls: &[SystemCall], paths: &[String]) -> TrapS
     }
 }
 
-impl Fault for HoldFileCall {
+impl RegisteredFault for HoldFileCall {
     fn name(&self) -> &'static str {
         NAME
     }
@@ -132,7 +132,7 @@ impl Fault for HoldFileCall {
         "#5f7fa8"
     }
 
-    fn needs(&self) -> Option<FaultRequirement> {
+    fn needs(&self, _: &Json) -> Option<FaultRequirement> {
         Some(FaultRequirement::Disk)
     }
 
@@ -155,7 +155,7 @@ impl Fault for HoldFileCall {
         Some(OptionsSchema::of::<HoldFileCallOptions>())
     }
 
-    fn configured(&self, options: &Json) -> Option<Result<InjectionChooser, OptionError>> {
+    fn configure(&self, options: &Json) -> Result<InjectionChooser, OptionError> {
         build_chooser(
             HoldFileCallOptions::parse(options),
             HoldFileCallOptions::choose,

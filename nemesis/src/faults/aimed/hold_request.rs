@@ -21,8 +21,8 @@ use super::requests::{
 use crate::context::FaultContext;
 use crate::fabric::HeldMessage;
 use crate::fault::{
-    AimedFault, Fault, HealOutcome, Injection, InjectionChooser, InjectionOutcome, Strike,
-    build_chooser,
+    AimedFault, HealOutcome, Injection, InjectionChooser, InjectionOutcome, RegisteredFault,
+    Strike, build_chooser,
 };
 use crate::points::{AimSettings, CoverageOptions, Hit, Moment, Occurrence};
 use crate::profile::{FaultParameter, FaultPriority, FaultProfile, FaultScope};
@@ -114,7 +114,7 @@ impl HoldRequestOptions {
     }
 }
 
-impl Fault for HoldRequest {
+impl RegisteredFault for HoldRequest {
     fn name(&self) -> &'static str {
         POINTS.fault
     }
@@ -148,7 +148,7 @@ impl Fault for HoldRequest {
         Some(OptionsSchema::of::<HoldRequestOptions>())
     }
 
-    fn configured(&self, options: &Json) -> Option<Result<InjectionChooser, OptionError>> {
+    fn configure(&self, options: &Json) -> Result<InjectionChooser, OptionError> {
         build_chooser(
             HoldRequestOptions::parse(options),
             HoldRequestOptions::choose,

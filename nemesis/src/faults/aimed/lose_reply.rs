@@ -22,8 +22,8 @@ use super::requests::{
 use crate::context::FaultContext;
 use crate::fabric::{HeldMessage, RETRY_DELAY_MAX, ReplyLoss};
 use crate::fault::{
-    AimedFault, Fault, HealOutcome, Injection, InjectionChooser, InjectionOutcome, Strike,
-    build_chooser,
+    AimedFault, HealOutcome, Injection, InjectionChooser, InjectionOutcome, RegisteredFault,
+    Strike, build_chooser,
 };
 use crate::points::{AimSettings, CoverageOptions, Hit, Moment};
 use crate::profile::{FaultParameter, FaultPriority, FaultProfile, FaultScope};
@@ -143,7 +143,7 @@ impl LoseReplyDetail {
     }
 }
 
-impl Fault for LoseReply {
+impl RegisteredFault for LoseReply {
     fn name(&self) -> &'static str {
         POINTS.fault
     }
@@ -174,7 +174,7 @@ impl Fault for LoseReply {
         Some(OptionsSchema::of::<LoseReplyOptions>())
     }
 
-    fn configured(&self, options: &Json) -> Option<Result<InjectionChooser, OptionError>> {
+    fn configure(&self, options: &Json) -> Result<InjectionChooser, OptionError> {
         build_chooser(LoseReplyOptions::parse(options), LoseReplyOptions::choose)
     }
 

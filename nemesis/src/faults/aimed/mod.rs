@@ -32,7 +32,7 @@ use crate::context::FaultContext;
 use crate::fault::{AimedFault, Injection, InjectionOutcome};
 use crate::points::AimSettings;
 
-/// Implements [`Fault::inject`](crate::Fault::inject): waits for a point, and strikes there.
+/// Implements [`RegisteredFault::inject`](crate::RegisteredFault::inject): waits for a point, and strikes there.
 fn aim_and_strike<'a>(
     fault: &'a dyn AimedFault,
     injection: &'a Injection,

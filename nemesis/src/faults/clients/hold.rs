@@ -21,7 +21,8 @@ use tribunal_targets::Pending;
 
 use crate::context::{FaultContext, LockHolder};
 use crate::fault::{
-    Fault, HealOutcome, Injection, InjectionChooser, InjectionOutcome, Requirement, build_chooser,
+    HealOutcome, Injection, InjectionChooser, InjectionOutcome, RegisteredFault, Requirement,
+    build_chooser,
 };
 use crate::profile::{FaultClass, FaultPriority, FaultProfile, FaultScope, FaultTolerance};
 
@@ -106,7 +107,7 @@ pub(super) async fn pause_next_holders(
     Ok(held)
 }
 
-impl Fault for Hold {
+impl RegisteredFault for Hold {
     fn name(&self) -> &'static str {
         "hold"
     }
@@ -141,7 +142,7 @@ impl Fault for Hold {
         Some(OptionsSchema::of::<Options>())
     }
 
-    fn configured(&self, options: &Json) -> Option<Result<InjectionChooser, OptionError>> {
+    fn configure(&self, options: &Json) -> Result<InjectionChooser, OptionError> {
         let parsed = decode::<Options>(options);
         build_chooser(parsed, |options, _, rng| Ok(choose_injection(options, rng)))
     }

@@ -15,7 +15,8 @@ use tribunal_targets::Pending;
 use super::hold::{Hold, pause_next_holders};
 use crate::context::{FaultContext, HolderAction};
 use crate::fault::{
-    Fault, HealOutcome, Injection, InjectionChooser, InjectionOutcome, Requirement, build_chooser,
+    HealOutcome, Injection, InjectionChooser, InjectionOutcome, RegisteredFault, Requirement,
+    build_chooser,
 };
 use crate::faults::process::add_shortfall;
 use crate::profile::{FaultPriority, FaultProfile};
@@ -76,7 +77,7 @@ fn token_of(injection: &Injection) -> u64 {
         .token
 }
 
-impl Fault for HolderFault {
+impl RegisteredFault for HolderFault {
     fn name(&self) -> &'static str {
         self.name
     }
@@ -110,39 +111,31 @@ impl Fault for HolderFault {
         })
     }
 
-    fn configured(&self, options: &Json) -> Option<Result<InjectionChooser, OptionError>> {
-        let name = self.name;
-        let parsed = decode::<Options>(options).and_then(|it| match it.overlap_max {
-            Some(_) if it.waiter || self.action != HolderAction::Partition => Err(
-                OptionError::new("overlap_max", "applies only to a holder that is cut off"),
-            ),
-            _ => Ok(it),
-        });
-        build_chooser(
-            parsed,
-            move |&Options {
-                      waiter,
-                      overlap_max,
-                  },
-                  _,
-                  rng| {
-                let victim = match waiter {
-                    true => " a client that waits for a lock",
-                    false => " the next client that gets a lock",
-                };
-                Ok(Injection {
-                    fault: name.to_owned(),
-                    nodes: Vec::new(),
-                    links: Vec::new(),
-                    what: name.replace("-holder", victim),
-                    detail: json!(HolderDetail {
-                        token: rng.random(),
-                        overlap_max,
-                        waiter
-                    }),
-                })
-            },
-        )
+    fn configure(&self, options: &Json) -> Result<InjectionChooser, OptionError> {
+        let (name, options) = (self.name, decode::<Options>(options)?);
+        let cuts_off_holder = !options.waiter && self.action == HolderAction::Partition;
+        if options.overlap_max.is_some() && !cuts_off_holder {
+            let message = "applies only to a holder that is cut off";
+            return Err(OptionError::new("overlap_max", message));
+        }
+        let victim = if options.waiter {
+            " a client that waits for a lock"
+        } else {
+            " the next client that gets a lock"
+        };
+        build_chooser(Ok(options), move |options, _, rng| {
+            Ok(Injection {
+                fault: name.to_owned(),
+                nodes: Vec::new(),
+                links: Vec::new(),
+                what: name.replace("-holder", victim),
+                detail: json!(HolderDetail {
+                    token: rng.random(),
+                    overlap_max: options.overlap_max,
+                    waiter: options.waiter,
+                }),
+            })
+        })
     }
 
     fn inject<'a>(

@@ -9,7 +9,7 @@ use schemars::JsonSchema;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 use serde_json::Value as Json;
-use tribunal_results::options::{DurationRange, OptionError, OptionsSchema};
+use tribunal_results::options::{DurationRange, OptionError};
 
 use super::ClockFault;
 use crate::context::clocks::{ClockOffsetRange, Skew, signed};
@@ -55,10 +55,6 @@ impl ClockFault for ClockDrift {
         "makes the clocks of nodes run fast or slow; the host's clock is not changed";
     const COLOUR: &'static str = "#6ec6bf";
     type Options = Options;
-
-    fn options_schema() -> Option<OptionsSchema> {
-        Some(OptionsSchema::of::<Self::Options>())
-    }
 
     fn check(options: &Options) -> Result<(), OptionError> {
         if options.rate.ahead != Some(true) && options.rate.by.to.0 >= Duration::from_secs(1) {

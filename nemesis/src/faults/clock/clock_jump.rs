@@ -4,7 +4,7 @@ use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 use schemars::JsonSchema;
 use serde::Deserialize;
-use tribunal_results::options::{DurationRange, OptionError, OptionsSchema};
+use tribunal_results::options::{DurationRange, OptionError};
 
 use super::ClockFault;
 use crate::context::clocks::{ClockOffsetRange, Skew, signed};
@@ -38,10 +38,6 @@ impl ClockFault for ClockJump {
         "moves the clocks of nodes forward or back; the host's clock is not changed";
     const COLOUR: &'static str = "#a0e9e3";
     type Options = Options;
-
-    fn options_schema() -> Option<OptionsSchema> {
-        Some(OptionsSchema::of::<Self::Options>())
-    }
 
     fn check(_: &Options) -> Result<(), OptionError> {
         Ok(())

@@ -6,7 +6,7 @@ use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 use schemars::JsonSchema;
 use serde::Deserialize;
-use tribunal_results::options::{DurationRange, HumanDuration, OptionError, OptionsSchema};
+use tribunal_results::options::{DurationRange, HumanDuration, OptionError};
 
 use super::ClockFault;
 use crate::context::clocks::{ClockOffsetRange, Skew, signed};
@@ -44,10 +44,6 @@ impl ClockFault for ClockStrobe {
         "makes the clocks of nodes jump back and forth; the host's clock is not changed";
     const COLOUR: &'static str = "#3fa39c";
     type Options = Options;
-
-    fn options_schema() -> Option<OptionsSchema> {
-        Some(OptionsSchema::of::<Self::Options>())
-    }
 
     fn check(options: &Options) -> Result<(), OptionError> {
         if options.period.from.0.is_zero() {

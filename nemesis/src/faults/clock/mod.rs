@@ -20,7 +20,7 @@ use super::split_options;
 use crate::context::clocks::{ClockKind, ClockReading, Skew};
 use crate::context::{FaultContext, on_each};
 use crate::fault::{
-    Fault, FaultRequirement, HealOutcome, Injection, InjectionChooser, InjectionOutcome,
+    FaultRequirement, HealOutcome, Injection, InjectionChooser, InjectionOutcome, RegisteredFault,
     build_chooser,
 };
 use crate::profile::{FaultClass, FaultProfile, FaultScope, FaultTolerance};
@@ -28,20 +28,14 @@ use crate::profile::{FaultClass, FaultProfile, FaultScope, FaultTolerance};
 /// A fault that skews the clocks of some nodes. It also accepts the options `nodes` and `clocks`.
 pub trait ClockFault: Send + Sync {
     /// Options besides `nodes` and `clocks`.
-    type Options: DeserializeOwned + Default + Send + Sync + 'static;
+    type Options: DeserializeOwned + JsonSchema + Default + Send + Sync + 'static;
 
-    /// See [`Fault::name`].
+    /// See [`RegisteredFault::name`].
     const NAME: &'static str;
-    /// See [`Fault::about`].
+    /// See [`RegisteredFault::about`].
     const ABOUT: &'static str;
-    /// See [`Fault::colour`].
+    /// See [`RegisteredFault::colour`].
     const COLOUR: &'static str;
-
-    /// Describes `Options`. Every built-in fault must do so.
-    #[doc(hidden)]
-    fn options_schema() -> Option<OptionsSchema> {
-        None
-    }
 
     /// Checks the options.
     ///
@@ -86,11 +80,11 @@ impl Default for ClockSelector {
     }
 }
 
-/// Adapts a [`ClockFault`] to [`Fault`].
+/// Adapts a [`ClockFault`] to [`RegisteredFault`].
 #[derive(Debug)]
 pub struct ClockFaultWrapper<F>(pub F);
 
-impl<F: ClockFault> Fault for ClockFaultWrapper<F> {
+impl<F: ClockFault> RegisteredFault for ClockFaultWrapper<F> {
     fn name(&self) -> &'static str {
         F::NAME
     }
@@ -114,15 +108,15 @@ impl<F: ClockFault> Fault for ClockFaultWrapper<F> {
         F::COLOUR
     }
 
-    fn needs(&self) -> Option<FaultRequirement> {
+    fn needs(&self, _: &Json) -> Option<FaultRequirement> {
         Some(FaultRequirement::Clocks)
     }
 
     fn options_schema(&self) -> Option<OptionsSchema> {
-        Some(OptionsSchema::of::<ClockSelector>().merge(F::options_schema()?))
+        Some(OptionsSchema::of::<ClockSelector>().merge(OptionsSchema::of::<F::Options>()))
     }
 
-    fn configured(&self, options: &Json) -> Option<Result<InjectionChooser, OptionError>> {
+    fn configure(&self, options: &Json) -> Result<InjectionChooser, OptionError> {
         let parsed = split_options(options, &SELECTOR_FIELDS, F::check);
         build_chooser(parsed, |selected, context, rng| {
             choose_injection::<F>(selected, context, rng)

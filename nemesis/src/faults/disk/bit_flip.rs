@@ -10,19 +10,17 @@ use rand_pcg::Pcg64Mcg;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Map, Value as Json, json};
-use tribunal_results::options::{OptionError, OptionsSchema};
+use tribunal_results::options::OptionError;
 use walkdir::WalkDir;
 use wildmatch::WildMatch;
 
+use super::damage::DamageFault;
 use super::files::is_unchanged_copy;
 use super::repair;
 use super::written::{find_written_byte, written_end};
 use crate::context::members::Damage;
-use crate::context::{FaultContext, NodeResults};
-use crate::fault::Injection;
 use crate::faults::aim::NodeSelector;
-use crate::faults::process::{AffectedNode, ProcessFault};
-use crate::profile::FaultProfile;
+use crate::faults::process::AffectedNode;
 use crate::rng::stream;
 
 /// The value of the evidence field `tier`, which names the mechanism that changed the file.
@@ -52,18 +50,13 @@ impl Default for Options {
     }
 }
 
-impl ProcessFault for BitFlip {
+impl DamageFault for BitFlip {
     const NAME: &'static str = "bit-flip";
     const ABOUT: &'static str =
         "permanently flips a bit in a file of each node; by default kills the node first";
     const COLOUR: &'static str = "#8b008b";
-    const PROFILE: FaultProfile = FaultProfile::DATA_DAMAGE;
     const NODES: NodeSelector = NodeSelector::One;
     type Options = Options;
-
-    fn options_schema() -> Option<OptionsSchema> {
-        Some(OptionsSchema::of::<Self::Options>())
-    }
 
     fn check(options: &Options) -> Result<(), OptionError> {
         if options.files.is_empty() {
@@ -118,23 +111,6 @@ impl ProcessFault for BitFlip {
         }
         proof["tier"] = json!(TIER);
         Ok(proof)
-    }
-
-    fn choose(
-        options: &Self::Options,
-        nodes: &NodeSelector,
-        context: &FaultContext,
-        rng: &mut Pcg64Mcg,
-    ) -> Result<Injection, String> {
-        repair::choose_nodes(Self::NAME, nodes, Self::draw(options, rng), context, rng)
-    }
-
-    async fn heal(node: AffectedNode) -> Result<Json, String> {
-        repair::heal(&node).await
-    }
-
-    fn took_effect(injection: &Injection, context: &FaultContext, _: &NodeResults<Json>) -> bool {
-        repair::took_effect(injection, context)
     }
 }
 

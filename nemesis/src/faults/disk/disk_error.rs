@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Map, Value as Json, json};
-use tribunal_results::options::{OptionError, OptionsSchema};
+use tribunal_results::options::OptionError;
 
 use super::DiskFault;
 use crate::context::disk::{DiskCall, DiskCounters, DiskRules};
@@ -36,10 +36,6 @@ impl DiskFault for DiskError {
     const COLOUR: &'static str = "#a0522d";
     const PROFILE: FaultProfile = FaultProfile::DISK_ERROR;
     type Options = Options;
-
-    fn options_schema() -> Option<OptionsSchema> {
-        Some(OptionsSchema::of::<Self::Options>())
-    }
 
     fn check(options: &Options) -> Result<(), OptionError> {
         if options.calls.is_empty() {

@@ -1,7 +1,5 @@
 //! Makes the disks of some nodes run out of space.
 
-use tribunal_results::options::OptionsSchema;
-
 use super::DiskFault;
 use crate::context::disk::{DiskCounters, DiskRules};
 use crate::faults::NoOptions;
@@ -18,10 +16,6 @@ impl DiskFault for DiskFull {
     const COLOUR: &'static str = "#b5a642";
     const PROFILE: FaultProfile = FaultProfile::DISK_ERROR;
     type Options = NoOptions;
-
-    fn options_schema() -> Option<OptionsSchema> {
-        Some(OptionsSchema::of::<Self::Options>())
-    }
 
     fn rule(_: &AffectedNode) -> Result<impl FnOnce(&mut DiskRules) + Send, String> {
         Ok(|rules: &mut DiskRules| rules.full = true)

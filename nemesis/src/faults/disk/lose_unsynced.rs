@@ -4,7 +4,6 @@ use std::path::Path;
 
 use serde_json::{Value as Json, json};
 use tribunal_results::history::fault::LOST_SETUP;
-use tribunal_results::options::OptionsSchema;
 
 use super::{TIER, files};
 use crate::context::{FaultContext, NodeResults};
@@ -25,10 +24,6 @@ impl ProcessFault for LoseUnsynced {
     const PROFILE: FaultProfile = FaultProfile::POWER_LOSS.with_priority(FaultPriority::High);
     const NEEDS: Option<FaultRequirement> = Some(FaultRequirement::Disk);
     type Options = NoOptions;
-
-    fn options_schema() -> Option<OptionsSchema> {
-        Some(OptionsSchema::of::<Self::Options>())
-    }
 
     async fn inject(node: AffectedNode) -> Result<Json, String> {
         // Check for the FUSE layer before killing the node. Without that layer no writes can be

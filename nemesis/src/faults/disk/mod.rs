@@ -1,7 +1,8 @@
 //! Faults of files and disks. They either make a running node's disk calls fail or slow down
-//! ([`DiskFault`]), or damage a node's files while the node is down.
+//! ([`DiskFault`]), or damage a node's files while the node is down (`DamageFault`).
 
 pub mod bit_flip;
+pub(super) mod damage;
 pub mod disk_error;
 pub mod disk_full;
 pub mod files;
@@ -15,9 +16,10 @@ mod written;
 
 use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value as Json, json};
-use tribunal_results::options::{OptionError, OptionsSchema};
+use tribunal_results::options::OptionError;
 
 use super::process::{AffectedNode, ProcessFault};
 use crate::context::disk::{DiskCounters, DiskRules};
@@ -34,24 +36,18 @@ const BACKLOG_TIME: Duration = Duration::from_secs(1);
 
 /// A fault that sets a rule on the disks of some nodes.
 pub trait DiskFault: Send + Sync + 'static {
-    /// See [`crate::Fault::name`].
+    /// See [`crate::RegisteredFault::name`].
     const NAME: &'static str;
-    /// See [`crate::Fault::about`].
+    /// See [`crate::RegisteredFault::about`].
     const ABOUT: &'static str;
-    /// See [`crate::Fault::colour`].
+    /// See [`crate::RegisteredFault::colour`].
     const COLOUR: &'static str;
-    #[doc(hidden)]
-    const PROFILE: FaultProfile = FaultProfile::UNKNOWN;
+    /// See [`crate::RegisteredFault::profile`].
+    const PROFILE: FaultProfile;
     /// Whether calls are only delayed. Other faults may then strike the node meanwhile.
     const ONLY_DELAYS: bool = false;
     /// The fault's options besides `nodes`.
-    type Options: DeserializeOwned + Send + Sync + 'static;
-
-    /// Describes `Options`. Every built-in fault must do so.
-    #[doc(hidden)]
-    fn options_schema() -> Option<OptionsSchema> {
-        None
-    }
+    type Options: DeserializeOwned + JsonSchema + Send + Sync + 'static;
 
     /// Checks the values of the options.
     ///
@@ -87,10 +83,6 @@ impl<F: DiskFault> ProcessFault for F {
     const NEEDS: Option<FaultRequirement> = Some(FaultRequirement::Disk);
     const SHARES_NODES: bool = F::ONLY_DELAYS;
     type Options = F::Options;
-
-    fn options_schema() -> Option<OptionsSchema> {
-        <F as DiskFault>::options_schema()
-    }
 
     fn check(options: &Self::Options) -> Result<(), OptionError> {
         F::check(options)

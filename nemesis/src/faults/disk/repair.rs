@@ -97,11 +97,6 @@ pub(super) async fn heal(node: &AffectedNode) -> Result<Json, String> {
     Ok(proof)
 }
 
-/// A node that refuses to start has no new process id, but has met the damage.
-pub(super) fn took_effect(injection: &Injection, context: &FaultContext) -> bool {
-    (injection.nodes.iter()).any(|it| context.processes.state(it) != NodeState::Died)
-}
-
 fn can_replace(node: &AffectedNode) -> bool {
     let shape = node.context.lifecycle().member_shape();
     shape.is_some_and(|it| it.has_join() && it.applies_to(&node.name))

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Map, Value as Json, json};
-use tribunal_results::options::{DurationRange, OptionError, OptionsSchema};
+use tribunal_results::options::{DurationRange, OptionError};
 
 use super::DiskFault;
 use crate::context::disk::{DiskCounters, DiskRules};
@@ -42,10 +42,6 @@ impl DiskFault for SlowFsync {
         .with_parameters(&[("by", FaultParameter::LatencyRange)]);
     const ONLY_DELAYS: bool = true;
     type Options = Options;
-
-    fn options_schema() -> Option<OptionsSchema> {
-        Some(OptionsSchema::of::<Self::Options>())
-    }
 
     fn check(options: &Options) -> Result<(), OptionError> {
         if options.by.to.0.is_zero() {

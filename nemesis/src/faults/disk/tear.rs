@@ -7,17 +7,14 @@
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 use serde_json::{Map, Value as Json, json};
-use tribunal_results::options::{OptionError, OptionsSchema};
+use tribunal_results::options::OptionError;
 
+use super::damage::DamageFault;
 use super::files::{TailOptions, append, kill_and_change_tail, overwrite};
 use super::repair;
 use super::written::{find_write_positions, written_end};
 use crate::context::members::Damage;
-use crate::context::{FaultContext, NodeResults};
-use crate::fault::Injection;
-use crate::faults::aim::NodeSelector;
-use crate::faults::process::{AffectedNode, ProcessFault};
-use crate::profile::FaultProfile;
+use crate::faults::process::AffectedNode;
 
 /// A file that ends in this many zeros is preallocated, or consists of pages.
 const PREALLOCATION_MIN: u64 = 512;
@@ -26,16 +23,11 @@ const PREALLOCATION_MIN: u64 = 512;
 #[derive(Debug)]
 pub struct Tear;
 
-impl ProcessFault for Tear {
+impl DamageFault for Tear {
     const NAME: &'static str = "tear";
     const ABOUT: &'static str = "kills nodes and leaves a torn record at the end of their log";
     const COLOUR: &'static str = "#a8a05c";
-    const PROFILE: FaultProfile = FaultProfile::DATA_DAMAGE;
     type Options = TailOptions;
-
-    fn options_schema() -> Option<OptionsSchema> {
-        Some(OptionsSchema::of::<Self::Options>())
-    }
 
     fn check(options: &TailOptions) -> Result<(), OptionError> {
         options.validate()
@@ -67,22 +59,5 @@ impl ProcessFault for Tear {
             Ok((*position, position + bytes))
         })
         .await
-    }
-
-    fn choose(
-        options: &Self::Options,
-        nodes: &NodeSelector,
-        context: &FaultContext,
-        rng: &mut Pcg64Mcg,
-    ) -> Result<Injection, String> {
-        repair::choose_nodes(Self::NAME, nodes, Self::draw(options, rng), context, rng)
-    }
-
-    async fn heal(node: AffectedNode) -> Result<Json, String> {
-        repair::heal(&node).await
-    }
-
-    fn took_effect(injection: &Injection, context: &FaultContext, _: &NodeResults<Json>) -> bool {
-        repair::took_effect(injection, context)
     }
 }

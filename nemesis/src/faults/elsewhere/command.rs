@@ -22,7 +22,7 @@ use tribunal_targets::custom::command::template::{TemplateVariables, specimen};
 
 use crate::context::{FaultContext, HealDebt};
 use crate::fault::{
-    Fault, HealOutcome, Injection, InjectionChooser, InjectionOutcome, build_chooser,
+    HealOutcome, Injection, InjectionChooser, InjectionOutcome, RegisteredFault, build_chooser,
 };
 use crate::faults::aim::{NodeSelector, running};
 use crate::profile::{FaultClass, FaultProfile, FaultScope, FaultTolerance};
@@ -139,7 +139,7 @@ async fn wait_for_effect(
     })
 }
 
-impl Fault for Command {
+impl RegisteredFault for Command {
     fn name(&self) -> &'static str {
         "command"
     }
@@ -185,7 +185,7 @@ impl Fault for Command {
         Some(OptionsSchema::of::<Options>())
     }
 
-    fn configured(&self, options: &Json) -> Option<Result<InjectionChooser, OptionError>> {
+    fn configure(&self, options: &Json) -> Result<InjectionChooser, OptionError> {
         let parsed = decode::<Options>(options)
             .and_then(|parsed_options| parsed_options.validate().map(|()| parsed_options));
         build_chooser(parsed, Options::choose_injection)

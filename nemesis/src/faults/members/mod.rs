@@ -20,18 +20,19 @@ use super::aim::NodeSelector;
 use crate::context::members::Standing;
 use crate::context::{FaultContext, query_roles};
 use crate::fault::{
-    Fault, HealOutcome, Injection, InjectionChooser, InjectionOutcome, Requirement, build_chooser,
+    HealOutcome, Injection, InjectionChooser, InjectionOutcome, RegisteredFault, Requirement,
+    build_chooser,
 };
 use crate::profile::{FaultClass, FaultPriority, FaultProfile, FaultScope, FaultTolerance};
 
 /// A fault that changes the cluster's membership.
 #[derive(Clone, Copy, Debug)]
 pub struct MemberFault {
-    /// See [`Fault::name`].
+    /// See [`RegisteredFault::name`].
     pub name: &'static str,
-    /// See [`Fault::about`].
+    /// See [`RegisteredFault::about`].
     pub about: &'static str,
-    /// See [`Fault::colour`].
+    /// See [`RegisteredFault::colour`].
     pub colour: &'static str,
     /// Whether it adds nodes.
     pub adds: bool,
@@ -240,7 +241,7 @@ pub(crate) async fn replace_broken(context: &FaultContext) -> (ChangeReport, Vec
     (change_to(context, &goal, false).await, goal)
 }
 
-impl Fault for MemberFault {
+impl RegisteredFault for MemberFault {
     fn name(&self) -> &'static str {
         self.name
     }
@@ -271,7 +272,7 @@ impl Fault for MemberFault {
         Some(OptionsSchema::of::<Options>())
     }
 
-    fn configured(&self, options: &Json) -> Option<Result<InjectionChooser, OptionError>> {
+    fn configure(&self, options: &Json) -> Result<InjectionChooser, OptionError> {
         let fault = *self;
         build_chooser(decode(options), move |options, context, rng| {
             fault.choose_injection(options, context, rng)

@@ -6,9 +6,10 @@ use tribunal_targets::Status;
 
 use super::*;
 use crate::context::fake::{FakeProcesses, fake_context};
-use crate::faults::tests::{expect_installed, expect_skipped, heal, resolve_fault};
-use crate::faults::{find, heal_all};
-use crate::rng::stream;
+use crate::faults::heal_all;
+use crate::faults::tests::{
+    choose_injection, expect_installed, expect_skipped, heal, resolve_fault,
+};
 
 /// Five nodes, of which three are members and the first is the leader.
 async fn three_member_cluster() -> (FaultContext, Arc<FakeProcesses>) {
@@ -88,9 +89,7 @@ async fn nothing_is_added_without_a_spare_node() {
     let (mut context, _) = three_member_cluster().await;
     context.roles.members = Some(context.nodes.clone());
     for fault in ["add-node", "replace-node"] {
-        let resolved = find(fault)
-            .unwrap()
-            .resolve(&Json::Null, &context, &mut stream(1, &[]));
+        let resolved = choose_injection(fault, &Json::Null, &context, 1);
         assert_eq!(resolved, None);
     }
 }

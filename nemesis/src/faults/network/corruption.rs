@@ -3,7 +3,7 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use tribunal_results::options::{OptionError, OptionsSchema};
+use tribunal_results::options::OptionError;
 
 use super::{Direction, LinkFault, check_probability};
 pub use crate::fabric::CorruptionKind;
@@ -50,10 +50,6 @@ impl LinkFault for Corruption {
     );
     const DIRECTION: Direction = Direction::Out;
     const IS_FRAMED: bool = true;
-
-    fn options_schema() -> Option<OptionsSchema> {
-        Some(OptionsSchema::of::<Self::Options>())
-    }
 
     fn check(options: &Options) -> Result<(), OptionError> {
         if options.lies.is_empty() {

@@ -2,7 +2,7 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use tribunal_results::options::{DurationRange, OptionError, OptionsSchema};
+use tribunal_results::options::{DurationRange, OptionError};
 
 use super::LinkFault;
 use crate::fabric::{self, Counters, DelayDistribution, FabricKind, LinkRule};
@@ -49,10 +49,6 @@ impl LinkFault for Delay {
         .with_priority(FaultPriority::High)
         .with_parameters(&[("by", FaultParameter::LatencyRange)]);
     const WORKS_ON: &'static [FabricKind] = &[FabricKind::Proxy, FabricKind::Switch];
-
-    fn options_schema() -> Option<OptionsSchema> {
-        Some(OptionsSchema::of::<Self::Options>())
-    }
 
     fn check(options: &Options) -> Result<(), OptionError> {
         if options.by.to.0.is_zero() {

@@ -6,8 +6,6 @@
 //! kernel retransmits and eventually gives up. A proxy cannot reproduce that, because it
 //! acknowledges the bytes that it discards.
 
-use tribunal_results::options::OptionsSchema;
-
 use super::{Direction, LinkFault};
 use crate::fabric::{Counters, LinkRule};
 use crate::faults::NoOptions;
@@ -26,10 +24,6 @@ impl LinkFault for HalfOpen {
     const COLOUR: &'static str = "#c98fb5";
     const PROFILE: FaultProfile = FaultProfile::outage(FaultScope::Links, "reset");
     const DIRECTION: Direction = Direction::Out;
-
-    fn options_schema() -> Option<OptionsSchema> {
-        Some(OptionsSchema::of::<Self::Options>())
-    }
 
     fn what(_: &NoOptions) -> String {
         "half-open connections".into()

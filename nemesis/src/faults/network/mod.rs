@@ -27,7 +27,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 use tribunal_results::NodeId;
-use tribunal_results::options::{OptionError, OptionsSchema};
+use tribunal_results::options::OptionError;
 use tribunal_targets::Pending;
 
 use super::aim::NodeSelector;
@@ -35,40 +35,35 @@ use super::split_options;
 use crate::context::FaultContext;
 use crate::fabric::{Counters, FabricKind, LinkRule, PacketRule};
 use crate::fault::{
-    Fault, HealOutcome, Injection, InjectionChooser, InjectionOutcome, Requirement, build_chooser,
+    HealOutcome, Injection, InjectionChooser, InjectionOutcome, RegisteredFault, Requirement,
+    build_chooser,
 };
 use crate::profile::FaultProfile;
 
 /// A fault that sets a rule on links. It also accepts the options of [`LinkSelector`].
 pub trait LinkFault: Send + Sync {
     /// Options besides those of [`LinkSelector`]. They determine the rule.
-    type Options: DeserializeOwned + Serialize + Default + Send + Sync + 'static;
+    type Options: DeserializeOwned + JsonSchema + Serialize + Default + Send + Sync + 'static;
 
-    /// See [`Fault::name`].
+    /// See [`RegisteredFault::name`].
     const NAME: &'static str;
-    /// See [`Fault::about`].
+    /// See [`RegisteredFault::about`].
     const ABOUT: &'static str;
-    /// See [`Fault::colour`].
+    /// See [`RegisteredFault::colour`].
     const COLOUR: &'static str;
-    #[doc(hidden)]
-    const PROFILE: FaultProfile = FaultProfile::UNKNOWN;
+    /// See [`crate::RegisteredFault::profile`].
+    const PROFILE: FaultProfile;
     /// Default of the option `direction`.
     const DIRECTION: Direction = Direction::Random;
     /// Whether the fault acts on messages rather than bytes.
     const IS_FRAMED: bool = false;
     /// The fabrics that support the fault.
     const WORKS_ON: &'static [FabricKind] = &[FabricKind::Proxy];
-    /// See [`Fault::cuts_links`].
+    /// See [`RegisteredFault::cuts_links`].
     const CUTS_LINKS: bool = false;
     /// Whether nodes that the fault separates from the majority count as disabled; see
-    /// [`Fault::disables`].
+    /// [`RegisteredFault::disables`].
     const ISOLATES: bool = false;
-
-    /// Describes `Options`. Every built-in fault must do so.
-    #[doc(hidden)]
-    fn options_schema() -> Option<OptionsSchema> {
-        None
-    }
 
     /// Checks the options.
     ///
@@ -155,11 +150,11 @@ impl LinkSelector {
     }
 }
 
-/// Adapts a [`LinkFault`] to [`Fault`].
+/// Adapts a [`LinkFault`] to [`RegisteredFault`].
 #[derive(Debug)]
 pub struct LinkFaultWrapper<F>(pub F);
 
-impl<F: LinkFault> Fault for LinkFaultWrapper<F> {
+impl<F: LinkFault> RegisteredFault for LinkFaultWrapper<F> {
     fn name(&self) -> &'static str {
         F::NAME
     }
@@ -196,13 +191,7 @@ impl<F: LinkFault> Fault for LinkFaultWrapper<F> {
         }
     }
 
-    fn options_schema(&self) -> Option<OptionsSchema> {
-        let selector =
-            OptionsSchema::of::<LinkSelector>().with_default("direction", json!(F::DIRECTION));
-        Some(selector.merge(F::options_schema()?))
-    }
-
-    fn configured(&self, options: &Json) -> Option<Result<InjectionChooser, OptionError>> {
+    fn configure(&self, options: &Json) -> Result<InjectionChooser, OptionError> {
         let parsed = split_options(options, &SELECTOR_FIELDS, F::check);
         build_chooser(parsed, |selected, context, rng| {
             choose_injection::<F>(selected, context, rng)
@@ -421,8 +410,8 @@ pub trait PacketFault: Send + Sync {
     const ABOUT: &'static str;
     /// The fault's colour in reports.
     const COLOUR: &'static str;
-    #[doc(hidden)]
-    const PROFILE: FaultProfile = FaultProfile::UNKNOWN;
+    /// See [`crate::RegisteredFault::profile`].
+    const PROFILE: FaultProfile;
 
     /// Returns the rule that applies the fault to each packet with this probability.
     fn packets(probability: f64) -> PacketRule;
@@ -453,10 +442,6 @@ impl<T: PacketFault> LinkFault for T {
     const COLOUR: &'static str = T::COLOUR;
     const PROFILE: FaultProfile = T::PROFILE;
     const WORKS_ON: &'static [FabricKind] = &[FabricKind::Switch];
-
-    fn options_schema() -> Option<OptionsSchema> {
-        Some(OptionsSchema::of::<Self::Options>())
-    }
 
     fn check(options: &PacketFaultOptions) -> Result<(), OptionError> {
         check_probability("probability", options.probability)

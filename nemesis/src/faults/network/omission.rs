@@ -2,7 +2,7 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use tribunal_results::options::{OptionError, OptionsSchema};
+use tribunal_results::options::OptionError;
 
 use super::{LinkFault, check_probability};
 use crate::fabric::{Counters, LinkRule, MessageRule};
@@ -36,10 +36,6 @@ impl LinkFault for Omission {
         .with_priority(FaultPriority::Medium)
         .with_parameters(&[("probability", FaultParameter::Probability)]);
     const IS_FRAMED: bool = true;
-
-    fn options_schema() -> Option<OptionsSchema> {
-        Some(OptionsSchema::of::<Self::Options>())
-    }
 
     fn check(options: &Options) -> Result<(), OptionError> {
         check_probability("probability", options.probability)

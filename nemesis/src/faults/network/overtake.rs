@@ -18,7 +18,7 @@ use super::{Direction, links_of};
 use crate::context::FaultContext;
 use crate::fabric::MessagePair;
 use crate::fault::{
-    Fault, HealOutcome, Injection, InjectionChooser, InjectionOutcome, build_chooser,
+    HealOutcome, Injection, InjectionChooser, InjectionOutcome, RegisteredFault, build_chooser,
 };
 use crate::faults::NoOptions;
 use crate::profile::{FaultPriority, FaultProfile, FaultScope};
@@ -61,7 +61,7 @@ fn choose_injection(context: &FaultContext, rng: &mut Pcg64Mcg) -> Result<Inject
     })
 }
 
-impl Fault for Overtake {
+impl RegisteredFault for Overtake {
     fn name(&self) -> &'static str {
         "overtake"
     }
@@ -83,7 +83,7 @@ impl Fault for Overtake {
         Some(OptionsSchema::of::<NoOptions>())
     }
 
-    fn configured(&self, options: &Json) -> Option<Result<InjectionChooser, OptionError>> {
+    fn configure(&self, options: &Json) -> Result<InjectionChooser, OptionError> {
         build_chooser(decode::<NoOptions>(options), |_, context, rng| {
             choose_injection(context, rng)
         })

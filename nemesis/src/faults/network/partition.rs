@@ -20,7 +20,7 @@ use super::{CLIENTS, DirectedLink, Direction, cut_off, heal_links, install};
 use crate::context::FaultContext;
 use crate::fabric::LinkRule;
 use crate::fault::{
-    Fault, HealOutcome, Injection, InjectionChooser, InjectionOutcome, build_chooser,
+    HealOutcome, Injection, InjectionChooser, InjectionOutcome, RegisteredFault, build_chooser,
 };
 use crate::faults::aim::{self, NameOrList, NodeSelector};
 use crate::profile::{FaultParameter, FaultPriority, FaultProfile, FaultScope};
@@ -126,7 +126,7 @@ impl Options {
     }
 }
 
-impl Fault for Partition {
+impl RegisteredFault for Partition {
     fn name(&self) -> &'static str {
         "partition"
     }
@@ -153,7 +153,7 @@ impl Fault for Partition {
         Some(OptionsSchema::of::<Options>())
     }
 
-    fn configured(&self, options: &Json) -> Option<Result<InjectionChooser, OptionError>> {
+    fn configure(&self, options: &Json) -> Result<InjectionChooser, OptionError> {
         build_chooser(decode(options), Options::choose_injection)
     }
 

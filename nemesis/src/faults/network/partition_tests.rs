@@ -291,8 +291,7 @@ async fn a_partition_can_lie_between_two_groups_alone() {
         .map(NodeId::from)
         .into();
     let cut = |options: serde_json::Value| {
-        let chosen =
-            Partition.configured(&options).unwrap().unwrap()(&context, &mut stream(1, &[]));
+        let chosen = Partition.configure(&options).unwrap()(&context, &mut stream(1, &[]));
         chosen.map(|injection| {
             let links = injection
                 .links

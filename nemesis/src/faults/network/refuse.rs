@@ -5,8 +5,6 @@
 
 use std::time::Duration;
 
-use tribunal_results::options::OptionsSchema;
-
 use super::{Direction, LinkFault};
 use crate::fabric::{Counters, FabricKind, LinkRule};
 use crate::faults::NoOptions;
@@ -28,10 +26,6 @@ impl LinkFault for Refuse {
     const WORKS_ON: &'static [FabricKind] = &[FabricKind::Proxy, FabricKind::Switch];
     const CUTS_LINKS: bool = true;
     const ISOLATES: bool = true;
-
-    fn options_schema() -> Option<OptionsSchema> {
-        Some(OptionsSchema::of::<Self::Options>())
-    }
 
     fn what(_: &NoOptions) -> String {
         "refuse connections".into()

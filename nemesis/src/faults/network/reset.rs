@@ -3,7 +3,7 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use tribunal_results::options::{HumanDuration, OptionsSchema};
+use tribunal_results::options::HumanDuration;
 
 use super::{Direction, LinkFault};
 use crate::fabric::{Counters, FabricKind, LinkRule};
@@ -40,10 +40,6 @@ impl LinkFault for Reset {
     const DIRECTION: Direction = Direction::Both;
     const WORKS_ON: &'static [FabricKind] = &[FabricKind::Proxy, FabricKind::Switch];
     const CUTS_LINKS: bool = true;
-
-    fn options_schema() -> Option<OptionsSchema> {
-        Some(OptionsSchema::of::<Self::Options>())
-    }
 
     fn what(_: &Options) -> String {
         "reset connections".into()

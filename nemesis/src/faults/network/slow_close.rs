@@ -6,7 +6,7 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use tribunal_results::options::{HumanDuration, OptionError, OptionsSchema};
+use tribunal_results::options::{HumanDuration, OptionError};
 
 use super::LinkFault;
 use crate::fabric::{Counters, LinkRule};
@@ -40,10 +40,6 @@ impl LinkFault for SlowClose {
         "closes connections at one end; the other end sees the close after a delay";
     const COLOUR: &'static str = "#a58fd0";
     const PROFILE: FaultProfile = FaultProfile::outage(FaultScope::Links, "reset");
-
-    fn options_schema() -> Option<OptionsSchema> {
-        Some(OptionsSchema::of::<Self::Options>())
-    }
 
     fn check(options: &Options) -> Result<(), OptionError> {
         if options.by.0.is_zero() {

@@ -2,7 +2,7 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use tribunal_results::options::{HumanDuration, OptionError, OptionsSchema};
+use tribunal_results::options::{HumanDuration, OptionError};
 
 use super::{LinkFault, check_probability};
 use crate::fabric::{self, Counters, LinkRule};
@@ -43,10 +43,6 @@ impl LinkFault for Stall {
             ("probability", FaultParameter::Probability),
             ("time", FaultParameter::Latency),
         ]);
-
-    fn options_schema() -> Option<OptionsSchema> {
-        Some(OptionsSchema::of::<Self::Options>())
-    }
 
     fn check(options: &Options) -> Result<(), OptionError> {
         check_probability("probability", options.probability)?;

@@ -285,7 +285,9 @@ async fn message_faults_are_skipped_on_an_unframed_fabric() {
         listen: ([127, 0, 0, 1], 0).into(),
         dial: NOWHERE,
     };
-    let fabric = Fabric::open(vec![link], 1).await.unwrap();
+    let fabric = Fabric::open(Default::default(), vec![link], 1)
+        .await
+        .unwrap();
     let context = FaultContext {
         fabric,
         ..fake_context(2).await.0

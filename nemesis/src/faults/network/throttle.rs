@@ -2,7 +2,7 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use tribunal_results::options::{ByteRate, OptionError, OptionsSchema};
+use tribunal_results::options::{ByteRate, OptionError};
 
 use super::LinkFault;
 use crate::fabric::{Bandwidth, Counters, FabricKind, LinkRule};
@@ -40,10 +40,6 @@ impl LinkFault for Throttle {
     const PROFILE: FaultProfile = FaultProfile::slowdown(FaultScope::Links, "delay")
         .with_parameters(&[("rate", FaultParameter::Bandwidth)]);
     const WORKS_ON: &'static [FabricKind] = &[FabricKind::Proxy, FabricKind::Switch];
-
-    fn options_schema() -> Option<OptionsSchema> {
-        Some(OptionsSchema::of::<Self::Options>())
-    }
 
     fn check(options: &Options) -> Result<(), OptionError> {
         if options.rate.0 == 0 {

@@ -1,7 +1,6 @@
 //! Kills nodes with SIGKILL. Healing restarts them.
 
 use serde_json::{Value as Json, json};
-use tribunal_results::options::OptionsSchema;
 
 use super::{AffectedNode, ProcessFault};
 use crate::faults::NoOptions;
@@ -17,10 +16,6 @@ impl ProcessFault for Kill {
     const COLOUR: &'static str = "#e07a7a";
     const PROFILE: FaultProfile = FaultProfile::CRASH.with_priority(FaultPriority::High);
     type Options = NoOptions;
-
-    fn options_schema() -> Option<OptionsSchema> {
-        Some(OptionsSchema::of::<Self::Options>())
-    }
 
     async fn inject(node: AffectedNode) -> Result<Json, String> {
         let pid = node.pid();

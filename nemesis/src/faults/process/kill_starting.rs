@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value as Json, json};
 use tokio::time::{Instant, sleep, timeout};
 use tribunal_results::NodeState;
-use tribunal_results::options::{DurationRange, HumanDuration, OptionError, OptionsSchema};
+use tribunal_results::options::{DurationRange, HumanDuration, OptionError};
 
 use super::{AffectedNode, ProcessFault};
 use crate::profile::FaultProfile;
@@ -51,10 +51,6 @@ impl ProcessFault for KillStarting {
     const COLOUR: &'static str = "#b5545c";
     const PROFILE: FaultProfile = FaultProfile::CRASH;
     type Options = Options;
-
-    fn options_schema() -> Option<OptionsSchema> {
-        Some(OptionsSchema::of::<Self::Options>())
-    }
 
     fn check(options: &Options) -> Result<(), OptionError> {
         if (1..=TIMES_MAX).contains(&options.times) {

@@ -1,7 +1,7 @@
 //! Process faults. Each implements [`ProcessFault`], which defines how to inject the fault into one
 //! node. By default, healing restarts the node.
 //!
-//! This module implements the rest of [`Fault`]: it chooses running nodes, acts on them
+//! This module implements the rest of [`RegisteredFault`]: it chooses running nodes, acts on them
 //! concurrently, and collects process ids as evidence.
 
 pub mod kill;
@@ -33,7 +33,7 @@ use super::split_options;
 use crate::context::disk::Disk;
 use crate::context::{FaultContext, NodeResults, Processes, on_each, revive};
 use crate::fault::{
-    Fault, FaultRequirement, HealOutcome, Injection, InjectionChooser, InjectionOutcome,
+    FaultRequirement, HealOutcome, Injection, InjectionChooser, InjectionOutcome, RegisteredFault,
     Requirement, build_chooser,
 };
 use crate::profile::FaultProfile;
@@ -202,30 +202,24 @@ impl AffectedNode {
 
 /// A fault that acts on node processes.
 pub trait ProcessFault: Send + Sync + 'static {
-    /// See [`Fault::name`].
+    /// See [`RegisteredFault::name`].
     const NAME: &'static str;
-    /// See [`Fault::about`].
+    /// See [`RegisteredFault::about`].
     const ABOUT: &'static str;
-    /// See [`Fault::colour`].
+    /// See [`RegisteredFault::colour`].
     const COLOUR: &'static str;
-    #[doc(hidden)]
-    const PROFILE: FaultProfile = FaultProfile::UNKNOWN;
-    /// See [`Fault::needs`].
+    /// See [`crate::RegisteredFault::profile`].
+    const PROFILE: FaultProfile;
+    /// See [`RegisteredFault::needs`].
     const NEEDS: Option<FaultRequirement> = None;
-    /// See [`Fault::requires`].
+    /// See [`RegisteredFault::requires`].
     const REQUIRES: Option<Requirement> = None;
-    /// See [`Fault::shares_nodes`].
+    /// See [`RegisteredFault::shares_nodes`].
     const SHARES_NODES: bool = false;
     /// The default selection of nodes.
     const NODES: NodeSelector = NodeSelector::Random;
     /// The fault's options besides `nodes`.
-    type Options: DeserializeOwned + Send + Sync + 'static;
-
-    /// Describes `Options`. Every built-in fault must do so.
-    #[doc(hidden)]
-    fn options_schema() -> Option<OptionsSchema> {
-        None
-    }
+    type Options: DeserializeOwned + JsonSchema + Send + Sync + 'static;
 
     /// Checks the values of the options.
     ///
@@ -287,7 +281,7 @@ pub trait ProcessFault: Send + Sync + 'static {
     }
 }
 
-impl<F: ProcessFault> Fault for F {
+impl<F: ProcessFault> RegisteredFault for F {
     fn name(&self) -> &'static str {
         F::NAME
     }
@@ -304,7 +298,7 @@ impl<F: ProcessFault> Fault for F {
         F::COLOUR
     }
 
-    fn needs(&self) -> Option<FaultRequirement> {
+    fn needs(&self, _: &Json) -> Option<FaultRequirement> {
         F::NEEDS
     }
 
@@ -319,10 +313,10 @@ impl<F: ProcessFault> Fault for F {
     fn options_schema(&self) -> Option<OptionsSchema> {
         let selector =
             OptionsSchema::of::<ProcessSelector>().with_default("nodes", json!(F::NODES.keyword()));
-        Some(selector.merge(<F as ProcessFault>::options_schema()?))
+        Some(selector.merge(OptionsSchema::of::<F::Options>()))
     }
 
-    fn configured(&self, options: &Json) -> Option<Result<InjectionChooser, OptionError>> {
+    fn configure(&self, options: &Json) -> Result<InjectionChooser, OptionError> {
         let parsed = split_options(options, &SELECTOR_FIELDS, F::check);
         build_chooser(
             parsed,

@@ -4,7 +4,6 @@ use procfs_core::FromRead;
 use procfs_core::process::Stat;
 use serde_json::{Value as Json, json};
 use tribunal_results::NodeState;
-use tribunal_results::options::OptionsSchema;
 
 use super::{AffectedNode, ProcessFault};
 use crate::context::{FaultContext, NodeResults};
@@ -30,10 +29,6 @@ impl ProcessFault for Pause {
     const PROFILE: FaultProfile =
         FaultProfile::outage(FaultScope::Nodes, "pause").with_priority(FaultPriority::High);
     type Options = NoOptions;
-
-    fn options_schema() -> Option<OptionsSchema> {
-        Some(OptionsSchema::of::<Self::Options>())
-    }
 
     async fn inject(node: AffectedNode) -> Result<Json, String> {
         let pid = node.pid();

@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json, json};
 use tokio::time::sleep;
-use tribunal_results::options::{DurationRange, HumanDuration, OptionError, OptionsSchema};
+use tribunal_results::options::{DurationRange, HumanDuration, OptionError};
 
 use super::{AffectedNode, ProcessFault};
 use crate::fault::Injection;
@@ -59,10 +59,6 @@ impl ProcessFault for Restart {
     const COLOUR: &'static str = "#7f7a55";
     const PROFILE: FaultProfile = FaultProfile::CRASH;
     type Options = Options;
-
-    fn options_schema() -> Option<OptionsSchema> {
-        Some(OptionsSchema::of::<Self::Options>())
-    }
 
     fn check(options: &Options) -> Result<(), OptionError> {
         match options.down {

@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Map, Value as Json, json};
 use tokio::time::{Instant, sleep};
-use tribunal_results::options::{HumanDuration, OptionError, OptionsSchema};
+use tribunal_results::options::{HumanDuration, OptionError};
 
 use super::{AffectedNode, ProcessFault};
 use crate::context::{FaultContext, NodeResults};
@@ -49,10 +49,6 @@ impl ProcessFault for SlowCpu {
     const COLOUR: &'static str = "#5566c0";
     const PROFILE: FaultProfile = FaultProfile::slowdown(FaultScope::Nodes, "pause");
     type Options = Options;
-
-    fn options_schema() -> Option<OptionsSchema> {
-        Some(OptionsSchema::of::<Self::Options>())
-    }
 
     fn check(options: &Options) -> Result<(), OptionError> {
         if !(0.01..=0.99).contains(&options.share) {

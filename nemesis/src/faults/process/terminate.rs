@@ -1,7 +1,6 @@
 //! Stops nodes with SIGTERM. Healing restarts them.
 
 use serde_json::{Value as Json, json};
-use tribunal_results::options::OptionsSchema;
 
 use super::{AffectedNode, ProcessFault};
 use crate::faults::NoOptions;
@@ -17,10 +16,6 @@ impl ProcessFault for Terminate {
     const COLOUR: &'static str = "#c98a6b";
     const PROFILE: FaultProfile = FaultProfile::CRASH;
     type Options = NoOptions;
-
-    fn options_schema() -> Option<OptionsSchema> {
-        Some(OptionsSchema::of::<Self::Options>())
-    }
 
     async fn inject(node: AffectedNode) -> Result<Json, String> {
         let mut proof = json!({ "pid": node.pid() });

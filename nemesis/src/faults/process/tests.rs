@@ -123,11 +123,12 @@ async fn healing_does_not_start_a_node_that_died_by_itself() {
 #[tokio::test]
 async fn a_minority_that_is_damaged_spares_the_others() {
     let (context, _) = fake_context(3).await;
-    context.with_roster(|it| it.damage.insert("n2".into(), vec![Damage::Loss]));
+    context.with_roster(|roster| roster.damage.insert("n2".into(), vec![Damage::Loss]));
     for name in ["wipe", "tear", "truncate", "bit-flip"] {
         for seed in 0..10 {
             let (fault, options) = (find(name).unwrap(), json!({ "nodes": "minority" }));
-            let injection = fault.resolve(&options, &context, &mut Pcg64Mcg::new(seed << 1));
+            let injection =
+                fault.configure(&options).unwrap()(&context, &mut Pcg64Mcg::new(seed << 1));
             assert_eq!(injection.unwrap().nodes.join(","), "n2", "{name}");
         }
     }
@@ -207,7 +208,8 @@ fn only_files_of_the_node_are_torn() {
         }
         let inside = find(fault)
             .unwrap()
-            .check_options(&json!({ "file": "db/wal" }));
+            .configure(&json!({ "file": "db/wal" }))
+            .map(drop);
         assert_eq!(inside, Ok(()));
         assert_eq!(
             expect_option_error(fault, json!({ "bytes": 0 })).path,
@@ -221,8 +223,8 @@ async fn nodes_get_the_new_version_one_by_one_and_go_back() {
     let (context, fake) = fake_context(3).await;
     let upgraded = || fake.upgraded.lock().unwrap().len();
     let choose = |options: Json, seed| {
-        let choose = find("upgrade").unwrap().configured(&options);
-        choose.unwrap().unwrap()(&context, &mut crate::rng::stream(seed, &[]))
+        let choose = find("upgrade").unwrap().configure(&options);
+        choose.unwrap()(&context, &mut crate::rng::stream(seed, &[]))
     };
     let mut seen = std::collections::BTreeSet::new();
     for seed in 0..60 {

@@ -11,7 +11,6 @@ use serde::Deserialize;
 use serde_json::{Map, Value as Json, json};
 use tokio::time::timeout;
 use tribunal_results::NodeId;
-use tribunal_results::options::OptionsSchema;
 
 use super::{AffectedNode, ProcessFault, add_shortfall, choose_running_nodes};
 use crate::context::FaultContext;
@@ -58,10 +57,6 @@ impl ProcessFault for Upgrade {
     const REQUIRES: Option<Requirement> = Some(Requirement::Versions);
     const NODES: NodeSelector = NodeSelector::One;
     type Options = Options;
-
-    fn options_schema() -> Option<OptionsSchema> {
-        Some(OptionsSchema::of::<Self::Options>())
-    }
 
     fn choose(
         options: &Options,

@@ -14,7 +14,7 @@ use tribunal_results::history::operator::{ADDING, Attempt, command_label};
 
 use super::{InjectionSource, NemesisRunner};
 use crate::context::WAIT_MIN;
-use crate::fault::Fault;
+use crate::fault::RegisteredFault;
 use crate::faults::members::{REPLACE_NODE, plan_restoration};
 use crate::lock_mutex;
 use crate::rng::stream;
@@ -24,7 +24,9 @@ use crate::schedule::plan::NemesisPlan;
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
 /// How to repeat each piece of work that has not worked since its last failure, by its label.
-pub(super) struct FailedWork(Mutex<BTreeMap<String, (&'static dyn Fault, InjectionSource)>>);
+pub(super) struct FailedWork(
+    Mutex<BTreeMap<String, (&'static dyn RegisteredFault, InjectionSource)>>,
+);
 
 impl FailedWork {
     /// Begins with the plan's random commands and one change of members, since a run may be too short to
@@ -46,7 +48,7 @@ impl FailedWork {
 
     pub(super) fn note(
         &self,
-        fault: &'static dyn Fault,
+        fault: &'static dyn RegisteredFault,
         source: &InjectionSource,
         event: &FaultEvent,
     ) {
@@ -90,7 +92,7 @@ impl NemesisRunner {
         }
     }
 
-    async fn retry(&self, fault: &'static dyn Fault, source: InjectionSource) {
+    async fn retry(&self, fault: &'static dyn RegisteredFault, source: InjectionSource) {
         let recovered = async {
             self.recovering.wait_for_recovery(&self.context).await;
             self.triggers.wait_for_progress().await;

@@ -12,7 +12,7 @@ use tribunal_results::options::OptionError;
 use tribunal_targets::Pending;
 
 use super::{InjectionSource, NemesisChanges, NemesisRunner};
-use crate::fault::{Fault, Injection, InjectionChooser};
+use crate::fault::{Injection, InjectionChooser, RegisteredFault};
 use crate::faults::aim::NodeSelector;
 use crate::faults::process::refreshed;
 use crate::rng::stream;
@@ -79,18 +79,20 @@ impl NemesisRunner {
     ) -> Result<(), OptionError> {
         let (step, id) = (&self.plan.schedule[number], number as u64);
         let pending = self.triggers.timeline.track_step(number);
-        let events = step.parse_events()?;
+        let when = step.events(EventRole::When)?;
+        let strike_at = step.events(EventRole::Await)?;
+        let until = step.events(EventRole::Until)?;
         let begins = async {
             match &step.start {
                 StepStart::At(time) => self.triggers.timeline.wait_until(time.0).await,
                 StepStart::When(_) => self.triggers.wait_for_trigger(number).await,
             }
-            if events.strike_at.is_empty() && step.drawn_fault().is_some_and(|it| it.is_from_auto())
+            if strike_at.is_empty() && step.drawn_fault().is_some_and(|fault| fault.is_from_auto())
             {
                 self.triggers.wait_out_open_outage().await;
             }
-            let wait = self.wait_for_events(id, EventRole::When, &events.when, &[]);
-            if !events.when.is_empty() && wait.await.is_none() {
+            let wait = self.wait_for_events(id, EventRole::When, &when, &[]);
+            if !when.is_empty() && wait.await.is_none() {
                 std::future::pending().await
             }
         };
@@ -117,10 +119,10 @@ impl NemesisRunner {
             clock: None,
             turn: None,
             victim: None,
-            until: events.until,
+            until,
             waiting_since: None,
         };
-        let prepared = self.prepare_step(&events.strike_at, &mut running, rng, &mut stop);
+        let prepared = self.prepare_step(&strike_at, &mut running, rng, &mut stop);
         let (fault, source) = prepared.await?;
         if step.has_until() {
             self.pause_others(&mut running, &mut stop).await;
@@ -134,7 +136,7 @@ impl NemesisRunner {
             &mut stop,
         )
         .await;
-        self.progress[number].send_modify(|it| it.has_ended = true);
+        self.progress[number].send_modify(|progress| progress.has_ended = true);
         Ok(())
     }
 
@@ -203,7 +205,7 @@ impl NemesisRunner {
         running: &mut RunningStep<'a>,
         mut rng: Pcg64Mcg,
         stop: &mut watch::Receiver<bool>,
-    ) -> Result<(&'static dyn Fault, InjectionSource), OptionError> {
+    ) -> Result<(&'static dyn RegisteredFault, InjectionSource), OptionError> {
         let (step, context) = (&self.plan.schedule[running.id as usize], &self.context);
         let fault = self.plan.require_fault(step.act.fault(), "type")?;
         let entry = match &step.act {
@@ -214,7 +216,7 @@ impl NemesisRunner {
         };
         if events.is_empty() {
             let (_, choose) = self.plan.configure_fault(&entry)?;
-            let find = || find_effective_stream((fault, &choose), context, &rng);
+            let find = || find_effective_stream(fault, &choose, context, &rng);
             let effective = entry.is_from_auto().then(find).flatten();
             return Ok((
                 fault,
@@ -238,7 +240,9 @@ impl NemesisRunner {
         let victims = Victims::for_scope(fault.profile().scope, selector)
             .filter(|_| entry.victims() == Victims::Any);
         let is_aimed = victims.is_some();
-        let entry = victims.map(|it| entry.aimed_at(&it)).unwrap_or(entry);
+        let entry = victims
+            .map(|victims| entry.aimed_at(&victims))
+            .unwrap_or(entry);
         running.victim = is_aimed.then(|| node.clone());
         let (_, choose) = self.plan.configure_fault(&entry)?;
         let choose: InjectionChooser = Arc::new(move |context, rng| {

@@ -22,9 +22,4 @@ pub mod settings;
 mod system;
 pub mod template;
 
-pub use system::{CommandSystem, PID_FILE};
-
-use crate::target::Typed;
-
-/// The target `command`.
-pub static TARGET: Typed<CommandSystem> = Typed::unconfigured();
+pub use system::{CommandSystem, PID_FILE, TARGET};

@@ -113,18 +113,6 @@ impl HttpQuery {
     }
 }
 
-/// Commands that add and remove cluster members. In these commands, `{{member.id}}` and
-/// `{{member.addr}}` refer to the member that is added or removed, and the `node` variables refer
-/// to the node that receives the request.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct MemberCommands {
-    /// The command that adds the member `{{member.id}}` with the address `{{member.addr}}`.
-    pub add: Vec<String>,
-    /// The command that removes the member `{{member.id}}`.
-    pub remove: Vec<String>,
-}
-
 /// How clients access the system: through an adapter, over HTTP, or by running commands from the
 /// tested project's own test suite.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]

@@ -22,8 +22,10 @@ pub struct VariedSettings {
     /// ship. Each run of a search draws one.
     vary: BTreeMap<String, Vec<Json>>,
     /// The values that this run has instead of the first ones. `tribunal search` writes this option.
+    #[schemars(extend("readOnly" = true))]
     drawn: Map<String, Json>,
     /// The values of `vary` as results show them, without secrets. Tribunal writes this option.
+    #[schemars(extend("readOnly" = true))]
     vary_labels: BTreeMap<String, Vec<Json>>,
 }
 

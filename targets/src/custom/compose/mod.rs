@@ -25,15 +25,17 @@ mod translate;
 mod variables;
 
 use super::translated::TranslatedTarget;
+use crate::target::shape::Hosting;
 
 pub use client::client_candidates;
 pub use project::FILES;
-pub(super) use translate::options_schema;
 pub use translate::{as_options, describe, resolved_project};
 
 /// The target `compose`.
 pub static TARGET: TranslatedTarget = TranslatedTarget {
     name: "compose",
     about: "a Docker Compose project, with each service run from its container image",
+    hosting: Hosting::Compose,
+    options_schema: translate::options_schema,
     as_options,
 };

@@ -44,7 +44,7 @@ struct ComposeOptions {
     others: Map<String, Json>,
 }
 
-pub(crate) fn options_schema() -> OptionsSchema {
+pub(super) fn options_schema() -> OptionsSchema {
     let description = "Options for the nodes of each service, as for a group of the target `command`. \
                        They override the Compose file. `count: 0` leaves a service out.";
     let inherited =

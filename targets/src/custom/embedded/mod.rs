@@ -14,9 +14,4 @@ mod system;
 
 #[doc(hidden)]
 pub use host::host_script;
-pub use system::EmbeddedStore;
-
-use crate::target::Typed;
-
-/// The target `embedded`.
-pub static TARGET: Typed<EmbeddedStore> = Typed::unconfigured();
+pub use system::TARGET;

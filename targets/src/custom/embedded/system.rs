@@ -9,13 +9,29 @@ use tribunal_results::options::{OptionError, OptionsSchema, decode};
 use tribunal_results::{Assumptions, NodeId, OperationKind, Reason};
 
 use super::client::ScriptClient;
-use crate::custom::command::CommandSystem;
 use crate::custom::command::options::ClientConfig;
+use crate::custom::command::{CommandSystem, groups};
 use crate::node::service::Service;
 use crate::node::{Launch, NodeSpec, Status};
 use crate::target::shape::Hosting;
 use crate::target::uses::ClientUses;
-use crate::target::{Client, ClientSpec, Configured, Facts};
+use crate::target::{
+    Client, ClientSpec, ParsingTarget, Pending, RegisteredTarget, System, TargetFacts,
+};
+
+/// The target `embedded`.
+pub static TARGET: ParsingTarget = ParsingTarget {
+    facts: TargetFacts {
+        name: "embedded",
+        about: "a store without a server: your script opens it, and answers JSON lines",
+        claims: "none built in: the suite states which guarantees to check",
+        operations: &OperationKind::ALL,
+        hosting: Hosting::Embedded,
+        ..TargetFacts::DEFAULT
+    },
+    options_schema,
+    parse: |options| Ok(Arc::new(EmbeddedStore::configure(options)?)),
+};
 
 const OPTIONS: [&str; 9] = [
     "command",
@@ -31,7 +47,7 @@ const OPTIONS: [&str; 9] = [
 
 /// A script that a suite describes, in one run.
 #[derive(Debug)]
-pub struct EmbeddedStore(CommandSystem, ClientUses);
+struct EmbeddedStore(CommandSystem, ClientUses);
 
 /// Makes the script's host the node's program.
 fn hosted(script: Launch, spec: &NodeSpec, supports: &ClientUses) -> Launch {
@@ -51,33 +67,22 @@ fn hosted(script: Launch, spec: &NodeSpec, supports: &ClientUses) -> Launch {
     }
 }
 
-impl Configured for EmbeddedStore {
-    const HOSTING: Hosting = Hosting::Embedded;
-    const FACTS: Facts = Facts {
-        name: "embedded",
-        about: "a store without a server: your script opens it, and answers JSON lines",
-        claims: "none built in: the suite states which guarantees to check",
-        operations: &OperationKind::ALL,
-        ..Facts::DEFAULT
-    };
+fn options_schema() -> OptionsSchema {
+    let mut client = OptionsSchema::of::<ClientConfig>();
+    client
+        .properties
+        .retain(|name, _| name == "operations" || name == "supports");
+    let mut schema = groups::options_schema().without(&["client"]).merge(client);
+    schema
+        .properties
+        .retain(|name, _| OPTIONS.contains(&name.as_str()));
+    schema.with_description(
+        "command",
+        "The script that opens the store, and its arguments.",
+    )
+}
 
-    fn options_schema() -> Option<OptionsSchema> {
-        let mut client = OptionsSchema::of::<ClientConfig>();
-        client
-            .properties
-            .retain(|name, _| name == "operations" || name == "supports");
-        let mut schema = CommandSystem::options_schema()?
-            .without(&["client"])
-            .merge(client);
-        schema
-            .properties
-            .retain(|name, _| OPTIONS.contains(&name.as_str()));
-        Some(schema.with_description(
-            "command",
-            "The script that opens the store, and its arguments.",
-        ))
-    }
-
+impl EmbeddedStore {
     fn configure(options: &Json) -> Result<Self, OptionError> {
         let mut options: Map<String, Json> = decode::<Option<_>>(options)?.unwrap_or_default();
         if let Some(unknown) = options.keys().find(|key| !OPTIONS.contains(&key.as_str())) {
@@ -103,6 +108,12 @@ impl Configured for EmbeddedStore {
             CommandSystem::configure(&options.into())?,
             supports.unwrap_or_default(),
         ))
+    }
+}
+
+impl System for EmbeddedStore {
+    fn target(&self) -> &'static dyn RegisteredTarget {
+        &TARGET
     }
 
     fn understands(&self, nodes: &[NodeId]) -> Result<Vec<OperationKind>, OptionError> {
@@ -141,17 +152,25 @@ impl Configured for EmbeddedStore {
         hosted(self.0.launch_as(spec, version), spec, &self.1)
     }
 
-    async fn status(&self, node: Option<&NodeId>, address: SocketAddr) -> io::Result<Status> {
-        self.0.status(node, address).await.map_err(|e| match e.kind() {
+    fn status<'a>(
+        &'a self,
+        node: &'a NodeId,
+        address: SocketAddr,
+    ) -> Pending<'a, io::Result<Status>> {
+        Box::pin(async move {
+            self.0.status(node, address).await.map_err(|e| match e.kind() {
             io::ErrorKind::ConnectionRefused => io::Error::other("the script has not answered `open`; it must flush its standard output after each line"),
             _ => e,
         })
+        })
     }
 
-    async fn open(&self, spec: &ClientSpec) -> Result<Box<dyn Client>, Reason> {
-        let client = ScriptClient::connect(spec).await;
-        let client =
-            client.map_err(|e| Reason::new("no-connection", format!("{}: {e}", spec.node)))?;
-        Ok(Box::new(client))
+    fn open<'a>(&'a self, spec: &'a ClientSpec) -> Pending<'a, Result<Box<dyn Client>, Reason>> {
+        Box::pin(async move {
+            let client = ScriptClient::connect(spec).await;
+            let client =
+                client.map_err(|e| Reason::new("no-connection", format!("{}: {e}", spec.node)))?;
+            Ok(Box::new(client) as Box<dyn Client>)
+        })
     }
 }

@@ -116,7 +116,7 @@ mod tests {
             ("body", json!("{{"), "operations.read.body"),
             ("value", json!("v"), "operations.read.value"),
             ("fail", json!([200]), "operations.read.fail"),
-            ("method", json!("FETCH"), "operations.read.method"),
+            ("method", json!("fetch"), "operations.read.method"),
         ] {
             let mut call = good.clone();
             call[field] = value;

@@ -23,7 +23,24 @@ use super::options::Options;
 use super::{WIRE_LOG, service};
 use crate::node::{Launch, NodeSpec, Status};
 use crate::target::network::Network;
-use crate::target::{Client, ClientSpec, Configured, Facts, lock_mutex};
+use crate::target::{
+    Client, ClientSpec, ParsingTarget, Pending, RegisteredTarget, System, TargetFacts, lock_mutex,
+    numbered_node_names,
+};
+
+/// The target `maelstrom`.
+pub static TARGET: ParsingTarget = ParsingTarget {
+    facts: TargetFacts {
+        name: "maelstrom",
+        about: "any Maelstrom node binary, unmodified",
+        claims: "the guarantees that its Maelstrom workload requires",
+        operations: OPERATIONS,
+        carries_lines: Some(&service::NAMES),
+        ..TargetFacts::DEFAULT
+    },
+    options_schema: OptionsSchema::of::<Options>,
+    parse: |options| Ok(Arc::new(Maelstrom::configure(options)?)),
+};
 
 const OPERATIONS: &[OperationKind] = &[
     Read, Write, Cas, Add, Members, Increment, Count, Generate, Txn, Custom,
@@ -31,7 +48,6 @@ const OPERATIONS: &[OperationKind] = &[
 
 #[derive(Debug)]
 struct HostedNode {
-    listen: SocketAddr,
     /// The pipes of the node's most recently launched process. Cleared once the process has opened
     /// them.
     pipes: Option<NodePipes>,
@@ -40,7 +56,7 @@ struct HostedNode {
 }
 
 /// The target `maelstrom`, in one run.
-pub struct Maelstrom {
+struct Maelstrom {
     options: Options,
     network: Mutex<Option<(Arc<dyn Network>, u64)>>,
     host: Mutex<Option<Arc<SwitchboardThreads>>>,
@@ -54,6 +70,10 @@ fn node_directory(spec: &NodeSpec) -> &Path {
 }
 
 impl Maelstrom {
+    fn configure(options: &Json) -> Result<Self, OptionError> {
+        Options::read(options).map(Self::new)
+    }
+
     fn new(options: Options) -> Self {
         Self {
             options,
@@ -110,20 +130,12 @@ impl Maelstrom {
         let incarnation = nodes.get(&spec.id).map_or(0, |known| known.incarnation) + 1;
         host.connect_pipes(index, ends, incarnation);
         let known = HostedNode {
-            listen: spec.listen,
             pipes: Some(pipes),
             incarnation,
             handshake: Handshake::default(),
         };
         nodes.insert(spec.id.clone(), known);
         Ok(paths)
-    }
-
-    fn node_listening_at(&self, address: SocketAddr) -> io::Result<NodeId> {
-        let nodes = lock_mutex(&self.nodes);
-        let node = nodes.iter().find(|(_, known)| known.listen == address);
-        let node = node.map(|(id, _)| id.clone());
-        node.ok_or_else(|| io::Error::other(format!("no node listens at {address}")))
     }
 
     /// The status of a node. Once all nodes have started, the first call begins the handshake.
@@ -197,22 +209,9 @@ fn find_endpoint(host: &SwitchboardThreads, node: &NodeId) -> io::Result<Endpoin
     index.ok_or_else(|| io::Error::other(format!("{node} is not a node of this cluster")))
 }
 
-impl Configured for Maelstrom {
-    const FACTS: Facts = Facts {
-        name: "maelstrom",
-        about: "any Maelstrom node binary, unmodified",
-        claims: "the guarantees that its Maelstrom workload requires",
-        operations: OPERATIONS,
-        carries_lines: Some(&service::NAMES),
-        ..Facts::DEFAULT
-    };
-
-    fn options_schema() -> Option<OptionsSchema> {
-        Some(OptionsSchema::of::<Options>())
-    }
-
-    fn configure(options: &Json) -> Result<Self, OptionError> {
-        Options::read(options).map(Self::new)
+impl System for Maelstrom {
+    fn target(&self) -> &'static dyn RegisteredTarget {
+        &TARGET
     }
 
     fn understands(&self, _: &[NodeId]) -> Result<Vec<OperationKind>, OptionError> {
@@ -220,8 +219,8 @@ impl Configured for Maelstrom {
         Ok(self.options.speaks.operations().to_vec())
     }
 
-    fn first_node(&self) -> usize {
-        self.options.first_node
+    fn node_names(&self, count: usize) -> Vec<String> {
+        numbered_node_names(self.options.first_node, count)
     }
 
     fn assume(&self, assume: &mut Assumptions) {
@@ -235,9 +234,11 @@ impl Configured for Maelstrom {
         *lock_mutex(&self.network) = Some((network, seed));
     }
 
-    async fn close(&self) {
-        lock_mutex(&self.host).take();
-        lock_mutex(&self.nodes).clear();
+    fn close(&self) -> Pending<'_, ()> {
+        Box::pin(async move {
+            lock_mutex(&self.host).take();
+            lock_mutex(&self.nodes).clear();
+        })
     }
 
     /// If the node's pipes cannot be created, the returned launch has the error text in place of
@@ -260,14 +261,11 @@ impl Configured for Maelstrom {
         }
     }
 
-    async fn status(&self, node: Option<&NodeId>, address: SocketAddr) -> io::Result<Status> {
-        match node {
-            Some(node) => self.query_status(node),
-            None => self.query_status(&self.node_listening_at(address)?),
-        }
+    fn status<'a>(&'a self, node: &'a NodeId, _: SocketAddr) -> Pending<'a, io::Result<Status>> {
+        Box::pin(async { self.query_status(node) })
     }
 
-    async fn open(&self, spec: &ClientSpec) -> Result<Box<dyn Client>, Reason> {
-        Ok(Box::new(self.open_client(spec)?))
+    fn open<'a>(&'a self, spec: &'a ClientSpec) -> Pending<'a, Result<Box<dyn Client>, Reason>> {
+        Box::pin(async move { Ok(Box::new(self.open_client(spec)?) as Box<dyn Client>) })
     }
 }

@@ -26,11 +26,7 @@ pub mod options;
 mod service;
 
 pub use self::dialect::MaelstromWorkload;
-pub use self::hosted::Maelstrom;
-use crate::target::Typed;
-
-/// The target `maelstrom`.
-pub static TARGET: Typed<Maelstrom> = Typed::unconfigured();
+pub use self::hosted::TARGET;
 
 /// The name of the file, in a run's directory, in which messages are logged in full if the options
 /// enable that.

@@ -15,7 +15,6 @@ pub use error::{ErrorCode, WireError};
 pub use lines::{LINE_BYTES_MAX, LineReader, NextLine};
 use std::any::Any;
 use std::fmt::Debug;
-use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::{Arc, OnceLock};
 
 use serde::de::DeserializeOwned;
@@ -79,11 +78,11 @@ enum BodyContent {
     Typed(Arc<dyn TypedMessage>, OnceLock<Map<String, Json>>),
 }
 
-trait TypedMessage: Any + Debug + Send + Sync + UnwindSafe + RefUnwindSafe {
+trait TypedMessage: Any + Debug + Send + Sync {
     fn fields(&self) -> Map<String, Json>;
 }
 
-impl<T: Serialize + Any + Debug + Send + Sync + UnwindSafe + RefUnwindSafe> TypedMessage for T {
+impl<T: Serialize + Any + Debug + Send + Sync> TypedMessage for T {
     fn fields(&self) -> Map<String, Json> {
         match json!(self) {
             Json::Object(fields) => fields,
@@ -112,7 +111,7 @@ impl MessageBody {
     /// through JSON.
     pub fn from_typed<T>(message: T) -> Self
     where
-        T: Serialize + Any + Debug + Send + Sync + UnwindSafe + RefUnwindSafe,
+        T: Serialize + Any + Debug + Send + Sync,
     {
         Self(BodyContent::Typed(Arc::new(message), OnceLock::new()))
     }

@@ -18,6 +18,7 @@ mod tables;
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use schemars::{JsonSchema, Schema};
 use serde::Deserialize;
@@ -33,10 +34,23 @@ use crate::node::{Launch, NodeSpec, Status};
 use crate::systems::sql::{self, SqlDialect};
 pub use crate::systems::sql::{SqlConnection, SqlRow};
 use crate::target::shape::Hosting;
-use crate::target::{Client, ClientSpec, Configured, Facts, Pending, Typed};
+use crate::target::{
+    Client, ClientSpec, ParsingTarget, Pending, RegisteredTarget, System, TargetFacts,
+};
 
 /// The target `sql`.
-pub static TARGET: Typed<RunningDatabase> = Typed::unconfigured();
+pub static TARGET: ParsingTarget = ParsingTarget {
+    facts: TargetFacts {
+        name: "sql",
+        about: "a SQL database that is already running, given as a URL, a file or a program",
+        claims: "the isolation level set by its option `isolation`",
+        operations: &[Txn, TableTxn],
+        hosting: Hosting::Installed,
+        ..TargetFacts::DEFAULT
+    },
+    options_schema: OptionsSchema::of::<Options>,
+    parse: |options| Ok(Arc::new(RunningDatabase::configure(options)?)),
+};
 
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -69,6 +83,24 @@ pub struct RunningDatabase {
 }
 
 impl RunningDatabase {
+    fn configure(options: &Json) -> Result<Self, OptionError> {
+        let Options {
+            database,
+            isolation,
+            begin,
+            tables,
+        } = decode(options)?;
+        let database =
+            SqlDatabase::at(&database).map_err(|reason| OptionError::new("database", reason))?;
+        let level = select_isolation_level(&database, isolation, begin)?;
+        Ok(Self {
+            database,
+            level,
+            tables,
+            created: OwnedTables::default(),
+        })
+    }
+
     /// The tables that a run creates if its option `tables` is this prefix.
     pub fn table_names(prefix: &str) -> Vec<String> {
         TABLES.map(|(name, _)| format!("{prefix}{name}")).into()
@@ -116,36 +148,9 @@ fn select_isolation_level(
     level.ok_or_else(|| invalid(&message))
 }
 
-impl Configured for RunningDatabase {
-    const HOSTING: Hosting = Hosting::Installed;
-    const FACTS: Facts = Facts {
-        name: "sql",
-        about: "a SQL database that is already running, given as a URL, a file or a program",
-        claims: "the isolation level set by its option `isolation`",
-        operations: &[Txn, TableTxn],
-        ..Facts::DEFAULT
-    };
-
-    fn options_schema() -> Option<OptionsSchema> {
-        Some(OptionsSchema::of::<Options>())
-    }
-
-    fn configure(options: &Json) -> Result<Self, OptionError> {
-        let Options {
-            database,
-            isolation,
-            begin,
-            tables,
-        } = decode(options)?;
-        let database =
-            SqlDatabase::at(&database).map_err(|reason| OptionError::new("database", reason))?;
-        let level = select_isolation_level(&database, isolation, begin)?;
-        Ok(Self {
-            database,
-            level,
-            tables,
-            created: OwnedTables::default(),
-        })
+impl System for RunningDatabase {
+    fn target(&self) -> &'static dyn RegisteredTarget {
+        &TARGET
     }
 
     fn understands(
@@ -153,7 +158,7 @@ impl Configured for RunningDatabase {
         nodes: &[NodeId],
     ) -> Result<Vec<tribunal_results::OperationKind>, OptionError> {
         match nodes {
-            [_] => Ok(Self::FACTS.operations.to_vec()),
+            [_] => Ok(TARGET.facts.operations.to_vec()),
             _ => Err(OptionError::new(
                 "",
                 "this target has a single address; set `nodes: 1`",
@@ -171,18 +176,22 @@ impl Configured for RunningDatabase {
 
     /// Creates the run's tables. Fails if a table already exists, since this run does not own that
     /// table.
-    async fn reset(&self, _: &NodeSpec) -> io::Result<()> {
-        for (name, columns) in TABLES {
-            let name = format!("{}{name}", self.tables);
-            let created = self.created.create(&self.database, &name, columns).await;
-            created.map_err(|reason| io::Error::other(reason.text))?;
-        }
-        Ok(())
+    fn reset<'a>(&'a self, _: &'a NodeSpec) -> Pending<'a, io::Result<()>> {
+        Box::pin(async move {
+            for (name, columns) in TABLES {
+                let name = format!("{}{name}", self.tables);
+                let created = self.created.create(&self.database, &name, columns).await;
+                created.map_err(|reason| io::Error::other(reason.text))?;
+            }
+            Ok(())
+        })
     }
 
-    async fn close(&self) {
-        // If the server is unreachable, the tables cannot be dropped and remain in the database.
-        self.created.drop_all(&self.database).await;
+    fn close(&self) -> Pending<'_, ()> {
+        Box::pin(async move {
+            // If the server is unreachable, the tables cannot be dropped and remain in the database.
+            self.created.drop_all(&self.database).await;
+        })
     }
 
     /// Starts only a placeholder process, since the server is already running.
@@ -194,21 +203,25 @@ impl Configured for RunningDatabase {
         }
     }
 
-    async fn status(&self, _: Option<&NodeId>, _: SocketAddr) -> io::Result<Status> {
-        let query = format!("select count(*) from {}lists", self.tables);
-        let answer = self.database.run(&query).await;
-        answer.map_err(|reason| io::Error::other(reason.text))?;
-        Ok(Status::new(true, "server", ""))
+    fn status<'a>(&'a self, _: &'a NodeId, _: SocketAddr) -> Pending<'a, io::Result<Status>> {
+        Box::pin(async move {
+            let query = format!("select count(*) from {}lists", self.tables);
+            let answer = self.database.run(&query).await;
+            answer.map_err(|reason| io::Error::other(reason.text))?;
+            Ok(Status::new(true, "server", ""))
+        })
     }
 
-    async fn open(&self, _: &ClientSpec) -> Result<Box<dyn Client>, Reason> {
-        Ok(Box::new(DatabaseClient {
-            connection: self.database.open().await?,
-            dialect: self
-                .database
-                .sql_dialect(self.level.begin.clone(), &self.tables),
-            is_usable: true,
-        }))
+    fn open<'a>(&'a self, _: &'a ClientSpec) -> Pending<'a, Result<Box<dyn Client>, Reason>> {
+        Box::pin(async move {
+            Ok(Box::new(DatabaseClient {
+                connection: self.database.open().await?,
+                dialect: self
+                    .database
+                    .sql_dialect(self.level.begin.clone(), &self.tables),
+                is_usable: true,
+            }) as Box<dyn Client>)
+        })
     }
 }
 

@@ -25,6 +25,7 @@ mod watch;
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::OnceLock;
 use std::time::Duration;
 
@@ -45,10 +46,29 @@ use crate::systems::setting_flags;
 use crate::target::dependency::{DependencyServer, ServerSettings};
 use crate::target::program::Program;
 use crate::target::shape::Hosting;
-use crate::target::{Client, ClientSpec, Configured, Facts, Failure, Typed};
+use crate::target::{
+    Client, ClientSpec, Failure, ParsingTarget, Pending, RegisteredTarget, System, TargetFacts,
+};
 
 /// The target `etcd`.
-pub static TARGET: Typed<Etcd> = Typed::unconfigured();
+pub static TARGET: ParsingTarget = ParsingTarget {
+    facts: TargetFacts {
+        name: "etcd",
+        about: "etcd, unmodified: registers, sets, watches, and locks through its Lock RPC",
+        claims: "linearizable reads, writes and compare-and-sets; locks with leases, which are \
+                 safe only if each write checks the lock in a transaction",
+        operations: &[
+            Read, Write, Cas, Request, Acquire, Renew, Release, Add, Members, Custom,
+        ],
+        survives: &["kill", "pause", "partition", "delay"],
+        needs_own_address: true,
+        binary: Some("binary"),
+        hosting: Hosting::Installed,
+        ..TargetFacts::DEFAULT
+    },
+    options_schema: OptionsSchema::of::<EtcdOptions>,
+    parse: |options| Ok(Arc::new(Etcd::configure(options)?)),
+};
 
 /// The target `etcd` with its options.
 #[derive(Clone, Debug)]
@@ -74,6 +94,13 @@ const GRADUATED_FLAGS: [&str; 3] = [
 ];
 
 impl Etcd {
+    fn configure(options: &Json) -> Result<Self, OptionError> {
+        EtcdOptions::parse(options).map(|options| Self {
+            options,
+            version: OnceLock::new(),
+        })
+    }
+
     /// Spells a flag as the server expects it, so that one suite works with old and new releases.
     fn flag_for_release(&self, flag: &str) -> String {
         let setting = flag.strip_prefix("--").unwrap_or_default();
@@ -128,31 +155,9 @@ fn launch_dependency(spec: &NodeSpec, settings: &ServerSettings) -> Launch {
     server.launch(spec)
 }
 
-impl Configured for Etcd {
-    const HOSTING: Hosting = Hosting::Installed;
-    const FACTS: Facts = Facts {
-        name: "etcd",
-        about: "etcd, unmodified: registers, sets, watches, and locks through its Lock RPC",
-        claims: "linearizable reads, writes and compare-and-sets; locks with leases, which are \
-                 safe only if each write checks the lock in a transaction",
-        operations: &[
-            Read, Write, Cas, Request, Acquire, Renew, Release, Add, Members, Custom,
-        ],
-        survives: &["kill", "pause", "partition", "delay"],
-        needs_own_address: true,
-        binary: Some("binary"),
-        ..Facts::DEFAULT
-    };
-
-    fn options_schema() -> Option<OptionsSchema> {
-        Some(OptionsSchema::of::<EtcdOptions>())
-    }
-
-    fn configure(options: &Json) -> Result<Self, OptionError> {
-        EtcdOptions::parse(options).map(|options| Self {
-            options,
-            version: OnceLock::new(),
-        })
+impl System for Etcd {
+    fn target(&self) -> &'static dyn RegisteredTarget {
+        &TARGET
     }
 
     fn installed(&self) -> Result<Option<String>, String> {
@@ -204,26 +209,36 @@ impl Configured for Etcd {
         }
     }
 
-    async fn status(&self, _: Option<&NodeId>, address: SocketAddr) -> io::Result<Status> {
-        query_status(address).await
+    fn status<'a>(&'a self, _: &'a NodeId, address: SocketAddr) -> Pending<'a, io::Result<Status>> {
+        Box::pin(query_status(address))
     }
 
     fn has_replica_report(&self, _: &NodeId) -> bool {
         true
     }
 
-    async fn replica_report(&self, _: &NodeId, address: SocketAddr) -> Option<ReplicaReport> {
-        replica::query_replica(address).await
+    fn replica_report<'a>(
+        &'a self,
+        _: &'a NodeId,
+        address: SocketAddr,
+    ) -> Pending<'a, Option<ReplicaReport>> {
+        Box::pin(replica::query_replica(address))
     }
 
-    async fn told_version(&self, _: &NodeId, address: SocketAddr) -> Option<String> {
-        let mut gateway = Gateway::open(address).await.ok()?;
-        let response = gateway.get_json("/version").await.ok()?;
-        Some(response.get("etcdserver")?.as_str()?.to_owned())
+    fn told_version<'a>(
+        &'a self,
+        _: &'a NodeId,
+        address: SocketAddr,
+    ) -> Pending<'a, Option<String>> {
+        Box::pin(async move {
+            let mut gateway = Gateway::open(address).await.ok()?;
+            let response = gateway.get_json("/version").await.ok()?;
+            Some(response.get("etcdserver")?.as_str()?.to_owned())
+        })
     }
 
-    async fn open(&self, spec: &ClientSpec) -> Result<Box<dyn Client>, Reason> {
-        client::open_client(self.options.clone(), spec).await
+    fn open<'a>(&'a self, spec: &'a ClientSpec) -> Pending<'a, Result<Box<dyn Client>, Reason>> {
+        Box::pin(client::open_client(self.options.clone(), spec))
     }
 
     /// Whoever names the key of a lock may delete it.

@@ -13,6 +13,7 @@ mod login;
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use nix::sys::signal::Signal;
@@ -31,10 +32,25 @@ use crate::systems::{application_database_env, serialized_name, setting_flags};
 use crate::target::dependency::{DependencyServer, ServerSettings};
 use crate::target::program::{self, Program};
 use crate::target::shape::Hosting;
-use crate::target::{Bank, Client, ClientSpec, Configured, Facts, Typed};
+use crate::target::{
+    Bank, Client, ClientSpec, ParsingTarget, Pending, RegisteredTarget, System, TargetFacts,
+};
 
 /// The target `mariadb`.
-pub static TARGET: Typed<MariaDb> = Typed::unconfigured();
+pub static TARGET: ParsingTarget = ParsingTarget {
+    facts: TargetFacts {
+        name: "mariadb",
+        about: "MariaDB, unmodified: one server or a Galera cluster, with transactions",
+        claims: "the isolation level set by its option `isolation`",
+        operations: &[Txn, TableTxn, Transfer, Balances],
+        needs_own_address: true,
+        binary: Some("binary"),
+        hosting: Hosting::Installed,
+        ..TargetFacts::DEFAULT
+    },
+    options_schema: OptionsSchema::of::<Options>,
+    parse: |options| Ok(Arc::new(MariaDb::configure(options)?)),
+};
 
 /// The target `mariadb` with its options.
 #[derive(Debug)]
@@ -140,28 +156,19 @@ fn launch_dependency(spec: &NodeSpec, settings: &ServerSettings) -> Launch {
     launch
 }
 
-impl Configured for MariaDb {
-    const HOSTING: Hosting = Hosting::Installed;
-    const FACTS: Facts = Facts {
-        name: "mariadb",
-        about: "MariaDB, unmodified: one server or a Galera cluster, with transactions",
-        claims: "the isolation level set by its option `isolation`",
-        operations: &[Txn, TableTxn, Transfer, Balances],
-        needs_own_address: true,
-        binary: Some("binary"),
-        ..Facts::DEFAULT
-    };
-
-    fn options_schema() -> Option<OptionsSchema> {
-        Some(OptionsSchema::of::<Options>())
-    }
-
+impl MariaDb {
     fn configure(options: &Json) -> Result<Self, OptionError> {
         let options = Options::from_json(options)?;
         Ok(Self {
             options,
             is_bootstrapped: AtomicBool::new(false),
         })
+    }
+}
+
+impl System for MariaDb {
+    fn target(&self) -> &'static dyn RegisteredTarget {
+        &TARGET
     }
 
     fn installed(&self) -> Result<Option<String>, String> {
@@ -180,7 +187,7 @@ impl Configured for MariaDb {
                         `galera: {}`, or `nodes: 1`";
             return Err(OptionError::new("", text));
         }
-        Ok(Self::FACTS.operations.to_vec())
+        Ok(TARGET.facts.operations.to_vec())
     }
 
     fn assume(&self, assume: &mut Assumptions) {
@@ -234,24 +241,28 @@ impl Configured for MariaDb {
         }
     }
 
-    async fn status(&self, _: Option<&NodeId>, address: SocketAddr) -> io::Result<Status> {
-        if self.options.galera.is_none() {
-            return client::query_server_status(address).await;
-        }
-        let status = client::query_galera_status(address).await?;
-        // Any ready server proves that the cluster exists.
-        self.is_bootstrapped
-            .fetch_or(status.ready, Ordering::Relaxed);
-        Ok(status)
+    fn status<'a>(&'a self, _: &'a NodeId, address: SocketAddr) -> Pending<'a, io::Result<Status>> {
+        Box::pin(async move {
+            if self.options.galera.is_none() {
+                return client::query_server_status(address).await;
+            }
+            let status = client::query_galera_status(address).await?;
+            // Any ready server proves that the cluster exists.
+            self.is_bootstrapped
+                .fetch_or(status.ready, Ordering::Relaxed);
+            Ok(status)
+        })
     }
 
-    async fn open(&self, spec: &ClientSpec) -> Result<Box<dyn Client>, Reason> {
-        let (dialect, preamble) = (
-            self.options.sql_dialect(),
-            self.options.session_init_statement(),
-        );
-        let in_cluster = self.options.galera.is_some();
-        client::open_client(spec, dialect, preamble, in_cluster).await
+    fn open<'a>(&'a self, spec: &'a ClientSpec) -> Pending<'a, Result<Box<dyn Client>, Reason>> {
+        Box::pin(async move {
+            let (dialect, preamble) = (
+                self.options.sql_dialect(),
+                self.options.session_init_statement(),
+            );
+            let in_cluster = self.options.galera.is_some();
+            client::open_client(spec, dialect, preamble, in_cluster).await
+        })
     }
 }
 
@@ -352,11 +363,12 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::target::Target as _;
 
     #[test]
     fn several_servers_need_galera() {
-        let error = TARGET.understands(&json!({}), &["n1".into(), "n2".into()]);
+        let error = TARGET
+            .with_options(&json!({}))
+            .understands(&["n1".into(), "n2".into()]);
         let error = error.unwrap_err().message;
         assert!(
             error.contains("nodes: 1") && error.contains("galera: {}"),
@@ -388,7 +400,7 @@ mod tests {
                 .session_init_statement();
             assert!(preamble.ends_with(&name.replace('-', " ")), "{preamble}");
             let mut assume = Assumptions::default();
-            TARGET.assume(&options, &mut assume);
+            TARGET.with_options(&options).assume(&mut assume);
             assert_eq!(assume.isolation.as_deref(), Some(name));
         }
     }

@@ -43,10 +43,29 @@ use crate::node::{Launch, MemberChange, NodeSpec, Status};
 use crate::target::dependency::{CRASH_FAULTS, DependencyServer, ServerSettings};
 use crate::target::program::Program;
 use crate::target::shape::Hosting;
-use crate::target::{Client, ClientSpec, Configured, Facts, Pending, Typed};
+use crate::target::{
+    Client, ClientSpec, ParsingTarget, Pending, RegisteredTarget, System, TargetFacts,
+};
 
 /// The target `nats`.
-pub static TARGET: Typed<Nats> = Typed::unconfigured();
+pub static TARGET: ParsingTarget = ParsingTarget {
+    facts: TargetFacts {
+        name: "nats",
+        about: "NATS JetStream, unmodified: sets, each one a replicated stream, and registers in a \
+                key-value bucket",
+        claims: "acknowledged messages are kept unless most nodes lose power at once, since \
+            messages are \
+                 not synced to disk",
+        operations: &[Add, Members, Read, Write, Cas],
+        survives: &["kill"],
+        needs_own_address: true,
+        binary: Some("binary"),
+        hosting: Hosting::Installed,
+        ..TargetFacts::DEFAULT
+    },
+    options_schema: OptionsSchema::of::<Options>,
+    parse: |options| Ok(Arc::new(Nats::configure(options)?)),
+};
 
 /// The target `nats` with its options.
 #[derive(Clone, Debug)]
@@ -108,31 +127,18 @@ async fn query_dependency_status(address: SocketAddr) -> io::Result<Status> {
     Ok(Status::new(true, "alone", ""))
 }
 
-impl Configured for Nats {
-    const HOSTING: Hosting = Hosting::Installed;
-    const FACTS: Facts = Facts {
-        name: "nats",
-        about: "NATS JetStream, unmodified: sets, each one a replicated stream, and registers in a \
-                key-value bucket",
-        claims: "acknowledged messages are kept unless most nodes lose power at once, since \
-            messages are \
-                 not synced to disk",
-        operations: &[Add, Members, Read, Write, Cas],
-        survives: &["kill"],
-        needs_own_address: true,
-        binary: Some("binary"),
-        ..Facts::DEFAULT
-    };
-
-    fn options_schema() -> Option<OptionsSchema> {
-        Some(OptionsSchema::of::<Options>())
-    }
-
+impl Nats {
     fn configure(options: &Json) -> Result<Self, OptionError> {
         Options::read(options).map(|options| Self {
             options,
             members: Arc::default(),
         })
+    }
+}
+
+impl System for Nats {
+    fn target(&self) -> &'static dyn RegisteredTarget {
+        &TARGET
     }
 
     /// Reads may go backwards: a newly elected stream leader may not have caught up yet.
@@ -156,7 +162,7 @@ impl Configured for Nats {
 
     fn understands(&self, nodes: &[NodeId]) -> Result<Vec<OperationKind>, OptionError> {
         self.options.check(nodes)?;
-        Ok(Self::FACTS.operations.to_vec())
+        Ok(TARGET.facts.operations.to_vec())
     }
 
     fn launch(&self, spec: &NodeSpec) -> Launch {
@@ -164,38 +170,49 @@ impl Configured for Nats {
         build_launch(&self.options, program, spec)
     }
 
-    async fn status(&self, _: Option<&NodeId>, address: SocketAddr) -> io::Result<Status> {
-        let monitor = SocketAddr::new(address.ip(), MONITOR_PORT);
-        let mut connection = HttpConnection::open(monitor).await?;
-        let (code, health) = get_json(&mut connection, "/healthz").await?;
-        let (_, jetstream) = get_json(&mut connection, "/jsz?accounts=true&streams=true").await?;
-        let mut clients = connection::NatsConnection::open(address).await?;
-        let mut status = parse_status(clients.server_name(), code, &health, &jetstream);
-        // A server can report itself healthy while one of its streams has no leader, so check the
-        // streams, too.
-        let result = stream::find_leaderless_stream(&mut clients, &stream_names(&jetstream)).await;
-        let leaderless = result.map_err(|reason| io::Error::other(reason.to_string()))?;
-        if let Some(name) = leaderless {
-            status.ready = false;
-            status.detail = format!("the stream {name} has no leader; {}", status.detail);
-        }
-        if status.role == LEADER {
-            let result = timeout(PLACEMENT_TIMEOUT, self.members.query_members(&mut clients));
-            status.members = result.await.ok().flatten();
-        }
-        Ok(status)
+    fn status<'a>(&'a self, _: &'a NodeId, address: SocketAddr) -> Pending<'a, io::Result<Status>> {
+        Box::pin(async move {
+            let monitor = SocketAddr::new(address.ip(), MONITOR_PORT);
+            let mut connection = HttpConnection::open(monitor).await?;
+            let (code, health) = get_json(&mut connection, "/healthz").await?;
+            let (_, jetstream) =
+                get_json(&mut connection, "/jsz?accounts=true&streams=true").await?;
+            let mut clients = connection::NatsConnection::open(address).await?;
+            let mut status = parse_status(clients.server_name(), code, &health, &jetstream);
+            // A server can report itself healthy while one of its streams has no leader, so check the
+            // streams, too.
+            let result =
+                stream::find_leaderless_stream(&mut clients, &stream_names(&jetstream)).await;
+            let leaderless = result.map_err(|reason| io::Error::other(reason.to_string()))?;
+            if let Some(name) = leaderless {
+                status.ready = false;
+                status.detail = format!("the stream {name} has no leader; {}", status.detail);
+            }
+            if status.role == LEADER {
+                let result = timeout(PLACEMENT_TIMEOUT, self.members.query_members(&mut clients));
+                status.members = result.await.ok().flatten();
+            }
+            Ok(status)
+        })
     }
 
-    async fn told_version(&self, _: &NodeId, address: SocketAddr) -> Option<String> {
-        let monitor = SocketAddr::new(address.ip(), MONITOR_PORT);
-        let mut connection = HttpConnection::open(monitor).await.ok()?;
-        let (_, response) = get_json(&mut connection, "/varz").await.ok()?;
-        Some(response.get("version")?.as_str()?.to_owned())
+    fn told_version<'a>(
+        &'a self,
+        _: &'a NodeId,
+        address: SocketAddr,
+    ) -> Pending<'a, Option<String>> {
+        Box::pin(async move {
+            let monitor = SocketAddr::new(address.ip(), MONITOR_PORT);
+            let mut connection = HttpConnection::open(monitor).await.ok()?;
+            let (_, response) = get_json(&mut connection, "/varz").await.ok()?;
+            Some(response.get("version")?.as_str()?.to_owned())
+        })
     }
 
     fn change_members<'a>(
         &'a self,
-        (_, address): (&'a NodeId, SocketAddr),
+        _: &'a NodeId,
+        address: SocketAddr,
         change: &'a MemberChange,
     ) -> Option<Pending<'a, Result<(), Reason>>> {
         Some(Box::pin(async move {
@@ -216,8 +233,12 @@ impl Configured for Nats {
         }))
     }
 
-    async fn open(&self, spec: &ClientSpec) -> Result<Box<dyn Client>, Reason> {
-        client::open_client(self.options.replicas, self.options.reads, spec).await
+    fn open<'a>(&'a self, spec: &'a ClientSpec) -> Pending<'a, Result<Box<dyn Client>, Reason>> {
+        Box::pin(client::open_client(
+            self.options.replicas,
+            self.options.reads,
+            spec,
+        ))
     }
 }
 

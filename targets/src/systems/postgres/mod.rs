@@ -22,6 +22,7 @@ mod passfile;
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
@@ -40,10 +41,26 @@ use crate::systems::{application_database_env, serialized_name, setting_flags};
 use crate::target::dependency::{DependencyServer, ServerSettings};
 use crate::target::program::Program;
 use crate::target::shape::Hosting;
-use crate::target::{Bank, Client, ClientSpec, Configured, Facts, Typed};
+use crate::target::{
+    Bank, Client, ClientSpec, ParsingTarget, Pending, RegisteredTarget, System, TargetFacts,
+};
 
 /// The target `postgres`.
-pub static TARGET: Typed<Postgres> = Typed::unconfigured();
+pub static TARGET: ParsingTarget = ParsingTarget {
+    facts: TargetFacts {
+        name: "postgres",
+        about: "PostgreSQL, unmodified: a primary and hot standbys, with transactions",
+        claims: "the isolation level set by its option `isolation`, on the primary; acknowledged \
+                 commits may be lost when an asynchronous standby is promoted",
+        operations: &[Txn, TableTxn, Transfer, Balances, Add, Members],
+        needs_own_address: true,
+        binary: Some("bin"),
+        hosting: Hosting::Installed,
+        ..TargetFacts::DEFAULT
+    },
+    options_schema: OptionsSchema::of::<Options>,
+    parse: |options| Ok(Arc::new(Postgres::configure(options)?)),
+};
 
 /// The target `postgres` with its options.
 #[derive(Debug)]
@@ -102,25 +119,15 @@ fn launch_dependency(spec: &NodeSpec, settings: &ServerSettings) -> Launch {
     launch
 }
 
-impl Configured for Postgres {
-    const HOSTING: Hosting = Hosting::Installed;
-    const FACTS: Facts = Facts {
-        name: "postgres",
-        about: "PostgreSQL, unmodified: a primary and hot standbys, with transactions",
-        claims: "the isolation level set by its option `isolation`, on the primary; acknowledged \
-                 commits may be lost when an asynchronous standby is promoted",
-        operations: &[Txn, TableTxn, Transfer, Balances, Add, Members],
-        needs_own_address: true,
-        binary: Some("bin"),
-        ..Facts::DEFAULT
-    };
-
-    fn options_schema() -> Option<OptionsSchema> {
-        Some(OptionsSchema::of::<Options>())
-    }
-
+impl Postgres {
     fn configure(options: &Json) -> Result<Self, OptionError> {
         Options::from_json(options).map(|options| Self { options })
+    }
+}
+
+impl System for Postgres {
+    fn target(&self) -> &'static dyn RegisteredTarget {
+        &TARGET
     }
 
     fn installed(&self) -> Result<Option<String>, String> {
@@ -135,7 +142,7 @@ impl Configured for Postgres {
 
     fn understands(&self, nodes: &[NodeId]) -> Result<Vec<OperationKind>, OptionError> {
         self.options.check_for_nodes(nodes)?;
-        Ok(Self::FACTS.operations.to_vec())
+        Ok(TARGET.facts.operations.to_vec())
     }
 
     fn assume(&self, assume: &mut Assumptions) {
@@ -185,12 +192,16 @@ impl Configured for Postgres {
         }
     }
 
-    async fn status(&self, node: Option<&NodeId>, address: SocketAddr) -> io::Result<Status> {
-        client::query_status(node, address).await
+    fn status<'a>(
+        &'a self,
+        node: &'a NodeId,
+        address: SocketAddr,
+    ) -> Pending<'a, io::Result<Status>> {
+        Box::pin(client::query_status(Some(node), address))
     }
 
-    async fn open(&self, spec: &ClientSpec) -> Result<Box<dyn Client>, Reason> {
-        client::open_client(spec, &self.options).await
+    fn open<'a>(&'a self, spec: &'a ClientSpec) -> Pending<'a, Result<Box<dyn Client>, Reason>> {
+        Box::pin(client::open_client(spec, &self.options))
     }
 }
 

@@ -21,6 +21,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -43,10 +44,27 @@ use crate::systems::serialized_name;
 use crate::target::dependency::{CRASH_FAULTS, DependencyServer, ServerSettings};
 use crate::target::program::Program;
 use crate::target::shape::Hosting;
-use crate::target::{Client, ClientSpec, Configured, Facts, Typed};
+use crate::target::{
+    Client, ClientSpec, ParsingTarget, Pending, RegisteredTarget, System, TargetFacts,
+};
 
 /// The target `rabbitmq`.
-pub static TARGET: Typed<RabbitMq> = Typed::unconfigured();
+pub static TARGET: ParsingTarget = ParsingTarget {
+    facts: TargetFacts {
+        name: "rabbitmq",
+        about: "RabbitMQ, unmodified: sets, each one a quorum queue or a mirrored queue",
+        claims: "confirmed messages are kept in quorum queues; mirrored queues may lose them in a \
+                 partition",
+        operations: &[OperationKind::Add, OperationKind::Members],
+        survives: &["partition"],
+        needs_own_address: true,
+        binary: Some("binary"),
+        hosting: Hosting::Installed,
+        ..TargetFacts::DEFAULT
+    },
+    options_schema: OptionsSchema::of::<Options>,
+    parse: |options| Ok(Arc::new(RabbitMq::configure(options)?)),
+};
 
 /// The target `rabbitmq` with its options.
 #[derive(Debug)]
@@ -123,30 +141,19 @@ async fn query_dependency_status(address: SocketAddr) -> io::Result<Status> {
     Ok(Status::new(true, "node", ""))
 }
 
-impl Configured for RabbitMq {
-    const HOSTING: Hosting = Hosting::Installed;
-    const FACTS: Facts = Facts {
-        name: "rabbitmq",
-        about: "RabbitMQ, unmodified: sets, each one a quorum queue or a mirrored queue",
-        claims: "confirmed messages are kept in quorum queues; mirrored queues may lose them in a \
-                 partition",
-        operations: &[OperationKind::Add, OperationKind::Members],
-        survives: &["partition"],
-        needs_own_address: true,
-        binary: Some("binary"),
-        ..Facts::DEFAULT
-    };
-
-    fn options_schema() -> Option<OptionsSchema> {
-        Some(OptionsSchema::of::<Options>())
-    }
-
+impl RabbitMq {
     fn configure(options: &Json) -> Result<Self, OptionError> {
         let options = Options::read(options)?;
         Ok(Self {
             options,
             nodes: AtomicUsize::new(0),
         })
+    }
+}
+
+impl System for RabbitMq {
+    fn target(&self) -> &'static dyn RegisteredTarget {
+        &TARGET
     }
 
     fn installed(&self) -> Result<Option<String>, String> {
@@ -166,12 +173,12 @@ impl Configured for RabbitMq {
         build_launch(&self.options, script, spec)
     }
 
-    async fn status(&self, _: Option<&NodeId>, address: SocketAddr) -> io::Result<Status> {
-        query_status(address, self.nodes.load(Relaxed)).await
+    fn status<'a>(&'a self, _: &'a NodeId, address: SocketAddr) -> Pending<'a, io::Result<Status>> {
+        Box::pin(query_status(address, self.nodes.load(Relaxed)))
     }
 
-    async fn open(&self, spec: &ClientSpec) -> Result<Box<dyn Client>, Reason> {
-        client::open_client(self.options.queues, spec).await
+    fn open<'a>(&'a self, spec: &'a ClientSpec) -> Pending<'a, Result<Box<dyn Client>, Reason>> {
+        Box::pin(client::open_client(self.options.queues, spec))
     }
 }
 

@@ -24,6 +24,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -44,10 +45,28 @@ use crate::node::{Launch, NodeSpec, Status};
 use crate::target::dependency::{DependencyServer, ServerSettings};
 use crate::target::program::Program;
 use crate::target::shape::Hosting;
-use crate::target::{Client, ClientSpec, Configured, Facts, Failure, Typed, lock_mutex};
+use crate::target::{
+    Client, ClientSpec, Failure, ParsingTarget, Pending, RegisteredTarget, System, TargetFacts,
+    lock_mutex,
+};
 
 /// The target `redis`.
-pub static TARGET: Typed<Redis> = Typed::unconfigured();
+pub static TARGET: ParsingTarget = ParsingTarget {
+    facts: TargetFacts {
+        name: "redis",
+        about: "Redis, unmodified: a single server, replicas with Sentinel, or instances for \
+                Redlock",
+        claims: "acknowledged writes may be lost on failover; locks hold only without clock \
+                 jumps, long delays and lost data",
+        operations: OPERATIONS,
+        needs_own_address: true,
+        binary: Some("binary"),
+        hosting: Hosting::Installed,
+        ..TargetFacts::DEFAULT
+    },
+    options_schema: OptionsSchema::of::<Options>,
+    parse: |options| Ok(Arc::new(Redis::configure(options)?)),
+};
 
 /// The target `redis` with its options.
 #[derive(Debug)]
@@ -90,6 +109,14 @@ async fn ping(address: SocketAddr, password: Option<String>) -> io::Result<Statu
 }
 
 impl Redis {
+    fn configure(options: &Json) -> Result<Self, OptionError> {
+        let options = Options::read(options)?;
+        Ok(Self {
+            options,
+            nodes: Mutex::default(),
+        })
+    }
+
     /// Queries a node, and in Sentinel mode also the Sentinel next to it.
     async fn query_status(&self, address: SocketAddr) -> io::Result<Status> {
         if self.options.mode != RedisDeployment::Sentinel {
@@ -210,30 +237,9 @@ fn launch_dependency(spec: &NodeSpec, settings: &ServerSettings) -> Launch {
     }
 }
 
-impl Configured for Redis {
-    const HOSTING: Hosting = Hosting::Installed;
-    const FACTS: Facts = Facts {
-        name: "redis",
-        about: "Redis, unmodified: a single server, replicas with Sentinel, or instances for \
-                Redlock",
-        claims: "acknowledged writes may be lost on failover; locks hold only without clock \
-                 jumps, long delays and lost data",
-        operations: OPERATIONS,
-        needs_own_address: true,
-        binary: Some("binary"),
-        ..Facts::DEFAULT
-    };
-
-    fn options_schema() -> Option<OptionsSchema> {
-        Some(OptionsSchema::of::<Options>())
-    }
-
-    fn configure(options: &Json) -> Result<Self, OptionError> {
-        let options = Options::read(options)?;
-        Ok(Self {
-            options,
-            nodes: Mutex::default(),
-        })
+impl System for Redis {
+    fn target(&self) -> &'static dyn RegisteredTarget {
+        &TARGET
     }
 
     fn installed(&self) -> Result<Option<String>, String> {
@@ -265,26 +271,34 @@ impl Configured for Redis {
         build_launch(&self.options, program, spec)
     }
 
-    async fn status(&self, _: Option<&NodeId>, address: SocketAddr) -> io::Result<Status> {
-        self.query_status(address).await
+    fn status<'a>(&'a self, _: &'a NodeId, address: SocketAddr) -> Pending<'a, io::Result<Status>> {
+        Box::pin(self.query_status(address))
     }
 
-    async fn told_version(&self, _: &NodeId, address: SocketAddr) -> Option<String> {
-        let mut redis = RedisConnection::open(address).await.ok()?;
-        let reply = redis.request(&[b"INFO", b"server"]).await.ok()?;
-        parse_info_version(connection::reply_text(&reply)?)
+    fn told_version<'a>(
+        &'a self,
+        _: &'a NodeId,
+        address: SocketAddr,
+    ) -> Pending<'a, Option<String>> {
+        Box::pin(async move {
+            let mut redis = RedisConnection::open(address).await.ok()?;
+            let reply = redis.request(&[b"INFO", b"server"]).await.ok()?;
+            parse_info_version(connection::reply_text(&reply)?)
+        })
     }
 
-    async fn open(&self, spec: &ClientSpec) -> Result<Box<dyn Client>, Reason> {
-        match self.options.mode {
-            RedisDeployment::Redlock => {
-                let client = redlock::Redlock::new(spec, self.options.lock_ttl.0);
-                Ok(Box::new(client) as Box<dyn Client>)
+    fn open<'a>(&'a self, spec: &'a ClientSpec) -> Pending<'a, Result<Box<dyn Client>, Reason>> {
+        Box::pin(async move {
+            match self.options.mode {
+                RedisDeployment::Redlock => {
+                    let client = redlock::Redlock::new(spec, self.options.lock_ttl.0);
+                    Ok(Box::new(client) as Box<dyn Client>)
+                }
+                RedisDeployment::Single | RedisDeployment::Sentinel => {
+                    client::open_client(self.options.clone(), spec).await
+                }
             }
-            RedisDeployment::Single | RedisDeployment::Sentinel => {
-                client::open_client(self.options.clone(), spec).await
-            }
-        }
+        })
     }
 }
 

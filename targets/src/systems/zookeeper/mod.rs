@@ -10,6 +10,7 @@ mod client;
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::sync::Arc;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -23,10 +24,26 @@ use tribunal_results::{Assumptions, NodeId, Reason};
 use crate::node::{Launch, NodeSpec, Status};
 use crate::target::program::Program;
 use crate::target::shape::Hosting;
-use crate::target::{Client, ClientSpec, Configured, Facts, Typed};
+use crate::target::{
+    Client, ClientSpec, ParsingTarget, Pending, RegisteredTarget, System, TargetFacts,
+};
 
 /// The target `zookeeper`.
-pub static TARGET: Typed<ZooKeeper> = Typed::unconfigured();
+pub static TARGET: ParsingTarget = ParsingTarget {
+    facts: TargetFacts {
+        name: "zookeeper",
+        about: "Apache ZooKeeper, unmodified: registers as znodes",
+        claims: "linearizable writes; reads may be stale, but never go backwards within a session",
+        operations: &[Read, Write, Cas],
+        survives: &["kill", "restart", "partition"],
+        needs_own_address: true,
+        binary: Some("binary"),
+        hosting: Hosting::Installed,
+        ..TargetFacts::DEFAULT
+    },
+    options_schema: OptionsSchema::of::<Options>,
+    parse: |options| Ok(Arc::new(ZooKeeper::configure(options)?)),
+};
 
 /// The target `zookeeper` with its options.
 #[derive(Debug)]
@@ -175,25 +192,15 @@ fn find_jar_version(classpath: &str) -> Option<String> {
     names.next()
 }
 
-impl Configured for ZooKeeper {
-    const HOSTING: Hosting = Hosting::Installed;
-    const FACTS: Facts = Facts {
-        name: "zookeeper",
-        about: "Apache ZooKeeper, unmodified: registers as znodes",
-        claims: "linearizable writes; reads may be stale, but never go backwards within a session",
-        operations: &[Read, Write, Cas],
-        survives: &["kill", "restart", "partition"],
-        needs_own_address: true,
-        binary: Some("binary"),
-        ..Facts::DEFAULT
-    };
-
-    fn options_schema() -> Option<OptionsSchema> {
-        Some(OptionsSchema::of::<Options>())
-    }
-
+impl ZooKeeper {
     fn configure(options: &Json) -> Result<Self, OptionError> {
         Options::from_json(options).map(|options| Self { options })
+    }
+}
+
+impl System for ZooKeeper {
+    fn target(&self) -> &'static dyn RegisteredTarget {
+        &TARGET
     }
 
     fn installed(&self) -> Result<Option<String>, String> {
@@ -246,14 +253,20 @@ impl Configured for ZooKeeper {
         }
     }
 
-    async fn status(&self, node: Option<&NodeId>, address: SocketAddr) -> io::Result<Status> {
-        let mut status = query_status(address).await?;
-        status.leader = node.filter(|_| status.role == "leader").cloned();
-        Ok(status)
+    fn status<'a>(
+        &'a self,
+        node: &'a NodeId,
+        address: SocketAddr,
+    ) -> Pending<'a, io::Result<Status>> {
+        Box::pin(async move {
+            let mut status = query_status(address).await?;
+            status.leader = (status.role == "leader").then(|| node.clone());
+            Ok(status)
+        })
     }
 
-    async fn open(&self, spec: &ClientSpec) -> Result<Box<dyn Client>, Reason> {
-        client::open_client(spec, self.options.reads).await
+    fn open<'a>(&'a self, spec: &'a ClientSpec) -> Pending<'a, Result<Box<dyn Client>, Reason>> {
+        Box::pin(client::open_client(spec, self.options.reads))
     }
 }
 
@@ -298,7 +311,6 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::target::Target as _;
 
     #[test]
     fn the_version_comes_from_the_name_of_a_jar() {
@@ -335,7 +347,7 @@ mod tests {
             options: json!({}),
             ..NodeSpec::example(2, 3)
         };
-        let launch = TARGET.launch(&spec);
+        let launch = TARGET.with_options(&spec.options).launch(&spec);
         let text = |name: &str| {
             let mut files = launch.files.iter();
             let file = files.find(|(path, _)| path.ends_with(name));

@@ -83,7 +83,7 @@ impl FaultKind {
             return None;
         }
         let profile = fault.profile();
-        let requirement = fault.needs_with(&first.options);
+        let requirement = fault.needs(&first.options);
         // Processes on one directory coordinate through files, which may all be gone after the baseline.
         let shares_files = requirement.is_some() && plan.hosting().shares_directory(plan.nodes);
         let writers = system

@@ -76,9 +76,11 @@ fn each_group_of_replicas_fails_over_early_and_one_with_roles_first() {
     let mut suite = auto_plan(target, 6);
     suite.origin.profile = Some(SystemProfile::default());
     let kills = options_of(&draw_runs(&suite)[..12], "kill");
-    let waiting = kills.iter().filter(|it| !it["until"].is_null());
+    let waiting = kills.iter().filter(|kill| !kill["until"].is_null());
     assert_eq!(
-        Vec::from_iter(waiting.map(|it| &it["await"]["node"])),
+        waiting
+            .map(|kill| &kill["await"]["node"])
+            .collect::<Vec<_>>(),
         ["db", "monitor"]
     );
 }
@@ -123,7 +125,7 @@ fn fixed_rounds_count_for_their_classes_and_crash_a_quick_cluster_repeatedly() {
         assert_eq!(crash["await"]["system"], "serves");
     }
     let overdue = planner.generator.space.list_overdue_kinds();
-    let is_overdue = |fault| overdue.iter().any(|it| it.0 == fault);
+    let is_overdue = |fault| overdue.iter().any(|kind| kind.0 == fault);
     assert_eq!(
         ["partition", "kill", "pause"].map(is_overdue),
         [false, false, true]
@@ -136,7 +138,7 @@ fn a_cut_follows_the_leader_as_soon_as_a_failover_is_measured() {
     plan.origin.profile = Some(SystemProfile::default());
     for excluded in ["", "kill", "delay", "partition"] {
         let mut plan = plan.clone();
-        plan.nemesis.faults.retain(|it| it.fault != excluded);
+        plan.nemesis.faults.retain(|entry| entry.fault != excluded);
         let mut planner = Planner::new(&plan, 1);
         let runs = [(); 12].map(|()| {
             let (run, _) = planner.next_run(&BehaviourCoverage::default(), Duration::MAX);
@@ -150,7 +152,7 @@ fn a_cut_follows_the_leader_as_soon_as_a_failover_is_measured() {
         let cuts = options_of(&runs, "partition");
         let has_move = cuts
             .iter()
-            .any(|it| it["await"][0]["role"] == "leader" && it["connections"] == "reset");
+            .any(|cut| cut["await"][0]["role"] == "leader" && cut["connections"] == "reset");
         assert_eq!(has_move, excluded != "partition", "without {excluded}");
     }
 }
@@ -166,7 +168,7 @@ fn a_lock_service_restarts_early_while_a_holder_is_paused() {
         run.nemesis
             .schedule
             .iter()
-            .map(|it| it.act.fault())
+            .map(|step| step.act.fault())
             .eq(["hold", "kill"])
     };
     let index = runs[..6].iter().position(has_steps).unwrap();
@@ -194,13 +196,13 @@ fn a_disk_stalls_only_once_the_failover_that_it_must_outlast_is_measured() {
         })
     };
     let find_stall = |runs: &[Plan]| {
-        let mut steps = runs.iter().flat_map(|it| &it.nemesis.schedule);
+        let mut steps = runs.iter().flat_map(|run| &run.nemesis.schedule);
         steps
-            .find(|it| {
-                it.drawn_fault()
-                    .is_some_and(|it| it.options["stall"] == true)
+            .find(|step| {
+                step.drawn_fault()
+                    .is_some_and(|fault| fault.options["stall"] == true)
             })
-            .map(|it| it.hold.0)
+            .map(|step| step.hold.0)
     };
 
     let early = draw(&mut planner);
@@ -253,7 +255,7 @@ fn a_scenario_that_applies_is_a_gap_until_it_has_had_a_run() {
                 planner.record_history(&run, &history_of_wait(&run, seconds, &Json::Null));
             }
         }
-        planner.into_gap().map(|it| it.text).unwrap_or_default()
+        planner.into_gap().map(|gap| gap.text).unwrap_or_default()
     };
     let prefix = "scenarios that were not tested: late messages to a deposed leader, \
         a partition that follows the leader";
@@ -313,8 +315,8 @@ fn late_messages_outlast_the_first_write_of_the_successor() {
     for fault in ["delay", "pause"] {
         let steps = steps.nemesis.schedule.iter();
         let holds = steps
-            .filter(|it| it.act.fault() == fault)
-            .map(|it| it.hold.0);
+            .filter(|step| step.act.fault() == fault)
+            .map(|step| step.hold.0);
         assert!(holds.max() > Some(Duration::from_secs(2)), "{fault}");
     }
 }
@@ -336,6 +338,6 @@ fn most_stalls_of_a_disk_end_while_a_lease_is_still_being_renewed() {
         .unwrap()
         .nemesis
         .schedule;
-    let holds = Vec::from_iter(steps.iter().map(|it| it.hold.0.as_millis()));
+    let holds: Vec<_> = steps.iter().map(|step| step.hold.0.as_millis()).collect();
     assert_eq!(holds, [2_500, 3_125, 2_000, 2_500, 4_000]);
 }

@@ -32,7 +32,7 @@ fn check_searches(draw: fn(u64) -> Case, seeds: Range<u64>, time: Duration) {
             });
             mistakes.extend(
                 run.find_mistake(true)
-                    .map(|it| format!("{it}\n  {description}")),
+                    .map(|mistake| format!("{mistake}\n  {description}")),
             );
         }
     }
@@ -58,7 +58,11 @@ fn the_listed_and_the_plain_faults_come_first() {
         planner.record_history(&run.plan, &run.history);
         planner.record_verdict(&run.plan, &run.verdict);
         let faults = run.verdict.evidence.faults_bitten.keys();
-        tested.extend(faults.filter(|_| number < 4).map(|it| FaultType::of(it)));
+        tested.extend(
+            faults
+                .filter(|_| number < 4)
+                .map(|name| FaultType::of(name)),
+        );
         failovers += Outages::of(&run.verdict).total().failovers;
     }
     assert!(

@@ -363,7 +363,11 @@ fn every_class_of_fault_is_tried_before_any_is_repeated() {
         let mut tried = BTreeSet::new();
         while !generator.space.list_overdue_kinds().is_empty() {
             let faults = generator.draw_sequential().nemesis.faults;
-            for name in BTreeSet::from_iter(faults.into_iter().map(|it| it.fault)) {
+            for name in faults
+                .into_iter()
+                .map(|entry| entry.fault)
+                .collect::<BTreeSet<_>>()
+            {
                 assert!(tried.insert(name.clone()), "{name}");
             }
         }
@@ -381,7 +385,8 @@ fn no_drawn_step_begins_before_the_system_serves() {
     });
     let mut generator = Planner::new(&suite, 1).generator;
     for _ in 0..20 {
-        for scenario in [Theme::Strikes, Theme::Slowdowns].map(|it| generator.draw_rounds(it)) {
+        for scenario in [Theme::Strikes, Theme::Slowdowns].map(|theme| generator.draw_rounds(theme))
+        {
             let starts = scenario.nemesis.schedule.iter().map(start_time);
             assert!(starts.min() > Some(warm_up.0));
         }
@@ -430,9 +435,12 @@ fn a_round_has_at_most_one_change_of_members_and_awaits_no_restart_without_a_cra
     assert!(steps.all(|step| !step.has_await()));
 
     suite.nemesis.faults = ["pause", "partition"].map(FaultPlan::from_auto).into();
-    let schedules = json!(Vec::from_iter(
-        draw_runs(&suite).into_iter().map(|run| run.nemesis)
-    ))
+    let schedules = json!(
+        draw_runs(&suite)
+            .into_iter()
+            .map(|run| run.nemesis)
+            .collect::<Vec<_>>()
+    )
     .to_string();
     assert!(schedules.contains("await") && !schedules.contains("restart"));
 }
@@ -459,7 +467,11 @@ fn a_node_that_fell_behind_under_the_full_load_restarts_while_its_peers_are_well
         let steps = steps_of(scenario);
         steps.windows(2).any(|pair| {
             let ((_, cut, _, healed), (_, kill, start, end)) = (pair[0], pair[1]);
-            let is_alone = steps.iter().filter(|it| it.2 < end && start < it.3).count() == 1;
+            let is_alone = steps
+                .iter()
+                .filter(|step| step.2 < end && start < step.3)
+                .count()
+                == 1;
             cut["shape"] == json!([kill["nodes"]]) && start > healed && is_alone
         })
     };
@@ -513,10 +525,14 @@ fn the_replies_of_a_single_server_are_split_early() {
     stall.options["between"] = link.clone();
     suite.nemesis.faults.push(stall);
     let runs = draw_runs(&suite);
-    assert!(runs[..4].iter().any(|it| it.nemesis.kinds().eq(["stall"])));
+    assert!(
+        runs[..4]
+            .iter()
+            .any(|run| run.nemesis.kinds().eq(["stall"]))
+    );
     assert!(
         options_of(&runs, "stall")
             .iter()
-            .all(|it| it["between"] == link)
+            .all(|options| options["between"] == link)
     );
 }

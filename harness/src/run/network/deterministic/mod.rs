@@ -49,7 +49,7 @@ struct GuestReport {
 
 /// Whether the nodes are external programs, not reference nodes.
 fn uses_external_programs(plan: &Plan) -> bool {
-    plan.with_target(|target, _| target.reference().is_none()) != Some(false)
+    !plan.has_reference_target()
 }
 
 /// The prefix of the line that passes a plan's variables to the machine, which has no environment.

@@ -79,8 +79,16 @@ impl EvidenceTracker {
             && plan.nemesis.schedule.is_empty()
             && !plan.nemesis.has_auto_faults();
         let has_waits = plan.takes_locks()
-            || (plan.nemesis.faults.iter())
-                .any(|it| it.fault_type().has(FaultEffect::ChangesVoters));
+            || plan
+                .nemesis
+                .faults
+                .iter()
+                .any(|entry| entry.fault_type().has(FaultEffect::ChangesVoters));
+        let refunded_waits = if has_waits {
+            plan.nemesis.faults.len().min(REFUNDED_WAITS_MAX) as u32
+        } else {
+            0
+        };
         let make_up_time = plan.time.0.min(plan.recovery.0).saturating_mul(3);
         Self {
             floor: plan.evidence.clone(),
@@ -104,8 +112,7 @@ impl EvidenceTracker {
             is_starved: None,
             longest_wait: Duration::ZERO,
             change_began: None,
-            refunded_waits: u32::from(has_waits)
-                * plan.nemesis.faults.len().min(REFUNDED_WAITS_MAX) as u32,
+            refunded_waits,
         }
     }
 

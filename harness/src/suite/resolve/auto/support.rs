@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Arc;
 use std::sync::{Mutex, PoisonError};
 
 use tribunal_nemesis::profile::FaultTolerance;
@@ -39,7 +40,7 @@ const MAELSTROM_FAULTS: [FaultType; 7] = [
 /// The facts about a run that decide which faults apply.
 pub(super) struct FaultSupport<'a> {
     plan: &'a Plan,
-    system: System,
+    system: Arc<dyn System>,
     conditions: Conditions,
     client_link: Option<ClientLink>,
     /// Whether a run fails if a fault has no effect, or leaves a gap such as a logged traceback.
@@ -56,10 +57,10 @@ impl<'a> FaultSupport<'a> {
         settings: LoadSettings<'a>,
         has_minimum: bool,
     ) -> Option<Self> {
-        let system = plan.with_target(System::new)?.ok()?;
+        let system = plan.find_target()?.configure(&plan.target.options).ok()?;
         let nodes: Vec<NodeId> = node_names(plan).into_iter().map(NodeId::from).collect();
         let mut servers = nodes.clone();
-        servers.retain(|node| !is_job(&system, node));
+        servers.retain(|node| !is_job(&*system, node));
         let mut lacks = plan.unmet_requirements();
         lacks.extend((!workload.takes_locks()).then_some(Requirement::Locks));
         let forbidden = &plan.workload.common.forbid_gaps;
@@ -155,7 +156,7 @@ impl<'a> FaultSupport<'a> {
     pub(super) fn is_setup_job(&self, group: &str) -> bool {
         nodes_of_group(self.plan, group)
             .iter()
-            .all(|node| is_job(&self.system, node))
+            .all(|node| is_job(&*self.system, node))
     }
 
     /// Whether the fault may damage a ready-made server, for which the application would be blamed.
@@ -171,15 +172,15 @@ impl<'a> FaultSupport<'a> {
     }
 
     fn check_tolerance(&self, candidate: &FaultCandidate) -> Result<(), &'static str> {
-        let declared = self.system.survives();
+        let declared = self.system.target().facts().survives;
         // For the systems that Tribunal knows, an empty list means that they tolerate nothing, or
         // that it depends on their options. For a user's system, it means no objection.
         let has_declaration = !declared.is_empty()
-            || self.system.reference().is_some()
+            || self.system.target().reference().is_some()
             || self.plan.hosting() == Hosting::Installed;
-        let is_maelstrom = self.system.carries_lines().is_some();
+        let is_maelstrom = self.system.target().facts().carries_lines.is_some();
         let fault = self.plan.nemesis.fault(candidate.name);
-        let is_change = fault.and_then(|it| it.requires()) == Some(Requirement::Members);
+        let is_change = fault.and_then(|fault| fault.requires()) == Some(Requirement::Members);
         match candidate.tolerance {
             FaultTolerance::OnRequest(reason) => Err(reason),
             _ if declared.contains(&candidate.name) => Ok(()),
@@ -202,7 +203,7 @@ impl<'a> FaultSupport<'a> {
     /// A single node sends no requests. Those of its clients matter only if a client may retry, or
     /// send several for one operation.
     fn can_affect_single_node(&self, candidate: &FaultCandidate) -> bool {
-        let has_plain_client = self.system.reference().is_some()
+        let has_plain_client = self.system.target().reference().is_some()
             || self.plan.hosting() == Hosting::Embedded
             || self.plan.shape().client.http.is_some();
         match FaultType::of(candidate.name) {
@@ -215,8 +216,7 @@ impl<'a> FaultSupport<'a> {
     pub(super) fn check_machine(&self, entry: &FaultPlan) -> Result<(), String> {
         static PROBED: Mutex<BTreeMap<PathBuf, Result<(), String>>> = Mutex::new(BTreeMap::new());
         let fault = self.plan.nemesis.fault(&entry.fault);
-        if fault.and_then(|fault| fault.needs_with(&entry.options)) != Some(FaultRequirement::Disk)
-        {
+        if fault.and_then(|fault| fault.needs(&entry.options)) != Some(FaultRequirement::Disk) {
             return Ok(());
         }
         if self.plan.deterministic.is_some() {
@@ -224,6 +224,7 @@ impl<'a> FaultSupport<'a> {
             let reason = "the deterministic machine cannot detect missing files under disk faults";
             return self
                 .system
+                .target()
                 .reference()
                 .map(|_| ())
                 .ok_or_else(|| reason.to_owned());
@@ -237,7 +238,7 @@ impl<'a> FaultSupport<'a> {
     }
 }
 
-fn is_job(system: &System, node: &NodeId) -> bool {
+fn is_job(system: &dyn System, node: &NodeId) -> bool {
     system
         .service(node)
         .lifecycle

@@ -60,44 +60,12 @@ pub struct AdapterTestOptions {
 }
 
 impl AdapterTestOptions {
-    /// Runs every check in order, and passes each result to `on_check`.
+    /// Runs every check in order, and passes each result to `on_check`. Every adapter process gets the
+    /// variables in `env`, and must support the `declared` operations and the uses in `supports`.
     ///
     /// # Errors
     /// The adapter cannot be started, or no socket can be opened.
-    pub async fn run(&self, on_check: impl FnMut(&AdapterCheck)) -> io::Result<Vec<AdapterCheck>> {
-        self.run_with_env(&[], on_check).await
-    }
-
-    /// Like [`run`](Self::run), but adds the variables in `env` to the environment of every adapter
-    /// process.
-    ///
-    /// # Errors
-    /// As for [`run`](Self::run).
-    pub async fn run_with_env(
-        &self,
-        env: &[(String, String)],
-        on_check: impl FnMut(&AdapterCheck),
-    ) -> io::Result<Vec<AdapterCheck>> {
-        self.run_with_operations(env, &[], on_check).await
-    }
-
-    /// Like [`run_with_env`](Self::run_with_env), but also requires the adapter to support every
-    /// kind of operation in `declared`.
-    ///
-    /// # Errors
-    /// As for [`run`](Self::run).
-    pub async fn run_with_operations(
-        &self,
-        env: &[(String, String)],
-        declared: &[OperationKind],
-        on_check: impl FnMut(&AdapterCheck),
-    ) -> io::Result<Vec<AdapterCheck>> {
-        let supports = ClientUses::default();
-        self.run_with_uses(env, declared, &supports, on_check).await
-    }
-
-    #[doc(hidden)]
-    pub async fn run_with_uses(
+    pub async fn run(
         &self,
         env: &[(String, String)],
         declared: &[OperationKind],

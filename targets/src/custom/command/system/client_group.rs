@@ -78,7 +78,6 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::target::Configured as _;
 
     #[test]
     fn the_variables_of_groups_are_rejected_in_an_adapters_environment() {

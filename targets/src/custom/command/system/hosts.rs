@@ -8,7 +8,7 @@ use super::CommandSystem;
 use crate::custom::command::groups::group_of;
 use crate::custom::command::template::TemplateVariables;
 use crate::node::service::network::layout::{NetworkMember, NodeLayout, lay_out, render_hosts};
-use crate::target::Configured;
+use crate::target::System;
 
 impl CommandSystem {
     /// The network of each node, in the order of `nodes`.

@@ -24,7 +24,8 @@ impl CommandSystem {
     pub(super) async fn request_change(
         &self,
         options: &MemberOptions,
-        (leader, address): (&NodeId, SocketAddr),
+        leader: &NodeId,
+        address: SocketAddr,
         change: &MemberChange,
     ) -> io::Result<()> {
         let (option, argv, member) = match change {
@@ -34,7 +35,8 @@ impl CommandSystem {
         let Some(argv) = argv else {
             return Ok(());
         };
-        let (values, (spec, version)) = (self.members.values(), self.spec_and_version(leader)?);
+        let values = self.members.values();
+        let (spec, version) = self.spec_and_version(leader)?;
         let other = match values.joined.get(member) {
             Some((spec, _)) => self.with_listen_ports(spec),
             None => self.spec_and_version(member)?.0,
@@ -42,16 +44,19 @@ impl CommandSystem {
         let is_container = self.node_options(leader).image.is_some();
         let variables = TemplateVariables {
             spec: &spec,
-            address: match is_container {
-                true => spec.listen,
-                false => self.listen_address(leader, address),
+            address: if is_container {
+                spec.listen
+            } else {
+                self.listen_address(leader, address)
             },
             member: Some((member, other.listen)),
             version: version.as_deref(),
         };
-        let argv = argv.iter().map(|it| variables.fill_with(it, &values));
-        let argv: Result<Vec<String>, _> = argv.collect();
-        let argv = argv.map_err(io::Error::other)?;
+        let argv: Vec<String> = argv
+            .iter()
+            .map(|argument| variables.fill_with(argument, &values))
+            .collect::<Result<_, _>>()
+            .map_err(io::Error::other)?;
         let command = self.command_for_node(leader, &argv)?;
         command.for_option(option).perform().await.map(drop)
     }

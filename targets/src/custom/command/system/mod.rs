@@ -32,7 +32,7 @@ use std::time::Duration;
 
 use serde_json::Value as Json;
 use tribunal_results::history::replica::ReplicaReport;
-use tribunal_results::options::{OptionError, OptionsSchema};
+use tribunal_results::options::OptionError;
 use tribunal_results::{Assumptions, NodeId, OperationKind, Reason};
 
 use self::container::containerize;
@@ -52,7 +52,22 @@ use crate::target::membership::MemberState;
 use crate::target::shape::Hosting;
 use crate::target::short_command::ShortCommand;
 use crate::target::{
-    Client, ClientSpec, Configured, Facts, Pending, lock_mutex, numbered_node_names,
+    Client, ClientSpec, ParsingTarget, Pending, RegisteredTarget, System, TargetFacts, lock_mutex,
+    numbered_node_names,
+};
+
+/// The target `command`.
+pub static TARGET: ParsingTarget = ParsingTarget {
+    facts: TargetFacts {
+        name: "command",
+        about: "your own system: any program that the suite describes",
+        claims: "none built in: the suite states which guarantees to check",
+        operations: &OperationKind::ALL,
+        hosting: Hosting::Commands,
+        ..TargetFacts::DEFAULT
+    },
+    options_schema: super::groups::options_schema,
+    parse: |options| Ok(Arc::new(CommandSystem::configure(options)?)),
 };
 
 /// The name of the file that holds the process id of a container's first process. The file is next
@@ -107,6 +122,14 @@ fn render_argv(argv: &[String], variables: &TemplateVariables<'_>) -> io::Result
 }
 
 impl CommandSystem {
+    pub(crate) fn configure(options: &Json) -> Result<Self, OptionError> {
+        let groups = CommandGroup::read_all(options)?;
+        let first = groups.first().map(|group| group.options.clone());
+        let common =
+            first.ok_or_else(|| OptionError::new("groups", "there must be at least one group"))?;
+        Ok(Self::new(groups, common))
+    }
+
     fn new(groups: Vec<CommandGroup>, common: CommandOptions) -> Self {
         let adapter = common.client.adapter.clone().unwrap_or_default();
         let env = common.client.env.clone().into_iter().collect();
@@ -138,14 +161,6 @@ impl CommandSystem {
         let nodes = nodes.get(node);
         let started = nodes.map(|nodes| (nodes.spec.clone(), nodes.version.clone()));
         started.ok_or_else(|| io::Error::other(format!("{node} was never started")))
-    }
-
-    fn node_listening_at(&self, address: SocketAddr) -> io::Result<NodeId> {
-        let nodes = lock_mutex(&self.nodes);
-        let mut specs = nodes.values().map(|nodes| &nodes.spec);
-        let spec = specs.find(|spec| spec.listen == address);
-        let node = spec.map(|spec| spec.id.clone());
-        node.ok_or_else(|| io::Error::other(format!("no node listens at {address}")))
     }
 
     /// Fills in the variables of a node's command.
@@ -310,26 +325,9 @@ fn log_paths(spec: &NodeSpec) -> Vec<PathBuf> {
     ["stdout", "stderr"].map(|name| dir.join(name)).into()
 }
 
-impl Configured for CommandSystem {
-    const HOSTING: Hosting = Hosting::Commands;
-    const FACTS: Facts = Facts {
-        name: "command",
-        about: "your own system: any program that the suite describes",
-        claims: "none built in: the suite states which guarantees to check",
-        operations: &OperationKind::ALL,
-        ..Facts::DEFAULT
-    };
-
-    fn options_schema() -> Option<OptionsSchema> {
-        Some(super::groups::options_schema())
-    }
-
-    fn configure(options: &Json) -> Result<Self, OptionError> {
-        let groups = CommandGroup::read_all(options)?;
-        let first = groups.first().map(|group| group.options.clone());
-        let common =
-            first.ok_or_else(|| OptionError::new("groups", "there must be at least one group"))?;
-        Ok(Self::new(groups, common))
+impl System for CommandSystem {
+    fn target(&self) -> &'static dyn RegisteredTarget {
+        &TARGET
     }
 
     fn needs_own_address(&self) -> bool {
@@ -463,8 +461,10 @@ impl Configured for CommandSystem {
         }
     }
 
-    async fn close(&self) {
-        self.adapters.close().await;
+    fn close(&self) -> Pending<'_, ()> {
+        Box::pin(async move {
+            self.adapters.close().await;
+        })
     }
 
     fn starts_empty(&self) -> bool {
@@ -486,13 +486,15 @@ impl Configured for CommandSystem {
         })
     }
 
-    async fn reset(&self, spec: &NodeSpec) -> io::Result<()> {
-        let Some(argv) = &self.node_options(&spec.id).reset else {
-            return Ok(());
-        };
-        let spec = self.with_listen_ports(spec);
-        let command = self.render_command(argv, &TemplateVariables::of(&spec))?;
-        command.for_option("reset").perform().await.map(drop)
+    fn reset<'a>(&'a self, spec: &'a NodeSpec) -> Pending<'a, io::Result<()>> {
+        Box::pin(async move {
+            let Some(argv) = &self.node_options(&spec.id).reset else {
+                return Ok(());
+            };
+            let spec = self.with_listen_ports(spec);
+            let command = self.render_command(argv, &TemplateVariables::of(&spec))?;
+            command.for_option("reset").perform().await.map(drop)
+        })
     }
 
     fn launch(&self, spec: &NodeSpec) -> Launch {
@@ -503,68 +505,81 @@ impl Configured for CommandSystem {
         self.prepare_launch(spec, Some(version))
     }
 
-    async fn status(&self, node: Option<&NodeId>, address: SocketAddr) -> io::Result<Status> {
-        let node = match node {
-            Some(node) => node.clone(),
-            None => self.node_listening_at(address)?,
-        };
-        self.query_status(&node, address).await
+    fn status<'a>(
+        &'a self,
+        node: &'a NodeId,
+        address: SocketAddr,
+    ) -> Pending<'a, io::Result<Status>> {
+        Box::pin(self.query_status(node, address))
     }
 
     /// Returns the field `version` of the node's status output.
-    async fn told_version(&self, node: &NodeId, address: SocketAddr) -> Option<String> {
-        parse_version(&self.fetch_status_output(node, address).await?)
+    fn told_version<'a>(
+        &'a self,
+        node: &'a NodeId,
+        address: SocketAddr,
+    ) -> Pending<'a, Option<String>> {
+        Box::pin(async move { parse_version(&self.fetch_status_output(node, address).await?) })
     }
 
     fn has_replica_report(&self, node: &NodeId) -> bool {
         lock_mutex(&self.replicas).contains(node)
     }
 
-    async fn replica_report(&self, node: &NodeId, address: SocketAddr) -> Option<ReplicaReport> {
-        let output = self.fetch_status_output(node, address).await?;
-        let mut report = parse_replica_report(&output).unwrap_or_default();
-        self.name_members(&mut report.members, node);
-        Some(report)
+    fn replica_report<'a>(
+        &'a self,
+        node: &'a NodeId,
+        address: SocketAddr,
+    ) -> Pending<'a, Option<ReplicaReport>> {
+        Box::pin(async move {
+            let output = self.fetch_status_output(node, address).await?;
+            let mut report = parse_replica_report(&output).unwrap_or_default();
+            self.name_members(&mut report.members, node);
+            Some(report)
+        })
     }
 
-    async fn open(&self, spec: &ClientSpec) -> Result<Box<dyn Client>, Reason> {
-        let nodes = spec.nodes.iter();
-        let nodes = nodes.map(|(id, address)| (id.clone(), self.listen_address(id, *address)));
-        let spec = &ClientSpec {
-            address: self.listen_address(&spec.node, spec.address),
-            nodes: nodes.collect(),
-            ..spec.clone()
-        };
-        #[cfg(feature = "http")]
-        if let Some(api) = &self.common.client.http {
-            let endpoint = crate::custom::http::sender::HttpEndpoint {
-                api: Arc::clone(api),
-
-                address: spec.address,
-                authority: self.runs_at(&spec.node),
-                has_login: self.serves_clients(&spec.node),
+    fn open<'a>(&'a self, spec: &'a ClientSpec) -> Pending<'a, Result<Box<dyn Client>, Reason>> {
+        Box::pin(async move {
+            let nodes = spec.nodes.iter();
+            let nodes = nodes.map(|(id, address)| (id.clone(), self.listen_address(id, *address)));
+            let spec = &ClientSpec {
+                address: self.listen_address(&spec.node, spec.address),
+                nodes: nodes.collect(),
+                ..spec.clone()
             };
-            return crate::custom::http::client::open_endpoint(
-                endpoint,
-                Arc::clone(&self.http_state),
-                spec,
-            )
-            .await;
-        }
-        if let Some(directory) = &self.common.client.test_template {
-            return Ok(Box::new(self.new_test_client(directory, spec)?));
-        }
-        self.adapters.open(spec).await
+            #[cfg(feature = "http")]
+            if let Some(api) = &self.common.client.http {
+                let endpoint = crate::custom::http::sender::HttpEndpoint {
+                    api: Arc::clone(api),
+
+                    address: spec.address,
+                    authority: self.runs_at(&spec.node),
+                    has_login: self.serves_clients(&spec.node),
+                };
+                return crate::custom::http::client::open_endpoint(
+                    endpoint,
+                    Arc::clone(&self.http_state),
+                    spec,
+                )
+                .await;
+            }
+            if let Some(directory) = &self.common.client.test_template {
+                return Ok(Box::new(self.new_test_client(directory, spec)?) as Box<dyn Client>);
+            }
+            self.adapters.open(spec).await
+        })
     }
 
     fn change_members<'a>(
         &'a self,
-        leader: (&'a NodeId, SocketAddr),
+        leader: &'a NodeId,
+        address: SocketAddr,
         change: &'a MemberChange,
     ) -> Option<Pending<'a, Result<(), Reason>>> {
         let options = self.member_options()?;
         Some(Box::pin(async move {
-            let result = self.request_change(options, leader, change).await;
+            let result = self.request_change(options, leader, address, change).await;
             result.map_err(|e| Reason::new("command-failed", e.to_string()))
         }))
     }
@@ -622,10 +637,10 @@ mod tests {
             StopMethod::Command(vec!["stop".into(), filled.into()])
         );
         system.launch(&other);
-        let status = system.status(Some(&one), spec.listen).await.unwrap();
+        let status = system.status(&one, spec.listen).await.unwrap();
         assert_eq!(status.leader, Some(two.clone()));
         let change = MemberChange::Add(two);
-        let request = system.change_members((&one, spec.listen), &change);
+        let request = system.change_members(&one, spec.listen, &change);
         request.unwrap().await.unwrap();
         let log = std::fs::read_to_string(log).unwrap();
         let expected = ["reset", "ready", "status", "leader", "add n2 2"];
@@ -646,7 +661,7 @@ mod tests {
             }));
             let (system, spec) = (system.unwrap(), specimen(&["n1".into()]));
             let change = MemberChange::Add(spec.id.clone());
-            let request = system.change_members((&spec.id, spec.listen), &change);
+            let request = system.change_members(&spec.id, spec.listen, &change);
             assert_eq!(request.is_some(), expected);
         }
     }
@@ -664,7 +679,7 @@ mod tests {
         let system = CommandSystem::configure(&options).unwrap();
         let spec = specimen(&["n1".into(), "n2".into()]);
         system.launch(&spec);
-        system.status(Some(&spec.id), spec.listen).await.unwrap()
+        system.status(&spec.id, spec.listen).await.unwrap()
     }
 
     #[tokio::test]

@@ -14,7 +14,7 @@ use crate::custom::command::options::{ReadinessProbe, StopOption};
 use crate::custom::command::template::{TemplateVariables, with_version};
 use crate::node::service::lifecycle::Lifecycle;
 use crate::target::short_command::within;
-use crate::target::{Configured as _, lock_mutex};
+use crate::target::{System as _, lock_mutex};
 
 /// How long a service may take to open its preferred port after another one.
 const PREFERRED_PORT_DELAY: Duration = Duration::from_millis(500);

@@ -19,7 +19,7 @@ use super::probe::TAIL_MAX;
 use crate::files::read_tail;
 use crate::target::assertion_files;
 use crate::target::short_command::ShortCommand;
-use crate::target::{Client, ClientSpec, Configured as _, Failure, Pending, lock_mutex};
+use crate::target::{Client, ClientSpec, Failure, Pending, System as _, lock_mutex};
 
 /// The variable that passes the nodes to test commands: `n1=127.0.0.1:4000,n2=…`.
 const NODES_VARIABLE: &str = "TRIBUNAL_NODES";
