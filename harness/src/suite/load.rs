@@ -126,18 +126,7 @@ fn read_suite(
     })?;
     let text = source.read_suite_text()?;
     let (mut document, written) = text.parse()?;
-    for file in environment::parse_source_comments(&text.yaml) {
-        // Open the original suite only if a secret is missing. The deterministic machine gets a
-        // copy of every file that is opened in its trial run, and would get this one, too.
-        let is_needed = environment::has_unset_secret(&text.yaml) && file.is_file();
-        let original = is_needed.then(|| SuiteSource::File(file.clone()).read_suite_text());
-        let original = original.and_then(|text| text.ok()?.parse().ok());
-        environment::recover_secrets(
-            &text.yaml,
-            &file,
-            original.map(|(document, _)| document.root),
-        );
-    }
+    recover_secrets(&text.yaml);
     let file = match source {
         SuiteSource::File(path) => std::path::absolute(path).ok(),
         _ => None,
@@ -187,6 +176,18 @@ fn read_suite(
         }
     }
     Ok(plans)
+}
+
+/// Takes the secrets that a stored plan refers to from the suites that it was made from.
+fn recover_secrets(yaml: &str) {
+    for file in environment::parse_source_comments(yaml) {
+        // Open the original suite only if a secret is missing. The deterministic machine gets a
+        // copy of every file that is opened in its trial run, and would get this one, too.
+        let is_needed = environment::has_unset_secret(yaml) && file.is_file();
+        let original = is_needed.then(|| SuiteSource::File(file.clone()).read_suite_text());
+        let original = original.and_then(|text| text.ok()?.parse().ok());
+        environment::recover_secrets(yaml, &file, original.map(|(document, _)| document.root));
+    }
 }
 
 /// The top level of a suite file.

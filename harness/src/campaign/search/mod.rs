@@ -4,7 +4,7 @@
 //! leader changed, what nodes logged, and which assertions held.
 //! The `planner` draws a scenario for each run.
 //! The `session` saves and shrinks what is found. The `summary` decides the result, and the `report` shows it, with the counts of the `tally`,
-//! the `run_list` and the `survival` of faults. `json`, `cases` and `shard_file` are its forms for programs.
+//! the `run_list`, the `plan_gaps` and the `survival` of faults. `json`, `cases` and `shard_file` are its forms for programs.
 
 mod assertions;
 mod baseline;
@@ -15,6 +15,7 @@ mod json;
 #[cfg(test)]
 mod known_issue_tests;
 mod learn;
+mod plan_gaps;
 mod planner;
 mod points;
 mod report;

@@ -7,26 +7,21 @@ use serde::{Deserialize, Serialize};
 use tribunal_results::report::text::counted;
 use tribunal_results::run::RunInfo;
 use tribunal_results::verdict::gap::{Gap, GapKind, classify, sort_gaps};
-use tribunal_results::verdict::gap_tally::{FAULT_LIST, GapTally};
 use tribunal_results::verdict::known_issues::KnownIssueCounts;
 use tribunal_results::{Evidence, ResultClass};
 
+use super::plan_gaps::{SearchedPlanGaps, is_decisive};
 use super::planner::{Planner, find_lag_gap};
-use super::settings::{MORE_TIME, TestedSettings};
-use super::survival::FaultSurvival;
+use super::settings::MORE_TIME;
 use super::tally::SearchTally;
 use super::{BehaviourCoverage, SearchOptions, SearchTrial, demands_each_fault};
 use crate::campaign::engine::{RunOutput, TrialOutcome};
 use crate::campaign::fix_verdict::{FixStatus, FixVerdict};
 use crate::campaign::problem::{Problem, Problems};
-use crate::judge::plan_gaps::{
-    FIXED_MEMBERS, UNPROXIED_PORT, find_fixed_members, find_unavailable_faults, listed_disk_faults,
-    local_traffic_gap, unproxied_gap, untried_command_gap,
-};
+use crate::judge::plan_gaps::FIXED_MEMBERS;
 use crate::program::paths::relative_to_cwd;
 use crate::suite::known::KnownIssue;
 use crate::suite::plan::Plan;
-use crate::suite::system_profile::SystemProfile;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SearchSummary {
@@ -69,127 +64,6 @@ pub(crate) struct SearchSummary {
     pub(crate) seed: Option<u64>,
     #[serde(default)]
     pub(crate) duration_ms: u64,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct SearchedPlanGaps {
-    of_runs: GapTally,
-    /// A run has only some of the plan's faults, and tries only some points. So the search finds the
-    /// gaps of these two kinds itself.
-    of_plan: Vec<Gap>,
-    forbidden: Vec<GapKind>,
-    /// Whether a run passed in which each fault had to take effect; `None` if the suite does not demand that.
-    /// If none passed, other runs must test each fault.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    has_met_fault_minimum: Option<bool>,
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    skip_reasons: BTreeMap<String, String>,
-    #[serde(default)]
-    survival: FaultSurvival,
-    #[serde(skip)]
-    settings: TestedSettings,
-}
-
-impl SearchedPlanGaps {
-    /// Says why a fault that the suite demands could not be injected.
-    fn describe_skipped_fault(&self) -> Option<String> {
-        let mut skipped = self.skip_reasons.iter();
-        let (fault, reason) = skipped.find(|it| !self.of_runs.has_tested(it.0))?;
-        (self.has_met_fault_minimum == Some(false))
-            .then(|| format!("`{fault}` was skipped: {reason}"))
-    }
-
-    /// Adds the traffic that may have bypassed the fabric according to the baseline, unless a run has
-    /// settled that doubt, or has reported it already.
-    fn add_baseline_doubts(&mut self, plan: &Plan, profile: &SystemProfile) {
-        let has_tested_links = plan
-            .nemesis
-            .kinds()
-            .filter_map(tribunal_nemesis::find)
-            .any(|fault| fault.profile().strikes_links() && self.of_runs.has_tested(fault.name()));
-        if let Some(endpoint) = &profile.local_endpoint
-            && !has_tested_links
-        {
-            self.of_plan.push(local_traffic_gap(endpoint, true));
-        }
-        if let Some(port) = &profile.unproxied {
-            let is_about_port = |gap: &Gap| gap.subject.as_deref() == Some(UNPROXIED_PORT);
-            let is_reported = self.of_runs.open_gaps("", &[]).iter().any(is_about_port);
-            if profile.needs_switch || !is_reported {
-                self.of_plan.push(unproxied_gap(port, profile.needs_switch));
-            }
-        }
-    }
-
-    /// Gives the faults that this machine lacks a gap of their own, since more time would not test them.
-    fn add_unavailable_faults(&mut self, plan: &Plan) {
-        let Some(gap) = find_unavailable_faults(plan, |it| self.of_runs.has_tested(it)) else {
-            return;
-        };
-        for fault in listed_disk_faults(plan) {
-            if gap.is_required && !self.of_runs.has_tested(fault) {
-                self.of_runs.forget_fault(fault);
-            }
-        }
-        self.of_plan.push(gap);
-    }
-
-    fn add_operator_work(&mut self, plan: &Plan) {
-        let untried = plan
-            .command_labels()
-            .into_iter()
-            .filter(|it| !self.of_runs.mentions(it));
-        self.of_plan
-            .extend(untried.map(|it| untried_command_gap(it).with_remedy(MORE_TIME)));
-        self.of_plan.extend(find_fixed_members(plan));
-    }
-
-    fn add_settings(&mut self, trial: &SearchTrial, options: &SearchOptions) {
-        if let Some(plan) = options.plans.iter().find(|it| it.name == trial.name)
-            && let Some(run) = &trial.run
-            && (trial.is_found() || is_decisive(trial, options))
-        {
-            let faults = Vec::from_iter(run.verdict.evidence.faults_bitten.keys().cloned());
-            self.settings
-                .add_run(&plan.target.options, &trial.settings, &faults);
-        }
-    }
-
-    /// Makes the gap required if the suite asked for what it lacks.
-    fn apply_demands(&self, gap: Gap) -> Gap {
-        if self.has_met_fault_minimum == Some(false) && gap.subject.as_deref() == Some(FAULT_LIST) {
-            let remedy = "raise `--for`, or correct the options of these faults";
-            let reason = self.describe_skipped_fault();
-            return gap
-                .with_remedy(reason.as_deref().unwrap_or(remedy))
-                .required();
-        }
-        let lacks_majority =
-            (gap.kind, gap.subject.as_deref()) == (GapKind::InsufficientEvidence, Some("majority"));
-        let is_forbidden = self.forbidden.contains(&gap.kind);
-        gap.required_if(is_forbidden || lacks_majority)
-    }
-}
-
-/// Whether a run has the evidence that the suite demands. A run may pass with less,
-/// since the search chooses its faults and clients.
-fn has_full_evidence(original: &Plan, evidence: &Evidence) -> bool {
-    let needs_fault = original.nemesis.has_auto_faults()
-        || (original.nemesis.kinds().next().is_some() && original.evidence.faults_of_each > 0);
-    (!evidence.faults_bitten.is_empty() || !needs_fault)
-        && evidence.concurrency_peak >= original.evidence.concurrency
-        && evidence.cross_observations >= original.evidence.cross_observations
-}
-
-/// Whether the run suffices for its plan to pass.
-fn is_decisive(trial: &SearchTrial, options: &SearchOptions) -> bool {
-    let (TrialOutcome::Nothing, false, Some(run)) =
-        (&trial.outcome, trial.omits_faults, &trial.run)
-    else {
-        return false;
-    };
-    let mut plans = options.plans.iter().filter(|plan| plan.name == trial.name);
-    plans.all(|plan| has_full_evidence(plan, &run.verdict.evidence))
 }
 
 fn directory_name(run: &Path) -> String {
@@ -609,6 +483,7 @@ impl SearchSummary {
 
 #[cfg(test)]
 mod tests {
+    use super::super::plan_gaps::has_full_evidence;
     use super::*;
 
     fn class_of(summary: &SearchSummary) -> ResultClass {

@@ -7,9 +7,10 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tribunal_nemesis::schedule::NemesisPlan;
 use tribunal_results::options::HumanDuration;
+use tribunal_results::run::RunInfo;
 use tribunal_results::text::join;
 use tribunal_results::verdict::is_liveness_checker;
-use tribunal_results::{History, ResultClass, RunVerdict, Verdict};
+use tribunal_results::{Anomaly, History, ResultClass, RunVerdict, Verdict};
 
 use super::exchanges::{ExchangeQuoter, has_ambiguous_answers};
 use crate::run::context::environment::ActiveRun;
@@ -159,28 +160,37 @@ impl ClientDiagnosis {
             exchanges: &recorded.exchanges,
             lines: &self.lines,
         };
-        let mut lines = vec![format!(
-            "{} occurs even with one client, one call at a time and no fault; \
-             either the suite's client or the system is wrong",
-            anomaly.name
-        )];
-        for line in quoter.quote_anomaly(anomaly) {
-            lines.push(record::without_key_suffix(info, &line).into_owned());
-        }
-        let calls = anomaly
-            .calls
-            .iter()
-            .filter_map(|index| history.call_at(*index));
-        let mut nodes: Vec<_> = calls.filter_map(|call| call.node.as_ref()).collect();
-        nodes.dedup();
-        if nodes.len() > 1 {
-            lines.push(format!(
-                "the client sent these calls to {}",
-                join(nodes, ", then ")
-            ));
-        }
-        Ok(Some(lines))
+        Ok(Some(describe_reproduction(anomaly, &quoter, info)))
     }
+}
+
+/// A headline for an anomaly that one client has reproduced, and the calls that show it.
+fn describe_reproduction(
+    anomaly: &Anomaly,
+    quoter: &ExchangeQuoter<'_>,
+    info: &RunInfo,
+) -> Vec<String> {
+    let mut lines = vec![format!(
+        "{} occurs even with one client, one call at a time and no fault; \
+             either the suite's client or the system is wrong",
+        anomaly.name
+    )];
+    for line in quoter.quote_anomaly(anomaly) {
+        lines.push(record::without_key_suffix(info, &line).into_owned());
+    }
+    let calls = anomaly
+        .calls
+        .iter()
+        .filter_map(|index| quoter.history.call_at(*index));
+    let mut nodes: Vec<_> = calls.filter_map(|call| call.node.as_ref()).collect();
+    nodes.dedup();
+    if nodes.len() > 1 {
+        lines.push(format!(
+            "the client sent these calls to {}",
+            join(nodes, ", then ")
+        ));
+    }
+    lines
 }
 
 /// Whether the first anomaly is a wrong answer, with a call before the first fault. Its other calls may

@@ -27,7 +27,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 use tribunal_results::NodeId;
-use tribunal_results::options::OptionError;
+use tribunal_results::options::{OptionError, OptionsSchema};
 use tribunal_targets::Pending;
 
 use super::aim::NodeSelector;
@@ -189,6 +189,12 @@ impl<F: LinkFault> RegisteredFault for LinkFaultWrapper<F> {
         } else {
             Vec::new()
         }
+    }
+
+    fn options_schema(&self) -> Option<OptionsSchema> {
+        let selector =
+            OptionsSchema::of::<LinkSelector>().with_default("direction", json!(F::DIRECTION));
+        Some(selector.merge(OptionsSchema::of::<F::Options>()))
     }
 
     fn configure(&self, options: &Json) -> Result<InjectionChooser, OptionError> {

@@ -46,13 +46,13 @@ pub(super) fn draw_runs(plan: &Plan) -> Vec<Plan> {
 }
 
 pub(super) fn options_of(runs: &[Plan], fault: &str) -> Vec<Json> {
-    let entries = runs.iter().flat_map(|run| {
-        Vec::from_iter(run.nemesis.clone().entries_mut().map(|entry| entry.clone()))
-    });
-    entries
-        .filter(|entry| entry.fault == fault)
-        .map(|entry| entry.options)
-        .collect()
+    let mut options = Vec::new();
+    for run in runs {
+        let mut nemesis = run.nemesis.clone();
+        let entries = nemesis.entries_mut().filter(|entry| entry.fault == fault);
+        options.extend(entries.map(|entry| entry.written_options()));
+    }
+    options
 }
 
 fn kills_several(runs: &[Plan]) -> bool {
@@ -98,8 +98,8 @@ fn a_node_restarts_while_it_is_cut_off_and_loses_power_behind_a_slow_link() {
         steps().any(|kill| {
             steps().any(|cut| match (&kill.act, &cut.act) {
                 (StepAction::Drawn(a), StepAction::Drawn(b)) => {
-                    let follows_restart =
-                        b.fault == "partition" && b.options["await"] == json!([{ "restart": "*" }]);
+                    let follows_restart = b.fault == "partition"
+                        && b.written_options()["await"] == json!([{ "restart": "*" }]);
                     a.fault == "kill"
                         && (follows_restart || b.options["shape"] == json!([a.options["nodes"]]))
                         && start_time(kill) + Duration::from_millis(100) > start_time(cut)
@@ -445,14 +445,23 @@ fn a_round_has_at_most_one_change_of_members_and_awaits_no_restart_without_a_cra
     assert!(schedules.contains("await") && !schedules.contains("restart"));
 }
 
-/// The fault, its options, and its first and last millisecond.
-fn steps_of(scenario: &Scenario) -> Vec<(&str, &Json, u128, u128)> {
+struct DrawnStep {
+    fault: String,
+    options: Json,
+    start_ms: u128,
+    end_ms: u128,
+}
+
+fn steps_of(scenario: &Scenario) -> Vec<DrawnStep> {
     let steps = scenario.nemesis.schedule.iter().map(|step| {
-        let (StepAction::Drawn(fault), start) = (&step.act, start_time(step)) else {
-            panic!("{step:?}");
-        };
-        let [start, end] = [start, start + step.hold.0].map(|time| time.as_millis());
-        (fault.fault.as_str(), &fault.options, start, end)
+        let fault = step.drawn_fault().unwrap();
+        let start = start_time(step);
+        DrawnStep {
+            fault: fault.fault.clone(),
+            options: fault.written_options(),
+            start_ms: start.as_millis(),
+            end_ms: (start + step.hold.0).as_millis(),
+        }
     });
     steps.collect()
 }
@@ -466,13 +475,13 @@ fn a_node_that_fell_behind_under_the_full_load_restarts_while_its_peers_are_well
         assert_eq!(scenario.load.unwrap().rate, plan.rate);
         let steps = steps_of(scenario);
         steps.windows(2).any(|pair| {
-            let ((_, cut, _, healed), (_, kill, start, end)) = (pair[0], pair[1]);
-            let is_alone = steps
-                .iter()
-                .filter(|step| step.2 < end && start < step.3)
-                .count()
-                == 1;
-            cut["shape"] == json!([kill["nodes"]]) && start > healed && is_alone
+            let (cut, kill) = (&pair[0], &pair[1]);
+            let overlaps_kill =
+                |step: &&DrawnStep| step.start_ms < kill.end_ms && kill.start_ms < step.end_ms;
+            let is_alone = steps.iter().filter(overlaps_kill).count() == 1;
+            cut.options["shape"] == json!([kill.options["nodes"]])
+                && kill.start_ms > cut.end_ms
+                && is_alone
         })
     };
     let runs = [(); 20].map(|()| generator.draw_rounds(Theme::CatchUps));
@@ -488,9 +497,11 @@ fn a_leader_is_paused_after_it_is_cut_off_and_wakes_up_before_the_heal() {
     let runs = [(); 20].map(|()| generator.draw_rounds(Theme::Strikes));
     assert!(runs.iter().map(steps_of).any(|steps| {
         steps.windows(2).any(|pair| {
-            let ((_, cut, cut_at, healed), (_, pause, start, end)) = (pair[0], pair[1]);
-            let is_within = start == cut_at && end < healed;
-            cut["shape"] == "primaries" && pause["await"][0]["struck"] == "partition" && is_within
+            let (cut, pause) = (&pair[0], &pair[1]);
+            let is_within = pause.start_ms == cut.start_ms && pause.end_ms < cut.end_ms;
+            cut.options["shape"] == "primaries"
+                && pause.options["await"][0]["struck"] == "partition"
+                && is_within
         })
     }));
 }
@@ -505,9 +516,11 @@ fn connections_break_repeatedly_behind_slow_links_unless_the_suite_forbids_it() 
             let scenario = Scenario::of(run);
             let steps = steps_of(&scenario);
             steps.len() > 3
-                && steps[0].0 == "delay"
-                && steps[1..].iter().all(|(fault, options, start, end)| {
-                    *fault == "reset" && !options["nodes"][2].is_null() && end - start < 50
+                && steps[0].fault == "delay"
+                && steps[1..].iter().all(|step| {
+                    step.fault == "reset"
+                        && !step.options["nodes"][2].is_null()
+                        && step.end_ms - step.start_ms < 50
                 })
         };
         draw_runs(&suite)[..20].iter().filter(is_retries).count()
