@@ -26,6 +26,7 @@ impl Default for Budget {
     }
 }
 
+#[doc(hidden)]
 impl Budget {
     /// A budget with enough steps for a search that runs for about `time`. It is never smaller than
     /// the default budget.
@@ -63,6 +64,7 @@ pub trait Checker: Send + Sync {
 
     /// Starts an incremental check of a run in progress; `None` if the checker needs the whole
     /// record.
+    #[doc(hidden)]
     fn fold(&self, assume: &Assumptions, budget: Budget) -> Option<Box<dyn HistoryFold>> {
         let _ = (assume, budget);
         None

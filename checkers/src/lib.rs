@@ -2,26 +2,37 @@
 //!
 //! A [`Checker`] is a pure function of a [`RunRecord`](tribunal_results::RunRecord) and a
 //! [`Budget`]: no I/O, no clock, no randomness, so the same record always gets the same verdict.
-//!
-//! Checkers are grouped by subject: [`linearizability`], [`consistency`] (weaker models of
-//! registers and replicas), [`transactions`], [`locks`], [`collections`], [`clocks`], [`run`]
-//! (the run as a whole) and [`custom`] (models and rules in other languages). They read a history through [`history`], search for cycles with `graph`,
-//! and describe anomalies with `findings`. [`judge`] runs a checker and verifies its anomalies
-//! independently, and `causes` adds the faults and other context of a run.
-//! To add a checker, write one file in its folder, one `pub mod` and one row in
-//! [`ALL`].
+
+// Checkers are grouped by subject: `linearizability`, `consistency` (weaker models of
+// registers and replicas), `transactions`, `locks`, `collections`, `clocks`, `run`
+// (the run as a whole) and `custom` (models and rules in other languages). They read a history through `history`, search for cycles with `graph`,
+// and describe anomalies with `findings`. `judge` runs a checker and verifies its anomalies
+// independently, and `causes` adds the faults and other context of a run.
+// To add a checker, write one file in its folder, one `pub mod` and one row in
+// `ALL`.
 #![forbid(unsafe_code)]
 
+#[doc(hidden)]
 pub mod catalogue;
+#[doc(hidden)]
 pub mod checker;
+#[doc(hidden)]
 pub mod clocks;
+#[doc(hidden)]
 pub mod collections;
+#[doc(hidden)]
 pub mod consistency;
+#[doc(hidden)]
 pub mod custom;
+#[doc(hidden)]
 pub mod history;
+#[doc(hidden)]
 pub mod linearizability;
+#[doc(hidden)]
 pub mod locks;
+#[doc(hidden)]
 pub mod run;
+#[doc(hidden)]
 pub mod transactions;
 
 mod causes;
@@ -32,18 +43,20 @@ mod judge;
 #[path = "../tests/random/rounds.rs"]
 mod rounds;
 
-#[doc(hidden)]
-pub use catalogue::final_reads::judge_without_final_reads;
-pub use catalogue::isolation::IsolationJudge;
-pub use catalogue::strongest::{ModelStatus, ModelVerdict, strongest, strongest_isolation};
-pub use catalogue::{ALL, applicable, checkers_for_calls, find, is_moot, judge_parts, of_messages};
-pub use causes::FaultsAndLeaders;
 pub use checker::{Budget, Checker};
-pub use history::stream::{CallEvent, HistoryFold};
-pub use judge::{confirmed, has_special_values, judge, with_initial};
-pub use run::evidence::gather;
-pub use transactions::dependencies::{
-    LevelStance, forbids, level_called, level_implies, levels, other_names, stance, tabled,
+#[doc(hidden)]
+pub use {
+    catalogue::final_reads::judge_without_final_reads,
+    catalogue::isolation::IsolationJudge,
+    catalogue::strongest::{ModelStatus, ModelVerdict, strongest, strongest_isolation},
+    catalogue::{ALL, applicable, checkers_for_calls, find, is_moot, judge_parts, of_messages},
+    causes::FaultsAndLeaders,
+    history::stream::{CallEvent, HistoryFold},
+    judge::{confirmed, has_special_values, judge, with_initial},
+    run::evidence::gather,
+    transactions::dependencies::{
+        LevelStance, forbids, level_called, level_implies, levels, other_names, stance, tabled,
+    },
 };
 
 #[doc(hidden)]

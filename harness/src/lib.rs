@@ -1,41 +1,50 @@
-//! Fault injection for distributed systems: suite → plans → run → record → report.
+//! Fault injection for distributed systems, as tests in Rust.
 //!
-//! | module | what it does |
-//! |---|---|
-//! | [`Test`] | a test written in Rust, optionally with custom parts |
-//! | [`suite`] | YAML in, plans out, with errors that point at the line |
-//! | [`run`] | one run from its plan to its report |
-//! | [`cluster`] | node processes: addresses, spawning, guarding, readiness |
-//! | [`judge`] | verdicts from what is on disk, in a bounded child process |
-//! | [`record`] | the files of a run directory, read and written |
-//! | [`campaign`] | many runs: repeated, proved, replayed, shrunk, compared |
-//! | [`explore`] | runs reference nodes in virtual time, through thousands of schedules |
-//! | [`init`] | generates the first files for a test of your own system |
-//! | `serve` | local web pages for browsing runs (feature `serve`) |
-//! | [`cli`] | the command line and its exit codes |
-//! | `vm` | the emulated machine for deterministic runs |
-//! | `program` | this program as a process: output, exit code, clock, child processes |
+//! Begin with [`Test`], which runs real processes, or with [`explore`], which runs state machines in
+//! virtual time. The guide is `docs/how-to/rust.md`.
+//!
+//! What these pages show keeps working in later releases. All other items are internal.
+
+// | module | what it does |
+// |---|---|
+// | `Test` | a test written in Rust, optionally with custom parts |
+// | `suite` | YAML in, plans out, with errors that point at the line |
+// | `run` | one run from its plan to its report |
+// | `cluster` | node processes: addresses, spawning, guarding, readiness |
+// | `judge` | verdicts from what is on disk, in a bounded child process |
+// | `record` | the files of a run directory, read and written |
+// | `campaign` | many runs: repeated, proved, replayed, shrunk, compared |
+// | `explore` | runs reference nodes in virtual time, through thousands of schedules |
+// | `init` | generates the first files for a test of your own system |
+// | `serve` | local web pages for browsing runs (feature `serve`) |
+// | `cli` | the command line and its exit codes |
+// | `vm` | the emulated machine for deterministic runs |
+// | `program` | this program as a process: output, exit code, clock, child processes |
 
 #[macro_use]
 mod program;
 
-pub mod campaign;
+mod campaign;
+#[doc(hidden)]
 pub mod cli;
+#[doc(hidden)]
 pub mod cluster;
 pub mod explore;
-pub mod init;
+mod init;
 mod isolation;
+#[doc(hidden)]
 pub mod judge;
-pub mod record;
+mod record;
+#[doc(hidden)]
 pub mod run;
 #[cfg(feature = "serve")]
-pub mod serve;
+mod serve;
 #[doc(hidden)]
 pub mod suite;
-pub mod test;
+mod test;
 mod vm;
 
-pub use test::{Test, TestOutcome, own};
+pub use test::{OwnPart, TargetPart, Test, TestOutcome, WorkloadPart, own};
 // Re-exported for writing custom targets, workloads, checkers and faults.
 pub use {
     rand_pcg, tribunal_checkers as checkers, tribunal_nemesis as nemesis,

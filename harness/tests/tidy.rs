@@ -1,6 +1,7 @@
 //! Rules about the source that no compiler checks: layering, registration, module docs, sizes.
 
 mod ordinary_words;
+mod public_api;
 mod ratchets;
 mod sentences;
 mod untyped;

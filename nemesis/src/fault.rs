@@ -91,9 +91,9 @@ pub struct Injection {
     pub detail: Json,
 }
 
+#[doc(hidden)]
 impl Injection {
     /// Whether this strikes the first start of a node, which comes before the schedule.
-    #[doc(hidden)]
     pub fn is_at_first_start(&self) -> bool {
         self.detail.get("first_start_points").is_some()
     }
@@ -226,13 +226,11 @@ pub trait RegisteredFault: Send + Sync {
     fn colour(&self) -> &'static str;
 
     /// What `nemesis: auto` and a search need to know of the fault.
-    #[doc(hidden)]
     fn profile(&self) -> FaultProfile {
         FaultProfile::UNKNOWN
     }
 
     /// Describes the options for editors and the reference. Every built-in fault must do so.
-    #[doc(hidden)]
     fn options_schema(&self) -> Option<OptionsSchema> {
         None
     }
@@ -280,7 +278,6 @@ pub trait RegisteredFault: Send + Sync {
     }
 
     /// Whether the injection is an action that breaks nothing, and so conflicts with no other fault.
-    #[doc(hidden)]
     fn is_action(&self, _injection: &Injection) -> bool {
         false
     }
@@ -302,7 +299,6 @@ pub trait RegisteredFault: Send + Sync {
 
     /// How long the injected fault must last, whatever the plan says, and by how much that extends
     /// the workload.
-    #[doc(hidden)]
     fn required_time(
         &self,
         _injection: &Injection,
@@ -312,13 +308,11 @@ pub trait RegisteredFault: Send + Sync {
     }
 
     /// Whether the fault lasts until [its effect](Self::wait_for_effect). The schedule is paused meanwhile.
-    #[doc(hidden)]
     fn waits_for_effect(&self) -> bool {
         false
     }
 
     /// Waits until the system has reacted to the injected fault, within a limit of the fault's own.
-    #[doc(hidden)]
     fn wait_for_effect<'a>(
         &'a self,
         _injection: &'a Injection,
@@ -328,25 +322,21 @@ pub trait RegisteredFault: Send + Sync {
     }
 
     /// After this time, injecting or healing counts as hung. It must exceed the fault's own waits.
-    #[doc(hidden)]
     fn time_limit(&self, injection: &Injection, context: &FaultContext) -> Duration {
         let waits = WAITS_PER_NODE * injection.nodes.len().max(1) as u32;
         FAULT_TIMEOUT.saturating_add(context.wait_limit().saturating_mul(waits))
     }
 
     /// Starts to observe the run, before the first injection.
-    #[doc(hidden)]
     fn observe(&self, _context: &FaultContext) {}
 
     /// The fault as one that waits for a file call or a request, if it does.
-    #[doc(hidden)]
     fn as_aimed(&self) -> Option<&dyn AimedFault> {
         None
     }
 }
 
 /// A fault that waits for a point, and strikes there. The wait is not part of the recorded fault.
-#[doc(hidden)]
 pub trait AimedFault: Send + Sync {
     /// For a fault from which nothing has to recover: how long it repeats in each round, without
     /// pauses. Otherwise it would try only one of its many points for each slow fault of the plan.
@@ -373,7 +363,6 @@ pub trait AimedFault: Send + Sync {
 }
 
 /// An aimed fault that has reached its point. If this is dropped, the system continues unharmed.
-#[doc(hidden)]
 pub struct Strike {
     /// The injection, with its point and with all that the action has chosen so far.
     pub(crate) injection: watch::Receiver<Injection>,

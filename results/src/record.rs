@@ -9,11 +9,9 @@ use crate::{Assumptions, History, MessageJournal, Nanos, NodeId};
 pub const VIOLATION: &str = "protocol violation:";
 
 /// The figure of the checker `evidence` that describes the coverage of aimed faults, if it has no gap.
-#[doc(hidden)]
 pub const FULL_COVERAGE: &str = "coverage";
 
 /// The figure of the checker `stats` that counts the refusals among the failed operations.
-#[doc(hidden)]
 pub const REFUSALS: &str = "refusals";
 
 /// A placeholder in a [`NodeLog`] for lines that were omitted.
@@ -68,15 +66,20 @@ pub struct RunRecord {
     /// The logs of the nodes. Empty if only a history file is judged.
     pub logs: Vec<NodeLog>,
     /// The messages between nodes. Empty if they were not recorded.
+    #[doc(hidden)]
     pub messages: MessageJournal,
     /// The minimum evidence that the run must provide.
+    #[doc(hidden)]
     pub floor: EvidenceFloor,
     /// The names of the planned faults.
+    #[doc(hidden)]
     pub faults: Vec<String>,
     /// The maximum time, in nanoseconds, that the system may take to answer requests again after
     /// all faults are healed; `None` if there is no limit.
+    #[doc(hidden)]
     pub recovery: Option<Nanos>,
     /// Whether this is a complete run with nodes, faults and logs, and not only a history.
+    #[doc(hidden)]
     pub is_run: bool,
 }
 

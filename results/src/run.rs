@@ -69,6 +69,7 @@ pub struct RunInfo {
     pub error: Option<String>,
 }
 
+#[doc(hidden)]
 impl RunInfo {
     /// The command that replays a violation; `None` for other results, or without a directory.
     pub fn replay(&self) -> Option<String> {

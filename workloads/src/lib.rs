@@ -1,44 +1,56 @@
 //! Workloads: the operations that clients invoke, and the checkers that judge the results.
 //!
-//! | module | what it holds |
-//! |---|---|
-//! | [`workload`] | the `Workload` trait |
-//! | [`choice`] | which workload fits a system |
-//! | [`generator`] | generators of operations, and their combinators |
-//! | `shape` | hot keys, idle keys and deletes |
-//! | the others | workloads, grouped like their checkers |
-//!
-//! A [`Workload`] does no I/O: it is a [`Generator`] of operations and a list of checkers. To add a
-//! workload, put a file in the folder of its kind, declare its `mod` there, and add a row to
-//! [`ALL`].
+//! A [`Workload`] does no I/O: it is a [`Generator`] of operations and a list of checkers.
+
+// | module | what it holds |
+// |---|---|
+// | `workload` | the `Workload` trait |
+// | `choice` | which workload fits a system |
+// | `generator` | generators of operations, and their combinators |
+// | `shape` | hot keys, idle keys and deletes |
+// | the others | workloads, grouped like their checkers |
+//
+// To add a workload, put a file in the folder of its kind, declare its `mod` there, and add a row to
+// `ALL`.
 #![forbid(unsafe_code)]
 
+#[doc(hidden)]
 pub mod choice;
+#[doc(hidden)]
 pub mod collections;
+#[doc(hidden)]
 pub mod consistency;
+#[doc(hidden)]
 pub mod custom;
+#[doc(hidden)]
 pub mod echo;
 pub mod generator;
+#[doc(hidden)]
 pub mod locks;
+#[doc(hidden)]
 pub mod register;
 mod resource;
 mod shape;
+#[doc(hidden)]
 pub mod test_template;
+#[doc(hidden)]
 pub mod transactions;
+#[doc(hidden)]
 pub mod workload;
 
-pub use choice::{CHOICES, Choice};
 pub use generator::{
     ClientThreads, Completion, Generator, GeneratorContext, GeneratorPath, Offer, Proposal,
 };
-pub use tribunal_checkers::run::read_back::ReadBackGoal;
-pub use workload::{
-    ObjectNames, SystemFacts, Workload, WorkloadContext, WorkloadGenerators, node_of,
-};
+pub use workload::{Workload, WorkloadContext, WorkloadGenerators};
 #[doc(hidden)]
-pub use workload::{Variation, VariationContext};
+pub use {
+    choice::{CHOICES, Choice},
+    tribunal_checkers::run::read_back::ReadBackGoal,
+    workload::{ObjectNames, SystemFacts, Variation, VariationContext, node_of},
+};
 
 /// Every workload.
+#[doc(hidden)]
 pub static ALL: &[&dyn Workload] = &[
     &locks::lock::LOCK,
     &locks::lock::MUTEX,

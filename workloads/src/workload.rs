@@ -47,37 +47,26 @@ pub struct SystemFacts {
     /// is slower than in the run that is replayed. The workload's operations do not depend on this.
     pub overtime_max: Nanos,
     /// How long operations may fail after a fault.
-    #[doc(hidden)]
     pub recovery: Nanos,
     /// The names of all nodes.
-    #[doc(hidden)]
     pub nodes: Vec<NodeId>,
     /// The names of the nodes that clients use.
-    #[doc(hidden)]
     pub client_nodes: Vec<NodeId>,
     /// Whether a fault holds single requests, so that others can overtake them.
-    #[doc(hidden)]
     pub holds_requests: bool,
     /// Whether a fault drops single replies, so that a successful call may have taken effect twice.
-    #[doc(hidden)]
     pub loses_replies: bool,
     /// Whether clients use a library that may renew their leases by itself.
-    #[doc(hidden)]
     pub clients_may_renew: bool,
     /// Whether a client outlives an indeterminate call, and so keeps its session.
-    #[doc(hidden)]
     pub keeps_clients: bool,
     /// The lengths of a busy and an idle period, for a workload that idles by itself.
-    #[doc(hidden)]
     pub bursts: Option<(Nanos, Nanos)>,
     /// Whether clients can delete a register.
-    #[doc(hidden)]
     pub has_delete: bool,
     /// Whether the run itself reads replicas until they agree, so that the final reads need no pause.
-    #[doc(hidden)]
     pub awaits_convergence: bool,
     /// The operations of the workload `resource` that the server supports.
-    #[doc(hidden)]
     pub resource_operations: Vec<ResourceOperation>,
 }
 
@@ -243,12 +232,10 @@ const CROSS_OBSERVATIONS: u64 = 5;
 
 /// One dimension of a workload's shape, such as its mix of operations: alternatives to the default,
 /// each an object of options. A search picks at most one, and none that sets an option of the suite.
-#[doc(hidden)]
 pub type Variation = Vec<Json>;
 
 /// The facts on which a workload's variations depend.
 #[derive(Clone, Debug)]
-#[doc(hidden)]
 pub struct VariationContext {
     /// The run, with the load that the search has drawn for it.
     pub run: WorkloadContext,
@@ -277,6 +264,7 @@ pub trait Workload: Send + Sync {
 
     /// An alternative set of operations for targets that lack some of [`needs`](Self::needs). Empty
     /// if there is none.
+    #[doc(hidden)]
     fn instead(&self) -> &'static [OperationKind] {
         &[]
     }
@@ -289,12 +277,14 @@ pub trait Workload: Send + Sync {
 
     /// Returns the names of the checkers that judge a run with these options. By default, these are
     /// all of [`checkers`](Self::checkers).
+    #[doc(hidden)]
     fn judges(&self, _options: &Json) -> &'static [&'static str] {
         self.checkers()
     }
 
     /// The minimum number of reads that must see another client's write for a run to pass. Defaults
     /// to 0 if all operations are custom, since their meaning is unknown.
+    #[doc(hidden)]
     fn cross_observations(&self) -> u64 {
         match self
             .needs()
@@ -308,6 +298,7 @@ pub trait Workload: Send + Sync {
 
     /// The minimum number of successful operations for a run to pass. `None` selects the harness's
     /// default minimum.
+    #[doc(hidden)]
     fn ok_operations(&self) -> Option<u64> {
         None
     }
@@ -318,17 +309,20 @@ pub trait Workload: Send + Sync {
 
     /// The number of operations after which a client moves to the next node, keeping its process
     /// and session. `None` if clients do not move.
+    #[doc(hidden)]
     fn moves_after(&self, _options: &Json) -> Option<u64> {
         None
     }
 
     /// How much longer than usual, in nanoseconds, the final operations may take.
+    #[doc(hidden)]
     fn extra_finale_time(&self, _options: &Json) -> Nanos {
         0
     }
 
     /// How long the system's background work may stall, in nanoseconds, given the run's limit for
     /// `recovery`. `None` if all work is done before an operation returns.
+    #[doc(hidden)]
     fn catch_up_time(&self, _options: &Json, _recovery: Nanos) -> Option<Nanos> {
         None
     }
@@ -336,6 +330,7 @@ pub trait Workload: Send + Sync {
     /// Returns what the read-back must verify on a cluster of this many nodes. The read-back reads
     /// all written objects after the workload's own final operations. The default, `None`, disables
     /// it.
+    #[doc(hidden)]
     fn read_back(&self, _assumptions: &Assumptions, _nodes: usize) -> Option<ReadBackGoal> {
         None
     }
@@ -353,6 +348,7 @@ pub trait Workload: Send + Sync {
     }
 
     /// Operations that run before all others and before the first fault; none by default.
+    #[doc(hidden)]
     fn preparation(
         &self,
         _options: &Json,
@@ -382,6 +378,7 @@ pub trait Workload: Send + Sync {
     ///
     /// # Errors
     /// Returns the path of the first invalid option, and the problem with it.
+    #[doc(hidden)]
     fn program_for(
         &self,
         options: &Json,

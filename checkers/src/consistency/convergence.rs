@@ -35,7 +35,6 @@ define_checker! {
 }
 
 /// The subject of the gap for replicas that cannot be read.
-#[doc(hidden)]
 pub const UNREAD_FOLLOWERS: &str = "unread followers";
 
 fn check_record(record: &RunRecord, budget: Budget) -> Verdict {
@@ -84,7 +83,6 @@ fn check_record(record: &RunRecord, budget: Budget) -> Verdict {
 
 /// Whether the last reads of each object agree on a state that its updates explain, so that a run need
 /// not wait for `settle_ms`.
-#[doc(hidden)]
 pub fn has_converged(record: &RunRecord) -> bool {
     let healed = settle::last_heal_time(&record.history).unwrap_or(Nanos::MAX);
     let lossy = settle::allowed_loss_intervals(&record.history, record.assume.may_lose_ms);

@@ -21,7 +21,6 @@ pub struct CustomSpec {
     /// not judge them.
     pub keyless: BTreeSet<String>,
     /// The operations from which reads take the name of their object.
-    #[doc(hidden)]
     pub creators: BTreeSet<String>,
     /// The operations that must have succeeded at least once, besides those that were invoked.
     pub declared: BTreeSet<String>,

@@ -30,9 +30,7 @@ use tribunal_results::{RunRecord, Verdict};
 pub use self::calls::CustomSpec;
 pub use self::model::{check_model, probe_model};
 pub use self::program::{Program, ProgramError};
-#[doc(hidden)]
 pub use self::resource::{ResourceReads, check_resources};
-#[doc(hidden)]
 pub use self::retention::check_retention;
 pub use self::rules::{check_rules, needs_catch_up, probe_rules};
 use crate::checker::{Budget, Checker, CheckerEntry, CheckerRule};
@@ -46,7 +44,6 @@ pub const RESOURCE: &str = "http-resource";
 /// The name of the checker of operations that have neither a model nor rules.
 pub const RETENTION: &str = "retention";
 /// The figure of a verdict that says what was checked, for the claim of a pass.
-#[doc(hidden)]
 pub const SCOPE: &str = "scope";
 
 /// The entry of [`check_model`] in the registry of checkers.
@@ -85,7 +82,6 @@ pub(crate) static RETENTION_ENTRY: CheckerEntry<NeedsPlan> = CheckerEntry {
 };
 
 /// Whether a checker needs the plan of a run or the user's program, and not only the record.
-#[doc(hidden)]
 pub fn needs_plan(checker: &dyn Checker) -> bool {
     [MODEL, RULES, RESOURCE, RETENTION].contains(&checker.name())
 }

@@ -3,7 +3,6 @@
 pub mod fencing;
 pub mod fifo;
 pub mod leases;
-#[doc(hidden)]
 pub mod losses;
 pub mod mutual_exclusion;
 mod omissions;

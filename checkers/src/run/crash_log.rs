@@ -157,7 +157,6 @@ pub fn is_traceback(line: &str, assume: &Assumptions) -> bool {
 }
 
 /// Every line that reports a crash or begins a stack trace contains one of these.
-#[doc(hidden)]
 pub fn list_patterns(assume: &Assumptions) -> impl Iterator<Item = &str> {
     let custom = assume.crash_patterns.iter().map(String::as_str);
     custom.chain(CRASH_PATTERNS).chain(TRACEBACKS)

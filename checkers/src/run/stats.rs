@@ -198,7 +198,6 @@ fn describe_unparsable_answers(record: &RunRecord) -> Option<String> {
 }
 
 /// Whether a call got an answer that the client could not parse.
-#[doc(hidden)]
 pub fn is_unparsable(call: &Call) -> bool {
     matches!(&call.outcome, Outcome::Fail(reason) | Outcome::Info(reason)
         if [BAD_ANSWER, ADAPTER_PROTOCOL].contains(&&*reason.code))

@@ -21,7 +21,6 @@ use crate::findings::explain;
 use crate::findings::tally::{self, ObjectFold, PerObjectFold, RankedFindings};
 use aftermath::Aftermath;
 use final_balances::check_final_balances;
-#[doc(hidden)]
 pub use ledger::TransferLedger;
 
 define_checker! {

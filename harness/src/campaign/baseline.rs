@@ -36,7 +36,7 @@ const INFORMATIONAL_METRICS: [&str; 6] = [
 ];
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Baseline {
+pub(crate) struct Baseline {
     format: String,
     version: u32,
     /// The version of Tribunal that recorded the runs.
@@ -46,7 +46,7 @@ pub struct Baseline {
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct PlanMetrics {
+pub(crate) struct PlanMetrics {
     /// The conditions under which the plan ran. Metrics are only comparable if these are equal.
     pub what: PlanConditions,
     pub runs: u64,
@@ -55,7 +55,7 @@ pub struct PlanMetrics {
 }
 
 #[derive(Clone, Debug, PartialEq, PartialOrd, Serialize, Deserialize)]
-pub struct PlanConditions {
+pub(crate) struct PlanConditions {
     pub suite: String,
     pub plan: String,
     pub target: String,
@@ -90,7 +90,7 @@ impl PlanConditions {
 
     /// Describes each condition that differs between `self` (the baseline) and `now`, such as `time
     /// 5 s then, 10 s now`. Conditions that either side did not record are ignored.
-    pub fn changes(&self, now: &Self) -> Vec<String> {
+    pub(crate) fn changes(&self, now: &Self) -> Vec<String> {
         let none = || "none".to_owned();
         let bug = |conditions: &Self| conditions.bug.clone().unwrap_or_else(none);
         let time = |conditions: &Self| {
@@ -128,20 +128,20 @@ impl PlanConditions {
         changed.collect()
     }
 
-    pub fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         format!("{}/{}", self.suite, self.plan)
     }
 }
 
 /// Whether a run's metrics are comparable: it finished, and neither found nor expected anomalies.
-pub fn counts(run: &RecordedRun) -> bool {
+pub(crate) fn counts(run: &RecordedRun) -> bool {
     let ended = matches!(run.class(), ResultClass::Pass | ResultClass::Regression);
     ended && run.verdict.as_ref().is_some_and(|v| v.expected.is_empty())
 }
 
 impl Baseline {
     /// Collects the metrics of all runs that [count](counts).
-    pub fn of(runs: &[RecordedRun]) -> Self {
+    pub(crate) fn of(runs: &[RecordedRun]) -> Self {
         let mut counted: Vec<&RecordedRun> = runs.iter().filter(|run| counts(run)).collect();
         // Latest first, because `PlanMetrics::add_run` drops values beyond `VALUES_MAX`.
         counted.sort_by(|a, b| b.info.started.cmp(&a.info.started));
@@ -165,7 +165,7 @@ impl Baseline {
     }
 
     /// Reads a baseline. Fails if the file is not one, or has another format version.
-    pub fn read(path: &Path) -> anyhow::Result<Self> {
+    pub(crate) fn read(path: &Path) -> anyhow::Result<Self> {
         let shown = path.display();
         let baseline: Self = record::read_json(path).with_context(|| {
             format!(
@@ -181,7 +181,7 @@ impl Baseline {
         Ok(baseline)
     }
 
-    pub fn write(&self, path: &Path) -> anyhow::Result<()> {
+    pub(crate) fn write(&self, path: &Path) -> anyhow::Result<()> {
         let mut json = serde_json::to_vec_pretty(self)?;
         json.push(b'\n');
         write_atomically(path, json).with_context(|| format!("cannot write {}", path.display()))
@@ -218,7 +218,7 @@ impl PlanMetrics {
 
 /// How much metrics may get worse, relative to the baseline.
 #[derive(Clone, Debug, PartialEq)]
-pub struct NoiseTolerance {
+pub(crate) struct NoiseTolerance {
     /// The default tolerance, as a fraction of the baseline. It applies to metrics without an entry
     /// in `of`.
     pub all: f64,
@@ -226,7 +226,7 @@ pub struct NoiseTolerance {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ComparisonOutcome {
+pub(crate) enum ComparisonOutcome {
     /// The metric is not worse, or is within the tolerance.
     Held,
     /// The metric is worse by more than the tolerance.
@@ -238,7 +238,7 @@ pub enum ComparisonOutcome {
 }
 
 #[derive(Clone, Debug)]
-pub struct MetricComparison {
+pub(crate) struct MetricComparison {
     pub figure: &'static GateMetric,
     /// The median in the baseline.
     pub then: f64,
@@ -251,7 +251,7 @@ pub struct MetricComparison {
 
 /// Compares all metrics of the baseline. A metric is worse if its median worsened by more than the
 /// tolerance and the confidence interval, if there is one, confirms the direction.
-pub fn compare(
+pub(crate) fn compare(
     baseline: &PlanMetrics,
     current: &PlanMetrics,
     noise: &NoiseTolerance,
@@ -308,7 +308,7 @@ pub fn compare(
 
 impl MetricComparison {
     /// The symbol that marks the outcome in tables.
-    pub const fn sign(&self) -> &'static str {
+    pub(crate) const fn sign(&self) -> &'static str {
         match self.fate {
             ComparisonOutcome::Held => "✓",
             ComparisonOutcome::Worse => "✗",
@@ -318,14 +318,14 @@ impl MetricComparison {
     }
 
     /// Formats the current median with its unit, or `not measured`.
-    pub fn now(&self) -> String {
+    pub(crate) fn now(&self) -> String {
         self.now
             .map_or("not measured".into(), |now| self.figure.unit.show(now))
     }
 
     /// Formats the change from the baseline with its confidence interval, such as `+12 % (+8 % to
     /// +15 %)`.
-    pub fn words(&self) -> String {
+    pub(crate) fn words(&self) -> String {
         let Some(now) = self.now else {
             return String::new();
         };

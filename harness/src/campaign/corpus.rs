@@ -9,13 +9,13 @@ use crate::suite::plan::Plan;
 use crate::suite::{self, Catalogue, Overrides, SuiteSource};
 
 #[derive(Clone, Debug)]
-pub struct Corpus {
+pub(crate) struct Corpus {
     folder: PathBuf,
 }
 
 impl Corpus {
     /// Opens the corpus, and creates its folder if it is missing.
-    pub fn at(folder: &Path) -> anyhow::Result<Self> {
+    pub(crate) fn at(folder: &Path) -> anyhow::Result<Self> {
         std::fs::create_dir_all(folder)
             .with_context(|| format!("cannot create {}", folder.display()))?;
         Ok(Self {
@@ -25,7 +25,7 @@ impl Corpus {
 
     /// Loads the stored plans whose suite and run name equal those of one of `plans`. The result is
     /// ordered by file name.
-    pub fn like(&self, plans: &[Plan]) -> anyhow::Result<Vec<Plan>> {
+    pub(crate) fn like(&self, plans: &[Plan]) -> anyhow::Result<Vec<Plan>> {
         let entries = std::fs::read_dir(&self.folder);
         let files = entries.and_then(|all| all.map(|entry| Ok(entry?.path())).collect());
         let mut files: Vec<PathBuf> =
@@ -54,7 +54,7 @@ impl Corpus {
     }
 
     /// Stores a failing run. Replaces an earlier one with the same suite, name and seed.
-    pub fn keep(&self, plan: &Plan, verdict: &RunVerdict) -> anyhow::Result<PathBuf> {
+    pub(crate) fn keep(&self, plan: &Plan, verdict: &RunVerdict) -> anyhow::Result<PathBuf> {
         let name = format!("{}.{}.{}.yaml", plan.suite, plan.name, plan.seed);
         let file = self.folder.join(name);
         let yaml = suite::plan_to_yaml(plan).context("cannot serialize the plan as YAML")?;

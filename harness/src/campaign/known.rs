@@ -13,7 +13,7 @@ use super::symptom::Symptom;
 use crate::suite::known::KnownIssue;
 
 /// Whether a result class counts as a failure; `None` if it is neither a pass nor a failure.
-pub const fn failed(class: ResultClass) -> Option<bool> {
+pub(crate) const fn failed(class: ResultClass) -> Option<bool> {
     match class {
         ResultClass::Pass => Some(false),
         ResultClass::Violation | ResultClass::Regression => Some(true),
@@ -25,7 +25,7 @@ pub const fn failed(class: ResultClass) -> Option<bool> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum KnownIssueStatus {
+pub(crate) enum KnownIssueStatus {
     Unseen,
     /// The issue occurred, and does not fail the command.
     Known,
@@ -36,7 +36,7 @@ pub enum KnownIssueStatus {
 }
 
 #[derive(Clone, Debug)]
-pub struct KnownIssueSummary<'a> {
+pub(crate) struct KnownIssueSummary<'a> {
     pub issue: &'a KnownIssue,
     /// The fraction of runs that showed the issue, among those that could have shown it. Runs
     /// without a verdict do not count.
@@ -103,7 +103,7 @@ fn has_matching_pattern(signature: &Signature, (symptom, anomaly): (&Symptom, &A
 /// Counts how often each issue occurred in `runs`, and determines its status. An issue gets the
 /// status `Risen` if the whole 95 % confidence interval of its failure rate is above its
 /// `max_rate`.
-pub fn standings<'a>(
+pub(crate) fn standings<'a>(
     issues: &'a [KnownIssue],
     runs: &[(&RunInfo, &RunVerdict)],
     today: Date,
@@ -134,7 +134,7 @@ pub fn standings<'a>(
 
 /// Returns the tickets of the known issues that explain a violation. Returns an empty list if any
 /// anomaly is new, or could be new.
-pub fn tickets(
+pub(crate) fn tickets(
     summaries: &[KnownIssueSummary<'_>],
     info: &RunInfo,
     verdict: &RunVerdict,
@@ -190,13 +190,13 @@ pub(crate) fn list_shown_tickets<'a>(
 }
 
 /// Returns the issues whose expiry date is `today` or later.
-pub fn unexpired(issues: &[KnownIssue], today: Date) -> Vec<KnownIssue> {
+pub(crate) fn unexpired(issues: &[KnownIssue], today: Date) -> Vec<KnownIssue> {
     let live = issues.iter().filter(|issue| today <= issue.expires);
     live.cloned().collect()
 }
 
 /// Like [`tickets`], for a single run: ignores the allowed rates of the issues.
-pub fn tickets_alone(
+pub(crate) fn tickets_alone(
     unexpired: &[KnownIssue],
     info: &RunInfo,
     verdict: &RunVerdict,
@@ -212,7 +212,7 @@ pub fn tickets_alone(
 
 /// Returns the result class that a run contributes to the exit code. A violation that known issues
 /// explain counts as a pass.
-pub fn counted(verdict: &RunVerdict) -> ResultClass {
+pub(crate) fn counted(verdict: &RunVerdict) -> ResultClass {
     match verdict.known.is_empty() {
         true => verdict.class,
         false => ResultClass::Pass,

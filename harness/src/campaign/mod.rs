@@ -17,33 +17,29 @@
 //! | [`baseline`] | saves and compares the metrics of runs |
 //! | `artifacts` | selects what a CI pipeline keeps |
 
-// Hidden from the documentation, since only the command line uses this module. Tests written in
-// Rust use `tribunal::Test`.
-#![doc(hidden)]
-
 pub(crate) mod artifacts;
-pub mod baseline;
-pub mod corpus;
+pub(crate) mod baseline;
+pub(crate) mod corpus;
 pub(crate) mod engine;
 mod executed;
 pub(crate) mod fix_verdict;
 pub(crate) mod futures;
-pub mod known;
+pub(crate) mod known;
 pub(crate) mod problem;
-pub mod prove;
-pub mod recorded;
+pub(crate) mod prove;
+pub(crate) mod recorded;
 pub(crate) mod regression;
-pub mod replay;
+pub(crate) mod replay;
 mod rounds;
 mod scenario;
-pub mod search;
-pub mod shard;
-pub mod shrink;
+pub(crate) mod search;
+pub(crate) mod shard;
+pub(crate) mod shrink;
 mod stored_symptom;
 pub(crate) mod symptom;
-pub mod triage;
+pub(crate) mod triage;
 
-pub use self::known::failed;
-pub use self::rounds::CampaignTotals;
+pub(crate) use self::known::failed;
+pub(crate) use self::rounds::CampaignTotals;
 pub(crate) use self::rounds::{CampaignOptions, CampaignRun};
-pub use self::shard::Shard;
+pub(crate) use self::shard::Shard;

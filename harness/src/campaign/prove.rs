@@ -19,7 +19,7 @@ use crate::record;
 use crate::suite::plan::{Plan, PublishedAnomaly};
 
 #[derive(Clone, Debug)]
-pub struct ProveOptions {
+pub(crate) struct ProveOptions {
     /// Each plan with the name or file of its suite.
     pub plans: Vec<(String, Plan)>,
     /// Each plan is tested with the seeds from 1 to this.
@@ -34,7 +34,7 @@ pub struct ProveOptions {
 }
 
 #[derive(Clone, Debug)]
-pub enum ProofOutcome {
+pub(crate) enum ProofOutcome {
     Detection(Detection),
     Control(ControlResult),
 }
@@ -128,7 +128,7 @@ impl<F: FnMut(ProofOutcome, usize, usize)> TrialPolicy for Proof<'_, F> {
 }
 
 /// Whether the plan has a planted bug, or expects the anomaly of a published finding.
-pub fn has_something_to_find(plan: &Plan) -> bool {
+pub(crate) fn has_something_to_find(plan: &Plan) -> bool {
     plan.target.bug.is_some() || (plan.finding.is_some() && !plan.expect.is_empty())
 }
 

@@ -16,7 +16,7 @@ use crate::record;
 pub(super) const DEPTH_MAX: usize = 6;
 
 #[derive(Clone, Debug)]
-pub struct RecordedRun {
+pub(crate) struct RecordedRun {
     pub dir: RunDir,
     pub info: RunInfo,
     /// `None` if the run ended before it was judged.
@@ -25,14 +25,14 @@ pub struct RecordedRun {
 
 impl RecordedRun {
     /// The result class. A run without a verdict counts as interrupted.
-    pub fn class(&self) -> ResultClass {
+    pub(crate) fn class(&self) -> ResultClass {
         let verdict = self.verdict.as_ref();
         verdict.map_or(ResultClass::Interrupted, |verdict| verdict.class)
     }
 }
 
 #[derive(Clone, Debug, Default)]
-pub struct RecordedRuns {
+pub(crate) struct RecordedRuns {
     /// In the order of their directories.
     pub runs: Vec<RecordedRun>,
     pub parts: Vec<ShardManifest>,
@@ -49,7 +49,7 @@ impl RecordedRuns {
 }
 
 /// Like `find_readable`, but fails if a file cannot be read.
-pub fn find(folders: &[PathBuf]) -> anyhow::Result<RecordedRuns> {
+pub(crate) fn find(folders: &[PathBuf]) -> anyhow::Result<RecordedRuns> {
     let recorded = find_readable(folders)?;
     ensure!(
         recorded.unreadable.is_empty(),

@@ -24,12 +24,12 @@ const LAST_FAULT_MARGIN: Duration = Duration::from_millis(10);
 
 /// If a replay shows one of these anomalies, it has reproduced the run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SoughtAnomalies(BTreeSet<String>);
+pub(crate) struct SoughtAnomalies(BTreeSet<String>);
 
 impl SoughtAnomalies {
     /// Returns the symptoms in `verdict`. If the plan's `expect` list names one of its anomalies,
     /// returns that list instead.
-    pub fn of(plan: &Plan, verdict: &RunVerdict) -> Self {
+    pub(crate) fn of(plan: &Plan, verdict: &RunVerdict) -> Self {
         if verdict
             .anomalies()
             .any(|anomaly| plan.expect.contains(&anomaly.name))
@@ -44,7 +44,7 @@ impl SoughtAnomalies {
     }
 
     /// Finds the earliest matching anomaly. An empty set matches every anomaly.
-    pub fn find<'a>(&self, verdict: &'a RunVerdict) -> Option<&'a Anomaly> {
+    pub(crate) fn find<'a>(&self, verdict: &'a RunVerdict) -> Option<&'a Anomaly> {
         Symptom::list(verdict)
             .filter(|(symptom, anomaly)| {
                 self.0.is_empty() || self.0.iter().any(|it| symptom.matches(it, anomaly))
@@ -57,7 +57,7 @@ impl SoughtAnomalies {
         TrialOutcome::of(result, |verdict| self.find(verdict))
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 }
@@ -73,7 +73,7 @@ impl std::fmt::Display for SoughtAnomalies {
 }
 
 #[derive(Clone, Debug)]
-pub struct ReplayCase {
+pub(crate) struct ReplayCase {
     pub dir: RunDir,
     pub plan: Plan,
     pub info: RunInfo,
@@ -88,7 +88,7 @@ pub struct ReplayCase {
 
 impl ReplayCase {
     /// Reads a recorded run. `plan` must be the plan stored in `dir`.
-    pub fn read(dir: RunDir, plan: Plan) -> anyhow::Result<Self> {
+    pub(crate) fn read(dir: RunDir, plan: Plan) -> anyhow::Result<Self> {
         let (info, verdict) = record::read(&dir).context("this run has no verdict")?;
         let journal = record::history(&dir.history())?;
         let load_start = workload_start(&journal.history, &info);
@@ -166,7 +166,7 @@ impl ReplayCase {
     }
 
     /// The plan with the recorded faults as its schedule, instead of random faults.
-    pub fn again(&self) -> Plan {
+    pub(crate) fn again(&self) -> Plan {
         let mut plan = self.plan.clone();
         // A trial seeks only anomalies.
         plan.gates.clear();

@@ -158,7 +158,7 @@ where
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct CampaignTotals {
+pub(crate) struct CampaignTotals {
     pub passed: u64,
     pub failed: u64,
     /// Number of runs whose violations are all known issues. They are excluded from the failure
@@ -171,7 +171,7 @@ pub struct CampaignTotals {
 }
 
 impl CampaignTotals {
-    pub fn count(&mut self, class: ResultClass, known: bool) {
+    pub(crate) fn count(&mut self, class: ResultClass, known: bool) {
         if known {
             self.known += 1;
             return;
@@ -184,24 +184,24 @@ impl CampaignTotals {
         *count += 1;
     }
 
-    pub const fn total(&self) -> u64 {
+    pub(crate) const fn total(&self) -> u64 {
         self.passed + self.failed + self.known + self.undecided
     }
 
     /// The failure rate of the runs that passed or failed.
-    pub fn rate(&self) -> MeasuredRate {
+    pub(crate) fn rate(&self) -> MeasuredRate {
         MeasuredRate::of(self.failed, self.failed + self.passed)
     }
 
     /// Whether the runs so far show, at 95 % confidence, that the failure rate is below `max_rate`.
     /// If no run fails, this turns true after a fixed number of runs, so calling it after each run
     /// does not bias the test.
-    pub fn excludes(&self, max_rate: f64) -> bool {
+    pub(crate) fn excludes(&self, max_rate: f64) -> bool {
         self.failed == 0 && self.rate().below() < max_rate
     }
 
     /// How many more runs must pass to show that the failure rate is below `max_rate`.
-    pub fn lacks(&self, max_rate: f64) -> u64 {
+    pub(crate) fn lacks(&self, max_rate: f64) -> u64 {
         // At least one more run is needed: the confidence bound must be strictly below `max_rate`.
         trials_for(max_rate).saturating_sub(self.passed).max(1)
     }

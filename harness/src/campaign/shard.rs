@@ -12,17 +12,17 @@ use crate::program::paths::write_atomically;
 /// every fourth run, starting with the second. The split is deterministic, and no run is in two
 /// shards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Shard {
+pub(crate) struct Shard {
     index: u64,
     of: u64,
 }
 
 impl Shard {
     /// The only shard of a campaign on one machine.
-    pub const WHOLE: Self = Self { index: 1, of: 1 };
+    pub(crate) const WHOLE: Self = Self { index: 1, of: 1 };
 
     /// Selects the runs that belong to this shard.
-    pub fn of<T>(self, runs: impl Iterator<Item = T>) -> impl Iterator<Item = T> {
+    pub(crate) fn of<T>(self, runs: impl Iterator<Item = T>) -> impl Iterator<Item = T> {
         let (first, step) = (self.index - 1, self.of);
         let first = usize::try_from(first).unwrap_or(usize::MAX);
         runs.skip(first)
@@ -30,7 +30,7 @@ impl Shard {
     }
 
     /// Returns how many of `total` runs belong to this shard.
-    pub const fn share_of(self, total: u64) -> u64 {
+    pub(crate) const fn share_of(self, total: u64) -> u64 {
         // The number of positions `index`, `index + of`, … that do not exceed `total`.
         (total + self.of - self.index) / self.of
     }
@@ -38,7 +38,7 @@ impl Shard {
 
 /// Stored next to the runs of a shard, so that `report merge` notices a missing shard.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ShardManifest {
+pub(crate) struct ShardManifest {
     pub suite: String,
     pub index: u64,
     pub of: u64,
@@ -49,7 +49,7 @@ impl ShardManifest {
     const STEM: &'static str = "tribunal-shard-";
 
     /// Creates the manifest of a shard that is starting; `None` if the campaign is not sharded.
-    pub fn begin(shard: Shard, suite: &str) -> Option<Self> {
+    pub(crate) fn begin(shard: Shard, suite: &str) -> Option<Self> {
         (shard != Shard::WHOLE).then(|| Self {
             suite: suite.to_owned(),
             index: shard.index,
@@ -58,7 +58,7 @@ impl ShardManifest {
         })
     }
 
-    pub fn write(&self, out: &Path) -> anyhow::Result<()> {
+    pub(crate) fn write(&self, out: &Path) -> anyhow::Result<()> {
         let name = format!("{}{}-of-{}.json", Self::STEM, self.index, self.of);
         let path = out.join(name);
         let json = serde_json::to_vec_pretty(self)?;
@@ -66,13 +66,13 @@ impl ShardManifest {
     }
 
     /// Whether the path has the file name of a manifest.
-    pub fn is_file(path: &Path) -> bool {
+    pub(crate) fn is_file(path: &Path) -> bool {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         name.starts_with(Self::STEM) && name.ends_with(".json")
     }
 
     /// Describes which shards are missing or incomplete.
-    pub fn missing(manifests: &[Self]) -> Vec<String> {
+    pub(crate) fn missing(manifests: &[Self]) -> Vec<String> {
         let of = manifests.iter().map(|part| part.of).max().unwrap_or(0);
         let state = |index| {
             let mut matching = manifests.iter().filter(|part| part.index == index);

@@ -16,7 +16,7 @@ const FACTS_MAX: usize = 12;
 const RUNS_MAX: usize = 20;
 
 #[derive(Clone, Debug)]
-pub struct ViolationGroup<'a> {
+pub(crate) struct ViolationGroup<'a> {
     pub signature: Signature,
     /// The fraction of runs that showed this violation, among those that could have shown it. Runs
     /// without a verdict do not count.
@@ -31,7 +31,7 @@ pub struct ViolationGroup<'a> {
 }
 
 /// Groups violations by their signature, the most frequent first.
-pub fn groups(runs: &[RecordedRun]) -> Vec<ViolationGroup<'_>> {
+pub(crate) fn groups(runs: &[RecordedRun]) -> Vec<ViolationGroup<'_>> {
     let mut by_signature: BTreeMap<Signature, Vec<&RecordedRun>> = BTreeMap::new();
     for run in runs {
         let signatures = run.verdict.as_ref();
@@ -88,16 +88,16 @@ fn matching_anomalies<'a>(
 }
 
 impl ViolationGroup<'_> {
-    pub fn first_seen(&self) -> &str {
+    pub(crate) fn first_seen(&self) -> &str {
         self.runs.first().map_or("", |run| &run.info.started)
     }
 
-    pub fn last_seen(&self) -> &str {
+    pub(crate) fn last_seen(&self) -> &str {
         self.runs.last().map_or("", |run| &run.info.started)
     }
 
     /// The sentence at the top of the report of the fastest run.
-    pub fn sentence(&self) -> &str {
+    pub(crate) fn sentence(&self) -> &str {
         let claim = || self.fastest.verdict.as_ref().map(|v| v.claim.as_str());
         matching_anomalies(self.fastest, &self.signature)
             .next()
@@ -122,7 +122,7 @@ impl ViolationGroup<'_> {
         counts
     }
 
-    pub fn json(&self) -> serde_json::Value {
+    pub(crate) fn json(&self) -> serde_json::Value {
         let directories = self.runs.iter().map(|run| run.dir.path());
         serde_json::json!({
             "signature": self.signature.to_string(),
@@ -147,12 +147,12 @@ impl ViolationGroup<'_> {
     }
 
     /// The command that replays the fastest run with its recorded faults.
-    pub fn replay(&self) -> String {
+    pub(crate) fn replay(&self) -> String {
         tribunal_results::run::replay(&self.fastest.dir.path().display().to_string())
     }
 
     /// Formats the rate: `3 of 12 runs (25 %, 95 % interval 5 % to 57 %)`.
-    pub fn how_often(&self) -> String {
+    pub(crate) fn how_often(&self) -> String {
         let percent = tribunal_results::report::text::small_percent;
         let MeasuredRate {
             hits,
@@ -165,7 +165,7 @@ impl ViolationGroup<'_> {
     }
 
     /// Formats how long the fastest run took to show the violation, such as `2.31 s`.
-    pub fn how_fast(&self) -> String {
+    pub(crate) fn how_fast(&self) -> String {
         let seconds = |after| format!("{:.2} s", after as f64 / 1e9);
         self.after.map_or("the end of the run".into(), seconds)
     }
@@ -216,7 +216,7 @@ impl ViolationGroup<'_> {
 
 /// Renders the groups as Markdown for an issue tracker. Groups that do not fit into 60 kB are
 /// omitted, and a closing line gives their number.
-pub fn issue(groups: &[ViolationGroup<'_>]) -> String {
+pub(crate) fn issue(groups: &[ViolationGroup<'_>]) -> String {
     // Bytes reserved for the closing line, which says how many groups were omitted.
     const RESERVE: usize = 200;
     let mut out = String::new();

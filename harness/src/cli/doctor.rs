@@ -263,14 +263,7 @@ fn describe_leftovers(scan: &LeftoverScan) -> String {
         let stopped = if orphan.stopped { ", stopped" } else { "" };
         format!("process {} ({}{stopped})", orphan.pid, orphan.name)
     };
-    let run = |run: &KilledRun| {
-        let items: Vec<&str> = run.left.iter().map(|left| left.what.as_str()).collect();
-        let items = match &items[..] {
-            [] => String::new(),
-            items => format!(" ({})", items.join(", ")),
-        };
-        format!("killed run {}{items}", run.dir().display())
-    };
+    let run = |run: &KilledRun| format!("killed run {}", run.dir().display());
     let processes = scan.processes.iter().map(process);
     let broken = scan.broken.iter().map(ToString::to_string);
     let runs = scan.runs.iter().map(run);

@@ -95,7 +95,7 @@ pub(super) fn run_init(args: &InitArgs) -> CliResult {
         source: source.as_ref(),
         schema: &schema.map_err(anyhow::Error::new)?,
     };
-    let mut files = init::files_with_clients(&options, &candidates);
+    let mut files = init::generate_files(&options, &candidates);
     if args.ci != CiProvider::None {
         let mut installed = node.clone();
         let servers = init::library_program(&args.dir, kept_suite.or(Some(""))).processes;

@@ -202,7 +202,6 @@ fn parse_command() -> Result<Option<Command>, clap::Error> {
 }
 
 /// The definition of the command line. A test generates the reference from it.
-#[doc(hidden)]
 pub fn definition() -> clap::Command {
     help::group_commands(help::group_options(Cli::command()))
 }

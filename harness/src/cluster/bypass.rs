@@ -51,12 +51,6 @@ pub struct BypassMonitor {
 }
 
 impl BypassMonitor {
-    pub fn start(cluster: &Arc<Cluster>) -> Self {
-        let monitor = Self::new(cluster, None);
-        monitor.start_searches();
-        monitor
-    }
-
     /// With a plan, also inspects the side channels of its nodes, which must not have started yet.
     pub(crate) fn new(cluster: &Arc<Cluster>, plan: Option<&Plan>) -> Self {
         let search = BypassSearch {

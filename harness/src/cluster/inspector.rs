@@ -3,7 +3,7 @@
 //! *Side channels* are the sockets and pipes through which nodes could bypass the fabric. A run with
 //! faults of links inspects them from the start of its nodes, and whenever a new one appears. Their
 //! existence counts, not their use, and so does a process or a table that cannot be read.
-//! `harness/src/run/fabric_choice.rs` acts on the ports among them.
+//! `harness/src/run/network/rules.rs` acts on the ports among them.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::path::Path;

@@ -35,9 +35,6 @@
 //! the cluster kills the nodes. If the controller is killed, each reaper kills its descendants, and
 //! the guard kills containers and commands.
 
-// Internal to the command line. Tests in Rust use `tribunal::Test`.
-#![doc(hidden)]
-
 pub mod addresses;
 mod bypass;
 mod channels;
@@ -82,7 +79,7 @@ pub(crate) use self::channels::{ChannelFindings, Suspicion};
 pub(crate) use self::client_processes::{AdapterProcesses, Adapters, Impairment};
 pub use self::container::unpack_images;
 pub use self::error::{ClusterError, ProbeFault, UnreadyNode};
-pub use self::guard::{CleanupGuard, guard_main};
+pub use self::guard::CleanupGuard;
 pub(crate) use self::logs::{find_address_conflict, last_log_lines};
 pub(crate) use self::nodes::Nodes;
 pub use self::ownership::{

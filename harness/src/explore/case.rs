@@ -56,6 +56,7 @@ impl Case {
 
     /// Creates the case that runs a planted bug under the workload that exposes it. Returns `None`
     /// if there is no such workload.
+    #[doc(hidden)]
     pub fn of_bug(target: &'static dyn RegisteredTarget, bug: &'static PlantedBug) -> Option<Self> {
         let workload = tribunal_workloads::find(bug.workload)?;
         let mut case = Self::new(target, workload);
@@ -74,6 +75,7 @@ impl Case {
     }
 
     /// Whether any verdict reports an anomaly that the planted bug is expected to cause.
+    #[doc(hidden)]
     pub fn shown(&self, verdicts: &[Verdict]) -> bool {
         let mut anomalies = verdicts.iter().flat_map(|verdict| &verdict.anomalies);
         self.bug

@@ -24,27 +24,30 @@
 //! ```
 //!
 //! For a protocol of your own, implement [`Machine`](tribunal_targets::node::Machine) and describe it
-//! by a [`Reference`](tribunal_targets::node::ReferenceTarget), which is a target:
+//! by a [`ReferenceTarget`](tribunal_targets::node::ReferenceTarget), which is a target:
 //! `harness/tests/own_machine.rs` does so for a bank.
 //!
 //! This does not replace runs of real processes over real sockets. But it finds within seconds some
 //! bugs that real runs trigger only once in many hours.
-//!
-//! | module | what it holds |
-//! |---|---|
-//! | `case` | a target under a workload |
-//! | `simulate` | runs one schedule of a case and builds its history |
-//! | `world` | nodes, connections and clients in virtual time, and an adversary that targets leaders |
-//! | `faults` | the faults of a schedule |
-//! | [`isolation`] | each isolation level of `database` against each anomaly |
-//! | [`adversary`] | a schedule in which consensus is never reached |
 
+// | module | what it holds |
+// |---|---|
+// | `case` | a target under a workload |
+// | `simulate` | runs one schedule of a case and builds its history |
+// | `world` | nodes, connections and clients in virtual time, and an adversary that targets leaders |
+// | `faults` | the faults of a schedule |
+// | `isolation` | each isolation level of `database` against each anomaly |
+// | `adversary` | a schedule in which consensus is never reached |
+
+#[doc(hidden)]
 pub mod adversary;
 mod case;
 mod faults;
+#[doc(hidden)]
 pub mod isolation;
 mod simulate;
 mod world;
 
 pub use self::case::Case;
+#[doc(hidden)]
 pub use self::faults::MESSAGE_FAULTS;

@@ -11,7 +11,7 @@ use super::{FOLDER, GeneratedFile, GitSource, Language, NodeProgram, procfile, q
 
 /// The CI system to write a configuration for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum CiProvider {
+pub(crate) enum CiProvider {
     /// GitHub Actions.
     Github,
     /// GitLab CI.
@@ -21,7 +21,7 @@ pub enum CiProvider {
 }
 
 #[derive(Clone, Debug)]
-pub struct InitOptions<'a> {
+pub(crate) struct InitOptions<'a> {
     pub program: &'a NodeProgram,
     /// The program's arguments, which may contain variables. Default: address and data directory.
     pub arguments: &'a [String],
@@ -34,12 +34,8 @@ pub struct InitOptions<'a> {
 }
 
 /// Generates all files, with paths relative to the project.
-pub fn files(options: &InitOptions<'_>) -> Vec<GeneratedFile> {
-    files_with_clients(options, &[])
-}
-
-/// Like [`files`]. In a Compose project, clients access the first of `client_candidates`.
-pub(crate) fn files_with_clients(
+/// In a Compose project, clients access the first of `client_candidates`.
+pub(crate) fn generate_files(
     options: &InitOptions<'_>,
     client_candidates: &[String],
 ) -> Vec<GeneratedFile> {
@@ -352,15 +348,18 @@ runs:
 mod tests {
     use super::*;
 
-    fn generate_files(program: &NodeProgram, arguments: &[String]) -> Vec<GeneratedFile> {
-        files(&InitOptions {
-            program,
-            arguments,
-            language: Language::Python,
-            ci: CiProvider::None,
-            source: None,
-            schema: "{}",
-        })
+    fn files_for(program: &NodeProgram, arguments: &[String]) -> Vec<GeneratedFile> {
+        generate_files(
+            &InitOptions {
+                program,
+                arguments,
+                language: Language::Python,
+                ci: CiProvider::None,
+                source: None,
+                schema: "{}",
+            },
+            &[],
+        )
     }
 
     fn program(file: &str) -> NodeProgram {
@@ -388,7 +387,7 @@ mod tests {
             "{x}, y: z",
         ];
         let arguments = arguments.map(str::to_owned);
-        let generated = generate_files(&program("bin/kv"), &arguments);
+        let generated = files_for(&program("bin/kv"), &arguments);
         let yaml: serde_json::Value = serde_yaml::from_str(&generated[0].text).unwrap();
         let command = &yaml["defaults"]["target"]["options"]["command"];
         let mut expected = vec!["{{suite.dir}}/../bin/kv".to_owned()];
@@ -398,7 +397,7 @@ mod tests {
 
     #[test]
     fn a_program_outside_the_project_keeps_its_path() {
-        let generated = generate_files(&program("/opt/kv/server"), &[]);
+        let generated = files_for(&program("/opt/kv/server"), &[]);
         assert!(
             generated[0]
                 .text

@@ -28,7 +28,7 @@ pub(super) const VIRTUAL_ENVIRONMENTS: [&str; 3] = [".venv", "venv", "env"];
 const NON_PROGRAM_JARS: [&str; 5] = ["-sources", "-javadoc", "-tests", "-plain", "original-"];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NodeProgram {
+pub(crate) struct NodeProgram {
     /// The interpreter and its options. A path is relative to the project.
     pub interpreter: Vec<String>,
     /// The folder with the Python modules, relative to the project.
@@ -51,14 +51,14 @@ pub struct NodeProgram {
 }
 
 /// Lists what [`NodeProgram::find`] looks for, for the error message.
-pub const LOOKED_FOR: &str = "a Compose file, Procfile, Cargo.toml, go.mod, package.json, a .jar in target/ or build/libs/, \
+pub(crate) const LOOKED_FOR: &str = "a Compose file, Procfile, Cargo.toml, go.mod, package.json, a .jar in target/ or build/libs/, \
                               server.py (main, app, index; .py or .js), a Python package with \
                               __main__.py or server.py, here or in src/, a single script, a single \
                               executable file here or in bin/";
 
 impl NodeProgram {
     /// Finds the program given by `--bin`: a path, or a name in `PATH`.
-    pub fn named(project: &Path, name: &str) -> Result<Self, String> {
+    pub(crate) fn named(project: &Path, name: &str) -> Result<Self, String> {
         let given = Path::new(name);
         let found_by = format!("--bin {name}");
         let candidates = [given.to_owned(), project.join(given)];
@@ -86,7 +86,7 @@ impl NodeProgram {
 
     /// The programs of a project's Procfile and the servers that they need. A single program
     /// counts only if [`Self::find`] finds none.
-    pub fn several(project: &Path) -> Option<Self> {
+    pub(crate) fn several(project: &Path) -> Option<Self> {
         let processes = procfile::read_entries(project);
         let application = find_application(project).map(|(file, _)| file);
         if processes.len() == 1 && application.is_none() && Self::find(project).is_some() {
@@ -114,7 +114,7 @@ impl NodeProgram {
     }
 
     /// Detects the project's server program; see [`LOOKED_FOR`].
-    pub fn find(project: &Path) -> Option<Self> {
+    pub(crate) fn find(project: &Path) -> Option<Self> {
         // Build manifests are the strongest evidence, so they come before guesses by file name.
         let finders = [
             find_cargo_binary,
@@ -175,7 +175,7 @@ impl NodeProgram {
     }
 
     /// The services of a Compose file.
-    pub fn composed(project: &Path) -> Option<Self> {
+    pub(crate) fn composed(project: &Path) -> Option<Self> {
         let name = FILES.iter().find(|name| project.join(name).is_file())?;
         let text = fs::read_to_string(project.join(name)).ok()?;
         let build = match text.contains("build:") {

@@ -11,7 +11,7 @@ const PROJECT_DESCRIPTION: &str = "sends GET, PUT and POST /KEY to the server un
 
 /// The language of an adapter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Language {
+pub(crate) enum Language {
     /// Python 3, with its standard library only.
     Python,
     /// Go, started by `go run`.
@@ -26,7 +26,7 @@ pub enum Language {
 
 impl Language {
     /// The file name of the adapter.
-    pub const fn file(self) -> &'static str {
+    pub(crate) const fn file(self) -> &'static str {
         match self {
             Self::Python => "client.py",
             Self::Go => "client.go",
@@ -37,7 +37,7 @@ impl Language {
     }
 
     /// The command that runs the adapter's file.
-    pub const fn starter(self) -> &'static [&'static str] {
+    pub(crate) const fn starter(self) -> &'static [&'static str] {
         match self {
             Self::Python => &["python3"],
             Self::Go => &["go", "run"],

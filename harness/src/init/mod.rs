@@ -2,10 +2,6 @@
 //!
 //! The adapters, models and CI files are those under `docs/`, adapted to the project.
 
-// Hidden from the documentation, since only the command line uses this module. Tests written in
-// Rust need none of the generated files.
-#![doc(hidden)]
-
 mod checkout;
 mod ci;
 mod existing;
@@ -30,23 +26,22 @@ use std::process::Command;
 pub(crate) use checkout::find_in_checkout;
 pub(crate) use ci::{adapt_ci_files, github_secret_name, list_suites};
 pub(crate) use existing::{back_up, extend_gitignore, find_omitted_suites, read_suites};
-pub(crate) use files::files_with_clients;
-pub use files::{CiProvider, InitOptions, files};
+pub(crate) use files::{CiProvider, InitOptions, generate_files};
 pub(crate) use find::explain_missing_program;
-pub use find::{LOOKED_FOR, NodeProgram};
-pub use language::Language;
+pub(crate) use find::{LOOKED_FOR, NodeProgram};
+pub(crate) use language::Language;
 pub(crate) use lock::{library_program, lock_files};
 pub(crate) use model::model_files;
-pub use procfile::ProcfileEntry;
+pub(crate) use procfile::ProcfileEntry;
 pub(crate) use requests::draft_suites;
 pub(crate) use servers::note_missing_servers;
 pub(crate) use setup::setup_file;
 
 /// The folder of the test within a project.
-pub const FOLDER: &str = "tribunal";
+pub(crate) const FOLDER: &str = "tribunal";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct GeneratedFile {
+pub(crate) struct GeneratedFile {
     /// Relative to the project.
     pub path: PathBuf,
     /// A one-line description for the user.
@@ -76,14 +71,8 @@ fn is_suite(file: &GeneratedFile) -> bool {
     file.path.starts_with(FOLDER) && name.is_some_and(is_plain)
 }
 
-/// Returns the paths of those `files` that already exist in the project.
-pub fn in_the_way<'a>(project: &Path, files: &'a [GeneratedFile]) -> Vec<&'a Path> {
-    let paths = files.iter().map(|file| file.path.as_path());
-    paths.filter(|path| project.join(path).exists()).collect()
-}
-
 /// Writes the files; replaces existing ones only with `force`. An error names the failing path.
-pub fn write(
+pub(crate) fn write(
     project: &Path,
     files: &[GeneratedFile],
     force: bool,
@@ -109,11 +98,11 @@ fn write_file(path: &Path, file: &GeneratedFile, force: bool) -> io::Result<()> 
 }
 
 /// The placeholder for the repository's URL in the CI files.
-pub const EXAMPLE: &str = "https://git.example/tribunal.git";
+pub(crate) const EXAMPLE: &str = "https://git.example/tribunal.git";
 
 /// The repository that CI installs Tribunal from.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct GitSource {
+pub(crate) struct GitSource {
     /// The URL of the repository, without credentials.
     pub url: String,
     /// The commit from which this executable was built, if the repository is known to contain it.
@@ -123,7 +112,7 @@ pub struct GitSource {
 impl GitSource {
     /// Finds the repository of this program: from the release build, from the record of `cargo
     /// install`, or from the remote of its clone.
-    pub fn find() -> Option<Self> {
+    pub(crate) fn find() -> Option<Self> {
         if let Some(url) = option_env!("TRIBUNAL_REPOSITORY").filter(|url| !url.is_empty()) {
             return Some(Self {
                 url: url.to_owned(),

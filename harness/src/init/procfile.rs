@@ -13,7 +13,7 @@ const ONE_OFF_PROCESSES: [&str; 2] = ["release", "postdeploy"];
 const PROGRAM_FOLDERS: [&str; 4] = [".venv/bin", "venv/bin", "env/bin", "node_modules/.bin"];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ProcfileEntry {
+pub(crate) struct ProcfileEntry {
     pub name: String,
     /// A shell command.
     pub command: String,

@@ -365,12 +365,7 @@ pub(super) fn judge_command(program: &Path, dir: &Path) -> Command {
 /// The checker that is added if a run has assertion records.
 pub(crate) const ASSERTIONS_CHECKER: &str = "assertions";
 
-/// Judges a run directory and prints each verdict, or an error, as a JSON line. It executes no
-/// program that the plan names.
-pub fn judge(dir: &RunDir, plan: &Plan, output: &mut impl Write) -> anyhow::Result<()> {
-    judge_and_print(dir, plan, Trust::Untrusted, output)
-}
-
+/// Judges a run directory and prints each verdict, or an error, as a JSON line.
 pub(crate) fn judge_and_print(
     dir: &RunDir,
     plan: &Plan,

@@ -17,9 +17,6 @@
 //! | [`streaming`] | checks a history while it is written |
 //! | `unsettled` | limits the verdicts on a baseline |
 
-// Internal to the command line. Tests in Rust use `tribunal::Test`.
-#![doc(hidden)]
-
 pub mod child;
 mod conclude;
 mod file_growth;

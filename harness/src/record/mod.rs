@@ -59,13 +59,13 @@ const REQUESTS_READ_MAX: u64 = 512 << 20;
 ///
 /// # Errors
 /// If the file cannot be opened or is not a history. The error includes the line number.
-pub fn history(path: &Path) -> anyhow::Result<Journal> {
+pub(crate) fn history(path: &Path) -> anyhow::Result<Journal> {
     journal::read(open_buffered(path)?)
         .with_context(|| format!("{} is not a history", path.display()))
 }
 
 /// Reads the message journal of a run; an empty one if it has none.
-pub fn messages_of(dir: &RunDir) -> anyhow::Result<MessageJournal> {
+pub(crate) fn messages_of(dir: &RunDir) -> anyhow::Result<MessageJournal> {
     let path = dir.messages();
     match path.try_exists() {
         Ok(false) => Ok(MessageJournal::default()),
@@ -77,7 +77,7 @@ pub fn messages_of(dir: &RunDir) -> anyhow::Result<MessageJournal> {
 ///
 /// # Errors
 /// If the file cannot be opened or is not a message journal. The error includes the line number.
-pub fn messages(path: &Path) -> anyhow::Result<MessageJournal> {
+pub(crate) fn messages(path: &Path) -> anyhow::Result<MessageJournal> {
     message::read(open_buffered(path)?)
         .with_context(|| format!("{} is not a message journal", path.display()))
 }
@@ -88,7 +88,7 @@ fn open_buffered(path: &Path) -> anyhow::Result<BufReader<File>> {
 }
 
 /// Reads the end of a node's logs: standard error, standard output, and its assertion records.
-pub fn log(dir: &RunDir, node: &str) -> NodeLog {
+pub(crate) fn log(dir: &RunDir, node: &str) -> NodeLog {
     let mut lines = Vec::new();
     for name in ["stderr", "stdout", ASSERTIONS] {
         if let Ok(text) = read_tail(&dir.node(node).join(name), 0, LOG_BYTES_MAX) {
@@ -174,7 +174,7 @@ pub(crate) fn tally_assertions(dir: &RunDir, tally: &mut AssertionTally) {
 }
 
 /// Reads the last lines that a node printed, as many as a report shows.
-pub fn last_lines(dir: &RunDir, node: &str) -> NodeLog {
+pub(crate) fn last_lines(dir: &RunDir, node: &str) -> NodeLog {
     let mut log = log(dir, node);
     let excess = log.lines.len().saturating_sub(LOG_LINES_MAX);
     log.lines.drain(..excess);
@@ -182,18 +182,18 @@ pub fn last_lines(dir: &RunDir, node: &str) -> NodeLog {
 }
 
 /// Reads `run.json` and `verdict.json`.
-pub fn read(dir: &RunDir) -> anyhow::Result<(RunInfo, RunVerdict)> {
+pub(crate) fn read(dir: &RunDir) -> anyhow::Result<(RunInfo, RunVerdict)> {
     Ok((read_json(&dir.info())?, read_json(&dir.verdict())?))
 }
 
 /// Reads a JSON file of a run.
-pub fn read_json<T: DeserializeOwned>(path: &Path) -> anyhow::Result<T> {
+pub(crate) fn read_json<T: DeserializeOwned>(path: &Path) -> anyhow::Result<T> {
     let text = std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
     serde_json::from_slice(&text).with_context(|| format!("cannot parse {}", path.display()))
 }
 
 /// Writes `run.json`.
-pub fn write_info(dir: &RunDir, info: &RunInfo) -> anyhow::Result<()> {
+pub(crate) fn write_info(dir: &RunDir, info: &RunInfo) -> anyhow::Result<()> {
     write_json(&dir.info(), info)
 }
 
@@ -206,7 +206,7 @@ pub(crate) fn write_compose_project(dir: &RunDir, plan: &Plan) -> anyhow::Result
 
 /// Writes `verdict.json` and `run.json`, and renders the reports. If the history cannot be read,
 /// the report omits it.
-pub fn write_all(
+pub(crate) fn write_all(
     dir: &RunDir,
     info: &RunInfo,
     verdict: &RunVerdict,
@@ -350,7 +350,7 @@ fn write_file(path: &Path, content: &[u8]) -> anyhow::Result<()> {
 /// if the history is too large to read quickly.
 ///
 /// `verdict` must list each anomaly only [once](RunVerdict::once).
-pub fn common(dir: &RunDir, verdict: &RunVerdict) -> Option<String> {
+pub(crate) fn common(dir: &RunDir, verdict: &RunVerdict) -> Option<String> {
     let path = dir.history();
     let is_small = || std::fs::metadata(&path).is_ok_and(|file| file.len() <= HISTORY_READ_MAX);
     let is_read = report::common::is_worthwhile(verdict) && is_small();
@@ -360,14 +360,14 @@ pub fn common(dir: &RunDir, verdict: &RunVerdict) -> Option<String> {
 
 /// The names of the faults that partition the network completely, among the built-in faults and
 /// `custom_faults`.
-pub fn cutting(custom_faults: &[&'static dyn RegisteredFault]) -> Vec<&'static str> {
+pub(crate) fn cutting(custom_faults: &[&'static dyn RegisteredFault]) -> Vec<&'static str> {
     let faults = custom_faults.iter().chain(tribunal_nemesis::ALL);
     let cutting = faults.filter(|fault| fault.cuts_links());
     cutting.map(|fault| fault.name()).collect()
 }
 
 /// The colour in which reports show each built-in fault.
-pub fn colours() -> BTreeMap<String, String> {
+pub(crate) fn colours() -> BTreeMap<String, String> {
     tribunal_nemesis::ALL
         .iter()
         .map(fault_colour_entry)

@@ -20,9 +20,6 @@
 //! `Execution` is the state of a run, and each recording sees it through an `ActiveRun`. Step 2 produces
 //! a `RunningSystem`, step 3 a `PreparedLoad`, and step 5 a `RecordedRun`, which step 6 judges.
 
-// Internal to the command line. Tests in Rust use `tribunal::Test`.
-#![doc(hidden)]
-
 mod context;
 mod execute;
 mod network;
@@ -53,5 +50,5 @@ pub use self::step3_drive::driver as drive;
 pub use self::step3_drive::load::program;
 pub(crate) use self::step3_drive::load::workload_context;
 pub use self::step4_inject::critical_sections;
-pub use crate::judge::{ExecutionOutcome, FrozenRun};
+pub use crate::judge::ExecutionOutcome;
 pub use crate::suite::plan::node_names;

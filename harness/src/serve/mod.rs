@@ -64,7 +64,7 @@ struct ServerState {
 type SharedServerState = Arc<ServerState>;
 
 /// Serves the runs below `out`, which must be a canonical path, until the future is dropped.
-pub async fn serve(listener: TcpListener, out: PathBuf) -> anyhow::Result<()> {
+pub(crate) async fn serve(listener: TcpListener, out: PathBuf) -> anyhow::Result<()> {
     let site = Arc::new(ServerState {
         run_cache: RunCache::new(out),
         indexes: IndexCache::default(),

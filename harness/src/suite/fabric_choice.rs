@@ -1,4 +1,4 @@
-//! Moves a plan from proxies to the switch. `run::fabric_choice` decides when.
+//! Moves a plan from proxies to the switch. `run::network` decides when.
 
 use tribunal_nemesis::fabric::FabricKind;
 use tribunal_nemesis::schedule::EventSource;

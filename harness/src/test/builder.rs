@@ -41,6 +41,7 @@ pub const fn own<T>(part: T) -> OwnPart<T> {
 /// The target of a test: the name of a built-in one, or an [`own`] [`Target`].
 pub trait TargetPart {
     /// Registers this target in `parts`, unless it is built in, and returns its name.
+    #[doc(hidden)]
     fn join(self, parts: &mut PlanParts) -> String;
 }
 
@@ -61,6 +62,7 @@ impl<T: Target + 'static> TargetPart for OwnPart<T> {
 /// The workload of a test: the name of a built-in one, or an [`own`] [`Workload`].
 pub trait WorkloadPart {
     /// Registers this workload in `parts`, unless it is built in, and returns its name.
+    #[doc(hidden)]
     fn join(self, parts: &mut PlanParts) -> String;
 }
 
@@ -78,7 +80,27 @@ impl<W: Workload + 'static> WorkloadPart for OwnPart<W> {
     }
 }
 
-/// One run. Describe it by the methods that return `Self`, then [`run`](Self::run) it.
+/// One run: a target under a workload, with faults, and judged by checkers. It can
+/// set everything that a run in a suite can, and is checked in the same way before anything starts.
+///
+/// ```no_run
+/// # fn main() -> anyhow::Result<()> {
+/// use std::time::Duration;
+///
+/// tribunal::Test::new("paxos-kv", "register")
+///     .nodes(3)
+///     .nemesis(["kill", "partition"])
+///     .time(Duration::from_secs(5))
+///     .run()?
+///     .assert_pass();
+/// # Ok(())
+/// # }
+/// ```
+///
+/// Built-in parts are given by name. A [`Target`] or a
+/// [`Workload`] of your own is given as an [`own`] value; a
+/// [`Checker`] or a [`Fault`] is added to the
+/// test. They live until the process ends. Two tests may have different parts of the same name.
 #[derive(Clone, Debug)]
 #[must_use = "a test does nothing until it is run"]
 pub struct Test {
@@ -232,6 +254,7 @@ impl Test {
     ///
     /// # Errors
     /// If the test is wrong, with the errors that a suite would give.
+    #[doc(hidden)]
     pub fn plan(&self) -> anyhow::Result<Plan> {
         let error = |e| anyhow::anyhow!("the test cannot be run\n{e}");
         let name = self.name.clone().unwrap_or_else(thread_name);

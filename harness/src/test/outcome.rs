@@ -19,6 +19,7 @@ pub struct TestOutcome {
     /// The result class, and what the checkers found.
     pub verdict: RunVerdict,
     /// The run directory, with the record and the reports.
+    #[doc(hidden)]
     pub directory: RunDir,
 }
 

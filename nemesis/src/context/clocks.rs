@@ -54,7 +54,6 @@ pub struct ClockReading {
 }
 
 /// Which processes of a node the last skew reached.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClockCoverage {
     /// The number of skewed clock readings of each program that made any.

@@ -4,13 +4,10 @@
 pub mod clocks;
 pub mod disk;
 pub(crate) mod fake;
-#[doc(hidden)]
 mod holders;
 pub(crate) mod members;
 
-#[doc(hidden)]
 pub use holders::{HolderAction, HolderControl};
-#[doc(hidden)]
 pub use members::NodeLifecycle;
 
 use std::collections::BTreeMap;
@@ -38,20 +35,27 @@ pub struct FaultContext {
     /// The nodes' processes.
     pub processes: Arc<dyn Processes>,
     /// The network between the nodes.
+    #[doc(hidden)]
     pub fabric: Arc<Fabric>,
     /// The clients of the run.
+    #[doc(hidden)]
     pub clients: Arc<dyn Clients>,
     /// Background tasks and pending heals of the active faults.
+    #[doc(hidden)]
     pub tasks: FaultTasks,
     /// The leaders and lock holders. This snapshot is refreshed only by
     /// [`with_current_roles`](Self::with_current_roles).
+    #[doc(hidden)]
     pub roles: ClusterRoles,
     /// The initial members, if the target supports membership changes.
+    #[doc(hidden)]
     pub members: Option<Vec<NodeId>>,
     /// How long a node may take to serve requests again after a fault is healed.
+    #[doc(hidden)]
     pub recovery: Duration,
 }
 
+#[doc(hidden)]
 impl FaultContext {
     /// Returns a copy with freshly queried roles of nodes and clients, and without the nodes that
     /// have completed their work.
@@ -91,9 +95,9 @@ pub(crate) const WAIT_MIN: Duration = Duration::from_secs(5);
 /// How long a wait goes on after Ctrl-C. Most faults finish within it.
 pub(crate) const INTERRUPT_GRACE: Duration = Duration::from_secs(1);
 
+#[doc(hidden)]
 impl FaultContext {
     /// Tells faults how long a node may take to start, and when the user interrupts the run.
-    #[doc(hidden)]
     pub fn limit_waits(&self, ready: Duration, interrupt: watch::Receiver<bool>) {
         let mut state = lock_mutex(&self.tasks.0);
         (state.ready, state.interrupt) = (ready, Some(interrupt));
@@ -230,6 +234,7 @@ pub trait Processes: Send + Sync {
 
     /// Requests a membership change directly from a node. Fails if the node refuses or the target
     /// does not support it. The caller sets the timeout.
+    #[doc(hidden)]
     fn change_members<'a>(
         &'a self,
         node: &'a NodeId,
@@ -242,6 +247,7 @@ pub trait Processes: Send + Sync {
     }
 
     /// Reads the state of the clocks of the node's process.
+    #[doc(hidden)]
     fn clock(&self, node: &str) -> Result<clocks::ClockReading, String> {
         Err(format!("cannot read the clock of {node}"))
     }
@@ -254,6 +260,7 @@ pub trait Processes: Send + Sync {
 
     /// Applies a skew to the node's clocks, or removes the skew if it is `None`. Returns the state
     /// of the clocks, as read back from the process afterwards.
+    #[doc(hidden)]
     fn skew<'a>(
         &'a self,
         node: &'a str,
@@ -264,23 +271,27 @@ pub trait Processes: Send + Sync {
 
     /// Whether the node is set to run the new version of the system under test. Returns `None` if
     /// the run has only one version.
+    #[doc(hidden)]
     fn has_new_version(&self, _node: &str) -> Option<bool> {
         None
     }
 
     /// The version that the running node reports, if the target supports the query.
+    #[doc(hidden)]
     fn told_version<'a>(&'a self, _node: &'a str) -> Pending<'a, Option<String>> {
         Box::pin(async { None })
     }
 
     /// Selects the old or new version of the system for the node's future starts. Returns that
     /// version's description.
+    #[doc(hidden)]
     fn choose_version(&self, node: &str, _is_new: bool) -> Result<String, String> {
         Err(format!("{node} has only one version"))
     }
 
     /// Runs a command on this machine and returns its output. Variables such as `{{node.host}}`
     /// refer to the node.
+    #[doc(hidden)]
     fn run_command<'a>(
         &'a self,
         node: &'a str,
@@ -294,6 +305,7 @@ pub trait Processes: Send + Sync {
     ///
     /// # Errors
     /// Fails if the record cannot be updated.
+    #[doc(hidden)]
     fn note_debt(&self, _heal: &HealDebt, _is_pending: bool) -> Result<(), String> {
         Ok(())
     }
@@ -304,6 +316,7 @@ pub trait Processes: Send + Sync {
     }
 
     /// The node's disk, if it was started with the disk fault layer.
+    #[doc(hidden)]
     fn disk(&self, node: &str) -> Result<Arc<disk::Disk>, String> {
         Err(format!(
             "{node} was started without the FUSE layer for disk faults"
@@ -410,7 +423,6 @@ pub trait Clients: Send + Sync {
     fn release_all(&self);
 
     /// The longest lease of the clients that are paused under `token`, and how much of it is left.
-    #[doc(hidden)]
     fn lease(&self, _token: u64) -> Option<(Duration, Duration)> {
         None
     }
@@ -418,19 +430,16 @@ pub trait Clients: Send + Sync {
     /// Resumes the clients under `token` while their successor holds the lock, and keeps the
     /// successor there until others have requested the lock. Returns whether a resumed client sent
     /// its release in that time. The caller must then call [`release`](Self::release).
-    #[doc(hidden)]
     fn resume_during_next_hold(&self, _token: u64, _lease: Duration) -> Pending<'_, bool> {
         Box::pin(async { false })
     }
 
     /// Control over the processes of paused clients.
-    #[doc(hidden)]
     fn holders(&self) -> Option<&dyn HolderControl> {
         None
     }
 
     /// Whether [`resume_during_next_hold`](Self::resume_during_next_hold) ever returned true.
-    #[doc(hidden)]
     fn has_released_late(&self) -> bool {
         false
     }

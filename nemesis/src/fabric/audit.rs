@@ -12,7 +12,6 @@ use super::control::{DirectedLink, Fabric};
 impl Fabric {
     /// Notes that all processes of a node have stopped, or that they are about to run again. `tables` is the
     /// directory in `/proc` with the socket tables of its network namespace.
-    #[doc(hidden)]
     pub fn set_node_down(&self, node: &str, is_down: bool, tables: &Path) {
         // In a shared network namespace, another node may be the one that answers.
         let is_down = is_down && !self.has_shared_namespace(node);

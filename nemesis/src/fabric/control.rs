@@ -322,7 +322,6 @@ impl Fabric {
 
     /// From now on, proxies refuse connections while their node does not listen. All links to a node
     /// must dial one loopback address. Call this once, on the runtime of the proxies.
-    #[doc(hidden)]
     pub fn follow_listeners(&self) {
         for gates in self.gates.values() {
             let (following, mut stop) = (Arc::clone(gates).follow(), self.stop.subscribe());
@@ -337,7 +336,6 @@ impl Fabric {
     }
 
     /// Makes the proxies of a node that may have started or stopped listening follow it at once.
-    #[doc(hidden)]
     pub fn probe_listener(&self, node: &str) {
         if let Some(gates) = self.gates.get(node) {
             gates.probe();
@@ -392,7 +390,6 @@ impl Fabric {
     }
 
     /// Whether a proxy had to complete a handshake on a link that was cut.
-    #[doc(hidden)]
     pub fn has_connected_across_cut(&self) -> bool {
         self.gates.values().any(|it| it.has_accepted_across_cut())
     }
@@ -453,7 +450,6 @@ impl Fabric {
     }
 
     /// Cuts off one client from all nodes, or with `None` connects it again.
-    #[doc(hidden)]
     pub fn isolate_client(&self, client: Option<Arc<dyn PortOwner>>) {
         self.requests.isolation.0.send_replace(client);
         self.notify_switch();
@@ -501,19 +497,16 @@ impl Fabric {
     }
 
     /// Sets the function that masks secrets in URLs and keys, before requests are named.
-    #[doc(hidden)]
     pub fn set_secret_mask(&self, mask: fn(&str) -> String) {
         self.requests.set_mask(mask);
     }
 
     /// Starts to log requests, with their times on this clock.
-    #[doc(hidden)]
     pub fn start_request_log(&self, clock: RunClock) {
         self.requests.start_log(clock);
     }
 
     /// Takes the logged requests, and the number of older ones that were dropped.
-    #[doc(hidden)]
     pub fn take_request_log(&self) -> (Vec<ObservedRequest>, u64) {
         self.requests.take_log()
     }

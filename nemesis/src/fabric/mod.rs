@@ -33,10 +33,8 @@ pub mod switch;
 mod usage;
 
 pub use control::{Fabric, FabricOptions, LinkSpec};
-#[doc(hidden)]
 pub use isolation::PortOwner;
 pub use links::link::Counters;
-#[doc(hidden)]
 pub use links::link::{Port, Transport};
 pub use links::rule::{
     Bandwidth, CorruptionKind, CorruptionKinds, LinkRule, MessageRule, PacketRule, StallRule,
@@ -46,7 +44,6 @@ pub use links::tap::{Tap, TapSetup};
 pub(crate) use messages::MessagePair;
 pub use proxy::listener::SocketOwners;
 pub(crate) use requests::{HeldMessage, RETRY_DELAY_MAX, ReplyLoss, RequestObserver};
-#[doc(hidden)]
 pub use usage::UsedLink;
 
 use std::fmt;

@@ -11,7 +11,6 @@ use super::links::link::{Port, Transport};
 use crate::lock_mutex;
 
 /// A link on which `from` has opened a connection or sent a datagram.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UsedLink {
     pub from: NodeId,
@@ -22,7 +21,6 @@ pub struct UsedLink {
 
 impl Fabric {
     /// The links that have been used so far.
-    #[doc(hidden)]
     pub fn used_links(&self) -> Vec<UsedLink> {
         let links = self.links.iter().map(|((from, to), link)| UsedLink {
             from: from.clone(),
@@ -33,7 +31,6 @@ impl Fabric {
     }
 
     /// Records a connection on a link without sockets.
-    #[doc(hidden)]
     pub fn mark_used(&self, from: &NodeId, to: &NodeId) {
         let pair = (from.clone(), to.clone());
         if let Some((link, address)) = self.links.get(&pair).zip(self.addresses.get(&pair)) {
@@ -42,14 +39,12 @@ impl Fabric {
     }
 
     /// The node to which the proxy at this address leads.
-    #[doc(hidden)]
     pub fn proxied_node(&self, address: SocketAddr) -> Option<&NodeId> {
         let mut addresses = self.addresses.iter();
         addresses.find_map(|((_, to), known)| (*known == address).then_some(to))
     }
 
     /// Whether a proxy has connected to the node from this port.
-    #[doc(hidden)]
     pub fn has_dialled_from(&self, port: u16, node: &str) -> bool {
         let gates = self.gates.get(node);
         gates.is_some_and(|gates| lock_mutex(&gates.source_ports).contains(&port))

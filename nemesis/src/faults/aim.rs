@@ -15,10 +15,8 @@ use tribunal_targets::custom::command::groups::group_of;
 use crate::context::FaultContext;
 
 /// The role that lists of nodes may name for the current leader.
-#[doc(hidden)]
 pub const LEADER: &str = "leader";
 /// The role that lists of nodes may name for the spares and the removed nodes.
-#[doc(hidden)]
 pub const NON_MEMBERS: &str = "non-members";
 
 /// Selects the nodes into which a fault is injected. A suite specifies a selector such as `leader`,

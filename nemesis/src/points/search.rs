@@ -58,7 +58,6 @@ const EARLIER_TRIES: u32 = 3;
 pub(crate) const SERVING_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// The settings that the schedule passes to one injection of an aimed fault.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default)]
 pub struct AimSettings {
     /// Chooses among points that were tried equally often.

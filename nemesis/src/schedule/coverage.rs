@@ -9,7 +9,6 @@ use super::plan::NemesisPlan;
 use super::step::StepAction;
 
 /// The option `coverage` of one aimed fault.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct CoverageGoal {
     pub fault: String,
@@ -22,7 +21,6 @@ pub struct CoverageGoal {
 
 impl NemesisPlan {
     /// `None` unless the fault is aimed, and its option is valid.
-    #[doc(hidden)]
     pub fn coverage_goal(&self, entry: &FaultPlan) -> Option<CoverageGoal> {
         self.fault(&entry.fault)?.as_aimed()?;
         let (options, is_at_requests) = (entry.coverage()?, entry.is_crash_at_requests());
@@ -35,7 +33,6 @@ impl NemesisPlan {
     }
 
     /// The goals of all aimed faults. A step strikes only once, so it never extends the workload.
-    #[doc(hidden)]
     pub fn coverage_goals(&self) -> Vec<CoverageGoal> {
         let random = self
             .faults

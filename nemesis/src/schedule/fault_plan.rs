@@ -63,7 +63,6 @@ impl From<FaultPlan> for WrittenFault {
 }
 
 /// The entry of a suite that stands for all applicable faults.
-#[doc(hidden)]
 pub const AUTO: &str = "auto";
 /// The key that marks the faults which [`AUTO`] chose.
 const CHOSEN_BY: &str = "chosen_by";
@@ -71,7 +70,6 @@ const CHOSEN_BY: &str = "chosen_by";
 const AUTO_LACKS: &str = "auto_lacks";
 
 /// Whom a plan tells a fault to strike.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Victims {
     /// The fault chooses.
@@ -112,7 +110,6 @@ impl Victims {
 }
 
 /// An option that Tribunal may choose for a fault.
-#[doc(hidden)]
 #[derive(Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FaultSetting {
@@ -130,7 +127,6 @@ pub enum FaultSetting {
     Down(bool),
 }
 
-#[doc(hidden)]
 impl FaultPlan {
     /// A fault that a suite has listed, with the options that the fault itself parses.
     pub fn new(fault: &str, options: Json) -> Self {

@@ -51,15 +51,12 @@ mod waiters;
 pub use crate::faults::heal_all;
 pub use admission::DisruptionBudget;
 pub use conduct::conduct;
-#[doc(hidden)]
 pub use coverage::CoverageGoal;
 pub use fault_plan::{AUTO, FaultPlan, FaultSetting, Victims};
 pub use first_start::strike_first_start;
 pub use plan::{NemesisPlan, OVERLAP_MAX, OwnFaults, STEPS_MAX, check};
 pub use rehearse::Conditions;
 pub use step::{CUES, ScheduleStep, StepAction, StepStart, StepTrigger};
-#[doc(hidden)]
 pub use step_event::{AwaitedEvents, EventRole, RARE, StepEvent, SystemState};
 pub use triggers::{NemesisChange, ProgressSource, StepTriggers};
-#[doc(hidden)]
 pub use waiters::EventSource;

@@ -127,7 +127,6 @@ impl NemesisPlan {
     }
 
     /// Whether any step awaits an event from this source.
-    #[doc(hidden)]
     pub fn awaits(&self, source: EventSource) -> bool {
         (self.schedule.iter()).any(|step| step.valid_events().sources().any(|it| it == source))
     }
@@ -153,7 +152,6 @@ impl NemesisPlan {
     }
 
     /// The random faults, and the scheduled ones whose choices are still to be drawn.
-    #[doc(hidden)]
     pub fn entries_mut(&mut self) -> impl Iterator<Item = &mut FaultPlan> {
         let scheduled = self
             .schedule
@@ -217,7 +215,6 @@ impl NemesisPlan {
     }
 
     /// Whether `auto` chose any of the faults.
-    #[doc(hidden)]
     pub fn has_auto_faults(&self) -> bool {
         let is_auto_step = |step: &ScheduleStep| matches!(&step.act, StepAction::Drawn(fault) if fault.is_from_auto());
         self.faults.iter().any(FaultPlan::is_from_auto) || self.schedule.iter().any(is_auto_step)
@@ -225,7 +222,6 @@ impl NemesisPlan {
 
     /// Like [`kinds`](Self::kinds), with `auto` in place of the faults that it chose. Those are too
     /// many for the name of a run, and differ between machines.
-    #[doc(hidden)]
     pub fn listed_kinds(&self) -> Vec<String> {
         let mut listed = self.clone();
         for fault in listed
@@ -238,7 +234,6 @@ impl NemesisPlan {
         listed.kinds().map(str::to_owned).collect()
     }
 
-    #[doc(hidden)]
     pub fn has_fault(&self, fault: FaultType) -> bool {
         self.kinds().any(|name| FaultType::of(name) == fault)
     }

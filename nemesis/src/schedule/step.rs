@@ -66,7 +66,6 @@ impl StepAction {
     }
 
     /// Lets a `hold` last for the whole lease. Returns `false` for other faults.
-    #[doc(hidden)]
     pub fn outlast_lease(&mut self) -> bool {
         let is_hold = FaultType::of(self.fault()) == FaultType::Hold;
         let options = match self {
@@ -124,7 +123,6 @@ impl ScheduleStep {
 
     /// # Errors
     /// Describes the first invalid event.
-    #[doc(hidden)]
     pub fn events(&self, role: EventRole) -> Result<AwaitedEvents, OptionError> {
         match &self.act {
             StepAction::Drawn(entry) => entry.events.get(role),
@@ -139,19 +137,16 @@ impl ScheduleStep {
     }
 
     /// Whether it waits for events besides its `start`.
-    #[doc(hidden)]
     pub fn has_events(&self) -> bool {
         EventRole::ALL.into_iter().any(|role| self.has_event(role))
     }
 
     /// Whether its fault strikes at an event.
-    #[doc(hidden)]
     pub fn has_await(&self) -> bool {
         self.has_event(EventRole::Await)
     }
 
     /// Whether its fault lasts until another node has taken over.
-    #[doc(hidden)]
     pub fn awaits_failover(&self) -> bool {
         let failover = EventCondition::Reaches(SystemState::FailsOver);
         let until = self.events(EventRole::Until).unwrap_or_default();
@@ -159,7 +154,6 @@ impl ScheduleStep {
     }
 
     /// If it awaits a failover, lets its fault last for the whole wait instead.
-    #[doc(hidden)]
     pub fn replace_failover_by_hold(&mut self) {
         let wait = self.awaits_failover().then(|| self.until_limit());
         if let (Some(wait), StepAction::Drawn(fault)) = (wait, &mut self.act) {
@@ -169,13 +163,11 @@ impl ScheduleStep {
     }
 
     /// Whether its fault lasts until an event.
-    #[doc(hidden)]
     pub fn has_until(&self) -> bool {
         self.has_event(EventRole::Until)
     }
 
     /// A type of fault whose victim it names, although none of the `earlier` steps has that type.
-    #[doc(hidden)]
     pub fn find_dangling_reference(&self, earlier: &[Self]) -> Option<String> {
         let events = self.valid_events();
         let mut faults = events.references().map(|(_, fault)| fault.to_owned());
@@ -183,13 +175,11 @@ impl ScheduleStep {
     }
 
     /// Whether the schedule is paused while this step waits.
-    #[doc(hidden)]
     pub fn stops_schedule(&self) -> bool {
         self.has_until() || self.valid_events().has_state()
     }
 
     /// How long its fault may last before `hold` begins.
-    #[doc(hidden)]
     pub fn until_limit(&self) -> Duration {
         if !self.has_until() {
             return Duration::ZERO;
@@ -199,7 +189,6 @@ impl ScheduleStep {
     }
 
     /// The fault without its events, unless it is a recorded injection.
-    #[doc(hidden)]
     pub fn drawn_fault(&self) -> Option<FaultPlan> {
         match &self.act {
             StepAction::Drawn(entry) => Some(entry.without_events()),
@@ -208,7 +197,6 @@ impl ScheduleStep {
     }
 
     /// Describes the keys of a step, besides the type and the options of its fault.
-    #[doc(hidden)]
     pub fn options_schema() -> OptionsSchema {
         OptionsSchema::of::<StepFields>().with_alias("when", "after")
     }

@@ -14,10 +14,8 @@ use tribunal_results::options::{HumanDuration, OptionError, decode};
 use super::waiters::{EventSource, EventWaiter};
 
 /// The pattern for the messages and file calls that did not occur before the first fault.
-#[doc(hidden)]
 pub const RARE: &str = "rare";
 
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum EventRole {
     /// The step begins.
@@ -41,7 +39,6 @@ impl EventRole {
 }
 
 /// A state of the system as a whole.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum SystemState {
@@ -57,7 +54,6 @@ pub(super) enum EventCondition {
     Reaches(SystemState),
 }
 
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq)]
 pub struct StepEvent {
     pub(super) condition: EventCondition,
@@ -138,7 +134,6 @@ impl StepEvent {
 }
 
 /// Events that must occur in a row; empty if a step has none in that role.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AwaitedEvents(pub Vec<StepEvent>);
 

@@ -24,14 +24,12 @@ pub trait ProgressSource: std::fmt::Debug + Send + Sync {
 
     /// Whether the random fault with this id should stay active, after it has outlasted its hold by
     /// this long.
-    #[doc(hidden)]
     fn delays_heal(&self, _fault: u64, _waited: Duration) -> bool {
         false
     }
 
     /// The node with which the system has reached a state in the time `waited`, or `None` if it never will.
     /// `nodes` are those that may serve, or the victims of a failover.
-    #[doc(hidden)]
     fn poll_state(
         &self,
         _state: SystemState,
@@ -42,13 +40,11 @@ pub trait ProgressSource: std::fmt::Debug + Send + Sync {
     }
 
     /// Whether a further fault could cure an outage that may never end by itself.
-    #[doc(hidden)]
     fn has_open_outage(&self) -> bool {
         false
     }
 
     /// Whether the aimed fault with this coverage label has recurring points that are not covered.
-    #[doc(hidden)]
     fn has_due_points(&self, _label: &str) -> bool {
         false
     }
@@ -188,13 +184,11 @@ impl StepTriggers {
     }
 
     /// How long the schedule has been paused so far.
-    #[doc(hidden)]
     pub fn stopped_time(&self) -> Duration {
         self.timeline.stopped_time()
     }
 
     /// Sleeps for `time` from the start of the schedule, and for as long as that is paused.
-    #[doc(hidden)]
     pub async fn sleep_on_schedule(&self, time: Duration) {
         let start = Instant::now();
         loop {
@@ -296,7 +290,6 @@ impl StepTriggers {
     }
 
     /// Reports an event at a node, with the text that patterns are matched against. Never blocks.
-    #[doc(hidden)]
     pub fn report(&self, source: EventSource, node: &str, name: &str) {
         self.waiters.report(source, node, name);
     }

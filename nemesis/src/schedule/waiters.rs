@@ -11,7 +11,6 @@ use wildmatch::{WildMatch, WildMatchPattern};
 use crate::lock_mutex;
 
 /// Where an event comes from.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum EventSource {

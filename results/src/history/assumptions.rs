@@ -60,6 +60,7 @@ pub struct Assumptions {
     /// How to treat a node that violates its protocol with the controller. Absent if there is no
     /// such protocol.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[doc(hidden)]
     pub protocol: Option<ProtocolErrorPolicy>,
 }
 
@@ -101,6 +102,7 @@ fn deserialize_plain_value<'de, D: Deserializer<'de>>(deserializer: D) -> Result
     Ok(value)
 }
 
+#[doc(hidden)]
 impl InitialState {
     /// The initial content of `key`; `None` if it starts empty.
     pub fn of(&self, key: &Scalar) -> Option<&InitialContent> {
@@ -149,6 +151,7 @@ impl Default for Assumptions {
     }
 }
 
+#[doc(hidden)]
 impl Assumptions {
     /// The names of all fields, including those that are not serialized when empty.
     pub fn fields() -> Vec<String> {

@@ -136,7 +136,6 @@ impl HistoryBuilder {
     }
 
     /// Like [`push`](Self::push), for an event of a call with this usage.
-    #[doc(hidden)]
     pub fn push_with_usage(
         &mut self,
         event: HistoryEvent,

@@ -168,6 +168,7 @@ impl EventType {
     }
 }
 
+#[doc(hidden)]
 impl Outcome {
     /// The type of the event that records this outcome.
     pub const fn event_type(&self) -> EventType {

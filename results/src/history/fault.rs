@@ -70,7 +70,6 @@ pub struct FaultEvent {
 }
 
 impl FaultEvent {
-    #[doc(hidden)]
     pub fn fault_type(&self) -> FaultType {
         FaultType::of(&self.fault)
     }
@@ -83,7 +82,6 @@ impl FaultEvent {
 
 /// The traffic that the fabric saw although a fault should have prevented it. If there was any, this is
 /// the `proof` of the phase [`FaultPhase::Heal`].
-#[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ObservedTraffic {
@@ -160,12 +158,10 @@ pub struct NodeEvent {
 
 /// The detail of a [`NodeState::Starting`] event ends with this if the node's process holds the locks
 /// of its clients, so that its exit may release them.
-#[doc(hidden)]
 pub const HOLDS_CLIENT_LOCKS: &str = "its clients' locks end with this process";
 
 /// An exit at which the controller lost track of the node's processes. It is recorded as
 /// [`NodeState::Killed`] with its text as the detail, so that earlier releases can read the history.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UntrackedExit<'a> {
     pub error: &'a str,
@@ -188,7 +184,6 @@ impl fmt::Display for UntrackedExit<'_> {
 
 /// An exit that may be deliberate, because the node's disk stalled. It is recorded as
 /// [`NodeState::Killed`], with its text after the exit status in the detail.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StallExit<'a> {
     /// The crash lines that the process logged after the stall began.
@@ -216,7 +211,6 @@ impl fmt::Display for StallExit<'_> {
 
 /// An exit that a service's settings or a fault allow. It is recorded as [`NodeState::Stopped`] with
 /// a prefix in the detail, so that earlier releases can read the history.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SelfExit {
     /// The service is restarted by its policy.
@@ -362,18 +356,14 @@ pub struct FaultSpan {
 }
 
 /// The key in a proof for the holder of a lock that the fault has struck.
-#[doc(hidden)]
 pub const HOLDER: &str = "holder";
 
 /// The key in a proof that says how the fault fell short of its description, as when a wait ran out.
-#[doc(hidden)]
 pub const INCOMPLETE: &str = "incomplete";
 /// The key in a proof that is true if the injection was given up after it may have acted. Such a fault
 /// disturbs the system, but does not count as tested.
-#[doc(hidden)]
 pub const ABANDONED: &str = "abandoned";
 /// How a fault fell short of its description.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Shortfall {
     /// See [`ABANDONED`].
@@ -397,17 +387,15 @@ impl Shortfall {
 }
 
 /// The key in a proof for the damaged files that a node had not changed since its first start.
-#[doc(hidden)]
 pub const LOST_SETUP: &str = "lost_setup";
 
+#[doc(hidden)]
 impl FaultSpan {
-    #[doc(hidden)]
     pub fn fault_type(&self) -> FaultType {
         FaultType::of(&self.fault)
     }
 
     /// See [`INCOMPLETE`].
-    #[doc(hidden)]
     pub fn shortfall(&self) -> Option<&str> {
         self.proof.iter().find_map(|it| it[INCOMPLETE].as_str())
     }
@@ -415,7 +403,6 @@ impl FaultSpan {
     /// Describes what a power failure destroyed, with a space before each sentence. Of a long series,
     /// it describes the first failure with losses, which hit the running node, and the last two,
     /// which left the files of the final restart.
-    #[doc(hidden)]
     pub fn describe_losses(&self) -> String {
         let series = self.proof.iter().filter_map(|it| it["crashes"].as_array());
         let mut sentences = Vec::from_iter(self.describe_unsynced_files());
@@ -463,7 +450,6 @@ impl FaultSpan {
     }
 
     /// See [`ABANDONED`].
-    #[doc(hidden)]
     pub fn is_abandoned(&self) -> bool {
         self.proof.iter().any(|it| it[ABANDONED] == true)
     }

@@ -96,7 +96,6 @@ impl JournalWriter {
     }
 
     /// Like [`append`](Self::append), for an event of a call with this usage.
-    #[doc(hidden)]
     pub fn append_with_usage(
         &mut self,
         event: &HistoryEvent,

@@ -10,33 +10,22 @@
 
 pub mod assumptions;
 mod builder;
-#[doc(hidden)]
 pub mod endpoint;
 pub mod event;
 pub mod fault;
-#[doc(hidden)]
 pub mod fault_type;
-#[doc(hidden)]
 pub mod holds;
 pub(crate) mod ignored;
 pub mod journal;
 pub mod long;
 pub mod message;
-#[doc(hidden)]
 pub mod operator;
-#[doc(hidden)]
 pub mod points;
-#[doc(hidden)]
 pub mod replica;
-#[doc(hidden)]
 pub mod request;
-#[doc(hidden)]
 pub mod suspensions;
-#[doc(hidden)]
 pub mod timeline;
-#[doc(hidden)]
 pub mod times;
-#[doc(hidden)]
 pub mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -124,9 +113,28 @@ pub struct Call {
     pub outcome: Outcome,
     /// The number of events that [`History::preceded_by`] inserted at the start of the history. The
     /// indexes in `invoked` and `completed` are shifted by this amount.
+    #[doc(hidden)]
     pub moved: u64,
 }
 
+impl Call {
+    /// Whether the operation definitely took effect.
+    pub const fn is_ok(&self) -> bool {
+        matches!(self.outcome, Outcome::Ok(_))
+    }
+
+    /// Whether the operation definitely had no effect.
+    pub const fn is_fail(&self) -> bool {
+        matches!(self.outcome, Outcome::Fail(_))
+    }
+
+    /// Whether the outcome is indeterminate.
+    pub const fn is_info(&self) -> bool {
+        matches!(self.outcome, Outcome::Info(_))
+    }
+}
+
+#[doc(hidden)]
 impl Call {
     /// The process number of the synthetic operations that create the initial state, before the
     /// recorded history begins.
@@ -152,21 +160,6 @@ impl Call {
             Outcome::Info(_) => None,
             Outcome::Ok(_) | Outcome::Fail(_) => self.completed.map(|stamp| stamp.index),
         }
-    }
-
-    /// Whether the operation definitely took effect.
-    pub const fn is_ok(&self) -> bool {
-        matches!(self.outcome, Outcome::Ok(_))
-    }
-
-    /// Whether the operation definitely had no effect.
-    pub const fn is_fail(&self) -> bool {
-        matches!(self.outcome, Outcome::Fail(_))
-    }
-
-    /// Whether the outcome is indeterminate.
-    pub const fn is_info(&self) -> bool {
-        matches!(self.outcome, Outcome::Info(_))
     }
 }
 
@@ -204,6 +197,54 @@ pub struct History {
 }
 
 impl History {
+    /// Every call, in the order of invocation.
+    pub fn calls(&self) -> &[Call] {
+        &self.calls
+    }
+
+    /// The call whose invocation has this index in the record.
+    pub fn call_at(&self, event: u64) -> Option<&Call> {
+        let moved = self.calls.last()?.moved;
+        let index = event.checked_add(moved)?;
+        // Calls are sorted by invocation index.
+        let position = self
+            .calls
+            .binary_search_by_key(&index, |call| call.invoked.index)
+            .ok()?;
+        self.calls.get(position)
+    }
+
+    /// The keys of all operations except transactions.
+    pub fn keys(&self) -> BTreeSet<&Scalar> {
+        let keys = self.calls.iter().filter_map(|call| call.operation.key());
+        keys.collect()
+    }
+
+    /// Splits the history into one history per key. Transactions are left out, and each part
+    /// includes all events of the nemesis.
+    pub fn by_key(&self) -> impl Iterator<Item = (&Scalar, Self)> {
+        let mut objects: BTreeMap<&Scalar, Vec<&Call>> = BTreeMap::new();
+        for call in &self.calls {
+            if let Some(key) = call.operation.key() {
+                objects.entry(key).or_default().push(call);
+            }
+        }
+        objects.into_iter().map(|(key, calls)| {
+            (
+                key,
+                self.clone_with_calls(calls.into_iter().cloned().collect()),
+            )
+        })
+    }
+
+    /// All faults from their injection to their healing, in the order of injection.
+    pub fn fault_spans(&self) -> Vec<FaultSpan> {
+        timeline::FaultLog::of(self).into_spans()
+    }
+}
+
+#[doc(hidden)]
+impl History {
     /// Builds a history from events.
     ///
     /// # Errors
@@ -219,7 +260,6 @@ impl History {
     }
 
     /// Notes that every kind of operation succeeded at this node before the first recorded call.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_probed_node(mut self, node: Option<NodeId>) -> Self {
         self.probed_node = node;
@@ -227,14 +267,8 @@ impl History {
     }
 
     /// See [`with_probed_node`](Self::with_probed_node).
-    #[doc(hidden)]
     pub const fn probed_node(&self) -> Option<&NodeId> {
         self.probed_node.as_ref()
-    }
-
-    /// Every call, in the order of invocation.
-    pub fn calls(&self) -> &[Call] {
-        &self.calls
     }
 
     /// Returns a copy of the history that begins with `operations`, to create an initial state.
@@ -267,18 +301,6 @@ impl History {
         let mut history = self.clone_with_calls(setup.chain(recorded).collect());
         history.end.as_mut().map(shift);
         history
-    }
-
-    /// The call whose invocation has this index in the record.
-    pub fn call_at(&self, event: u64) -> Option<&Call> {
-        let moved = self.calls.last()?.moved;
-        let index = event.checked_add(moved)?;
-        // Calls are sorted by invocation index.
-        let position = self
-            .calls
-            .binary_search_by_key(&index, |call| call.invoked.index)
-            .ok()?;
-        self.calls.get(position)
     }
 
     /// A history of the calls that `keep` accepts. They keep their indexes and times.
@@ -331,29 +353,6 @@ impl History {
         }
     }
 
-    /// The keys of all operations except transactions.
-    pub fn keys(&self) -> BTreeSet<&Scalar> {
-        let keys = self.calls.iter().filter_map(|call| call.operation.key());
-        keys.collect()
-    }
-
-    /// Splits the history into one history per key. Transactions are left out, and each part
-    /// includes all events of the nemesis.
-    pub fn by_key(&self) -> impl Iterator<Item = (&Scalar, Self)> {
-        let mut objects: BTreeMap<&Scalar, Vec<&Call>> = BTreeMap::new();
-        for call in &self.calls {
-            if let Some(key) = call.operation.key() {
-                objects.entry(key).or_default().push(call);
-            }
-        }
-        objects.into_iter().map(|(key, calls)| {
-            (
-                key,
-                self.clone_with_calls(calls.into_iter().cloned().collect()),
-            )
-        })
-    }
-
     /// Sets the time of each event to `time(index)`. If that is `None`, the event keeps its time.
     pub(crate) fn set_event_times(&mut self, time: impl Fn(u64) -> Option<Nanos>) {
         let calls = self.calls.iter_mut();
@@ -394,7 +393,6 @@ impl History {
     }
 
     /// The time between `from` and `to`, without the stalls of the whole machine.
-    #[doc(hidden)]
     pub fn running_time(&self, from: Nanos, to: Nanos) -> Nanos {
         to.saturating_sub(from) - self.standstills_covered(from, to, MachineStall::is_of_machine)
     }
@@ -422,10 +420,5 @@ impl History {
     /// The last event; `None` if the history is empty.
     pub const fn end(&self) -> Option<EventStamp> {
         self.end
-    }
-
-    /// All faults from their injection to their healing, in the order of injection.
-    pub fn fault_spans(&self) -> Vec<FaultSpan> {
-        timeline::FaultLog::of(self).into_spans()
     }
 }

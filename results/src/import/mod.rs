@@ -43,7 +43,6 @@ mod times;
 pub(crate) mod translate;
 pub(crate) mod value;
 
-#[doc(hidden)]
 pub use decode::decode_text;
 
 use std::fmt;

@@ -9,6 +9,7 @@ use crate::operation::micro::{MicroOp, ReadObservation, TransactionStep as _, de
 use crate::operation::table::TableStep;
 use crate::text::tokenizer::FastJsonParser;
 
+#[doc(hidden)]
 impl Operation {
     /// The argument as the `value` of an `invoke` event; `None` if there is none.
     pub fn value(&self) -> Option<Json> {

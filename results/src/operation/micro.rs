@@ -67,6 +67,7 @@ impl MicroOp {
 
     /// Returns the step as it appears in an invocation, that is, without the result if it is a read.
     #[must_use]
+    #[doc(hidden)]
     pub fn asked(&self) -> Self {
         match self {
             Self::Read { key, .. } => Self::Read {

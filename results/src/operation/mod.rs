@@ -3,13 +3,10 @@
 //! Operations belong to data types, not to workloads. To add one, add a row to `operations!`, its JSON
 //! form to `json.rs` and `FORMAT.md`, and the meaning of its replies to `reply.rs`.
 
-#[doc(hidden)]
 pub mod client_failure;
 pub mod micro;
 pub mod outcome;
-#[doc(hidden)]
 pub mod reply;
-#[doc(hidden)]
 pub mod resource;
 pub mod scalar;
 pub mod table;
@@ -168,20 +165,22 @@ operations! {
     Custom(; name: String, value: Json) => "custom",
 }
 
-#[doc(hidden)]
 impl Operation {
-    /// Creates a custom operation.
-    pub fn custom(name: impl Into<String>, value: Json) -> Self {
-        let name = name.into();
-        Self::Custom { name, value }
-    }
-
     /// The name of a custom operation, or else that of the operation's kind.
     pub fn name(&self) -> &str {
         match self {
             Self::Custom { name, .. } => name,
             other => other.kind().name(),
         }
+    }
+}
+
+#[doc(hidden)]
+impl Operation {
+    /// Creates a custom operation.
+    pub fn custom(name: impl Into<String>, value: Json) -> Self {
+        let name = name.into();
+        Self::Custom { name, value }
     }
 
     /// Whether the operation, or each of its steps, only reads. False for custom operations.
@@ -209,11 +208,13 @@ impl OperationKind {
     }
 
     /// Whether operations of this kind have several steps, which take effect together.
+    #[doc(hidden)]
     pub const fn is_transaction(self) -> bool {
         matches!(self, Self::Txn | Self::TableTxn)
     }
 
     /// Whether an operation of this kind can change the state of its object.
+    #[doc(hidden)]
     pub const fn mutates(self) -> bool {
         !matches!(
             self,

@@ -87,6 +87,17 @@ pub struct Reason {
 }
 
 impl Reason {
+    /// Creates a reason from a code and a description.
+    pub fn new(code: impl Into<String>, text: impl Into<String>) -> Self {
+        Self {
+            code: code.into(),
+            text: text.into(),
+        }
+    }
+}
+
+#[doc(hidden)]
+impl Reason {
     pub(crate) const LOCK_LOST: &str = "lock-lost";
 
     /// The code of a *refusal*: the application understood a custom operation, and declined it, as
@@ -100,11 +111,9 @@ impl Reason {
     pub const ADAPTER_KILLED: &str = "the adapter was killed";
 
     /// The code of an update that the state of its object did not allow. Checkers judge that as an observation.
-    #[doc(hidden)]
     pub const PRECONDITION_FAILED: &str = "precondition-failed";
 
     /// The code of a reply that neither confirms nor refuses an update.
-    #[doc(hidden)]
     pub const AMBIGUOUS_ANSWER: &str = "ambiguous-answer";
 
     /// Creates the reason of a [refusal](Self::REFUSAL), with the application's answer.
@@ -123,16 +132,7 @@ impl Reason {
         })
     }
 
-    /// Creates a reason from a code and a description.
-    pub fn new(code: impl Into<String>, text: impl Into<String>) -> Self {
-        Self {
-            code: code.into(),
-            text: text.into(),
-        }
-    }
-
     /// The HTTP status of an error. An adapter names it in its own words, as in "HTTP Error 503".
-    #[doc(hidden)]
     pub fn http_status(&self) -> Option<u16> {
         let words = [&self.code, &self.text]
             .into_iter()
@@ -180,6 +180,7 @@ pub enum Outcome {
 
 impl Outcome {
     /// Whether the application declined the operation: a failure that is a [refusal](Reason::REFUSAL).
+    #[doc(hidden)]
     pub fn is_refusal(&self) -> bool {
         matches!(self, Self::Fail(reason) if reason.code == Reason::REFUSAL)
     }

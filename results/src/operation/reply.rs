@@ -88,10 +88,10 @@ enum Effect {
     Unclear,
 }
 
+#[doc(hidden)]
 impl Operation {
     /// Whether a correct system serves this operation in every state of its object. A set may refuse to remove
     /// an element that it lacks.
-    #[doc(hidden)]
     pub fn is_unconditional(&self) -> bool {
         use OperationKind::{Add, Custom, TableTxn, Txn};
         let kind = self.kind();
@@ -101,7 +101,6 @@ impl Operation {
     }
 
     /// The outcome of this operation, given the value of a reply that reports no error.
-    #[doc(hidden)]
     pub fn read_reply(&self, value: Option<Json>, source: ReplySource) -> Outcome {
         let shape = ReplyShape::of(self.kind());
         let shown = value.as_ref().unwrap_or(&Json::Null);

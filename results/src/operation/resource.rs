@@ -44,7 +44,6 @@ impl ResourceOperation {
     pub const PROBE: &str = "probe";
 
     /// How many resources the probe deletes, at most.
-    #[doc(hidden)]
     pub const PROBE_DELETIONS: u64 = 3;
 
     /// Finds an operation by its name.

@@ -54,7 +54,10 @@ impl Scalar {
             }
         }
     }
+}
 
+#[doc(hidden)]
+impl Scalar {
     /// The JSON text of a value that is neither a 64-bit integer nor a text.
     pub fn document(&self) -> Option<&str> {
         match self {

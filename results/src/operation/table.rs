@@ -30,6 +30,7 @@ pub enum TableStep {
     },
 }
 
+#[doc(hidden)]
 impl TableStep {
     /// The class whose rows the step reads or changes.
     pub const fn class(&self) -> &Scalar {

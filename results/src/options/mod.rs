@@ -9,6 +9,7 @@ use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value as Json;
 
+#[doc(hidden)]
 pub mod forms;
 mod schema;
 
@@ -54,6 +55,7 @@ pub fn decode<T: DeserializeOwned>(options: &Json) -> Result<T, OptionError> {
 /// A duration, written with its unit: `250ms`, `1.5s`, `2min`, `1m30s`, `1h 5m`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, JsonSchema)]
 #[schemars(with = "forms::As<forms::DurationFormat>")]
+#[doc(hidden)]
 pub struct HumanDuration(pub Duration);
 
 impl HumanDuration {
@@ -126,6 +128,7 @@ impl<'de> Deserialize<'de> for HumanDuration {
 /// A rate in bytes per second, written with its unit: `64kB/s`, `1MB/s`, `10Mbit/s`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, JsonSchema)]
 #[schemars(with = "String", title = "byte rate")]
+#[doc(hidden)]
 pub struct ByteRate(pub u64);
 
 impl ByteRate {
@@ -187,6 +190,7 @@ impl<'de> Deserialize<'de> for ByteRate {
 /// An inclusive range of durations, such as `500ms..2s`, or a single duration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, JsonSchema)]
 #[schemars(with = "forms::As<forms::DurationRangeFormat>")]
+#[doc(hidden)]
 pub struct DurationRange {
     /// The shortest duration.
     pub from: HumanDuration,

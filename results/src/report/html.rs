@@ -57,7 +57,6 @@ pub fn render(report: &RunReport<'_>) -> Result<String, ReportError> {
 }
 
 /// Like [`render`], with diagrams of the requests around the anomalies.
-#[doc(hidden)]
 pub fn render_with_requests(
     report: &RunReport<'_>,
     requests: &RequestLog,
@@ -70,7 +69,6 @@ pub fn render_with_requests(
 }
 
 /// Like [`render_with_requests`], with an account that has log lines, and the logs of all nodes in one order.
-#[doc(hidden)]
 pub fn render_with_logs(
     report: &RunReport<'_>,
     requests: &RequestLog,
@@ -139,7 +137,6 @@ pub fn render_with_logs(
 }
 
 /// Renders the section that lists gaps; it is empty if there are none.
-#[doc(hidden)]
 pub fn render_gaps(gaps: &[Gap]) -> Result<String, askama::Error> {
     #[derive(Template)]
     #[template(path = "gaps.html")]

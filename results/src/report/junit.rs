@@ -27,7 +27,6 @@ pub fn render(runs: &[(&RunInfo, &RunVerdict)]) -> Result<String, ReportError> {
 }
 
 /// A result with the name of its case.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct JunitCase {
     pub name: String,
@@ -64,7 +63,6 @@ impl JunitCase {
 }
 
 /// Like [`render`], with cases of any name.
-#[doc(hidden)]
 pub fn render_cases(cases: &[JunitCase]) -> Result<String, ReportError> {
     let mut suites: BTreeMap<String, TestSuite> = BTreeMap::new();
     let mut total = Duration::ZERO;

@@ -17,7 +17,6 @@
 //! | `requests` | the requests around an anomaly, for the page and for a terminal |
 //! | [`text`] | numbers, times and evidence in words, the same everywhere |
 
-#[doc(hidden)]
 pub mod account;
 mod bands;
 mod causal_past;
@@ -40,7 +39,6 @@ mod object;
 mod orders;
 mod performance;
 pub mod proof;
-#[doc(hidden)]
 pub mod requests;
 mod scale;
 pub mod text;

@@ -207,7 +207,6 @@ const CPU_WAIT_MIN: Nanos = 1_000_000_000;
 
 /// Summarizes in one line how thoroughly a run exercised the system: its operations, faults,
 /// concurrency and recovery times.
-#[doc(hidden)]
 pub fn run_evidence_line(verdict: &RunVerdict) -> String {
     describe_evidence(
         &verdict.evidence,
@@ -217,7 +216,6 @@ pub fn run_evidence_line(verdict: &RunVerdict) -> String {
 }
 
 /// What faults did to the service, as names with their facts. Each names up to `max` kinds of faults.
-#[doc(hidden)]
 pub fn describe_outages(outages: &Outages, max: usize) -> Vec<(&'static str, String)> {
     let (total, rows, mut facts) = (outages.total(), outages.ranked(), Vec::new());
     let list = |describe: fn(&Outage) -> Option<String>| {
@@ -268,7 +266,6 @@ pub(super) fn count_refusals(verdict: &RunVerdict) -> u64 {
 }
 
 /// Formats a number of failures that includes `refusals`: `3 fail`, or `2 refused · 1 fail`.
-#[doc(hidden)]
 pub fn describe_failures(failures: u64, refusals: u64) -> String {
     let others = count(failures.saturating_sub(refusals));
     match refusals {

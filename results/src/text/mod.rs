@@ -2,9 +2,7 @@
 //! `cut` shortens a text without exposing a part of a secret. `output` prepares the output of
 //! a node for quoting.
 
-#[doc(hidden)]
 pub mod cut;
-#[doc(hidden)]
 pub mod output;
 pub(crate) mod tokenizer;
 
@@ -22,11 +20,9 @@ pub fn clip(text: &str, max: usize) -> Cow<'_, str> {
 }
 
 /// Begins the line of a message that quotes a node's error, before the node's last output.
-#[doc(hidden)]
 pub const LOGGED_ERROR: &str = "logged error: ";
 
 /// Whether a line is one of the ulimits or kernel settings with which MariaDB ends a crash report.
-#[doc(hidden)]
 pub fn is_machine_detail(line: &str) -> bool {
     let starts_with =
         |prefixes: &[&str]| prefixes.iter().any(|it| line.trim_start().starts_with(it));
@@ -35,7 +31,6 @@ pub fn is_machine_detail(line: &str) -> bool {
 }
 
 /// The lines of a message that a headline shows. The stored message keeps all, since known issues match it.
-#[doc(hidden)]
 pub fn headline_lines(text: &str) -> impl DoubleEndedIterator<Item = &str> + Clone {
     let has_error = text.contains(LOGGED_ERROR);
     text.lines()
@@ -44,7 +39,6 @@ pub fn headline_lines(text: &str) -> impl DoubleEndedIterator<Item = &str> + Clo
 
 /// Reduces a message that ends with a node's output to its first line, its [`LOGGED_ERROR`] and the user's
 /// stack frame, or else its last line.
-#[doc(hidden)]
 pub fn summarize_output(text: &str) -> String {
     let mut lines = headline_lines(text).map(str::trim);
     let first = lines.next();
@@ -59,7 +53,6 @@ pub fn summarize_output(text: &str) -> String {
 }
 
 /// The longest prefix of a text that has at most `max` bytes.
-#[doc(hidden)]
 pub fn byte_prefix(text: &str, max: usize) -> &str {
     let mut ends = (0..=max.min(text.len())).rev();
     ends.find_map(|end| text.get(..end)).unwrap_or_default()
@@ -67,13 +60,11 @@ pub fn byte_prefix(text: &str, max: usize) -> &str {
 
 /// Whether the name of a suite or run may contain this character. Unicode's identifiers have the
 /// letters, digits and combining marks of all scripts, but no spaces, slashes or direction overrides.
-#[doc(hidden)]
 pub fn is_name_character(c: char) -> bool {
     unicode_ident::is_xid_continue(c) || "-+.".contains(c)
 }
 
 /// Formats a JSON value, without quotes if it is a string.
-#[doc(hidden)]
 pub fn unquoted(value: &Json) -> String {
     value
         .as_str()
@@ -81,20 +72,17 @@ pub fn unquoted(value: &Json) -> String {
 }
 
 /// Like [`unquoted`], but returns `None` for null.
-#[doc(hidden)]
 pub fn non_null_text(value: &Json) -> Option<String> {
     (!value.is_null()).then(|| unquoted(value))
 }
 
 /// Formats the items, with a separator between them.
-#[doc(hidden)]
 pub fn join(items: impl IntoIterator<Item = impl Display>, separator: &str) -> String {
     let texts: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
     texts.join(separator)
 }
 
 /// Formats the items as in a sentence: `a, b and c`.
-#[doc(hidden)]
 pub fn join_with_and(items: &[impl Display]) -> String {
     match items {
         [first @ .., last] if !first.is_empty() => format!("{} and {last}", join(first, ", ")),
@@ -103,7 +91,6 @@ pub fn join_with_and(items: &[impl Display]) -> String {
 }
 
 /// Lists the first `max` items, and counts the others: `a, b and 3 more`.
-#[doc(hidden)]
 pub fn list_first(items: impl IntoIterator<Item = impl Display>, max: usize) -> String {
     let mut items = items.into_iter();
     let shown = join(items.by_ref().take(max), ", ");

@@ -80,6 +80,7 @@ impl Cycle {
     }
 }
 
+#[doc(hidden)]
 impl Verdict {
     /// The edges of an anomaly's cycle. Empty if it has none.
     pub fn cycle(&self, anomaly: &Anomaly) -> &[DependencyEdge] {

@@ -12,7 +12,6 @@ use super::reasons::{LOST_EVIDENCE, TOO_LITTLE};
 use super::{ResultClass, RunVerdict, Validity, Verdict};
 
 /// The subject of the gap of a run whose system did not work even before its first fault.
-#[doc(hidden)]
 pub const BROKEN_SETUP: &str = "set-up";
 /// Reason codes that also explain why other checkers had too little evidence.
 const ROOT_CAUSES: [&str; 3] = ["machine-stood-still", "disk-full", LOST_EVIDENCE];
@@ -212,7 +211,6 @@ pub fn classify(
 }
 
 /// Sorts gaps by their importance. If any is required, the first is the one that decides the result.
-#[doc(hidden)]
 pub fn sort_gaps(gaps: &mut [Gap]) {
     // A cluster that tolerates no failure explains most other gaps.
     let is_secondary = |gap: &Gap| gap.subject.as_deref() != Some(NEEDS_ALL_NODES);
@@ -231,6 +229,7 @@ impl fmt::Display for Gap {
     }
 }
 
+#[doc(hidden)]
 impl Verdict {
     /// Adds a gap.
     #[must_use]
@@ -268,6 +267,7 @@ impl Verdict {
     }
 }
 
+#[doc(hidden)]
 impl RunVerdict {
     /// The gaps of all checkers, the most important first.
     pub fn gaps(&self) -> Vec<Gap> {

@@ -22,7 +22,6 @@ const RUNS_PER_MISSING_VERDICT: u64 = 20;
 /// The subject of the gaps that list the planned faults which a run did not test.
 pub const FAULT_LIST: &str = "faults";
 /// The subject of the gap of a run whose wrong answers may be the suite's fault. No pass outweighs it.
-#[doc(hidden)]
 pub const WRONG_ANSWERS: &str = "wrong answers";
 
 /// The gaps of several runs of one plan.
@@ -64,13 +63,11 @@ impl GapTally {
     }
 
     /// The faults that are expected or were tested.
-    #[doc(hidden)]
     pub fn faults(&self) -> impl Iterator<Item = &str> {
         self.faults.keys().map(String::as_str)
     }
 
     /// Stops expecting a fault that no run can test.
-    #[doc(hidden)]
     pub fn forget_fault(&mut self, fault: &str) {
         self.faults.remove(fault);
     }
@@ -81,7 +78,6 @@ impl GapTally {
     }
 
     /// Whether a run has tried the command with this label, or has said that it did not.
-    #[doc(hidden)]
     pub fn mentions(&self, label: &str) -> bool {
         let mut subjects = self
             .entries
@@ -91,7 +87,6 @@ impl GapTally {
     }
 
     /// The most writes that a node has missed in a run that was decided.
-    #[doc(hidden)]
     pub const fn missed_writes(&self) -> u64 {
         self.outage.missed_writes
     }

@@ -1,29 +1,23 @@
 //! The output of the checkers: verdicts, anomalies, evidence and result classes.
 
-#[doc(hidden)]
 pub mod active_faults;
-#[doc(hidden)]
 pub mod attempts;
 pub mod cycle;
 pub mod diagnosis;
+mod evidence;
 pub mod gap;
-#[doc(hidden)]
 pub mod gap_tally;
 pub mod gates;
 pub mod held;
-#[doc(hidden)]
 pub mod known_issues;
 pub mod once;
-#[doc(hidden)]
 pub mod outages;
-#[doc(hidden)]
 pub mod parts;
 pub mod proof;
 pub mod reasons;
 pub mod refuted;
 pub mod signature;
 mod stored;
-#[doc(hidden)]
 pub mod symptom;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,6 +25,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
+pub use self::evidence::{
+    AnswerCounts, Availability, Evidence, EvidenceFloor, LatencySummary, OutcomeCounts,
+    RecoveryTimes,
+};
 use crate::operation::Reason;
 use crate::verdict::active_faults::ActiveFaults;
 use crate::verdict::attempts::AttemptTally;
@@ -109,29 +107,40 @@ pub struct Verdict {
     /// The total number of anomalies, including those that are not listed.
     pub anomalies_total: u64,
     /// The names of all anomalies, if the checker knows those that are not listed.
+    #[doc(hidden)]
     pub all_names: Option<BTreeSet<String>>,
     /// What the checker did not test or decide. [`all_gaps`](Self::all_gaps) adds the gap of an
     /// unknown result.
+    #[doc(hidden)]
     pub gaps: Vec<Gap>,
     /// The checker's statistics, such as counts of what it could and could not verify. After reading
     /// a file, it also has the stored figures that the other fields cannot reproduce.
+    #[doc(hidden)]
     pub figures: BTreeMap<String, Json>,
     /// The dependency cycles of the anomalies. The verdict on an isolation level also has those of
     /// the anomalies that the level allows, which it does not list.
+    #[doc(hidden)]
     pub cycles: Vec<Cycle>,
     /// When the clients that the anomalies involve held a lock or permits.
+    #[doc(hidden)]
     pub held: HoldTimes,
     /// How many permits were held around each grant that exceeded the limit.
+    #[doc(hidden)]
     pub permits: PermitUsage,
     /// The checks that depend on what a system offers, if the checker has such checks.
+    #[doc(hidden)]
     pub optional_checks: Option<Vec<OptionalCheck>>,
     /// What faults did to the service. Only the checker `evidence` measures this.
+    #[doc(hidden)]
     pub outages: Option<Outages>,
     /// Whether `evidence` saw a successor acknowledge writes while the leader was away.
+    #[doc(hidden)]
     pub has_served_without_leader: bool,
     /// The commands and changes of members that `evidence` counted.
+    #[doc(hidden)]
     pub attempts: AttemptTally,
     /// The faults that `evidence` found active at the end of the run.
+    #[doc(hidden)]
     pub active_faults: ActiveFaults,
     /// The cause of the run's result. Only the first verdict of a run has it.
     diagnosis: Option<Diagnosis>,
@@ -145,21 +154,6 @@ impl Verdict {
     /// Creates a verdict that the property holds.
     pub fn valid(checker: &str, summary: impl Into<String>) -> Self {
         Self::new(checker, Validity::Valid, summary.into())
-    }
-
-    /// Creates a verdict of a checker that does not apply to the record. It is valid, but shows nothing.
-    #[doc(hidden)]
-    pub fn inapplicable(checker: &str, reason: &str) -> Self {
-        Self {
-            applies: false,
-            ..Self::valid(checker, format!("nothing to check: {reason}"))
-        }
-    }
-
-    /// Whether it is not [`inapplicable`](Self::inapplicable).
-    #[doc(hidden)]
-    pub const fn applies(&self) -> bool {
-        self.applies
     }
 
     /// Creates a verdict that the checker could not decide, with a reason code and a description.
@@ -177,6 +171,22 @@ impl Verdict {
     pub fn invalid(checker: &str, anomalies: Vec<Anomaly>, total: u64) -> Self {
         let unproven = anomalies.into_iter().map(ProvenAnomaly::from);
         Self::proven(checker, unproven.collect(), total)
+    }
+}
+
+#[doc(hidden)]
+impl Verdict {
+    /// Creates a verdict of a checker that does not apply to the record. It is valid, but shows nothing.
+    pub fn inapplicable(checker: &str, reason: &str) -> Self {
+        Self {
+            applies: false,
+            ..Self::valid(checker, format!("nothing to check: {reason}"))
+        }
+    }
+
+    /// Whether it is not [`inapplicable`](Self::inapplicable).
+    pub const fn applies(&self) -> bool {
+        self.applies
     }
 
     /// Like [`invalid`](Self::invalid), for anomalies that may have proofs.
@@ -284,165 +294,6 @@ impl Verdict {
     }
 }
 
-/// Outcomes of one kind of operation.
-#[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema,
-)]
-pub struct OutcomeCounts {
-    /// Operations that took effect.
-    pub ok: u64,
-    /// Operations that definitely had no effect.
-    pub fail: u64,
-    /// Operations whose outcome is indeterminate.
-    pub info: u64,
-}
-
-impl OutcomeCounts {
-    /// The number of all operations.
-    pub const fn total(self) -> u64 {
-        self.ok + self.fail + self.info
-    }
-}
-
-/// How thoroughly the run exercised the system. A pass without evidence proves nothing.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
-pub struct Evidence {
-    /// Outcomes by kind of operation.
-    pub operations: BTreeMap<String, OutcomeCounts>,
-    /// Outcomes of all operations.
-    pub total: OutcomeCounts,
-    /// Answers in which a client observed another client's effect, such as a written value or a
-    /// released lock.
-    pub cross_observations: u64,
-    /// The maximum number of concurrent operations.
-    pub concurrency_peak: u64,
-    /// The number of faults that took effect, by name.
-    pub faults_bitten: BTreeMap<String, u64>,
-    /// The number of faults that were injected but had no effect, by name.
-    pub faults_idle: BTreeMap<String, u64>,
-    /// Faults that could not be injected, by name.
-    pub faults_skipped: BTreeMap<String, u64>,
-    /// The most frequent reason why faults could not be injected, by their name.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub skip_reasons: BTreeMap<String, String>,
-    /// The fraction of operations that overlapped a fault, from 0 to 1.
-    pub overlap: f64,
-    /// The number of final reads, made after all faults were healed, that were answered.
-    pub final_reads: u64,
-    /// The availability during partitions, if there were any.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub availability: Option<Availability>,
-    /// The availability for operations that overlapped no fault.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub calm: Option<AnswerCounts>,
-    /// The latency of successful operations.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub latency: Option<LatencySummary>,
-    /// The recovery times of the affected nodes, by fault name.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub recoveries: BTreeMap<String, RecoveryTimes>,
-    /// How long the machine stalled during the run, in nanoseconds.
-    #[serde(default)]
-    pub stood_still: Nanos,
-    /// An upper bound on how long nodes waited for a CPU that other processes used, in nanoseconds.
-    #[serde(default)]
-    pub waited_for_processor: Nanos,
-}
-
-/// The recovery times after one kind of fault. A recovery time starts when the fault is healed, or
-/// when the affected nodes are ready if that is later. It ends at the first answer from one of
-/// those nodes.
-#[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema,
-)]
-pub struct RecoveryTimes {
-    /// The number of faults whose recovery was measured.
-    pub measured: u64,
-    /// The number of effective faults whose recovery was not measured before the next fault.
-    pub unmeasured: u64,
-    /// The median, in nanoseconds; 0 if none was measured.
-    pub median: u64,
-    /// The 99th percentile, in nanoseconds; 0 if none was measured.
-    #[serde(default)]
-    pub p99: u64,
-    /// The maximum, in nanoseconds.
-    pub slowest: u64,
-}
-
-/// The latency of successful operations.
-#[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema,
-)]
-pub struct LatencySummary {
-    /// The median, in nanoseconds.
-    pub median: u64,
-    /// The 99th percentile, in nanoseconds.
-    pub p99: u64,
-}
-
-/// The availability on each side of a partition.
-#[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema,
-)]
-pub struct Availability {
-    /// The number of partitions that took effect.
-    pub partitions: u64,
-    /// Operations on the side with a majority of the nodes.
-    pub majority: AnswerCounts,
-    /// Operations on all other sides.
-    pub minority: AnswerCounts,
-}
-
-/// How many of the operations invoked in some period were answered.
-#[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema,
-)]
-pub struct AnswerCounts {
-    /// The number of operations invoked.
-    pub asked: u64,
-    /// The number of those that were answered within the period.
-    pub answered: u64,
-}
-
-impl AnswerCounts {
-    /// The fraction of the invoked operations that were answered, from 0 to 1; `None` if none were
-    /// invoked.
-    pub fn share(&self) -> Option<f64> {
-        (self.asked > 0).then(|| self.answered as f64 / self.asked as f64)
-    }
-}
-
-/// The minimum evidence that a run must provide. With less, its result is *insufficient*.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
-#[serde(default, deny_unknown_fields)]
-pub struct EvidenceFloor {
-    /// Operations that took effect.
-    pub ok_operations: u64,
-    /// Answers in which a client observed another client's effect.
-    pub cross_observations: u64,
-    /// Concurrent operations at the peak.
-    pub concurrency: u64,
-    /// Faults that took effect, for each planned kind of fault.
-    pub faults_of_each: u64,
-    /// Final operations (reads, or grants if the workload has no reads) that were answered after
-    /// the last fault was healed. They show that the system recovered.
-    pub final_reads: u64,
-}
-
-impl Default for EvidenceFloor {
-    /// Requires a small amount of each kind of evidence. Effective faults are required only for the
-    /// kinds of faults that the run's plan includes.
-    fn default() -> Self {
-        Self {
-            ok_operations: 50,
-            cross_observations: 5,
-            concurrency: 2,
-            faults_of_each: 1,
-            final_reads: 1,
-        }
-    }
-}
-
 /// How a run ended. Exit codes are documented and never reused.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize, schemars::JsonSchema,
@@ -470,6 +321,7 @@ pub enum ResultClass {
 impl ResultClass {
     /// All classes, the most severe first. The most severe class of several runs decides the exit
     /// code.
+    #[doc(hidden)]
     pub const BY_WEIGHT: [Self; 7] = [
         Self::Violation,
         Self::HarnessError,
@@ -507,6 +359,7 @@ impl ResultClass {
     }
 
     /// The most severe of `classes`; `None` if there are none.
+    #[doc(hidden)]
     pub fn combine(classes: impl IntoIterator<Item = Self>) -> Option<Self> {
         let seen: Vec<Self> = classes.into_iter().collect();
         Self::BY_WEIGHT
@@ -528,6 +381,7 @@ pub struct RunVerdict {
     pub claim: String,
     /// The anomalies that the plan expects; empty if it expects a valid run.
     #[serde(default)]
+    #[doc(hidden)]
     pub expected: Vec<String>,
     /// The verdict of each checker.
     pub verdicts: Vec<Verdict>,
@@ -535,14 +389,17 @@ pub struct RunVerdict {
     pub evidence: Evidence,
     /// The results of the plan's gates.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[doc(hidden)]
     pub gates: Vec<GateOutcome>,
     /// The [signatures](crate::verdict::signature) that identify a violation, one for each kind of
     /// finding.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[doc(hidden)]
     pub signatures: Vec<String>,
     /// The tickets of the known issues that fully explain a violation; empty if any finding is new.
     /// Only summaries of runs set this field, so a run's own file does not have it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[doc(hidden)]
     pub known: Vec<String>,
 }
 
@@ -550,11 +407,19 @@ pub struct RunVerdict {
 const LIVENESS_CHECKERS: &[&str] = &["recovery", "read-back", "replica-progress", "errors"];
 
 /// Whether the checker with this name judges liveness.
-#[doc(hidden)]
 pub fn is_liveness_checker(name: &str) -> bool {
     LIVENESS_CHECKERS.contains(&name)
 }
 
+impl RunVerdict {
+    /// The listed anomalies of all checkers, in checker order.
+    pub fn anomalies(&self) -> impl Iterator<Item = &Anomaly> {
+        let listed = self.verdicts.iter().flat_map(|verdict| &verdict.anomalies);
+        listed.map(|proven| &proven.anomaly)
+    }
+}
+
+#[doc(hidden)]
 impl RunVerdict {
     /// The combined result of the safety checkers: whether all answers were correct.
     pub fn safety(&self) -> Validity {
@@ -586,11 +451,5 @@ impl RunVerdict {
     /// The anomaly to show first: the first one of the first checker that found any.
     pub fn headline(&self) -> Option<&Anomaly> {
         self.anomalies().next()
-    }
-
-    /// The listed anomalies of all checkers, in checker order.
-    pub fn anomalies(&self) -> impl Iterator<Item = &Anomaly> {
-        let listed = self.verdicts.iter().flat_map(|verdict| &verdict.anomalies);
-        listed.map(|proven| &proven.anomaly)
     }
 }

@@ -36,10 +36,10 @@ impl ReportedAnomaly {
     }
 }
 
+#[doc(hidden)]
 impl RunVerdict {
     /// The number of anomalies, listed or not. Checkers that cite a common call see the same incident, so
     /// only the largest of their totals counts.
-    #[doc(hidden)]
     pub fn count_anomalies_once(&self) -> u64 {
         let mut groups: Vec<(Vec<u64>, u64)> = Vec::new();
         for verdict in &self.verdicts {

@@ -9,7 +9,6 @@ use super::RunVerdict;
 use crate::Nanos;
 
 /// The subject of the hazard that a run refutes if it has served writes without its leader.
-#[doc(hidden)]
 pub const NEEDS_ALL_NODES: &str = "all nodes";
 
 /// The effects of one or more faults. Each time is the longest that any of them had.

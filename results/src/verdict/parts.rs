@@ -42,6 +42,7 @@ pub struct CandidateText<'a> {
     pub lines: &'a [String],
 }
 
+#[doc(hidden)]
 impl Anomaly {
     /// Marks the anomaly as neither confirmed nor refuted by the verifier. The mark is inserted as
     /// the first entry of `facts`, so that every output that lists the facts shows it.
@@ -60,14 +61,12 @@ impl Anomaly {
     }
 
     /// The mark, if there is one, and the explanation.
-    #[doc(hidden)]
     pub fn own_facts(&self) -> &[String] {
         let heading = self.facts.iter().rposition(|it| it.starts_with(HEADING));
         &self.facts[..heading.unwrap_or(self.facts.len())]
     }
 
     /// Changes the explanation, and keeps the other parts in their places.
-    #[doc(hidden)]
     pub fn edit_explanation(&mut self, edit: impl FnOnce(&mut Vec<String>)) {
         let range = usize::from(self.is_unconfirmed())..self.own_facts().len();
         let mut explanation = self.facts[range.clone()].to_vec();
@@ -75,7 +74,6 @@ impl Anomaly {
         self.facts.splice(range, explanation);
     }
 
-    #[doc(hidden)]
     pub fn candidate_text(&self) -> CandidateText<'_> {
         let mut rest = self.facts[self.own_facts().len()..].iter();
         let heading = rest.next();
@@ -84,7 +82,6 @@ impl Anomaly {
     }
 
     /// At most `max` of the anomaly's own facts, followed by the candidate faults.
-    #[doc(hidden)]
     pub fn abridged_facts(&self, max: usize) -> impl Iterator<Item = &String> {
         let CandidateText { heading, lines } = self.candidate_text();
         let own = self.own_facts().iter().take(max);
@@ -92,9 +89,9 @@ impl Anomaly {
     }
 }
 
+#[doc(hidden)]
 impl ProvenAnomaly {
     /// Records the candidate faults, and describes them at the end of the facts.
-    #[doc(hidden)]
     pub fn add_candidates(&mut self, candidates: Candidates) {
         let facts = &mut self.anomaly.facts;
         match candidates {
@@ -114,7 +111,6 @@ impl ProvenAnomaly {
     }
 
     /// The candidates among the `faults` of the run, the most relevant first.
-    #[doc(hidden)]
     pub fn candidates<'a>(&self, faults: &'a [FaultSpan]) -> Vec<&'a FaultSpan> {
         if self.candidate_ids.is_empty() {
             let lines = self.candidate_text().lines.iter();

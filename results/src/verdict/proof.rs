@@ -20,15 +20,19 @@ pub struct ProvenAnomaly {
     /// The anomaly itself.
     pub anomaly: Anomaly,
     /// Why the calls contradict each other, as facts that can be checked against the history.
+    #[doc(hidden)]
     pub proof: Option<Proof>,
     /// The orders of its calls that real time allows, each with the reason why it is impossible.
+    #[doc(hidden)]
     pub refuted_orders: Vec<RefutedOrder>,
     /// What tells it apart from other anomalies of its name.
+    #[doc(hidden)]
     pub symptom: Option<SymptomDetail>,
     /// The [ids](crate::FaultSpan::id) of its candidate faults, the most relevant first.
     pub(super) candidate_ids: Vec<u64>,
 }
 
+#[doc(hidden)]
 impl ProvenAnomaly {
     /// Pairs an anomaly with its proof, if it has one.
     pub fn new(anomaly: Anomaly, proof: Option<Proof>) -> Self {

@@ -68,9 +68,9 @@ impl SymptomDetail {
     }
 }
 
+#[doc(hidden)]
 impl Verdict {
     /// Like [`invalid`](Self::invalid), for anomalies that may have details.
-    #[doc(hidden)]
     pub fn with_symptoms(
         checker: &str,
         anomalies: Vec<(Anomaly, Option<SymptomDetail>)>,

@@ -35,7 +35,13 @@ impl RegisteredTarget for TranslatedTarget {
 
     fn with_options(&'static self, options: &Json) -> Arc<dyn System> {
         match (self.as_options)(options) {
-            Ok(translated) => command::TARGET.with_options(&translated),
+            Ok(mut translated) => {
+                // These nodes are known by their own addresses, never by that of a proxy.
+                if translated["advertises"] == true {
+                    translated["advertises"] = false.into();
+                }
+                command::TARGET.with_options(&translated)
+            }
             Err(error) => Arc::new(InvalidSystem {
                 target: self,
                 error,
@@ -50,6 +56,14 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_node_that_runs_elsewhere_does_not_advertise_a_proxy() {
+        let options =
+            json!({ "nodes": ["db:1"], "advertises": true, "client": { "adapter": ["client"] } });
+        let system = crate::find("running").unwrap().configure(&options).unwrap();
+        assert!(!system.advertises_one_address());
+    }
 
     #[test]
     fn a_system_with_invalid_options_is_described_but_cannot_run() {

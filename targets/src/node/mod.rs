@@ -1,38 +1,41 @@
-//! The configuration and status of nodes, and the runtime of reference nodes.
-//!
-//! | module | what it holds |
-//! |---|---|
-//! | `spec` | a node's configuration and status, and network topologies |
-//! | `service` | the settings of a Compose service |
-//! | [`wire`] | the wire protocol of reference nodes |
-//! | [`machine`] | a reference node as a state machine, and the description of a reference target |
-//! | [`heartbeat`] | a failure detector |
-//! | `run` | the event loop of a reference node |
-//! | `wal` | the write-ahead log |
-//! | `network` | sockets with bounded queues, and routes to peers and clients |
-//! | [`stamp`] | logical clocks on every message between nodes |
-//! | `stderr` | diagnostic logging |
+//! Nodes as state machines without I/O, and the configuration and status of any node.
 
+// | module | what it holds |
+// |---|---|
+// | `spec` | a node's configuration and status, and network topologies |
+// | `service` | the settings of a Compose service |
+// | `wire` | the wire protocol of reference nodes |
+// | `machine` | a reference node as a state machine, and the description of a reference target |
+// | `heartbeat` | a failure detector |
+// | `run` | the event loop of a reference node |
+// | `wal` | the write-ahead log |
+// | `network` | sockets with bounded queues, and routes to peers and clients |
+// | `stamp` | logical clocks on every message between nodes |
+// | `stderr` | diagnostic logging |
+
+#[doc(hidden)]
 pub mod heartbeat;
+#[doc(hidden)]
 pub mod machine;
 mod network;
 mod run;
+#[doc(hidden)]
 pub mod service;
 mod spec;
+#[doc(hidden)]
 pub mod stamp;
 pub(crate) mod stderr;
 mod wal;
 pub mod wire;
 
 pub(crate) use machine::HandlerResult;
-pub use machine::{
-    BodyHandler, Input, MILLISECOND, Machine, MessageHandler, Nanos, NodeOptions, Outbox,
-    ReferenceTarget, configure, deliver, receive,
-};
-pub use run::{NO_FSYNC, NodeError, run};
-pub use spec::{
-    Container, ContainerMount, Launch, MemberChange, NodeSpec, PlantedBug, Router, Status,
-    StopMethod, TopologyShape,
+pub use machine::{Input, MILLISECOND, Machine, Nanos, NodeOptions, Outbox, ReferenceTarget};
+pub use spec::{Launch, MemberChange, NodeSpec, PlantedBug, Status, TopologyShape};
+#[doc(hidden)]
+pub use {
+    machine::{BodyHandler, MessageHandler, configure, deliver, receive},
+    run::{NO_FSYNC, NodeError, run},
+    spec::{Container, ContainerMount, Router, StopMethod},
 };
 
 /// Splits a table of test cases into rows, and each row into `N` cells separated by `|`.

@@ -92,14 +92,18 @@ pub struct Launch {
     /// Files written before each start, with their contents.
     pub files: Vec<(PathBuf, String)>,
     /// How the process is stopped at the end of the run.
+    #[doc(hidden)]
     pub stop: StopMethod,
     /// The working directory. Defaults to the node's own directory.
     pub cwd: Option<PathBuf>,
     /// The file to use as standard input. Defaults to empty input.
+    #[doc(hidden)]
     pub stdin: Option<PathBuf>,
     /// The file that receives standard output. Defaults to the node's log.
+    #[doc(hidden)]
     pub stdout: Option<PathBuf>,
     /// The container to run in. Without one, the process runs directly on the host.
+    #[doc(hidden)]
     pub container: Option<Container>,
 }
 
@@ -149,6 +153,7 @@ pub struct Status {
     pub members: Option<Vec<NodeId>>,
 }
 
+#[doc(hidden)]
 impl Status {
     /// Creates a status without a leader or a member list.
     pub(crate) fn new(ready: bool, role: &str, detail: impl Into<String>) -> Self {
@@ -216,6 +221,7 @@ pub enum TopologyShape {
     Tree,
 }
 
+#[doc(hidden)]
 impl TopologyShape {
     /// Whether the nodes with the zero-based indices `i` and `j` are linked, in a cluster of
     /// `count` nodes.

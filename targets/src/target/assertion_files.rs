@@ -97,13 +97,11 @@ pub fn next(directory: &Path) -> io::Result<PathBuf> {
 ///
 /// # Errors
 /// The note cannot be written.
-#[doc(hidden)]
 pub fn mark_redirected(directory: &Path) -> io::Result<()> {
     std::fs::create_dir_all(directory.join(FOLDER).join(REDIRECTED))
 }
 
 /// Whether [`mark_redirected`] was called for `directory`.
-#[doc(hidden)]
 pub fn is_redirected(directory: &Path) -> bool {
     directory.join(FOLDER).join(REDIRECTED).exists()
 }

@@ -79,11 +79,13 @@ pub trait Client: Send {
     fn resume(&mut self, _context: Json) {}
 
     /// The timeout of this operation, if it differs from the default.
+    #[doc(hidden)]
     fn time_for(&self, _operation: &Operation) -> Option<Duration> {
         None
     }
 
     /// Adds what only the client knows to the reason of an operation that timed out.
+    #[doc(hidden)]
     fn explain_timeout(&self, reason: Reason) -> Reason {
         reason
     }
@@ -108,7 +110,6 @@ pub trait Client: Send {
 }
 
 /// A client library's object, which is used again after errors. Dropping it closes it.
-#[doc(hidden)]
 pub trait KeptClient: Send + Sync {
     /// The access of one process. Dropping that during a call closes a client that is not shared.
     fn attach(self: Arc<Self>, process: u64) -> Box<dyn Client>;

@@ -16,10 +16,8 @@ const TOKEN_LENGTH_MIN: usize = 16;
 /// Some servers change a cookie with each response, and each secret slows down the masking.
 const TOKENS_MAX: usize = 50;
 
-#[doc(hidden)]
 pub type SharedLogin = Arc<Mutex<LoginState>>;
 
-#[doc(hidden)]
 #[derive(Default)]
 pub struct LoginState {
     /// False until the login is complete, and after the system has rejected its credentials.

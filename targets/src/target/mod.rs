@@ -30,62 +30,47 @@
 
 pub mod assertion_files;
 mod client;
-#[doc(hidden)]
 pub mod clock;
 pub(crate) mod dependency;
-#[doc(hidden)]
 pub mod exchanges;
 mod interface;
 mod kept_clients;
 mod limits;
-#[doc(hidden)]
 mod lock_clients;
 mod login;
-#[doc(hidden)]
 pub mod membership;
 pub mod network;
-#[doc(hidden)]
 pub mod no_proxy;
 pub(crate) mod output;
 mod own;
 mod parsed;
 pub mod program;
-#[doc(hidden)]
 pub mod reaper;
 mod register_encoding;
 mod session;
-#[doc(hidden)]
 pub mod shape;
-#[doc(hidden)]
 pub mod short_command;
 mod system;
 #[cfg(feature = "tls")]
 pub(crate) mod tls;
-#[doc(hidden)]
 pub mod uses;
 
 use tribunal_results::Assumptions;
 use tribunal_results::support::{GOLDEN_GAMMA, mix_bits};
 
-#[doc(hidden)]
 pub use client::KeptClient;
 pub use client::{Client, ClientSpec, Failure, Pending, Probe, unknown};
 pub(crate) use client::{error_reply_to_outcome, peek_readable, write_request};
 pub use interface::Target;
-#[doc(hidden)]
 pub use kept_clients::{ClientGroup, KeptClients};
-#[doc(hidden)]
 pub use limits::quote_start;
 #[cfg(feature = "http")]
 pub(crate) use limits::too_deep_reason;
-#[doc(hidden)]
 pub use lock_clients::{AdapterState, LockClients};
-#[doc(hidden)]
 pub use login::{LoginState, SharedLogin};
 pub use own::OwnTarget;
 pub(crate) use parsed::InvalidSystem;
 pub use parsed::ParsingTarget;
-#[doc(hidden)]
 pub use register_encoding::RegisterEncoding;
 pub use session::Session;
 pub use system::{RegisteredTarget, System, TargetFacts};

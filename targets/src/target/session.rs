@@ -59,7 +59,6 @@ impl Session {
     }
 
     /// Sets how the client gets deletes and large values.
-    #[doc(hidden)]
     #[must_use]
     pub const fn with_encoding(mut self, encoding: RegisterEncoding) -> Self {
         self.encoding = encoding;
@@ -67,21 +66,18 @@ impl Session {
     }
 
     /// Lets faults strike this session's adapter while it holds a lock.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_lock_clients(self, locks: Arc<LockClients>) -> Self {
         Self { locks, ..self }
     }
 
     /// Uses the kept clients of a group, instead of a new client for each process.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_client_group(self, group: Option<ClientGroup>) -> Self {
         Self { group, ..self }
     }
 
     /// Sets whether a renewal without a lease means the lease of its grant.
-    #[doc(hidden)]
     #[must_use]
     pub const fn with_renewed_leases(mut self, is_stated: bool) -> Self {
         if is_stated {
@@ -91,7 +87,6 @@ impl Session {
     }
 
     /// Keeps requests and responses in a log, with their times on this clock.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_exchange_log(mut self, log: Option<Arc<ExchangeLog>>, clock: RunClock) -> Self {
         self.exchanges = log.map(|log| (log, clock));
@@ -150,7 +145,6 @@ impl Session {
     /// Like [`perform`](Self::perform), and completes `usage`. With a `deadline`, the call is awaited
     /// beyond its timeout, until that future ends. A wait comes on top of the timeout, unless it is
     /// `abandoned`.
-    #[doc(hidden)]
     pub async fn perform_as(
         &mut self,
         operation: &Operation,
@@ -239,7 +233,6 @@ impl Session {
     }
 
     /// Makes the next process use a new client, if the one with this number is still the current one.
-    #[doc(hidden)]
     pub async fn replace_client(&mut self, number: u64) {
         if let Some(group) = &self.group {
             group.replace(&self.spec.node, number).await;
@@ -247,19 +240,16 @@ impl Session {
     }
 
     /// Makes the next process use a client that was replaced.
-    #[doc(hidden)]
     pub const fn retry_client(&mut self, number: u64) {
         self.retried = Some(number);
     }
 
     /// The credentials that a login has returned since the last call.
-    #[doc(hidden)]
     pub fn take_new_credentials(&mut self) -> Vec<Json> {
         std::mem::take(&mut lock_mutex(&self.login).new_credentials)
     }
 
     /// Whether the system has ended the login since the last call.
-    #[doc(hidden)]
     pub fn take_logout(&mut self) -> bool {
         std::mem::take(&mut lock_mutex(&self.login).has_expired)
     }

@@ -96,7 +96,6 @@ impl CustomOptions {
     }
 
     /// Whether a model or rules judge the results.
-    #[doc(hidden)]
     pub const fn has_programs(&self) -> bool {
         self.model.is_some() || self.rules.is_some()
     }
@@ -115,7 +114,6 @@ impl CustomOptions {
     }
 
     /// Whether only objects that no earlier run can have used are judged.
-    #[doc(hidden)]
     pub fn uses_only_new_objects(&self) -> bool {
         let is_new = |(name, argument): (&String, &Argument)| match argument {
             Argument::Key | Argument::Earlier(_) => self.key.as_ref().is_none_or(|key| key == name),
@@ -132,14 +130,12 @@ impl CustomOptions {
     }
 
     /// Whether any operation has the argument `$client`.
-    #[doc(hidden)]
     pub fn has_objects_per_client(&self) -> bool {
         let arguments = self.operations.values().flat_map(|it| it.args.values());
         (arguments.flat_map(Argument::alternatives)).any(|it| *it == Argument::Client)
     }
 
     /// How clients read back the objects that they write.
-    #[doc(hidden)]
     pub fn object_reads(&self) -> Arc<dyn ObjectReads> {
         let may_miss_late_effects =
             self.rules.is_some() && self.settle_ms.or(self.catch_up_ms).is_none();
@@ -150,7 +146,6 @@ impl CustomOptions {
     }
 
     /// For each operation that goes to every node: the argument that names the node.
-    #[doc(hidden)]
     pub fn node_arguments(&self) -> BTreeMap<String, String> {
         let operations = self.operations.iter();
         operations
@@ -159,7 +154,6 @@ impl CustomOptions {
     }
 
     /// Sets the values of `$node`, given all nodes and those that clients use.
-    #[doc(hidden)]
     pub fn bind_nodes(&mut self, nodes: &[NodeId], client_nodes: &[NodeId]) {
         for spec in self.operations.values_mut() {
             spec.nodes = match spec.group.as_deref() {

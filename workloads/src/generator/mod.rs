@@ -10,8 +10,7 @@
 //! - An exhausted generator stays exhausted.
 //! - A generator that waits for a time makes a proposal for that time ([`Proposal::at`]).
 //!   [`Offer::Pending`] means that only an invocation or a completion can unblock it. A pending
-//!   generator without outstanding operations is a bug, which [`simulate`] reports as
-//!   [`Stuck`](simulate::SimulationOutcome::Stuck).
+//!   generator without outstanding operations is a bug.
 //! - Time never runs backwards, and a generator's range of threads never changes.
 //! - The scheduler reports each invocation and each completion once. It may take the latest offer
 //!   at any time from [`Proposal::at`] on. It reports completions before it requests new offers.
@@ -32,19 +31,22 @@
 //! | [`StartDelay`] | starts after a delay |
 //! | [`UntilOk`] | retries until an operation succeeds |
 //! | [`LazyGenerator`] | creates its child on the first offer |
-//!
-//! [`simulate`] runs any of them in virtual time.
+
+// `simulate` runs any of them in virtual time, for tests.
 
 mod combine;
 mod limits;
 mod per_key;
 mod random;
+#[doc(hidden)]
 pub mod simulate;
 
 pub use combine::{Any, EachThread, Reserve, Sequence};
 pub use limits::{LazyGenerator, Limit, Stagger, StartDelay, TimeLimit, UntilOk};
+#[doc(hidden)]
+pub use per_key::RecentKeys;
 pub(crate) use per_key::divide_evenly;
-pub use per_key::{KeyAssignment, PerKey, RecentKeys};
+pub use per_key::{KeyAssignment, PerKey};
 pub use random::{FromFn, Seed, TurnRng};
 
 use smallvec::SmallVec;
@@ -71,25 +73,6 @@ pub struct ClientThreads {
 }
 
 impl ClientThreads {
-    /// Creates `count` free threads. Thread `t` starts as process `t`.
-    pub fn new(count: usize) -> Self {
-        Self {
-            process: (0..count as u64).collect(),
-            free: vec![true; count],
-            last: vec![0; count],
-            takes: 0,
-            stride: count as u64,
-        }
-    }
-
-    /// Leaves process numbers for other clients, of which there are `total` with these threads.
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn among(mut self, total: usize) -> Self {
-        self.stride = total as u64;
-        self
-    }
-
     /// How many threads there are.
     pub fn count(&self) -> usize {
         self.free.len()
@@ -103,6 +86,27 @@ impl ClientThreads {
     /// Returns the number of the logical process that the thread currently runs.
     pub fn process(&self, thread: usize) -> u64 {
         self.process.get(thread).copied().unwrap_or_default()
+    }
+}
+
+#[doc(hidden)]
+impl ClientThreads {
+    /// Creates `count` free threads. Thread `t` starts as process `t`.
+    pub fn new(count: usize) -> Self {
+        Self {
+            process: (0..count as u64).collect(),
+            free: vec![true; count],
+            last: vec![0; count],
+            takes: 0,
+            stride: count as u64,
+        }
+    }
+
+    /// Leaves process numbers for other clients, of which there are `total` with these threads.
+    #[must_use]
+    pub const fn among(mut self, total: usize) -> Self {
+        self.stride = total as u64;
+        self
     }
 
     /// Returns the free threads in `range`, starting with the least recently used one. This order
@@ -228,6 +232,7 @@ impl Proposal {
 
 /// Splits a proposal's route into the index of the child generator to forward to, and the remaining
 /// route for that child. This is the inverse of [`Proposal::through`].
+#[doc(hidden)]
 pub fn follow(route: &[u32]) -> Option<(usize, &[u32])> {
     let (child, rest) = route.split_last()?;
     Some((*child as usize, rest))

@@ -108,6 +108,7 @@ where
 
     /// Returns a shared handle to the keys that the groups used most recently. It stays up to date
     /// as the run continues.
+    #[doc(hidden)]
     pub fn recent(&self) -> RecentKeys {
         self.recent.clone()
     }

@@ -51,7 +51,6 @@ const CAUSE_WORDS: [&[&str]; 2] = [
 
 impl AnomalyEntry {
     /// The typical causes that are possible among so many nodes, before any fault.
-    #[doc(hidden)]
     pub fn causes_without_faults(&self, nodes: usize) -> Option<String> {
         let excluded = CAUSE_WORDS[usize::from(nodes != 1)..].concat();
         let is_possible =

@@ -50,7 +50,6 @@ define_checker! {
 }
 
 /// The subject of the gap about subscriptions that ended by themselves.
-#[doc(hidden)]
 pub const ENDED_SUBSCRIPTIONS: &str = "ended subscriptions";
 
 const ANOMALIES: [&str; 9] = [

@@ -56,7 +56,6 @@ pub mod read_back;
 mod recent;
 pub mod recovery;
 mod rejections;
-#[doc(hidden)]
 pub mod replica_progress;
 mod replicas;
 mod service;
@@ -67,10 +66,8 @@ mod verdict;
 
 use tribunal_results::{RunRecord, Verdict};
 
-#[doc(hidden)]
 pub use crate::consistency::replicas::progress::CATCH_UP_FACTOR;
 
-#[doc(hidden)]
 pub use self::{
     asking::MissingKinds,
     outage::REPLICA_STUCK,
@@ -81,7 +78,6 @@ pub use self::{
 };
 
 /// The verdicts of `recovery`, `read-back` and `durability`, with the demands of the record's suite.
-#[doc(hidden)]
 pub fn judge_obligations(record: &RunRecord, policy: recovery::RecoveryPolicy) -> [Verdict; 3] {
     let tracker = recovery::ProgressTracker::from_record(record, &[], policy);
     [recovery::judge, read_back::judge, durability::judge].map(|judge| judge(record, &tracker))

@@ -47,29 +47,21 @@ pub struct RecoveryPolicy {
     /// The custom operations that go to other nodes than these.
     pub routes: BTreeMap<String, Vec<NodeId>>,
     /// What the reads of objects must show.
-    #[doc(hidden)]
     pub goal: ReadBackGoal,
     /// If all nodes must return the same for an object that is no longer written: the time that the
     /// suite allows for that.
-    #[doc(hidden)]
     pub agreement: Option<Nanos>,
     /// `None` for the built-in operations.
-    #[doc(hidden)]
     pub object_reads: Option<Arc<dyn ObjectReads>>,
     /// What is known about locks and semaphores.
-    #[doc(hidden)]
     pub locks: LockTerms,
     /// The replicas, if a connected majority of them must serve during faults.
-    #[doc(hidden)]
     pub majority_of: Option<Vec<NodeId>>,
     /// Whether some of those replicas may be no members.
-    #[doc(hidden)]
     pub may_have_spares: bool,
     /// Whether the run may pass although no fault left such a majority.
-    #[doc(hidden)]
     pub may_lack_majority: bool,
     /// How long a request may wait for a free lock without faults, if that is less than `limit`.
-    #[doc(hidden)]
     pub wake_limit: Option<Nanos>,
 }
 
@@ -154,7 +146,6 @@ impl RecoveryPolicy {
     }
 
     /// How long a node may show old data.
-    #[doc(hidden)]
     pub fn lag_limit(&self) -> Nanos {
         self.limit
             .max(self.agreement.max(self.catch_up).unwrap_or(0))

@@ -27,7 +27,6 @@ const SLOW_FAILURES_MAX: u32 = 4;
 const SLOW_FAILURE: Nanos = 250 * MILLISECOND;
 
 /// What a round of probes covers.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProbeScope {
     /// After a crash: the last objects that a write would replace, at any node.
@@ -47,7 +46,6 @@ impl ProbeScope {
 }
 
 /// An operation that tests an obligation.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct Probe {
     pub operation: Operation,

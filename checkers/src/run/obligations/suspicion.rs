@@ -5,7 +5,6 @@ use tribunal_results::Nanos;
 use super::tracker::ProgressTracker;
 
 /// An outage without a fault, which has not yet reached its deadline.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Suspicion {
     /// Such as "`write` has failed".

@@ -207,7 +207,6 @@ pub(crate) fn inferred_stance(level: &str, anomaly: &str) -> LevelStance {
 
 /// Whether `stronger` is known to imply `weaker` in histories without predicate reads. Both must be
 /// canonical names.
-#[doc(hidden)]
 pub fn level_implies(stronger: &str, weaker: &str) -> bool {
     let find = |level: &str| INTERMEDIATE.iter().find(|between| between.name == level);
     let lower_bound = match stronger {

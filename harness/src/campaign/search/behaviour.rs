@@ -264,7 +264,7 @@ impl LogRepeats {
 }
 
 #[derive(Clone, Debug, Default)]
-pub struct BehaviourCoverage {
+pub(crate) struct BehaviourCoverage {
     pub(super) repeats: LogRepeats,
     runs: u64,
     /// For each behaviour: the number of the first run that showed it, and whether any later run
@@ -311,17 +311,13 @@ impl BehaviourCoverage {
         self.seen.get(behaviour).is_some_and(|(_, again)| !again)
     }
 
-    pub const fn runs(&self) -> u64 {
+    pub(crate) const fn runs(&self) -> u64 {
         self.runs
-    }
-
-    pub fn behaviours(&self) -> usize {
-        self.seen.len()
     }
 
     /// Estimates the probability that the next run shows a new behaviour, with the Good-Turing
     /// estimator (Good, 1953).
-    pub fn more(&self) -> f64 {
+    pub(crate) fn more(&self) -> f64 {
         // The estimate is the fraction of runs that showed a behaviour which no other run showed.
         let singletons = self.seen.values().filter(|(_, again)| !again);
         let singletons: BTreeSet<u64> = singletons.map(|(run, _)| *run).collect();
@@ -426,6 +422,6 @@ mod tests {
         assert_eq!(add(&["a"]), (owned(&[]), 0.5));
         assert_eq!(add(&["a", "b"]), (owned(&[]), 0.0));
         assert_eq!(add(&["a", "c"]), (owned(&["c"]), 0.25));
-        assert_eq!((covered.runs(), covered.behaviours()), (4, 3));
+        assert_eq!((covered.runs(), covered.seen.len()), (4, 3));
     }
 }

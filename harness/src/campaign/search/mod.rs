@@ -46,7 +46,7 @@ use crate::record::logs::UsualPatterns;
 use crate::suite::plan::Plan;
 use crate::suite::seed;
 
-pub use self::behaviour::BehaviourCoverage;
+pub(crate) use self::behaviour::BehaviourCoverage;
 pub(crate) use self::corpus::{CorpusCounts, SearchCorpus};
 pub(crate) use self::json::SearchJson;
 pub(crate) use self::report::{GapSections, SearchReport};
@@ -60,7 +60,7 @@ pub(super) const FOLDER: &str = "searches";
 const CONSECUTIVE_ERRORS_MAX: u64 = 3;
 
 #[derive(Clone, Debug)]
-pub struct SearchOptions {
+pub(crate) struct SearchOptions {
     /// The plans, which are run in turn.
     pub plans: Vec<Plan>,
     /// Time limit of the search. No run starts after it has elapsed.

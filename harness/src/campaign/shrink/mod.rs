@@ -75,7 +75,7 @@ impl ShrinkOptions {
 }
 
 #[derive(Clone, Debug)]
-pub struct ShrinkOutcome {
+pub(crate) struct ShrinkOutcome {
     pub plan: Plan,
     /// The plan's reproduction rate during confirmation, or its earlier rate if time ran out.
     pub rate: MeasuredRate,
@@ -505,7 +505,7 @@ fn with_compact_steps(plan: &Plan, steps: &[ScheduleStep]) -> Plan {
 }
 
 /// Formats a duration as minutes and seconds, such as `3:07`.
-pub fn minutes(time: Duration) -> String {
+pub(crate) fn minutes(time: Duration) -> String {
     let seconds = time.as_secs();
     format!("{}:{:02}", seconds / 60, seconds % 60)
 }

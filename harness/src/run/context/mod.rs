@@ -6,7 +6,7 @@
 //! | `environment` | what one recording sees of the run, and its interface to the machine of the nodes |
 //! | `recorded`, `requests` | the outcome of a recording, and its request log |
 //! | `directory` | the run directory, with the plan and `run.json` |
-//! | [`leftovers`] | lists what could outlive a run, and removes it |
+//! | [`leftovers`] | finds and removes what killed runs have left behind |
 //! | [`status`], [`logging`] | the progress display, and the log |
 
 pub(crate) mod directory;

@@ -11,8 +11,8 @@ use tribunal_results::report::text::{count, describe_failures, duration, some_of
 use tribunal_results::{Nanos, NodeState};
 
 use crate::program::{clock, lock, terminal};
+pub use crate::run::recorder::ClusterState;
 use crate::run::recorder::Recorder;
-pub use crate::run::recorder::{ActiveFault, ClusterState};
 use crate::suite::plan::Plan;
 
 const LIVE_INTERVAL: Duration = Duration::from_millis(200);
@@ -402,6 +402,7 @@ fn format_evidence(state: &ClusterState, progress: OperationProgress, goals: &Ru
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::run::recorder::ActiveFault;
     use std::collections::BTreeSet;
 
     fn cluster_state() -> ClusterState {

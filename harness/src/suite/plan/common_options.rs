@@ -33,6 +33,7 @@ pub(crate) struct CommonOptions {
     /// the default with `nemesis: auto`, unless the suite states `clients`, `rate` or `gates`.
     pub(crate) cross_node_reads: Option<bool>,
     /// The liveness properties to check.
+    #[schemars(extend("default" = {}))]
     pub(crate) liveness: Liveness,
     /// The names of the options that a search has chosen.
     #[schemars(extend("readOnly" = true))]

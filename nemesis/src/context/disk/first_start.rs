@@ -134,7 +134,6 @@ impl Disk {
     }
 
     /// As [`Self::end_first_start`], but marks all files as synced. No fault repeats such a start.
-    #[doc(hidden)]
     pub fn end_durable_first_start(&self) {
         self.settle();
         let mut first_start = lock_mutex(&self.first_start);
@@ -149,7 +148,6 @@ impl Disk {
     }
 
     /// Counts the unsynced files as those of the first start. A node may listen before it writes them.
-    #[doc(hidden)]
     pub fn note_first_success(&self) {
         let inodes = lock_mutex(&self.content).unsynced.changed_inodes();
         let files = self.list_versions(inodes);

@@ -220,7 +220,6 @@ impl Disk {
     }
 
     /// Waits until the disk stalls.
-    #[doc(hidden)]
     pub async fn await_stall(&self) {
         let mut is_stalled = self.is_stalled.subscribe();
         let _never_closed = is_stalled.wait_for(|it| *it).await;
@@ -228,7 +227,6 @@ impl Disk {
 
     /// Whether the disk stalls, or has just held a sync that way since the counters were `before`. A
     /// process that gives up on such a sync can exit only once it has returned.
-    #[doc(hidden)]
     pub fn has_stalled_since(&self, before: DiskCounters) -> bool {
         *self.is_stalled.borrow()
             || lock_mutex(&self.last_stall).is_some_and(|(end, slowed)| {
@@ -337,14 +335,12 @@ impl Disk {
 
     /// Call this when SIGKILL has been sent to all processes that use the disk. A process cannot
     /// exit while a fault holds one of its calls.
-    #[doc(hidden)]
     pub fn note_kill(&self) {
         self.observer.release_killed();
         self.is_killed.send_replace(true);
     }
 
     /// As [`Self::note_kill`], for the processes of one node.
-    #[doc(hidden)]
     pub fn note_kill_of(&self, node: &NodeId) {
         if self.is_shared() {
             self.observer.release_call_of(node);
@@ -354,7 +350,6 @@ impl Disk {
     }
 
     /// Notes that `node` is one of several on this disk, and now runs below this process group.
-    #[doc(hidden)]
     pub fn share_with(&self, node: &NodeId, group: u32) {
         self.observer.share_with(node, group);
     }

@@ -24,7 +24,6 @@ const BYTES_MAX: u64 = 1 << 20;
 const FILES_MAX: usize = 10_000;
 
 /// The directory, in a node's data directory, with its copies of the host's files.
-#[doc(hidden)]
 pub const HOST_COPIES: &str = ".binds";
 
 /// The options of a fault that changes the end of a file.

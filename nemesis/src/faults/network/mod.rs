@@ -78,7 +78,6 @@ pub trait LinkFault: Send + Sync {
     fn what(options: &Self::Options) -> String;
 
     /// Whether the rule's delay builds up slowly.
-    #[doc(hidden)]
     fn is_gradual(_options: &Self::Options) -> bool {
         false
     }

@@ -72,7 +72,6 @@ impl IndexedOperation {
     }
 
     /// Reads how the call used its client.
-    #[doc(hidden)]
     pub fn read_usage(&self, mut file: impl Read + Seek) -> CallUsage {
         let [requested, reported] =
             [self.invocation_offset, self.completion_offset].map(|offset| {

@@ -73,7 +73,6 @@ impl LeaderClaims {
 
 impl LeaderEvent {
     /// What the node does, as a verb phrase.
-    #[doc(hidden)]
     pub const fn describe(&self) -> &'static str {
         if self.leads {
             "becomes leader"

@@ -17,7 +17,6 @@ pub mod image;
 mod members;
 mod node_name;
 pub mod options;
-#[doc(hidden)]
 pub mod settings;
 mod system;
 pub mod template;

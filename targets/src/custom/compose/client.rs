@@ -20,7 +20,6 @@ const TOOLS: &str = "adminer commander dashboard exporter flower grafana jaeger 
 ///
 /// # Errors
 /// The project cannot be resolved.
-#[doc(hidden)]
 pub fn client_candidates(file: &Path) -> Result<Vec<String>, String> {
     let project = ProjectSource::from_file(file, Vec::new())?.resolve()?;
     Ok(rank_services(&project.model))

@@ -264,7 +264,6 @@ pub fn as_options(options: &Json) -> Result<Json, OptionError> {
 ///
 /// # Errors
 /// An option or the project is invalid.
-#[doc(hidden)]
 pub fn resolved_project(options: &Json) -> Result<Json, OptionError> {
     let project = ConfiguredProject::load(options)?;
     let resolved = project.source.resolve().map_err(file_error)?;
@@ -275,7 +274,6 @@ pub fn resolved_project(options: &Json) -> Result<Json, OptionError> {
 ///
 /// # Errors
 /// An option or the project is invalid.
-#[doc(hidden)]
 pub fn describe(options: &Json) -> Result<Vec<String>, OptionError> {
     let project = ConfiguredProject::load(options)?;
     let name = project.model["name"].as_str().unwrap_or_default();

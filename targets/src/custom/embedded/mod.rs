@@ -12,6 +12,5 @@ mod client;
 mod host;
 mod system;
 
-#[doc(hidden)]
 pub use host::host_script;
 pub use system::TARGET;

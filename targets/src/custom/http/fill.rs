@@ -121,7 +121,6 @@ pub(super) fn plain_name(variable: &str) -> &str {
     variable.strip_prefix("json:").unwrap_or(variable).trim()
 }
 
-#[doc(hidden)]
 pub fn is_from_login(variable: &str) -> bool {
     matches!(
         plain_name(variable).split_once('.'),
@@ -129,7 +128,6 @@ pub fn is_from_login(variable: &str) -> bool {
     )
 }
 
-#[doc(hidden)]
 pub fn is_from_response(variable: &str) -> bool {
     let name = plain_name(variable);
     name == "body" || matches!(name.split_once('.'), Some(("body" | "header", _)))

@@ -57,7 +57,6 @@ mod tls;
 #[cfg(feature = "http")]
 mod variables;
 
-#[doc(hidden)]
 pub use closes::InjectedClose;
 pub(crate) use config::{NO_HTTP, check_json_pointer};
 pub use tls::HttpTls;

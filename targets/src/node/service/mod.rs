@@ -11,9 +11,6 @@
 //! | [`network`] | networks, addresses and host names |
 //! | `refusal` | keys whose values cannot be reproduced |
 
-// Shared with the harness, but not part of the public API.
-#![doc(hidden)]
-
 pub mod lifecycle;
 pub mod network;
 pub mod process;

@@ -58,6 +58,7 @@ const ERROR_CODES: [(ErrorCode, u64, &str, bool); 11] = [
     (ErrorCode::TxnConflict, 30, "txn-conflict", true),
 ];
 
+#[doc(hidden)]
 impl ErrorCode {
     /// The code's number on the wire.
     pub fn number(self) -> u64 {

@@ -1,17 +1,20 @@
 //! The wire protocol of the reference nodes: one JSON message per line, `{src, dest, body}`, in the
 //! format that Maelstrom documents (<https://github.com/jepsen-io/maelstrom>, `doc/protocol.md`).
-//!
-//! | module | what it holds |
-//! |---|---|
-//! | [`error`] | error codes, and which of them are definite |
-//! | [`lines`] | reads lines of bounded length from a byte stream |
-//! | [`operation`] | converts operations to requests, and answers to replies |
 
+// | module | what it holds |
+// |---|---|
+// | `error` | error codes, and which of them are definite |
+// | `lines` | reads lines of bounded length from a byte stream |
+// | `operation` | converts operations to requests, and answers to replies |
+
+#[doc(hidden)]
 pub mod error;
+#[doc(hidden)]
 pub mod lines;
 pub mod operation;
 
 pub use error::{ErrorCode, WireError};
+#[doc(hidden)]
 pub use lines::{LINE_BYTES_MAX, LineReader, NextLine};
 use std::any::Any;
 use std::fmt::Debug;
@@ -33,6 +36,7 @@ pub struct Message {
     pub body: MessageBody,
 }
 
+#[doc(hidden)]
 impl Message {
     pub(crate) fn new(src: impl Into<NodeId>, dest: impl Into<NodeId>, body: MessageBody) -> Self {
         let (src, dest) = (src.into(), dest.into());

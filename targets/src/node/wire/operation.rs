@@ -95,6 +95,7 @@ pub fn answer(operation: &Operation, reply: &MessageBody) -> Result<Answer, Stri
 ///
 /// # Errors
 /// [`ErrorCode::PreconditionFailed`] if the key or the value is longer than `bytes_max` bytes.
+#[doc(hidden)]
 pub fn check_size(operation: &Operation, bytes_max: usize) -> Result<(), WireError> {
     let bytes = |scalar: Option<&Scalar>| match scalar {
         Some(Scalar::Text(text)) => text.len(),

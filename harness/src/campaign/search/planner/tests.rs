@@ -454,7 +454,9 @@ struct DrawnStep {
 
 fn steps_of(scenario: &Scenario) -> Vec<DrawnStep> {
     let steps = scenario.nemesis.schedule.iter().map(|step| {
-        let fault = step.drawn_fault().unwrap();
+        let StepAction::Drawn(fault) = &step.act else {
+            panic!("{step:?}");
+        };
         let start = start_time(step);
         DrawnStep {
             fault: fault.fault.clone(),
