@@ -285,6 +285,24 @@ fn errors_show_no_secret() {
     assert_no_secret_below(project.folder.path());
 }
 
+#[test]
+fn a_secret_in_any_event_of_a_step_is_stored_as_its_variable() {
+    for event in ["when", "await", "until"] {
+        for source in ["log", "status"] {
+            let start = if event == "when" { "" } else { "at: 1ms, " };
+            let step = format!(
+                "{{ {start}type: kill, {event}: {{ {source}: 'a {{{{env.DB_TOKEN}}}}' }} }}"
+            );
+            let project = Project::new(&format!(
+                "runs: [{{ target: raft-kv, workload: register, nemesis: {{ schedule: [{step}] }} }}]"
+            ));
+            let variables = [("DB_TOKEN", FROM_ENVIRONMENT)];
+            let plan = project.run_with(&variables, "run suite.yaml --dry-run", &[0]);
+            assert!(plan.contains("a {{env.DB_TOKEN}}"), "{step}: {plan}");
+        }
+    }
+}
+
 mod external {
     use super::*;
 

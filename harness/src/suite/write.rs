@@ -69,10 +69,7 @@ pub(crate) fn conceal_secrets(mut plan: Plan) -> Plan {
             secrets::conceal_secrets(&mut fault.options);
         }
         for step in &mut nemesis.schedule {
-            match &mut step.act {
-                StepAction::Drawn(fault) => fault.edit_written_values(secrets::conceal_secrets),
-                StepAction::Given { injection } => secrets::conceal_secrets(&mut injection.detail),
-            }
+            step.edit_written_values(secrets::conceal_secrets);
         }
     }
     plan

@@ -191,7 +191,7 @@ impl FaultPlan {
 
     /// Applies `edit` to all that a suite has written for it, and so may have secrets: its options
     /// and its events.
-    pub fn edit_written_values(&mut self, mut edit: impl FnMut(&mut Json)) {
+    pub(super) fn edit_written_values(&mut self, mut edit: impl FnMut(&mut Json)) {
         edit(&mut self.options);
         for (role, written) in self.events.clone().written() {
             let mut edited = written.clone();

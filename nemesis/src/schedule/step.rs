@@ -196,6 +196,25 @@ impl ScheduleStep {
         }
     }
 
+    /// Applies `edit` to all that a suite has written for it, and so may have secrets.
+    pub fn edit_written_values(&mut self, mut edit: impl FnMut(&mut Json)) {
+        if let StepStart::When(
+            StepTrigger::Log { log: pattern, .. }
+            | StepTrigger::Status {
+                status: pattern, ..
+            },
+        ) = &mut self.start
+        {
+            let mut edited = json!(pattern);
+            edit(&mut edited);
+            *pattern = edited.as_str().unwrap_or_default().to_owned();
+        }
+        match &mut self.act {
+            StepAction::Drawn(fault) => fault.edit_written_values(edit),
+            StepAction::Given { injection } => edit(&mut injection.detail),
+        }
+    }
+
     /// Describes the keys of a step, besides the type and the options of its fault.
     pub fn options_schema() -> OptionsSchema {
         OptionsSchema::of::<StepFields>().with_alias("when", "after")
@@ -372,10 +391,7 @@ mod tests {
     fn a_secret_in_an_event_can_be_replaced() {
         let step = json!({"at": "1s", "type": "kill", "await": {"log": "hunter2"}});
         let mut step: ScheduleStep = serde_json::from_value(step).unwrap();
-        let StepAction::Drawn(fault) = &mut step.act else {
-            panic!("the step has no recorded injection");
-        };
-        fault.edit_written_values(|value| {
+        step.edit_written_values(|value| {
             *value = value
                 .to_string()
                 .replace("hunter2", "hidden")
