@@ -59,6 +59,10 @@ impl RecordedRun {
         self.ending.error.is_some() || self.stage < SetupStage::Working
     }
 
+    pub(in crate::run) fn is_clean_baseline(&self) -> bool {
+        self.profile.is_some()
+    }
+
     pub(in crate::run) fn from_error(error: &anyhow::Error) -> Self {
         let mut recorded = Self::default();
         recorded.ending.error = Some(format!("{error:#}"));

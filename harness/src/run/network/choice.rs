@@ -7,7 +7,7 @@
 use tribunal_results::run::RunInfo;
 
 use super::Network;
-use super::rules::{find_doubt, has_certain_violation, keep_proxies, prefers_switch};
+use super::rules::{find_doubt, has_certain_violation, prefers_switch, report_network_limits};
 use super::switch_trigger::SwitchTrigger;
 use crate::record::write_info;
 use crate::run::context::execution::Execution;
@@ -76,7 +76,7 @@ pub(super) async fn record(
                 mut proxies,
                 switch,
             } => {
-                keep_proxies(&mut proxies, switch.as_deref(), choice.profile());
+                report_network_limits(&mut proxies, switch.as_deref(), choice.profile());
                 return Ok(proxies);
             }
         };
@@ -109,7 +109,8 @@ impl FabricChoice<'_, '_> {
             RecordingKind::Run if self.profile().is_some_and(SystemProfile::rules_out_switch) => {
                 Network::Proxies
             }
-            // Such a run cannot be repeated, so it would have no way back to a server on this machine.
+            // Once such a run has worked on the switch, it cannot be repeated with proxies, even if it needs
+            // a server on this machine. So it leaves the proxies only if it is stuck.
             RecordingKind::Run if self.plan.may_inherit_state() => {
                 Network::ProxiesOnTrial(SwitchTrigger::IfStuck)
             }
@@ -120,7 +121,7 @@ impl FabricChoice<'_, '_> {
         if let Some(doubt) = find_doubt(run, self.kind, &proxies, self.profile()).await {
             return ChoiceState::TrySwitch { proxies, doubt };
         }
-        // Only a stop keeps an abandoned start-up from being repeated.
+        // An abandoned start-up is always repeated on the switch, unless the user has stopped the run.
         proxies.ending.interrupted |= proxies.stage == SetupStage::Abandoned;
         ChoiceState::KeepProxies {
             proxies,
@@ -136,12 +137,12 @@ impl FabricChoice<'_, '_> {
         let phase = format!("{doubt}; trying the switch");
         self.execution.status.phase(&phase);
         let with_proxies = self.shelve()?;
-        let mut moved = self.plan.clone();
-        moved.move_to_switch();
+        let mut plan_on_switch = self.plan.clone();
+        plan_on_switch.move_to_switch();
         self.execution.plan.move_to_switch();
-        // Nodes may keep the keys of the first recording outside of their data directories.
+        // This also draws a new key suffix: nodes may keep the old keys outside of their data directories.
         self.execution.write_plan()?;
-        let run = self.execution.active_run(&moved);
+        let run = self.execution.active_run(&plan_on_switch);
         let switch = Network::SwitchInChild.record(run, self.kind).await;
 
         if prefers_switch(self.kind, &proxies, &switch) {

@@ -101,7 +101,7 @@ pub(super) async fn record_run(execution: &mut Execution<'_>) -> anyhow::Result<
         _ => Network::in_this_process(&plan),
     };
     let mut recorded = network.record(run, RecordingKind::Run).await;
-    rules::keep_proxies(&mut recorded, None, execution.plan.origin.profile.as_ref());
+    rules::report_network_limits(&mut recorded, None, execution.plan.origin.profile.as_ref());
     Ok(recorded)
 }
 
@@ -116,6 +116,6 @@ pub(super) async fn record_baseline(
     }
     let run = execution.active_run(&plan);
     let mut recorded = Network::in_this_process(&plan).record(run, kind).await;
-    rules::keep_proxies(&mut recorded, None, execution.plan.origin.profile.as_ref());
+    rules::report_network_limits(&mut recorded, None, execution.plan.origin.profile.as_ref());
     Ok(recorded)
 }

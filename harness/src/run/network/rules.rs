@@ -1,5 +1,5 @@
-//! The rules of the choice between proxies and the switch. In all of them, `first` is the recording with
-//! proxies, and `second` the one on the switch.
+//! The rules of the choice between proxies and the switch. In all of them, `proxies` and `switch` are the
+//! recordings with these fabrics.
 
 use tribunal_results::verdict::is_liveness_checker;
 
@@ -7,144 +7,175 @@ use crate::cluster::{Suspicion, explain_bypass};
 use crate::judge::plan_gaps::unproxied_gap;
 use crate::run::context::environment::ActiveRun;
 use crate::run::context::recorded::{RecordedRun, RecordingKind, SetupStage};
+use crate::suite::plan::Plan;
 use crate::suite::system_profile::SystemProfile;
 
-/// Blocked traffic can make a node of a failed set-up exit, but it is no excuse for a wrong result of a
-/// system that must tolerate faults of links.
-pub(super) async fn has_certain_violation(run: ActiveRun<'_>, first: &RecordedRun) -> bool {
-    let has_failed = first.has_failed() || first.network_doubt.is_some();
-    let verdicts = || async { run.judge().await.verdicts };
-    first.profile.is_none()
-        && first.stage > SetupStage::NotStarted
-        && run.plan.breaks_peer_links()
-        && verdicts().await.iter().any(|verdict| {
-            let checker = verdict.checker.as_str();
-            let is_excused = has_failed && (checker == "crash-log" || is_liveness_checker(checker));
-            !verdict.anomalies.is_empty() && !is_excused
-        })
+/// Whether the recording shows a violation that no missing proxy can explain.
+///
+/// Blocked traffic can make a node of a failed set-up exit or stall. But it is no excuse for a wrong result
+/// of a system that must tolerate faults of links.
+pub(super) async fn has_certain_violation(run: ActiveRun<'_>, proxies: &RecordedRun) -> bool {
+    if proxies.is_clean_baseline()
+        || proxies.stage <= SetupStage::NotStarted
+        || !run.plan.breaks_peer_links()
+    {
+        return false;
+    }
+    let may_be_blocked = proxies.has_failed() || proxies.network_doubt.is_some();
+    run.judge().await.verdicts.iter().any(|verdict| {
+        let checker = verdict.checker.as_str();
+        let is_excused = may_be_blocked && (checker == "crash-log" || is_liveness_checker(checker));
+        !verdict.anomalies.is_empty() && !is_excused
+    })
 }
 
 /// The reason to repeat a recording on the switch, if there is one.
 pub(super) async fn find_doubt(
     run: ActiveRun<'_>,
     kind: RecordingKind,
-    first: &RecordedRun,
+    proxies: &RecordedRun,
     baseline: Option<&SystemProfile>,
 ) -> Option<String> {
-    let doubt = (first.network_doubt.as_ref()).or(first.channels.reason_for_switch())?;
-    let is_worth_repeating = match kind {
-        _ if *run.context.stop.borrow() => false,
-        _ if first.profile.is_some() => !first.channels.reaches_host,
-        RecordingKind::Baseline => first.has_failed() || first.network_doubt.is_some(),
-        RecordingKind::Run
-            if first.stage == SetupStage::Working && run.plan.may_inherit_state() =>
-        {
-            false
-        }
-        RecordingKind::Run if first.has_failed() => true,
-        RecordingKind::Run => {
-            first.channels.port.is_some()
-                && !first.channels.reaches_host
-                && !baseline.is_some_and(SystemProfile::rules_out_switch)
-        }
-    };
-    (is_worth_repeating && !has_certain_violation(run, first).await).then(|| doubt.clone())
+    let doubt = proxies
+        .network_doubt
+        .as_ref()
+        .or(proxies.channels.reason_for_switch())?;
+    let is_stopped = *run.context.stop.borrow();
+    if is_stopped
+        || !is_worth_repeating(run.plan, kind, proxies, baseline)
+        || has_certain_violation(run, proxies).await
+    {
+        return None;
+    }
+    Some(doubt.clone())
+}
+
+/// Whether a recording on the switch could replace this doubtful one.
+fn is_worth_repeating(
+    plan: &Plan,
+    kind: RecordingKind,
+    proxies: &RecordedRun,
+    baseline: Option<&SystemProfile>,
+) -> bool {
+    // On the switch, nodes cannot reach the servers of this machine.
+    let needs_host = proxies.channels.reaches_host;
+    if proxies.is_clean_baseline() {
+        return !needs_host;
+    }
+    if kind == RecordingKind::Baseline {
+        return proxies.has_failed() || proxies.network_doubt.is_some();
+    }
+    // The next recording might see what this one has written.
+    if proxies.stage == SetupStage::Working && plan.may_inherit_state() {
+        return false;
+    }
+    let has_unproxied_port = proxies.channels.port.is_some();
+    let is_switch_ruled_out = needs_host || baseline.is_some_and(SystemProfile::rules_out_switch);
+    proxies.has_failed() || (has_unproxied_port && !is_switch_ruled_out)
 }
 
 /// Whether the nodes seem to talk through a port without a proxy, since they use no other way.
-fn lacks_other_route(first: &RecordedRun) -> bool {
-    let channels = &first.channels;
-    let is_used = match (
-        channels.port.as_ref().map(|it| it.suspicion),
-        &first.profile,
-    ) {
-        (None, _) => false,
-        (Some(Suspicion::High), _) => true,
+fn lacks_other_route(proxies: &RecordedRun) -> bool {
+    let channels = &proxies.channels;
+    let Some(port) = &channels.port else {
+        return false;
+    };
+    let is_used = match &proxies.profile {
         // A short baseline may end before the first gossip.
-        (_, Some(profile)) => profile.has_failing_node(),
-        (Some(suspicion), None) => suspicion > Suspicion::Low,
+        Some(profile) => port.suspicion == Suspicion::High || profile.has_failing_node(),
+        None => port.suspicion > Suspicion::Low,
     };
     is_used && !channels.has_peer_traffic && !channels.reaches_host
 }
 
-/// Whether the recording on the switch, `second`, replaces the one with proxies.
+/// Whether the recording on the switch replaces the one with proxies.
 pub(super) fn prefers_switch(
     kind: RecordingKind,
-    first: &RecordedRun,
-    second: &RecordedRun,
+    proxies: &RecordedRun,
+    switch: &RecordedRun,
 ) -> bool {
     let is_sound = |recorded: &RecordedRun| match kind {
-        RecordingKind::Baseline => recorded.profile.is_some(),
+        RecordingKind::Baseline => recorded.is_clean_baseline(),
         RecordingKind::Run => !recorded.has_failed(),
     };
-    let works = second.stage == SetupStage::Working;
-    let is_first_complete = first.stage != SetupStage::Abandoned;
-    if is_first_complete && !is_sound(first) {
-        return works || second.stage > first.stage;
+    let works = switch.stage == SetupStage::Working;
+    let are_proxies_complete = proxies.stage != SetupStage::Abandoned;
+    if are_proxies_complete && !is_sound(proxies) {
+        return works || switch.stage > proxies.stage;
     }
     // If nodes talk to each other only on the switch, they have bypassed the proxies.
-    let is_only_carrier =
-        is_first_complete && !first.channels.has_peer_traffic && second.channels.has_peer_traffic;
+    let is_only_carrier = are_proxies_complete
+        && !proxies.channels.has_peer_traffic
+        && switch.channels.has_peer_traffic;
     // What goes wrong only on the switch may come from the lack of a server on this machine.
-    (is_sound(second) && !second.channels.reaches_host) || (works && is_only_carrier)
+    (is_sound(switch) && !switch.channels.reaches_host) || (works && is_only_carrier)
 }
 
-/// Reports the port of a recording that keeps its proxies, as a gap or an error.
+/// Reports a port without a proxy: as an error if the nodes surely depend on it, and otherwise as a gap.
 fn report_port(
-    first: &mut RecordedRun,
-    second: Option<&RecordedRun>,
+    proxies: &mut RecordedRun,
+    switch: Option<&RecordedRun>,
     baseline: Option<&SystemProfile>,
 ) {
-    let suspicion = first.channels.port.as_ref().map(|it| it.suspicion);
-    let needs_host = second.is_some_and(|it| it.channels.reaches_host && !it.has_failed());
-    let is_only_route =
-        lacks_other_route(first) && !needs_host && !baseline.is_some_and(|it| it.reaches_host);
-    let lacks_switch = second.is_some_and(|it| it.stage == SetupStage::NoSwitch);
-    let is_required = is_only_route
-        || (lacks_switch && suspicion > Some(Suspicion::Low))
-        || baseline.is_some_and(|it| it.needs_switch);
-    let measured = baseline.and_then(|it| {
-        it.unproxied
-            .as_ref()
-            .filter(|_| it.needs_switch || suspicion.is_none())
-    });
-    let Some(port) = measured.or(first.channels.reason_for_switch()) else {
+    let suspicion = proxies.channels.port.as_ref().map(|port| port.suspicion);
+    let is_suspicious = matches!(suspicion, Some(Suspicion::Medium | Suspicion::High));
+    // Nodes that use a server on this machine may talk to each other through it.
+    let needs_host =
+        switch.is_some_and(|switch| switch.channels.reaches_host && !switch.has_failed());
+    let has_host_route = needs_host || baseline.is_some_and(|baseline| baseline.reaches_host);
+    let is_only_route = lacks_other_route(proxies) && !has_host_route;
+    let is_switch_unavailable = switch.is_some_and(|switch| switch.stage == SetupStage::NoSwitch);
+    let baseline_needs_switch = baseline.is_some_and(|baseline| baseline.needs_switch);
+    let is_gap_required =
+        is_only_route || (is_switch_unavailable && is_suspicious) || baseline_needs_switch;
+
+    let port_of_baseline = baseline
+        .and_then(|baseline| baseline.unproxied.as_ref())
+        .filter(|_| baseline_needs_switch || suspicion.is_none());
+    let Some(port) = port_of_baseline.or(proxies.channels.reason_for_switch()) else {
         return;
     };
-    match &mut first.profile {
-        Some(_) if is_only_route && suspicion == Some(Suspicion::High) => {
-            (first.profile, first.ending.error) = (None, Some(explain_bypass(port)));
-        }
-        Some(profile) => {
-            (profile.unproxied, profile.needs_switch) = (Some(port.clone()), is_required);
-            profile.reaches_host |= needs_host;
-        }
-        None => first
+    let Some(profile) = &mut proxies.profile else {
+        proxies
             .ending
             .link_gaps
-            .push(unproxied_gap(port, is_required)),
+            .push(unproxied_gap(port, is_gap_required));
+        return;
+    };
+    // This is a baseline. It either fails, or passes the port on to its runs, which report the gap.
+    if is_only_route && suspicion == Some(Suspicion::High) {
+        proxies.ending.error = Some(explain_bypass(port));
+        proxies.profile = None;
+    } else {
+        profile.unproxied = Some(port.clone());
+        profile.needs_switch = is_gap_required;
+        profile.reaches_host |= needs_host;
     }
 }
 
-/// Completes a recording that does not move. `second` is the attempt on the switch, if there was one.
-pub(super) fn keep_proxies(
-    first: &mut RecordedRun,
-    second: Option<&RecordedRun>,
+/// Completes a recording that keeps its network, with what that network leaves untested. `switch` is the
+/// attempt on the switch, if there was one.
+pub(super) fn report_network_limits(
+    recorded: &mut RecordedRun,
+    switch: Option<&RecordedRun>,
     baseline: Option<&SystemProfile>,
 ) {
-    report_port(first, second, baseline);
-    let Some(RecordedRun { ending: second, .. }) = second else {
+    report_port(recorded, switch, baseline);
+    let Some(RecordedRun {
+        ending: on_switch, ..
+    }) = switch
+    else {
         return;
     };
-    let ending = &mut first.ending;
-    ending.interrupted |= second.interrupted;
-    let text = ending.error.as_mut().or(ending.broken_setup.as_mut());
-    let cause = second.error.as_ref().or(second.broken_setup.as_ref());
-    if let (Some(text), Some(cause)) = (text, cause) {
-        if is_same_error(text, cause) {
-            *text += "\nthe same happens with `fabric: switch`";
+    let ending = &mut recorded.ending;
+    ending.interrupted |= on_switch.interrupted;
+    let error = ending.error.as_mut().or(ending.broken_setup.as_mut());
+    let switch_error = on_switch.error.as_ref().or(on_switch.broken_setup.as_ref());
+    if let (Some(error), Some(switch_error)) = (error, switch_error) {
+        if is_same_error(error, switch_error) {
+            *error += "\nthe same happens with `fabric: switch`";
         } else {
-            *text += &format!("\n`fabric: switch` does not help: {cause}");
+            *error += &format!("\n`fabric: switch` does not help: {switch_error}");
         }
     }
 }
@@ -189,7 +220,7 @@ mod tests {
     fn a_port_without_a_proxy_ends_as_a_move_a_gap_or_an_error() {
         use SetupStage::{NoSwitch, NotStarted, Working};
         use Suspicion::{High, Low, Medium};
-        for (suspicion, uses_proxies, second, expected) in [
+        for (suspicion, uses_proxies, switch, expected) in [
             (Low, true, clean(), "switch"),
             (Low, false, clean(), "switch"),
             (High, false, without_host(), "gap"),
@@ -200,13 +231,13 @@ mod tests {
             (Medium, true, failed(NoSwitch), "required gap"),
             (Low, true, failed(NoSwitch), "gap"),
         ] {
-            let (mut first, case) = (clean(), format!("{suspicion:?}, {second:?}"));
+            let (mut proxies, case) = (clean(), format!("{suspicion:?}, {switch:?}"));
             let port = json!({ "suspicion": suspicion, "description": "" });
-            first.channels.port = serde_json::from_value(port).unwrap();
-            first.channels.has_peer_traffic = uses_proxies;
-            let is_moved = prefers_switch(RecordingKind::Baseline, &first, &second);
-            keep_proxies(&mut first, Some(&second), None);
-            let result = match (first.profile, first.ending.error) {
+            proxies.channels.port = serde_json::from_value(port).unwrap();
+            proxies.channels.has_peer_traffic = uses_proxies;
+            let is_moved = prefers_switch(RecordingKind::Baseline, &proxies, &switch);
+            report_network_limits(&mut proxies, Some(&switch), None);
+            let result = match (proxies.profile, proxies.ending.error) {
                 _ if is_moved => "switch",
                 (Some(profile), None) if profile.needs_switch => "required gap",
                 (Some(profile), None) if profile.unproxied.is_some() => "gap",

@@ -39,7 +39,8 @@ impl SwitchRecording {
     ) -> anyhow::Result<()> {
         let phases = PhaseTimer::start();
         let recorded = match switch::enter() {
-            Ok(private) => (self.record(private, watch_stop, &phases))
+            Ok(private) => self
+                .record(private, watch_stop, &phases)
                 .unwrap_or_else(|error| RecordedRun::from_error(&error)),
             Err(refusal) => RecordedRun {
                 stage: SetupStage::NoSwitch,
@@ -91,8 +92,9 @@ impl SwitchRecording {
         };
         let mut recorded = scheduler.block_on(record_here(run, self.kind));
         status.phase("done");
-        // The hashes in the log must not leave this process. The controller deletes it if the run passes.
-        if recorded.profile.is_none() {
+        // The hashes of requests must not leave this process, so it writes their log itself. The controller
+        // deletes that log if the run passes.
+        if !recorded.is_clean_baseline() {
             requests::write_log(dir, std::mem::take(&mut recorded.requests));
         }
         for exchange in &mut recorded.exchanges {

@@ -38,7 +38,8 @@ pub(super) async fn record_on_switch(run: ActiveRun<'_>, kind: RecordingKind) ->
             let mut recorded = RecordedRun::from_error(&error);
             // A signal may have ended the child before it could handle it.
             if *run.context.stop.borrow() {
-                (recorded.ending.error, recorded.ending.interrupted) = (None, true);
+                recorded.ending.error = None;
+                recorded.ending.interrupted = true;
             }
             recorded
         }

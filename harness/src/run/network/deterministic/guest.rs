@@ -22,7 +22,7 @@ use crate::run::context::leftovers::LeftoverRegister;
 use crate::run::context::logging;
 use crate::run::context::status::StatusDisplay;
 use crate::run::context::{PhaseTimer, RunContext};
-use crate::run::network::rules::keep_proxies;
+use crate::run::network::rules::report_network_limits;
 use crate::run::recorder::breakpoint;
 use crate::run::recording::run_load;
 use crate::run::step2_start::local::LocalMachine;
@@ -122,12 +122,13 @@ async fn record_plan(
         exchanges: None,
         startup_watcher: None,
     };
-    let (mut resources, mut frozen) = (RunResources::default(), None);
+    let mut resources = RunResources::default();
+    let mut frozen = None;
     let result = guest
         .start_and_run_load(&mut resources, run, &mut frozen)
         .await;
     let mut recorded = finish_recording(resources, run, result, frozen).await;
-    keep_proxies(&mut recorded, None, None);
+    report_network_limits(&mut recorded, None, None);
     let ending = recorded.ending;
     let phases = phases.phases();
     let report = serde_json::to_vec(&GuestReport { ending, phases })?;

@@ -108,10 +108,12 @@ async fn try_run_in_machine(
     }
     let mut missing = BTreeSet::new();
     for _ in 0..ATTEMPTS_MAX {
-        let machine = prepare_machine(plan, programs.as_ref(), &emulator, run.status);
+        let preparation = prepare_machine(plan, programs.as_ref(), &emulator, run.status);
         let mut stop = run.context.stop.clone();
-        let machine = phases.measure("machine", unless_stopped(&mut stop, machine));
-        let (metadata, machine) = machine.await.context(STOPPED_MESSAGE)??;
+        let prepared = phases
+            .measure("machine", unless_stopped(&mut stop, preparation))
+            .await;
+        let (metadata, machine) = prepared.context(STOPPED_MESSAGE)??;
         record_machine_facts(&metadata, facts);
         let emulated = emulate_run(run, &machine);
         let report = phases.measure("emulation", emulated).await?;
@@ -121,19 +123,7 @@ async fn try_run_in_machine(
         };
         if missing.is_empty() {
             phases.add_phases(report.phases);
-            let ends = plan.deterministic.as_ref().and_then(|machine| machine.ends);
-            // An early end that the plan schedules also uses the stop signal, but does not count as
-            // an interruption by the user.
-            if ends.is_some() && !*run.context.stop.borrow() {
-                return Ok(ExecutionOutcome {
-                    interrupted: false,
-                    ..report.ending
-                });
-            }
-            if report.ending.interrupted {
-                facts.insert(INTERRUPTED_KEY.into(), "yes".into());
-            }
-            return Ok(report.ending);
+            return Ok(conclude_emulation(run, report.ending, facts));
         }
         // The missing files may have made the system fail, so this run does not count.
         fs::remove_file(dir.history())?;
@@ -331,6 +321,26 @@ pub(crate) fn describe_machine() -> anyhow::Result<String> {
         Emulator::find()?.version,
         Kernel::describe_available()?
     ))
+}
+
+/// Tells an interruption by the user from the early end that a plan may schedule. Both use the stop signal.
+fn conclude_emulation(
+    run: ActiveRun<'_>,
+    mut ending: ExecutionOutcome,
+    facts: &mut BTreeMap<String, String>,
+) -> ExecutionOutcome {
+    let has_scheduled_end = run
+        .plan
+        .deterministic
+        .as_ref()
+        .is_some_and(|machine| machine.ends.is_some());
+    if has_scheduled_end && !*run.context.stop.borrow() {
+        ending.interrupted = false;
+    }
+    if ending.interrupted {
+        facts.insert(INTERRUPTED_KEY.into(), "yes".into());
+    }
+    ending
 }
 
 /// Writes everything that determines the history into `run.json`.

@@ -49,6 +49,7 @@ impl GuestPrograms {
         collect_option_paths(&plan.target.options, &mut named);
         let workload_options = plan.workload.written_options().into();
         collect_option_paths(&workload_options, &mut named);
+        // The cache of selections knows this plan by all that decides which files it needs.
         let name = format!(
             "{:?} {} {workload_options} {named:?} {environment:?}",
             plan.target, plan.workload.workload
