@@ -82,6 +82,15 @@ impl ClusterContext {
     pub(super) fn is_spare(&self, node: &NodeSpec) -> bool {
         self.members.as_ref().is_some_and(MemberShape::has_join) && !node.nodes.contains(&node.id)
     }
+
+    /// Whether the run has two versions, and the node is launched differently for another version.
+    fn launch_depends_on_version(&self, node: &NodeSpec) -> bool {
+        let Some([(old_version, _reported_name), _new]) = &self.versions else {
+            return false;
+        };
+        let other_version = format!("{old_version}-other");
+        self.target.launch_as(node, old_version) != self.target.launch_as(node, &other_version)
+    }
 }
 
 pub(super) struct ClusterNode {
@@ -123,13 +132,13 @@ impl ClusterNode {
         logs: NodeLogFiles,
         context: Arc<ClusterContext>,
     ) -> Self {
-        let has_versions = context.versions.as_ref().is_some_and(|[(old, _), _]| {
-            // Detect a dependency on the version by comparing the launches of two different versions.
-            let start = |version: &str| context.target.launch_as(&spec, version);
-            start(old) != start(&format!("{old}-other"))
-        });
+        let has_versions = context.launch_depends_on_version(&spec);
         let mut status = ProcessStatus::new(NodeState::Stopped, None);
-        status.absence = context.is_spare(&spec).then_some(SelfExit::Removal);
+        if context.is_spare(&spec) {
+            // Like a removed member, the spare stays down until the nemesis starts it.
+            status.absence = Some(SelfExit::Removal);
+        }
+        let may_start = true;
         Self {
             settings: context.target.service(&spec.id).lifecycle.clone(),
             serves_clients: context.target.serves_clients(&spec.id),
@@ -139,7 +148,7 @@ impl ClusterNode {
             logs,
             disk,
             context,
-            lifecycle: Mutex::new(true),
+            lifecycle: Mutex::new(may_start),
             status: watch::Sender::new(status),
             uses_new_version: AtomicBool::new(false),
             clocks: std::sync::Mutex::new(NodeClocks {

@@ -18,6 +18,7 @@ use tribunal_nemesis::{FaultRequirement, Pending, Processes};
 use tribunal_results::run::RunDir;
 use tribunal_results::{NodeEvent, NodeId, NodeState};
 use tribunal_targets::custom::command::template::TemplateVariables;
+use tribunal_targets::target::membership::MemberShape;
 use tribunal_targets::target::no_proxy::ProxyExemption;
 use tribunal_targets::target::shape::Hosting;
 use tribunal_targets::target::short_command::{ShortCommand, within};
@@ -81,12 +82,10 @@ impl Cluster {
     /// # Errors
     /// If the guard or any node cannot be started. Nodes that were started are stopped again.
     pub async fn start(setup: ClusterSetup<'_>) -> Result<Arc<Self>, ClusterError> {
-        let (ready, cluster) = (
-            setup.ready,
-            Self::prepare(setup, None, Duration::MAX).await?,
-        );
+        let ready = setup.ready;
+        let cluster = Self::prepare(setup, None, Duration::MAX).await?;
         if let Err(error) = cluster
-            .start_nodes(ready, (std::future::pending(), Duration::MAX))
+            .start_nodes(ready, std::future::pending(), Duration::MAX)
             .await
         {
             cluster.stop().await;
@@ -103,25 +102,23 @@ impl Cluster {
     ) -> Result<Arc<Self>, ClusterError> {
         let run = new_run_id(&setup.block, setup.dir.path());
         let marker = format!("{RUN_VARIABLE}={run}");
-        let prepare = |cause| ClusterError::Prepare {
+        let to_error = |cause| ClusterError::Prepare {
             path: setup.dir.path().to_owned(),
             cause,
         };
-        let spawner = Spawner::start().map_err(prepare)?;
-        let lock = setup.block.duplicate_lock().map_err(prepare)?;
-        setup.target.mark(RUN_VARIABLE, &run);
-        let clients = std::path::absolute(setup.dir.clients()).map_err(prepare)?;
-        setup.target.keep_client_files(&clients, setup.asserts);
-        let storage = plan_storage(&setup).map_err(prepare)?;
-        let guard = GuardProcess::spawn(&setup.program, &marker, lock).await?;
-        guard.seal_after_death(setup.dir).map_err(prepare)?;
+        let spawner = Spawner::start().map_err(to_error)?;
+        // The guard gets its own copy of the lock, so the addresses stay reserved while it lives.
+        let address_lock = setup.block.duplicate_lock().map_err(to_error)?;
+        configure_target(&setup, &run).map_err(to_error)?;
+        let storage = plan_storage(&setup).map_err(to_error)?;
+        let guard = GuardProcess::spawn(&setup.program, &marker, address_lock).await?;
+        guard.seal_after_death(setup.dir).map_err(to_error)?;
         let context = Arc::new(ClusterContext {
             storage,
             shares_directory: setup.target.hosting().shares_directory(setup.specs.len()),
             shared_mount: super::mount::SharedMount::default(),
             phase: watch::Sender::new(ClusterPhase::Running),
-            members: (setup.specs.first())
-                .and_then(|spec| setup.target.target().system_shape(&spec.options).members),
+            members: find_member_shape(&setup),
             target: setup.target,
             patience: setup.ready.min(patience),
             stamps: setup.stamps,
@@ -136,27 +133,9 @@ impl Cluster {
             events: setup.events,
             fabric,
         });
-        let disks = check_disk_support(&context).await;
-        let mut nodes: Vec<Arc<ClusterNode>> = Vec::new();
-        for mut spec in setup.specs {
-            spec.data = std::path::absolute(&spec.data).map_err(prepare)?;
-            let dir = std::path::absolute(setup.dir.node(&spec.id)).map_err(prepare)?;
-            std::fs::create_dir_all(&dir).map_err(prepare)?;
-            let mut disk = (disks.clone()).map(|()| Arc::new(Disk::new(spec.data.clone())));
-            if let Some(first) = nodes.first().filter(|_| context.shares_directory) {
-                (spec.data, disk) = (first.spec.data.clone(), first.disk.clone());
-            }
-            let location = match setup.homes.get(&spec.id) {
-                Some(home) => NodeLocation::in_own_network(home).map_err(prepare)?,
-                None => NodeLocation::on_loopback(&spawner, spec.listen),
-            };
-            let logs = NodeLogFiles::in_directory(&dir);
-            if context.is_spare(&spec) {
-                // A missing log would count as lost evidence, although the spare may never start.
-                logs.open_for_append().map_err(prepare)?;
-            }
-            nodes.push(ClusterNode::new(spec, location, disk, logs, Arc::clone(&context)).into());
-        }
+        let nodes = create_nodes(setup.specs, &setup.homes, setup.dir, &spawner, &context)
+            .await
+            .map_err(to_error)?;
         Ok(Arc::new(Self {
             _no_proxy: exempt_from_proxy(&nodes),
             ids: nodes.iter().map(|node| node.id().clone()).collect(),
@@ -302,6 +281,59 @@ impl Cluster {
     }
 }
 
+/// Tells the target how to mark the processes that it starts, and where clients keep their files.
+fn configure_target(setup: &ClusterSetup<'_>, run_id: &str) -> std::io::Result<()> {
+    setup.target.mark(RUN_VARIABLE, run_id);
+    let clients_dir = std::path::absolute(setup.dir.clients())?;
+    setup.target.keep_client_files(&clients_dir, setup.asserts);
+    Ok(())
+}
+
+/// How the members of the system change. All nodes have the same options, so the first one decides.
+fn find_member_shape(setup: &ClusterSetup<'_>) -> Option<MemberShape> {
+    let options = &setup.specs.first()?.options;
+    setup.target.target().system_shape(options).members
+}
+
+/// Creates each node with its directory, but does not start it.
+async fn create_nodes(
+    specs: Vec<NodeSpec>,
+    networks: &BTreeMap<NodeId, NodeNetwork>,
+    run_dir: &RunDir,
+    spawner: &Spawner,
+    context: &Arc<ClusterContext>,
+) -> std::io::Result<Vec<Arc<ClusterNode>>> {
+    let disk_support = check_disk_support(context).await;
+    let mut nodes: Vec<Arc<ClusterNode>> = Vec::new();
+    for mut spec in specs {
+        spec.data = std::path::absolute(&spec.data)?;
+        let node_dir = std::path::absolute(run_dir.node(&spec.id))?;
+        std::fs::create_dir_all(&node_dir)?;
+        let disk = if context.shares_directory
+            && let Some(first) = nodes.first()
+        {
+            spec.data.clone_from(&first.spec.data);
+            first.disk.clone()
+        } else {
+            disk_support
+                .clone()
+                .map(|()| Arc::new(Disk::new(spec.data.clone())))
+        };
+        let location = match networks.get(&spec.id) {
+            Some(network) => NodeLocation::in_own_network(network)?,
+            None => NodeLocation::on_loopback(spawner, spec.listen),
+        };
+        let logs = NodeLogFiles::in_directory(&node_dir);
+        if context.is_spare(&spec) {
+            // The spare may never start. Create its logs now, or they would count as lost evidence.
+            logs.open_for_append()?;
+        }
+        let node = ClusterNode::new(spec, location, disk, logs, Arc::clone(context));
+        nodes.push(Arc::new(node));
+    }
+    Ok(nodes)
+}
+
 fn exempt_from_proxy(nodes: &[Arc<ClusterNode>]) -> ProxyExemption {
     let addresses = nodes
         .iter()
@@ -311,12 +343,16 @@ fn exempt_from_proxy(nodes: &[Arc<ClusterNode>]) -> ProxyExemption {
 
 /// Collects the mounts of the run's containers. Only nodes with their own network can have one.
 fn plan_storage(setup: &ClusterSetup<'_>) -> std::io::Result<super::container::RunStorage> {
-    let specs = if setup.homes.is_empty() {
-        &[][..]
+    let specs: &[NodeSpec] = if setup.homes.is_empty() {
+        &[]
     } else {
         &setup.specs
     };
-    let version = setup.versions.as_ref().map(|[(old, _), _]| old.as_str());
+    // Nodes start with the old version.
+    let version = setup
+        .versions
+        .as_ref()
+        .map(|[(old_version, _reported_name), _new]| old_version.as_str());
     super::container::RunStorage::new(setup.dir.path(), &*setup.target, specs, version)
 }
 

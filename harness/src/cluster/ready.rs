@@ -172,11 +172,14 @@ impl ClusterNode {
     pub(super) async fn query_status(&self) -> std::io::Result<Status> {
         let target = &self.context.target;
         let mut status = target.status(self.id(), self.location.probe).await?;
-        // Other groups, and programs without `members`, may mean something else by that field.
-        let shape = self.context.members.as_ref();
-        if target.hosting().is_described()
-            && !shape.is_some_and(|shape| shape.applies_to(self.id()))
-        {
+        // If a suite describes the system, the field `members` lists the cluster's members only for
+        // the nodes that the suite's `members` section covers. Others may mean something else by it.
+        let is_covered = self
+            .context
+            .members
+            .as_ref()
+            .is_some_and(|shape| shape.applies_to(self.id()));
+        if target.hosting().is_described() && !is_covered {
             status.members = None;
         }
         Ok(status)

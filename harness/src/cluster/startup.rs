@@ -31,7 +31,8 @@ impl Cluster {
     pub(crate) async fn start_nodes(
         &self,
         ready: Duration,
-        (interrupted, restart_patience): (impl Future<Output = ()>, Duration),
+        interrupted: impl Future<Output = ()>,
+        restart_patience: Duration,
     ) -> Result<(), ClusterError> {
         let target = &self.context.target;
         for node in &self.nodes {

@@ -105,11 +105,12 @@ fn find_anomalies(case: &Case, seed: u64, checkers: &[&str]) -> anyhow::Result<B
     let mut record = case.explore(seed)?;
     // Without an assumed level, the checkers report permitted anomalies, too.
     record.assume.isolation = None;
-    let checkers = checkers.iter();
-    let checkers = checkers.filter_map(|name| tribunal_checkers::find(name));
-    let verdicts = checkers.map(|checker| checker.check(&record, Budget::default()));
-    let anomalies = verdicts.flat_map(|verdict| verdict.anomalies);
-    Ok(anomalies.map(|listed| listed.anomaly.name).collect())
+    Ok(checkers
+        .iter()
+        .filter_map(|name| tribunal_checkers::find(name))
+        .flat_map(|checker| checker.check(&record, Budget::default()).anomalies)
+        .map(|listed| listed.anomaly.name)
+        .collect())
 }
 
 impl fmt::Display for AnomalyMatrix {

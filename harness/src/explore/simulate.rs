@@ -68,8 +68,8 @@ impl Case {
             .map_err(option_error)?;
         let mut world = World::new(self, seed, with_adversary)?;
         let main = simulate::run(&mut program.main, self.clients, &mut world);
-        let healed = world.heal_all_faults(SETTLE_TIME);
-        let finale = simulate::run_from(&mut program.finale, self.clients, healed, &mut world);
+        let healed_at = world.heal_all_faults(SETTLE_TIME);
+        let finale = simulate::run_from(&mut program.finale, self.clients, healed_at, &mut world);
         let ids = world.node_ids();
         world.check_recovery()?;
         Ok(RunRecord {

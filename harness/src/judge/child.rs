@@ -89,28 +89,34 @@ impl JudgeMessage {
 
 /// The names of a plan's checkers, in the order in which they run.
 pub fn checkers_of(plan: &Plan) -> Vec<&'static str> {
-    let workload = plan.parts.workload(&plan.workload.workload);
-    let workload_checkers = workload.map_or(&[][..], |w| w.judges(plan.workload.own_options()));
     let assume = plan.assume();
+    let mut checkers = match plan.parts.workload(&plan.workload.workload) {
+        Some(workload) => workload.judges(plan.workload.own_options()).to_vec(),
+        None => Vec::new(),
+    };
     // The `wakeup` checker needs the configured waiting time to decide whether a request was woken
     // too late.
-    let applies = |name: &&str| *name != "wakeup" || assume.wait_ms.is_some();
-    let has_protocol = assume.protocol.is_some();
+    if assume.wait_ms.is_none() {
+        checkers.retain(|name| *name != "wakeup");
+    }
+    if plan.read_back_goal() == Some(ReadBackGoal::Visible) {
+        checkers.push("durability");
+    }
     // Nodes that use their own wire protocol attach no logical clocks to their messages, which the
     // message checkers need.
-    let message_checkers = MESSAGE_CHECKERS
-        .into_iter()
-        .filter(|_| plan.messages && !has_protocol);
-    let workload_checkers = workload_checkers.iter().copied().filter(applies);
-    let goal = plan.read_back_goal();
-    workload_checkers
-        .chain((goal == Some(ReadBackGoal::Visible)).then_some("durability"))
-        .chain(message_checkers)
-        .chain(has_protocol.then_some("protocol"))
-        .chain(ALWAYS)
-        .chain(plan.recovery_policy().has_read_back.then_some("read-back"))
-        .chain((plan.workload.common.errors == ErrorPolicy::Violation).then_some("errors"))
-        .collect()
+    if assume.protocol.is_some() {
+        checkers.push("protocol");
+    } else if plan.messages {
+        checkers.extend(MESSAGE_CHECKERS);
+    }
+    checkers.extend(ALWAYS);
+    if plan.recovery_policy().has_read_back {
+        checkers.push("read-back");
+    }
+    if plan.workload.common.errors == ErrorPolicy::Violation {
+        checkers.push("errors");
+    }
+    checkers
 }
 
 /// Judges a run in a child process, within the plan's limits. A checker that does not finish gets
@@ -261,14 +267,12 @@ async fn judge_in_thread(dir: &RunDir, plan: &Plan, trust: Trust) -> Judgement {
             judgement.apply_message(message);
         }
     };
-    let result = tokio::time::timeout(plan.judge.time.0, listen).await;
+    let has_timed_out = tokio::time::timeout(plan.judge.time.0, listen)
+        .await
+        .is_err();
     if judgement.error.is_none() {
-        mark_unfinished(
-            &mut judgement,
-            dir,
-            plan,
-            result.err().map(|_| timeout_reason(plan)),
-        );
+        let reason = has_timed_out.then(|| timeout_reason(plan));
+        mark_unfinished(&mut judgement, dir, plan, reason);
     }
     judgement
 }

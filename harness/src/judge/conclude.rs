@@ -125,19 +125,21 @@ pub fn conclude(plan: &Plan, judgement: &Judgement, execution: &ExecutionOutcome
     verdict
 }
 
-/// A request that has never worked shows no loss of liveness. Exits and forbidden errors still count.
+/// Removes the liveness violations of a system that did not work even without faults, since it had
+/// no liveness to lose. Exits, forbidden errors and expected anomalies still count.
 fn withdraw_lack_of_progress(plan: &Plan, judgement: &mut Judgement) {
-    let still_stands = |anomaly: &Anomaly| {
+    let still_counts = |anomaly: &Anomaly| {
         anomaly.name == "unexpected-exit" || plan.expect.contains(&anomaly.name)
     };
     judgement.verdicts.retain(|verdict| {
-        verdict.validity != Validity::Invalid
-            || !is_liveness_checker(&verdict.checker)
-            || verdict.checker == "errors"
+        let reports_lack_of_progress = verdict.validity == Validity::Invalid
+            && is_liveness_checker(&verdict.checker)
+            && verdict.checker != "errors";
+        !reports_lack_of_progress
             || verdict
                 .anomalies
                 .iter()
-                .any(|anomaly| still_stands(anomaly))
+                .any(|anomaly| still_counts(anomaly))
     });
 }
 
@@ -245,55 +247,67 @@ fn add_run_gaps(
     let Judgement {
         verdicts, evidence, ..
     } = judgement;
-    let of_evidence = verdicts.iter().find(|verdict| verdict.checker == EVIDENCE);
-    let blank = Verdict::valid(EVIDENCE, "");
-    let mut added = execution.link_gaps.clone();
-    if let Some(endpoint) = &execution.local_endpoint {
-        added.push(local_traffic_gap(endpoint, true));
-    } else if execution.are_links_idle {
-        let text =
-            "the nodes never talked to each other over the network, so no fault of links could act";
-        added.push(Gap::new(GapKind::Unchecked, text).with_subject("idle links"));
-    }
-    let info = evidence.total.info;
+    let mut gaps = find_link_gaps(execution);
+    let indeterminate = evidence.total.info;
     let total = evidence.total.total();
-    if info > total / 2 {
-        let text = format!("most operations are indeterminate ({info} of {total})");
-        added.push(Gap::new(GapKind::Unchecked, text).with_subject("indeterminate operations"));
+    if indeterminate > total / 2 {
+        let text = format!("most operations are indeterminate ({indeterminate} of {total})");
+        gaps.push(Gap::new(GapKind::Unchecked, text).with_subject("indeterminate operations"));
     }
     // An anomaly may end the run early, which makes its measurements meaningless.
     if plan.expect.is_empty() && verdicts.iter().all(|verdict| verdict.anomalies.is_empty()) {
-        added.extend(find_plan_gaps(
-            plan,
-            evidence,
-            of_evidence.unwrap_or(&blank),
-            gates,
-        ));
+        let empty_verdict = Verdict::valid(EVIDENCE, "");
+        let evidence_verdict = verdicts
+            .iter()
+            .find(|verdict| verdict.checker == EVIDENCE)
+            .unwrap_or(&empty_verdict);
+        gaps.extend(find_plan_gaps(plan, evidence, evidence_verdict, gates));
     }
-    add_to_evidence(verdicts, added);
-    let compares_replicas = plan.workload.kind() == WorkloadType::Convergence;
-    let forbidden = &plan.workload.common.forbid_gaps;
+    add_to_evidence(verdicts, gaps);
     for verdict in verdicts {
-        // Servers may close subscriptions. Only a library can promise to open them again.
-        verdict.gaps.retain(|gap| {
-            gap.subject.as_deref() != Some(ENDED_SUBSCRIPTIONS) || plan.has_client_library()
-        });
-        for gap in &mut verdict.gaps {
-            gap.is_required |= forbidden.contains(&gap.kind)
-                || is_missing_reaction(plan, gap)
-                || (compares_replicas && gap.subject.as_deref() == Some(UNREAD_FOLLOWERS));
-        }
+        apply_gap_policy(plan, &mut verdict.gaps);
     }
 }
 
-fn add_to_evidence(verdicts: &mut Vec<Verdict>, added: Vec<Gap>) {
+/// The gaps for traffic between nodes that faults of links could not reach.
+fn find_link_gaps(execution: &ExecutionOutcome) -> Vec<Gap> {
+    let mut gaps = execution.link_gaps.clone();
+    if let Some(endpoint) = &execution.local_endpoint {
+        let is_required = true;
+        gaps.push(local_traffic_gap(endpoint, is_required));
+    } else if execution.are_links_idle {
+        let text =
+            "the nodes never talked to each other over the network, so no fault of links could act";
+        gaps.push(Gap::new(GapKind::Unchecked, text).with_subject("idle links"));
+    }
+    gaps
+}
+
+/// Removes the gaps that do not apply to the plan, and marks those that it forbids as required.
+fn apply_gap_policy(plan: &Plan, gaps: &mut Vec<Gap>) {
+    // Servers may close subscriptions. Only a client library can promise to open them again.
+    if !plan.has_client_library() {
+        gaps.retain(|gap| gap.subject.as_deref() != Some(ENDED_SUBSCRIPTIONS));
+    }
+    let compares_replicas = plan.workload.kind() == WorkloadType::Convergence;
+    for gap in gaps {
+        gap.is_required |= plan.workload.common.forbid_gaps.contains(&gap.kind)
+            || is_missing_reaction(plan, gap)
+            || (compares_replicas && gap.subject.as_deref() == Some(UNREAD_FOLLOWERS));
+    }
+}
+
+/// Adds gaps to the verdict of the checker `evidence`, which is created if necessary.
+fn add_to_evidence(verdicts: &mut Vec<Verdict>, gaps: Vec<Gap>) {
+    if gaps.is_empty() {
+        return;
+    }
     match verdicts
         .iter_mut()
         .find(|verdict| verdict.checker == EVIDENCE)
     {
-        Some(verdict) => verdict.gaps.extend(added),
-        None if added.is_empty() => {}
-        None => verdicts.push(Verdict::valid(EVIDENCE, "").with_gaps(added)),
+        Some(verdict) => verdict.gaps.extend(gaps),
+        None => verdicts.push(Verdict::valid(EVIDENCE, "").with_gaps(gaps)),
     }
 }
 
@@ -322,30 +336,31 @@ fn describe_ending(
         .flat_map(|verdict| &verdict.anomalies)
         .map(|listed| &listed.anomaly)
         .collect();
-    let expected = anomalies.iter().find(|a| plan.expect.contains(&a.name));
+    let expected = anomalies
+        .iter()
+        .find(|anomaly| plan.expect.contains(&anomaly.name));
     // A violation decides the result, even if the run also had errors or was interrupted.
-    if let (None, Some(anomaly)) = (expected, anomalies.first()) {
-        let (reason, claim) = if plan.expect.is_empty() {
-            (anomaly.name.as_str(), violation_claim(anomaly, judgement))
-        } else {
-            (
-                "expected-anomaly-missing",
-                missing_anomaly_claim(plan, &anomalies),
-            )
-        };
-        return conclusion(ResultClass::Violation, reason, claim);
+    if expected.is_none()
+        && let Some(anomaly) = anomalies.first()
+    {
+        if plan.expect.is_empty() {
+            let claim = violation_claim(anomaly, judgement);
+            return conclusion(ResultClass::Violation, &anomaly.name, claim);
+        }
+        let claim = missing_anomaly_claim(plan, &anomalies);
+        return conclusion(ResultClass::Violation, "expected-anomaly-missing", claim);
     }
-    if let Some(error) = judgement
-        .error
-        .as_ref()
-        .filter(|_| judgement.has_failed_audit)
+    if judgement.has_failed_audit
+        && let Some(error) = &judgement.error
     {
         return conclusion(ResultClass::HarnessError, FAULT_AUDIT, error.clone());
     }
     if let Some(error) = execution.error.as_ref().or(judgement.error.as_ref()) {
         return conclusion(ResultClass::HarnessError, "harness-error", error.clone());
     }
-    if let (Some(frozen), true) = (&execution.frozen, anomalies.is_empty()) {
+    if anomalies.is_empty()
+        && let Some(frozen) = &execution.frozen
+    {
         let claim = format!(
             "the final check does not confirm the anomaly that froze the run; please report this bug: {}",
             frozen.finding

@@ -47,17 +47,19 @@ impl WorkGoal {
     }
 }
 
-/// Compares a finished run with its plan. `verdict` is that of the checker `evidence`.
+/// Compares a finished run with its plan.
 pub(super) fn find_plan_gaps(
     plan: &Plan,
     evidence: &Evidence,
-    verdict: &Verdict,
+    evidence_verdict: &Verdict,
     gates: &[GateOutcome],
 ) -> Vec<Gap> {
     let mut gaps = Vec::new();
     for goal in plan.nemesis.coverage_goals() {
-        let due = verdict.figures.get(&uncovered_figure(&goal.label));
-        if goal.is_required && due.and_then(Json::as_u64) != Some(0) {
+        // The figure is absent if the number of uncovered points is unknown.
+        let uncovered_points = evidence_verdict.figures.get(&uncovered_figure(&goal.label));
+        let is_covered = uncovered_points.and_then(Json::as_u64) == Some(0);
+        if goal.is_required && !is_covered {
             let text = format!("{} lacks the required coverage", goal.label);
             gaps.push(Gap::new(GapKind::UncoveredPoints, text).required());
         }
@@ -66,24 +68,28 @@ pub(super) fn find_plan_gaps(
         let text = format!("the metric of a gate was not measured: {}", gate.words());
         gaps.push(Gap::new(GapKind::UnmeasuredGate, text).required());
     }
-    gaps.extend(find_unavailable_faults(plan, |fault| {
-        evidence.faults_bitten.contains_key(fault)
-    }));
+    let took_effect = |fault: &str| evidence.faults_bitten.contains_key(fault);
+    gaps.extend(find_unavailable_faults(plan, took_effect));
     gaps.extend(find_unused_faults(plan, evidence));
-    gaps.extend(find_failed_work(plan, evidence, &verdict.attempts));
+    gaps.extend(find_failed_work(plan, evidence, &evidence_verdict.attempts));
     gaps.extend(find_static_gaps(plan));
     gaps.extend(find_skipped_steps(plan, evidence));
-    gaps.extend(find_blind_failovers(plan, verdict));
-    // A follower's refusal takes as much of this machine as a success.
-    let (answered, stalled) = (
-        evidence.total.ok + evidence.total.fail,
-        evidence.stood_still + evidence.waited_for_processor,
-    );
-    if WorkGoal::of(plan).is_some_and(|goal| goal.is_starved(answered, stalled)) {
-        let text = "this machine was busy, and under half of the planned operations succeeded";
-        gaps.push(Gap::new(GapKind::Unchecked, text).with_subject("busy machine"));
-    }
+    gaps.extend(find_blind_failovers(plan, evidence_verdict));
+    gaps.extend(find_starvation(plan, evidence));
     gaps
+}
+
+/// The gap of a run that did too little work because this machine was busy.
+fn find_starvation(plan: &Plan, evidence: &Evidence) -> Option<Gap> {
+    // Failed operations count as work, since a follower's refusal costs this machine as much as a
+    // success.
+    let answered = evidence.total.ok + evidence.total.fail;
+    let stalled = evidence.stood_still + evidence.waited_for_processor;
+    if !WorkGoal::of(plan)?.is_starved(answered, stalled) {
+        return None;
+    }
+    let text = "this machine was busy, and under half of the planned operations succeeded";
+    Some(Gap::new(GapKind::Unchecked, text).with_subject("busy machine"))
 }
 
 /// The gaps that every run of the plan has, whatever the system does.
@@ -165,8 +171,9 @@ pub(crate) fn find_fixed_members(plan: &Plan) -> Option<Gap> {
 /// The subject of the gap of [`find_fixed_members`].
 pub(crate) const FIXED_MEMBERS: &str = "members";
 
-/// Without a known leader, `fails-over` also holds if the step has struck a follower.
-fn find_blind_failovers(plan: &Plan, evidence: &Verdict) -> Option<Gap> {
+/// The gap of a run whose steps wait for a failover, although no leader is known. Their condition
+/// `fails-over` then also holds if they have struck only followers.
+fn find_blind_failovers(plan: &Plan, evidence_verdict: &Verdict) -> Option<Gap> {
     // Equal steps may all strike the same node, so they count once.
     let distinct_steps: BTreeSet<_> = plan
         .nemesis
@@ -178,12 +185,16 @@ fn find_blind_failovers(plan: &Plan, evidence: &Verdict) -> Option<Gap> {
                 .map(|fault| fault.written_options().to_string())
         })
         .collect();
-    let may_miss_leader = (1..client_nodes(plan).len()).contains(&distinct_steps.len());
-    let is_leader_known = evidence.outages.as_ref()?.total().failovers > 0
-        || evidence
-            .gaps
-            .iter()
-            .any(|gap| gap.kind == GapKind::NoFailover);
+    // With one step for each node, one of the steps strikes the leader.
+    let may_miss_leader =
+        !distinct_steps.is_empty() && distinct_steps.len() < client_nodes(plan).len();
+    let has_failover = evidence_verdict.outages.as_ref()?.total().failovers > 0;
+    // The checker reports a missing failover only if it knows the roles of the nodes.
+    let reports_missing_failover = evidence_verdict
+        .gaps
+        .iter()
+        .any(|gap| gap.kind == GapKind::NoFailover);
+    let is_leader_known = has_failover || reports_missing_failover;
     (may_miss_leader && !is_leader_known).then(|| {
         Gap::new(
             GapKind::InsufficientEvidence,
@@ -256,7 +267,7 @@ pub(crate) fn find_unavailable_faults(
     plan: &Plan,
     is_tested: impl Fn(&str) -> bool,
 ) -> Option<Gap> {
-    let lacking = plan
+    let omitted_by_auto = plan
         .nemesis
         .faults
         .iter()
@@ -264,21 +275,21 @@ pub(crate) fn find_unavailable_faults(
     if plan.deterministic.is_some() {
         let text = format!(
             "`auto` injects no disk faults in the deterministic machine: {}",
-            join(lacking, ", ")
+            join(omitted_by_auto, ", ")
         );
         return Some(
             Gap::new(GapKind::UnavailableFault, text)
                 .with_remedy("also run without `deterministic`"),
         );
     }
-    let mut listed: Vec<&str> = listed_disk_faults(plan)
+    let mut listed_but_untested: Vec<&str> = listed_disk_faults(plan)
         .filter(|fault| !is_tested(fault))
         .collect();
-    listed.dedup();
-    let unavailable = listed
+    listed_but_untested.dedup();
+    let unavailable = listed_but_untested
         .iter()
         .copied()
-        .chain(lacking.iter().map(String::as_str));
+        .chain(omitted_by_auto.iter().map(String::as_str));
     let text = format!(
         "disk faults are unavailable on this machine: {}",
         join(unavailable, ", ")
@@ -288,7 +299,7 @@ pub(crate) fn find_unavailable_faults(
     Some(
         Gap::new(GapKind::UnavailableFault, text)
             .with_remedy(remedy)
-            .required_if(!listed.is_empty()),
+            .required_if(!listed_but_untested.is_empty()),
     )
 }
 

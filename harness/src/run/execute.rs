@@ -57,6 +57,7 @@ pub(crate) async fn execute_with(
         PlanningOutcome::BaselineFailed(baseline) => Some(*baseline),
         PlanningOutcome::OnlyBaseline => None,
     };
+    // Free the reserved space, so that the reports fit even if the run has filled the disk.
     drop(report_space);
 
     let mut verdict = RunVerdict::default();

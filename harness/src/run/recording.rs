@@ -58,12 +58,13 @@ async fn start_and_run_load(
     };
     let triggers = build_triggers(run.plan);
     let progress = Arc::clone(&load.progress);
-    // In the deterministic machine, a further timer would change what stored runs replay.
-    let has_display = run.plan.deterministic.is_none();
+    // Showing suspicions needs a timer. In the deterministic machine, that timer would change the
+    // order of events, so stored runs would no longer replay.
+    let shows_suspicions = run.plan.deterministic.is_none();
     tokio::select! {
         biased;
         result = run_load(run, &system, load, triggers, frozen) => result,
-        never = progress.show_suspicions(run.status), if has_display => match never {},
+        never = progress.show_suspicions(run.status), if shows_suspicions => match never {},
     }
 }
 
@@ -107,20 +108,24 @@ async fn drive_and_inject(
     live_check: Option<LiveCheckProcess>,
     frozen: &mut Option<FrozenRun>,
 ) -> anyhow::Result<()> {
-    let (plan, stop, context) = (run.plan, &run.context.stop, &load.fault_context);
+    let plan = run.plan;
+    let stop = &run.context.stop;
+    let fault_context = &load.fault_context;
     let (time_is_up, finished) = watch::channel(false);
     let _recovery_tasks = monitor_recovery(plan, system, &load.progress, triggers, &time_is_up);
     let reports = &system.fault_reports;
-    let nemesis = spawn_nemesis(plan, context, reports, Arc::clone(triggers), finished);
+    let nemesis = spawn_nemesis(plan, fault_context, reports, Arc::clone(triggers), finished);
     match live_check {
         Some(check) => {
-            let fail_fast = FailFastMonitor::start(check, context, nemesis.abort_handle(), stop);
+            let fail_fast =
+                FailFastMonitor::start(check, fault_context, nemesis.abort_handle(), stop);
             drive_clients(plan, load, triggers, fail_fast.halt_signal()).await;
             *frozen = fail_fast.finish().await;
         }
         None => drive_clients(plan, load, triggers, stop.clone()).await,
     }
     time_is_up.send_replace(true);
+    // The nemesis may still wait for an operator's work, which may need writes to advance.
     if frozen.is_none() && plan.has_operator_work() {
         continue_while(|| !nemesis.is_finished(), load, stop.clone()).await;
     }

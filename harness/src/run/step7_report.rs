@@ -1,5 +1,6 @@
 //! Step 7: writes the verdict of a run and its reports. `harness/src/record/mod.rs` has the files.
 
+use tribunal_results::run::RunInfo;
 use tribunal_results::{ResultClass, RunVerdict};
 
 use super::context::execution::Execution;
@@ -30,19 +31,22 @@ pub(super) fn write_report(
     if verdict.class == ResultClass::Violation {
         crate::program::abort::set_abort_exit_code(verdict.class.exit_code());
     }
-    let is_finding = !plan.expect.is_empty() && verdict.class == ResultClass::Pass;
-    let finding = plan.finding.as_ref().filter(|_| is_finding);
+    let has_expected_anomaly = !plan.expect.is_empty() && verdict.class == ResultClass::Pass;
+    let finding = plan.finding.as_ref().filter(|_| has_expected_anomaly);
     info.finding = finding.map(|published| published.says_of(directory::tested_product(info)));
     phases.write_to_info(info);
-    let Err(error) = record::write_all(dir, info, verdict, plan) else {
-        return;
-    };
+    if let Err(error) = record::write_all(dir, info, verdict, plan) {
+        report_write_error(&error, info, verdict);
+    }
+}
+
+/// Adds the error to the run's earlier one, and makes the result a harness error.
+fn report_write_error(error: &anyhow::Error, info: &mut RunInfo, verdict: &mut RunVerdict) {
     tracing::error!("{error:#}");
-    let text = format!("{error:#}; free some space and run again");
-    let text = match info.error.take() {
-        Some(cause) => format!("{cause}; {text}"),
-        None => text,
-    };
+    let mut text = format!("{error:#}; free some space and run again");
+    if let Some(earlier_error) = &info.error {
+        text = format!("{earlier_error}; {text}");
+    }
     // A violation counts even if its report cannot be written.
     if verdict.class != ResultClass::Violation {
         verdict.class = ResultClass::HarnessError;

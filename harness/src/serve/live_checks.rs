@@ -38,20 +38,25 @@ impl LiveChecks {
 impl LiveCheck {
     fn start(dir: &RunDir) -> Self {
         let (sender, found) = watch::channel(None);
-        let (has_plan, dir) = (dir.plan().exists(), dir.path().to_owned());
+        let has_plan = dir.plan().exists();
+        let path = dir.path().to_owned();
         let task = tokio::spawn(async move {
             if !has_plan {
                 return;
             }
-            let mut process = match LiveCheckProcess::start(&dir) {
+            let mut process = match LiveCheckProcess::start(&path) {
                 Ok(process) => process,
-                Err(e) => return tracing::warn!("cannot check {} yet: {e}", dir.display()),
+                Err(e) => {
+                    tracing::warn!("cannot check {} yet: {e}", path.display());
+                    return;
+                }
             };
             if let Some(verdict) = process.first_contradiction().await {
-                let first = verdict.anomalies.into_iter().next();
-                sender.send_replace(Some(
-                    first.map_or(verdict.summary, |listed| listed.anomaly.sentence),
-                ));
+                let description = match verdict.anomalies.into_iter().next() {
+                    Some(listed) => listed.anomaly.sentence,
+                    None => verdict.summary,
+                };
+                sender.send_replace(Some(description));
             }
         });
         Self { found, task }

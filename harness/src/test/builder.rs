@@ -256,7 +256,7 @@ impl Test {
     /// If the test is wrong, with the errors that a suite would give.
     #[doc(hidden)]
     pub fn plan(&self) -> anyhow::Result<Plan> {
-        let error = |e| anyhow::anyhow!("the test cannot be run\n{e}");
+        let cannot_run = |reason| anyhow::anyhow!("the test cannot be run\n{reason}");
         let name = self.name.clone().unwrap_or_else(thread_name);
         let mut run = self.fields.clone();
         run.insert("name".into(), sanitize_name(&name).into());
@@ -268,9 +268,9 @@ impl Test {
             // A nemesis that was given by `set` takes precedence.
             run.entry("nemesis").or_insert(nemesis.into());
         }
-        let suite = std::env::var("CARGO_PKG_NAME").unwrap_or_else(|_| "tests".into());
+        let package = std::env::var("CARGO_PKG_NAME").unwrap_or_else(|_| "tests".into());
         // Go through the suite loader, so that a test gets the same validation as a suite.
-        let suite = json!({ "suite": sanitize_name(&suite), "runs": [run] });
+        let suite = json!({ "suite": sanitize_name(&package), "runs": [run] });
         let source = SuiteSource::Text {
             name: format!("{name} (a test in Rust)"),
             yaml: serde_json::to_string_pretty(&suite)?,
@@ -285,11 +285,11 @@ impl Test {
             is_deterministic: false,
             find_program: &|| find_program(self.parts.program.as_deref()),
         };
-        let mut plans =
-            suite::load_with(&source, &catalogue, settings).map_err(|e| error(e.render(false)))?;
+        let mut plans = suite::load_with(&source, &catalogue, settings)
+            .map_err(|e| cannot_run(e.render(false)))?;
         plans
             .pop()
-            .ok_or_else(|| error("the generated suite contains no run".into()))
+            .ok_or_else(|| cannot_run("the generated suite contains no run".into()))
     }
 
     fn environment_seed(&self) -> anyhow::Result<Option<u64>> {

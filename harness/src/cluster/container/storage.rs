@@ -100,17 +100,21 @@ impl RunStorage {
         let mut nodes = Vec::new();
         for spec in specs {
             let mut spec = spec.clone();
+            // The target gets the same absolute path as when the node is started. Only the path
+            // that is stored has its symbolic links resolved.
             spec.data = std::path::absolute(&spec.data)?;
             let launch = match version {
                 Some(version) => target.launch_as(&spec, version),
                 None => target.launch(&spec),
             };
             spec.data = canonical(&spec.data)?;
-            nodes.extend(launch.container.map(|container| ContainerNode {
-                service: target.service(&spec.id),
-                spec,
-                container,
-            }));
+            if let Some(container) = launch.container {
+                nodes.push(ContainerNode {
+                    service: target.service(&spec.id),
+                    spec,
+                    container,
+                });
+            }
         }
         Ok(Self {
             run: canonical(run)?,

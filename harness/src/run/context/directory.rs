@@ -34,8 +34,10 @@ const RESERVED_BYTES: usize = 4 << 20;
 const TESTED_PRODUCT_KEY: &str = "tested system";
 /// Letters and digits that are not easily confused.
 const SUFFIX_ALPHABET: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
-/// The index of the first digit in that alphabet. All indices that have these bits are digits.
-const FIRST_DIGIT: u64 = 0b11000;
+/// The number of random bits that choose one character of that alphabet.
+const BITS_PER_CHARACTER: u32 = SUFFIX_ALPHABET.len().ilog2();
+/// The index of the first digit in the alphabet. Every index that has these bits set is a digit.
+const DIGIT_INDEX_BITS: u64 = 0b11000;
 /// The length of the random key suffix. Among ten thousand runs, the probability that any two share
 /// a suffix is below 0.0002.
 const SUFFIX_LENGTH: u32 = 8;
@@ -173,41 +175,58 @@ fn random_key_suffix(plan: &Plan) -> Option<String> {
     if starts_empty || names_keys || plan.deterministic.is_some() {
         return None;
     }
-    // The second character is always a digit, so that the names of points leave the suffix out.
-    let random = RandomState::new().hash_one(plan.seed) | (FIRST_DIGIT << 5);
-    let letter = |position: u32| {
-        let index = (random >> (5 * position)) as usize % SUFFIX_ALPHABET.len();
+    // The second character is forced to be a digit. The names of fault points leave out words that
+    // contain a digit, so they are the same for every suffix.
+    let second_is_digit = DIGIT_INDEX_BITS << BITS_PER_CHARACTER;
+    let bits = RandomState::new().hash_one(plan.seed) | second_is_digit;
+    let character_at = |position: u32| {
+        let index = (bits >> (BITS_PER_CHARACTER * position)) as usize % SUFFIX_ALPHABET.len();
         char::from(SUFFIX_ALPHABET[index])
     };
-    Some((0..SUFFIX_LENGTH).map(letter).collect())
+    Some((0..SUFFIX_LENGTH).map(character_at).collect())
+}
+
+/// The tested product and its version, or both versions if the run upgrades it.
+fn describe_tested_product(plan: &Plan) -> Option<String> {
+    let has_upgrade = plan.faults_including_forks().has_fault(FaultType::Upgrade);
+    if let Ok(Some([(_, old_name), (_, new_name)])) = plan.reported_versions()
+        && has_upgrade
+        && old_name != new_name
+    {
+        return Some(format!("{old_name} → {new_name}"));
+    }
+    plan.system()?.installed().ok().flatten()
 }
 
 fn machine_facts(plan: &Plan) -> BTreeMap<String, String> {
     let mut facts = BTreeMap::new();
     let mut insert = |name: &str, value: String| facts.insert(name.to_owned(), value);
-    let has_upgrade = plan.faults_including_forks().has_fault(FaultType::Upgrade);
-    let versions = plan.reported_versions().ok().flatten();
-    let versions = versions.filter(|[(_, old), (_, new)]| has_upgrade && old != new);
-    let versions = versions.map(|[(_, old), (_, new)]| format!("{old} → {new}"));
-    if let Some(tested) = versions.or_else(|| plan.system()?.installed().ok()?) {
-        let tested = secrets::mask_secrets(&tested);
-        insert(TESTED_PRODUCT_KEY, tested);
+    if let Some(product) = describe_tested_product(plan) {
+        insert(TESTED_PRODUCT_KEY, secrets::mask_secrets(&product));
     }
     if let Some(suffix) = random_key_suffix(plan) {
         insert(record::KEY_SUFFIX, suffix);
     }
     if let Ok(uname) = nix::sys::utsname::uname() {
-        let part = |part: &std::ffi::OsStr| part.to_string_lossy().into_owned();
-        let system = format!("{} {}", part(uname.sysname()), part(uname.release()));
+        let system = format!(
+            "{} {}",
+            uname.sysname().to_string_lossy(),
+            uname.release().to_string_lossy()
+        );
         insert("system", system);
-        insert("architecture", part(uname.machine()));
+        insert(
+            "architecture",
+            uname.machine().to_string_lossy().into_owned(),
+        );
     }
     if let Ok(processors) = std::thread::available_parallelism() {
         insert("processors", processors.to_string());
     }
-    let memory = fs::read_to_string("/proc/meminfo").unwrap_or_default();
-    let mut memory = memory.lines();
-    if let Some(total) = memory.find_map(|line| line.strip_prefix("MemTotal:")) {
+    let meminfo = fs::read_to_string("/proc/meminfo").unwrap_or_default();
+    if let Some(total) = meminfo
+        .lines()
+        .find_map(|line| line.strip_prefix("MemTotal:"))
+    {
         insert("memory", total.trim().to_owned());
     }
     if let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) {
@@ -238,19 +257,18 @@ pub(crate) fn use_display_names(plan: &Plan, info: &RunInfo, verdict: &mut RunVe
         let summary = PassSummary::of_plan(plan, &verdict.verdicts, &verdict.evidence);
         verdict.claim = summary.to_claim(system_name(info), info.bug.as_deref());
     }
-    let mut texts = vec![&mut verdict.claim];
-    for verdict in &mut verdict.verdicts {
-        for gap in &mut verdict.gaps {
-            gap.text = record::without_key_suffix(info, &gap.text).into_owned();
+    let remove_suffix =
+        |text: &mut String| *text = record::without_key_suffix(info, text).into_owned();
+    remove_suffix(&mut verdict.claim);
+    for checker_verdict in &mut verdict.verdicts {
+        remove_suffix(&mut checker_verdict.summary);
+        for gap in &mut checker_verdict.gaps {
+            remove_suffix(&mut gap.text);
         }
-        texts.push(&mut verdict.summary);
-        for ProvenAnomaly { anomaly, .. } in &mut verdict.anomalies {
-            texts.push(&mut anomaly.sentence);
-            texts.extend(&mut anomaly.facts);
+        for ProvenAnomaly { anomaly, .. } in &mut checker_verdict.anomalies {
+            remove_suffix(&mut anomaly.sentence);
+            anomaly.facts.iter_mut().for_each(remove_suffix);
         }
-    }
-    for text in texts {
-        *text = record::without_key_suffix(info, text).into_owned();
     }
 }
 

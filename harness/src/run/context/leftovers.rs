@@ -114,28 +114,26 @@ pub fn is_on(dir: &RunDir) -> bool {
 
 /// Reads a run's `leftovers` file; `None` if there is none, or the run's controller is still alive.
 fn read_killed_run(file: &Path) -> Option<KilledRun> {
+    // A live controller holds a lock on its run directory.
     if file.parent().and_then(is_held) == Some(true) {
         return None;
     }
-    let length = fs::metadata(file).ok()?.len();
-    let text = match length {
-        0..=BYTES_MAX => fs::read_to_string(file).ok()?,
-        _ => return None,
-    };
+    if fs::metadata(file).ok()?.len() > BYTES_MAX {
+        return None;
+    }
+    let text = fs::read_to_string(file).ok()?;
     let controller: Option<ControllerProcess> = text
         .lines()
         .next()
         .and_then(|line| serde_json::from_str(line).ok());
-    // The fallback for file systems on which directories cannot be locked.
-    if controller.is_some_and(|process| is_running(process.controller, process.started)) {
-        return None;
-    }
-    // A file without a valid first line is treated as the user's own, unless it is an empty file in
-    // a run directory: the controller was then killed before it wrote the first line.
-    if controller.is_none() && !(text.is_empty() && file.with_file_name("run.json").exists()) {
-        return None;
-    }
-    Some(KilledRun {
+    let was_killed = match controller {
+        // Some file systems cannot lock directories, so the process itself is checked, too.
+        Some(process) => !is_running(process.controller, process.started),
+        // A file without a valid first line is treated as the user's own, unless it is an empty file
+        // in a run directory: the controller was then killed before it wrote the first line.
+        None => text.is_empty() && file.with_file_name("run.json").exists(),
+    };
+    was_killed.then(|| KilledRun {
         file: file.to_owned(),
     })
 }

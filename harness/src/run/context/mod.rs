@@ -124,12 +124,12 @@ impl PhaseTimer {
     /// workload and the operations after it.
     pub(super) fn write_to_info(&self, info: &mut RunInfo) {
         info.phases = self.phases();
-        let took = |phase: &str| {
+        let millis_in = |phase: &str| {
             let entry = info.phases.iter().find(|(name, _)| name == phase);
-            entry.map_or(0.0, |(_, took)| *took)
+            entry.map_or(0.0, |(_, millis)| *millis)
         };
-        let useful = took("workload") + took("recovery") + took("finale");
-        info.overhead_ms = (to_millis(self.clock.now()) - useful).max(0.0);
+        let useful_ms = millis_in("workload") + millis_in("recovery") + millis_in("finale");
+        info.overhead_ms = (to_millis(self.clock.now()) - useful_ms).max(0.0);
     }
 }
 

@@ -69,16 +69,19 @@ impl System for &'static ModelTarget {
         *self
     }
 
-    /// The nemesis asks the world. This only says whether members can change.
+    /// Only says whether members can change. The future is never awaited, because the nemesis sends
+    /// its changes to the simulated world.
     fn change_members<'a>(
         &'a self,
         _: &'a NodeId,
         _: SocketAddr,
         _: &'a MemberChange,
     ) -> Option<Pending<'a, Result<(), Reason>>> {
-        self.case
-            .join
-            .map(|_| Box::pin(std::future::pending()) as _)
+        if self.case.join.is_some() {
+            Some(Box::pin(std::future::pending()))
+        } else {
+            None
+        }
     }
 
     /// Otherwise keys get a random suffix, without which the workload would not replace orphaned locks.

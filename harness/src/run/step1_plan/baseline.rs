@@ -70,14 +70,19 @@ pub(in crate::run) async fn record(mut resources: RunResources, run: ActiveRun<'
     // The phases of a baseline do not count as those of the run.
     let phases = &PhaseTimer::start();
     let run = ActiveRun { phases, ..run };
-    // The nodes are set up for the faults, which may slow them down. But none strikes their first start.
-    let mut calm = run.plan.clone();
-    calm.nemesis = NemesisPlan::default();
-    calm.use_clients_plainly();
+    // The nodes start with the full plan, since their set-up for faults may slow them down. The load
+    // is prepared without faults, so that none strikes the first start of a node.
+    let mut plan_without_faults = run.plan.clone();
+    plan_without_faults.nemesis = NemesisPlan::default();
+    plan_without_faults.use_clients_plainly();
+    let run_without_faults = ActiveRun {
+        plan: &plan_without_faults,
+        ..run
+    };
     let mut observed = BaselineObservations::default();
     let steps = async {
         if let Some(system) = resources.start(run).await?
-            && let Some(mut load) = prepare_load(ActiveRun { plan: &calm, ..run }, &system).await?
+            && let Some(mut load) = prepare_load(run_without_faults, &system).await?
         {
             run.status.phase("measuring the baseline");
             observed = drive(run, &system, &mut load).await;
@@ -103,20 +108,23 @@ async fn drive(
     let start = system.recorder.clock().now();
     let setup_check = system.setup_check.as_ref();
     let works_since = || setup_check.map_or(0, |check| check.last_failure());
-    // The time before the system works does not count.
+    // The load is extended by the time that the system took to begin working.
     let load_time = || {
         let has_enough_calls = system.recorder.totals().completed() >= CALLS_MIN;
         let time = if has_enough_calls { TIME_MIN } else { TIME_MAX };
         time + Duration::from_nanos(works_since().saturating_sub(start))
     };
+    // The search for connections that bypass the proxies never ends, so the load decides the time.
     let bypass_search = async {
-        system.bypass?.search_closely().await;
-        Some(())
+        match system.bypass {
+            Some(bypass) => bypass.search_closely().await,
+            None => std::future::pending().await,
+        }
     };
     tokio::select! {
         biased;
         () = clients.run_for_at_least(Duration::ZERO, load_time, generator, &mut stop) => {}
-        Some(()) = bypass_search => {}
+        () = bypass_search => {}
     }
     let load_end = system.recorder.clock().now();
     let may_lag =
@@ -152,14 +160,14 @@ async fn conclude(
         let text = format!("cannot mark the record as a baseline: {error}");
         recorded.ending.error.get_or_insert(text);
     }
-    // A short baseline may end before the first gossip.
+    // A short baseline may end before the nodes first talk to each other, so what it shows about
+    // their links must not make it fail.
     recorded.ending.are_links_idle = false;
     recorded.ending.link_gaps.clear();
     let local_endpoint = recorded.ending.local_endpoint.take();
-    if recorded.stage != SetupStage::Abandoned
-        && recorded.ending == ExecutionOutcome::default()
-        && !has_violation(run).await
-    {
+    let has_ended_normally =
+        recorded.stage != SetupStage::Abandoned && recorded.ending == ExecutionOutcome::default();
+    if has_ended_normally && !has_violation(run).await {
         let (requests, _dropped) = &recorded.requests;
         match measure(run.plan, run.dir, requests, observed) {
             Ok(profile) => recorded.profile = profile,
@@ -186,6 +194,10 @@ fn latency(call: &Call) -> Nanos {
 
 const fn in_micros(nanos: Nanos) -> HumanDuration {
     HumanDuration(Duration::from_micros(nanos / 1_000))
+}
+
+fn in_seconds(nanos: Nanos) -> f64 {
+    nanos as f64 / 1e9
 }
 
 fn measure_startup(history: &History) -> BTreeMap<String, HumanDuration> {
@@ -251,14 +263,17 @@ fn find_slowest_call(calls: &[Call]) -> Nanos {
 /// When the first call was answered, if it took longer than all later calls together: it has then waited
 /// for the system to form.
 fn find_late_start(calls: &[Call]) -> Option<Nanos> {
-    let ends = || calls.iter().filter_map(|call| Some(call.completed?.time));
-    let (first, last) = (ends().min()?, ends().max()?);
-    let later_count = calls
+    let answer_times = || calls.iter().filter_map(|call| Some(call.completed?.time));
+    let first_answer = answer_times().min()?;
+    let last_answer = answer_times().max()?;
+    let initial_wait = first_answer - calls.first()?.invoked.time;
+    let is_late = initial_wait > nanos(TIME_MIN) && initial_wait > last_answer - first_answer;
+    let later_calls = calls
         .iter()
-        .filter(|call| call.invoked.time > first)
+        .filter(|call| call.invoked.time > first_answer)
         .count();
-    let is_late = first - calls.first()?.invoked.time > nanos(TIME_MIN).max(last - first);
-    (is_late && 2 * later_count > calls.len()).then_some(first)
+    let most_calls_are_later = later_calls > calls.len() / 2;
+    (is_late && most_calls_are_later).then_some(first_answer)
 }
 
 fn has_files(folder: &Path) -> bool {
@@ -291,6 +306,42 @@ pub(crate) fn find_writing_groups(plan: &Plan, dir: &RunDir) -> BTreeSet<String>
     writers.map(|node| group_name(&node).to_owned()).collect()
 }
 
+/// The part of a baseline in which the system worked under the full load.
+struct SteadyLoad<'a> {
+    calls: &'a [Call],
+    start: Nanos,
+    end: Nanos,
+}
+
+impl<'a> SteadyLoad<'a> {
+    fn find(all_calls: &'a [Call], first_call_at: Nanos, working_time: &Range<Nanos>) -> Self {
+        // The calls before the first election say nothing about the speed of the system.
+        let start = find_late_start(all_calls)
+            .unwrap_or(first_call_at)
+            .max(working_time.start);
+        let count_before = |time| all_calls.partition_point(|call| call.invoked.time < time);
+        let calls = &all_calls[count_before(start)..count_before(working_time.end.max(start))];
+        // The last calls end one by one, so only the time until the last invocation has the full load.
+        let last_call_at = calls.last().map_or(0, |call| call.invoked.time);
+        let end = last_call_at.max(start + nanos(TIME_MIN));
+        Self { calls, start, end }
+    }
+
+    fn seconds(&self) -> f64 {
+        in_seconds(self.end - self.start)
+    }
+
+    /// The average number of calls in progress.
+    fn mean_concurrency(&self) -> f64 {
+        let time_in_calls: Nanos = self
+            .calls
+            .iter()
+            .map(|call| latency(call).min(self.end - call.invoked.time))
+            .sum();
+        time_in_calls as f64 / (self.end - self.start) as f64
+    }
+}
+
 /// Returns `None` if a node exited. The record then shows a violation, and must be kept.
 fn measure(
     plan: &Plan,
@@ -299,43 +350,30 @@ fn measure(
     observed: BaselineObservations,
 ) -> anyhow::Result<Option<SystemProfile>> {
     let history = record::history(&dir.history())?.history;
-    let (calls, events) = (history.calls(), history.node_events());
-    if events
+    let node_events = history.node_events();
+    if node_events
         .iter()
         .any(|(_, event)| event.state == NodeState::Died)
     {
         return Ok(None);
     }
-    let first_call = calls.first().map_or(0, |call| call.invoked.time);
-    let ready = events
+    let first_call_at = history.calls().first().map_or(0, |call| call.invoked.time);
+    // The last event of a node before the first call is when all nodes were ready.
+    let ready_at = node_events
         .iter()
-        .rfind(|(time, _)| *time <= first_call)
-        .map_or(first_call, |(time, _)| *time);
-    // The calls before the first election say nothing about the speed of the system.
-    let start = find_late_start(calls)
-        .unwrap_or(first_call)
-        .max(observed.load.start);
-    let count_before = |time| calls.partition_point(|call| call.invoked.time < time);
-    let calls = &calls[count_before(start)..count_before(observed.load.end.max(start))];
-    // The last calls end one by one, so only the time until the last invocation has the full load.
-    let end = calls
-        .last()
-        .map_or(0, |call| call.invoked.time)
-        .max(start + TIME_MIN.as_nanos() as Nanos);
-    let busy: Nanos = calls
-        .iter()
-        .map(|call| latency(call).min(end - call.invoked.time))
-        .sum();
+        .rfind(|(time, _)| *time <= first_call_at)
+        .map_or(first_call_at, |(time, _)| *time);
+    let load = SteadyLoad::find(history.calls(), first_call_at, &observed.load);
     Ok(Some(SystemProfile {
         startup: measure_startup(&history),
-        warm_up: in_micros(start - first_call),
+        warm_up: in_micros(load.start - first_call_at),
         clients: plan.clients,
-        connect_seconds: (first_call - ready) as f64 / 1e9,
-        concurrency: busy as f64 / (end - start) as f64,
-        operations: measure_operations(calls, (end - start) as f64 / 1e9),
-        slowest_call: in_micros(find_slowest_call(calls)),
+        connect_seconds: in_seconds(first_call_at - ready_at),
+        concurrency: load.mean_concurrency(),
+        operations: measure_operations(load.calls, load.seconds()),
+        slowest_call: in_micros(find_slowest_call(load.calls)),
         lease: find_lease(&history).map(HumanDuration),
-        load_seconds: (end - start) as f64 / 1e9,
+        load_seconds: load.seconds(),
         agreement: observed.agreement.map(|time| in_micros(nanos(time))),
         links: observed.links,
         writing_groups: find_writing_groups(plan, dir),

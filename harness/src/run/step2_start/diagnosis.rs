@@ -17,6 +17,8 @@ use crate::run::node_names;
 
 const QUOTED_LINES: usize = 5;
 const QUOTED_CHARS_MAX: usize = 240;
+/// The longest part of an error that is quoted inside a sentence.
+const HEADLINE_CHARS_MAX: usize = 120;
 
 fn describe_failure(run: ActiveRun<'_>, failure: &SetupFailure) -> String {
     let partial = format!("serves no `{}`", failure.example.operation.name());
@@ -57,47 +59,14 @@ pub(in crate::run) fn diagnose(
     mut ending: ExecutionOutcome,
     requests: ObservedRequests,
 ) -> RecordedRun {
-    let (nodes, failure) = (node_names(run.plan), findings.failure.as_ref());
-    let stage = match failure {
-        _ if findings.abandoned.is_some() => SetupStage::Abandoned,
-        _ if !findings.has_started => SetupStage::NotStarted,
-        Some(_) => SetupStage::Started,
-        None => SetupStage::Working,
-    };
+    let failure = findings.failure.as_ref();
     ending.broken_setup = failure.map(|failure| describe_failure(run, failure));
-    ending.are_links_idle = findings.are_links_idle;
-    ending
-        .link_gaps
-        .extend(findings.has_connected_across_cut.then(shared_listener_gap));
-    if let Some(channel) = &findings.channels.local {
-        let text = mask_secrets(&channel.description);
-        match (channel.suspicion, findings.are_links_idle) {
-            (Suspicion::High, _) | (Suspicion::Medium, true) => ending.local_endpoint = Some(text),
-            _ => ending.link_gaps.push(local_traffic_gap(&text, false)),
-        }
-    }
-    let conflict = nodes.iter().find_map(|node| {
-        find_address_conflict(&run.dir.node(node))?;
-        Some(format!("{node} finds an address in use"))
-    });
-    let symptom = match (failure, &ending.error) {
-        _ if nodes.len() == 1 => None,
-        (_, Some(error)) if !findings.has_started => {
-            let headline = error.split([';', '\n']).next().unwrap_or_default();
-            let headline = clip(headline, QUOTED_CHARS_MAX / 2);
-            Some(format!("the nodes did not start with proxies ({headline})"))
-        }
-        (Some(failure), _) if failure.may_be_starting => {
-            Some("the cluster did not serve with proxies".into())
-        }
-        _ => None,
-    };
+    add_link_findings(&mut ending, &findings);
+    let network_doubt = find_network_doubt(run, &findings, ending.error.as_deref());
     RecordedRun {
         ending,
-        stage,
-        network_doubt: (findings.abandoned.or(findings.channels.bypass.clone()))
-            .or(conflict)
-            .or(symptom),
+        stage: reached_stage(&findings),
+        network_doubt,
         channels: findings.channels,
         requests,
         failed_operation: failure.map(|failure| failure.example.operation.name().to_owned()),
@@ -107,4 +76,77 @@ pub(in crate::run) fn diagnose(
             .unwrap_or_default(),
         ..RecordedRun::default()
     }
+}
+
+fn reached_stage(findings: &SetupFindings) -> SetupStage {
+    if findings.abandoned.is_some() {
+        SetupStage::Abandoned
+    } else if !findings.has_started {
+        SetupStage::NotStarted
+    } else if findings.failure.is_some() {
+        SetupStage::Started
+    } else {
+        SetupStage::Working
+    }
+}
+
+/// Notes the traffic between nodes that faults of links could not reach.
+fn add_link_findings(ending: &mut ExecutionOutcome, findings: &SetupFindings) {
+    ending.are_links_idle = findings.are_links_idle;
+    if findings.has_connected_across_cut {
+        ending.link_gaps.push(shared_listener_gap());
+    }
+    let Some(channel) = &findings.channels.local else {
+        return;
+    };
+    let carries_peer_traffic = match channel.suspicion {
+        Suspicion::High => true,
+        Suspicion::Medium => findings.are_links_idle,
+        Suspicion::Low => false,
+    };
+    let description = mask_secrets(&channel.description);
+    if carries_peer_traffic {
+        ending.local_endpoint = Some(description);
+    } else {
+        let is_required = false;
+        ending
+            .link_gaps
+            .push(local_traffic_gap(&description, is_required));
+    }
+}
+
+/// The first reason to suspect that the system does not work with proxies.
+fn find_network_doubt(
+    run: ActiveRun<'_>,
+    findings: &SetupFindings,
+    error: Option<&str>,
+) -> Option<String> {
+    if let Some(reason) = findings
+        .abandoned
+        .as_ref()
+        .or(findings.channels.bypass.as_ref())
+    {
+        return Some(reason.clone());
+    }
+    let nodes = node_names(run.plan);
+    for node in &nodes {
+        if find_address_conflict(&run.dir.node(node)).is_some() {
+            return Some(format!("{node} finds an address in use"));
+        }
+    }
+    // A single node has no peers that proxies could keep it from reaching.
+    if nodes.len() == 1 {
+        return None;
+    }
+    if !findings.has_started
+        && let Some(error) = error
+    {
+        let first_clause = error.split([';', '\n']).next().unwrap_or_default();
+        let headline = clip(first_clause, HEADLINE_CHARS_MAX);
+        return Some(format!("the nodes did not start with proxies ({headline})"));
+    }
+    let failure = findings.failure.as_ref()?;
+    failure
+        .may_be_starting
+        .then(|| "the cluster did not serve with proxies".into())
 }

@@ -34,7 +34,8 @@ enum MessageLog {
 }
 
 impl RunNetwork {
-    /// Reserves addresses, and opens the fabric: a proxy for every link, or a switch.
+    /// Reserves addresses, and opens the fabric: a router if the controller routes the target's
+    /// messages, and otherwise a proxy for every link, or a switch.
     pub(super) async fn open(
         run: ActiveRun<'_>,
         target: &dyn System,
@@ -59,34 +60,28 @@ impl RunNetwork {
             // Reference nodes speak the wire protocol, and so do their clients.
             is_framed: plan.has_reference_target(),
         };
-        let fabric = match plan.fabric {
-            _ if services.is_some() => {
-                let listens = |(i, id): (usize, &NodeId)| (id.clone(), block.node(i + 1));
-                let addresses: Vec<_> = nodes.iter().enumerate().map(listens).collect();
-                Fabric::open_lines(
-                    fabric_options,
-                    &endpoints(nodes, services),
-                    &addresses,
-                    seed,
-                )
-            }
-            FabricKind::Proxy => {
-                let opening =
-                    Fabric::open(fabric_options, link_specs(nodes, &block, one_address), seed);
-                let following = async { opening.await.inspect(|fabric| fabric.follow_listeners()) };
-                run.context.fabric.spawn(following).await?
-            }
-            FabricKind::Switch => {
-                let private = run.context.private.clone().map_err(anyhow::Error::msg)?;
-                let layouts = target.network_layouts(nodes).map_err(anyhow::Error::msg)?;
-                Fabric::open_switch(
-                    private,
-                    &fabric_options,
-                    nodes,
-                    &layouts,
-                    &CLIENTS.into(),
-                    seed,
-                )
+        let fabric = if services.is_some() {
+            let addresses = listen_addresses(nodes, &block);
+            Fabric::open_lines(
+                fabric_options,
+                &endpoints(nodes, services),
+                &addresses,
+                seed,
+            )
+        } else {
+            match plan.fabric {
+                FabricKind::Proxy => {
+                    let links = link_specs(nodes, &block, one_address);
+                    let opening = Fabric::open(fabric_options, links, seed);
+                    let task = async { opening.await.inspect(|fabric| fabric.follow_listeners()) };
+                    run.context.fabric.spawn(task).await?
+                }
+                FabricKind::Switch => {
+                    let private = run.context.private.clone().map_err(anyhow::Error::msg)?;
+                    let layouts = target.network_layouts(nodes).map_err(anyhow::Error::msg)?;
+                    let clients = CLIENTS.into();
+                    Fabric::open_switch(private, &fabric_options, nodes, &layouts, &clients, seed)
+                }
             }
         };
         Ok(Self {
@@ -174,6 +169,15 @@ fn endpoints(nodes: &[NodeId], services: Option<&[&str]>) -> Vec<NodeId> {
     let services = services.into_iter().flatten().copied().map(NodeId::from);
     let others = services.chain([CLIENTS.into()]);
     nodes.iter().cloned().chain(others).collect()
+}
+
+/// The address at which each node listens. The block counts nodes from 1.
+fn listen_addresses(nodes: &[NodeId], block: &AddressBlock) -> Vec<(NodeId, SocketAddr)> {
+    nodes
+        .iter()
+        .enumerate()
+        .map(|(index, node)| (node.clone(), block.node(index + 1)))
+        .collect()
 }
 
 fn advertises_one_address(plan: &Plan) -> bool {

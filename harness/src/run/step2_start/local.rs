@@ -1,5 +1,6 @@
 //! Runs the nodes as processes on this machine, and the checkers in a child process.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use anyhow::Context as _;
@@ -76,7 +77,7 @@ impl LocalDeployment {
             .then(|| AssertionCollector::start(dir, &ids, clock));
         let setup = network.cluster_setup(target, plan, dir, &ids, startup.events)?;
 
-        // No node starts before the monitor exists.
+        // The nodes are started only below, once the bypass monitor exists.
         let cluster =
             Cluster::prepare(setup, Some(Arc::clone(&fabric)), plan.restart_patience()).await?;
         let is_inspected = plan.breaks_peer_links() || run.startup_watcher.is_some();
@@ -85,12 +86,13 @@ impl LocalDeployment {
         let logs = follow_logs(run, cluster, clock);
         self.logs = Some(logs.context("cannot follow the logs of the nodes")?);
         let mut stop = run.context.stop.clone();
+        // The start-up ends early if the user stops the run, or the watcher abandons it.
         let interrupted = async {
-            let stuck = match run.startup_watcher {
+            let reason_to_abandon = match run.startup_watcher {
                 Some(watcher) => watcher.watch_startup(plan, cluster, bypass),
                 None => Box::pin(std::future::pending()),
             };
-            self.abandoned = unless_stopped(&mut stop, stuck).await;
+            self.abandoned = unless_stopped(&mut stop, reason_to_abandon).await;
         };
         let is_ready = start_nodes(run, cluster, bypass, stalls, interrupted).await?;
         if is_ready && let Some(watcher) = run.startup_watcher {
@@ -167,49 +169,56 @@ fn follow_logs(
 
 /// Returns whether all nodes became ready before `interrupted` completed.
 async fn start_nodes(
-    ActiveRun { plan, status, .. }: ActiveRun<'_>,
+    run: ActiveRun<'_>,
     cluster: &Arc<Cluster>,
     bypass: &BypassMonitor,
     stalls: &mut StallMonitor,
     interrupted: impl Future<Output = ()>,
 ) -> anyhow::Result<bool> {
-    let warning = async {
-        // In the deterministic machine, a further timer would change what stored runs replay.
-        if plan.deterministic.is_none() && plan.hosting().is_described() {
-            status.warn(&format!(
-                "{}: {}",
-                plan.name,
-                cluster.detect_wrong_address().await
-            ));
-        }
-        std::future::pending().await
-    };
-    let interrupted = async {
+    let mut interrupted = std::pin::pin!(async {
         tokio::select! {
             biased;
             () = interrupted => {}
-            () = warning => {}
+            never = warn_of_wrong_address(run, cluster) => match never {},
         }
-    };
-    let (mut interrupted, mut is_interrupted) = (std::pin::pin!(interrupted), false);
-    let noted = async {
+    });
+    let mut was_interrupted = false;
+    let note_interruption = async {
         interrupted.as_mut().await;
-        is_interrupted = true;
+        was_interrupted = true;
     };
-    let patience = plan.restart_patience();
-    cluster.start_nodes(plan.ready.0, (noted, patience)).await?;
-    if is_interrupted {
+    let ready_time = run.plan.ready.0;
+    let patience = run.plan.restart_patience();
+    cluster
+        .start_nodes(ready_time, note_interruption, patience)
+        .await?;
+    if was_interrupted {
         return Ok(false);
     }
     bypass.start_searches();
-    (stalls.watch_nodes(cluster)).context("cannot monitor the CPU")?;
-    let is_ready = tokio::select! {
+    stalls
+        .watch_nodes(cluster)
+        .context("cannot monitor the CPU")?;
+    let startup_limit = cluster.startup_limit(ready_time);
+    let readiness = tokio::select! {
         biased;
         () = interrupted => Ok(false),
-        result = wait_ready(&**cluster, stalls, cluster.startup_limit(plan.ready.0)) => result.map(|()| true),
+        result = wait_ready(&**cluster, stalls, startup_limit) => result.map(|()| true),
         error = cluster.detect_restart_loop(patience) => Err(error),
     };
     bypass.count_setup_connections().await;
     cluster.sync_setup();
-    Ok(is_ready?)
+    Ok(readiness?)
+}
+
+/// Warns once if a node listens at another address than its own. Never returns.
+async fn warn_of_wrong_address(run: ActiveRun<'_>, cluster: &Cluster) -> Infallible {
+    let plan = run.plan;
+    // The check needs a timer. In the deterministic machine, that timer would change the order of
+    // events, so stored runs would no longer replay.
+    if plan.deterministic.is_none() && plan.hosting().is_described() {
+        let warning = cluster.detect_wrong_address().await;
+        run.status.warn(&format!("{}: {warning}", plan.name));
+    }
+    std::future::pending().await
 }

@@ -139,12 +139,10 @@ impl RunResources {
             has_started: self.has_started,
             failure: self.setup_check.as_ref().and_then(|check| check.failure()),
             are_links_idle: plan.breaks_peer_links()
-                && fabric
-                    .iter()
-                    .all(|fabric| !fabric.used_links().iter().any(is_peer_link)),
+                && !fabric.as_deref().is_some_and(has_peer_traffic),
             has_connected_across_cut: fabric
-                .iter()
-                .any(|fabric| fabric.has_connected_across_cut()),
+                .as_deref()
+                .is_some_and(Fabric::has_connected_across_cut),
             logging_fabric: fabric.filter(|_| self.logs_requests),
             abandoned,
             channels,
@@ -180,22 +178,30 @@ impl RunningSystem<'_> {
     }
 }
 
+fn has_peer_traffic(fabric: &Fabric) -> bool {
+    fabric.used_links().iter().any(is_peer_link)
+}
+
 /// Names the phase in which nodes start, with the waits that a Compose file asks for.
 fn describe_startup(target: &dyn System, nodes: &[NodeId]) -> String {
-    let waits = nodes.iter().filter_map(|node| {
+    let mut waits = Vec::new();
+    for node in nodes {
         let lifecycle = &target.service(node).lifecycle;
         if lifecycle.is_awaited(StartCondition::Completed) {
-            return Some(format!("{node} to complete"));
+            waits.push(format!("{node} to complete"));
+        } else if lifecycle.is_awaited(StartCondition::Healthy)
+            && let Some(check) = lifecycle.health_check()
+        {
+            let delay = check.next_interval(Duration::ZERO);
+            waits.push(format!(
+                "{node} to be healthy (first check after {delay:?})"
+            ));
         }
-        let check = lifecycle.health_check()?;
-        let first = check.next_interval(Duration::ZERO);
-        (lifecycle.is_awaited(StartCondition::Healthy))
-            .then(|| format!("{node} to be healthy (first check after {first:?})"))
-    });
-    match waits.collect::<Vec<_>>().join(", ").as_str() {
-        "" => "starting nodes".into(),
-        waits => format!("starting nodes; waiting for {waits}"),
     }
+    if waits.is_empty() {
+        return "starting nodes".into();
+    }
+    format!("starting nodes; waiting for {}", waits.join(", "))
 }
 
 /// The history, and the task that records the events of nodes and faults.
@@ -223,38 +229,18 @@ impl Recording {
         let recorder = Recorder::create(&dir.history(), &header, RunClock::start())
             .map_err(|e| anyhow::anyhow!("cannot create the history: {e}"))?;
         let recorder = Arc::new(recorder);
-        // Nodes report while they lock their status, so they cannot wait for room in a queue. The
-        // scheduler bounds this one instead. All senders are tasks on the thread of the task below,
-        // and each reports a few changes per node before it awaits a process or a timer. If the
-        // history's writer falls behind, `record` blocks that thread, and with it every sender.
-        let (nodes, mut node_events) = mpsc::unbounded_channel();
-        let (faults, mut fault_events) = mpsc::channel(FAULT_QUEUE_MAX);
-        let task_recorder = Arc::clone(&recorder);
-        // The first event of a node tells the checkers how long a lock is held, unless by a lease.
-        let mut promise = match plan.held_until() {
-            HeldUntil::Lease => None,
-            session @ HeldUntil::Session => {
-                let grace = SessionGrace(nanos(plan.recovery.0));
-                Some(format!("{session}\n{grace}"))
-            }
-            other => Some(other.to_string()),
-        };
-        let reports = tokio::spawn(async move {
-            loop {
-                let mut body = tokio::select! {
-                    biased;
-                    Some(event) = node_events.recv() => EventBody::Node(event),
-                    Some(event) = fault_events.recv() => EventBody::Fault(event),
-                    else => return,
-                };
-                if let EventBody::Node(event) = &mut body
-                    && let Some(promise) = promise.take()
-                {
-                    event.detail = format!("{promise}\n{}", event.detail).trim_end().to_owned();
-                }
-                task_recorder.record(Process::Nemesis, None, body);
-            }
-        });
+        // Nodes report while they lock their status, so they cannot wait for room in a queue. Their
+        // queue stays short anyway: all senders run on the same thread as `record_events`, and each
+        // reports only a few changes per node before it yields. If the history's writer falls
+        // behind, it blocks that thread, and with it every sender.
+        let (nodes, node_events) = mpsc::unbounded_channel();
+        let (faults, fault_events) = mpsc::channel(FAULT_QUEUE_MAX);
+        let reports = tokio::spawn(record_events(
+            Arc::clone(&recorder),
+            node_events,
+            fault_events,
+            describe_lock_terms(plan),
+        ));
         Ok((Self { recorder, reports }, EventSenders { nodes, faults }))
     }
 
@@ -269,6 +255,43 @@ impl Recording {
         }
         problems.extend(self.recorder.close().err());
         problems
+    }
+}
+
+/// How long a lock is held, in the form that the checkers read. `None` if a lease decides that.
+fn describe_lock_terms(plan: &Plan) -> Option<String> {
+    let held_until = plan.held_until();
+    match held_until {
+        HeldUntil::Lease => None,
+        HeldUntil::Session => {
+            let grace = SessionGrace(nanos(plan.recovery.0));
+            Some(format!("{held_until}\n{grace}"))
+        }
+        _ => Some(held_until.to_string()),
+    }
+}
+
+/// Records the events of nodes and faults until all senders are dropped. The first event of a node
+/// also carries `lock_terms` to the checkers.
+async fn record_events(
+    recorder: Arc<Recorder>,
+    mut node_events: mpsc::UnboundedReceiver<NodeEvent>,
+    mut fault_events: mpsc::Receiver<FaultEvent>,
+    mut lock_terms: Option<String>,
+) {
+    loop {
+        let mut body = tokio::select! {
+            biased;
+            Some(event) = node_events.recv() => EventBody::Node(event),
+            Some(event) = fault_events.recv() => EventBody::Fault(event),
+            else => return,
+        };
+        if let EventBody::Node(event) = &mut body
+            && let Some(terms) = lock_terms.take()
+        {
+            event.detail = format!("{terms}\n{}", event.detail).trim_end().to_owned();
+        }
+        recorder.record(Process::Nemesis, None, body);
     }
 }
 

@@ -25,13 +25,17 @@ pub(super) struct BurstyLoad<F> {
 /// The lengths of a busy and an idle period. The workload `watch` applies them itself, to its writers.
 pub(super) fn find_periods(plan: &Plan) -> Option<(Nanos, Nanos)> {
     let Bursts { busy, idle } = plan.workload.common.bursts?;
-    // A failure before and one after an idle period must not add up to an outage.
     let policy = plan.recovery_policy();
-    let catch_up = policy
-        .catch_up
-        .filter(|_| plan.workload.kind() != WorkloadType::Watch);
-    let limit = policy.limit.min(catch_up.unwrap_or(Nanos::MAX));
-    Some((nanos(busy.0), nanos(idle.0).min(limit / 2)))
+    let mut outage_limit = policy.limit;
+    if plan.workload.kind() != WorkloadType::Watch
+        && let Some(catch_up) = policy.catch_up
+    {
+        outage_limit = outage_limit.min(catch_up);
+    }
+    // An idle period lasts at most half of that limit. Otherwise, one failure before it and one
+    // after it could look like a single outage that exceeds the limit.
+    let idle_max = outage_limit / 2;
+    Some((nanos(busy.0), nanos(idle.0).min(idle_max)))
 }
 
 impl<F: Fn() -> bool> BurstyLoad<F> {

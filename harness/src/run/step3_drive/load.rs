@@ -1,6 +1,7 @@
 //! The clients of a run, and the operations that they invoke.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ use tribunal_workloads::{
 };
 
 use super::bursts::find_periods;
-use super::driver::{ClientDriver, CrossNodeCalls, UsagePlan};
+use super::driver::{ClientDriver, ClientMix, CrossNodeCalls, SessionFactory, UsagePlan};
 use crate::program::clock::nanos;
 use crate::run::context::environment::ActiveRun;
 use crate::run::node_names;
@@ -36,56 +37,41 @@ pub(in crate::run) fn open_clients(
 ) -> anyhow::Result<ClientDriver> {
     let plan = run.plan;
     let nodes = client_nodes(plan);
+    let spare = plan.spare_for_clients();
     let locate = |node: &NodeId| match fault_context.fabric.address(CLIENTS, node) {
         Some(address) => Ok((node.clone(), address)),
         None => Err(anyhow::anyhow!(
             "the fabric has no link from clients to {node}"
         )),
     };
-    let mut addresses: Vec<_> = nodes.iter().map(locate).collect::<Result<_, _>>()?;
-    let (timeout, renews_lease) = (plan.timeout.0, plan.workload.settings().renews_lease);
-    let (target, all_nodes) = (system.target.clone(), Arc::from(addresses.as_slice()));
-    let spare = plan.spare_for_clients();
-    addresses.extend(spare.as_ref().map(locate).transpose()?);
+    let node_addresses: Vec<_> = nodes.iter().map(locate).collect::<Result<_, _>>()?;
+    // The driver names a destination by its index in this list: first the nodes that serve clients,
+    // then the spare, and then the nodes of each operation that goes to a certain group.
+    let mut destinations = node_addresses.clone();
+    if let Some(spare) = &spare {
+        destinations.push(locate(spare)?);
+    }
     let mut routes: BTreeMap<String, Vec<(usize, NodeId)>> = BTreeMap::new();
     for (operation, group) in plan.custom_options().iter().flat_map(CustomOptions::groups) {
         for node in nodes_of_group(plan, group) {
             let route = routes.entry(operation.to_owned()).or_default();
-            route.push((addresses.len(), node.clone()));
-            addresses.push(locate(&node)?);
+            route.push((destinations.len(), node.clone()));
+            destinations.push(locate(&node)?);
         }
     }
-    let (encoding, locks) = (plan.register_encoding(), Arc::clone(&sections.clients));
-    let (exchanges, clock) = (run.exchanges.cloned(), *system.recorder.clock());
-    let open = move |node: usize, process: u64| {
-        // The plan was checked: there is at least one node.
-        let (node, address) = addresses[node % addresses.len()].clone();
-        Session::new(
-            target.clone(),
-            ClientSpec {
-                process,
-                node,
-                address,
-                nodes: Arc::clone(&all_nodes),
-                timeout,
-            },
-        )
-        .with_encoding(encoding)
-        .with_renewed_leases(renews_lease)
-        .with_exchange_log(exchanges.clone(), clock)
-        .with_lock_clients(Arc::clone(&locks))
+    let open_session = session_factory(run, system, &sections, node_addresses.into(), destinations);
+    let moves_after = plan
+        .parts
+        .workload(&plan.workload.workload)
+        .and_then(|workload| workload.moves_after(plan.workload.own_options()));
+    let mix = ClientMix {
+        count: plan.clients,
+        usage: UsagePlan::new(plan, &workload_context(plan).available),
+        cross_node: plan_cross_node_calls(plan),
     };
-    let workload = plan.parts.workload(&plan.workload.workload);
-    let moves_after = workload.and_then(|load| load.moves_after(plan.workload.own_options()));
-    let usage = UsagePlan::new(plan, &workload_context(plan).available);
-    let mut clients = ClientDriver::start_with_usage(
-        (plan.clients, usage, plan_cross_node_calls(plan)),
-        nodes,
-        moves_after,
-        Arc::clone(system.recorder),
-        Arc::new(open),
-        sections,
-    );
+    let recorder = Arc::clone(system.recorder);
+    let mut clients =
+        ClientDriver::start_with_usage(mix, nodes, moves_after, recorder, open_session, sections);
     clients.routing.node_arguments = plan
         .custom_options()
         .map(|options| options.node_arguments())
@@ -95,6 +81,40 @@ pub(in crate::run) fn open_clients(
     clients.has_sessions = plan.workload.kind() == WorkloadType::Causal;
     clients.cluster = Some(Arc::clone(&system.cluster));
     Ok(clients)
+}
+
+/// Returns the function that opens a client's session with one of `destinations`. Each session also
+/// learns `node_addresses`, the addresses of all nodes that serve clients.
+fn session_factory(
+    run: ActiveRun<'_>,
+    system: &RunningSystem<'_>,
+    sections: &CriticalSections,
+    node_addresses: Arc<[(NodeId, SocketAddr)]>,
+    destinations: Vec<(NodeId, SocketAddr)>,
+) -> SessionFactory {
+    let target = Arc::clone(&system.target);
+    let timeout = run.plan.timeout.0;
+    let renews_lease = run.plan.workload.settings().renews_lease;
+    let encoding = run.plan.register_encoding();
+    let lock_clients = Arc::clone(&sections.clients);
+    let exchanges = run.exchanges.cloned();
+    let clock = *system.recorder.clock();
+    Arc::new(move |index: usize, process: u64| {
+        // A valid plan has at least one node, so the list is not empty.
+        let (node, address) = destinations[index % destinations.len()].clone();
+        let spec = ClientSpec {
+            process,
+            node,
+            address,
+            nodes: Arc::clone(&node_addresses),
+            timeout,
+        };
+        Session::new(Arc::clone(&target), spec)
+            .with_encoding(encoding)
+            .with_renewed_leases(renews_lease)
+            .with_exchange_log(exchanges.clone(), clock)
+            .with_lock_clients(Arc::clone(&lock_clients))
+    })
 }
 
 fn plan_cross_node_calls(plan: &Plan) -> CrossNodeCalls {
@@ -116,7 +136,7 @@ pub(in crate::run) fn system_facts(
     let names = key_suffix.map(ObjectNames::ending_in).unwrap_or_default();
     let mut facts = planned_facts(plan, names);
     facts.test_commands = target.test_commands()?;
-    // The driver ends the main phase, and continues it while the system recovers.
+    // The workload needs no limit of its own, because the driver decides when the main phase ends.
     facts.overtime_max = u64::MAX;
     facts.recovery = nanos(plan.recovery.0);
     facts.awaits_convergence = plan.awaits_convergence();

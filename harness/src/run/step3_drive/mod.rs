@@ -55,15 +55,7 @@ pub(super) async fn prepare_load(
 ) -> anyhow::Result<Option<PreparedLoad>> {
     let ActiveRun { plan, phases, .. } = run;
     let mut stop = run.context.stop.clone();
-    let can_renew = workload_context(plan)
-        .available
-        .contains(&OperationKind::Renew);
-    let sections = Arc::new(
-        CriticalSections::new(*system.recorder.clock())
-            .with_terms(plan.held_until(), can_renew)
-            .sparing_shared_adapters(plan.strikes_adapters())
-            .with_adapters(Arc::clone(&system.adapters)),
-    );
+    let sections = Arc::new(build_critical_sections(plan, system));
     let fault_context = build_fault_context(system, plan, &sections).await;
     fault_context.limit_waits(plan.restart_patience(), stop.clone());
     if plan.nemesis.needs().contains(&FaultRequirement::Disk) {
@@ -86,8 +78,8 @@ pub(super) async fn prepare_load(
     let progress = ObligationMonitor::new(plan, *system.recorder.clock());
     let mut generators = build_generators(plan, &facts)?;
     let monitor = Arc::clone(&progress);
-    let bursty = BurstyLoad::new(generators.main, plan, move || monitor.needs_load());
-    generators.main = Box::new(bursty);
+    let needs_load = move || monitor.needs_load();
+    generators.main = Box::new(BurstyLoad::new(generators.main, plan, needs_load));
     clients.setup_check.clone_from(&system.setup_check);
     clients.steering = Some(Arc::clone(&progress.steering));
     system
@@ -117,6 +109,16 @@ pub(super) async fn prepare_load(
     }))
 }
 
+fn build_critical_sections(plan: &Plan, system: &RunningSystem<'_>) -> CriticalSections {
+    let can_renew = workload_context(plan)
+        .available
+        .contains(&OperationKind::Renew);
+    CriticalSections::new(*system.recorder.clock())
+        .with_terms(plan.held_until(), can_renew)
+        .sparing_shared_adapters(plan.strikes_adapters())
+        .with_adapters(Arc::clone(&system.adapters))
+}
+
 /// Lets the clients invoke the workload's operations until the plan's time is up. The load lasts longer
 /// if the schedule of faults is late, or the run lacks evidence or coverage.
 pub(super) async fn drive_clients(
@@ -134,10 +136,11 @@ pub(super) async fn drive_clients(
     let planned_time = plan.time.0;
     let clock = RunClock::start();
     let overtime = || {
-        // While a step of the nemesis waits for the system, the schedule stands still.
-        let stopped = triggers.stopped_time();
-        let is_due = Duration::from_nanos(clock.now()) >= planned_time + stopped;
-        let for_evidence = if is_due {
+        // While a step of the nemesis waits for the system, the schedule is paused. That postpones
+        // the planned end, and with it the overtime for evidence and coverage.
+        let paused_time = triggers.stopped_time();
+        let is_past_end = Duration::from_nanos(clock.now()) >= planned_time + paused_time;
+        let for_evidence = if is_past_end {
             progress
                 .evidence_overtime()
                 .max(progress.step_down_overtime())
@@ -145,8 +148,9 @@ pub(super) async fn drive_clients(
             Duration::ZERO
         };
         let for_coverage = progress.coverage_time().saturating_sub(planned_time);
-        let for_verdict = for_coverage.max(for_evidence).saturating_add(stopped);
-        triggers.overtime().max(for_verdict)
+        let for_verdict = for_coverage.max(for_evidence).saturating_add(paused_time);
+        let for_late_schedule = triggers.overtime();
+        for_late_schedule.max(for_verdict)
     };
     clients.is_under_load = true;
     clients

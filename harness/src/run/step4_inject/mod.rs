@@ -70,26 +70,28 @@ pub(super) async fn strike_first_start(
     system: &RunningSystem<'_>,
     context: &FaultContext,
 ) {
-    /// Each fault gets a quarter of the plan's time for that, up to this limit.
+    /// Each fault may strike for a quarter of the plan's time, but at most for `BUDGET_MAX`.
+    const BUDGET_DIVISOR: u32 = 4;
     const BUDGET_MAX: Duration = Duration::from_secs(15);
+    // Repeating the first start empties the node's directory. That of a container must not be
+    // emptied, since it also holds the mount points.
+    if !system.target.images().is_empty() {
+        return;
+    }
     let plan = run.plan;
+    // After each strike the node starts anew, so it gets at least the time for a first start.
     let context = FaultContext {
         recovery: plan.ready.0.max(plan.recovery.0),
         ..context.clone()
     };
-    let settings = (
-        seed::stream(plan.seed, "nemesis"),
-        (plan.time.0 / 4).min(BUDGET_MAX),
-    );
-    // The directory of a container also holds its mount points.
-    if system.target.images().is_empty() {
-        schedule::strike_first_start(
-            &plan.nemesis,
-            &context,
-            settings,
-            &system.fault_reports,
-            run.context.stop.clone(),
-        )
-        .await;
-    }
+    let seed = seed::stream(plan.seed, "nemesis");
+    let budget_per_fault = (plan.time.0 / BUDGET_DIVISOR).min(BUDGET_MAX);
+    schedule::strike_first_start(
+        &plan.nemesis,
+        &context,
+        (seed, budget_per_fault),
+        &system.fault_reports,
+        run.context.stop.clone(),
+    )
+    .await;
 }

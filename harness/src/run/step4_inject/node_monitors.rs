@@ -35,8 +35,8 @@ const TRIGGER_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The interval between status polls for a target that is defined in a suite file, where each poll
 /// may start a process.
 const COSTLY_POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// A poll for a trigger is followed by a pause of this many times the quickest one. The others have waited
-/// for a processor, and say nothing about the cost.
+/// Polls for a trigger are this many times as far apart as the quickest poll took. Slower polls have
+/// waited for a processor, and say nothing about the cost of polling.
 const POLL_COST_FACTOR: u32 = 10;
 const STATUS_TIMEOUT: Duration = Duration::from_millis(200);
 const COSTLY_STATUS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -112,7 +112,7 @@ struct StatusMonitor {
 
 impl StatusMonitor {
     async fn poll_status(self) {
-        let (period, limit) = if !self.target.has_cheap_status() {
+        let (period, time_limit) = if !self.target.has_cheap_status() {
             (COSTLY_POLL_INTERVAL, COSTLY_STATUS_TIMEOUT)
         } else if self.triggers.is_some() {
             (TRIGGER_POLL_INTERVAL, STATUS_TIMEOUT)
@@ -122,37 +122,37 @@ impl StatusMonitor {
         let mut ticks = interval(period);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut is_recorded_leader = false;
-        let (mut last, mut cost) = (LastStatus::default(), period);
+        let mut last_status = LastStatus::default();
+        let mut quickest_poll = period;
         let mut probe = self.target.probe(self.address);
         loop {
             let polled_at = ticks.tick().await;
             let state = self.fault_context.processes.state(&self.node);
-            let answer = match state {
-                NodeState::Ready | NodeState::Starting => {
-                    let answer = match &mut probe {
-                        Some(probe) => probe.status(),
-                        None => self.target.status(&self.node, self.address),
-                    };
-                    timeout(limit, answer).await
-                }
-                // A node in any other state cannot answer.
-                _ => Ok(Ok(Status::default())),
+            let status = if matches!(state, NodeState::Ready | NodeState::Starting) {
+                let query = match &mut probe {
+                    Some(probe) => probe.status(),
+                    None => self.target.status(&self.node, self.address),
+                };
+                timeout(time_limit, query).await.ok().and_then(Result::ok)
+            } else {
+                // A node in any other state cannot answer, so it has no role.
+                Some(Status::default())
             };
-            let answer = answer.ok().and_then(Result::ok);
-            if state == NodeState::Ready && answer.is_some() {
-                cost = cost.min(polled_at.elapsed());
+            let is_ready = state == NodeState::Ready;
+            if is_ready && status.is_some() {
+                quickest_poll = quickest_poll.min(polled_at.elapsed());
             }
-            if self.triggers.is_some() {
-                ticks.reset_at(
-                    polled_at + (POLL_COST_FACTOR * cost).clamp(TRIGGER_POLL_INTERVAL, period),
-                );
-            }
-            self.record_leader(&mut is_recorded_leader, state, answer.as_ref());
-            // A running node that misses a poll keeps its role, or its next answer would look like an election.
-            if let Some(triggers) = &self.triggers
-                && (answer.is_some() || state != NodeState::Ready)
-            {
-                self.trigger_steps(triggers, &mut last, answer.unwrap_or_default());
+            self.record_leader(&mut is_recorded_leader, state, status.as_ref());
+            let Some(triggers) = &self.triggers else {
+                continue;
+            };
+            let pause = (POLL_COST_FACTOR * quickest_poll).clamp(TRIGGER_POLL_INTERVAL, period);
+            ticks.reset_at(polled_at + pause);
+            // A ready node that misses a poll keeps its role, or its next answer would look like an
+            // election.
+            let has_missed_poll = is_ready && status.is_none();
+            if !has_missed_poll {
+                self.trigger_steps(triggers, &mut last_status, status.unwrap_or_default());
             }
         }
     }
@@ -184,11 +184,13 @@ impl StatusMonitor {
     /// Notifies the triggers of a new role, and of a changed status text.
     fn trigger_steps(&self, triggers: &StepTriggers, last: &mut LastStatus, status: Status) {
         let is_leader = status.is_of_leader(&self.node);
-        let role = match is_leader {
-            true => LEADER,
-            // It names another node as the leader.
-            false if status.has_leading_role() => "",
-            false => &status.role,
+        let role = if is_leader {
+            LEADER
+        } else if status.has_leading_role() {
+            // The node has a leading role but names another node as the leader, so its role is unknown.
+            ""
+        } else {
+            &status.role
         };
         if role != last.role && !role.is_empty() {
             triggers.report(EventSource::Role, &self.node, role);
@@ -200,7 +202,8 @@ impl StatusMonitor {
         if text != last.text {
             triggers.report(EventSource::Status, &self.node, &text);
         }
-        (last.role, last.text) = (role.to_owned(), text);
+        last.role = role.to_owned();
+        last.text = text;
     }
 }
 
@@ -230,14 +233,15 @@ async fn follow_log(
 ) -> std::io::Result<()> {
     let mut file = File::open(path).await?;
     file.seek(SeekFrom::End(0)).await?;
-    let (mut line, mut chunk) = (Vec::new(), vec![0; CHUNK_BYTES]);
+    let mut unfinished_line = Vec::new();
+    let mut chunk = vec![0; CHUNK_BYTES];
     loop {
         let count = file.read(&mut chunk).await?;
         if count == 0 {
             growth.next().await?;
             continue;
         }
-        split_lines(&mut line, &chunk[..count], |text| {
+        split_lines(&mut unfinished_line, &chunk[..count], |text| {
             triggers.report(EventSource::Log, node, text);
         });
     }

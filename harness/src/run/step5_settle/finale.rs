@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use tokio::sync::watch;
+use tokio::task::JoinHandle;
 use tribunal_checkers::consistency::convergence::has_converged;
 use tribunal_checkers::run::obligations::{CATCH_UP_FACTOR, ProbeScope};
 use tribunal_checkers::run::recovery::Waiter;
@@ -44,7 +45,8 @@ pub(super) async fn continue_until_recovered(
         || !probe(
             monitor,
             clients,
-            (ProbeScope::Recent, monitor.clock.now()),
+            ProbeScope::Recent,
+            monitor.clock.now(),
             stop,
         )
         .await
@@ -72,7 +74,8 @@ pub(super) async fn continue_until_recovered(
 async fn probe(
     monitor: &ObligationMonitor,
     clients: &mut ClientDriver,
-    (scope, since): (ProbeScope, Nanos),
+    scope: ProbeScope,
+    since: Nanos,
     stop: &mut watch::Receiver<bool>,
 ) -> bool {
     let (steering, start) = (&monitor.steering, monitor.clock.now());
@@ -103,7 +106,7 @@ pub(in crate::run) async fn measure_agreement(
     let mut durations = [0; 2];
     for duration in &mut durations {
         let since = monitor.clock.now();
-        probe(monitor, clients, (ProbeScope::All, since), stop)
+        probe(monitor, clients, ProbeScope::All, since, stop)
             .await
             .then_some(())?;
         *duration = monitor.clock.now() - since;
@@ -126,6 +129,24 @@ fn patience(plan: &Plan, system: &RunningSystem<'_>, monitor: &ObligationMonitor
     }
 }
 
+/// How long one round of the final operations may take.
+fn final_round_limit(
+    plan: &Plan,
+    system: &RunningSystem<'_>,
+    monitor: &ObligationMonitor,
+) -> Duration {
+    let workload = plan.parts.workload(&plan.workload.workload);
+    let options = plan.workload.own_options();
+    let background_wait = workload.map_or(0, |workload| workload.extra_finale_time(&options));
+    let settle_time = Duration::from_millis(plan.assume().settle_ms);
+    let mut limit = FINALE_TIMEOUT + settle_time + Duration::from_nanos(background_wait);
+    // A workload that waits for background work retries within the round, which takes time, too.
+    if background_wait > 0 {
+        limit += patience(plan, system, monitor);
+    }
+    limit
+}
+
 /// Invokes the workload's final operations. If none succeeds, retries until the recovery time has passed.
 pub(super) async fn run_final_operations(
     plan: &Plan,
@@ -137,25 +158,17 @@ pub(super) async fn run_final_operations(
     stop: &mut watch::Receiver<bool>,
 ) -> anyhow::Result<()> {
     let since = system.stalls.now();
-    let workload = plan.parts.workload(&plan.workload.workload);
-    let options = plan.workload.own_options();
-    let extra = workload.map_or(0, |workload| workload.extra_finale_time(&options));
-    let settle = Duration::from_millis(plan.assume().settle_ms);
-    // A workload that waits for background work also retries by itself.
-    let for_retries = if extra > 0 {
-        patience(plan, system, monitor)
-    } else {
-        Duration::ZERO
-    };
-    let time_limit = FINALE_TIMEOUT + settle + Duration::from_nanos(extra) + for_retries;
+    let time_limit = final_round_limit(plan, system, monitor);
     clients.end_load();
-    // Nothing is probed once a node is lost, so the final reads must not come early.
+    // Once a node is lost, no probe waits for the replicas to converge. The final reads must then
+    // wait for the settling time themselves.
     let has_lost_node = clients
         .steering
         .as_ref()
         .is_some_and(|steering| steering.prober().has_lost_node());
     if has_lost_node && plan.awaits_convergence() {
-        unless_stopped(stop, tokio::time::sleep(settle)).await;
+        let settle_time = Duration::from_millis(plan.assume().settle_ms);
+        unless_stopped(stop, tokio::time::sleep(settle_time)).await;
     }
     let totals = system.recorder.totals();
     loop {
@@ -164,13 +177,7 @@ pub(super) async fn run_final_operations(
         clients.run_for(time_limit, &mut *generator, stop).await;
         // The final operations of a lock stay at one node, which may be a follower. Probes try all nodes.
         if plan.takes_locks() && totals.succeeded() == succeeded_before {
-            probe(
-                monitor,
-                clients,
-                (ProbeScope::All, monitor.clock.now()),
-                stop,
-            )
-            .await;
+            probe(monitor, clients, ProbeScope::All, monitor.clock.now(), stop).await;
         }
         // Done if an operation succeeded, or if the generator had none.
         let is_done =
@@ -196,69 +203,83 @@ pub(super) async fn read_back(
     stop: &mut watch::Receiver<bool>,
 ) -> anyhow::Result<()> {
     let plan = run.plan;
-    // Reference nodes never expire data, which saves their many runs the second round.
-    let mut reference = tribunal_targets::reference::ALL.iter();
-    let may_expire = !reference.any(|target| target.name() == plan.target.target)
-        && monitor.steering.prober().has_objects();
-    if !probe(monitor, clients, (ProbeScope::All, since), stop).await {
+    // Reference nodes never expire data, so their objects need no second read after a pause.
+    let is_reference = tribunal_targets::reference::ALL
+        .iter()
+        .any(|target| target.name() == plan.target.target);
+    let may_expire = !is_reference && monitor.steering.prober().has_objects();
+    if !probe(monitor, clients, ProbeScope::All, since, stop).await {
         return Ok(());
     }
     if may_expire {
         unless_stopped(stop, tokio::time::sleep(REREAD_PAUSE)).await;
         since = monitor.clock.now();
     }
-    // The first round may also have shown that leases expire, and so made more permits due.
-    if probe(monitor, clients, (ProbeScope::All, since), stop).await && plan.awaits_convergence() {
+    // The second round is needed even without a pause: if the first has shown that leases expire,
+    // further permits must be probed.
+    let are_obligations_met = probe(monitor, clients, ProbeScope::All, since, stop).await;
+    if are_obligations_met && plan.awaits_convergence() {
         read_until_converged(run, system, monitor, clients, since, stop).await?;
     }
     Ok(())
 }
 
-/// Replicas may agree on a state that their updates do not explain yet. Then reads all objects again,
-/// until they do, or until a round has begun after the deadline. The last one began at `since`.
+/// Reads all objects again and again, until the replicas agree on a state that their updates explain,
+/// or until a round has begun after the deadline. The latest round began at `round_start`.
 async fn read_until_converged(
     run: ActiveRun<'_>,
     system: &RunningSystem<'_>,
     monitor: &ObligationMonitor,
     clients: &mut ClientDriver,
-    mut since: Nanos,
+    mut round_start: Nanos,
     stop: &mut watch::Receiver<bool>,
 ) -> anyhow::Result<()> {
-    let time_max = run
-        .plan
-        .recovery_policy()
-        .lag_limit()
-        .saturating_mul(CATCH_UP_FACTOR);
-    let (end, mut pause) = (since.saturating_add(time_max), FIRST_PAUSE);
+    let lag_limit = run.plan.recovery_policy().lag_limit();
+    let latest_deadline = round_start.saturating_add(lag_limit.saturating_mul(CATCH_UP_FACTOR));
+    let mut pause = FIRST_PAUSE;
     loop {
-        let deadline = monitor.steering.prober().settle_deadline().min(end);
-        if since > deadline {
+        let deadline = monitor
+            .steering
+            .prober()
+            .settle_deadline()
+            .min(latest_deadline);
+        if round_start > deadline {
             return Ok(());
         }
-        let check = tokio::task::spawn_blocking({
-            let (recorder, path) = (Arc::clone(system.recorder), run.dir.history());
-            let assume = run.plan.assume();
-            move || {
-                let history = read_history(&recorder, &path)?;
-                anyhow::Ok(history.is_none_or(|history| {
-                    has_converged(&with_initial(&RunRecord {
-                        assume,
-                        ..history.into()
-                    }))
-                }))
-            }
-        });
-        let Some(checked) = unless_stopped(stop, check).await else {
+        let Some(joined) = unless_stopped(stop, spawn_convergence_check(run, system)).await else {
             return Ok(());
         };
-        if checked?.context("cannot read the history to compare the replicas")? {
+        let is_done = joined?.context("cannot read the history to compare the replicas")?;
+        if is_done {
             return Ok(());
         }
         let remaining = Duration::from_nanos(deadline.saturating_sub(monitor.clock.now()));
         unless_stopped(stop, tokio::time::sleep(pause.min(remaining))).await;
-        (since, pause) = (monitor.clock.now(), PAUSE_MAX.min(2 * pause));
-        if !probe(monitor, clients, (ProbeScope::All, since), stop).await {
+        pause = (2 * pause).min(PAUSE_MAX);
+        round_start = monitor.clock.now();
+        if !probe(monitor, clients, ProbeScope::All, round_start, stop).await {
             return Ok(());
         }
     }
+}
+
+/// Checks on another thread whether the replicas have converged in the history so far. The result is
+/// also true if the history is lost, since further reads could not be recorded.
+fn spawn_convergence_check(
+    run: ActiveRun<'_>,
+    system: &RunningSystem<'_>,
+) -> JoinHandle<anyhow::Result<bool>> {
+    let recorder = Arc::clone(system.recorder);
+    let path = run.dir.history();
+    let assume = run.plan.assume();
+    tokio::task::spawn_blocking(move || {
+        let Some(history) = read_history(&recorder, &path)? else {
+            return Ok(true);
+        };
+        let record = RunRecord {
+            assume,
+            ..history.into()
+        };
+        Ok(has_converged(&with_initial(&record)))
+    })
 }

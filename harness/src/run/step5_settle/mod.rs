@@ -68,8 +68,9 @@ pub(super) async fn settle(
         replicas.finish(&mut stop).await
     };
     phases.measure("finale", finale).await?;
+    // The watch cannot tell the controller's connections from those of nodes. So it needs the
+    // monitors to be stopped, and all nodes to be ready, since an unready one is still probed.
     drop(monitors);
-    // A node that is not ready is still being probed.
     if is_ready && let Some(bypass) = system.bypass {
         unless_stopped(&mut stop, bypass.watch_idle_nodes()).await;
     }
@@ -145,21 +146,24 @@ async fn tear_down(
     // run, so it does not count as an interruption.
     let interrupted = *run.context.stop.borrow();
     run.status.phase("stopping nodes");
-    let cluster_error = result.as_ref().err().and_then(|error| error.downcast_ref());
+    let cluster_error = result
+        .as_ref()
+        .err()
+        .and_then(anyhow::Error::downcast_ref::<ClusterError>);
     let diagnosis = if cluster_error.is_some_and(ClusterError::is_wrong_address) {
         Some(Diagnosis::WrongAddress)
+    } else if resources.has_lost_history() {
+        Some(Diagnosis::LostHistory)
     } else {
-        resources
-            .has_lost_history()
-            .then_some(Diagnosis::LostHistory)
+        None
     };
     let mut problems = run
         .phases
         .measure("teardown", resources.release(run.dir))
         .await;
     problems.extend(pending_heals::heal_own_faults());
-    let error = result.err().map(|e| format!("{e:#}"));
-    let causes: Vec<String> = error.into_iter().chain(problems).collect();
+    let run_error = result.err().map(|e| format!("{e:#}"));
+    let causes: Vec<String> = run_error.into_iter().chain(problems).collect();
     record::seal::seal_output(run.dir);
     record::data::free_preallocated_space(run.dir);
     let error = (!causes.is_empty()).then(|| secrets::mask_secrets(&causes.join("; ")));

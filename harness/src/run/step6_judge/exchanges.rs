@@ -62,47 +62,52 @@ impl ExchangeQuoter<'_> {
         self.quote_call(self.history.calls().iter().rfind(|it| is_wanted(it))?)
     }
 
-    /// Adds an example to each gap for ambiguous answers, and to a claim that unreadable answers or a
-    /// `failed_operation` decide.
+    /// Quotes a call of the operation whose ambiguous answers the gap is about, if it is such a gap.
+    fn quote_ambiguous_call(&self, gap: &Gap) -> Option<String> {
+        let kind = find_ambiguous_operation(gap)?;
+        self.quote_last(|call| call.operation.kind() == kind && is_ambiguous(call))
+    }
+
+    /// Quotes a call that shows why a run has too little evidence for a result.
+    fn quote_cause(
+        &self,
+        failed_operation: Option<&str>,
+        deciding_gap: Option<&Gap>,
+    ) -> Option<String> {
+        if let Some(name) = failed_operation {
+            return self.quote_last(|call| call.operation.name() == name && !call.is_ok());
+        }
+        let gap = deciding_gap?;
+        if gap.subject.as_deref() == Some(StatsChecker.name()) {
+            self.quote_last(|call| is_unparsable(call) || is_ambiguous(call))
+        } else {
+            self.quote_ambiguous_call(gap)
+        }
+    }
+
+    /// Adds an example call to the claim of an undecided run, and to each gap for ambiguous answers.
+    /// `failed_operation` is the operation that did not work even without faults.
     pub(super) fn explain_failures(
         &self,
         verdict: &mut RunVerdict,
         failed_operation: Option<&str>,
     ) {
         let gaps = verdict.gaps();
-        let deciding = gaps.first().filter(|gap| gap.is_required);
-        let quote_ambiguous = |gap: &Gap| {
-            let kind = find_ambiguous_operation(gap)?;
-            self.quote_last(|call| call.operation.kind() == kind && is_ambiguous(call))
-        };
-        let example = match failed_operation {
-            _ if !matches!(
-                verdict.class,
-                ResultClass::Insufficient | ResultClass::Inconclusive
-            ) =>
-            {
-                None
-            }
-            Some(name) => self.quote_last(|call| call.operation.name() == name && !call.is_ok()),
-            None if deciding
-                .is_some_and(|gap| gap.subject.as_deref() == Some(StatsChecker.name())) =>
-            {
-                self.quote_last(|call| is_unparsable(call) || is_ambiguous(call))
-            }
-            None => deciding.and_then(quote_ambiguous),
-        };
-        verdict
-            .claim
-            .extend(example.map(|example| format!("\n    {example}")));
-        for checker in &mut verdict.verdicts {
-            for gap in checker
-                .gaps
-                .iter_mut()
-                .filter(|gap| Some(&**gap) != deciding)
-            {
-                let example = quote_ambiguous(gap);
-                gap.text
-                    .extend(example.map(|example| format!(", as in {example}")));
+        let deciding_gap = gaps.first().filter(|gap| gap.is_required);
+        let is_undecided = matches!(
+            verdict.class,
+            ResultClass::Insufficient | ResultClass::Inconclusive
+        );
+        if is_undecided && let Some(example) = self.quote_cause(failed_operation, deciding_gap) {
+            verdict.claim += &format!("\n    {example}");
+        }
+        for checker_verdict in &mut verdict.verdicts {
+            for gap in &mut checker_verdict.gaps {
+                // The example for the deciding gap belongs in the claim.
+                let is_deciding = deciding_gap == Some(&*gap);
+                if !is_deciding && let Some(example) = self.quote_ambiguous_call(gap) {
+                    gap.text += &format!(", as in {example}");
+                }
             }
         }
     }

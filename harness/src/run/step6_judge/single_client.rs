@@ -38,7 +38,8 @@ pub(super) struct ClientDiagnosis {
 
 impl ClientDiagnosis {
     pub(super) fn new(execution: &Execution<'_>) -> Self {
-        // Of the trials of a campaign, only the baseline of a search tries one client.
+        // The trials of a campaign measure nothing, and do not try one client. A search tries it
+        // only for its baseline.
         let may_try = match execution.measuring {
             Measuring::Nothing | Measuring::StoredPlan => return Self::default(),
             Measuring::OpenSettings => !execution.plan.origin.is_stored_plan,
@@ -115,9 +116,11 @@ impl ClientDiagnosis {
         let Some(mut plan) = plan_for_one_client(run.plan) else {
             return Ok(None);
         };
+        // The violation is already certain, so it decides the exit code even if the try is aborted.
         crate::program::abort::set_abort_exit_code(ResultClass::Violation.exit_code());
         run.status.phase("trying one client without faults");
-        let status = StatusDisplay::new(&plan.name, true);
+        let is_quiet = true;
+        let status = StatusDisplay::new(&plan.name, is_quiet);
         // A run directory of its own lets `doctor --clean` find what a killed controller leaves.
         let execution = Execution::create(
             run.environment,
@@ -128,13 +131,14 @@ impl ClientDiagnosis {
         )?;
         let Execution { dir, info, .. } = &execution;
         let leftovers = LeftoverRegister::begin(dir)?;
-        let run = execution.active_run(execution.plan);
-        let recorded = record_briefly(run).await;
+        let single_client_run = execution.active_run(execution.plan);
+        let recorded = record_briefly(single_client_run).await;
         let verdicts = if recorded.has_failed() || recorded.ending.interrupted {
             Vec::new()
         } else {
-            run.judge().await.verdicts
+            single_client_run.judge().await.verdicts
         };
+        // The history is read before its directory is removed, but is only needed for an anomaly.
         let journal = record::history(&dir.history());
         if let Err(error) = leftovers
             .end()
@@ -147,12 +151,8 @@ impl ClientDiagnosis {
             return Ok(None);
         };
         let history = journal?.history;
-        // A call that timed out may overlap with later ones.
-        let mut reasons = history
-            .calls()
-            .iter()
-            .filter_map(|call| call.outcome.reason());
-        if reasons.any(|reason| reason.code == "timeout") {
+        // A call that timed out may overlap with later ones, so the calls were not one at a time.
+        if has_timeout(&history) {
             return Ok(None);
         }
         let quoter = ExchangeQuoter {
@@ -162,6 +162,14 @@ impl ClientDiagnosis {
         };
         Ok(Some(describe_reproduction(anomaly, &quoter, info)))
     }
+}
+
+fn has_timeout(history: &History) -> bool {
+    history
+        .calls()
+        .iter()
+        .filter_map(|call| call.outcome.reason())
+        .any(|reason| reason.code == "timeout")
 }
 
 /// A headline for an anomaly that one client has reproduced, and the calls that show it.
@@ -224,6 +232,7 @@ async fn record_briefly(run: ActiveRun<'_>) -> RecordedRun {
     let timer = tokio::spawn(async move {
         unless_stopped(&mut user_stop, tokio::time::sleep(TIME_LIMIT)).await;
         halt.send_replace(true);
+        // The sender must stay alive for as long as the run has receivers.
         halt.closed().await;
     });
     let context = RunContext {

@@ -127,6 +127,14 @@ pub struct ClientDriver {
     serving_nodes: BTreeSet<NodeId>,
 }
 
+/// The number of a workload's clients, how they are used, and the calls that others add to theirs.
+#[derive(Default)]
+pub(in crate::run) struct ClientMix {
+    pub(in crate::run) count: usize,
+    pub(in crate::run) usage: UsagePlan,
+    pub(in crate::run) cross_node: CrossNodeCalls,
+}
+
 impl ClientDriver {
     /// Starts `count` clients in a tokio runtime; thread `t` connects to node `t % nodes`.
     pub fn start(
@@ -137,12 +145,25 @@ impl ClientDriver {
         open: SessionFactory,
         sections: Arc<CriticalSections>,
     ) -> Self {
-        let plain = (count, UsagePlan::default(), CrossNodeCalls::default());
-        Self::start_with_usage(plain, nodes, moves_after, recorder, open, sections)
+        Self::start_with_usage(
+            ClientMix {
+                count,
+                ..ClientMix::default()
+            },
+            nodes,
+            moves_after,
+            recorder,
+            open,
+            sections,
+        )
     }
 
     pub(in crate::run) fn start_with_usage(
-        (count, usage, cross_node): (usize, UsagePlan, CrossNodeCalls),
+        ClientMix {
+            count,
+            usage,
+            cross_node,
+        }: ClientMix,
         nodes: Vec<NodeId>,
         moves_after: Option<u64>,
         recorder: Arc<Recorder>,

@@ -22,7 +22,10 @@ const EVENTS_MAX: usize = 4_000;
 /// More time does not help an operation or a fault that was tried this often in vain.
 const OPERATION_TRIES_MAX: u64 = 30;
 const FAULT_TRIES_MAX: u64 = 6;
+/// The overtime grows by the longest wait of a fault at most this many times.
 const REFUNDED_WAITS_MAX: usize = 8;
+/// A starved run is extended by at most this many times the shorter of `time` and `recovery`.
+const MAKE_UP_TIME_FACTOR: u32 = 3;
 const CHECK_INTERVAL: Nanos = 250_000_000;
 
 #[derive(Debug, Default)]
@@ -38,6 +41,57 @@ fn sum_tries(kinds: &BTreeMap<String, Tries>) -> (u64, u64) {
         .fold((0, 0), |sum, it| (sum.0 + it.total, sum.1 + it.successful))
 }
 
+/// The work that a starved run makes up for, and the longest time for that.
+#[derive(Clone, Copy, Debug)]
+struct MakeUpGoal {
+    work: WorkGoal,
+    time_max: Duration,
+}
+
+impl MakeUpGoal {
+    /// `None` if the run is not extended even if it is starved.
+    fn of(plan: &Plan) -> Option<Self> {
+        // Gates and schedules are written for the planned duration, which must therefore not change.
+        let has_fixed_duration = !plan.gates.is_empty() || !plan.nemesis.schedule.is_empty();
+        // With `auto`, the missing work is left to further runs.
+        if has_fixed_duration || plan.nemesis.has_auto_faults() || !plan.expect.is_empty() {
+            return None;
+        }
+        let shorter_time = plan.time.0.min(plan.recovery.0);
+        Some(Self {
+            work: WorkGoal::of(plan)?,
+            time_max: shorter_time.saturating_mul(MAKE_UP_TIME_FACTOR),
+        })
+    }
+}
+
+/// The operations that a custom workload declares, except for its final ones.
+fn declared_main_operations(plan: &Plan) -> Vec<String> {
+    let Some(options) = plan.custom_options() else {
+        return Vec::new();
+    };
+    let spec = options.spec(&History::default());
+    spec.declared
+        .iter()
+        .filter(|name| !spec.finals.contains(*name))
+        .cloned()
+        .collect()
+}
+
+/// How many waits are added to the overtime: one for each random fault, if faults may have to wait
+/// for a lease or for a change of members.
+fn count_refunded_waits(plan: &Plan) -> u32 {
+    let faults = &plan.nemesis.faults;
+    let changes_voters = faults
+        .iter()
+        .any(|entry| entry.fault_type().has(FaultEffect::ChangesVoters));
+    if plan.takes_locks() || changes_voters {
+        faults.len().min(REFUNDED_WAITS_MAX) as u32
+    } else {
+        0
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct EvidenceTracker {
     floor: EvidenceFloor,
@@ -51,8 +105,7 @@ pub(super) struct EvidenceTracker {
     /// When to check next; `None` once waiting has become needless.
     next_check: Option<Nanos>,
     overtime: Option<Duration>,
-    /// The work that a starved run makes up for, and the longest time for that.
-    goal: Option<(WorkGoal, Duration)>,
+    make_up_goal: Option<MakeUpGoal>,
     stalled: Nanos,
     /// Decided at the planned end.
     is_starved: Option<bool>,
@@ -65,54 +118,29 @@ pub(super) struct EvidenceTracker {
 
 impl EvidenceTracker {
     pub(super) fn new(plan: &Plan) -> Self {
-        let declared = plan
-            .custom_options()
-            .map(|options| options.spec(&History::default()));
-        let declared = declared.iter().flat_map(|spec| {
-            spec.declared
-                .iter()
-                .filter(|name| !spec.finals.contains(*name))
-        });
-        // Gates and schedules need their length, and under `auto` further runs test more.
-        let can_make_up = plan.gates.is_empty()
-            && plan.expect.is_empty()
-            && plan.nemesis.schedule.is_empty()
-            && !plan.nemesis.has_auto_faults();
-        let has_waits = plan.takes_locks()
-            || plan
-                .nemesis
-                .faults
-                .iter()
-                .any(|entry| entry.fault_type().has(FaultEffect::ChangesVoters));
-        let refunded_waits = if has_waits {
-            plan.nemesis.faults.len().min(REFUNDED_WAITS_MAX) as u32
-        } else {
-            0
-        };
-        let make_up_time = plan.time.0.min(plan.recovery.0).saturating_mul(3);
+        let random_faults = &plan.nemesis.faults;
         Self {
             floor: plan.evidence.clone(),
-            // More time adds no step to a schedule.
-            needs_any_fault: plan.nemesis.has_auto_faults() && !plan.nemesis.faults.is_empty(),
+            // More time can bring further random faults, but no further steps of a schedule.
+            needs_any_fault: plan.nemesis.has_auto_faults() && !random_faults.is_empty(),
             has_schedule: !plan.nemesis.schedule.is_empty(),
-            operations: declared
-                .map(|name| (name.clone(), Tries::default()))
+            operations: declared_main_operations(plan)
+                .into_iter()
+                .map(|name| (name, Tries::default()))
                 .collect(),
-            faults: plan
-                .nemesis
-                .faults
+            faults: random_faults
                 .iter()
                 .map(|entry| (entry.fault.clone(), Tries::default()))
                 .collect(),
             calls: Vec::new(),
             next_check: Some(0),
             overtime: plan.workload.common.overtime.map(|time| time.0),
-            goal: WorkGoal::of(plan).zip(can_make_up.then_some(make_up_time)),
+            make_up_goal: MakeUpGoal::of(plan),
             stalled: 0,
             is_starved: None,
             longest_wait: Duration::ZERO,
             change_began: None,
-            refunded_waits,
+            refunded_waits: count_refunded_waits(plan),
         }
     }
 
@@ -178,9 +206,12 @@ impl EvidenceTracker {
     }
 
     fn make_up_time(&self) -> Option<Duration> {
-        let (goal, time) = self.goal?;
-        (self.is_starved? && (1..goal.operations).contains(&self.successes()))
-            .then(|| time.min(self.overtime.unwrap_or(time)))
+        let MakeUpGoal { work, time_max } = self.make_up_goal?;
+        let successes = self.successes();
+        if !self.is_starved? || successes == 0 || successes >= work.operations {
+            return None;
+        }
+        Some(time_max.min(self.overtime.unwrap_or(Duration::MAX)))
     }
 
     /// Whether the run goes on only for the operations that a busy machine has cost it.
@@ -193,17 +224,18 @@ impl EvidenceTracker {
         if self.next_check.is_some_and(|time| time <= now) {
             self.next_check = self.can_gain_evidence().then_some(now + CHECK_INTERVAL);
         }
-        self.is_starved = self
-            .is_starved
-            .or_else(|| Some(self.goal?.0.is_starved(self.successes(), self.stalled)));
-        let limit = self
-            .overtime
-            .unwrap_or_default()
-            .saturating_add(self.longest_wait * self.refunded_waits);
-        self.next_check
-            .map(|_| limit)
-            .max(self.make_up_time())
-            .unwrap_or_default()
+        if self.is_starved.is_none()
+            && let Some(goal) = self.make_up_goal
+        {
+            self.is_starved = Some(goal.work.is_starved(self.successes(), self.stalled));
+        }
+        let for_evidence = if self.next_check.is_some() {
+            let refund = self.longest_wait * self.refunded_waits;
+            self.overtime.unwrap_or_default().saturating_add(refund)
+        } else {
+            Duration::ZERO
+        };
+        for_evidence.max(self.make_up_time().unwrap_or_default())
     }
 
     /// Whether further faults would only take the overtime that operations need.

@@ -43,13 +43,14 @@ pub(in crate::run) fn monitor_recovery(
     }));
     tasks.spawn(monitor.report_late_nodes(Arc::clone(&system.cluster), plan.recovery.0));
     if plan.recovery_policy().demands_returns {
-        // Faults usually last until the last call has ended, but now that call waits for their end.
-        let time = plan.time.0.saturating_add(overtime_max(plan));
+        // Faults usually last until the last call has ended. Under this policy, a call is awaited
+        // beyond its timeout and may return only once the faults end, so a timer must end them.
+        let load_time_max = plan.time.0.saturating_add(overtime_max(plan));
         let time_is_up = time_is_up.clone();
         let monitor = Arc::clone(progress);
         let triggers = Arc::clone(triggers);
         tasks.spawn(async move {
-            triggers.sleep_on_schedule(time).await;
+            triggers.sleep_on_schedule(load_time_max).await;
             monitor.wait_for_evidence().await;
             time_is_up.send_replace(true);
         });
