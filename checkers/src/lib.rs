@@ -72,22 +72,27 @@ pub mod verify {
     /// # Errors
     /// If the calls do not contradict each other, or that cannot be decided.
     pub fn witness(record: &RunRecord, anomaly: &Anomaly) -> Result<(), VerificationError> {
-        let derived = check(record, anomaly, None);
-        let has_calls = |found: &Anomaly| {
+        let Err(error) = check(record, anomaly, None) else {
+            return Ok(());
+        };
+        let is_same_anomaly = |found: &Anomaly| {
             let mut calls = anomaly.calls.iter();
             found.name == anomaly.name && calls.all(|call| found.calls.contains(call))
         };
-        let can_report = |name: &[&str]| name.contains(&anomaly.name.as_str());
         let checkers = ALL
             .iter()
-            .filter(|checker| derived.is_err() && can_report(checker.anomalies()));
-        for verdict in checkers.map(|checker| checker.check(record, Budget::default())) {
-            let same = verdict.anomalies.iter().filter(|found| has_calls(found));
-            let mut proofs = same.filter_map(|found| found.proof.as_ref());
+            .filter(|checker| checker.anomalies().contains(&anomaly.name.as_str()));
+        for checker in checkers {
+            let verdict = checker.check(record, Budget::default());
+            let matching = verdict
+                .anomalies
+                .iter()
+                .filter(|found| is_same_anomaly(found));
+            let mut proofs = matching.filter_map(|found| found.proof.as_ref());
             if proofs.any(|proof| check(record, anomaly, Some(proof)).is_ok()) {
                 return Ok(());
             }
         }
-        derived
+        Err(error)
     }
 }

@@ -122,48 +122,67 @@ impl<'r> IsolationJudge<'r> {
     fn judge_anomalies(&self, level: &str, exact_result: Option<bool>) -> Verdict {
         let classified = self.classified_verdict();
         let types = anomaly_types(classified);
-        let stance = |name: &str| inferred_stance(level, name);
-        let types_with_stance = |wanted: LevelStance| {
-            let names = types.iter().filter(|name| stance(name) == wanted);
-            names.cloned().collect::<Vec<String>>()
+        let mut allowed = types.clone();
+        let mut verdict = match self.decide_level(level, &types, exact_result) {
+            LevelDecision::Holds => self.valid_verdict(level, &types),
+            LevelDecision::ViolatedBy(forbidden) => {
+                allowed.retain(|name| !forbidden.contains(name));
+                self.invalid_verdict(level, &forbidden)
+            }
+            LevelDecision::Adopt(verdict) => *verdict,
         };
-        let (mut forbidden, doubtful) = (
-            types_with_stance(LevelStance::Forbids),
-            types_with_stance(LevelStance::Depends),
-        );
-        let mut level_verdict = if !forbidden.is_empty() {
-            self.invalid_verdict(level, &forbidden)
-        } else {
-            // No anomaly that was found is definitely forbidden at this level. The level holds if
-            // all of them are definitely allowed and the classification cannot have missed any.
-            // Otherwise an exact check has to decide.
-            let known_result = exact_result
-                .or((doubtful.is_empty() && lists_all_anomalies(classified)).then_some(true));
-            let decided = known_result
-                .is_none()
-                .then(|| self.decide_level_exactly(level));
-            let decision = decided.as_ref().map(|verdict| verdict.validity);
-            match (known_result, decision) {
-                (Some(true), _) | (_, Some(Validity::Valid)) => self.valid_verdict(level, &types),
-                (_, Some(Validity::Unknown)) => decided.unwrap_or_else(|| classified.clone()),
-                _ if doubtful.is_empty() => decided.unwrap_or_else(|| classified.clone()),
-                // The exact check shows that the level is violated, although no anomaly is
-                // definitely forbidden. So report the anomalies that the level may forbid as the
-                // cause.
-                _ => {
-                    forbidden = doubtful;
-                    self.invalid_verdict(level, &forbidden)
+        verdict.inherit_from(classified.clone());
+        if types.is_empty() {
+            return verdict;
+        }
+        verdict
+            .figure("isolation", level)
+            .figure("allowed-anomalies", allowed)
+    }
+
+    /// Decides a level by the `types` of the classified anomalies, or else by an exact check.
+    fn decide_level(
+        &self,
+        level: &str,
+        types: &[String],
+        exact_result: Option<bool>,
+    ) -> LevelDecision {
+        let classified = self.classified_verdict();
+        let types_with_stance = |stance: LevelStance| -> Vec<String> {
+            let names = types
+                .iter()
+                .filter(|name| inferred_stance(level, name) == stance);
+            names.cloned().collect()
+        };
+        let forbidden = types_with_stance(LevelStance::Forbids);
+        if !forbidden.is_empty() {
+            return LevelDecision::ViolatedBy(forbidden);
+        }
+        let doubtful = types_with_stance(LevelStance::Depends);
+        let fallback = match exact_result {
+            Some(true) => return LevelDecision::Holds,
+            Some(false) => classified.clone(),
+            None => {
+                // No exact check is needed if all anomalies are definitely allowed, and the
+                // classification cannot have missed any.
+                if doubtful.is_empty() && lists_all_anomalies(classified) {
+                    return LevelDecision::Holds;
+                }
+                let exact = self.decide_level_exactly(level);
+                match exact.validity {
+                    Validity::Valid => return LevelDecision::Holds,
+                    Validity::Unknown => return LevelDecision::Adopt(Box::new(exact)),
+                    Validity::Invalid => exact,
                 }
             }
         };
-        level_verdict.inherit_from(classified.clone());
-        if types.is_empty() {
-            return level_verdict;
+        // The exact check shows that the level is violated, although no anomaly is definitely
+        // forbidden. So report the anomalies that the level may forbid as the cause, if there are any.
+        if doubtful.is_empty() {
+            LevelDecision::Adopt(Box::new(fallback))
+        } else {
+            LevelDecision::ViolatedBy(doubtful)
         }
-        let allowed = types.into_iter().filter(|name| !forbidden.contains(name));
-        level_verdict
-            .figure("isolation", level)
-            .figure("allowed-anomalies", allowed.collect::<Vec<_>>())
     }
 
     /// Decides a level that has no exact checker, or whose checker gave no result.
@@ -204,14 +223,24 @@ impl<'r> IsolationJudge<'r> {
         let classified = self.classified_verdict();
         let mut anomalies = classified.anomalies.clone();
         anomalies.retain(|anomaly| forbidden.contains(&anomaly.name));
-        let allowed = (classified.anomalies.len() - anomalies.len()) as u64;
-        let total = classified.anomalies_total.saturating_sub(allowed);
+        let allowed_count = (classified.anomalies.len() - anomalies.len()) as u64;
+        let total = classified.anomalies_total.saturating_sub(allowed_count);
         let mut verdict = Verdict::proven(&classified.checker, anomalies, total);
         if verdict.anomalies.is_empty() {
             verdict.summary = format!("{level} forbids {}", forbidden.join(", "));
         }
         verdict
     }
+}
+
+/// What the classified anomalies and the exact check say about an isolation level.
+enum LevelDecision {
+    Holds,
+    /// The anomalies of these types violate the level.
+    ViolatedBy(Vec<String>),
+    /// The level is undecided, or no classified anomaly explains its violation. This verdict is
+    /// reported instead.
+    Adopt(Box<Verdict>),
 }
 
 /// Whether a verdict is unknown, with one of `codes` as its reason code.

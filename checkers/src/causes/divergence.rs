@@ -19,11 +19,14 @@ struct ReadStreak<'a> {
     last_invocation: Nanos,
 }
 
-/// Puts the divergence of a key before each wrong read of it. A later write may have repaired the
-/// key of the first anomaly, which is the headline, so that one gets the divergence of any key.
+/// Begins the description of each wrong read by saying that the replicas diverged on its key, if
+/// they did.
 pub(super) fn lead_with_divergence(history: &History, verdict: &mut Verdict) {
     let is_wrong_read = |anomaly: &ProvenAnomaly| {
-        let mut calls = anomaly.calls.iter().filter_map(|&at| history.call_at(at));
+        let mut calls = anomaly
+            .calls
+            .iter()
+            .filter_map(|&event| history.call_at(event));
         anomaly.name != "diverged" && calls.any(is_read)
     };
     if !verdict.anomalies.iter().any(is_wrong_read) {
@@ -35,11 +38,18 @@ pub(super) fn lead_with_divergence(history: &History, verdict: &mut Verdict) {
         .filter_map(|object| Some((object.key, describe_divergence(object, &disturbances)?)))
         .collect();
     for (position, anomaly) in verdict.anomalies.iter_mut().enumerate() {
-        let own = diverged
+        if !is_wrong_read(anomaly) {
+            continue;
+        }
+        let mut divergence = diverged
             .iter()
             .find(|(key, _)| Some(*key) == anomaly.key.as_ref());
-        let found = own.or_else(|| diverged.first().filter(|_| position == 0));
-        let Some((key, fact)) = found.filter(|_| is_wrong_read(anomaly)) else {
+        // The first anomaly is the headline. A later write may have repaired its own key, so it
+        // mentions the divergence of any other key instead.
+        if position == 0 {
+            divergence = divergence.or(diverged.first());
+        }
+        let Some((key, fact)) = divergence else {
             continue;
         };
         // The original sentence stays whole, because known issues may match a part of it.

@@ -306,18 +306,27 @@ fn report_violations(
     repeats: Option<String>,
 ) -> Result<Verdict, ProgramError> {
     let remark = repeats.map(|text| format!("The rule was still broken {text} (`catch_up_ms`)."));
-    let (mut ranked, mut total) = (Vec::new(), 0);
+    let mut total = 0;
+    let mut first_violations = Vec::new();
+    let mut further_violations = Vec::new();
     for RuleResult { name, violations } in rules {
         total += violations.len() as u64;
-        // The same history must give the same report.
+        // Sort the violations, so that the same history always gives the same report.
         violations.sort_by(|a, b| (&a.calls, &a.reason).cmp(&(&b.calls, &b.reason)));
-        for (rank, violation) in violations.iter().take(LISTED_PER_RULE).enumerate() {
-            ranked.push((rank, to_anomaly(history, name, violation, remark.clone())?));
+        for (position, violation) in violations.iter().take(LISTED_PER_RULE).enumerate() {
+            let anomaly = to_anomaly(history, name, violation, remark.clone())?;
+            if position == 0 {
+                first_violations.push(anomaly);
+            } else {
+                further_violations.push(anomaly);
+            }
         }
     }
     // List each broken rule before the second violation of any, since the list is truncated.
-    ranked.sort_by_key(|(rank, _)| *rank > 0);
-    let listed = ranked.into_iter().map(|(_, anomaly)| anomaly).collect();
+    let listed = first_violations
+        .into_iter()
+        .chain(further_violations)
+        .collect();
     let mut verdict = Verdict::invalid(RULES, listed, total);
     verdict.all_names = Some(["rule-violated".to_owned()].into());
     Ok(verdict)

@@ -63,29 +63,32 @@ impl<'a> ProvenFinding<'a> {
     /// sentences.
     pub(crate) fn into_anomaly(self, name: &str) -> ProvenAnomaly {
         let (calls, span) = explain::events_and_span(&self.calls);
-        let find = |event| {
+        let find_call = |event| {
             self.calls
                 .iter()
                 .copied()
                 .find(|call| call.event() == event)
         };
-        let proven = self.proof.iter();
-        let facts = proven.flat_map(|proof| facts::describe_proof(proof, find));
+        let proof_sentences = self
+            .proof
+            .iter()
+            .flat_map(|proof| facts::describe_proof(proof, find_call));
         let anomaly = Anomaly {
             name: name.into(),
             sentence: self.sentence,
             key: self.key.cloned(),
             calls,
-            facts: facts.chain(self.remarks).collect(),
+            facts: proof_sentences.chain(self.remarks).collect(),
             span,
         };
-        // The synthetic calls that set up the initial state have no event number, so a proof cannot
-        // refer to them. If the finding involves such a call, drop its proof.
-        let initial = self.calls.iter().find(|call| !call.is_recorded());
-        let proof = self.proof.filter(|proof| {
-            let mut events = proof.facts.iter().flat_map(|fact| &fact.calls);
-            initial.is_none_or(|call| events.all(|event| *event != call.event()))
-        });
+        // The synthetic calls that set up the initial state are not in the record, so the verifier
+        // cannot look them up. A proof that cites such a call is dropped.
+        let initial_call = self.calls.iter().find(|call| !call.is_recorded());
+        let cites_initial_call = |proof: &Proof| {
+            let mut cited = proof.facts.iter().flat_map(|fact| &fact.calls);
+            initial_call.is_some_and(|call| cited.any(|event| *event == call.event()))
+        };
+        let proof = self.proof.filter(|proof| !cites_initial_call(proof));
         ProvenAnomaly::new(anomaly, proof)
     }
 }

@@ -22,13 +22,45 @@ pub fn confirmed(record: &RunRecord, mut verdict: Verdict) -> Verdict {
     if verdict.validity != Validity::Invalid {
         return verdict;
     }
-    let results = verify::confirmed_proofs(record, &verdict);
+    let Verification { kept, refuted } = take_and_verify_anomalies(record, &mut verdict);
+    let proven_count = kept.iter().filter(|listed| listed.proof.is_some()).count() as u64;
+    let total = verdict.anomalies_total.saturating_sub(refuted.len() as u64);
+    remove_refuted_names(&mut verdict, &kept, &refuted);
+    if !kept.is_empty() {
+        verdict.cycles = kept
+            .iter()
+            .filter_map(|listed| cycle_for_report(record, listed))
+            .collect();
+        verdict.set_anomalies(kept, total);
+    } else if let Some(first) = refuted.first() {
+        report_self_check_failure(&mut verdict, first);
+    }
+    // An anomaly without calls, such as a crash, was observed directly and needs no verification.
+    let has_calls = |anomaly: &ProvenAnomaly| !anomaly.calls.is_empty();
+    let is_verifiable = proven_count > 0 || verdict.anomalies.iter().any(has_calls);
+    if verdict.validity == Validity::Invalid && is_verifiable && proven_count < total {
+        verdict = verdict.figure("not-verified", total - proven_count);
+    }
+    let verdict = types::add_type_mismatch_hints(record, verdict);
+    if refuted.is_empty() {
+        return verdict;
+    }
+    verdict.figure("unconfirmed", json!(refuted))
+}
+
+/// The anomalies of a verdict, divided by the verifier's result.
+struct Verification {
+    /// The anomalies that were confirmed, which have a proof, and those that could not be decided.
+    kept: Vec<ProvenAnomaly>,
+    refuted: Vec<Refutation>,
+}
+
+fn take_and_verify_anomalies(record: &RunRecord, verdict: &mut Verdict) -> Verification {
+    let results = verify::confirmed_proofs(record, verdict);
+    let anomalies = std::mem::take(&mut verdict.anomalies);
     let mut kept = Vec::new();
     let mut refuted = Vec::new();
-    for (mut listed, result) in std::mem::take(&mut verdict.anomalies)
-        .into_iter()
-        .zip(results)
-    {
+    for (mut listed, result) in anomalies.into_iter().zip(results) {
         match result {
             Ok(proof) => {
                 apply_proof_description(record, &mut listed, &proof);
@@ -48,31 +80,7 @@ pub fn confirmed(record: &RunRecord, mut verdict: Verdict) -> Verdict {
             }
         }
     }
-    let confirmed = kept.iter().filter(|listed| listed.proof.is_some()).count() as u64;
-    let total = verdict.anomalies_total.saturating_sub(refuted.len() as u64);
-    remove_refuted_names(&mut verdict, &kept, &refuted);
-    if !kept.is_empty() {
-        verdict.cycles = kept
-            .iter()
-            .filter_map(|listed| cycle_for_report(record, listed))
-            .collect();
-        verdict.set_anomalies(kept, total);
-    } else if let Some(first) = refuted.first() {
-        report_self_check_failure(&mut verdict, first);
-    }
-    let is_derivable = confirmed > 0
-        || verdict
-            .anomalies
-            .iter()
-            .any(|anomaly| !anomaly.calls.is_empty());
-    if verdict.validity == Validity::Invalid && is_derivable && confirmed < total {
-        verdict = verdict.figure("not-verified", total - confirmed);
-    }
-    let verdict = types::add_type_mismatch_hints(record, verdict);
-    if refuted.is_empty() {
-        return verdict;
-    }
-    verdict.figure("unconfirmed", json!(refuted))
+    Verification { kept, refuted }
 }
 
 /// An anomaly that the verifier refuted.

@@ -17,8 +17,8 @@ pub(super) fn withdraw_suspended_ages(history: &History, verdict: Verdict) -> Ve
     };
     let suspensions = Suspensions::of(history);
     let is_explained = |anomaly: &ProvenAnomaly| {
-        AGE_ANOMALIES.contains(&anomaly.name.as_str())
-            && suspensions.intersects(anomaly.span.0, anomaly.span.1)
+        let (start, end) = anomaly.span;
+        AGE_ANOMALIES.contains(&anomaly.name.as_str()) && suspensions.intersects(start, end)
     };
     if !verdict.anomalies.iter().all(is_explained) {
         return verdict;

@@ -80,36 +80,34 @@ fn retyped_variants((key, value): &KeyValue) -> impl Iterator<Item = KeyValue> {
 impl<'a> WrittenValues<'a> {
     fn new(history: &'a History, anomalies: &[ProvenAnomaly]) -> Self {
         let events = anomalies.iter().flat_map(|anomaly| &anomaly.calls);
-        let calls = events.filter_map(|event| history.call_at(*event));
-        let mut wanted: FxHashSet<KeyValue> = FxHashSet::default();
+        let anomaly_calls = events.filter_map(|event| history.call_at(*event));
+        // Only what the anomalies' calls have read or touched, and its variants of another type, is
+        // looked up later. So the rest of the history is not indexed.
+        let mut wanted_pairs: FxHashSet<KeyValue> = FxHashSet::default();
         let mut wanted_keys: FxHashSet<Scalar> = FxHashSet::default();
-        for call in calls {
-            wanted_keys.extend(
-                values::touched_keys(call)
-                    .into_iter()
-                    .filter_map(Scalar::of_other_type),
-            );
+        for call in anomaly_calls {
+            let touched = values::touched_keys(call).into_iter();
+            wanted_keys.extend(touched.filter_map(Scalar::of_other_type));
             for pair in values::read_values(call) {
-                wanted.extend(retyped_variants(&pair));
-                wanted.insert(pair);
+                wanted_pairs.extend(retyped_variants(&pair));
+                wanted_pairs.insert(pair);
             }
         }
-        let mut written = Self {
-            values: FxHashMap::default(),
-            keys: FxHashSet::default(),
-        };
+        let mut first_writers = FxHashMap::default();
+        let mut keys = FxHashSet::default();
         for call in history.calls() {
-            let keys = values::touched_keys(call).into_iter();
-            written
-                .keys
-                .extend(keys.filter(|key| wanted_keys.contains(*key)));
+            let touched = values::touched_keys(call).into_iter();
+            keys.extend(touched.filter(|key| wanted_keys.contains(*key)));
             for pair in values::written_values(call) {
-                if wanted.contains(&pair) {
-                    written.values.entry(pair).or_insert(call);
+                if wanted_pairs.contains(&pair) {
+                    first_writers.entry(pair).or_insert(call);
                 }
             }
         }
-        written
+        Self {
+            values: first_writers,
+            keys,
+        }
     }
 
     /// Describes a read whose key or value was written with another type, such as 5 instead of "5".

@@ -155,16 +155,26 @@ impl HistoryFold for MutualExclusionFold {
             self.foreign.iter(),
             |foreign| self.foreign_release_anomaly(history, *foreign),
         ));
-        anomalies.sort_by_key(|anomaly| (anomaly.span.1, anomaly.calls.clone()));
+        anomalies.sort_by_key(|anomaly| {
+            let (_, end) = anomaly.span;
+            (end, anomaly.calls.clone())
+        });
         // The check is vacuous unless some lock was held by at least two clients.
-        let (mut certain, mut holders) = (0_usize, 0);
+        let mut certain_hold_count = 0;
+        let mut most_holders = 0;
         for lock in locks {
-            let holds = || lock.holds.iter().filter(|hold| hold.is_certain());
-            let clients: FxHashSet<u64> = holds().map(|hold| hold.process).collect();
-            certain += holds().count();
-            holders = holders.max(clients.len());
+            let certain_holds = || lock.holds.iter().filter(|hold| hold.is_certain());
+            let holders: FxHashSet<u64> = certain_holds().map(|hold| hold.process).collect();
+            certain_hold_count += certain_holds().count();
+            most_holders = most_holders.max(holders.len());
         }
-        let mut verdict = build_verdict(anomalies, total, locks.len(), certain, holders);
+        let mut verdict = build_verdict(
+            anomalies,
+            total,
+            locks.len(),
+            certain_hold_count,
+            most_holders,
+        );
         verdict.held = held;
         verdict
     }

@@ -407,6 +407,34 @@ impl SemaphoreFold {
         }
         Some(())
     }
+
+    /// Explains why the history could not have shown a violation. Returns `None` if it could have.
+    fn explain_vacuity(&self) -> Option<String> {
+        let grants = explain::pluralize(self.grants, "grant");
+        let client_counts = self.pools.iter().map(|pool| pool.clients.len());
+        let most_clients = client_counts.max().unwrap_or(0);
+        if most_clients < 2 {
+            let clients = explain::pluralize(most_clients, "client");
+            return Some(format!(
+                "{grants}, but no semaphore was used by more than {clients}: there was no \
+                 competition for permits"
+            ));
+        }
+        // The check proves nothing if all granted permits could have been held at the same time.
+        let is_contended =
+            |pool: &PermitPool| pool.clients.len() > 1 && pool.granted > self.permits;
+        if !self.pools.iter().any(is_contended) {
+            let text = "no semaphore granted more permits in total than it has, so no client had \
+                        to wait";
+            return Some(text.to_owned());
+        }
+        if self.depth_max == 0 {
+            return Some(format!(
+                "{grants}, but none of them was certainly still held when the response arrived"
+            ));
+        }
+        None
+    }
 }
 
 impl HistoryFold for SemaphoreFold {
@@ -434,52 +462,27 @@ impl HistoryFold for SemaphoreFold {
     }
 
     fn verdict(&self, history: &History) -> Verdict {
-        let clients = self.pools.iter().map(|pool| pool.clients.len()).max();
-        let clients = clients.unwrap_or_default();
-        // The check proves nothing if all granted permits could have been held at the same time.
-        let scarce = |pool: &PermitPool| pool.clients.len() > 1 && pool.granted > self.permits;
-        let mut verdict = if self.total > 0 {
-            let describe_finding = |finding: &SemaphoreFinding| {
-                describe_finding(
-                    history,
-                    finding,
-                    self.permits,
-                    self.owned.then_some(self.clocks),
-                )
-            };
-            let anomalies = holds::describe_listed_findings(self.findings.iter(), describe_finding);
+        let mut verdict = if self.contradicted() {
+            let owner_clocks = self.owned.then_some(self.clocks);
+            let anomalies = holds::describe_listed_findings(self.findings.iter(), |finding| {
+                describe_finding(history, finding, self.permits, owner_clocks)
+            });
             Verdict::proven(NAME, anomalies, self.total as u64)
-        } else if clients < 2 {
-            let text = format!(
-                "{grants}, but no semaphore was used by more than {clients}: there was no \
-                 competition for permits",
-                grants = explain::pluralize(self.grants, "grant"),
-                clients = explain::pluralize(clients, "client"),
-            );
-            Verdict::unknown(NAME, "vacuous", text)
-        } else if !self.pools.iter().any(scarce) {
-            let text = "no semaphore granted more permits in total than it has, so no client had \
-                        to wait";
-            Verdict::unknown(NAME, "vacuous", text)
-        } else if self.depth_max == 0 {
-            let text = format!(
-                "{grants}, but none of them was certainly still held when the response arrived",
-                grants = explain::pluralize(self.grants, "grant"),
-            );
-            Verdict::unknown(NAME, "vacuous", text)
+        } else if let Some(reason) = self.explain_vacuity() {
+            Verdict::unknown(NAME, "vacuous", reason)
         } else {
+            let permit_count = usize::try_from(self.permits).unwrap_or(usize::MAX);
             let text = format!(
                 "{grants}, never more than {most_held} of {permits} certainly held at once",
                 grants = explain::pluralize(self.grants, "grant"),
                 most_held = self.depth_max,
-                permits = explain::pluralize(
-                    usize::try_from(self.permits).unwrap_or(usize::MAX),
-                    "permit"
-                ),
+                permits = explain::pluralize(permit_count, "permit"),
             );
             Verdict::valid(NAME, text)
         };
-        (verdict.held, verdict.permits) = self.usage_for_report(history);
+        let (hold_times, permit_usage) = self.usage_for_report(history);
+        verdict.held = hold_times;
+        verdict.permits = permit_usage;
         verdict
             .figure("semaphores", self.pools.len())
             .figure("grants", self.grants)

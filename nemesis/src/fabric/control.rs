@@ -207,18 +207,20 @@ impl Fabric {
         let mut servers = Vec::new();
         let stop = watch::Sender::new(false);
         let requests: Arc<RequestObserver> = Arc::default();
-        let gates_of = |spec: &LinkSpec| (spec.to.clone(), Arc::new(NodeGates::new(spec.dial)));
-        let gates: BTreeMap<_, _> = specs.iter().map(gates_of).collect();
-        for shared in group_by_address(specs) {
-            let listener = bind_shared_address(&shared, &factory.options)?;
+        let gates: BTreeMap<_, _> = specs
+            .iter()
+            .map(|spec| (spec.to.clone(), Arc::new(NodeGates::new(spec.dial))))
+            .collect();
+        for specs_at_address in group_by_address(specs) {
+            let listener = bind_shared_address(&specs_at_address, &factory.options)?;
             let mut proxy = ProxyListener {
                 routes: Vec::new(),
                 owners: factory.options.owners.clone(),
             };
-            for spec in shared {
+            for spec in specs_at_address {
                 // A connection carries bytes in both directions, so it needs both directed links.
                 // The same two links also serve the connections that the other node opens.
-                let mut link = |from: &NodeId, to: &NodeId| {
+                let mut get_or_create_link = |from: &NodeId, to: &NodeId| {
                     let link = links
                         .entry((Arc::clone(from), Arc::clone(to)))
                         .or_insert_with(|| Arc::new(factory.create_link(from, to)));
@@ -228,8 +230,8 @@ impl Fabric {
                     to: spec.dial,
                     gates: Arc::clone(&gates[&spec.to]),
                     caller_gates: gates.get(&spec.from).cloned(),
-                    forward: link(&spec.from, &spec.to),
-                    reverse: link(&spec.to, &spec.from),
+                    forward: get_or_create_link(&spec.from, &spec.to),
+                    reverse: get_or_create_link(&spec.to, &spec.from),
                     site: Site {
                         from: Some(Arc::clone(&spec.from)),
                         node: Arc::clone(&spec.to),
@@ -278,8 +280,8 @@ impl Fabric {
         let mut layouts = layouts.to_vec();
         layouts.resize_with(nodes.len(), NodeLayout::default);
         let factory = LinkFactory::new(options.clone(), nodes.to_vec(), seed)?;
-        let ends = || nodes.iter().chain([clients_name]);
-        let pairs = ends().flat_map(|from| ends().map(move |to| (from, to)));
+        let endpoints = || nodes.iter().chain([clients_name]);
+        let pairs = endpoints().flat_map(|from| endpoints().map(move |to| (from, to)));
         let links: BTreeMap<DirectedLink, Arc<Link>> = pairs
             .filter(|(from, to)| from != to)
             .map(|(from, to)| {
@@ -288,25 +290,33 @@ impl Fabric {
             })
             .collect();
         let requests: Arc<RequestObserver> = Arc::default();
-        let link = |from: &NodeId, to: &NodeId| links.get(&(from.clone(), to.clone())).cloned();
+        let find_link =
+            |from: &NodeId, to: &NodeId| links.get(&(from.clone(), to.clone())).cloned();
         let switch = switch::Switch::start(
             private_network,
             (nodes, &layouts),
             clients_name,
             &requests,
-            link,
+            find_link,
         )?;
-        let layout = |node: &NodeId| layouts.get(nodes.iter().position(|other| other == node)?);
-        let address = |(from, to): &DirectedLink| {
-            let mut address = switch.networks.get(to)?.listen;
-            let ends = layout(from).zip(layout(to));
-            if let Some(shared) = ends.and_then(|(from, to)| from.shared_address(to)) {
-                address.set_ip(shared.into());
+        let layout_of = |node: &NodeId| layouts.get(nodes.iter().position(|other| other == node)?);
+        let mut addresses = BTreeMap::new();
+        for (from, to) in links.keys() {
+            // The clients have no network of their own, so the links to them have no address.
+            let Some(network) = switch.networks.get(to) else {
+                continue;
+            };
+            let mut address = network.listen;
+            if let Some(from_layout) = layout_of(from)
+                && let Some(to_layout) = layout_of(to)
+                && let Some(shared_ip) = from_layout.shared_address(to_layout)
+            {
+                address.set_ip(shared_ip.into());
             }
-            Some(((Arc::clone(from), Arc::clone(to)), address))
-        };
+            addresses.insert((Arc::clone(from), Arc::clone(to)), address);
+        }
         Ok(Arc::new(Self {
-            addresses: links.keys().filter_map(address).collect(),
+            addresses,
             links,
             // The switch does not reassemble packets into lines.
             is_framed: false,

@@ -301,29 +301,30 @@ pub(crate) mod tests {
 
     #[test]
     fn the_profile_of_a_fault_agrees_with_its_effects() {
+        let default_options = Json::Null;
         for fault in ALL {
             let (name, profile) = (fault.name(), fault.profile());
-            let it = FaultType::of(name);
+            let fault_type = FaultType::of(name);
             assert!(
-                !profile.strikes_nodes() || it.reach() == FaultReach::Nodes,
+                !profile.strikes_nodes() || fault_type.reach() == FaultReach::Nodes,
                 "{name}"
             );
             assert!(
-                !profile.strikes_links() || it.reach() == FaultReach::Links,
+                !profile.strikes_links() || fault_type.reach() == FaultReach::Links,
                 "{name}"
             );
             assert_eq!(
                 profile.class == FaultClass::ClientPause,
-                it.reach() == FaultReach::Holders,
+                fault_type.reach() == FaultReach::Holders,
                 "{name}"
             );
             assert!(
-                profile.class != FaultClass::Crash || it.has(FaultEffect::StopsVictims),
+                profile.class != FaultClass::Crash || fault_type.has(FaultEffect::StopsVictims),
                 "{name}"
             );
             assert_eq!(
-                fault.needs(&Json::Null) == Some(crate::FaultRequirement::Clocks),
-                it.has(FaultEffect::SkewsClocks),
+                fault.needs(&default_options) == Some(crate::FaultRequirement::Clocks),
+                fault_type.has(FaultEffect::SkewsClocks),
                 "{name}"
             );
         }

@@ -81,6 +81,7 @@ pub(super) struct FaultClaim {
     members: Vec<NodeId>,
     /// The nodes that are unavailable without any fault.
     impaired: Vec<NodeId>,
+    /// Whether the fault is a change of members.
     is_change: bool,
 }
 
@@ -93,23 +94,27 @@ impl FaultClaim {
         let context = &context.without_completed_nodes();
         // A link fault reserves only links, so a process fault can still be injected into the nodes
         // at their ends.
-        let on_links = !injection.links.is_empty();
+        let is_on_links = !injection.links.is_empty();
         let is_change = fault.requires() == Some(Requirement::Members);
+        let reserves_nodes = !is_on_links && !is_change && !fault.is_action(injection);
+        let is_shared = if is_on_links {
+            injection.detail[SHARED] == true
+        } else {
+            fault.shares_nodes()
+        };
         let disabled: BTreeSet<_> = fault.disables(injection, context).into_iter().collect();
-        let (mut members, voters) = (context.nodes.clone(), context.voters());
+        // The budget applies to the voters, and to any other node that a change of members disables.
+        let voters = context.voters();
+        let mut members = context.nodes.clone();
         members.retain(|node| voters.contains(node) || (is_change && disabled.contains(node)));
         Self {
-            nodes: if on_links || is_change || fault.is_action(injection) {
-                Vec::new()
-            } else {
+            nodes: if reserves_nodes {
                 injection.nodes.clone()
+            } else {
+                Vec::new()
             },
             fault: fault.name(),
-            is_shared: if on_links {
-                injection.detail[SHARED] == true
-            } else {
-                fault.shares_nodes()
-            },
+            is_shared,
             links: injection.links.clone(),
             disabled,
             members,
@@ -170,29 +175,34 @@ impl FaultAdmission {
         *lock_mutex(&self.budget) = budget;
     }
 
-    /// Makes a fault draw again if its victims are too many for one group, or beside impaired nodes.
+    /// Wraps `choose`, so that it draws again if the victims and the impaired nodes together exceed
+    /// the budget of a group. If no draw fits, the first one is returned.
     pub(super) fn spare_quorums(
         &self,
         fault: &'static dyn RegisteredFault,
         choose: &InjectionChooser,
     ) -> InjectionChooser {
         const DRAWS_MAX: usize = 32;
-        let (budget, choose) = (*lock_mutex(&self.budget), Arc::clone(choose));
+        let budget = *lock_mutex(&self.budget);
+        let choose = Arc::clone(choose);
         Arc::new(move |context, rng| {
-            let fits = |injection: &Injection| {
+            let fits_budget = |injection: &Injection| {
                 let claim = FaultClaim::new(fault, injection, context);
                 budget.fits_each_group(&claim.unavailable([]), &claim.members)
             };
-            let first = choose(context, rng)?;
-            let is_uniform = context.nodes.iter().all(|node| group_name(node).is_empty())
-                && context.impaired_nodes().is_empty();
-            if budget.is_default() || is_uniform || fits(&first) {
-                return Ok(first);
+            let first_draw = choose(context, rng)?;
+            // Without groups or impaired nodes, the budget treats all nodes alike, so there is no
+            // point in looking for other victims.
+            let has_groups = context
+                .nodes
+                .iter()
+                .any(|node| !group_name(node).is_empty());
+            let are_nodes_alike = !has_groups && context.impaired_nodes().is_empty();
+            if budget.is_default() || are_nodes_alike || fits_budget(&first_draw) {
+                return Ok(first_draw);
             }
-            Ok((0..DRAWS_MAX)
-                .filter_map(|_| choose(context, rng).ok())
-                .find(fits)
-                .unwrap_or(first))
+            let mut further_draws = (0..DRAWS_MAX).filter_map(|_| choose(context, rng).ok());
+            Ok(further_draws.find(fits_budget).unwrap_or(first_draw))
         })
     }
 

@@ -1,20 +1,20 @@
-//! Runs the faults of a plan, and reports each of their phases. `steps` waits for the events of a step,
-//! and `retries` gives the operator's work that has failed another chance.
+//! Runs the faults of a plan, and reports each of their phases. `random` runs the random faults, `steps`
+//! waits for the events of a step, and `retries` gives the operator's work that has failed another chance.
 
+mod random;
 mod retries;
 mod steps;
 
-use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use rand::{RngExt as _, SeedableRng as _};
+use rand::RngExt as _;
 use rand_pcg::Pcg64Mcg;
 use serde_json::json;
 use tokio::sync::{Mutex, OwnedRwLockWriteGuard, RwLock, mpsc, watch};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 use tribunal_results::history::operator::KnownMembers;
 use tribunal_results::{FaultEvent, FaultPhase, NodeId};
 
@@ -22,10 +22,9 @@ use self::retries::FailedWork;
 use self::steps::{RunningStep, StepProgress};
 use super::NemesisPlan;
 use super::admission::{AdmissionOutcome, FaultAdmission, FaultClaim, RecoveringNodes};
-use super::draw::{FaultMix, FaultTurn};
+use super::draw::FaultMix;
 use super::events::{UnfinishedStrike, event_after_inject, event_before_inject};
 use super::observed::TrafficObserver;
-use super::reach::find_effective_stream;
 use super::time_limits::{
     choose_with_timeout, heal_with_timeout, inject_with_timeout, run_unless_stopped,
 };
@@ -37,7 +36,7 @@ use crate::fault::{
     Requirement, Strike,
 };
 use crate::faults::process::add_shortfall;
-use crate::points::{AimSettings, SERVING_TIME_MAX};
+use crate::points::AimSettings;
 
 /// A fault that is held for less than this counts as healed at once.
 const INSTANT_HOLD_MAX: Duration = Duration::from_millis(50);
@@ -139,6 +138,42 @@ impl InjectionSource {
     }
 }
 
+/// The durations that the schedule passes to one run of a fault.
+#[derive(Clone, Copy)]
+pub(super) struct FaultTiming {
+    /// How long the schedule has just waited for nodes to recover.
+    recovery: Duration,
+    /// How long the fault stays active.
+    hold: Duration,
+}
+
+impl FaultTiming {
+    /// The timing of a fault that follows no wait for recovery.
+    pub(super) const fn held_for(hold: Duration) -> Self {
+        Self {
+            recovery: Duration::ZERO,
+            hold,
+        }
+    }
+}
+
+/// A fault whose targets have been chosen.
+struct ChosenFault<'a> {
+    /// The injection, or the reason why the fault must be skipped.
+    injection: Result<Injection, String>,
+    /// Counts the fault as active. A skipped fault has none.
+    permit: Option<FaultPermit<'a>>,
+}
+
+impl ChosenFault<'_> {
+    const fn skipped(reason: String) -> Self {
+        Self {
+            injection: Err(reason),
+            permit: None,
+        }
+    }
+}
+
 pub(super) struct NemesisRunner {
     plan: NemesisPlan,
     context: FaultContext,
@@ -195,166 +230,90 @@ impl NemesisRunner {
         FaultMix::new(NemesisPlan { own, ..nemesis }, seed)
     }
 
-    /// Runs random faults one after another, until the plan changes.
-    async fn run_random_faults(
-        self: Arc<Self>,
-        mix: Arc<FaultMix>,
-        mut changes: NemesisChanges,
-        mut stop: watch::Receiver<bool>,
-    ) {
-        let (start, mut tried) = (Instant::now(), BTreeSet::new());
-        while let Some(mut turn) = mix.next_turn(|label| self.triggers.has_due_points(label)) {
-            let quiet = async {
-                sleep(turn.quiet).await;
-                let permit = self.turns.read().await;
-                let waiting_since = Instant::now();
-                self.recovering.wait_for_recovery(&self.context).await;
-                let mut recovery = waiting_since.elapsed();
-                self.triggers.wait_for_progress().await;
-                if mix.plan.overlap > 1 && turn.entry.fault.as_aimed().is_some() {
-                    // An aimed fault would wait with its nodes claimed, and block the other faults.
-                    sleep(std::mem::take(&mut recovery).min(SERVING_TIME_MAX)).await;
-                }
-                mix.wait_for_interval(turn.interval).await;
-                (recovery, permit)
-            };
-            let (recovery, _permit) = tokio::select! {
-                biased;
-                _ = stop.wait_for(|stopped| *stopped) => return,
-                Ok(()) = changes.changed() => return,
-                waited = quiet => waited,
-            };
-            // Faults that pause the schedule repeat only while that takes less than half of the time.
-            let is_too_costly = turn.happens
-                && turn.entry.fault.waits_for_effect()
-                && !tried.insert(turn.entry.fault.name())
-                && 2 * self.triggers.stopped_time() > start.elapsed();
-            if !turn.happens || is_too_costly {
-                // The fault is not injected this time. Still wait for its duration, so that a lower
-                // `probability` lowers the rate of faults.
-                run_unless_stopped(&mut stop, sleep(turn.hold)).await;
-                continue;
-            }
-            if turn.entry.is_from_auto {
-                let entry = &turn.entry;
-                match find_effective_stream(entry.fault, &entry.choose, &self.context, &turn.rng) {
-                    Some(rng) => turn.rng = rng,
-                    // It gets another turn in the next round. A pace without quiet times must not spin.
-                    None if run_unless_stopped(&mut stop, sleep(INSTANT_HOLD_MAX)).await => {
-                        continue;
-                    }
-                    None => return,
-                }
-            }
-            let burst = turn.entry.fault.as_aimed().and_then(AimedFault::burst);
-            if let Some(burst) = burst.filter(|_| mix.plan.interval.is_none()) {
-                if self.run_burst(&mut turn, burst, &mut stop).await {
-                    mix.repeat_turn(turn, true);
-                }
-                continue;
-            }
-            let source = InjectionSource::Drawn(Arc::clone(&turn.entry.choose), turn.rng.clone());
-            let fault = turn.entry.fault;
-            let effect = self.run_fault(fault, source, recovery, turn.hold, None, &mut stop);
-            if let Some(took_effect) = effect.await {
-                mix.repeat_turn(turn, took_effect);
-            }
-        }
-    }
-
-    /// Repeats a fault for about `duration`. Returns `false` as soon as it has no effect.
-    async fn run_burst(
-        &self,
-        turn: &mut FaultTurn,
-        duration: Duration,
-        stop: &mut watch::Receiver<bool>,
-    ) -> bool {
-        let end = Instant::now() + duration;
-        while Instant::now() < end {
-            let rng = Pcg64Mcg::seed_from_u64(turn.rng.random());
-            let source = InjectionSource::Drawn(Arc::clone(&turn.entry.choose), rng);
-            let effect = self.run_fault(
-                turn.entry.fault,
-                source,
-                Duration::ZERO,
-                Duration::ZERO,
-                None,
-                stop,
-            );
-            if effect.await != Some(true) {
-                run_unless_stopped(stop, sleep(turn.hold)).await;
-                return false;
-            }
-        }
-        true
-    }
-
     /// Runs one fault from injection to healing. Returns whether it took effect, or `None` if it
-    /// was skipped or abandoned. A `step` has its own id; another fault gets the next free one. `recovery` is how
-    /// long it has waited for nodes to recover.
+    /// was skipped or abandoned. `step` is `None` unless the fault is a step of the schedule.
     pub(super) async fn run_fault(
         &self,
         fault: &'static dyn RegisteredFault,
         source: InjectionSource,
-        recovery: Duration,
-        hold: Duration,
+        timing: FaultTiming,
         mut step: Option<RunningStep<'_>>,
         stop: &mut watch::Receiver<bool>,
     ) -> Option<bool> {
-        let id = step.as_ref().map(|step| step.id);
         let pending = step.as_mut().and_then(|step| step.pending.take());
-        let settings = AimSettings {
-            seed: source.draw_seed().unwrap_or(self.seed),
-            recovery,
-            is_random: step.is_none(),
-            follows_event: id.is_some_and(|id| self.follows_event(id)),
-            is_healed_at_once: hold < INSTANT_HOLD_MAX,
-            is_cheap: fault.as_aimed().and_then(AimedFault::burst).is_some(),
-        };
-        let (resolved, id, permit) = self.choose_and_admit(fault, &source, id, stop).await?;
-        let Some(strike) = self.prepare_strike(fault, resolved, settings, stop).await else {
+        let step_id = step.as_ref().map(|step| step.id);
+        let settings = self.aim_settings(fault, &source, timing, step_id);
+        let id = step_id.unwrap_or_else(|| self.next_id.fetch_add(1, Ordering::Relaxed));
+        let chosen = self.choose_and_admit(fault, &source, id, stop).await?;
+        let Some(strike) = self
+            .prepare_strike(fault, chosen.injection, settings, stop)
+            .await
+        else {
             self.admission.release_claim(id);
             return None;
         };
-        let _clock = fault
+        let _schedule_pause = fault
             .waits_for_effect()
             .then(|| self.triggers.timeline.stop_clock());
         let mut observer = TrafficObserver::new(&self.context.fabric, &self.report);
+
         let injecting = self.inject(fault, id, strike, pending);
-        let (injection, injected) = self.run_change(fault, id, &[], injecting).await;
+        let (injection, outcome) = self.run_phase(fault, id, &[], injecting).await;
         let injection = injection.as_ref();
-        let event = event_before_inject(fault, id, injection);
-        let is_active = injected.is_active();
-        let is_skipped = matches!(injected, InjectionOutcome::Skipped(_));
-        let injected = event_after_inject(&event, injection, injected);
-        self.failed.note(fault, &source, &injected);
-        self.report_event(injected).await;
-        if let Some(injection) = injection.filter(|_| is_active) {
-            observer.begin_hold(&event);
-            let held = self.keep_active(fault, injection, id, hold, step.as_mut());
+        let is_active = outcome.is_active();
+        let is_skipped = matches!(outcome, InjectionOutcome::Skipped(_));
+        let base_event = event_before_inject(fault, id, injection);
+        let injected_event = event_after_inject(&base_event, injection, outcome);
+        self.failed.note(fault, &source, &injected_event);
+        self.report_event(injected_event).await;
+
+        if is_active && let Some(injection) = injection {
+            observer.begin_hold(&base_event);
+            let held = self.keep_active(fault, injection, id, timing.hold, step.as_mut());
             run_unless_stopped(stop, held).await;
         }
-        let shortfall = step.as_mut().and_then(RunningStep::end_wait);
-        self.report_event(observer.into_heal_event(&event)).await;
+        let unfinished_wait = step.as_mut().and_then(RunningStep::end_wait);
+
+        self.report_event(observer.into_heal_event(&base_event))
+            .await;
         let mut healed = self.heal(fault, id, injection, is_skipped).await;
-        shortfall.inspect(|text| add_shortfall(&mut healed.proof, text));
+        if let Some(description) = &unfinished_wait {
+            add_shortfall(&mut healed.proof, description);
+        }
         // Release the fault's nodes and links only after healing, so that no other fault starts on
         // a node that is still affected.
         self.admission.release_claim(id);
-        drop(permit);
+        drop(chosen.permit);
         self.report_event(FaultEvent {
             phase: FaultPhase::Healed,
             bit: Some(healed.bit && is_active),
             proof: healed.proof,
-            ..event
+            ..base_event
         })
         .await;
         if !is_active {
             // Wait anyway, so that the following faults do not start earlier.
-            run_unless_stopped(stop, sleep(hold)).await;
+            run_unless_stopped(stop, sleep(timing.hold)).await;
             return None;
         }
         Some(healed.bit)
+    }
+
+    fn aim_settings(
+        &self,
+        fault: &dyn RegisteredFault,
+        source: &InjectionSource,
+        timing: FaultTiming,
+        step_id: Option<u64>,
+    ) -> AimSettings {
+        AimSettings {
+            seed: source.draw_seed().unwrap_or(self.seed),
+            recovery: timing.recovery,
+            is_random: step_id.is_none(),
+            follows_event: step_id.is_some_and(|id| self.follows_event(id)),
+            is_healed_at_once: timing.hold < INSTANT_HOLD_MAX,
+            is_cheap: fault.as_aimed().and_then(AimedFault::burst).is_some(),
+        }
     }
 
     /// Heals skipped faults too: their injection may have been interrupted halfway.
@@ -370,32 +329,34 @@ impl NemesisRunner {
         };
         let disabled = fault.disables(injection, &self.context);
         let healing = heal_with_timeout(fault, injection, &self.context);
-        let healed = self.run_change(fault, id, &disabled, healing).await;
+        let healed = self.run_phase(fault, id, &disabled, healing).await;
         if !is_skipped {
             self.recovering.track_recovery(&disabled, &self.context);
         }
         healed
     }
 
-    /// Runs the injection or the heal of a fault. A change of members counts against the budget only meanwhile,
-    /// for which it claims `nodes` again. Like other steps that wait for the system, it postpones the later ones.
-    async fn run_change<T>(
+    /// Runs `work`, which injects or heals a fault. Only a change of members needs more than that:
+    /// it counts against the budget only while such work runs. So it first claims the nodes in
+    /// `to_disable`, and releases all of its nodes afterwards.
+    async fn run_phase<T>(
         &self,
         fault: &dyn RegisteredFault,
         id: u64,
-        nodes: &[NodeId],
+        to_disable: &[NodeId],
         work: impl Future<Output = T>,
     ) -> T {
-        if fault.requires() != Some(Requirement::Members) {
+        let changes_members = fault.requires() == Some(Requirement::Members);
+        if !changes_members {
             return work.await;
         }
-        if !nodes.is_empty() {
-            self.admission.set_disabled(id, nodes).await;
+        if !to_disable.is_empty() {
+            self.admission.set_disabled(id, to_disable).await;
         }
+        // Like other steps that wait for the system, a change with `await` postpones the later steps.
         let step = self.plan.schedule.get(id as usize);
-        let _clock = step
-            .filter(|step| step.has_await())
-            .map(|_| self.triggers.timeline.stop_clock());
+        let has_await = step.is_some_and(|step| step.has_await());
+        let _schedule_pause = has_await.then(|| self.triggers.timeline.stop_clock());
         let output = work.await;
         self.admission.set_disabled(id, &[]).await;
         output
@@ -416,7 +377,8 @@ impl NemesisRunner {
         hold: Duration,
         step: Option<&mut RunningStep<'_>>,
     ) {
-        // The effect, such as the lease of the next holder, may be over before `hold`.
+        // A fault that waits for its effect, such as the lease of the next holder, ends with that
+        // effect, even if `hold` is longer.
         let hold = if fault.waits_for_effect() {
             Duration::ZERO
         } else {
@@ -425,14 +387,15 @@ impl NemesisRunner {
         let required = fault.required_time(injection, &self.context);
         let (hold_min, extension) = required.unwrap_or_default();
         self.triggers.timeline.extend_workload(extension);
-        let random_fault = (id >= self.plan.schedule.len() as u64).then_some(id);
+        // The steps have the lowest ids, and the random faults follow.
+        let is_random = id >= self.plan.schedule.len() as u64;
         let held = async {
             if let Some(step) = step {
                 self.wait_for_end(step, injection, fault.disables(injection, &self.context))
                     .await;
             }
             self.triggers
-                .wait_for_heal(hold.max(hold_min), random_fault)
+                .wait_for_heal(hold.max(hold_min), is_random.then_some(id))
                 .await;
         };
         tokio::select! {
@@ -448,23 +411,26 @@ impl NemesisRunner {
     async fn prepare_strike(
         &self,
         fault: &'static dyn RegisteredFault,
-        resolved: Result<Injection, String>,
+        chosen: Result<Injection, String>,
         settings: AimSettings,
         stop: &mut watch::Receiver<bool>,
     ) -> Option<Result<Strike, String>> {
-        let (Ok(injection), Some(aimed)) = (&resolved, fault.as_aimed()) else {
+        let injection = match chosen {
+            Ok(injection) => injection,
+            Err(reason) => return Some(Err(reason)),
+        };
+        let Some(aimed) = fault.as_aimed() else {
             let context = self.context.clone();
-            return Some(resolved.map(|injection| {
-                Strike::new(injection.clone(), |_| async move {
-                    fault.inject(&injection, &context).await
-                })
-            }));
+            let strike = Strike::new(injection.clone(), |_| async move {
+                fault.inject(&injection, &context).await
+            });
+            return Some(Ok(strike));
         };
         tokio::select! {
             biased;
             _ = stop.wait_for(|stopped| *stopped) => None,
             () = self.triggers.wait_for_suspension() => None,
-            strike = aimed.aim(injection, &self.context, settings) => Some(strike),
+            strike = aimed.aim(&injection, &self.context, settings) => Some(strike),
         }
     }
 
@@ -477,12 +443,17 @@ impl NemesisRunner {
         strike: Result<Strike, String>,
         pending: Option<PendingStrike<'_>>,
     ) -> (Option<Injection>, InjectionOutcome) {
-        pending.iter().for_each(PendingStrike::begin_strike);
+        if let Some(pending) = &pending {
+            pending.begin_strike();
+        }
         self.context.end_warm_up();
         self.context.end_stale_excuses();
-        let injection = (strike.as_ref().ok()).map(|strike| strike.injection.borrow().clone());
-        let mut event = event_before_inject(fault, id, injection.as_ref());
-        event.injection = json!(injection);
+        let planned = strike
+            .as_ref()
+            .ok()
+            .map(|strike| strike.injection.borrow().clone());
+        let mut event = event_before_inject(fault, id, planned.as_ref());
+        event.injection = json!(planned);
         if let Some(members) = self.context.current_members() {
             event.proof = json!(KnownMembers { members });
         }
@@ -492,9 +463,9 @@ impl NemesisRunner {
             Err(reason) => return (None, InjectionOutcome::Skipped(reason)),
         };
         let timeline = &self.triggers.timeline;
-        // Aimed faults limit their own waits to fit into the workload.
-        let is_tracked = fault.profile().strikes_nodes() && fault.as_aimed().is_none();
-        if is_tracked {
+        // The timeline extends the workload if an injection into nodes is slow. Aimed faults do not
+        // need that, because they limit their own waits to fit into the workload.
+        if fault.profile().strikes_nodes() && fault.as_aimed().is_none() {
             timeline.begin_injection(id);
         }
         let unfinished = UnfinishedStrike::new(fault, id, &strike, &self.report);
@@ -505,61 +476,65 @@ impl NemesisRunner {
     }
 
     /// Chooses the fault's targets, and waits until the budget allows the fault and faults are not
-    /// suspended. Returns the injection (or the reason why there is none), the fault's id, and a
-    /// guard that counts the fault as active. Returns `None` if the run stops first.
+    /// suspended. Returns `None` if the run stops first.
     async fn choose_and_admit(
         &self,
         fault: &'static dyn RegisteredFault,
         source: &InjectionSource,
-        id: Option<u64>,
+        id: u64,
         stop: &mut watch::Receiver<bool>,
-    ) -> Option<(Result<Injection, String>, u64, Option<FaultPermit<'_>>)> {
-        let id = id.unwrap_or_else(|| self.next_id.fetch_add(1, Ordering::Relaxed));
+    ) -> Option<ChosenFault<'_>> {
         loop {
-            // Choose again after each wait, since roles and running nodes may have changed. The RNG
-            // is cloned, so that the number of retries does not affect the choice.
-            let injection = match source {
-                InjectionSource::Given(injection) => Ok(injection.clone()),
-                InjectionSource::Drawn(choose, rng) => {
-                    choose_with_timeout(
-                        &self.admission.spare_quorums(fault, choose),
-                        &self.context,
-                        rng.clone(),
-                    )
-                    .await
-                }
-            };
-            let Ok(injection) = injection else {
-                return Some((injection, id, None));
+            // Choose again after each wait, since roles and running nodes may have changed.
+            let injection = match self.choose_injection(fault, source).await {
+                Ok(injection) => injection,
+                Err(reason) => return Some(ChosenFault::skipped(reason)),
             };
             let claim = FaultClaim::new(fault, &injection, &self.context);
-            let mut outcome = AdmissionOutcome::Retry;
-            let admitted = async { outcome = self.admission.admit_or_wait(id, claim).await };
-            if !run_unless_stopped(stop, admitted).await {
+            let outcome = tokio::select! {
+                biased;
+                _ = stop.wait_for(|stopped| *stopped) => return None,
+                outcome = self.admission.admit_or_wait(id, claim) => outcome,
+            };
+            match outcome {
+                AdmissionOutcome::Admitted => {}
+                AdmissionOutcome::Refused(reason) => return Some(ChosenFault::skipped(reason)),
+                AdmissionOutcome::Retry => continue,
+            }
+            // Nodes that still recover from earlier faults count against the budget, too.
+            if self.admission.must_await(id, &self.recovering) {
+                let recovery = self.recovering.wait_for_recovery(&self.context);
+                if !run_unless_stopped(stop, recovery).await {
+                    self.admission.release_claim(id);
+                    return None;
+                }
+            }
+            if let Some(permit) = self.triggers.try_acquire_permit() {
+                return Some(ChosenFault {
+                    injection: Ok(injection),
+                    permit: Some(permit),
+                });
+            }
+            // Faults are suspended. Release the reserved nodes and links while waiting, so that they
+            // do not block other faults.
+            self.admission.release_claim(id);
+            if !run_unless_stopped(stop, self.triggers.wait_for_resumption()).await {
                 return None;
             }
-            match outcome {
-                AdmissionOutcome::Admitted => {
-                    let recovery = self.recovering.wait_for_recovery(&self.context);
-                    if self.admission.must_await(id, &self.recovering)
-                        && !run_unless_stopped(stop, recovery).await
-                    {
-                        self.admission.release_claim(id);
-                        return None;
-                    }
+        }
+    }
 
-                    if let Some(permit) = self.triggers.try_acquire_permit() {
-                        return Some((Ok(injection), id, Some(permit)));
-                    }
-                    // Faults are suspended. Release the reserved nodes and links while waiting, so
-                    // that they do not block other faults.
-                    self.admission.release_claim(id);
-                    if !run_unless_stopped(stop, self.triggers.wait_for_resumption()).await {
-                        return None;
-                    }
-                }
-                AdmissionOutcome::Refused(reason) => return Some((Err(reason), id, None)),
-                AdmissionOutcome::Retry => {}
+    async fn choose_injection(
+        &self,
+        fault: &'static dyn RegisteredFault,
+        source: &InjectionSource,
+    ) -> Result<Injection, String> {
+        match source {
+            InjectionSource::Given(injection) => Ok(injection.clone()),
+            InjectionSource::Drawn(choose, rng) => {
+                let choose = self.admission.spare_quorums(fault, choose);
+                // The RNG is cloned, so that the number of earlier tries does not affect the choice.
+                choose_with_timeout(&choose, &self.context, rng.clone()).await
             }
         }
     }

@@ -402,7 +402,13 @@ async fn run_clumsy_fault(how: &str) -> Vec<FaultEvent> {
     let choice = InjectionSource::Drawn(choose, stream(1, &[]));
     let (hold, mut stopped) = (Duration::from_secs(1), stop.subscribe());
     runner
-        .run_fault(fault, choice, Duration::ZERO, hold, None, &mut stopped)
+        .run_fault(
+            fault,
+            choice,
+            FaultTiming::held_for(hold),
+            None,
+            &mut stopped,
+        )
         .await;
     drop(runner);
     drop(report);

@@ -317,7 +317,8 @@ impl FaultPlan {
         self.events.set(role, written);
     }
 
-    /// Lets the fault wait for a failover as long as any may take. Returns `false` if it awaits another event.
+    /// Makes the fault last until a failover, with the default time limit. Returns `false`, and
+    /// changes nothing, if its `until` is invalid, or has events of which none is a state.
     pub fn await_failover(&mut self) -> bool {
         let until = self.events.get(EventRole::Until);
         let can_wait = until.is_ok_and(|events| events.is_empty() || events.has_state());

@@ -7,7 +7,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout};
 use tribunal_results::FaultEvent;
 
-use super::conduct::{InjectionSource, NemesisRunner};
+use super::conduct::{FaultTiming, InjectionSource, NemesisRunner};
 use super::fault_plan::FaultPlan;
 use super::plan::NemesisPlan;
 use super::step::StepAction;
@@ -49,8 +49,7 @@ pub async fn strike_first_start(
                 .run_fault(
                     fault,
                     InjectionSource::Given(injection),
-                    Duration::ZERO,
-                    Duration::ZERO,
+                    FaultTiming::held_for(Duration::ZERO),
                     None,
                     &mut stop,
                 )

@@ -8,7 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value as Json};
 use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::options::forms::{As, DurationRangeFormat, IntegerFormat, ShareFormat};
-use tribunal_results::options::{DurationRange, OptionError};
+use tribunal_results::options::{DurationRange, HumanDuration, OptionError};
 
 use super::admission::DisruptionBudget;
 use super::fault_plan::{AUTO, FaultPlan};
@@ -112,13 +112,15 @@ impl NemesisPlan {
             StepAction::Drawn(plan) => (&plan.fault, &plan.options),
             StepAction::Given { injection } => (&injection.fault, &injection.detail["options"]),
         });
-        let of_faults = (random.chain(scheduled))
+        let fault_needs = random
+            .chain(scheduled)
             .filter_map(|(name, options)| self.fault(name)?.needs(options));
-        let of_events = self
+        // File calls can only be observed through the disk layer.
+        let event_need = self
             .awaits(EventSource::FileCall)
             .then_some(FaultRequirement::Disk);
         let mut needs = Vec::new();
-        for need in of_faults.chain(of_events) {
+        for need in fault_needs.chain(event_need) {
             if !needs.contains(&need) {
                 needs.push(need);
             }
@@ -136,10 +138,10 @@ impl NemesisPlan {
     /// [needs](Self::needs).
     pub fn start(&self) -> Self {
         let needs = self.needs();
+        let default_options = Json::Null;
         let has_same_need = |fault: &dyn RegisteredFault| {
-            fault
-                .needs(&Json::Null)
-                .is_some_and(|need| needs.contains(&need))
+            let need = fault.needs(&default_options);
+            need.is_some_and(|need| needs.contains(&need))
         };
         let faults = ALL
             .iter()
@@ -195,7 +197,8 @@ impl NemesisPlan {
     }
 
     pub(super) fn check_step(&self, step: &ScheduleStep) -> Result<(), OptionError> {
-        if step.hold.0.is_zero() {
+        let HumanDuration(hold) = step.hold;
+        if hold.is_zero() {
             let message = "must be greater than zero, such as 500ms";
             return Err(OptionError::new("hold", message));
         }

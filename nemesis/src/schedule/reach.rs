@@ -21,13 +21,19 @@ pub(super) fn find_effective_stream(
     context: &FaultContext,
     rng: &Pcg64Mcg,
 ) -> Option<Pcg64Mcg> {
-    let next = |rng: &Pcg64Mcg| Some(Pcg64Mcg::seed_from_u64(rng.clone().random()));
-    let mut streams = std::iter::successors(Some(rng.clone()), next).take(DRAWS_MAX);
-    // A choice that fails here may succeed with the current roles. Otherwise its reason is reported.
-    streams.find(|rng| {
-        let injection = choose(context, &mut rng.clone()).ok();
-        injection.is_none_or(|injection| can_act(fault, &injection, context))
-    })
+    let mut candidate = rng.clone();
+    for _ in 0..DRAWS_MAX {
+        let Ok(injection) = choose(context, &mut candidate.clone()) else {
+            // The real choice knows the nodes' current roles, so it may still succeed. If it fails,
+            // too, it reports the reason.
+            return Some(candidate);
+        };
+        if can_act(fault, &injection, context) {
+            return Some(candidate);
+        }
+        candidate = Pcg64Mcg::seed_from_u64(candidate.random());
+    }
+    None
 }
 
 fn can_act(fault: &dyn RegisteredFault, injection: &Injection, context: &FaultContext) -> bool {

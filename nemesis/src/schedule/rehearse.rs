@@ -11,7 +11,7 @@ use super::plan::NemesisPlan;
 use crate::context::fake::{FakeClients, FakeProcesses};
 use crate::context::{ClusterRoles, FaultContext, FaultTasks};
 use crate::fabric::{Fabric, FabricOptions};
-use crate::fault::{RegisteredFault, Requirement};
+use crate::fault::Requirement;
 use crate::rng::stream;
 
 /// Number of random choices to try before a fault counts as impossible.
@@ -35,56 +35,81 @@ impl NemesisPlan {
     /// Explains why the fault can never happen.
     pub fn rehearse(&self, fault_plan: &FaultPlan, conditions: &Conditions) -> Result<(), String> {
         let name = &fault_plan.fault;
-        if self.own.0.iter().any(|own| own.name() == name) {
+        let is_user_defined = self.own.0.iter().any(|own| own.name() == name);
+        if is_user_defined {
             return Ok(());
         }
         let impossible = |reason: &str| Err(format!("`{name}` cannot happen: {reason}"));
-        let fault = self.fault(name);
-        let is_elsewhere = conditions.lacks.contains(&Requirement::OwnNodes);
-        if is_elsewhere && fault.is_some_and(|fault| !fault.works_elsewhere()) {
-            return impossible(Requirement::OwnNodes.lack());
+        if let Some(fault) = self.fault(name) {
+            if conditions.lacks.contains(&Requirement::OwnNodes) && !fault.works_elsewhere() {
+                return impossible(Requirement::OwnNodes.lack());
+            }
+            if let Some(required) = fault.requires()
+                && conditions.lacks.contains(&required)
+            {
+                return impossible(required.lack());
+            }
         }
-        let required = fault.and_then(RegisteredFault::requires);
-        if let Some(missing) = required.filter(|needed| conditions.lacks.contains(needed)) {
-            return impossible(missing.lack());
-        }
-        let Err(reason) = self.try_choose_injection(fault_plan, &conditions.nodes, conditions)
+        let Err(error) = self.try_choose_injection(fault_plan, &conditions.nodes, conditions)
         else {
             return Ok(());
         };
-        // The fault is impossible. To explain why, look for one change that would allow it: first a
-        // missing capability, then a larger cluster.
+        // The most useful explanation is one change that would allow the fault.
+        let reason = self
+            .explain_missing_capability(fault_plan, conditions)
+            .or_else(|| self.explain_missing_nodes(fault_plan, conditions))
+            .unwrap_or(error);
+        impossible(&reason)
+    }
+
+    /// Names a capability that the run lacks, if that alone would allow the fault.
+    fn explain_missing_capability(
+        &self,
+        fault_plan: &FaultPlan,
+        conditions: &Conditions,
+    ) -> Option<String> {
         for missing in &conditions.lacks {
             let mut relaxed = conditions.clone();
             relaxed.lacks.retain(|lack| lack != missing);
-            if self
-                .try_choose_injection(fault_plan, &relaxed.nodes, &relaxed)
-                .is_ok()
-            {
-                return impossible(missing.lack());
+            let attempt = self.try_choose_injection(fault_plan, &relaxed.nodes, &relaxed);
+            if attempt.is_ok() {
+                return Some(missing.lack().to_owned());
             }
         }
-        let unlimited = Self {
+        None
+    }
+
+    /// Says how many nodes the fault needs, if a larger cluster would allow it.
+    fn explain_missing_nodes(
+        &self,
+        fault_plan: &FaultPlan,
+        conditions: &Conditions,
+    ) -> Option<String> {
+        let unlimited_plan = Self {
             budget: DisruptionBudget::Any,
             ..self.clone()
         };
-        let unlimited = unlimited.try_choose_injection(fault_plan, &conditions.nodes, conditions);
-        let needs = match unlimited.is_ok() {
-            true => "with this `budget` it needs",
-            false => "it needs",
+        let works_without_budget = unlimited_plan
+            .try_choose_injection(fault_plan, &conditions.nodes, conditions)
+            .is_ok();
+        let lead_in = if works_without_budget {
+            "with this `budget` it needs"
+        } else {
+            "it needs"
         };
-        let mut larger = conditions.nodes.clone();
-        while larger.len() < CLUSTER_SIZE_MAX {
-            larger.push(format!("n{}", larger.len() + 1).into());
-            if self
-                .try_choose_injection(fault_plan, &larger, conditions)
-                .is_ok()
-            {
-                let (least, count) = (larger.len(), conditions.nodes.len());
-                return impossible(&format!("{needs} {least} nodes, and the run has {count}"));
+        let mut nodes = conditions.nodes.clone();
+        while nodes.len() < CLUSTER_SIZE_MAX {
+            nodes.push(format!("n{}", nodes.len() + 1).into());
+            let attempt = self.try_choose_injection(fault_plan, &nodes, conditions);
+            if attempt.is_ok() {
+                return Some(format!(
+                    "{lead_in} {needed} nodes, and the run has {actual}",
+                    needed = nodes.len(),
+                    actual = conditions.nodes.len(),
+                ));
             }
         }
-        impossible(&reason)
+        None
     }
 
     /// Checks that the fault can be injected into `nodes` within the budget, by choosing its

@@ -196,7 +196,8 @@ impl ScheduleStep {
         }
     }
 
-    /// Applies `edit` to all that a suite has written for it, and so may have secrets.
+    /// Applies `edit` to each value of the step that a suite has written, and that may therefore
+    /// contain a secret.
     pub fn edit_written_values(&mut self, mut edit: impl FnMut(&mut Json)) {
         if let StepStart::When(
             StepTrigger::Log { log: pattern, .. }
@@ -225,52 +226,65 @@ impl TryFrom<StepFields> for ScheduleStep {
     type Error = String;
 
     fn try_from(fields: StepFields) -> Result<Self, String> {
-        let trigger = fields
-            .when
-            .as_ref()
-            .and_then(|when| StepTrigger::deserialize(when).ok());
-        // A trigger counts from the start of the run. The wait for any other event begins at `at`.
-        let (start, when) = match (fields.at, fields.when, trigger) {
-            (Some(at), None, _) => (StepStart::At(at), None),
-            (None, _, Some(trigger)) => (StepStart::When(trigger), None),
-            (at, Some(event), None) => (StepStart::At(at.unwrap_or_default()), Some(event)),
-            _ => {
-                return Err(
-                    "a step needs exactly one of `at`, `after` and `when`, such as `at: 1.5s`"
-                        .into(),
-                );
-            }
-        };
         let mut events = StepEvents::default();
-        for (role, written) in [
-            (EventRole::When, when),
-            (EventRole::Await, fields.events),
-            (EventRole::Until, fields.until),
-        ] {
-            if let Some(written) = written {
-                events.set(role, written);
-            }
+        let start = parse_start(fields.at, fields.when, &mut events)?;
+        if let Some(awaited) = fields.events {
+            events.set(EventRole::Await, awaited);
         }
-        let act = match fields.injection {
-            Some(injection) if fields.fault.is_empty() && events == StepEvents::default() => {
-                StepAction::Given { injection }
-            }
-            Some(_) => {
-                return Err(
-                    "a step with an `injection` cannot also specify a fault `type` or options"
-                        .into(),
-                );
-            }
-            None => {
-                let fault = FaultPlan::deserialize(Json::Object(fields.fault));
-                let mut fault = fault.map_err(|e| e.to_string())?;
-                fault.events = events;
-                StepAction::Drawn(fault)
-            }
-        };
-        let hold = fields.hold;
-        Ok(Self { start, hold, act })
+        if let Some(until) = fields.until {
+            events.set(EventRole::Until, until);
+        }
+        Ok(Self {
+            start,
+            hold: fields.hold,
+            act: parse_action(fields.injection, fields.fault, events)?,
+        })
     }
+}
+
+/// Parses the keys `at` and `when` of a step. A `when` that is not a [`StepTrigger`] is added to
+/// `events`, and the step waits for it from the time `at` on.
+fn parse_start(
+    at: Option<HumanDuration>,
+    when: Option<Json>,
+    events: &mut StepEvents,
+) -> Result<StepStart, String> {
+    const EXACTLY_ONE_START: &str =
+        "a step needs exactly one of `at`, `after` and `when`, such as `at: 1.5s`";
+    let Some(when) = when else {
+        return at
+            .map(StepStart::At)
+            .ok_or_else(|| EXACTLY_ONE_START.into());
+    };
+    let Ok(trigger) = StepTrigger::deserialize(&when) else {
+        events.set(EventRole::When, when);
+        return Ok(StepStart::At(at.unwrap_or_default()));
+    };
+    // A trigger counts from the start of the run, so it cannot be combined with `at`.
+    if at.is_some() {
+        return Err(EXACTLY_ONE_START.into());
+    }
+    Ok(StepStart::When(trigger))
+}
+
+/// Parses what a step does: either a recorded `injection`, or a fault with its options and events.
+fn parse_action(
+    injection: Option<Injection>,
+    fault_fields: Map<String, Json>,
+    events: StepEvents,
+) -> Result<StepAction, String> {
+    if let Some(injection) = injection {
+        if !fault_fields.is_empty() || events != StepEvents::default() {
+            return Err(
+                "a step with an `injection` cannot also specify a fault `type` or options".into(),
+            );
+        }
+        return Ok(StepAction::Given { injection });
+    }
+    let mut fault =
+        FaultPlan::deserialize(Json::Object(fault_fields)).map_err(|e| e.to_string())?;
+    fault.events = events;
+    Ok(StepAction::Drawn(fault))
 }
 
 /// An event that a step waits for.

@@ -144,14 +144,16 @@ impl AwaitedEvents {
             Json::Array(items) => items,
             single => std::slice::from_ref(single),
         };
-        let parse = |item| {
+        let parse_item = |item| {
             let event: AwaitedEvent = decode(item).map_err(|error| error.to_string())?;
             event.parse(role)
         };
-        let events = items.iter().map(parse).collect::<Result<_, String>>();
-        events
-            .map(Self)
-            .map_err(|message| OptionError::new(role.key(), message))
+        let events = items
+            .iter()
+            .map(parse_item)
+            .collect::<Result<_, String>>()
+            .map_err(|message| OptionError::new(role.key(), message))?;
+        Ok(Self(events))
     }
 
     pub(super) const fn is_empty(&self) -> bool {

@@ -1,5 +1,7 @@
 //! Tests of steps, overlap, conflicts and budgets, with paused time.
 
+use tokio::time::Instant;
+
 use super::tests::Run;
 use super::*;
 use crate::context::Processes;

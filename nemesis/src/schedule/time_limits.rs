@@ -9,15 +9,17 @@ use rand_pcg::Pcg64Mcg;
 use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::timeout;
+use tribunal_results::NodeState;
 use tribunal_results::history::fault::INCOMPLETE;
-use tribunal_results::{NodeId, NodeState};
+use tribunal_targets::custom::http::InjectedClose;
 
 use crate::context::{FaultContext, INTERRUPT_GRACE};
 use crate::fault::{
     FAULT_TIMEOUT, HealOutcome, Injection, InjectionChooser, InjectionOutcome, RegisteredFault,
-    Strike,
+    Requirement, Strike,
 };
 use crate::faults::heal_all;
+use crate::profile::FaultScope;
 
 /// Runs `work` until it completes (returns `true`) or the run is stopped (returns `false`).
 pub(super) async fn run_unless_stopped(
@@ -55,24 +57,29 @@ pub(super) async fn inject_with_timeout(
     let injection = strike.injection.borrow().clone();
     let processes = &context.processes;
     let victims = fault.disables(&injection, context).into_iter();
-    let pids: Vec<_> = victims.map(|node| (processes.pid(&node), node)).collect();
-    let was_stopped = |(pid, node): &(Option<u32>, NodeId)| {
-        processes.pid(node) != *pid
-            && !matches!(processes.state(node), NodeState::Died | NodeState::Stopped)
+    let pids_before: Vec<_> = victims.map(|node| (processes.pid(&node), node)).collect();
+    // A node that has died by itself or was shut down has not lost its process to this fault.
+    let has_struck_a_process = || {
+        pids_before.iter().any(|(pid_before, node)| {
+            processes.pid(node) != *pid_before
+                && !matches!(processes.state(node), NodeState::Died | NodeState::Stopped)
+        })
     };
     let limits = (fault.time_limit(&injection, context), INTERRUPT_GRACE);
-    // The user's own command may end any process.
-    let _closing = (fault.profile().scope == crate::profile::FaultScope::External
-        && fault.requires() != Some(crate::fault::Requirement::Locks))
-    .then(tribunal_targets::custom::http::InjectedClose::begin);
+    // The user's own command may end any process, so clients must expect closed connections while
+    // it runs. The faults of lock holders have the same scope, but strike only clients.
+    let may_close_connections = fault.profile().scope == FaultScope::External
+        && fault.requires() != Some(Requirement::Locks);
+    let _expected_closes = may_close_connections.then(InjectedClose::begin);
     let action = run_with_fault_timeout("injecting the fault", context, limits, strike.action);
     let outcome = match action.await {
-        Ok(InjectionOutcome::Skipped(reason)) if pids.iter().any(was_stopped) => {
+        Ok(InjectionOutcome::Skipped(reason)) if has_struck_a_process() => {
             InjectionOutcome::abandoned(&reason)
         }
         Ok(outcome) => outcome,
         Err(reason) => InjectionOutcome::abandoned(&reason),
     };
+    // An aimed fault makes further choices during its strike, so the injection is read again.
     (strike.injection.borrow().clone(), outcome)
 }
 
@@ -82,17 +89,21 @@ pub(super) async fn heal_with_timeout(
     injection: &Injection,
     context: &FaultContext,
 ) -> HealOutcome {
-    let limits = (fault.time_limit(injection, context), FAULT_TIMEOUT);
-    let (injection, task_context) = (injection.clone(), context.clone());
-    let healed = run_with_fault_timeout("healing the fault", context, limits, async move {
-        fault.heal(&injection, &task_context).await
-    });
-    match healed.await {
-        Ok(healed) => healed,
-        Err(problem) => HealOutcome {
-            bit: false,
-            proof: json!({ "problem": problem, INCOMPLETE: problem, "left": heal_all(context).await }),
-        },
+    // Healing should finish even after Ctrl-C, so it gets a longer grace than injecting.
+    let interrupt_grace = FAULT_TIMEOUT;
+    let limits = (fault.time_limit(injection, context), interrupt_grace);
+    let injection = injection.clone();
+    let task_context = context.clone();
+    let healing = async move { fault.heal(&injection, &task_context).await };
+    match run_with_fault_timeout("healing the fault", context, limits, healing).await {
+        Ok(outcome) => outcome,
+        Err(problem) => {
+            let unhealed = heal_all(context).await;
+            HealOutcome {
+                bit: false,
+                proof: json!({ "problem": problem, INCOMPLETE: problem, "left": unhealed }),
+            }
+        }
     }
 }
 

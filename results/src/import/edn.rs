@@ -169,26 +169,32 @@ impl<'a> EdnReader<'a> {
     pub(super) fn next_event(&mut self) -> Option<Result<EdnForm, EdnError>> {
         while !self.input.has_ended() {
             self.skip_blanks();
+            if self.top_level_close.is_some() {
+                let element = self.read_form(self.top_level_close);
+                let has_list_ended = matches!(element, Ok(None));
+                if !has_list_ended {
+                    return self.input.finish_form(element);
+                }
+                self.top_level_close = None;
+                continue;
+            }
             let close = match self.input.peek() {
-                Some('[') if self.top_level_close.is_none() => ']',
-                Some('(') if self.top_level_close.is_none() => ')',
+                Some('[') => ']',
+                Some('(') => ')',
                 _ => {
-                    let form = self.read_form(self.top_level_close);
-                    if self.top_level_close.is_some() && matches!(form, Ok(None)) {
-                        self.top_level_close = None;
-                        continue;
-                    }
+                    let form = self.read_form(None);
                     return self.input.finish_form(form);
                 }
             };
             let place = self.input.position();
             self.input.bump();
             self.skip_blanks();
-            if matches!(self.input.peek(), Some('0'..='9' | ':')) {
+            // A process is a number, or a keyword such as `:nemesis`.
+            let starts_with_process = matches!(self.input.peek(), Some('0'..='9' | ':'));
+            if starts_with_process {
                 let value = self.read_sequence_rest(close).map(EdnValue::Vector);
-                return self
-                    .input
-                    .finish_form(value.map(|value| Some(EdnForm { value, place })));
+                let event = value.map(|value| Some(EdnForm { value, place }));
+                return self.input.finish_form(event);
             }
             self.top_level_close = Some(close);
         }

@@ -24,6 +24,8 @@ use crate::{
 const CALLS_MAX: usize = 4;
 const FAULTS_MAX: usize = 2;
 const CHANGES_MAX: usize = 4;
+/// Calls that the headline names may exceed [`CALLS_MAX`], up to this number.
+const HEADLINE_CALLS_MAX: usize = 12;
 /// The most faults, and changes of nodes, among the logs.
 const LOG_EVENTS_MAX: usize = 500;
 /// How long before the anomaly and its faults a log line may belong to it.
@@ -111,41 +113,37 @@ impl Account {
             .map(|call| describe_call(call, &calls))
             .collect();
         let (anomaly_start, anomaly_end) = anomaly.span;
-        let times = entries.iter().map(|entry| entry.time);
-        let to = match times.fold(anomaly_end, Nanos::max) {
+        let first_call_time = entries.iter().map(|entry| entry.time).min();
+        let call_times = entries.iter().map(|entry| entry.time);
+        let end = match call_times.fold(anomaly_end, Nanos::max) {
+            // The anomaly has no time, so the account lasts until the end of the history.
             0 => history.end().map_or(0, |end| end.time),
-            end => end,
+            latest => latest,
         };
-        let first = entries.iter().map(|entry| entry.time).min();
-        let candidates = describe_candidates(anomaly, &chosen, history);
-        entries.extend(candidates.into_iter().filter(|entry| entry.time <= to));
-        // What began long before the calls is stated as lasting, so that the events stay close together.
-        let earliest = first.map_or(0, |time| time.saturating_sub(CONTEXT_TIME));
-        let from = entries
+        let faults = describe_candidates(anomaly, &chosen, history);
+        entries.extend(faults.into_iter().filter(|entry| entry.time <= end));
+
+        // Entries from long before the calls would stretch the account. So they do not count for
+        // its start, and are shown there with their real time in the text.
+        let cutoff = first_call_time.map_or(0, |time| time.saturating_sub(CONTEXT_TIME));
+        let start = entries
             .iter()
             .map(|entry| entry.time)
-            .filter(|time| *time >= earliest)
-            .fold(anomaly_start.max(earliest), Nanos::min);
-        entries.extend(describe_leader_before(history, from));
+            .filter(|time| *time >= cutoff)
+            .fold(anomaly_start.max(cutoff), Nanos::min);
+        entries.extend(describe_leader_before(history, start));
         entries.sort_by_key(|entry| entry.time);
-        for entry in entries.iter_mut().filter(|entry| entry.time < earliest) {
+        for entry in entries.iter_mut().filter(|entry| entry.time < cutoff) {
             entry.text = format!("earlier, at {}: {}", instant(entry.time), entry.text);
-            entry.time = from;
+            entry.time = start;
         }
-        let mut changes = list_changes(history, &[NodeState::Died, NodeState::Unresponsive]);
-        changes.retain(|change| (from..=to).contains(&change.time));
+
         let mut account = Self {
             summary: summarize_losses(verdict, history),
-            span: (from.saturating_sub(LEAD_TIME), to),
+            span: (start.saturating_sub(LEAD_TIME), end),
             entries,
         };
-        changes.sort_by_key(|change| change.time);
-        if let omitted @ 2.. = changes.len().saturating_sub(CHANGES_MAX) {
-            let text = format!("… {omitted} more changes of roles and nodes");
-            let note = AccountEntry::new(changes[1].time, EntryKind::Omission, None, &text);
-            changes.splice(1..=omitted, [note]);
-        }
-        account.add(changes);
+        account.add(summarize_changes(history, start, end));
         account
     }
 
@@ -213,6 +211,22 @@ impl Account {
     }
 }
 
+/// The changes of roles and nodes between two times. If there are too many, a note replaces those
+/// between the first one and the last few.
+fn summarize_changes(history: &History, start: Nanos, end: Nanos) -> Vec<AccountEntry> {
+    let mut changes = list_changes(history, &[NodeState::Died, NodeState::Unresponsive]);
+    changes.retain(|change| (start..=end).contains(&change.time));
+    changes.sort_by_key(|change| change.time);
+    let excess = changes.len().saturating_sub(CHANGES_MAX);
+    // The note takes a line itself, so it would save nothing in place of a single change.
+    if excess > 1 {
+        let text = format!("… {excess} more changes of roles and nodes");
+        let note = AccountEntry::new(changes[1].time, EntryKind::Omission, None, &text);
+        changes.splice(1..=excess, [note]);
+    }
+    changes
+}
+
 /// A logged crash has no time, so the exit of its node stands in for it.
 fn find_exit_after<'a>(verdict: &'a Verdict, crash: &ProvenAnomaly) -> Option<&'a ProvenAnomaly> {
     let Some(SymptomDetail::LoggedCrash { node }) = &crash.symptom else {
@@ -236,24 +250,34 @@ pub(super) fn is_in_headline(anomaly: &Anomaly, call: &Call) -> bool {
         && stamps.any(|it| anomaly.sentence.contains(&format!(" {}", instant(it.time))))
 }
 
-/// The calls of the headline, then those of the proof, then the first and the last ones.
+/// How much a call matters to an account. The fields are compared in order, and greater is better.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct CallRelevance {
+    is_in_headline: bool,
+    is_in_proof: bool,
+    has_known_outcome: bool,
+    ends_first: bool,
+    end: Nanos,
+}
+
+/// Chooses the most relevant of an anomaly's calls.
 fn choose_calls<'a>(proof: Option<&Proof>, anomaly: &Anomaly, calls: &[&'a Call]) -> Vec<&'a Call> {
     let facts = proof.into_iter().flat_map(|proof| &proof.facts);
-    let proven: HashSet<_> = facts.flat_map(|fact| &fact.calls).collect();
-    let end = |call: &Call| call.completed.unwrap_or(call.invoked).time;
-    let first = calls.iter().map(|call| end(call)).min();
+    let proof_events: HashSet<_> = facts.flat_map(|fact| &fact.calls).collect();
+    let end_of = |call: &Call| call.completed.unwrap_or(call.invoked).time;
+    let first_end = calls.iter().map(|call| end_of(call)).min();
     let mut chosen = calls.to_vec();
     chosen.sort_by_cached_key(|call| {
-        Reverse((
-            is_in_headline(anomaly, call),
-            proven.contains(&call.invoked.index),
-            !call.is_info(),
-            Some(end(call)) == first,
-            end(call),
-        ))
+        Reverse(CallRelevance {
+            is_in_headline: is_in_headline(anomaly, call),
+            is_in_proof: proof_events.contains(&call.invoked.index),
+            has_known_outcome: !call.is_info(),
+            ends_first: Some(end_of(call)) == first_end,
+            end: end_of(call),
+        })
     });
-    let named = chosen.partition_point(|call| is_in_headline(anomaly, call));
-    chosen.truncate(named.clamp(CALLS_MAX, 3 * CALLS_MAX));
+    let headline_count = chosen.partition_point(|call| is_in_headline(anomaly, call));
+    chosen.truncate(headline_count.clamp(CALLS_MAX, HEADLINE_CALLS_MAX));
     chosen
 }
 
@@ -363,43 +387,54 @@ fn describe_heal(fault: &FaultSpan, history: &History) -> Option<(Nanos, String)
     Some((to, format!("end of: {}", fault.description())))
 }
 
-/// The most relevant candidate faults of an anomaly, and those that did more than delay the nodes of its
-/// calls between them. Without calls or candidates, the last faults.
+/// Describes the most relevant candidate faults of an anomaly, and the last other faults that
+/// disrupted the calls of its headline. An anomaly with neither calls nor candidates gets the last
+/// faults before its end.
 fn describe_candidates(
     anomaly: &ProvenAnomaly,
     calls: &[&Call],
     history: &History,
 ) -> Vec<AccountEntry> {
     let faults = history.fault_spans();
-    let mut chosen = anomaly.candidates(&faults);
-    chosen.truncate(FAULTS_MAX);
-    let named: Vec<_> = calls
-        .iter()
-        .filter(|call| is_in_headline(anomaly, call))
-        .collect();
-    let invocations = named.iter().map(|call| call.invoked.time);
-    let start = invocations.min().unwrap_or(Nanos::MAX);
-    let completions = named.iter().filter_map(|call| Some(call.completed?.time));
-    let end = completions.max().unwrap_or(0);
+    let mut candidates = anomaly.candidates(&faults);
+    candidates.truncate(FAULTS_MAX);
+    let mut headline_calls = calls.to_vec();
+    headline_calls.retain(|call| is_in_headline(anomaly, call));
     let (_, anomaly_end) = anomaly.span;
-    let is_decisive = |fault: &&FaultSpan| {
+    let has_no_time = anomaly_end == 0;
+    let is_related = |fault: &FaultSpan| {
         if calls.is_empty() {
-            return chosen.is_empty() && (anomaly_end == 0 || fault.from <= anomaly_end);
+            candidates.is_empty() && (has_no_time || fault.from <= anomaly_end)
+        } else {
+            strikes_during(fault, &headline_calls)
         }
-        let mut nodes = named.iter().filter_map(|call| call.node.as_ref());
-        fault.from < end && start < fault.end() && nodes.any(|node| fault.strikes(node))
     };
-    let others = faults.iter().rev().filter(is_decisive).filter(|fault| {
-        fault.skipped.is_none()
-            && !fault.fault_type().has(FaultEffect::OnlyDelays)
-            && chosen.iter().all(|candidate| candidate.id != fault.id)
-    });
-    let others: Vec<_> = others.take(FAULTS_MAX).collect();
-    chosen
-        .into_iter()
+    let is_disruptive = |fault: &FaultSpan| {
+        fault.skipped.is_none() && !fault.fault_type().has(FaultEffect::OnlyDelays)
+    };
+    let is_candidate =
+        |fault: &FaultSpan| candidates.iter().any(|candidate| candidate.id == fault.id);
+    let others = faults
+        .iter()
+        .rev()
+        .filter(|fault| is_related(fault) && is_disruptive(fault) && !is_candidate(fault))
+        .take(FAULTS_MAX);
+    candidates
+        .iter()
+        .copied()
         .chain(others)
         .flat_map(|fault| describe_fault(fault, history))
         .collect()
+}
+
+/// Whether a fault struck a node of `calls` between their first invocation and their last completion.
+fn strikes_during(fault: &FaultSpan, calls: &[&Call]) -> bool {
+    let invocations = calls.iter().map(|call| call.invoked.time);
+    let start = invocations.min().unwrap_or(Nanos::MAX);
+    let completions = calls.iter().filter_map(|call| Some(call.completed?.time));
+    let end = completions.max().unwrap_or(0);
+    let mut nodes = calls.iter().filter_map(|call| call.node.as_ref());
+    fault.from < end && start < fault.end() && nodes.any(|node| fault.strikes(node))
 }
 
 /// The latest promotion before `time` whose node still claims to lead.

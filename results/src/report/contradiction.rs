@@ -179,50 +179,62 @@ pub(super) fn anomaly_views<'a>(
     report
         .shown_anomalies()
         .enumerate()
-        .map(|(at, (verdict, anomaly))| {
-            let calls = anomaly_calls(report, anomaly);
-            let object = anomaly.key.as_ref().filter(|_| at < OBJECT_HISTORIES_MAX);
-            let object =
-                object.and_then(|key| draw_object_history(report, spans, (verdict, anomaly), key));
-            let facts = anomaly.own_facts().iter().take(FACTS_MAX);
-            let candidates = anomaly.candidate_text();
-            let shorten = |line: &String| clip(&strip_colours(line), SENTENCE_MAX).into_owned();
-            let holds = AnomalyHolds::new(verdict, &calls);
-            let orders = orders::describe_orders(report.history, &anomaly.refuted_orders);
-            let culprit = orders.as_ref().and_then(|orders| orders.culprit);
-            let culprit = culprit.or_else(|| find_wrong_read(anomaly, &calls));
-            let proof = anomaly.proof.as_ref().filter(|_| at == 0);
-            AnomalyView {
-                totals: proof.and_then(|proof| totals::plot_total_balance(report.history, proof)),
-                number: at + 1,
-                checker: &verdict.checker,
-                name: &anomaly.name,
-                is_unconfirmed: anomaly.is_unconfirmed(),
-                sentence: shorten(&anomaly.sentence),
-                is_headline: report.verdict.claim.starts_with(&anomaly.sentence),
-                crash_pattern: reduce_crash(anomaly),
-                repeats: Vec::new(),
-                candidate_heading: candidates.heading.map(shorten),
-                candidate_faults: candidates.lines.iter().map(shorten).collect(),
-                facts: facts.map(shorten).collect(),
-                facts_left_out: anomaly.own_facts().len().saturating_sub(FACTS_MAX),
-                calls_left_out: anomaly.calls.len().saturating_sub(CALLS_MAX),
-                cycle: cycle::draw_cycle(report.history, verdict.cycle(anomaly)),
-                drawings: draw_layouts(
-                    report,
-                    &calls,
-                    spans,
-                    &DrawingMarks {
-                        culprit,
-                        framed: culprit.as_slice(),
-                        holding: &holds,
-                    },
-                ),
-                orders,
-                object,
-            }
-        })
+        .map(|(position, (verdict, anomaly))| build_view(report, spans, verdict, anomaly, position))
         .collect()
+}
+
+/// Builds the view of the anomaly at `position` among those that the report shows.
+fn build_view<'a>(
+    report: &RunReport<'a>,
+    spans: &[FaultSpan],
+    verdict: &'a Verdict,
+    anomaly: &'a ProvenAnomaly,
+    position: usize,
+) -> AnomalyView<'a> {
+    let calls = anomaly_calls(report, anomaly);
+    let object = match &anomaly.key {
+        Some(key) if position < OBJECT_HISTORIES_MAX => {
+            draw_object_history(report, spans, (verdict, anomaly), key)
+        }
+        _ => None,
+    };
+    let totals = match &anomaly.proof {
+        Some(proof) if position == 0 => totals::plot_total_balance(report.history, proof),
+        _ => None,
+    };
+    let orders = orders::describe_orders(report.history, &anomaly.refuted_orders);
+    let culprit = orders
+        .as_ref()
+        .and_then(|orders| orders.culprit)
+        .or_else(|| find_wrong_read(anomaly, &calls));
+    let marks = DrawingMarks {
+        culprit,
+        framed: culprit.as_slice(),
+        holding: &AnomalyHolds::new(verdict, &calls),
+    };
+    let facts = anomaly.own_facts();
+    let candidates = anomaly.candidate_text();
+    let shorten = |line: &String| clip(&strip_colours(line), SENTENCE_MAX).into_owned();
+    AnomalyView {
+        totals,
+        number: position + 1,
+        checker: &verdict.checker,
+        name: &anomaly.name,
+        is_unconfirmed: anomaly.is_unconfirmed(),
+        sentence: shorten(&anomaly.sentence),
+        is_headline: report.verdict.claim.starts_with(&anomaly.sentence),
+        crash_pattern: crash_pattern(anomaly),
+        repeats: Vec::new(),
+        candidate_heading: candidates.heading.map(shorten),
+        candidate_faults: candidates.lines.iter().map(shorten).collect(),
+        facts: facts.iter().take(FACTS_MAX).map(shorten).collect(),
+        facts_left_out: facts.len().saturating_sub(FACTS_MAX),
+        calls_left_out: anomaly.calls.len().saturating_sub(CALLS_MAX),
+        cycle: cycle::draw_cycle(report.history, verdict.cycle(anomaly)),
+        drawings: draw_layouts(report, &calls, spans, &marks),
+        orders,
+        object,
+    }
 }
 
 /// The last call of the headline, if it reads or compares: its answer contradicts the earlier calls.
@@ -235,20 +247,17 @@ fn find_wrong_read(anomaly: &Anomaly, calls: &[&Call]) -> Option<u64> {
     (!kind.mutates() || kind == OperationKind::Cas).then_some(last.invoked.index)
 }
 
-fn reduce_crash(anomaly: &ProvenAnomaly) -> Option<String> {
-    let is_crash = matches!(
-        anomaly.symptom.as_ref()?,
-        SymptomDetail::Exit { .. } | SymptomDetail::LoggedCrash { .. }
-    );
-    let error = anomaly
-        .sentence
-        .lines()
-        .find(|line| line.starts_with(LOGGED_ERROR));
-    is_crash.then(|| {
-        error
-            .unwrap_or(&anomaly.sentence)
-            .replace(char::is_numeric, "")
-    })
+/// The error text of a crash without its digits, so that the same crash compares equal at other
+/// nodes and times. Returns `None` if the anomaly is not a crash.
+fn crash_pattern(anomaly: &ProvenAnomaly) -> Option<String> {
+    let Some(SymptomDetail::Exit { .. } | SymptomDetail::LoggedCrash { .. }) = anomaly.symptom
+    else {
+        return None;
+    };
+    let mut lines = anomaly.sentence.lines();
+    let logged_error = lines.find(|line| line.starts_with(LOGGED_ERROR));
+    let text = logged_error.unwrap_or(&anomaly.sentence);
+    Some(text.replace(char::is_numeric, ""))
 }
 
 pub(super) fn merge_equal_crashes(views: Vec<AnomalyView<'_>>) -> Vec<AnomalyView<'_>> {

@@ -24,12 +24,12 @@ pub(super) struct AnomalyHolds {
 
 impl AnomalyHolds {
     pub(super) fn new(verdict: &Verdict, calls: &[&Call]) -> Self {
-        let invocation_index = |call: &&Call| call.invoked.index;
         let mut held = verdict.held.clone();
-        held.retain(|index, _| calls.iter().any(|call| invocation_index(call) == *index));
+        held.retain(|index, _| calls.iter().any(|call| call.invoked.index == *index));
         let permits = &verdict.permits;
-        let last = calls.iter().max_by_key(|call| call.completed);
-        let steps = last.and_then(|call| permits.steps.get(&invocation_index(call)));
+        // The permit curve belongs to the grant that exceeded the limit, which completed last.
+        let last_call = calls.iter().max_by_key(|call| call.completed);
+        let steps = last_call.and_then(|call| permits.steps.get(&call.invoked.index));
         Self {
             held,
             limit: permits.limit,

@@ -244,26 +244,29 @@ impl Verdict {
         self
     }
 
-    /// The [reported gaps](Self::gaps), after a required one for an unknown result.
+    /// The [reported gaps](Self::gaps). If the result is unknown, a required gap that says so comes first.
     pub fn all_gaps(&self) -> Vec<Gap> {
-        let unknown = (self.validity == Validity::Unknown).then(|| {
-            let code = self
-                .unknown
-                .as_ref()
-                .map_or("unknown", |reason| &reason.code);
-            let kind = if TOO_LITTLE.iter().any(|reason| reason.code == code) {
-                GapKind::InsufficientEvidence
-            } else {
-                GapKind::Undecided
-            };
-            let mut gap = Gap::new(kind, format!("{}: {}", self.checker, self.summary));
-            gap.code = Some(code.into());
-            gap.with_subject(&self.checker).required()
-        });
-        unknown
-            .into_iter()
-            .chain(self.gaps.iter().cloned())
-            .collect()
+        let mut gaps = self.gaps.clone();
+        if self.validity == Validity::Unknown {
+            gaps.insert(0, self.unknown_result_gap());
+        }
+        gaps
+    }
+
+    fn unknown_result_gap(&self) -> Gap {
+        let code = self
+            .unknown
+            .as_ref()
+            .map_or("unknown", |reason| &reason.code);
+        let has_too_little_evidence = TOO_LITTLE.iter().any(|reason| reason.code == code);
+        let kind = if has_too_little_evidence {
+            GapKind::InsufficientEvidence
+        } else {
+            GapKind::Undecided
+        };
+        let mut gap = Gap::new(kind, format!("{}: {}", self.checker, self.summary));
+        gap.code = Some(code.into());
+        gap.with_subject(&self.checker).required()
     }
 }
 

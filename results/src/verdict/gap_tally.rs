@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::active_faults::ActiveFaults;
+use super::attempts::AttemptTally;
 use super::gap::{Gap, GapKind, sort_gaps};
 use super::outages::{NEEDS_ALL_NODES, Outage, Outages};
 use super::{ResultClass, RunVerdict};
@@ -115,53 +116,64 @@ impl GapTally {
             run.class,
             ResultClass::HarnessError | ResultClass::Interrupted
         ) {
-            // A node that dies at its start is no accident of the machine.
-            let exit = gaps.iter().find(|gap| gap.reason() == "never-served");
-            return self
-                .add_missing_verdict(exit.map_or(&run.claim, |gap| &gap.text), exit.is_some());
+            // A few runs may lack a verdict because the machine failed. But a node that died at its
+            // start is not such an accident, so it prevents a pass.
+            let never_served = gaps.iter().find(|gap| gap.reason() == "never-served");
+            let reason = never_served.map_or(&run.claim, |gap| &gap.text);
+            self.add_missing_verdict(reason, never_served.is_some());
+            return;
         }
         let has_anomaly = run.headline().is_some();
         let is_pass = !has_anomaly && !gaps.iter().any(|gap| gap.is_required);
         self.runs += 1;
-        self.passed += u64::from(is_pass);
+        if is_pass {
+            self.passed += 1;
+            self.count_long_holds(run, &gaps);
+        }
         if is_pass || has_anomaly {
             self.outage.add(&Outages::of(run).total());
+            self.count_tested_faults(run.evidence.faults_bitten.keys().cloned());
         }
-        let is_hold_long = is_pass && gaps.iter().all(|gap| gap.kind != GapKind::ShortHold);
-        for fault in run
-            .evidence
-            .faults_bitten
-            .keys()
-            .filter(|_| is_pass || has_anomaly)
-        {
-            *self.faults.entry(fault.clone()).or_default() += 1;
-            self.long_holds += u64::from(FaultType::of(fault) == FaultType::Hold && is_hold_long);
-        }
-        // After a known issue the runs can still pass, which needs faults whose effect was measured.
+        // A fault that was active at an anomaly counts as tested, too, unless the anomaly is a known
+        // issue. The runs can still pass after that, and a pass needs faults with a measured effect.
         if has_anomaly && run.known.is_empty() {
-            for fault in ActiveFaults::of(run).into_names() {
-                *self.faults.entry(fault).or_default() += 1;
-            }
+            self.count_tested_faults(ActiveFaults::of(run).into_names());
         }
         for verdict in &run.verdicts {
             self.has_served_without_leader |= verdict.has_served_without_leader;
-            for (label, counts) in &verdict.attempts.0 {
-                *self.attempts.entry(label.clone()).or_default() |= counts.ok > 0;
+            let AttemptTally(attempts) = &verdict.attempts;
+            for (label, counts) in attempts {
+                let has_worked = self.attempts.entry(label.clone()).or_default();
+                *has_worked |= counts.ok > 0;
             }
-            // An anomaly may end a run early, which leaves the other checkers with too little.
-            for gap in verdict
-                .all_gaps()
-                .into_iter()
-                .filter(|gap| !(has_anomaly && gap.is_required))
-            {
-                match (gap.kind, gap.subject.as_deref()) {
-                    (GapKind::UnusedFault, Some(FAULT_LIST)) => {
-                        self.expect_faults(info.faults.iter().map(String::as_str))
-                    }
-                    _ => self.add_gap(&verdict.checker, gap, is_pass),
+            for gap in verdict.all_gaps() {
+                // An anomaly may end a run early, so the other checkers are expected to lack evidence.
+                if has_anomaly && gap.is_required {
+                    continue;
+                }
+                if gap.kind == GapKind::UnusedFault && gap.subject.as_deref() == Some(FAULT_LIST) {
+                    self.expect_faults(info.faults.iter().map(String::as_str));
+                } else {
+                    self.add_gap(&verdict.checker, gap, is_pass);
                 }
             }
         }
+    }
+
+    fn count_tested_faults(&mut self, faults: impl IntoIterator<Item = String>) {
+        for fault in faults {
+            *self.faults.entry(fault).or_default() += 1;
+        }
+    }
+
+    /// Counts the `hold` faults that took effect in a run, unless they were too short for the lease.
+    fn count_long_holds(&mut self, run: &RunVerdict, gaps: &[Gap]) {
+        if gaps.iter().any(|gap| gap.kind == GapKind::ShortHold) {
+            return;
+        }
+        let faults = run.evidence.faults_bitten.keys();
+        let holds = faults.filter(|fault| FaultType::of(fault) == FaultType::Hold);
+        self.long_holds += holds.count() as u64;
     }
 
     /// Adds a run that ended without a verdict. If `is_required`, it alone prevents a pass.

@@ -200,8 +200,8 @@ impl Verdict {
     pub fn set_anomalies(&mut self, anomalies: Vec<ProvenAnomaly>, total: u64) {
         let first_sentence = anomalies.first().map(|first| first.sentence.clone());
         self.summary = first_sentence.unwrap_or_default();
-        let given = anomalies.len() as u64;
-        self.anomalies_total = total.max(given);
+        self.anomalies_total = total.max(anomalies.len() as u64);
+        let has_all_anomalies = anomalies.len() as u64 == self.anomalies_total;
         // Move the first anomaly with each name to the front, so that truncating the list keeps as
         // many different names as possible.
         let mut names = BTreeSet::new();
@@ -209,8 +209,9 @@ impl Verdict {
             .into_iter()
             .partition(|anomaly| names.insert(anomaly.name.clone()));
         listed.extend(repeats);
-        // If the caller has left out anomalies, a name may be missing.
-        if listed.len() > ANOMALIES_LISTED_MAX && given == self.anomalies_total {
+        // Remember the names that truncation could drop. They are known to be complete only if the
+        // caller has passed all anomalies.
+        if listed.len() > ANOMALIES_LISTED_MAX && has_all_anomalies {
             self.all_names = Some(names);
         }
         listed.truncate(ANOMALIES_LISTED_MAX);

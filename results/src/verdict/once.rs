@@ -3,7 +3,7 @@
 //! Only human-readable output is deduplicated. `verdict.json`, signatures and JUnit keep the
 //! anomalies of every checker.
 
-use super::RunVerdict;
+use super::{Anomaly, RunVerdict};
 
 /// A run's verdict in which an anomaly that several checkers found is listed only once.
 #[derive(Clone, Debug, PartialEq)]
@@ -34,6 +34,31 @@ impl ReportedAnomaly {
         let mut others = self.others.iter();
         self.checker == checker || others.any(|other| other.checker == checker)
     }
+}
+
+/// Adds an anomaly to `reported`, and returns `true`. If another checker has already reported the
+/// same calls, only notes that `checker` agrees, and returns `false`.
+fn report_if_new(reported: &mut Vec<ReportedAnomaly>, checker: &str, anomaly: &Anomaly) -> bool {
+    let mut calls = anomaly.calls.clone();
+    calls.sort_unstable();
+    calls.dedup();
+    // Anomalies are compared by their calls, so one without calls is never merged.
+    let duplicate = reported.iter_mut().find(|earlier| {
+        !calls.is_empty() && earlier.calls == calls && !earlier.was_found_by(checker)
+    });
+    if let Some(earlier) = duplicate {
+        earlier.others.push(CorroboratingChecker {
+            checker: checker.to_owned(),
+            name: anomaly.name.clone(),
+        });
+        return false;
+    }
+    reported.push(ReportedAnomaly {
+        calls,
+        checker: checker.to_owned(),
+        others: Vec::new(),
+    });
+    true
 }
 
 #[doc(hidden)]
@@ -69,43 +94,13 @@ impl RunVerdict {
         let mut verdict = self.clone();
         let mut reported: Vec<ReportedAnomaly> = Vec::new();
         for checker_verdict in &mut verdict.verdicts {
-            let checker = checker_verdict.checker.clone();
-            let mut kept = Vec::new();
-            let anomalies = std::mem::take(&mut checker_verdict.anomalies);
-            let listed = anomalies.len();
-            for anomaly in anomalies {
-                let mut calls = anomaly.calls.clone();
-                calls.sort_unstable();
-                calls.dedup();
-                // Merge only anomalies that different checkers found. Anomalies are compared by
-                // their calls, so one without calls is never merged.
-                let is_duplicate = |earlier: &&mut ReportedAnomaly| {
-                    earlier.calls == calls && !earlier.was_found_by(&checker)
-                };
-                match reported
-                    .iter_mut()
-                    .find(is_duplicate)
-                    .filter(|_| !calls.is_empty())
-                {
-                    Some(earlier) => earlier.others.push(CorroboratingChecker {
-                        checker: checker.clone(),
-                        name: anomaly.name.clone(),
-                    }),
-                    None => {
-                        reported.push(ReportedAnomaly {
-                            calls,
-                            checker: checker.clone(),
-                            others: Vec::new(),
-                        });
-                        kept.push(anomaly);
-                    }
-                }
-            }
-            let repeated = listed - kept.len();
-            checker_verdict.anomalies = kept;
-            checker_verdict.anomalies_total = checker_verdict
-                .anomalies_total
-                .saturating_sub(repeated as u64);
+            let listed_count = checker_verdict.anomalies.len();
+            checker_verdict
+                .anomalies
+                .retain(|anomaly| report_if_new(&mut reported, &checker_verdict.checker, anomaly));
+            let merged_count = (listed_count - checker_verdict.anomalies.len()) as u64;
+            checker_verdict.anomalies_total =
+                checker_verdict.anomalies_total.saturating_sub(merged_count);
         }
         DeduplicatedVerdict {
             verdict,

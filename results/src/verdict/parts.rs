@@ -113,6 +113,7 @@ impl ProvenAnomaly {
     /// The candidates among the `faults` of the run, the most relevant first.
     pub fn candidates<'a>(&self, faults: &'a [FaultSpan]) -> Vec<&'a FaultSpan> {
         if self.candidate_ids.is_empty() {
+            // A verdict from an older release has no ids, and names its candidates only in the text.
             let lines = self.candidate_text().lines.iter();
             return lines
                 .filter_map(|line| parse_old_candidate(line, faults))

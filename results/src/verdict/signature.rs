@@ -54,20 +54,17 @@ impl Signature {
             target: target.into(),
             bug: bug.map(str::to_owned),
         };
-        let per_anomaly = verdict.verdicts.iter().flat_map(|verdict| {
-            let names: Vec<String> = match NAMED_BY_USER.contains(&verdict.checker.as_str()) {
-                true => verdict
-                    .anomalies
-                    .iter()
-                    .map(|anomaly| name_given_by_user(anomaly))
-                    .collect(),
-                false => verdict.names().map(str::to_owned).collect(),
-            };
-            names
-                .into_iter()
-                .map(|name| signature(&verdict.checker, &name))
-        });
-        let mut signatures: BTreeSet<Self> = per_anomaly.collect();
+        let mut signatures = BTreeSet::new();
+        for checker_verdict in &verdict.verdicts {
+            let checker = checker_verdict.checker.as_str();
+            if NAMED_BY_USER.contains(&checker) {
+                for anomaly in &checker_verdict.anomalies {
+                    signatures.insert(signature(checker, &name_given_by_user(anomaly)));
+                }
+            } else {
+                signatures.extend(checker_verdict.names().map(|name| signature(checker, name)));
+            }
+        }
         // A run also fails if an expected anomaly was not found. No checker reports that failure,
         // but it needs a signature too.
         if verdict.reason == MISSING {

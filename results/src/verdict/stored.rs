@@ -12,6 +12,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
+use super::active_faults::ActiveFaults;
+use super::attempts::AttemptTally;
 use super::gap::{Gap, GapKind};
 use super::proof::{self, Proof};
 use super::symptom::{OptionalCheck, SymptomsByName, take_first};
@@ -112,6 +114,7 @@ impl From<Verdict> for super::Verdict {
         let mut figures = stored.figures;
         read_fields(&mut verdict, &figures);
         read_anomaly_fields(&mut verdict, &figures);
+        // Keep only the figures that the typed fields would not write back unchanged.
         let reproduced = stored_figures(&verdict);
         figures.retain(|key, value| reproduced.get(key) != Some(value));
         verdict.figures = figures;
@@ -181,10 +184,10 @@ fn write_fields(verdict: &super::Verdict) -> Figures {
     if verdict.has_served_without_leader {
         write(SERVED_WITHOUT_LEADER, json!(true));
     }
-    if !verdict.attempts.0.is_empty() {
+    if verdict.attempts != AttemptTally::default() {
         write(ATTEMPTS, json!(verdict.attempts));
     }
-    if !verdict.active_faults.0.is_empty() {
+    if verdict.active_faults != ActiveFaults::default() {
         write(ACTIVE_FAULTS, json!(verdict.active_faults));
     }
     if let Some(diagnosis) = verdict.diagnosis {
@@ -258,28 +261,26 @@ fn read_anomaly_fields(verdict: &mut super::Verdict, figures: &Figures) {
 /// Takes the gaps that the checker reported, from wherever the release that wrote the file put them.
 fn take_gaps(stored: &mut Verdict) -> Vec<Gap> {
     let mut gaps = std::mem::take(&mut stored.gaps);
-    // `all_gaps` derives the gap of an unknown result again. No other gap has a code.
+    // Drop the gap that stands for an unknown result, because `all_gaps` derives it again. It is
+    // the only gap with a code.
     if stored.validity == Validity::Unknown {
         gaps.retain(|gap| gap.code.is_none());
     }
-    match stored
-        .figures
-        .get(GAPS)
-        .filter(|figure| is_gap_list(figure))
+    // Older releases stored gaps as a list among the figures, or only as the text of a caveat.
+    if let Some(figure) = stored.figures.get(GAPS)
+        && is_gap_list(figure)
     {
-        Some(figure) => {
-            for gap in parse_gap_list(&stored.checker, figure) {
-                if !gaps.contains(&gap) {
-                    gaps.push(gap);
-                }
+        for gap in parse_gap_list(&stored.checker, figure) {
+            if !gaps.contains(&gap) {
+                gaps.push(gap);
             }
         }
-        None if gaps.is_empty() => {
-            let caveat = parse::<String>(stored.figures.get(CAVEAT));
-            gaps.extend(caveat.map(|text| Gap::new(GapKind::Other, text)));
-        }
-        None => {}
+    } else if gaps.is_empty()
+        && let Some(caveat) = parse::<String>(stored.figures.get(CAVEAT))
+    {
+        gaps.push(Gap::new(GapKind::Other, caveat));
     }
+    // The caveat only repeats the gaps, and `stored_figures` writes it again.
     if !gaps.is_empty() {
         stored.figures.remove(CAVEAT);
     }

@@ -77,15 +77,16 @@ impl Verdict {
         total: u64,
     ) -> Self {
         let mut symptoms = SymptomsByName::new();
-        let mut plain = Vec::new();
+        let mut bare_anomalies = Vec::new();
         for (anomaly, symptom) in anomalies {
-            let of_name = symptoms.entry(anomaly.name.clone()).or_default();
-            if of_name.len() < ANOMALIES_LISTED_MAX {
-                of_name.push(symptom);
+            let same_name_symptoms = symptoms.entry(anomaly.name.clone()).or_default();
+            if same_name_symptoms.len() < ANOMALIES_LISTED_MAX {
+                same_name_symptoms.push(symptom);
             }
-            plain.push(anomaly);
+            bare_anomalies.push(anomaly);
         }
-        let mut verdict = Self::invalid(checker, plain, total);
+        // `invalid` reorders and truncates the anomalies, so their symptoms are assigned by name.
+        let mut verdict = Self::invalid(checker, bare_anomalies, total);
         verdict.assign_symptoms(symptoms);
         verdict
     }

@@ -36,7 +36,8 @@ impl RegisteredTarget for TranslatedTarget {
     fn with_options(&'static self, options: &Json) -> Arc<dyn System> {
         match (self.as_options)(options) {
             Ok(mut translated) => {
-                // These nodes are known by their own addresses, never by that of a proxy.
+                // The nodes of a translated target are known by their own addresses, never by that
+                // of a proxy, so `advertises` does not apply to them.
                 if translated["advertises"] == true {
                     translated["advertises"] = false.into();
                 }

@@ -252,10 +252,12 @@ impl ModelTally {
     ) -> Verdict {
         let verdict = if !self.anomalies.is_empty() {
             let total = self.anomalies.len();
-            // Only these were explained in full.
+            // Truncate before sorting, because only the first anomalies were explained in full.
             self.anomalies.truncate(ANOMALIES_LISTED_MAX);
-            self.anomalies
-                .sort_by_key(|found| (found.complexity(), found.anomaly.span.1));
+            self.anomalies.sort_by_key(|found| {
+                let (_, end) = found.anomaly.span;
+                (found.complexity(), end)
+            });
             let anomalies = self
                 .anomalies
                 .into_iter()
@@ -276,7 +278,8 @@ impl ModelTally {
                         expects no result, so it cannot find a violation";
             Verdict::unknown(MODEL, "vacuous", text)
         } else {
-            let (operations, keys) = (pluralize(operations, "operation"), pluralize(keys, "key"));
+            let operations = pluralize(operations, "operation");
+            let keys = pluralize(keys, "key");
             Verdict::valid(MODEL, format!("the model allows {operations} on {keys}"))
         };
         verdict.figure("keys-unknown", self.undecided.len())

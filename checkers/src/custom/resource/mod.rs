@@ -25,6 +25,7 @@ use self::lists::ListFacts;
 use self::specification::ResourceModel;
 use super::calls::{CustomSpec, arguments_of};
 use super::model::check_model;
+use super::program::ProgramError;
 use super::{RESOURCE, SCOPE};
 use crate::checker::Budget;
 use crate::run::obligations::ObjectReads;
@@ -36,13 +37,14 @@ pub fn check_resources(history: &History, budget: Budget) -> Verdict {
     let checked: BTreeSet<_> = succeeded
         .filter_map(|call| ResourceOperation::from_name(call.operation.name()))
         .collect();
-    let is_posted = history
+    let uses_create = history
         .calls()
         .iter()
         .any(|call| ResourceOperation::from_name(call.operation.name()) == Some(Create));
+    let creating_operation = if uses_create { Create } else { Put };
     let spec = CustomSpec {
         key: Some("id".into()),
-        declared: [Read, if is_posted { Create } else { Put }]
+        declared: [Read, creating_operation]
             .map(|kind| kind.to_string())
             .into(),
         read_only: [Read, ReadIfChanged, List]
@@ -52,7 +54,7 @@ pub fn check_resources(history: &History, budget: Budget) -> Verdict {
         ..CustomSpec::default()
     };
     let mut verdict = check_model(&mut ResourceModel(&facts), history, &spec, budget)
-        .unwrap_or_else(|error| Verdict::unknown(RESOURCE, "unsupported", error.0));
+        .unwrap_or_else(|ProgramError(message)| Verdict::unknown(RESOURCE, "unsupported", message));
     verdict.checker = RESOURCE.into();
     verdict.optional_checks = Some(list_optional_checks(&checked, &facts.lists));
     verdict

@@ -34,6 +34,7 @@ mod serial;
 mod tables;
 mod watches;
 
+use std::cell::LazyCell;
 use std::fmt;
 
 pub(crate) use accesses::{Access, CallAccesses, list_accesses};
@@ -106,8 +107,10 @@ pub fn check(
     proof: Option<&Proof>,
 ) -> Result<(), VerificationError> {
     let claimed = ProvenAnomaly::new(anomaly.clone(), proof.cloned());
-    let mut results = verify_anomalies(record, &[claimed]);
-    results.pop().map_or(Ok(()), |proof| proof.map(|_| ()))
+    for result in verify_anomalies(record, &[claimed]) {
+        result?;
+    }
+    Ok(())
 }
 
 /// Whether an anomaly was observed directly, such as a crash, instead of being inferred from calls
@@ -122,45 +125,57 @@ fn verify_anomalies(
     record: &RunRecord,
     anomalies: &[ProvenAnomaly],
 ) -> Vec<Result<Proof, VerificationError>> {
-    let indexes = anomalies.iter().flat_map(|anomaly| &anomaly.calls);
-    let named = indexes.filter_map(|index| record.history.call_at(*index));
+    let events = anomalies.iter().flat_map(|anomaly| &anomaly.calls);
+    let named_calls = events.filter_map(|event| record.history.call_at(*event));
     // Index only the objects that anomalies refer to, to keep memory small.
-    let index = ObjectIndex::new(&record.history, named);
-    let is_clock_anomaly =
-        |anomaly: &ProvenAnomaly| clocks::ANOMALIES.contains(&anomaly.name.as_str());
-    let journal = anomalies.iter().any(is_clock_anomaly);
-    let journal = journal.then(|| MessagesByNode::new(&record.messages));
+    let index = ObjectIndex::new(&record.history, named_calls);
+    // Only anomalies of clocks need the messages, so those are indexed on first use.
+    let messages = LazyCell::new(|| MessagesByNode::new(&record.messages));
     let prove = |anomaly: &ProvenAnomaly| {
-        if let Some(journal) = journal.as_ref().filter(|_| is_clock_anomaly(anomaly)) {
-            return clocks::prove_clock_anomaly(record, journal, anomaly);
+        if clocks::ANOMALIES.contains(&anomaly.name.as_str()) {
+            clocks::prove_clock_anomaly(record, &messages, anomaly)
+        } else {
+            prove_from_calls(record, &index, anomaly)
         }
-        if is_direct_observation(anomaly) {
-            return Err(VerificationError::unable("the anomaly lists no calls"));
-        }
-        let find = |event: &u64| {
-            let missing =
-                || VerificationError::refuted(format!("no call was invoked at event {event}"));
-            record.history.call_at(*event).ok_or_else(missing)
-        };
-        let claim = AnomalyClaim {
-            anomaly,
-            calls: anomaly.calls.iter().map(find).collect::<Result<_, _>>()?,
-            record,
-            index: &index,
-        };
-        if watches::is_about_feed(&claim) {
-            return watches::prove_feed_anomaly(&claim);
-        }
-        let proof = match &anomaly.proof {
-            Some(proof) => claim.check_given_proof(proof).map(|()| proof.clone()),
-            None if claim.name() == "wrong-balance" => balances::prove_wrong_balance(&claim),
-            None => claim.derive_proof(),
-        };
-        // A checker's proof cannot refer to the initial state. So before rejecting the anomaly,
-        // check whether one of its reads lacks initial content, which also confirms it.
-        proof.or_else(|error| claim.prove_initial_content_missing().ok_or(error))
     };
     anomalies.iter().map(prove).collect()
+}
+
+/// Returns a verified proof that the calls of an anomaly contradict each other.
+fn prove_from_calls<'a>(
+    record: &'a RunRecord,
+    index: &'a ObjectIndex<'a>,
+    anomaly: &'a ProvenAnomaly,
+) -> Result<Proof, VerificationError> {
+    if is_direct_observation(anomaly) {
+        return Err(VerificationError::unable("the anomaly lists no calls"));
+    }
+    let find_call = |event: &u64| {
+        let missing =
+            || VerificationError::refuted(format!("no call was invoked at event {event}"));
+        record.history.call_at(*event).ok_or_else(missing)
+    };
+    let claim = AnomalyClaim {
+        anomaly,
+        calls: anomaly
+            .calls
+            .iter()
+            .map(find_call)
+            .collect::<Result<_, _>>()?,
+        record,
+        index,
+    };
+    if watches::is_about_feed(&claim) {
+        return watches::prove_feed_anomaly(&claim);
+    }
+    let proof = match &anomaly.proof {
+        Some(proof) => claim.check_given_proof(proof).map(|()| proof.clone()),
+        None if claim.name() == "wrong-balance" => balances::prove_wrong_balance(&claim),
+        None => claim.derive_proof(),
+    };
+    // A checker's proof cannot refer to the initial state. So before rejecting the anomaly,
+    // check whether one of its reads lacks initial content, which also confirms it.
+    proof.or_else(|error| claim.prove_initial_content_missing().ok_or(error))
 }
 
 /// An anomaly under verification, with its calls (the *named* calls) and the rest of the record.

@@ -241,15 +241,16 @@ pub(crate) fn sorted_events<S>(ops: &[TimedStep<S>]) -> Vec<OperationEvent> {
 /// The largest number of operations that are pending at the same time, not counting indeterminate
 /// operations.
 fn max_concurrency<S>(ops: &[TimedStep<S>], timeline: &[OperationEvent]) -> usize {
-    let (mut pending, mut peak) = (0_usize, 0);
-    for &(_, is_return, at) in timeline {
-        match is_return {
-            // Saturate, because a caller may pass an operation that returns before its
-            // call.
-            true => pending = pending.saturating_sub(1),
-            false => pending += usize::from(ops.get(at).is_some_and(|op| op.ret.is_some())),
+    let mut pending = 0_usize;
+    let mut peak = 0;
+    for &(_, is_return, op_index) in timeline {
+        if is_return {
+            // Saturate, because a caller may pass an operation that returns before its call.
+            pending = pending.saturating_sub(1);
+        } else if ops.get(op_index).is_some_and(|op| op.ret.is_some()) {
+            pending += 1;
         }
-        peak = pending.max(peak);
+        peak = peak.max(pending);
     }
     peak
 }

@@ -92,36 +92,48 @@ fn find_indispensable_node(timeline: &Timeline, history: &History) -> Option<Gap
     Some(gap.with_remedy("the workload's `liveness: { majority: true }` makes this a violation"))
 }
 
-/// Adds the outages, and a gap if no fault has made another node replace the leader.
+/// Adds the outages, and the most serious gap that they reveal.
 pub(super) fn add_outages(mut verdict: Verdict, history: &History) -> Verdict {
     if history.fault_events().next().is_none() {
         return verdict;
     }
     let timeline = Timeline::of(history);
-    let (leaders, outages) = (&timeline.leaders, sum_outages(&timeline, history));
-    let deposed = leaders
-        .find_deposed_claimant()
-        .filter(|_| outages.total().failovers > 0)
-        .map(|node| {
-            let text = format!(
-                "{node} was replaced, but still claimed to lead at the end; it may yet lose writes"
-            );
-            Gap::new(GapKind::UnprovenObligation, text).with_subject("deposed leader")
-        });
-    let mut nodes = history.node_events().iter().map(|(_, event)| &event.node);
-    let has_follower = nodes.any(|node| leaders.is_follower(node));
+    let outages = sum_outages(&timeline, history);
     let total = outages.total();
-    let gap = (has_follower && total.faults > 0 && total.failovers == 0).then(|| {
-        let text = total.describe_missing_failover();
-        let gap = Gap::new(GapKind::NoFailover, text).with_subject("failover");
-        gap.with_scenario_remedy("a step with `until: { system: fails-over }` waits for one")
-    });
+    let mut nodes = history.node_events().iter().map(|(_, event)| &event.node);
+    let has_follower = nodes.any(|node| timeline.leaders.is_follower(node));
     let has_served_without_leader = timeline.outages().any(|(fault, writes)| {
         writes.has_failover && writes.missed_writes > 0 && !has_lasted(fault, writes)
     });
-    let hazard = (has_follower && !has_served_without_leader)
-        .then(|| find_indispensable_node(&timeline, history));
     verdict.has_served_without_leader = has_served_without_leader;
+    let gap = if has_follower
+        && !has_served_without_leader
+        && let Some(hazard) = find_indispensable_node(&timeline, history)
+    {
+        Some(hazard)
+    } else if total.failovers > 0 {
+        find_deposed_leader(&timeline)
+    } else if has_follower && total.faults > 0 {
+        Some(missing_failover_gap(&total))
+    } else {
+        None
+    };
     verdict.outages = Some(outages);
-    verdict.with_gaps(hazard.flatten().or(gap).or(deposed))
+    verdict.with_gaps(gap)
+}
+
+/// A gap if a leader was replaced, but has not stepped down by the end of the run.
+fn find_deposed_leader(timeline: &Timeline) -> Option<Gap> {
+    let node = timeline.leaders.find_deposed_claimant()?;
+    let text = format!(
+        "{node} was replaced, but still claimed to lead at the end; it may yet lose writes"
+    );
+    Some(Gap::new(GapKind::UnprovenObligation, text).with_subject("deposed leader"))
+}
+
+/// The gap of a run in which no fault has made another node replace the leader.
+fn missing_failover_gap(total: &Outage) -> Gap {
+    Gap::new(GapKind::NoFailover, total.describe_missing_failover())
+        .with_subject("failover")
+        .with_scenario_remedy("a step with `until: { system: fails-over }` waits for one")
 }

@@ -12,6 +12,7 @@ use super::lock_probes::{
 };
 use super::objects::{NodeView, Object};
 use super::obligation::{CompletedCall, MILLISECOND};
+use super::streak::Streak;
 use super::tracker::ProgressTracker;
 use crate::consistency::replicas::progress::CATCH_UP_FACTOR;
 
@@ -25,6 +26,8 @@ const OPTIONAL_ATTEMPTS: u32 = 2;
 /// A node is not asked for such objects any more after this many slow failures in a row.
 const SLOW_FAILURES_MAX: u32 = 4;
 const SLOW_FAILURE: Nanos = 250 * MILLISECOND;
+/// A task that neither succeeds nor proves an outage is given up after this many times its deadline.
+const GIVE_UP_FACTOR: u64 = 3;
 
 /// What a round of probes covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -456,50 +459,63 @@ impl ProbeRound {
 
     /// Whether the task has proven an outage beyond its deadline, or has had several times as long for that.
     fn is_overdue(&self, task: &Task, call: &CompletedCall<'_>, tracker: &ProgressTracker) -> bool {
-        let policy = &tracker.policy;
         let Some(start) = task.started else {
             return false;
         };
-        let (streak, nodes, lease) = match task.target {
+        let policy = &tracker.policy;
+        let deadline = policy.limit.saturating_add(DEADLINE_MARGIN);
+        let probing_time = tracker.stalls.running_time((start, call.completed));
+        match task.target {
             Target::Lock(index) => {
                 let locks = &tracker.owed.locks;
-                (
-                    &locks.all[index].failures,
-                    &*policy.nodes,
-                    locks.awaited_lease(),
-                )
+                let failures = locks.all[index].failures.as_ref();
+                let lease = locks.awaited_lease().unwrap_or(0);
+                proven_outage(failures, &policy.nodes, start, tracker) >= deadline
+                    || probing_time / GIVE_UP_FACTOR >= deadline.saturating_add(lease)
             }
             Target::Object(index) => {
                 let objects = &tracker.owed.objects;
                 let object = &objects.all[index];
-                if let (None, Some((from, to))) = (&object.failures, object.lag_at(call.node)) {
-                    return self.has_replication_stopped(from, to, tracker)
-                        || tracker.stalls.running_time((start, call.completed)) / CATCH_UP_FACTOR
-                            >= policy.lag_limit().max(DEADLINE_MARGIN);
+                let failures = object.failures.as_ref();
+                // An object that can be read but lags behind has the time limits of replication.
+                if failures.is_none()
+                    && let Some((lag_start, lag_end)) = object.lag_at(call.node)
+                {
+                    let lag_deadline = policy.lag_limit().max(DEADLINE_MARGIN);
+                    return self.has_replication_stopped(lag_start, lag_end, tracker)
+                        || probing_time / CATCH_UP_FACTOR >= lag_deadline;
                 }
-                (&object.failures, objects.nodes_of(object), None)
+                proven_outage(failures, objects.nodes_of(object), start, tracker) >= deadline
+                    || probing_time / GIVE_UP_FACTOR >= deadline
             }
-        };
-        let limit = policy.limit.saturating_add(DEADLINE_MARGIN);
-        let outage = streak.as_ref().filter(|streak| streak.has_tried(nodes));
-        let proven = outage.map_or(0, |streak| {
-            tracker
-                .stalls
-                .running_time((streak.span.0.max(start), streak.span.1))
-        });
-        proven >= limit
-            || tracker.stalls.running_time((start, call.completed)) / 3
-                >= limit.saturating_add(lease.unwrap_or(0))
+        }
     }
 
     /// Whether an object has lagged for long enough while nothing was written and no replica advanced.
     fn has_replication_stopped(&self, from: Nanos, to: Nanos, tracker: &ProgressTracker) -> bool {
         let objects = &tracker.owed.objects;
-        let from = from
+        let stall_start = from
             .max(objects.progress.watched_since)
             .max(objects.progress.last_advance);
-        let stalled = tracker.stalls.running_time((from, to));
+        let stalled = tracker.stalls.running_time((stall_start, to));
         stalled >= tracker.policy.lag_limit()
             && stalled >= objects.stall_time().saturating_add(DEADLINE_MARGIN)
     }
+}
+
+/// The length of the outage that a streak of failures proves after `since`. It proves none until
+/// each of `nodes` has failed, because another node might have answered.
+fn proven_outage(
+    failures: Option<&Streak>,
+    nodes: &[NodeId],
+    since: Nanos,
+    tracker: &ProgressTracker,
+) -> Nanos {
+    let Some(streak) = failures.filter(|streak| streak.has_tried(nodes)) else {
+        return 0;
+    };
+    let (first_failure, last_failure) = streak.span;
+    tracker
+        .stalls
+        .running_time((first_failure.max(since), last_failure))
 }

@@ -25,8 +25,10 @@ const LONG_HISTORY: usize = 300_000;
 /// Decides a long history by the exact search alone, which reports only its first violation. Returns
 /// `None` for a shorter history, or if the search cannot decide.
 pub(super) fn decide_long_history(record: &RunRecord, budget: Budget) -> Option<Verdict> {
-    let is_long = record.history.calls().len() >= LONG_HISTORY;
-    let mut exact = is_long.then(|| isolation::STRICT_SERIALIZABLE.check(record, budget))?;
+    if record.history.calls().len() < LONG_HISTORY {
+        return None;
+    }
+    let mut exact = isolation::STRICT_SERIALIZABLE.check(record, budget);
     exact.checker = NAME.to_owned();
     match exact.validity {
         Validity::Valid => Some(exact.figure("models-satisfied", vec![STRICTEST])),

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
-use serde_json::{Value as Json, json};
+use rand_pcg::Pcg64Mcg;
+use serde_json::{Map, Value as Json, json};
 use tribunal_results::NodeId;
 use tribunal_results::history::points::PowerOutcome;
 use tribunal_results::options::{OptionError, OptionsSchema};
@@ -74,6 +75,39 @@ impl Crash {
             ));
         }
         check_paths(&options.paths)
+    }
+
+    fn choose_injection(
+        self,
+        selection: &CrashSelection,
+        mut options: CrashOptions,
+        context: &FaultContext,
+        rng: &mut Pcg64Mcg,
+    ) -> Result<Injection, String> {
+        let is_at_requests = options.requests.is_some();
+        if is_at_requests {
+            let request_points = &context.fabric.requests.table;
+            request_points.prime(self.name, &selection.coverage);
+        } else {
+            options.moment.get_or_insert(Moment::Before);
+            let file_points = context.tasks.file_points();
+            file_points.prime(self.name, &selection.coverage);
+        }
+        let mut detail = Map::new();
+        detail.insert("options".into(), json!(options));
+        detail.insert("seed".into(), json!(rng.random::<u32>()));
+        if let Some(nodes) = &selection.nodes {
+            return choose_running_nodes(self.name, nodes, detail, context, rng);
+        }
+        // Unless the plan selects nodes, prefer those that can reach a point: the senders of requests,
+        // or a node of a group that writes files.
+        if is_at_requests {
+            let senders = crash_at_requests::select_senders(context, rng);
+            return choose_running_nodes(self.name, &senders, detail, context, rng);
+        }
+        let writers = restrict_to_writing_groups(context);
+        let eligible = writers.as_ref().unwrap_or(context);
+        choose_running_nodes(self.name, &NodeSelector::One, detail, eligible, rng)
     }
 
     /// Also returns the words for a strike at the first start.
@@ -189,42 +223,13 @@ impl RegisteredFault for Crash {
     }
 
     fn configure(&self, options: &Json) -> Result<InjectionChooser, OptionError> {
-        let name = self.name();
+        let crash = *self;
         let parsed = split_options(options, &["nodes", "coverage"], |options| {
-            self.check(options)
+            crash.check(options)
         });
-        build_chooser(
-            parsed,
-            move |(selector, options): &(CrashSelection, CrashOptions), context, rng| {
-                let mut options = options.clone();
-                if options.requests.is_some() {
-                    context
-                        .fabric
-                        .requests
-                        .table
-                        .prime(name, &selector.coverage);
-                } else {
-                    options.moment.get_or_insert(Moment::Before);
-                    context.tasks.file_points().prime(name, &selector.coverage);
-                }
-                let detail = [
-                    ("options".into(), json!(options)),
-                    ("seed".into(), json!(rng.random::<u32>())),
-                ];
-                let (nodes, eligible) = match (&selector.nodes, &options.requests) {
-                    (Some(nodes), _) => (nodes, None),
-                    (None, None) => (&NodeSelector::One, restrict_to_writing_groups(context)),
-                    (None, Some(_)) => (&crash_at_requests::select_senders(context, rng), None),
-                };
-                choose_running_nodes(
-                    name,
-                    nodes,
-                    detail.into_iter().collect(),
-                    eligible.as_ref().unwrap_or(context),
-                    rng,
-                )
-            },
-        )
+        build_chooser(parsed, move |(selection, options), context, rng| {
+            crash.choose_injection(selection, options.clone(), context, rng)
+        })
     }
 
     fn inject<'a>(

@@ -112,7 +112,8 @@ impl RegisteredFault for HolderFault {
     }
 
     fn configure(&self, options: &Json) -> Result<InjectionChooser, OptionError> {
-        let (name, options) = (self.name, decode::<Options>(options)?);
+        let name = self.name;
+        let options: Options = decode(options)?;
         let cuts_off_holder = !options.waiter && self.action == HolderAction::Partition;
         if options.overlap_max.is_some() && !cuts_off_holder {
             let message = "applies only to a holder that is cut off";
@@ -123,12 +124,14 @@ impl RegisteredFault for HolderFault {
         } else {
             " the next client that gets a lock"
         };
+        // For example, `pause-holder` is described as "pause the next client that gets a lock".
+        let description = name.replace("-holder", victim);
         build_chooser(Ok(options), move |options, _, rng| {
             Ok(Injection {
                 fault: name.to_owned(),
                 nodes: Vec::new(),
                 links: Vec::new(),
-                what: name.replace("-holder", victim),
+                what: description.clone(),
                 detail: json!(HolderDetail {
                     token: rng.random(),
                     overlap_max: options.overlap_max,

@@ -12,7 +12,7 @@ use tribunal_results::FaultEvent;
 use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::history::operator::{ADDING, Attempt, command_label};
 
-use super::{InjectionSource, NemesisRunner};
+use super::{FaultTiming, InjectionSource, NemesisRunner};
 use crate::context::WAIT_MIN;
 use crate::fault::RegisteredFault;
 use crate::faults::members::{REPLACE_NODE, plan_restoration};
@@ -46,21 +46,22 @@ impl FailedWork {
         Self(Mutex::new(work.collect()))
     }
 
+    /// Remembers the attempts in `event` that have failed, and forgets those that have worked.
     pub(super) fn note(
         &self,
         fault: &'static dyn RegisteredFault,
         source: &InjectionSource,
         event: &FaultEvent,
     ) {
+        // A recorded injection is not retried, because a replay already has the retries of the
+        // original run as steps.
+        let can_retry = matches!(source, InjectionSource::Drawn(..));
         let mut failed = lock_mutex(&self.0);
         for Attempt { label, error } in Attempt::list(event) {
-            match (error, source) {
-                (None, _) => drop(failed.remove(&label)),
-                (Some(_), InjectionSource::Drawn(..)) => {
-                    drop(failed.insert(label, (fault, source.clone())))
-                }
-                // A replay has the retries of its run as steps.
-                (Some(_), InjectionSource::Given(_)) => {}
+            if error.is_none() {
+                failed.remove(&label);
+            } else if can_retry {
+                failed.insert(label, (fault, source.clone()));
             }
         }
     }
@@ -97,20 +98,16 @@ impl NemesisRunner {
             self.recovering.wait_for_recovery(&self.context).await;
             self.triggers.wait_for_progress().await;
         };
-        let limits = (self.context.wait_limit(), Duration::ZERO);
-        // A system that does not recover has its own verdict.
-        let _may_be_late = self.context.wait_for(limits, recovered).await;
-        if !self.context.is_interrupted() {
-            let (_running, mut stop) = watch::channel(false);
-            self.run_fault(
-                fault,
-                source,
-                Duration::ZERO,
-                Duration::ZERO,
-                None,
-                &mut stop,
-            )
-            .await;
+        let interrupt_grace = Duration::ZERO;
+        let limits = (self.context.wait_limit(), interrupt_grace);
+        // A timeout is ignored here, because a system that does not recover gets its own verdict.
+        let _ = self.context.wait_for(limits, recovered).await;
+        if self.context.is_interrupted() {
+            return;
         }
+        // The sender must stay alive, because dropping it would stop the fault.
+        let (_stop_sender, mut stop) = watch::channel(false);
+        let timing = FaultTiming::held_for(Duration::ZERO);
+        self.run_fault(fault, source, timing, None, &mut stop).await;
     }
 }

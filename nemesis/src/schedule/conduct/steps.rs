@@ -8,16 +8,16 @@ use tokio::sync::{OwnedRwLockWriteGuard, watch};
 use tokio::time::{Instant, timeout};
 use tribunal_results::NodeId;
 use tribunal_results::history::times::REACTION_MAX;
-use tribunal_results::options::OptionError;
+use tribunal_results::options::{HumanDuration, OptionError};
 use tribunal_targets::Pending;
 
-use super::{InjectionSource, NemesisChanges, NemesisRunner};
+use super::{FaultTiming, InjectionSource, NemesisChanges, NemesisRunner};
 use crate::fault::{Injection, InjectionChooser, RegisteredFault};
 use crate::faults::aim::NodeSelector;
 use crate::faults::process::refreshed;
 use crate::rng::stream;
 use crate::schedule::awaited::AwaitedState;
-use crate::schedule::fault_plan::Victims;
+use crate::schedule::fault_plan::{FaultPlan, Victims};
 use crate::schedule::reach::find_effective_stream;
 use crate::schedule::step::{StepAction, StepStart};
 use crate::schedule::step_event::{AwaitedEvents, EventRole, SystemState};
@@ -77,27 +77,13 @@ impl NemesisRunner {
         mut changes: NemesisChanges,
         mut stop: watch::Receiver<bool>,
     ) -> Result<(), OptionError> {
-        let (step, id) = (&self.plan.schedule[number], number as u64);
+        let step = &self.plan.schedule[number];
         let pending = self.triggers.timeline.track_step(number);
-        let when = step.events(EventRole::When)?;
-        let strike_at = step.events(EventRole::Await)?;
+        let start_events = step.events(EventRole::When)?;
+        let strike_events = step.events(EventRole::Await)?;
         let until = step.events(EventRole::Until)?;
-        let begins = async {
-            match &step.start {
-                StepStart::At(time) => self.triggers.timeline.wait_until(time.0).await,
-                StepStart::When(_) => self.triggers.wait_for_trigger(number).await,
-            }
-            if strike_at.is_empty() && step.drawn_fault().is_some_and(|fault| fault.is_from_auto())
-            {
-                self.triggers.wait_out_open_outage().await;
-            }
-            let wait = self.wait_for_events(id, EventRole::When, &when, &[]);
-            if !when.is_empty() && wait.await.is_none() {
-                std::future::pending().await
-            }
-        };
         // A change that replaces the plan cancels the steps that have not started yet.
-        let has_other_faults = |change: &Option<NemesisChange>| {
+        let replaces_plan = |change: &Option<NemesisChange>| {
             change
                 .as_ref()
                 .is_some_and(|change| change.nemesis.is_some())
@@ -105,16 +91,20 @@ impl NemesisRunner {
         tokio::select! {
             biased;
             _ = stop.wait_for(|stopped| *stopped) => return Ok(()),
-            Ok(_) = changes.wait_for(has_other_faults) => return Ok(()),
-            () = begins => {}
+            Ok(_) = changes.wait_for(replaces_plan) => return Ok(()),
+            () = self.wait_for_start(number, &start_events) => {}
         }
+        // A strike at the first start of a node has already happened, before the schedule began.
         if matches!(&step.act, StepAction::Given { injection } if injection.is_at_first_start()) {
             return Ok(());
         }
-        let seed = (changes.borrow().as_ref()).map_or(self.seed, |change| change.seed);
+        let seed = changes
+            .borrow()
+            .as_ref()
+            .map_or(self.seed, |change| change.seed);
         let rng = stream(seed, &["schedule", &number.to_string()]);
         let mut running = RunningStep {
-            id,
+            id: number as u64,
             pending: Some(pending),
             clock: None,
             turn: None,
@@ -122,22 +112,42 @@ impl NemesisRunner {
             until,
             waiting_since: None,
         };
-        let prepared = self.prepare_step(&strike_at, &mut running, rng, &mut stop);
-        let (fault, source) = prepared.await?;
+        let (fault, source) = self
+            .prepare_step(&strike_events, &mut running, rng, &mut stop)
+            .await?;
         if step.has_until() {
             self.pause_others(&mut running, &mut stop).await;
         }
-        self.run_fault(
-            fault,
-            source,
-            Duration::ZERO,
-            step.hold.0,
-            Some(running),
-            &mut stop,
-        )
-        .await;
+        let HumanDuration(hold) = step.hold;
+        let timing = FaultTiming::held_for(hold);
+        self.run_fault(fault, source, timing, Some(running), &mut stop)
+            .await;
         self.progress[number].send_modify(|progress| progress.has_ended = true);
         Ok(())
+    }
+
+    /// Waits for the time or the trigger of a step, and then for the `events` of its `when`. Never
+    /// returns if those do not occur within their time limit.
+    async fn wait_for_start(&self, number: usize, events: &AwaitedEvents) {
+        let step = &self.plan.schedule[number];
+        match &step.start {
+            StepStart::At(HumanDuration(time)) => self.triggers.timeline.wait_until(*time).await,
+            StepStart::When(_) => self.triggers.wait_for_trigger(number).await,
+        }
+        // A new fault would restart the deadline of an open outage, so the faults of `auto` let it end.
+        let is_from_auto = step.drawn_fault().is_some_and(|fault| fault.is_from_auto());
+        if is_from_auto && !step.has_await() {
+            self.triggers.wait_out_open_outage().await;
+        }
+        if events.is_empty() {
+            return;
+        }
+        let occurred = self
+            .wait_for_events(number as u64, EventRole::When, events, &[])
+            .await;
+        if occurred.is_none() {
+            std::future::pending().await
+        }
     }
 
     async fn pause_others<'a>(
@@ -203,59 +213,81 @@ impl NemesisRunner {
         &'a self,
         events: &AwaitedEvents,
         running: &mut RunningStep<'a>,
-        mut rng: Pcg64Mcg,
+        rng: Pcg64Mcg,
         stop: &mut watch::Receiver<bool>,
     ) -> Result<(&'static dyn RegisteredFault, InjectionSource), OptionError> {
-        let (step, context) = (&self.plan.schedule[running.id as usize], &self.context);
+        let step = &self.plan.schedule[running.id as usize];
         let fault = self.plan.require_fault(step.act.fault(), "type")?;
         let entry = match &step.act {
             StepAction::Given { injection } => {
-                return Ok((fault, InjectionSource::Given(refreshed(injection, context))));
+                return Ok((
+                    fault,
+                    InjectionSource::Given(refreshed(injection, &self.context)),
+                ));
             }
             StepAction::Drawn(entry) => entry.without_events(),
         };
         if events.is_empty() {
             let (_, choose) = self.plan.configure_fault(&entry)?;
-            let find = || find_effective_stream(fault, &choose, context, &rng);
-            let effective = entry.is_from_auto().then(find).flatten();
-            return Ok((
-                fault,
-                InjectionSource::Drawn(choose, effective.unwrap_or(rng)),
-            ));
+            let rng = if entry.is_from_auto() {
+                find_effective_stream(fault, &choose, &self.context, &rng).unwrap_or(rng)
+            } else {
+                rng
+            };
+            return Ok((fault, InjectionSource::Drawn(choose, rng)));
         }
         let start = Instant::now();
-        let Some((node, text)) = self.wait_for_strike(events, running, stop).await else {
+        let Some((node, event_text)) = self.wait_for_strike(events, running, stop).await else {
             let reason = format!(
                 "the awaited event did not occur within {:.1?}",
                 start.elapsed()
             );
-            // Even a skipped fault would restart the deadline of the outage that has prevented the event.
+            // An outage may have prevented the event. Let it end first, because even a skipped
+            // fault would restart its deadline.
             if entry.is_from_auto() {
                 run_unless_stopped(stop, self.triggers.wait_out_open_outage()).await;
             }
-            let choose = Arc::new(move |_: &_, _: &mut _| Err(reason.clone()));
-            return Ok((fault, InjectionSource::Drawn(choose, rng)));
+            let skip: InjectionChooser = Arc::new(move |_, _| Err(reason.clone()));
+            return Ok((fault, InjectionSource::Drawn(skip, rng)));
         };
+        let source = self.aim_at_event(fault, entry, node, &event_text, running, rng)?;
+        Ok((fault, source))
+    }
+
+    /// Aims a step's fault at the `node` where its awaited event occurred, unless the fault selects
+    /// its own victims or cannot strike a given node.
+    fn aim_at_event(
+        &self,
+        fault: &dyn RegisteredFault,
+        mut entry: FaultPlan,
+        node: NodeId,
+        event_text: &str,
+        running: &mut RunningStep<'_>,
+        mut rng: Pcg64Mcg,
+    ) -> Result<InjectionSource, OptionError> {
+        let occasion = format!(", as {node} {event_text}");
         let selector = NodeSelector::Given(vec![node.to_string()]);
-        let victims = Victims::for_scope(fault.profile().scope, selector)
-            .filter(|_| entry.victims() == Victims::Any);
-        let is_aimed = victims.is_some();
-        let entry = victims
-            .map(|victims| entry.aimed_at(&victims))
-            .unwrap_or(entry);
-        running.victim = is_aimed.then(|| node.clone());
+        if let Some(victims) = Victims::for_scope(fault.profile().scope, selector)
+            && entry.victims() == Victims::Any
+        {
+            entry = entry.aimed_at(&victims);
+            running.victim = Some(node);
+        }
         let (_, choose) = self.plan.configure_fault(&entry)?;
-        let choose: InjectionChooser = Arc::new(move |context, rng| {
+        let choose_with_occasion: InjectionChooser = Arc::new(move |context, rng| {
             let mut injection = choose(context, rng)?;
-            injection.what += &format!(", as {node} {text}");
+            injection.what += &occasion;
             Ok(injection)
         });
-        // To ask the nodes for their roles would take too long, since one of them is being held.
-        let injection = is_aimed.then(|| choose(&context.without_completed_nodes(), &mut rng));
-        Ok(match injection {
-            Some(Ok(injection)) => (fault, InjectionSource::Given(injection)),
-            _ => (fault, InjectionSource::Drawn(choose, rng)),
-        })
+        // A `Drawn` source first asks the nodes for their roles, which would take too long while the
+        // victim is held at its event. So the injection is chosen here, if that works without roles.
+        if running.victim.is_some()
+            && let Ok(injection) =
+                choose_with_occasion(&self.context.without_completed_nodes(), &mut rng)
+        {
+            return Ok(InjectionSource::Given(injection));
+        }
+        Ok(InjectionSource::Drawn(choose_with_occasion, rng))
     }
 
     /// Waits for the events of `until`, and lets the schedule go on.

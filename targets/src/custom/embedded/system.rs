@@ -68,6 +68,7 @@ fn hosted(script: Launch, spec: &NodeSpec, supports: &ClientUses) -> Launch {
 }
 
 fn options_schema() -> OptionsSchema {
+    // Two options that the target `command` nests under `client` are top-level options here.
     let mut client = OptionsSchema::of::<ClientConfig>();
     client
         .properties
@@ -158,10 +159,14 @@ impl System for EmbeddedStore {
         address: SocketAddr,
     ) -> Pending<'a, io::Result<Status>> {
         Box::pin(async move {
-            self.0.status(node, address).await.map_err(|e| match e.kind() {
-            io::ErrorKind::ConnectionRefused => io::Error::other("the script has not answered `open`; it must flush its standard output after each line"),
-            _ => e,
-        })
+            let Self(command_system, _) = self;
+            match command_system.status(node, address).await {
+                Err(e) if e.kind() == io::ErrorKind::ConnectionRefused => Err(io::Error::other(
+                    "the script has not answered `open`; it must flush its standard output after \
+                     each line",
+                )),
+                result => result,
+            }
         })
     }
 

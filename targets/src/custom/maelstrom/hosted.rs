@@ -116,12 +116,13 @@ impl Maelstrom {
         Ok(started)
     }
 
-    /// Creates the pipes of a node's next process, and returns their paths.
+    /// Creates the pipes of a node's next process, and returns the paths of its stdin and stdout.
     fn create_pipes(&self, spec: &NodeSpec) -> io::Result<[PathBuf; 2]> {
         std::fs::create_dir_all(node_directory(spec))?;
         let host = self.ensure_threads(spec)?;
         let (pipes, ends) = {
-            let _entered = host.handle.enter();
+            // The pipes must be registered with the host's runtime, which reads and writes them.
+            let _runtime = host.handle.enter();
             host::create_pipes(node_directory(spec))?
         };
         let index = find_endpoint(&host, &spec.id)?;
@@ -129,12 +130,12 @@ impl Maelstrom {
         let mut nodes = lock_mutex(&self.nodes);
         let incarnation = nodes.get(&spec.id).map_or(0, |known| known.incarnation) + 1;
         host.connect_pipes(index, ends, incarnation);
-        let known = HostedNode {
+        let node = HostedNode {
             pipes: Some(pipes),
             incarnation,
             handshake: Handshake::default(),
         };
-        nodes.insert(spec.id.clone(), known);
+        nodes.insert(spec.id.clone(), node);
         Ok(paths)
     }
 

@@ -179,9 +179,9 @@ impl System for RunningDatabase {
     fn reset<'a>(&'a self, _: &'a NodeSpec) -> Pending<'a, io::Result<()>> {
         Box::pin(async move {
             for (name, columns) in TABLES {
-                let name = format!("{}{name}", self.tables);
-                let created = self.created.create(&self.database, &name, columns).await;
-                created.map_err(|reason| io::Error::other(reason.text))?;
+                let table = format!("{prefix}{name}", prefix = self.tables);
+                let result = self.created.create(&self.database, &table, columns).await;
+                result.map_err(|reason| io::Error::other(reason.text))?;
             }
             Ok(())
         })

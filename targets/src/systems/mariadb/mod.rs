@@ -256,10 +256,8 @@ impl System for MariaDb {
 
     fn open<'a>(&'a self, spec: &'a ClientSpec) -> Pending<'a, Result<Box<dyn Client>, Reason>> {
         Box::pin(async move {
-            let (dialect, preamble) = (
-                self.options.sql_dialect(),
-                self.options.session_init_statement(),
-            );
+            let dialect = self.options.sql_dialect();
+            let preamble = self.options.session_init_statement();
             let in_cluster = self.options.galera.is_some();
             client::open_client(spec, dialect, preamble, in_cluster).await
         })

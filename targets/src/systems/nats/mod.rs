@@ -173,24 +173,23 @@ impl System for Nats {
     fn status<'a>(&'a self, _: &'a NodeId, address: SocketAddr) -> Pending<'a, io::Result<Status>> {
         Box::pin(async move {
             let monitor = SocketAddr::new(address.ip(), MONITOR_PORT);
-            let mut connection = HttpConnection::open(monitor).await?;
-            let (code, health) = get_json(&mut connection, "/healthz").await?;
-            let (_, jetstream) =
-                get_json(&mut connection, "/jsz?accounts=true&streams=true").await?;
-            let mut clients = connection::NatsConnection::open(address).await?;
-            let mut status = parse_status(clients.server_name(), code, &health, &jetstream);
+            let mut http = HttpConnection::open(monitor).await?;
+            let (health_code, health) = get_json(&mut http, "/healthz").await?;
+            let (_, jetstream) = get_json(&mut http, "/jsz?accounts=true&streams=true").await?;
+            let mut nats = connection::NatsConnection::open(address).await?;
+            let mut status = parse_status(nats.server_name(), health_code, &health, &jetstream);
             // A server can report itself healthy while one of its streams has no leader, so check the
             // streams, too.
-            let result =
-                stream::find_leaderless_stream(&mut clients, &stream_names(&jetstream)).await;
-            let leaderless = result.map_err(|reason| io::Error::other(reason.to_string()))?;
+            let leaderless = stream::find_leaderless_stream(&mut nats, &stream_names(&jetstream))
+                .await
+                .map_err(|reason| io::Error::other(reason.to_string()))?;
             if let Some(name) = leaderless {
                 status.ready = false;
                 status.detail = format!("the stream {name} has no leader; {}", status.detail);
             }
             if status.role == LEADER {
-                let result = timeout(PLACEMENT_TIMEOUT, self.members.query_members(&mut clients));
-                status.members = result.await.ok().flatten();
+                let query = self.members.query_members(&mut nats);
+                status.members = timeout(PLACEMENT_TIMEOUT, query).await.ok().flatten();
             }
             Ok(status)
         })
@@ -218,17 +217,15 @@ impl System for Nats {
         Some(Box::pin(async move {
             let no_connection = |e: io::Error| Reason::new("no-connection", e.to_string());
             let monitor = SocketAddr::new(address.ip(), MONITOR_PORT);
-            let mut connection = HttpConnection::open(monitor).await.map_err(no_connection)?;
-            let (_, jetstream) = get_json(&mut connection, "/jsz")
-                .await
-                .map_err(no_connection)?;
-            let size = jetstream["meta_cluster"]["cluster_size"].as_u64();
-            let size = usize::try_from(size.unwrap_or(1)).unwrap_or(usize::MAX);
-            let mut clients = connection::NatsConnection::open(address)
+            let mut http = HttpConnection::open(monitor).await.map_err(no_connection)?;
+            let (_, jetstream) = get_json(&mut http, "/jsz").await.map_err(no_connection)?;
+            let cluster_size = jetstream["meta_cluster"]["cluster_size"].as_u64();
+            let node_count = usize::try_from(cluster_size.unwrap_or(1)).unwrap_or(usize::MAX);
+            let mut nats = connection::NatsConnection::open(address)
                 .await
                 .map_err(no_connection)?;
             self.members
-                .advance_change(&mut clients, size, change)
+                .advance_change(&mut nats, node_count, change)
                 .await
         }))
     }

@@ -291,7 +291,8 @@ impl System for Redis {
         Box::pin(async move {
             match self.options.mode {
                 RedisDeployment::Redlock => {
-                    let client = redlock::Redlock::new(spec, self.options.lock_ttl.0);
+                    let HumanDuration(lock_ttl) = self.options.lock_ttl;
+                    let client = redlock::Redlock::new(spec, lock_ttl);
                     Ok(Box::new(client) as Box<dyn Client>)
                 }
                 RedisDeployment::Single | RedisDeployment::Sentinel => {

@@ -72,15 +72,13 @@ impl AdapterTestOptions {
         supports: &ClientUses,
         on_check: impl FnMut(&AdapterCheck),
     ) -> io::Result<Vec<AdapterCheck>> {
-        let options = self;
-        AdapterTest {
-            options,
+        let test = AdapterTest {
+            options: self,
             env,
             declared,
             supports,
-        }
-        .run_all_checks(on_check)
-        .await
+        };
+        test.run_all_checks(on_check).await
     }
 }
 

@@ -36,20 +36,22 @@ impl CommandSystem {
             return Ok(());
         };
         let values = self.members.values();
-        let (spec, version) = self.spec_and_version(leader)?;
-        let other = match values.joined.get(member) {
-            Some((spec, _)) => self.with_listen_ports(spec),
-            None => self.spec_and_version(member)?.0,
+        let (leader_spec, version) = self.spec_and_version(leader)?;
+        let member_spec = if let Some((joined_spec, _generation)) = values.joined.get(member) {
+            self.with_listen_ports(joined_spec)
+        } else {
+            let (started_spec, _version) = self.spec_and_version(member)?;
+            started_spec
         };
         let is_container = self.node_options(leader).image.is_some();
         let variables = TemplateVariables {
-            spec: &spec,
+            spec: &leader_spec,
             address: if is_container {
-                spec.listen
+                leader_spec.listen
             } else {
                 self.listen_address(leader, address)
             },
-            member: Some((member, other.listen)),
+            member: Some((member, member_spec.listen)),
             version: version.as_deref(),
         };
         let argv: Vec<String> = argv

@@ -552,7 +552,6 @@ impl System for CommandSystem {
             if let Some(api) = &self.common.client.http {
                 let endpoint = crate::custom::http::sender::HttpEndpoint {
                     api: Arc::clone(api),
-
                     address: spec.address,
                     authority: self.runs_at(&spec.node),
                     has_login: self.serves_clients(&spec.node),
