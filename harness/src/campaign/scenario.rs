@@ -10,6 +10,9 @@ use tribunal_targets::target::uses::ClientUses;
 use crate::suite::AIMED_HOLD;
 use crate::suite::plan::{CLIENT_USES, Plan, Setting};
 
+/// `recovery` must span this many timeouts, since it takes several failed calls to prove an outage.
+const TIMEOUTS_PER_RECOVERY: u32 = 3;
+
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Load {
     pub(crate) clients: usize,
@@ -90,14 +93,14 @@ impl Scenario {
             ..original.clone()
         };
         if timeout > original.timeout {
-            // An outage takes several timeouts to prove.
-            plan.allow_recovery(timeout.0.saturating_mul(3));
+            plan.allow_recovery(timeout.0.saturating_mul(TIMEOUTS_PER_RECOVERY));
         }
         if self.load.is_some() {
             plan.origin.drawn.extend(Load::SETTINGS);
         }
         VariedSettings::set_drawn(&mut plan.target.options, &self.settings);
-        // The suite's thresholds are meant for its own load. The search as a whole must meet `evidence`.
+        // The suite's gates are meant for its own load. Its `evidence` is demanded of the search as a whole,
+        // since one scenario may have only some of the faults and clients.
         plan.gates.clear();
         plan.evidence.faults_of_each = 0;
         plan.evidence.concurrency = plan.evidence.concurrency.min(clients as u64);

@@ -21,6 +21,10 @@ impl Shard {
     /// The only shard of a campaign on one machine.
     pub(crate) const WHOLE: Self = Self { index: 1, of: 1 };
 
+    pub(crate) const fn is_first(self) -> bool {
+        self.index == 1
+    }
+
     /// Selects the runs that belong to this shard.
     pub(crate) fn of<T>(self, runs: impl Iterator<Item = T>) -> impl Iterator<Item = T> {
         let (first, step) = (self.index - 1, self.of);

@@ -8,10 +8,13 @@ use tribunal_results::verdict::symptom::SymptomDetail;
 
 /// The detail of a listed anomaly, in a verdict of any release.
 pub(super) fn read_detail(verdict: &Verdict, anomaly: &ProvenAnomaly) -> Option<SymptomDetail> {
-    match &*verdict.checker {
-        _ if verdict.has_symptoms() => anomaly.symptom.clone(),
+    if verdict.has_symptoms() {
+        return anomaly.symptom.clone();
+    }
+    match verdict.checker.as_str() {
         MODEL | RESOURCE => parse_rejection(&anomaly.sentence),
         "crash-log" => {
+            // These sentences begin with the name of the node.
             let node = anomaly.sentence.split(' ').next()?.into();
             Some(match &*anomaly.name {
                 "crash" => SymptomDetail::LoggedCrash { node },

@@ -33,14 +33,20 @@ pub(crate) struct Symptom {
 
 impl Symptom {
     pub(super) fn of(verdict: &Verdict, anomaly: &ProvenAnomaly) -> Self {
-        let (checker, name) = (verdict.checker.clone(), &anomaly.name);
-        let pattern = read_detail(verdict, anomaly).and_then(to_pattern);
-        let anomaly = match (&anomaly.key, pattern) {
-            (Some(name), _) if NAMED_BY_USER.contains(&&*checker) => name.to_string(),
-            (_, Some(pattern)) => format!("{name}[{pattern}]"),
-            _ => name.clone(),
+        let checker = verdict.checker.clone();
+        let label = if NAMED_BY_USER.contains(&checker.as_str())
+            && let Some(name_from_user) = &anomaly.key
+        {
+            name_from_user.to_string()
+        } else if let Some(pattern) = read_detail(verdict, anomaly).and_then(to_pattern) {
+            format!("{}[{pattern}]", anomaly.name)
+        } else {
+            anomaly.name.clone()
         };
-        Self { checker, anomaly }
+        Self {
+            checker,
+            anomaly: label,
+        }
     }
 
     /// Each listed anomaly with its symptom, the headline first.
@@ -128,8 +134,11 @@ fn to_pattern(detail: SymptomDetail) -> Option<String> {
 /// The operations of an anomaly in which a model expects another result; none for other anomalies.
 pub(super) fn mismatched_operations(run: &RunVerdict, anomaly: &Anomaly) -> BTreeSet<String> {
     let detail = run.verdicts.iter().find_map(|verdict| {
-        let mut listed = verdict.anomalies.iter();
-        read_detail(verdict, listed.find(|listed| listed.anomaly == *anomaly)?)
+        let proven = verdict
+            .anomalies
+            .iter()
+            .find(|proven| proven.anomaly == *anomaly)?;
+        read_detail(verdict, proven)
     });
     match detail {
         Some(SymptomDetail::Mismatch { operations, .. }) => operations,

@@ -80,8 +80,8 @@ fn matching_anomalies<'a>(
     signature: &'a Signature,
 ) -> impl Iterator<Item = &'a Anomaly> + use<'a> {
     let verdicts = run.verdict.iter().flat_map(|verdict| &verdict.verdicts);
-    let of_checker = verdicts.filter(|verdict| verdict.checker == signature.checker);
-    of_checker
+    verdicts
+        .filter(|verdict| verdict.checker == signature.checker)
         .flat_map(|verdict| &verdict.anomalies)
         .map(|listed| &listed.anomaly)
         .filter(|anomaly| signature.is_of(anomaly))

@@ -116,16 +116,18 @@ async fn run_checks(
 ) -> Result<Option<Vec<AdapterCheck>>, CliError> {
     let mut signals = SignalStreams::new().context("cannot listen for signals")?;
     let guard = CleanupGuard::start().await.map_err(anyhow::Error::new)?;
-    let (mark, supports) = ([guard.mark()], test.supports.iter().copied().collect());
+    let marks = [guard.mark()];
+    let supports = test.supports.iter().copied().collect();
     let result = tokio::select! {
-        result = options.run(&mark, &test.operations, &supports, print_check) => Some(result),
+        result = options.run(&marks, &test.operations, &supports, print_check) => Some(result),
         _ = signals.next() => None,
     };
     if let Some(problem) = guard.end().await {
         note!("{problem}");
     }
-    let result = result.transpose();
-    result.map_err(|e| CliError::usage(anyhow::Error::new(e)))
+    result
+        .transpose()
+        .map_err(|error| CliError::usage(anyhow::Error::new(error)))
 }
 
 fn print_check(check: &AdapterCheck) {

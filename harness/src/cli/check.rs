@@ -564,8 +564,10 @@ pub(super) fn print_verdict(verdict: &Verdict, prefix: &str, duplicate_of: Optio
     say!("{style}{word:<8}{style:#} {checker:<17} {prefix}{summary}");
     output::print_gaps(&verdict.gaps);
     if let Some(anomaly) = verdict.anomalies.first() {
-        for fact in anomaly.facts.iter().filter(|_| duplicate_of.is_none()) {
-            say!("  · {}", visible(fact));
+        if duplicate_of.is_none() {
+            for fact in &anomaly.facts {
+                say!("  · {}", visible(fact));
+            }
         }
         let name = visible(&anomaly.name);
         say!("  {name} (see `tribunal explain {name}`)");

@@ -7,8 +7,8 @@ use nix::sys::resource::{Resource, getrlimit};
 use serde_json::Value as Json;
 use tribunal_nemesis::fabric::switch;
 use tribunal_results::report::text::some_of;
+use tribunal_targets::Pending;
 use tribunal_targets::custom::command::image::Image;
-use tribunal_targets::{Pending, RegisteredTarget};
 
 use super::{CliResult, OutputArgs, exit, output};
 use crate::cluster::{self, AddressBlock, AddressLayout, OrphanProcess};
@@ -196,16 +196,15 @@ fn check_deterministic_machine() -> HostCheckOutcome {
 
 /// Checks which third-party systems are installed.
 fn check_installed_systems() -> impl Iterator<Item = (&'static str, HostCheckOutcome)> {
-    let state = |target: &'static dyn RegisteredTarget| match target
-        .with_options(&Json::Null)
-        .installed()
-    {
-        Ok(version) => version.map(HostCheckOutcome::Passed),
-        Err(missing) => Some(HostCheckOutcome::Degraded(missing)),
-    };
-    tribunal_targets::ALL.iter().filter_map(move |target| {
-        let name = target.name();
-        state(*target).map(|state| (name, state))
+    tribunal_targets::ALL.iter().filter_map(|target| {
+        let default_options = Json::Null;
+        let outcome = match target.with_options(&default_options).installed() {
+            Ok(Some(version)) => HostCheckOutcome::Passed(version),
+            // The target has nothing to install.
+            Ok(None) => return None,
+            Err(missing) => HostCheckOutcome::Degraded(missing),
+        };
+        Some((target.name(), outcome))
     })
 }
 
@@ -259,13 +258,13 @@ fn check_leftovers(out: &Path, clean: bool) -> HostCheckOutcome {
 }
 
 fn describe_leftovers(scan: &LeftoverScan) -> String {
-    let process = |orphan: &OrphanProcess| {
+    let describe_process = |orphan: &OrphanProcess| {
         let stopped = if orphan.stopped { ", stopped" } else { "" };
         format!("process {} ({}{stopped})", orphan.pid, orphan.name)
     };
-    let run = |run: &KilledRun| format!("killed run {}", run.dir().display());
-    let processes = scan.processes.iter().map(process);
+    let describe_run = |run: &KilledRun| format!("killed run {}", run.dir().display());
+    let processes = scan.processes.iter().map(describe_process);
     let broken = scan.broken.iter().map(ToString::to_string);
-    let runs = scan.runs.iter().map(run);
+    let runs = scan.runs.iter().map(describe_run);
     some_of(processes.chain(broken).chain(runs), LISTED_MAX).join("; ")
 }

@@ -63,30 +63,23 @@ pub(super) struct InitArgs {
     arguments: Vec<String>,
 }
 
+impl InitArgs {
+    /// Whether the command asks for a CI configuration, and for nothing that would change a suite.
+    fn adds_only_ci(&self) -> bool {
+        let has_draft = self.lock || self.requests.is_some();
+        self.ci != CiProvider::None && !has_draft && !self.model && self.bin.is_none()
+    }
+}
+
 pub(super) fn run_init(args: &InitArgs) -> CliResult {
     let suites = init::read_suites(&args.dir);
-    let has_draft = args.lock || args.requests.is_some();
-    let adds_only_ci =
-        args.ci != CiProvider::None && !has_draft && !args.model && args.bin.is_none();
-    let keeps_suites = !args.force
-        && suites
-            .iter()
-            .any(|it| adds_only_ci || it.path.ends_with("suite.yaml"));
-    let kept_suite = keeps_suites.then(|| join(suites.iter().map(|it| &it.text), "\n"));
-    let kept_suite = kept_suite.as_deref();
-    let node = match (!args.lock).then(|| find_program(args)) {
-        Some(Ok(node)) => node,
-        Some(Err(error)) if kept_suite.is_none() || args.model || args.bin.is_some() => {
-            return Err(error);
-        }
-        _ => init::library_program(&args.dir, kept_suite),
-    };
-    let mut languages = Language::value_variants().iter().copied();
-    let kept_language = kept_suite.and_then(|suite| languages.find(|it| suite.contains(it.file())));
+    let kept_text = join_kept_suites(args, &suites);
+    let node = choose_program(args, kept_text.as_deref())?;
+    let kept_language = kept_text.as_deref().and_then(find_adapter_language);
     let language = args.lang.or(kept_language).unwrap_or(node.language);
     let source = GitSource::find();
     let schema = serde_json::to_string_pretty(&suite::schema(&suite::Catalogue::built_in()));
-    let candidates = find_client_candidates(args, &node);
+    let client_candidates = find_client_candidates(args, &node);
     let options = InitOptions {
         program: &node,
         arguments: &args.arguments,
@@ -95,31 +88,79 @@ pub(super) fn run_init(args: &InitArgs) -> CliResult {
         source: source.as_ref(),
         schema: &schema.map_err(anyhow::Error::new)?,
     };
-    let mut files = init::generate_files(&options, &candidates);
+    let mut files = init::generate_files(&options, &client_candidates);
     if args.ci != CiProvider::None {
-        let mut installed = node.clone();
-        let servers = init::library_program(&args.dir, kept_suite.or(Some(""))).processes;
-        installed.processes.extend(
-            servers
-                .into_iter()
-                .filter(|it| node.processes.iter().all(|known| known.name != it.name)),
-        );
+        let installed =
+            with_servers_of_suites(args, &node, kept_text.as_deref().unwrap_or_default());
         files.push(init::setup_file(&args.dir, &installed, language));
     }
-    if keeps_suites && adds_only_ci {
-        files.retain(|it| !it.path.ends_with("suite.yaml") || args.dir.join(&it.path).exists());
-    }
-    let own_code = add_drafts(args, language, &mut files)?;
-    if let Some(suite) = kept_suite
-        && !suite.contains(&format!("/{}", language.file()))
-    {
-        let helper = language.helper().filter(|_| !args.model && !args.lock);
-        files.retain(|it| {
-            !it.path.ends_with(language.file())
-                && helper.is_none_or(|(name, _)| !it.path.ends_with(name))
+    if kept_text.is_some() && args.adds_only_ci() {
+        // A project whose suites have other names gets no new `suite.yaml`.
+        files.retain(|file| {
+            !file.path.ends_with("suite.yaml") || args.dir.join(&file.path).exists()
         });
     }
+    let own_code = add_drafts(args, language, &mut files)?;
+    if let Some(kept_text) = &kept_text {
+        remove_unused_adapter(args, language, kept_text, &mut files);
+    }
     add_to_project(args, &options, (files, &own_code), suites)
+}
+
+/// The text of all existing suites, if they stay in place of a new one.
+fn join_kept_suites(args: &InitArgs, suites: &[GeneratedFile]) -> Option<String> {
+    let has_default_suite = suites
+        .iter()
+        .any(|suite| suite.path.ends_with("suite.yaml"));
+    let needs_no_suite = has_default_suite || (args.adds_only_ci() && !suites.is_empty());
+    (needs_no_suite && !args.force).then(|| join(suites.iter().map(|suite| &suite.text), "\n"))
+}
+
+/// The program under test. A lock library has none, and a project that keeps its suites needs none, unless
+/// --model or --bin refers to it.
+fn choose_program(args: &InitArgs, kept_text: Option<&str>) -> Result<NodeProgram, CliError> {
+    if args.lock {
+        return Ok(init::library_program(&args.dir, kept_text));
+    }
+    let is_required = kept_text.is_none() || args.model || args.bin.is_some();
+    match find_program(args) {
+        Err(_) if !is_required => Ok(init::library_program(&args.dir, kept_text)),
+        found => found,
+    }
+}
+
+/// The language of the adapter file that the suites name.
+fn find_adapter_language(suites_text: &str) -> Option<Language> {
+    let mut languages = Language::value_variants().iter().copied();
+    languages.find(|language| suites_text.contains(language.file()))
+}
+
+/// Adds the ready-made servers that the suites name to the program, so that CI installs them, too.
+fn with_servers_of_suites(args: &InitArgs, node: &NodeProgram, suites_text: &str) -> NodeProgram {
+    let mut extended = node.clone();
+    for server in init::library_program(&args.dir, Some(suites_text)).processes {
+        if node.processes.iter().all(|known| known.name != server.name) {
+            extended.processes.push(server);
+        }
+    }
+    extended
+}
+
+/// Leaves out the adapter and its helper if the kept suites do not use them.
+fn remove_unused_adapter(
+    args: &InitArgs,
+    language: Language,
+    kept_text: &str,
+    files: &mut Vec<GeneratedFile>,
+) {
+    if kept_text.contains(&format!("/{}", language.file())) {
+        return;
+    }
+    files.retain(|file| !file.path.ends_with(language.file()));
+    let has_other_importer = args.model || args.lock;
+    if !has_other_importer && let Some((helper_name, _)) = language.helper() {
+        files.retain(|file| !file.path.ends_with(helper_name));
+    }
 }
 
 fn add_to_project(

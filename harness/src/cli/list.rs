@@ -100,7 +100,7 @@ fn category_items(category: ListCategory) -> Vec<ListItem> {
     match category {
         ListCategory::Suites => suite::built_in()
             .iter()
-            .map(|s| item(s.name, &s.about(), Vec::new()))
+            .map(|suite| item(suite.name, &suite.about(), Vec::new()))
             .collect(),
         ListCategory::Targets => tribunal_targets::ALL
             .iter()
@@ -114,30 +114,33 @@ fn category_items(category: ListCategory) -> Vec<ListItem> {
             .collect(),
         ListCategory::Workloads => tribunal_workloads::ALL
             .iter()
-            .map(|w| {
-                let judged = format!("checked by {}", w.checkers().join(", "));
-                let mut details = vec![judged, format!("needs {}", join_operations(w.needs()))];
-                if !w.instead().is_empty() {
-                    details.push(format!("or only {}", join_operations(w.instead())));
+            .map(|workload| {
+                let judged = format!("checked by {}", workload.checkers().join(", "));
+                let mut details = vec![
+                    judged,
+                    format!("needs {}", join_operations(workload.needs())),
+                ];
+                if !workload.instead().is_empty() {
+                    details.push(format!("or only {}", join_operations(workload.instead())));
                 }
-                if !w.uses().is_empty() {
-                    details.push(format!("also uses {}", join_operations(w.uses())));
+                if !workload.uses().is_empty() {
+                    details.push(format!("also uses {}", join_operations(workload.uses())));
                 }
-                item(w.name(), w.about(), details)
+                item(workload.name(), workload.about(), details)
             })
             .collect(),
         ListCategory::Faults => tribunal_nemesis::ALL
             .iter()
-            .map(|f| item(f.name(), f.about(), Vec::new()))
+            .map(|fault| item(fault.name(), fault.about(), Vec::new()))
             .collect(),
         ListCategory::Checkers => tribunal_checkers::ALL
             .iter()
-            .map(|c| {
-                let finds = match c.anomalies() {
+            .map(|checker| {
+                let finds = match checker.anomalies() {
                     [] => Vec::new(),
                     anomalies => vec![format!("finds {}", anomalies.join(", "))],
                 };
-                item(c.name(), c.about(), finds)
+                item(checker.name(), checker.about(), finds)
             })
             .collect(),
     }

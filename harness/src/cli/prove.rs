@@ -105,7 +105,27 @@ pub(super) fn run_prove(args: &ProveArgs) -> CliResult {
         controls: !args.bugs_only,
         within: args.within.0,
     };
-    let mut proof = ProofReport {
+    let mut proof = begin_report(args);
+    let interrupted = run_trials(args, &options, &mut proof)?;
+    say!("{}", report::proof::headline(&proof));
+    let written = write_reports(args, &proof);
+    // A missed bug or a false alarm determines the exit code, even if the command was interrupted
+    // or some trials had no verdict.
+    let class = if !proof.holds() {
+        ResultClass::Violation
+    } else if interrupted {
+        ResultClass::Interrupted
+    } else if proof.broken() > 0 {
+        ResultClass::HarnessError
+    } else {
+        ResultClass::Pass
+    };
+    exit_code_after_writing(class, written)
+}
+
+/// The report before the first trial.
+fn begin_report(args: &ProveArgs) -> ProofReport {
+    ProofReport {
         version: crate::run::version(),
         started: jiff::Timestamp::now()
             .strftime("%Y-%m-%dT%H:%M:%SZ")
@@ -122,19 +142,7 @@ pub(super) fn run_prove(args: &ProveArgs) -> CliResult {
         took_s: 0.0,
         detections: Vec::new(),
         controls: Vec::new(),
-    };
-    let interrupted = run_trials(args, &options, &mut proof)?;
-    say!("{}", report::proof::headline(&proof));
-    let written = write_reports(args, &proof);
-    // A missed bug or a false alarm determines the exit code, even if the command was interrupted
-    // or some trials had no verdict.
-    let class = match (interrupted, proof.holds(), proof.broken()) {
-        (_, false, _) => ResultClass::Violation,
-        (true, ..) => ResultClass::Interrupted,
-        (_, true, 0) => ResultClass::Pass,
-        (_, true, _) => ResultClass::HarnessError,
-    };
-    exit_code_after_writing(class, written)
+    }
 }
 
 /// Runs all trials, and prints each row when it is known. Returns whether it was interrupted.

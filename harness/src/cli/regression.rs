@@ -16,8 +16,13 @@ use crate::campaign::regression::{
 use crate::suite::plan::Plan;
 use crate::suite::{self, SuiteError};
 
-/// A saved failure with the plan of its trials, or the reason why the suite no longer allows any.
-pub(super) type Regression = (PathBuf, SavedFailure, Result<Plan, String>);
+/// A saved failure that is ready to be tried.
+pub(super) struct Regression {
+    pub(super) file: PathBuf,
+    pub(super) failure: SavedFailure,
+    /// The plan of its trials, or the reason why the suite no longer allows any.
+    pub(super) plan: Result<Plan, String>,
+}
 
 /// An error at a line of a file has a format of its own.
 pub(super) fn to_usage_error(error: anyhow::Error) -> CliError {
@@ -32,47 +37,64 @@ pub(super) fn prepare_regression(
     mut failure: SavedFailure,
     current: Option<&Plan>,
 ) -> Result<Regression, CliError> {
+    let plan = match check_still_applies(&failure, current) {
+        Ok(current) => {
+            let plan = build_trial_plan(&file, &failure, current)?;
+            failure.compare_with_suite(current, &plan);
+            Ok(plan)
+        }
+        // An outdated failure does not end the command. It gets the verdict *undecided*, with this reason.
+        Err(reason) => Err(reason),
+    };
+    Ok(Regression {
+        file,
+        failure,
+        plan,
+    })
+}
+
+/// Returns the suite's plan, unless the suite has lost the failure's run or one of its settings.
+fn check_still_applies<'a>(
+    failure: &SavedFailure,
+    current: Option<&'a Plan>,
+) -> Result<&'a Plan, String> {
     let Some(current) = current else {
         let run = &failure.run;
-        let reason =
-            format!("the suite has no run {run:?}; correct `run` in the file, or delete it");
-        return Ok((file, failure, Err(reason)));
+        return Err(format!(
+            "the suite has no run {run:?}; correct `run` in the file, or delete it"
+        ));
     };
     if let Some((name, label)) =
         suite::vary::find_unknown_label(&current.target.options, &failure.settings)
     {
-        let reason = format!(
+        return Err(format!(
             "the suite's `vary` no longer lists {name} = {label}; list it again, or change `settings` in this file, or delete the file if you no longer support that value"
-        );
-        return Ok((file, failure, Err(reason)));
+        ));
     }
-    let plan = failure.to_plan(current).map_err(|error| {
-        usage!(
-            "{}: `workload.{}` {}",
-            file.display(),
-            error.path,
-            error.message
-        )
-    })?;
-    failure.compare_with_suite(current, &plan);
-    let name = format!("{}, applied to its suite", file.display());
-    suite::check_plan(name, &plan).map_err(to_usage_error)?;
-    let faults = tribunal_nemesis::schedule::check(&plan.nemesis);
-    faults.map_err(|error| usage!("{}: `{}` {}", file.display(), error.path, error.message))?;
-    Ok((file, failure, Ok(plan)))
+    Ok(current)
+}
+
+/// Fails with a usage error if the scenario in `file` does not give a valid plan.
+fn build_trial_plan(file: &Path, failure: &SavedFailure, current: &Plan) -> Result<Plan, CliError> {
+    let file = file.display();
+    let plan = failure
+        .to_plan(current)
+        .map_err(|error| usage!("{file}: `workload.{}` {}", error.path, error.message))?;
+    suite::check_plan(format!("{file}, applied to its suite"), &plan).map_err(to_usage_error)?;
+    tribunal_nemesis::schedule::check(&plan.nemesis)
+        .map_err(|error| usage!("{file}: `{}` {}", error.path, error.message))?;
+    Ok(plan)
 }
 
 /// Loads the suite's plan that has this name, or had it.
 pub(super) fn load_current_plan(suite: &str, name: &str) -> Result<Option<Plan>, CliError> {
     let plans = select::load_matching_plans(suite, &[], false)?;
-    // A default name changes with the faults, which a saved failure does not use.
-    let is_alone = plans.len() == 1;
+    // A default name begins with the target and the workload, and changes with the faults. A saved failure
+    // brings its own faults, so it still belongs to the suite's only run after such a change.
+    let has_one_run = plans.len() == 1;
     let is_renamed = |plan: &Plan| {
-        is_alone
-            && name.starts_with(&format!(
-                "{}-{}",
-                plan.target.target, plan.workload.workload
-            ))
+        let prefix = format!("{}-{}", plan.target.target, plan.workload.workload);
+        has_one_run && name.starts_with(&prefix)
     };
     let mut plans = plans.into_iter().map(|(_, plan)| plan);
     Ok(plans.find(|plan| plan.name == name || is_renamed(plan)))
@@ -92,17 +114,18 @@ pub(super) fn load_regressions(
             folder.display()
         )));
     }
+    let find_selected = |name: &str| selected.iter().find(|plan| plan.name == name);
     let mut regressions = Vec::new();
     for (file, failure) in store.load().map_err(to_usage_error)? {
-        let find = |name: &str| selected.iter().find(|plan| plan.name == name);
-        let mut current = find(&failure.run);
+        let mut current = find_selected(&failure.run);
+        // The run may have a new name, or the command may have left it out.
         if current.is_none()
             && let Some(plan) = load_current_plan(&store.suite, &failure.run)?
         {
-            current = find(&plan.name);
-            if current.is_none() {
+            let Some(renamed) = find_selected(&plan.name) else {
                 continue;
-            }
+            };
+            current = Some(renamed);
         }
         regressions.push(prepare_regression(file, failure, current)?);
     }
@@ -112,12 +135,18 @@ pub(super) fn load_regressions(
 /// Decides on each failure, and prints the verdicts. With `is_json`, they go to standard error, and a
 /// trial that fails is printed like any run.
 pub(super) async fn verify_all(
-    (suite, regressions): (&str, Vec<Regression>),
+    suite: &str,
+    regressions: Vec<Regression>,
     engine: TrialEngine<'_>,
     is_json: bool,
 ) -> Vec<FixVerdict> {
     let mut verdicts = Vec::new();
-    for (file, failure, plan) in regressions {
+    for Regression {
+        file,
+        failure,
+        plan,
+    } in regressions
+    {
         engine.report_step(format!("trying {}", file.display()));
         let (verdict, failed) = match plan {
             Ok(plan) => verify_fix((&file, &failure), plan, engine).await,

@@ -108,7 +108,7 @@ pub(super) struct ReplayArgs {
 
 /// Decides whether the bug of a saved failure is fixed. Known issues excuse nothing here.
 fn verify_saved_failure(args: &ReplayArgs, result: &mut ReplayJson) -> CliResult {
-    if args.times.or(args.until_fail).is_some() || args.until.is_some() || args.when {
+    if args.times.is_some() || args.until_fail.is_some() || args.until.is_some() || args.when {
         return Err(usage!(
             "a saved failure takes only --jobs and --out: its rate decides the number of trials"
         ));
@@ -116,32 +116,28 @@ fn verify_saved_failure(args: &ReplayArgs, result: &mut ReplayJson) -> CliResult
     let (suite, failure) = FailureStore::open(&args.run).map_err(regression::to_usage_error)?;
     result.seed = failure.seed;
     let current = regression::load_current_plan(&suite, &failure.run)?;
-    let regressions = vec![regression::prepare_regression(
-        args.run.clone(),
-        failure,
-        current.as_ref(),
-    )?];
+    let prepared = regression::prepare_regression(args.run.clone(), failure, current.as_ref())?;
     let out = args
         .out
         .clone()
         .unwrap_or_else(super::run_args::default_out);
     run::ensure_writable(&out)?;
     let (verdicts, is_interrupted) = EngineSettings::new(&out, Jobs::for_gates(args.jobs))
-        .run(async |engine| regression::verify_all((&suite, regressions), engine, false).await)?;
+        .run(async |engine| regression::verify_all(&suite, vec![prepared], engine, false).await)?;
     let mut block = output::Block::default();
-    let steps = verdicts
-        .iter()
-        .filter_map(|verdict| regression::next_step(verdict, &suite));
-    steps.for_each(|step| block.add_next_step(&step));
+    for verdict in &verdicts {
+        if let Some(step) = regression::next_step(verdict, &suite) {
+            block.add_next_step(&step);
+        }
+    }
     block.print();
     result.saved_failure = verdicts.first().cloned();
-    let classes = verdicts.iter().map(|verdict| verdict.class());
-    Ok(classify(
-        classes.chain(is_interrupted.then_some(ResultClass::Interrupted)),
-        &[],
-    )
-    .0
-    .exit_code())
+    let mut classes: Vec<_> = verdicts.iter().map(|verdict| verdict.class()).collect();
+    if is_interrupted {
+        classes.push(ResultClass::Interrupted);
+    }
+    let (class, _) = classify(classes, &[]);
+    Ok(class.exit_code())
 }
 
 /// A gap if the run's suite now describes another system or workload than the recorded plan.
@@ -149,7 +145,7 @@ fn find_suite_change(case: &ReplayCase) -> Option<Gap> {
     let suite = read_source(case.dir.path())?;
     let recorded = &case.plan;
     let mut current = regression::load_current_plan(&suite, &recorded.name).ok()??;
-    // The choices of a search are no change of the suite.
+    // What a search has drawn is no change of the suite, so the current plan gets the same choices.
     current.workload = current
         .workload
         .with_options(&recorded.workload.drawn_options())
@@ -158,7 +154,7 @@ fn find_suite_change(case: &ReplayCase) -> Option<Gap> {
         &mut current.target.options,
         &VariedSettings::of(&recorded.target.options).drawn(),
     );
-    let options = |plan: &Plan| {
+    let workload_options = |plan: &Plan| {
         plan.workload
             .own_options()
             .as_object()
@@ -167,13 +163,17 @@ fn find_suite_change(case: &ReplayCase) -> Option<Gap> {
     };
     let is_same = current.target == recorded.target
         && current.workload.workload == recorded.workload.workload
-        && options(&current) == options(recorded);
+        && workload_options(&current) == workload_options(recorded);
+    if is_same {
+        return None;
+    }
     let text = format!(
         "the trials used the recorded target and workload, which differ from those in {suite}"
     );
-    (!is_same).then(|| {
-        Gap::new(GapKind::Unchecked, text).with_remedy("replay the failure that `shrink` has saved")
-    })
+    Some(
+        Gap::new(GapKind::Unchecked, text)
+            .with_remedy("replay the failure that `shrink` has saved"),
+    )
 }
 
 pub(super) fn run_replay(args: &ReplayArgs) -> CliResult {

@@ -35,7 +35,9 @@ use crate::suite::plan::{Plan, Setting};
 pub(super) fn run_suite(mut args: RunArgs) -> CliResult {
     if let Some(name) = args.profile.take() {
         let words = attach_round_limit(std::env::args_os());
-        args = profile::apply_profile(&name, words.into_iter().skip(2).collect())?;
+        // The first two words are `tribunal run`.
+        let given_arguments = words.into_iter().skip(2).collect();
+        args = profile::apply_profile(&name, given_arguments)?;
         args.of_profile = Some(name);
     }
     check_files(&args)?;
@@ -56,11 +58,9 @@ pub(super) fn run_suite(mut args: RunArgs) -> CliResult {
     let (saved, stopped) = try_saved_failures(&args, &plans, &known)?;
     if stopped {
         let outcome = SuiteOutcome {
-            gaps: Vec::new(),
             not_run: plans.len(),
             stopped,
-            failed: None,
-            classes: Vec::new(),
+            ..SuiteOutcome::default()
         };
         return report_suite_results(&args, (Vec::new(), &saved), outcome, None, &known);
     }
@@ -82,12 +82,7 @@ pub(super) fn run_suite(mut args: RunArgs) -> CliResult {
     if options.total() == Some(0) {
         return campaign::report_empty_shard(options.shard);
     }
-    ensure_writable(&args.out.out)?;
-    // Write the manifest before the runs, so that a killed shard shows as unfinished.
-    let manifest = ShardManifest::begin(options.shard, &args.suite);
-    manifest
-        .iter()
-        .try_for_each(|manifest| manifest.write(args.out_dir()))?;
+    let manifest = prepare_output(&args)?;
     let mut runs = Vec::new();
     let outcome = campaign::run_campaign(&args, (&options, &unexpired), &mut runs)?;
     report_suite_results(&args, (runs, &saved), outcome, manifest, &known)
@@ -106,6 +101,17 @@ fn check_files(args: &RunArgs) -> Result<(), CliError> {
     Ok(())
 }
 
+/// Creates the output directory, and writes the manifest if this is a shard. That happens before the runs,
+/// so that a killed shard shows as unfinished.
+fn prepare_output(args: &RunArgs) -> Result<Option<ShardManifest>, CliError> {
+    ensure_writable(args.out_dir())?;
+    let manifest = ShardManifest::begin(args.campaign.shard, &args.suite);
+    if let Some(manifest) = &manifest {
+        manifest.write(args.out_dir())?;
+    }
+    Ok(manifest)
+}
+
 /// Returns the verdicts, and whether the user has stopped the command. `--seed` asks for one particular
 /// run, as a campaign does of its processes. Of several shards, the first tries all failures.
 fn try_saved_failures(
@@ -113,7 +119,7 @@ fn try_saved_failures(
     plans: &[(String, Plan)],
     known: &[KnownIssue],
 ) -> Result<(Vec<FixVerdict>, bool), CliError> {
-    let is_due = args.seed.is_none() && args.campaign.shard.share_of(1) == 1;
+    let is_due = args.seed.is_none() && args.campaign.shard.is_first();
     let store = FailureStore::of(&args.suite, args.seed_corpus.as_deref()).filter(|_| is_due);
     let selected: Vec<Plan> = plans.iter().map(|(_, plan)| plan.clone()).collect();
     let regressions = regression::load_regressions(store.as_ref(), &selected)?;
@@ -121,22 +127,19 @@ fn try_saved_failures(
     if regressions.is_empty() || args.dry_run {
         return Ok((Vec::new(), false));
     }
-    ensure_writable(args.out_dir())?;
-    if let Some(unfinished) = ShardManifest::begin(args.campaign.shard, &args.suite) {
-        unfinished.write(args.out_dir())?;
-    }
+    prepare_output(args)?;
     let settings = EngineSettings::new(args.out_dir(), Jobs::for_gates(args.campaign.jobs));
     Ok(settings.run(async |engine| {
         let engine = TrialEngine { known, ..engine };
-        regression::verify_all((&args.suite, regressions), engine, args.is_json()).await
+        regression::verify_all(&args.suite, regressions, engine, args.is_json()).await
     })?)
 }
 
 /// Prints the plans, their Compose projects, and each distinct reason why one cannot run on this machine.
 /// Fails if a model or rules crash at their start.
 fn print_plans(plans: &[Plan]) -> CliResult {
-    let mut reasons = BTreeSet::new();
-    let mut projects = BTreeSet::new();
+    let mut printed_reasons = BTreeSet::new();
+    let mut printed_projects = BTreeSet::new();
     for plan in plans {
         let open = plan.list_open_settings();
         let comment = if open.is_empty() {
@@ -152,15 +155,15 @@ fn print_plans(plans: &[Plan]) -> CliResult {
         let yaml =
             suite::plan_to_yaml_with(&shown, &comment).context("cannot write the plan as YAML")?;
         say!("# {}\n{yaml}", plan.name);
-        // As comments, so that the output remains YAML.
+        // The project is printed as comments, so that the output remains YAML.
         if let Some(project) = suite::compose::describe(plan)
-            && projects.insert(project.clone())
+            && printed_projects.insert(project.clone())
         {
             say!("# {}\n", project.replace('\n', "\n# "));
         }
         let ready = plan.check_target().and_then(|()| plan.reported_versions());
         if let Err(reason) = ready
-            && reasons.insert(reason.to_string())
+            && printed_reasons.insert(reason.to_string())
         {
             note!("{} cannot run on this machine: {reason}", plan.name);
         }
@@ -176,11 +179,15 @@ fn prepend_stored_plans(
     corpus: Option<&Corpus>,
     plans: &mut Vec<Plan>,
 ) -> anyhow::Result<Vec<Plan>> {
-    let mut stored = corpus.map_or(Ok(Vec::new()), |corpus| corpus.like(plans))?;
+    let mut stored = match corpus {
+        Some(corpus) => corpus.like(plans)?,
+        None => Vec::new(),
+    };
     if args.without_bug {
         stored.iter_mut().for_each(remove_bug);
     }
     plans.retain(|plan| {
+        // The corpus stores a plan as it was executed, with the settings that a run derives.
         let mut derived = plan.clone();
         derived.derive_settings();
         derived.allow_for_unknown_timers();
@@ -207,11 +214,7 @@ fn run_in_process(
     if args.dry_run {
         return print_plans(&plans);
     }
-    ensure_writable(&args.out.out)?;
-    let manifest = ShardManifest::begin(args.campaign.shard, &args.suite);
-    manifest
-        .iter()
-        .try_for_each(|manifest| manifest.write(args.out_dir()))?;
+    let manifest = prepare_output(args)?;
     for plan in &plans {
         crate::cluster::unpack_images(&plan.container_images());
     }
@@ -241,11 +244,10 @@ fn run_in_process(
     };
     let result = scheduler.block_on(execute_plans(args, &plans, context, &mut runs));
     let outcome = SuiteOutcome {
-        gaps: Vec::new(),
         not_run: plans.len() - runs.len(),
         stopped: *stop.borrow(),
         failed: result.err(),
-        classes: Vec::new(),
+        ..SuiteOutcome::default()
     };
     report_suite_results(args, (runs, saved), outcome, manifest, known)
 }
@@ -360,9 +362,9 @@ async fn execute_plans(
             corpus.keep(&executed, &finished.verdict)?;
         }
         // With --fail-fast, an expected anomaly freezes the nodes but does not end the suite.
-        let failed = finished.frozen && finished.verdict.class != ResultClass::Pass;
+        let ends_suite = finished.frozen && finished.verdict.class != ResultClass::Pass;
         runs.push(finished);
-        if failed {
+        if ends_suite {
             break;
         }
     }

@@ -34,19 +34,18 @@ pub(super) fn load_checked_plans(
     };
     let plans = match load_suite(suite, settings) {
         Ok(plans) => plans,
-        // No run matched, but the patterns may name suites of a group.
-        Err(failure) => return load_named_suites(suite, settings).ok_or(failure)?,
+        // The patterns of --only may match no run, but name whole suites of a group.
+        Err(error) => return load_named_suites(suite, settings).unwrap_or(Err(error)),
     };
     let names: Vec<String> = plans.iter().map(|(_, plan)| plan.name.clone()).collect();
     // Every pattern must match something, so that a typo does not silently skip a test.
     let only = overrides.only.as_deref().unwrap_or_default();
-    match suite::match_run_names(only, &names).1.first() {
-        None => Ok(plans),
-        Some(unmatched) => {
-            let error = anyhow!("--only: no run matches `{unmatched}`");
-            Err(CliError::new(exit::INSUFFICIENT, error))
-        }
+    let (_, unmatched_patterns) = suite::match_run_names(only, &names);
+    if let Some(pattern) = unmatched_patterns.first() {
+        let error = anyhow!("--only: no run matches `{pattern}`");
+        return Err(CliError::new(exit::INSUFFICIENT, error));
     }
+    Ok(plans)
 }
 
 /// Loads the runs that match `patterns`, as `--only` does, and optionally makes them deterministic.

@@ -18,6 +18,7 @@ use crate::campaign::replay::ReplayCase;
 use crate::campaign::shrink::{
     self, SNAPSHOT_FILE, ShrinkOptions, ShrinkOutcome, TIME_LIMIT, minutes,
 };
+use crate::suite::plan::Plan;
 
 const DEFAULT: ShrinkOptions = ShrinkOptions::DEFAULT;
 
@@ -92,27 +93,21 @@ pub(super) fn run_shrink(args: &ShrinkArgs) -> CliResult {
     check_writable(&file)?;
     let store = find_store(args, &case);
     let problem = choose_problem(&case, store.as_ref());
-    let current = store.as_ref().and_then(|store| {
+    let mut current = None;
+    if let Some(store) = &store {
+        // A saved failure stands for one problem, so shrinking must keep the symptoms of that one.
         case.seek(&problem.symptoms);
-        let current = regression::load_current_plan(&store.suite, &case.plan.name)
-            .ok()
-            .flatten();
-        if current.is_none() {
-            note!(
-                "the failure will not be saved: cannot load the run {} of {}",
-                case.plan.name,
-                store.suite
-            );
-        }
-        current
-    });
-    let saver = store.as_ref().zip(current.as_ref());
-    let saver = saver.map(|(store, current)| FailureSaver {
-        store,
-        problem: &problem,
-        case: &case,
-        current,
-    });
+        current = load_plan_for_saving(store, &case.plan.name);
+    }
+    let saver = store
+        .as_ref()
+        .zip(current.as_ref())
+        .map(|(store, current)| FailureSaver {
+            store,
+            problem: &problem,
+            case: &case,
+            current,
+        });
     let settings = EngineSettings {
         is_verbose: true,
         on_stop: "keeping the best result so far",
@@ -126,6 +121,20 @@ pub(super) fn run_shrink(args: &ShrinkArgs) -> CliResult {
     } else {
         exit::PASS
     })
+}
+
+/// Loads the suite's run with this name, or tells the user that the failure cannot be saved without it.
+fn load_plan_for_saving(store: &FailureStore, name: &str) -> Option<Plan> {
+    let plan = regression::load_current_plan(&store.suite, name)
+        .ok()
+        .flatten();
+    if plan.is_none() {
+        note!(
+            "the failure will not be saved: cannot load the run {name} of {}",
+            store.suite
+        );
+    }
+    plan
 }
 
 async fn shrink_and_print(
@@ -153,14 +162,17 @@ async fn shrink_and_print(
         print,
     )
     .await;
-    match saver.zip(measured) {
-        Some((saver, Ok(measured))) => {
-            let (mut block, next) = regression::describe_saved(&saver.file(), &measured, None);
-            block.add_next_step(&next);
+    let (Some(saver), Some(measured)) = (saver, measured) else {
+        return shrunk;
+    };
+    match measured {
+        Ok(measurement) => {
+            let (mut block, next_step) =
+                regression::describe_saved(&saver.file(), &measurement, None);
+            block.add_next_step(&next_step);
             block.print();
         }
-        Some((_, Err(error))) => note!("cannot save the failure: {error:#}"),
-        None => {}
+        Err(error) => note!("cannot save the failure: {error:#}"),
     }
     shrunk
 }

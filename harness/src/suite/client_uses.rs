@@ -31,13 +31,14 @@ impl Plan {
             return possible;
         };
         let uses = possible.intersection(limit);
-        // The clients of a script always share it, and one that waits must not block the others.
-        match self.hosting() {
-            Hosting::Embedded => possible
-                .filter(|usage| usage <= ClientUse::Share)
-                .union(&uses),
-            _ => uses,
+        if self.hosting() != Hosting::Embedded {
+            return uses;
         }
+        // The clients of a script always share it, and one that waits must not block the others. So the
+        // workload cannot turn these two uses off.
+        let unavoidable =
+            possible.filter(|usage| matches!(usage, ClientUse::Reuse | ClientUse::Share));
+        unavoidable.union(&uses)
     }
 
     /// Makes one call at a time, which neither waits nor is cancelled.

@@ -24,10 +24,17 @@ pub(crate) const HEADROOM: u32 = 4;
 /// Clients are reduced until calls queue for about this long, but not below a number that can race.
 const QUEUE_TIME: Duration = Duration::from_millis(750);
 const CLIENTS_MIN: usize = 4;
+const CLIENTS_PER_NODE_MIN: usize = 2;
 /// How long a search lets the clients of one run start.
 const CONNECT_TIME: Duration = Duration::from_secs(3);
-/// A run waits for a lease of three times `recovery`, which grows up to this limit for that.
+/// A run waits for the end of a lease that is at most this multiple of `recovery`.
+const AWAITED_LEASE_FACTOR: u32 = 3;
+/// `recovery` grows up to this limit so that a run waits for the end of a lease.
 const LEASE_RECOVERY_MAX: Duration = Duration::from_secs(20);
+/// The default `overtime` is this multiple of `recovery`.
+const OVERTIME_FACTOR: u32 = 3;
+/// A derived rate is a multiple of this, so that similar measurements give the same plan.
+const RATE_STEP: f64 = 10.0;
 
 /// Rounds up to a tenth of a second, so that similar measurements give the same plan.
 fn round_up(duration: Duration) -> HumanDuration {
@@ -44,31 +51,30 @@ impl SystemProfile {
             .max(plan.clients)
     }
 
-    /// Lowers the clients and the rate that the suite leaves open to what the system can serve.
-    fn limit_load(&self, plan: &mut Plan) {
-        if !plan.origin.is_stated(Setting::Clients) {
-            let queue_time = if plan.origin.is_stated(Setting::Timeout) {
-                plan.timeout.0 / HEADROOM
-            } else {
-                QUEUE_TIME
-            };
-            let fewer = self
-                .clients_within(queue_time)
-                .max(CLIENTS_MIN)
-                .max(2 * client_nodes(plan).len())
-                .max(plan.evidence.concurrency as usize);
-            if fewer < plan.clients && allows_clients(plan, fewer) {
-                plan.clients = fewer;
-            }
+    /// Lowers the number of clients until their calls no longer queue for too long.
+    fn limit_clients(&self, plan: &mut Plan) {
+        let queue_time = if plan.origin.is_stated(Setting::Timeout) {
+            plan.timeout.0 / HEADROOM
+        } else {
+            QUEUE_TIME
+        };
+        let clients_min = CLIENTS_MIN
+            .max(CLIENTS_PER_NODE_MIN * client_nodes(plan).len())
+            .max(plan.evidence.concurrency as usize);
+        let clients = self.clients_within(queue_time).max(clients_min);
+        if clients < plan.clients && allows_clients(plan, clients) {
+            plan.clients = clients;
         }
-        if plan.origin.is_stated(Setting::Rate) {
-            return;
-        }
-        // Workloads size their objects by the rate. Twice the measured rate, rounded up to a multiple of
-        // ten, still keeps the clients busy.
-        let were_clients_busy = 2.0 * self.concurrency > self.clients as f64;
-        if were_clients_busy && !plan.takes_locks() {
-            plan.rate = plan.rate.min(10.0 * (self.rate() / 5.0).ceil().max(1.0));
+    }
+
+    /// Lowers the rate to what the system can serve and replicate.
+    fn limit_rate(&self, plan: &mut Plan) {
+        let were_most_clients_busy = self.concurrency > self.clients as f64 / 2.0;
+        if were_most_clients_busy && !plan.takes_locks() {
+            // Workloads size their objects by the rate, so it must not be far above the real one. Twice the
+            // measured rate still keeps the clients busy.
+            let steps = (2.0 * self.rate() / RATE_STEP).ceil().max(1.0);
+            plan.rate = plan.rate.min(RATE_STEP * steps);
         }
         if let Some(rate) = self.replicable_rate() {
             plan.rate = plan.rate.min(rate);
@@ -83,14 +89,17 @@ impl SystemProfile {
             }
         };
         let startup = self.startup_of(None);
-        let timeout = (self.latency() * HEADROOM).max(self.slowest_call.0 * 3 / 2);
+        // Even the slowest call of the baseline must fit into the timeout, with half its time to spare.
+        let for_slowest_call = self.slowest_call.0 * 3 / 2;
+        let timeout = (self.latency() * HEADROOM).max(for_slowest_call);
         raise(Setting::Timeout, &mut plan.timeout, timeout);
         raise(Setting::Ready, &mut plan.ready, startup * HEADROOM);
-        // An outage takes several timeouts to prove, and an election may take as long as the first.
+        // A recovery may include a restart, and an election that is as slow as the one in the warm-up. It also
+        // takes several timeouts to prove an outage.
         let for_outage = startup.max(self.warm_up.0).max(timeout) * HEADROOM;
         let for_lease = self
             .lease
-            .map(|lease| lease.0 / 3)
+            .map(|lease| lease.0 / AWAITED_LEASE_FACTOR)
             .filter(|time| *time <= LEASE_RECOVERY_MAX);
         let recovery = for_outage.max(for_lease.unwrap_or_default());
         raise(Setting::Recovery, &mut plan.recovery, recovery);
@@ -102,7 +111,12 @@ impl SystemProfile {
     }
 
     fn apply(&self, plan: &mut Plan) {
-        self.limit_load(plan);
+        if !plan.origin.is_stated(Setting::Clients) {
+            self.limit_clients(plan);
+        }
+        if !plan.origin.is_stated(Setting::Rate) {
+            self.limit_rate(plan);
+        }
         self.raise_time_limits(plan);
     }
 }
@@ -145,32 +159,37 @@ impl Plan {
 
     /// The plan of the run that measures the baseline; `None` if this plan gets none.
     pub(crate) fn baseline_plan(&self) -> Option<Self> {
+        if !self.allows_baseline() {
+            return None;
+        }
         let mut plan = self.clone();
-        let has_timeout = self.origin.is_stated(Setting::Timeout);
-        // A stored plan states everything, and must be repeated as it is.
-        let is_needed = !has_timeout
-            || self.origin.is_auto
-            || (self.may_use_switch() && self.breaks_peer_links())
-            || (!self.origin.is_stated(Setting::Ready)
-                && plan
-                    .nemesis
-                    .entries_mut()
-                    .any(|entry| entry.needs_startup_time()));
-        // Gates and the deterministic machine need the same load each time.
-        let is_allowed = self.hosting().is_described()
-            && self.hosting() != Hosting::External
-            && self.deterministic.is_none()
-            && self.gates.is_empty()
-            && self.judge.initial.is_none()
-            && self.workload.kind() != WorkloadType::TestTemplate;
-        if !has_timeout {
+        if !self.origin.is_stated(Setting::Timeout) {
             plan.timeout = if self.takes_locks() {
                 MEASURING_LOCK_TIMEOUT
             } else {
                 MEASURING_TIMEOUT
             };
+            return Some(plan);
         }
-        (is_needed && is_allowed).then_some(plan)
+        // With a stated timeout, a baseline runs only if something else depends on it. Nothing does in a
+        // stored plan, which states everything and must be repeated as it is.
+        let must_choose_fabric = self.may_use_switch() && self.breaks_peer_links();
+        let must_measure_startup = !self.origin.is_stated(Setting::Ready)
+            && plan
+                .nemesis
+                .entries_mut()
+                .any(|entry| entry.needs_startup_time());
+        (self.origin.is_auto || must_choose_fabric || must_measure_startup).then_some(plan)
+    }
+
+    fn allows_baseline(&self) -> bool {
+        // A baseline may change the load, but gates and the deterministic machine need the same one each time.
+        let needs_fixed_load = !self.gates.is_empty() || self.deterministic.is_some();
+        self.hosting().is_described()
+            && self.hosting() != Hosting::External
+            && !needs_fixed_load
+            && self.judge.initial.is_none()
+            && self.workload.kind() != WorkloadType::TestTemplate
     }
 
     /// The fields that the baseline of `tribunal run` may still change.
@@ -183,6 +202,7 @@ impl Plan {
             .filter(|setting| !self.origin.is_stated(*setting))
             .map(Setting::key)
             .collect();
+        // Whether a run ends with a failover depends on its having a profile, so any profile will do here.
         let mut measured = self.clone();
         measured.origin.profile = Some(SystemProfile::default());
         if measured.may_await_reactions() && self.nodes > 1 {
@@ -225,7 +245,7 @@ impl Plan {
             && self.deterministic.is_none()
             && self.workload.common.overtime.is_none()
         {
-            let overtime = HumanDuration(self.recovery.0.saturating_mul(3));
+            let overtime = HumanDuration(self.recovery.0.saturating_mul(OVERTIME_FACTOR));
             self.workload.common.overtime = Some(overtime);
         }
         let mut changed = describe_measurable_settings(self);

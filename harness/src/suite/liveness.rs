@@ -40,9 +40,9 @@ impl Plan {
         policy.object_reads = self.object_reads();
         policy.has_read_back = goal.is_some() || policy.object_reads.is_some();
         policy.goal = goal.unwrap_or(ReadBackGoal::Readable);
-        policy.agreement = (self.is_judged_by("convergence")
-            || self.is_judged_by("causal-convergence"))
-        .then(|| nanos(Duration::from_millis(assume.settle_ms)));
+        let must_converge =
+            self.is_judged_by("convergence") || self.is_judged_by("causal-convergence");
+        policy.agreement = must_converge.then(|| nanos(Duration::from_millis(assume.settle_ms)));
         policy.locks.permits = assume.permits;
         policy.locks.clients_may_renew = self.has_client_library();
         policy.locks.end_with_nodes = self.hosting() == Hosting::Embedded;

@@ -133,47 +133,57 @@ fn read_suite(
     };
     let unresolved = environment::expand_variables(&mut document.root, file.as_deref());
     written.add_labels(&mut document.root);
-    let mut unset = SuiteProblems::default();
+    let mut unset_variables = SuiteProblems::default();
     for problem in unresolved.problems {
-        unset.push(problem);
+        unset_variables.push(problem);
     }
     // A recorded run can be inspected without its secrets, but not executed.
-    if purpose != ReadPurpose::Inspect && !unset.is_empty() {
-        return Err(document.located_error(unset));
+    if purpose != ReadPurpose::Inspect && !unset_variables.is_empty() {
+        return Err(document.located_error(unset_variables));
     }
+    let is_recorded = purpose != ReadPurpose::Run;
     let mut problems = SuiteProblems::default();
-    let read = build_plans(
+    let built = build_plans(
         &document,
         &text.stem,
         catalogue,
         settings,
-        purpose != ReadPurpose::Run,
+        is_recorded,
         &mut problems,
     );
-    let mut plans = read.unwrap_or_else(|problem| {
+    let plans = built.unwrap_or_else(|problem| {
         problems.push(problem);
         Vec::new()
     });
     plans.iter().for_each(compose::register_secrets);
-    // The target's options determine which checkers apply, so refuse to judge a run whose options
-    // cannot be parsed.
-    let is_unusable = |plan: &Plan| {
-        plan.system()
-            .is_some_and(|system| system.option_error().is_some())
-    };
-    if unresolved.has_user_variable && (!problems.is_empty() || plans.iter().any(is_unusable)) {
-        return Err(document.located_error(unset));
+    // A user's variable may hold any setting, so an unset one is the likely cause of other problems. Even an
+    // inspection needs valid options of the target, since they determine which checkers apply.
+    if unresolved.has_user_variable
+        && (!problems.is_empty() || plans.iter().any(has_invalid_target))
+    {
+        return Err(document.located_error(unset_variables));
     }
     if !problems.is_empty() {
         return Err(document.located_error(problems));
     }
-    if let Some(only) = &settings.overrides.only {
-        let names: Vec<String> = plans.iter().map(|plan| plan.name.clone()).collect();
-        let (selected, _) = naming::match_run_names(only, &names);
-        plans.retain(|plan| selected.contains(&plan.name));
-        if plans.is_empty() {
-            return Err(SuiteError::no_matching_run(&text.file, only, &names));
-        }
+    match &settings.overrides.only {
+        Some(only) => select_plans(plans, only, &text.file),
+        None => Ok(plans),
+    }
+}
+
+fn has_invalid_target(plan: &Plan) -> bool {
+    plan.system()
+        .is_some_and(|system| system.option_error().is_some())
+}
+
+/// Keeps the plans whose names match the patterns in `only`. Fails if there are none.
+fn select_plans(mut plans: Vec<Plan>, only: &str, file: &str) -> Result<Vec<Plan>, SuiteError> {
+    let names: Vec<String> = plans.iter().map(|plan| plan.name.clone()).collect();
+    let (selected, _) = naming::match_run_names(only, &names);
+    plans.retain(|plan| selected.contains(&plan.name));
+    if plans.is_empty() {
+        return Err(SuiteError::no_matching_run(file, only, &names));
     }
     Ok(plans)
 }
@@ -184,10 +194,20 @@ fn recover_secrets(yaml: &str) {
         // Open the original suite only if a secret is missing. The deterministic machine gets a
         // copy of every file that is opened in its trial run, and would get this one, too.
         let is_needed = environment::has_unset_secret(yaml) && file.is_file();
-        let original = is_needed.then(|| SuiteSource::File(file.clone()).read_suite_text());
-        let original = original.and_then(|text| text.ok()?.parse().ok());
-        environment::recover_secrets(yaml, &file, original.map(|(document, _)| document.root));
+        let original = if is_needed {
+            read_document_root(&file)
+        } else {
+            None
+        };
+        environment::recover_secrets(yaml, &file, original);
     }
+}
+
+/// The content of a suite file, with its variables unexpanded. `None` if it cannot be read.
+fn read_document_root(file: &Path) -> Option<Json> {
+    let text = SuiteSource::File(file.to_owned()).read_suite_text().ok()?;
+    let (document, _) = text.parse().ok()?;
+    Some(document.root)
 }
 
 /// The top level of a suite file.
@@ -221,7 +241,8 @@ fn build_plans(
     if document.root.is_null() {
         return Err(SuiteProblem::new("the suite is empty").help(example));
     }
-    let root = expect_mapping("a suite", &document.root).map_err(|p| p.help(example))?;
+    let root =
+        expect_mapping("a suite", &document.root).map_err(|problem| problem.help(example))?;
     let file: SuiteFile = options::decode(&document.root)?;
     let suite = file.suite.unwrap_or_else(|| stem.to_owned());
     let mut names = PlanNamer::default();
@@ -234,6 +255,7 @@ fn build_plans(
         if !plan.origin.is_stated(Setting::Seed) {
             plan.seed = naming::default_seed(&suite, &plan.name);
         }
+        // Messages about an operation point to its line, which helps only in a suite that the user wrote.
         if let Some(target) = draft.fields.get("target")
             && !plan.origin.is_stored_plan
         {

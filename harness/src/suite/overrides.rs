@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use serde_json::{Value as Json, json};
+use serde_json::json;
 use tribunal_results::options::{self, HumanDuration};
 
 use super::error::SuiteProblem;
@@ -39,14 +39,15 @@ pub(crate) struct LoadSettings<'a> {
 impl Overrides {
     /// Validates the values against the same limits as in a suite.
     pub(super) fn check_limits(&self) -> Result<(), SuiteProblem> {
-        let given = json!({
+        let mut fields = json!({
             "nodes": self.nodes, "clients": self.clients, "rate": self.rate, "time": self.time,
         });
-        let given = given.as_object().into_iter().flatten();
-        let given = given.filter(|(_, value)| !value.is_null());
-        let given = given.map(|(key, value)| (key.clone(), value.clone()));
-        let read = options::decode::<WrittenPlan>(&Json::Object(given.collect()));
-        read.map(drop).map_err(|error| {
+        if let Some(fields) = fields.as_object_mut() {
+            fields.retain(|_, value| !value.is_null());
+        }
+        // Decoding them as the fields of a run applies the same limits as in a suite.
+        let decoded = options::decode::<WrittenPlan>(&fields);
+        decoded.map(drop).map_err(|error| {
             let mut problem = SuiteProblem::from(error);
             // Name the option of the command line: `nodes` becomes `--nodes`.
             problem.title = problem.title.replacen('`', "`--", 1);

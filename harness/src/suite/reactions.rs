@@ -24,6 +24,12 @@ use super::system_profile::SystemProfile;
 pub(crate) const SERVICE: Duration = Duration::from_secs(2);
 /// From one failover to the next, which also waits until the system serves.
 const FAILOVER_SPACING: Duration = Duration::from_millis(2_500);
+/// The first restart under a lock leaves clients this long to start taking locks.
+const FIRST_RESTART_AT: Duration = Duration::from_secs(1);
+/// The hold of a fault that strikes the holder of a lock. It ends well before the next such fault begins.
+const HOLDER_FAULT_HOLD: Duration = Duration::from_secs(1);
+/// Makes [`aim_at_server`] watch every node.
+const ALL_NODES: &str = "";
 
 /// The hold of a fault that acts at once. A busy proxy may never notice a shorter one.
 pub(crate) const BRIEF_HOLD: Duration = Duration::from_millis(20);
@@ -61,6 +67,21 @@ pub(crate) fn aim_at_event(fault: &FaultPlan, event: &StepEvent) -> FaultPlan {
     let mut fault = fault.aimed_at(&Victims::Any);
     fault.set_event(EventRole::Await, event);
     fault
+}
+
+/// A step that cuts off the serving node among the `watched`, until another takes over or `wait_limit` passes.
+fn cut_off_until_failover(
+    partition: &FaultPlan,
+    watched: &str,
+    at: Duration,
+    wait_limit: Option<HumanDuration>,
+) -> ScheduleStep {
+    let mut fault = aim_at_server(partition, watched);
+    fault.set_event(
+        EventRole::Until,
+        &StepEvent::reaching(SystemState::FailsOver, wait_limit),
+    );
+    step(fault, at, SERVICE)
 }
 
 /// The faults of this type that `auto` has chosen.
@@ -101,32 +122,37 @@ impl Plan {
 
     /// Whether the system's timers are its own, and the suite lets runs and faults last until they expire.
     pub(crate) fn may_await_reactions(&self) -> bool {
-        let is_real = self.hosting() == Hosting::Installed
+        let is_third_party = self.hosting() == Hosting::Installed
             && self.deterministic.is_none()
             && self.gates.is_empty();
-        (is_real || self.origin.profile.is_some())
-            && self.origin.is_auto
-            && !self.origin.is_stated(Setting::Time)
-            && !Setting::PACE
+        let has_own_timers = is_third_party || self.origin.profile.is_some();
+        let is_timing_stated = self.origin.is_stated(Setting::Time)
+            || Setting::PACE
                 .iter()
                 .any(|setting| self.origin.is_stated(*setting))
-            && self.nemesis.interval.is_none()
-            && self.nemesis.schedule.is_empty()
+            || self.nemesis.interval.is_some()
+            || !self.nemesis.schedule.is_empty();
+        has_own_timers && self.origin.is_auto && !is_timing_stated
     }
 
     /// Slow is not broken: a limit that the suite does not state must allow for the system's own timers.
     /// Rules for background work are exempt, since each of their violations waits out the limit.
     pub(crate) fn may_raise_recovery(&self) -> bool {
-        // Errors are excused for that long after a fault, which could be all of a calm period.
+        // Errors are excused for the time of `recovery` after a fault. A longer one could cover the whole
+        // pause between two faults, and so excuse every error.
         let forbids_errors = self.is_judged_by("errors")
             || self.workload.common.forbid_gaps.contains(&GapKind::Errors);
-        ((self.origin.profile.is_some() && !forbids_errors) || self.may_await_reactions())
+        let may_be_patient =
+            (self.origin.profile.is_some() && !forbids_errors) || self.may_await_reactions();
+        let has_faults = self.nemesis.kinds().next().is_some();
+        let has_background_rules = self
+            .custom_options()
+            .is_some_and(|options| options.catch_up_time().is_some());
+        may_be_patient
+            && has_faults
+            && !has_background_rules
             && self.hosting() != Hosting::Embedded
             && !self.origin.is_stated(Setting::Recovery)
-            && self.nemesis.kinds().next().is_some()
-            && self
-                .custom_options()
-                .is_none_or(|options| options.catch_up_time().is_none())
     }
 
     /// Prepares a run that cannot learn from others: it is patient, and ends with a failover.
@@ -139,60 +165,73 @@ impl Plan {
             let restarts = self.build_restarts_under_locks();
             self.time.0 += restarts.iter().map(|step| step.hold.0).sum::<Duration>();
             self.nemesis.schedule.extend(restarts);
-            let steps = self.build_failovers().unwrap_or_default();
-            self.time.0 += FAILOVER_SPACING * steps.len().saturating_sub(1) as u32;
-            self.nemesis.schedule.extend(steps);
+            let failovers = self.build_failovers().unwrap_or_default();
+            // The first failover fits into the run's time, and each further one extends it.
+            self.time.0 += FAILOVER_SPACING * failovers.len().saturating_sub(1) as u32;
+            self.nemesis.schedule.extend(failovers);
         }
     }
 
     /// Each group restarts while a paused client holds a lock, as far as the budget allows. A
     /// session may rightly end in a restart.
     pub(crate) fn build_restarts_under_locks(&self) -> Vec<ScheduleStep> {
-        let must_survive = matches!(self.held_until(), HeldUntil::Lease | HeldUntil::Release);
-        let Some(pause) = auto_faults(self, FaultType::Hold)
-            .next()
-            .filter(|_| must_survive)
-        else {
+        let locks_survive_restarts =
+            matches!(self.held_until(), HeldUntil::Lease | HeldUntil::Release);
+        if !locks_survive_restarts {
+            return Vec::new();
+        }
+        let Some(client_pause) = auto_faults(self, FaultType::Hold).next() else {
             return Vec::new();
         };
-        let restart = self.origin.profile.as_ref().map_or(SERVICE, |profile| {
+        let restart_time = self.origin.profile.as_ref().map_or(SERVICE, |profile| {
             profile.startup_of(None) + profile.warm_up.0
         });
-        // The client stays paused for twice the time of a restart, rounded up to whole seconds.
-        let hold = SERVICE + Duration::from_secs(1 + (2 * restart).as_secs());
+        // The holder stays paused for twice the time of a restart, rounded up to whole seconds, and then
+        // while the other clients use the system.
+        let pause_time = Duration::from_secs((2 * restart_time).as_secs() + 1) + SERVICE;
         let mut steps = Vec::new();
-        let mut at = SERVICE / 2;
+        let mut at = FIRST_RESTART_AT;
         for kill in auto_faults(self, FaultType::Kill) {
-            let victims = kill.victims();
-            let group = victims.group().unwrap_or_default();
-            let mut nodes = node_names(self);
-            nodes.retain(|node| group_name(node) == group);
-            let kill = match self.nemesis.budget {
-                DisruptionBudget::Any => kill.aimed_at(&Victims::Nodes(NodeSelector::Given(nodes))),
-                _ => kill.clone(),
-            };
-            // The first step stops the schedule until a client is paused.
+            // The pause stops the schedule until it has caught a holder, so the kill follows right after that.
             steps.extend([
-                step(aim_at_server(pause, ""), at, hold),
-                step(kill, at + BRIEF_HOLD, Duration::ZERO),
+                step(aim_at_server(client_pause, ALL_NODES), at, pause_time),
+                step(self.widen_to_group(kill), at + BRIEF_HOLD, Duration::ZERO),
             ]);
-            at += hold;
+            at += pause_time;
         }
         steps
     }
 
-    /// Only these faults test a session, so they are not left to chance.
+    /// Aims a fault at all nodes of its group, if the budget allows that.
+    fn widen_to_group(&self, fault: &FaultPlan) -> FaultPlan {
+        if self.nemesis.budget != DisruptionBudget::Any {
+            return fault.clone();
+        }
+        let victims = fault.victims();
+        let group = victims.group().unwrap_or_default();
+        let mut nodes = node_names(self);
+        nodes.retain(|node| group_name(node) == group);
+        fault.aimed_at(&Victims::Nodes(NodeSelector::Given(nodes)))
+    }
+
+    /// Moves the faults that strike the holder of a lock into the schedule. Only they test a session, so they
+    /// are not left to chance.
     fn schedule_holder_faults(&mut self) {
-        let has_sessions = self.held_until() == HeldUntil::Session;
-        let faults = self.nemesis.faults.extract_if(.., |entry| {
-            has_sessions
-                && entry.is_from_auto()
+        if self.held_until() != HeldUntil::Session {
+            return;
+        }
+        let holder_faults = self.nemesis.faults.extract_if(.., |entry| {
+            entry.is_from_auto()
                 && find(&entry.fault).is_some_and(RegisteredFault::waits_for_effect)
         });
-        let steps = faults.zip(1..).map(|(fault, turn): (_, u32)| {
-            step(aim_at_server(&fault, ""), turn * SERVICE, SERVICE / 2)
-        });
-        self.nemesis.schedule.extend(steps);
+        let mut at = SERVICE;
+        for fault in holder_faults {
+            let aimed = aim_at_server(&fault, ALL_NODES);
+            self.nemesis
+                .schedule
+                .push(step(aimed, at, HOLDER_FAULT_HOLD));
+            at += SERVICE;
+        }
     }
 
     /// The steps that cut off the leader until another node takes over. If no leader is known, each replica
@@ -205,36 +244,27 @@ impl Plan {
             nodes = profile.find_talkers(&nodes);
         }
         let replicas = nodes.iter().filter(|node| self.is_replica(node, profile));
-        let node = replicas.min_by_key(|node| self.rank_for_failover(node))?;
-        let group = group_name(node);
+        let group = group_name(replicas.min_by_key(|node| self.rank_for_failover(node))?);
         let has_leader = !self.unmet_requirements().contains(&Requirement::Leader)
             || profile.is_some_and(SystemProfile::has_primary);
-        let peers = nodes
+        // Leave the time for clients to use the system after the failover, and again after the heal.
+        let first_at = self.time.0.saturating_sub(2 * SERVICE);
+        if has_leader {
+            return Some(vec![cut_off_until_failover(
+                partition, group, first_at, None,
+            )]);
+        }
+        let peers: Vec<&String> = nodes
             .iter()
-            .map(String::as_str)
-            .filter(|node| group_name(node) == group);
-        let victims = if has_leader {
-            vec![group]
-        } else {
-            peers.collect()
-        };
-        // A system that needs all of its nodes lets each of these waits run out.
-        let within = (!has_leader).then(|| {
-            HumanDuration(Duration::from_secs(
-                2 * REACTION_MAX.as_secs() / victims.len().max(2) as u64,
-            ))
-        });
-        let steps = victims.into_iter().zip(0..).map(|(victim, turn)| {
-            let mut fault = aim_at_server(partition, victim);
-            fault.set_event(
-                EventRole::Until,
-                &StepEvent::reaching(SystemState::FailsOver, within),
-            );
-            step(
-                fault,
-                self.time.0.saturating_sub(2 * SERVICE) + FAILOVER_SPACING * turn,
-                SERVICE,
-            )
+            .filter(|node| group_name(node) == group)
+            .collect();
+        // A system that needs all of its nodes never fails over, and lets every wait run out. So the waits
+        // together last at most twice `REACTION_MAX`, and none is longer than that limit itself.
+        let wait_seconds = 2 * REACTION_MAX.as_secs() / peers.len().max(2) as u64;
+        let wait_limit = HumanDuration(Duration::from_secs(wait_seconds));
+        let steps = peers.into_iter().enumerate().map(|(turn, peer)| {
+            let at = first_at + FAILOVER_SPACING * turn as u32;
+            cut_off_until_failover(partition, peer, at, Some(wait_limit))
         });
         Some(steps.collect())
     }

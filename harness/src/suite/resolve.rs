@@ -118,38 +118,27 @@ impl<'a> Resolver<'a> {
                 self.problems.push(problem);
             }
         }
-        let given = self.draft.fields.iter();
-        let given = given.filter(|(field, given)| match check_not_list(field, given.value) {
-            Some(problem) => {
+        let mut fields = serde_json::Map::new();
+        for (field, given) in &self.draft.fields {
+            if let Some(problem) = check_not_list(field, given.value) {
                 self.problems.push(problem.nested_under(&given.path));
-                false
+                continue;
             }
-            None => true,
-        });
-        let full = given.map(|(field, given)| {
-            (
-                (*field).to_owned(),
-                expand::expand_short_form(field, given.value),
-            )
-        });
-        let mut fields = Json::Object(full.collect());
+            let full_form = expand::expand_short_form(field, given.value);
+            fields.insert((*field).to_owned(), full_form);
+        }
         // Serde stops at the first error. To report all of them, remove the invalid field and
         // decode again. Each round removes a field or returns, so the loop ends.
         loop {
-            let problem = match options::decode(&fields).and_then(Plan::from_written) {
+            let decoded = options::decode(&Json::Object(fields.clone()));
+            let problem = match decoded.and_then(Plan::from_written) {
                 Ok(plan) => return plan,
                 Err(error) => SuiteProblem::from(error),
             };
-            let field = problem
-                .path
-                .split_first_key()
-                .map(|(field, _)| field.to_owned());
+            let first_key = problem.path.split_first_key();
+            let removed = first_key.and_then(|(invalid_field, _)| fields.remove(invalid_field));
             self.report_problem(self.add_name_hint(problem));
-            let rest = fields.as_object_mut().zip(field);
-            if rest
-                .and_then(|(fields, field)| fields.remove(&field))
-                .is_none()
-            {
+            if removed.is_none() {
                 return Plan::default();
             }
         }
@@ -291,13 +280,13 @@ impl<'a> Resolver<'a> {
             self.report_problem(problem.at(field_path("workload")));
             return;
         }
-        if let Err((title, help)) = plan.configure_old_version() {
+        if let Err(problem) = plan.configure_old_version() {
             let field = if plan.versions.is_some() {
                 "versions"
             } else {
                 "target"
             };
-            self.report_problem(SuiteProblem::new(title).help(help).at(field_path(field)));
+            self.report_problem(problem.at(field_path(field)));
         }
         self.check_client_uses(plan, &supported);
         self.check_options(plan, supported, workload);
@@ -331,13 +320,15 @@ impl<'a> Resolver<'a> {
         if let Err(error) = checked {
             self.report_problem(SuiteProblem::from(error).nested_under(&field_path("workload")));
         }
-        let faults = plan.nemesis.faults.iter().enumerate();
-        let faults = faults.map(|(i, fault)| (fault_path(i), fault.clone()));
+        let random = plan.nemesis.faults.iter().enumerate();
+        let random = random.map(|(index, fault)| (fault_path(index), fault.clone()));
         let steps = plan.nemesis.schedule.iter().enumerate();
-        let drawn = steps.filter_map(|(i, step)| Some((step_path(i), step.drawn_fault()?)));
-        for (path, fault) in faults.chain(drawn) {
-            let entry = self.catalogue.fault(&fault.fault);
-            if let Some(Err(error)) = entry.map(|entry| (entry.check)(&fault.options)) {
+        let scheduled =
+            steps.filter_map(|(index, step)| Some((step_path(index), step.drawn_fault()?)));
+        for (path, fault) in random.chain(scheduled) {
+            if let Some(entry) = self.catalogue.fault(&fault.fault)
+                && let Err(error) = (entry.check)(&fault.options)
+            {
                 self.report_problem(SuiteProblem::from(error).nested_under(&path));
             }
         }

@@ -25,16 +25,17 @@ pub fn schema(catalogue: &Catalogue) -> Json {
     let mut definitions = Definitions::new();
     let target = define_targets(catalogue, &mut definitions);
     define_faults(catalogue, &mut definitions);
-    // Only targets and faults may refer to environment variables.
-    let mut with_variables: Vec<String> = definitions.keys().cloned().collect();
-    with_variables.retain(|name| name != "target-name");
-    with_variables.push("DisruptionBudget".into());
+    // Only targets and faults may refer to environment variables, and only they are defined so far. The
+    // name of a target may not, but the budget of the nemesis, which is defined below, may.
+    let mut allowing_variables: Vec<String> = definitions.keys().cloned().collect();
+    allowing_variables.retain(|name| name != "target-name");
+    allowing_variables.push("DisruptionBudget".into());
     let workload = define_workloads(catalogue, &mut definitions);
-    let mut suite = OptionsSchema::of::<SuiteFile>().into_json(&mut definitions);
+    let suite = OptionsSchema::of::<SuiteFile>().into_json(&mut definitions);
     let mut run = OptionsSchema::of::<WrittenPlan>().into_json(&mut definitions);
 
     let mut definitions = Json::Object(definitions);
-    for name in with_variables {
+    for name in allowing_variables {
         if let Ok(schema) = <&mut Schema>::try_from(&mut definitions[name]) {
             allow_variables(schema);
         }
@@ -50,7 +51,11 @@ pub fn schema(catalogue: &Catalogue) -> Json {
     definitions["anomaly"] = json!({ "title": "anomaly", "enum": anomalies });
     add_nemesis_forms(&mut definitions);
     complete_fields(&mut run["properties"]);
+    assemble_suite(suite, run, definitions)
+}
 
+/// Completes the schema of a suite file with its `defaults` and `runs`, and with the definitions.
+fn assemble_suite(mut suite: Json, mut run: Json, mut definitions: Json) -> Json {
     suite["properties"]["defaults"] = per_field(
         &run,
         "Default values for the fields of every run. A run's own value replaces the default as a whole.",
@@ -266,33 +271,41 @@ fn complete_fields(fields: &mut Json) {
     fields["nemesis"]["default"] = json!("none");
     fields["expect"]["items"] = reference("anomaly");
     fields["expect"]["minItems"] = json!(1);
-    let mut gate = std::mem::replace(&mut fields["gates"]["additionalProperties"], false.into());
+    // The type of `gates` allows any key. The schema lists the known metrics instead, and forbids others.
+    let mut gate = fields["gates"]["additionalProperties"].take();
+    fields["gates"]["additionalProperties"] = json!(false);
     for metric in gates::FIGURES {
         gate["description"] = format!("Thresholds for the {}.", metric.about).into();
         fields["gates"]["properties"][metric.name] = gate.clone();
     }
-    let within = json!({ "type": "object", "required": ["within"], "additionalProperties": false, "properties": { "within": fields["recovery"] } });
-    for (name, mut forms) in [
-        (
-            "topology",
-            vec![reference("TopologyShape"), json!({ "type": "null" })],
-        ),
-        ("recovery", vec![within]),
-        (
-            "expect",
-            vec![json!({ "const": "valid" }), reference("anomaly")],
-        ),
-        ("finding", vec![json!({ "type": "string" })]),
-    ] {
-        let mut full = fields[name].take();
-        for key in ["description", "default"] {
-            if let Some(value) = full.as_object_mut().and_then(|full| full.remove(key)) {
-                fields[name][key] = value;
-            }
+    let within = json!({
+        "type": "object",
+        "required": ["within"],
+        "additionalProperties": false,
+        "properties": { "within": fields["recovery"] },
+    });
+    add_forms(
+        &mut fields["topology"],
+        vec![reference("TopologyShape"), json!({ "type": "null" })],
+    );
+    add_forms(&mut fields["recovery"], vec![within]);
+    add_forms(
+        &mut fields["expect"],
+        vec![json!({ "const": "valid" }), reference("anomaly")],
+    );
+    add_forms(&mut fields["finding"], vec![json!({ "type": "string" })]);
+}
+
+/// Lets a field take these forms besides its own. Its description and default apply to all of them.
+fn add_forms(field: &mut Json, mut forms: Vec<Json>) {
+    let mut own_form = field.take();
+    for key in ["description", "default"] {
+        if let Some(value) = own_form.as_object_mut().and_then(|form| form.remove(key)) {
+            field[key] = value;
         }
-        forms.push(full);
-        fields[name]["anyOf"] = forms.into();
     }
+    forms.push(own_form);
+    field["anyOf"] = forms.into();
 }
 
 /// Accepts `{{env.NAME}}` wherever only certain strings are valid. A variable always expands to a

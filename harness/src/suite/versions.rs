@@ -6,6 +6,7 @@ use anyhow::anyhow;
 use serde_json::Value as Json;
 use tribunal_targets::custom::command::template::with_version;
 
+use super::error::SuiteProblem;
 use super::plan::{Plan, SystemVersions};
 
 impl SystemVersions {
@@ -24,31 +25,31 @@ impl Plan {
     /// Configures the target to start the old version.
     ///
     /// # Errors
-    /// Returns a message and advice if the run has `versions` but the target ignores them, or if
-    /// the target needs them but the run has none.
-    pub(super) fn configure_old_version(&mut self) -> Result<(), (&'static str, &'static str)> {
+    /// If the run has `versions` but the target ignores them, or if the target needs them but the
+    /// run has none.
+    pub(super) fn configure_old_version(&mut self) -> Result<(), SuiteProblem> {
         // The version is passed to a target either through its option for the path of the
         // executable, or through `{{version}}` in its options.
+        let binary_option = self.binary_option();
         let uses_variable = with_version(&self.target.options.to_string(), "").is_some();
-        let binary = self.binary_option();
-        match (&mut self.versions, binary) {
-            (None, _) if uses_variable => Err((
-                "`{{version}}` has no value, since the run has no `versions`",
-                "write `versions: {old: ./server-1, new: ./server-2}` in the run",
-            )),
-            (None, _) => Ok(()),
-            (Some(_), None) if !uses_variable => Err((
-                "the target starts the same program with both versions",
-                "write `{{version}}` into its `command`, where the version belongs",
-            )),
-            (Some(versions), binary) => {
-                versions.make_absolute();
-                if let Some(option) = binary {
-                    self.target.options[option] = versions.old.as_str().into();
-                }
-                Ok(())
+        let Some(versions) = &mut self.versions else {
+            if uses_variable {
+                let title = "`{{version}}` has no value, since the run has no `versions`";
+                let help = "write `versions: {old: ./server-1, new: ./server-2}` in the run";
+                return Err(SuiteProblem::new(title).help(help));
             }
+            return Ok(());
+        };
+        if binary_option.is_none() && !uses_variable {
+            let title = "the target starts the same program with both versions";
+            let help = "write `{{version}}` into its `command`, where the version belongs";
+            return Err(SuiteProblem::new(title).help(help));
         }
+        versions.make_absolute();
+        if let Some(option) = binary_option {
+            self.target.options[option] = versions.old.as_str().into();
+        }
+        Ok(())
     }
 
     /// Each version of the system, the old one first, with the version string that it reports.
@@ -56,34 +57,40 @@ impl Plan {
         let Some(SystemVersions { old, new }) = &self.versions else {
             return Ok(None);
         };
-        let describe = |version: &String| {
-            let options = self.options_for_version(version);
-            let reported = self
-                .find_target()
-                .map(|target| target.with_options(&options).installed());
-            let reported = reported
-                .transpose()
-                .map_err(|reason| anyhow!("{version}: {reason}"))?;
-            let reported = reported.flatten().unwrap_or_else(|| version.clone());
-            anyhow::Ok((version.clone(), reported))
+        Ok(Some([
+            (old.clone(), self.query_version(old)?),
+            (new.clone(), self.query_version(new)?),
+        ]))
+    }
+
+    /// The version string that this version of the system reports, or else `version` itself.
+    fn query_version(&self, version: &str) -> anyhow::Result<String> {
+        let Some(target) = self.find_target() else {
+            return Ok(version.to_owned());
         };
-        Ok(Some([describe(old)?, describe(new)?]))
+        let reported = target
+            .with_options(&self.options_for_version(version))
+            .installed()
+            .map_err(|reason| anyhow!("{version}: {reason}"))?;
+        Ok(reported.unwrap_or_else(|| version.to_owned()))
     }
 
     /// The container images that nodes run in, for both versions.
     pub(crate) fn container_images(&self) -> Vec<String> {
-        let versions = self.versions.iter().flat_map(|both| [&both.old, &both.new]);
-        let mut options: Vec<Json> = versions
-            .map(|version| self.options_for_version(version))
-            .collect();
-        if options.is_empty() {
-            options.push(self.target.options.clone());
-        }
-        let images = options.iter().filter_map(|options| {
-            self.find_target()
-                .map(|target| target.with_options(options).images())
-        });
-        images.flatten().collect()
+        let Some(target) = self.find_target() else {
+            return Vec::new();
+        };
+        let Some(SystemVersions { old, new }) = &self.versions else {
+            return target.with_options(&self.target.options).images();
+        };
+        [old, new]
+            .into_iter()
+            .flat_map(|version| {
+                target
+                    .with_options(&self.options_for_version(version))
+                    .images()
+            })
+            .collect()
     }
 
     /// The name of the target's option for the path of its program, if it has one.

@@ -52,7 +52,7 @@ pub(crate) fn conceal_secrets(mut plan: Plan) -> Plan {
     plan.workload.edit_own_options(|options| {
         for (key, value) in options {
             if secrets::is_secret_name(key) {
-                // The key tells `conceal_secrets` that the value is a secret.
+                // `secrets::conceal_secrets` recognizes a secret by its key, so it must get both.
                 let mut option = serde_json::json!({ key: value });
                 secrets::conceal_secrets(&mut option);
                 *value = option[key].take();
@@ -63,8 +63,8 @@ pub(crate) fn conceal_secrets(mut plan: Plan) -> Plan {
         .deterministic
         .iter_mut()
         .flat_map(|machine| &mut machine.forks);
-    let later = forks.filter_map(|fork| fork.nemesis.as_mut());
-    for nemesis in later.chain([&mut plan.nemesis]) {
+    let fork_nemeses = forks.filter_map(|fork| fork.nemesis.as_mut());
+    for nemesis in fork_nemeses.chain([&mut plan.nemesis]) {
         for fault in &mut nemesis.faults {
             secrets::conceal_secrets(&mut fault.options);
         }

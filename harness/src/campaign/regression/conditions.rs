@@ -119,23 +119,26 @@ impl TestConditions {
     }
 
     fn add_workload(&mut self, plan: &Plan) {
+        // The saved scenario sets the drawn options itself, so the suite cannot change them.
         let drawn = plan.workload.drawn_options();
         for (name, value) in &plan.workload.written_options() {
+            let name = name.as_str();
+            if NEUTRAL_OPTIONS.contains(&name) || is_secret_name(name) || drawn.contains_key(name) {
+                continue;
+            }
             let path = format!("workload.{name}");
-            match name.as_str() {
-                name if NEUTRAL_OPTIONS.contains(&name) || is_secret_name(name) => {}
-                // The scenario sets these.
-                name if drawn.contains_key(name) => {}
+            match name {
                 "operations" => {
                     for (operation, definition) in entries(value) {
+                        // The list makes an operation count even if its definition is null.
                         self.set(&format!("{path}.{operation}"), json!([definition]));
                     }
                 }
-                // Directories differ between checkouts.
-                "model" | "rules" => self.set(
-                    &path,
-                    texts(value).map(|word| word.rsplit('/').next()).collect(),
-                ),
+                "model" | "rules" => {
+                    // Only the file names in the command count, since directories differ between checkouts.
+                    let file_names = texts(value).map(|word| word.rsplit('/').next());
+                    self.set(&path, file_names.collect());
+                }
                 _ => self.set(&path, value.clone()),
             }
         }
@@ -213,49 +216,48 @@ pub(super) struct FaultGap {
 
 /// What the faults of a trial did not do or could not reach, by subject.
 pub(super) fn list_fault_gaps(plan: &Plan, verdict: &RunVerdict) -> BTreeMap<String, FaultGap> {
-    let of_run = verdict
+    let reported_gaps = verdict
         .verdicts
         .iter()
-        .filter(|verdict| verdict.checker == "evidence");
-    let gaps = of_run
-        .flat_map(|verdict| verdict.gaps.iter().cloned())
-        // A run with an anomaly does not report these, although its fix will.
-        .chain(find_static_gaps(plan))
-        .filter(|gap| {
-            matches!(
-                gap.kind,
-                GapKind::Unchecked | GapKind::UnusedFault | GapKind::UnavailableFault
-            )
-        })
-        .filter_map(|gap| {
-            Some((
-                gap.subject?,
-                FaultGap {
-                    text: gap.text,
-                    is_skipped: false,
-                },
-            ))
-        })
-        .filter(|(subject, _)| !MEASURED_GAPS.contains(&subject.as_str()));
-    // A machine without FUSE or ptrace skips every fault that needs them.
-    let evidence = &verdict.evidence;
-    let skipped = evidence.skip_reasons.iter().filter(|(name, _)| {
-        !evidence.faults_bitten.contains_key(*name)
-            && plan
-                .nemesis
-                .fault(name)
-                .is_some_and(|fault| fault.needs(&Json::Null).is_some())
-    });
-    let skipped = skipped.map(|(name, reason)| {
-        (
-            format!("skipped {name}"),
-            FaultGap {
+        .filter(|checked| checked.checker == "evidence")
+        .flat_map(|checked| checked.gaps.iter().cloned());
+    let mut gaps = BTreeMap::new();
+    // A run with an anomaly does not report the static gaps of its plan. They are added here, or
+    // else they would look new in the first run that passes.
+    for gap in reported_gaps.chain(find_static_gaps(plan)) {
+        let limits_reach = matches!(
+            gap.kind,
+            GapKind::Unchecked | GapKind::UnusedFault | GapKind::UnavailableFault
+        );
+        if let Some(subject) = gap.subject
+            && limits_reach
+            && !MEASURED_GAPS.contains(&subject.as_str())
+        {
+            let fault_gap = FaultGap {
+                text: gap.text,
+                is_skipped: false,
+            };
+            gaps.insert(subject, fault_gap);
+        }
+    }
+    for (name, reason) in &verdict.evidence.skip_reasons {
+        let has_taken_effect = verdict.evidence.faults_bitten.contains_key(name);
+        if !has_taken_effect && depends_on_machine(plan, name) {
+            let fault_gap = FaultGap {
                 text: format!("{name} was skipped: {reason}"),
                 is_skipped: true,
-            },
-        )
-    });
-    gaps.chain(skipped).collect()
+            };
+            gaps.insert(format!("skipped {name}"), fault_gap);
+        }
+    }
+    gaps
+}
+
+/// Whether the fault needs something that a machine may lack, such as FUSE or ptrace.
+fn depends_on_machine(plan: &Plan, fault_name: &str) -> bool {
+    let default_options = Json::Null;
+    let fault = plan.nemesis.fault(fault_name);
+    fault.is_some_and(|fault| fault.needs(&default_options).is_some())
 }
 
 #[cfg(test)]

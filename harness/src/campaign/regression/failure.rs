@@ -221,16 +221,14 @@ impl SavedFailure {
             expect: Vec::new(),
             ..current.clone()
         };
-        // Groups and services have their own counts.
+        // A target with groups or services counts its own nodes, whatever `nodes` says.
         base.nodes = node_names(&base).len();
-        // The recorded limits may stem from a baseline.
-        for (setting, limit, recorded) in [
-            (Setting::Ready, &mut base.ready, self.ready),
-            (Setting::Recovery, &mut base.recovery, self.recovery),
-        ] {
-            if !current.origin.is_stated(setting) {
-                *limit = recorded.max(*limit);
-            }
+        // A baseline may have raised the recorded limits. They still apply, unless the suite states its own.
+        if !current.origin.is_stated(Setting::Ready) {
+            base.ready = base.ready.max(self.ready);
+        }
+        if !current.origin.is_stated(Setting::Recovery) {
+            base.recovery = base.recovery.max(self.recovery);
         }
         if self.deterministic {
             base.deterministic.get_or_insert_default();
@@ -238,8 +236,9 @@ impl SavedFailure {
         if self.switch && base.may_use_switch() {
             base.move_to_switch();
         }
-        // A short scenario needs overtime to gather the suite's evidence, even if the suite states its
-        // `time`. Nothing else may follow from the suite's baseline or from `auto`.
+        // With a blank origin, `derive_settings` grants the overtime that a short scenario needs to gather
+        // the suite's evidence, even if the suite states its `time`. It also derives nothing from the
+        // suite's baseline or from `auto`.
         base.origin = PlanOrigin::default();
         base.derive_settings();
         let scenario = Scenario {
@@ -255,12 +254,12 @@ impl SavedFailure {
             },
         };
         let mut plan = scenario.apply_to(&base)?;
-        // A trial that judges no majority says nothing about one that has stalled.
-        if !self
+        // If the failure is an outage, a trial shows a fix only if it has judged whether the majority serves.
+        let is_outage = self
             .symptoms
             .iter()
-            .any(|symptom| symptom.anomaly == "not-serving")
-        {
+            .any(|symptom| symptom.anomaly == "not-serving");
+        if !is_outage {
             plan.workload.allow_unjudged_majority();
         }
         Ok(plan)
@@ -268,7 +267,7 @@ impl SavedFailure {
 
     /// The time limits that the suite has raised, if the failure is a missed deadline.
     fn list_raised_limits(&self, current: &Plan) -> TestConditions {
-        let is_late = self
+        let is_missed_deadline = self
             .symptoms
             .iter()
             .any(|symptom| is_liveness_checker(&symptom.checker));
@@ -277,7 +276,7 @@ impl SavedFailure {
             (Setting::Recovery, current.recovery, self.recovery),
             (Setting::Timeout, current.timeout, self.load.timeout),
         ] {
-            if is_late && current.origin.is_stated(setting) && limit > recorded {
+            if is_missed_deadline && current.origin.is_stated(setting) && limit > recorded {
                 raised.set(&setting.key(), json!(limit));
             }
         }
@@ -295,12 +294,17 @@ impl SavedFailure {
 
     /// Notes the changes of the suite that rule out the verdict *fixed*.
     pub(crate) fn compare_with_suite(&mut self, current: &Plan, trial: &Plan) {
-        if !self.conditions.settings.is_empty() {
-            let now = self.find_conditions(current, trial);
-            self.changes = self.conditions.list_changes(&now);
-            return;
-        }
-        // An older file has no conditions, but its scenario implies a few settings.
+        self.changes = if self.conditions.settings.is_empty() {
+            self.list_implied_changes(current, trial)
+        } else {
+            self.conditions
+                .list_changes(&self.find_conditions(current, trial))
+        };
+    }
+
+    /// For the file of an earlier release, which has no conditions: compares the few settings that its
+    /// scenario implies.
+    fn list_implied_changes(&self, current: &Plan, trial: &Plan) -> Vec<String> {
         let mut recorded = TestConditions::default();
         let mut now = self.list_raised_limits(current);
         recorded.set("nodes", json!(self.nodes));
@@ -310,11 +314,12 @@ impl SavedFailure {
             now.set("fabric", json!(trial.fabric));
         }
         for (name, limit) in [("recovery", self.recovery), ("timeout", self.load.timeout)] {
-            if now.settings.contains_key(name) {
+            let is_raised = now.settings.contains_key(name);
+            if is_raised {
                 recorded.set(name, json!(limit));
             }
         }
-        self.changes = recorded.list_changes(&now);
+        recorded.list_changes(&now)
     }
 
     /// What the faults of a trial must achieve.
@@ -390,21 +395,21 @@ fn find_fallback(step: &ScheduleStep, recorded: &mut NemesisPlan) -> Option<Faul
     let fault = recorded
         .fault(&injection.fault)
         .filter(|fault| fault.as_aimed().is_some())?;
-    let given = &injection.detail["options"];
-    let is_source = |entry: &&mut FaultPlan| {
-        entry.fault == injection.fault && fault.needs(&entry.options) == fault.needs(given)
-    };
-    let options = recorded
-        .entries_mut()
-        .find(is_source)
-        .map_or_else(|| given.clone(), |entry| entry.options.clone());
+    let injected_options = &injection.detail["options"];
+    // A plan may list a fault both at file calls and at requests. Only the former needs a disk.
+    let source = recorded.entries_mut().find(|entry| {
+        entry.fault == injection.fault
+            && fault.needs(&entry.options) == fault.needs(injected_options)
+    });
+    let options = source.map_or(injected_options, |entry| &entry.options);
     let options = options.as_object().cloned().unwrap_or_default();
     let mut entry = FaultPlan::new(&injection.fault, options.into());
     if fault.profile().strikes_nodes() {
         let nodes = injection.nodes.iter().map(ToString::to_string).collect();
         entry = entry.aimed_at(&Victims::Nodes(NodeSelector::Given(nodes)));
     }
-    // A filter may name the very files that are gone.
+    // The fallback applies when the recorded points no longer occur, perhaps because their files are gone.
+    // A filter could name just those files.
     entry.remove_path_filter();
     Some(entry)
 }

@@ -34,23 +34,19 @@ pub(super) fn list_required_assertions(
 
 /// The operations that succeeded in a run, and the checks of their results, each with its operation.
 pub(super) fn list_exercised(run: &RunOutput, history: &History) -> BTreeMap<String, String> {
-    let calls = history.calls().iter().filter(|call| call.is_ok());
-    let names: BTreeSet<_> = calls.map(|call| call.operation.name()).collect();
-    let succeeded = names
-        .into_iter()
-        .map(|name| (name.to_owned(), name.to_owned()));
-    let checks = run
-        .verdict
-        .verdicts
-        .iter()
-        .flat_map(|verdict| verdict.optional_checks.iter().flatten());
-    let checks = checks.map(|check| {
-        (
-            format!("{} ({})", check.operation, check.property),
-            check.operation.clone(),
-        )
-    });
-    succeeded.chain(checks).collect()
+    let successful_calls = history.calls().iter().filter(|call| call.is_ok());
+    let operations: BTreeSet<_> = successful_calls.map(|call| call.operation.name()).collect();
+    let mut exercised = BTreeMap::new();
+    for operation in operations {
+        exercised.insert(operation.to_owned(), operation.to_owned());
+    }
+    for verdict in &run.verdict.verdicts {
+        for check in verdict.optional_checks.iter().flatten() {
+            let label = format!("{} ({})", check.operation, check.property);
+            exercised.insert(label, check.operation.clone());
+        }
+    }
+    exercised
 }
 
 /// The operation that a symptom names or implies, for files that do not record their operations.

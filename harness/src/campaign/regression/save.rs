@@ -65,7 +65,8 @@ impl FailureSaver<'_> {
         self.store.file_for(self.problem, self.case.dir.path())
     }
 
-    fn unmeasured(
+    /// Turns a scenario into a failure that can be saved, and the plan of the trials that will measure it.
+    fn prepare_scenario(
         &self,
         scenario: &Plan,
         engine: TrialEngine<'_>,
@@ -83,7 +84,7 @@ impl FailureSaver<'_> {
         if !file.exists() {
             let scenario = repetitions::list_recorded(self.case).swap_remove(0);
             self.store
-                .save(&file, &self.unmeasured(&scenario, engine)?.failure)?;
+                .save(&file, &self.prepare_scenario(&scenario, engine)?.failure)?;
         }
         Ok(file)
     }
@@ -100,48 +101,52 @@ impl FailureSaver<'_> {
         let Some(mut scenario) = self.choose_scenario(shrunk, engine).await else {
             return Ok(saved);
         };
-        let mut needed_max = saved.trials_needed();
-        // The last variant is the newest until it is measured, and the best after that.
-        let mut tried = vec![self.unmeasured(&scenario, engine)?];
+        let mut has_rewritten_file = false;
         let mut may_add_variants = true;
-        while let Some(latest) = tried
-            .last_mut()
-            .filter(|variant| variant.is_worth_measuring())
-            && self.case.load_time(&latest.plan) < engine.time_left()
+        // Each round measures the last variant: a new one if there is one, and otherwise the best.
+        let mut variants = vec![self.prepare_scenario(&scenario, engine)?];
+        while let Some(variant) = variants.last_mut()
+            && variant.is_worth_measuring()
+            && self.case.load_time(&variant.plan) < engine.time_left()
         {
             engine.report_phase("measuring how often the saved failure recurs");
-            if !latest.measure_batch(engine).await {
+            if !variant.measure_batch(engine).await {
                 break;
             }
             let Measurement {
                 failures, trials, ..
-            } = latest.failure.measured;
-            let concentrated = latest
-                .is_wasteful()
-                .then(|| self.concentrate(&scenario))
-                .flatten();
+            } = variant.failure.measured;
+            let concentrated = if variant.is_wasteful() {
+                self.concentrate(&scenario)
+            } else {
+                None
+            };
             engine.report_detail(format!(
                 "measuring the failure rate: {failures} of {} of {}",
                 counted(trials, "trial"),
-                latest.plan.time
+                variant.plan.time
             ));
-            tried.sort_by_key(|variant| Reverse(self.rank(variant)));
-            // A scenario that has never failed must not replace the recorded one.
-            if let Some(best) = tried.last()
+
+            variants.sort_by_key(|variant| Reverse(self.rank(variant)));
+            // A scenario that has never failed must not replace the recorded one. The first rewrite must be
+            // no worse than what the file had, and after that the file follows each new measurement.
+            if let Some(best) = variants.last()
                 && best.failure.measured.failures > 0
-                && best.failure.measured.trials_needed() <= needed_max
+                && (has_rewritten_file
+                    || best.failure.measured.trials_needed() <= saved.trials_needed())
             {
                 self.store.save(&file, &best.failure)?;
                 saved = best.failure.measured.clone();
-                // The file is ours now, so every newer measurement replaces it.
-                needed_max = u64::MAX;
+                has_rewritten_file = true;
             }
+
             let times =
                 repetitions_for(failures, trials).min(self.repetitions_max(&scenario, engine));
-            may_add_variants &= (times > 1 || concentrated.is_some()) && tried.len() < VARIANTS_MAX;
+            let would_differ = times > 1 || concentrated.is_some();
+            may_add_variants = may_add_variants && would_differ && variants.len() < VARIANTS_MAX;
             if may_add_variants {
                 scenario = focus::repeat(&concentrated.unwrap_or(scenario), times.max(1));
-                tried.push(self.unmeasured(&scenario, engine)?);
+                variants.push(self.prepare_scenario(&scenario, engine)?);
             }
         }
         Ok(saved)
@@ -166,69 +171,80 @@ impl FailureSaver<'_> {
         shrunk: Option<&ShrinkOutcome>,
         engine: TrialEngine<'_>,
     ) -> Option<Plan> {
-        if let Some(ShrinkOutcome {
-            plan,
-            rate,
-            runner_up,
-            ..
-        }) = shrunk
-            && let Some(plan) = runner_up.as_ref().or(Some(plan).filter(|_| rate.hits > 0))
-        {
-            return Some(plan.clone());
+        if let Some(shrunk) = shrunk {
+            // The runner-up fails much more often per second, so it proves a fix sooner.
+            if let Some(runner_up) = &shrunk.runner_up {
+                return Some(runner_up.clone());
+            }
+            if shrunk.rate.hits > 0 {
+                return Some(shrunk.plan.clone());
+            }
         }
         let mut scenarios = repetitions::list_recorded(self.case);
-        if self.repetitions_max(&scenarios[0], engine) == 0 {
-            return scenarios.into_iter().next();
+        let most_promising = scenarios[0].clone();
+        let is_too_long_to_race = self.repetitions_max(&most_promising, engine) == 0;
+        if is_too_long_to_race {
+            return Some(most_promising);
         }
-        scenarios.splice(1..1, self.concentrate(&scenarios[0]));
-        for times in RACE_REPETITIONS
-            .into_iter()
-            .take_while(|_| !engine.is_stopped() && engine.time_left() > 2 * self.case.trial_time())
-        {
+        if let Some(concentrated) = self.concentrate(&most_promising) {
+            scenarios.insert(1, concentrated);
+        }
+        for times in RACE_REPETITIONS {
+            // There must be time for one trial in the race, and for one that measures the winner.
+            if engine.is_stopped() || engine.time_left() <= 2 * self.case.trial_time() {
+                break;
+            }
             let repeat = |scenario| {
-                focus::repeat(
-                    scenario,
-                    times.min(self.repetitions_max(scenario, engine)).max(1),
-                )
+                let affordable_times = times.min(self.repetitions_max(scenario, engine));
+                focus::repeat(scenario, affordable_times.max(1))
             };
-            let mut repeated: Vec<Plan> = scenarios.iter().map(repeat).collect();
-            engine.report_phase(format!(
-                "trying to repeat the failure in trials of {}",
-                repeated[0].time
-            ));
-            let mut candidates = Vec::new();
-            for scenario in &repeated {
-                candidates.push(Candidate::new(
-                    "",
-                    self.unmeasured(scenario, engine).ok()?.plan,
-                ));
-            }
-            let mut race = Race {
-                threshold: Threshold::of(
-                    engine.jobs.count().div_ceil(candidates.len()) as u64,
-                    0.0,
-                ),
-                candidates: &mut candidates,
-                sought: &self.case.sought,
-                fails_fast: engine.known.is_empty(),
-                on_decided: &|_| {},
-                running: Vec::new(),
-            };
-            // The trials that measure the rate must still begin.
-            engine
-                .within(engine.time_left().saturating_sub(self.case.trial_time()))
-                .run(&mut race)
-                .await;
-            if let Some(index) = candidates
-                .iter()
-                .position(|candidate| candidate.holds == Some(true))
-            {
-                repeated[index].seed = candidates[index].plan.seed;
-                return Some(repeated.swap_remove(index));
+            let repeated = scenarios.iter().map(repeat).collect();
+            if let Some(winner) = self.race(repeated, engine).await.ok()? {
+                return Some(winner);
             }
         }
-        let times = self.repetitions_max(&scenarios[0], engine);
-        (!engine.is_over()).then(|| focus::repeat(&scenarios[0], times.max(1)))
+        // No scenario has failed again, so the measurement gets the most promising one, at full length.
+        let times = self.repetitions_max(&most_promising, engine);
+        (!engine.is_over()).then(|| focus::repeat(&most_promising, times.max(1)))
+    }
+
+    /// Tries the scenarios side by side. Returns the first that fails again, with the seed of its failure.
+    async fn race(
+        &self,
+        mut scenarios: Vec<Plan>,
+        engine: TrialEngine<'_>,
+    ) -> anyhow::Result<Option<Plan>> {
+        engine.report_phase(format!(
+            "trying to repeat the failure in trials of {}",
+            scenarios[0].time
+        ));
+        let mut candidates = Vec::new();
+        for scenario in &scenarios {
+            let plan = self.prepare_scenario(scenario, engine)?.plan;
+            candidates.push(Candidate::new("", plan));
+        }
+        let trials_each = engine.jobs.count().div_ceil(candidates.len()) as u64;
+        let mut race = Race {
+            // No share of the trials is required, so a single failure wins.
+            threshold: Threshold::of(trials_each, 0.0),
+            candidates: &mut candidates,
+            sought: &self.case.sought,
+            fails_fast: engine.known.is_empty(),
+            on_decided: &|_| {},
+            running: Vec::new(),
+        };
+        // Leave the time of one trial, so that the measurement of the rate can still begin.
+        let race_time = engine.time_left().saturating_sub(self.case.trial_time());
+        engine.within(race_time).run(&mut race).await;
+        let Some(index) = candidates
+            .iter()
+            .position(|candidate| candidate.holds == Some(true))
+        else {
+            return Ok(None);
+        };
+        let mut winner = scenarios.swap_remove(index);
+        winner.seed = candidates[index].plan.seed;
+        Ok(Some(winner))
     }
 }
 

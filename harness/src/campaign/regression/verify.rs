@@ -417,11 +417,11 @@ impl Verification<'_> {
     /// checkers are only shown, since a checker that finds an anomaly need not report any.
     fn check_gaps(&mut self, plan: &Plan, verdict: &RunVerdict) -> Result<(), String> {
         let conditions = &self.failure.conditions;
-        let gaps = list_fault_gaps(plan, verdict).into_iter();
-        for (subject, FaultGap { text, is_skipped }) in
-            gaps.filter(|(subject, _)| !conditions.gaps.contains(subject))
-        {
-            // An older file does not say whether the failure occurred despite this gap.
+        for (subject, FaultGap { text, is_skipped }) in list_fault_gaps(plan, verdict) {
+            if conditions.gaps.contains(&subject) {
+                continue;
+            }
+            // An older file has no conditions, so it does not say whether the failure occurred despite this gap.
             if conditions.settings.is_empty() && !is_skipped {
                 self.shown_gaps.entry(subject).or_insert(text);
                 continue;
@@ -430,16 +430,14 @@ impl Verification<'_> {
                 "{text}; if that cannot hide the bug, add {subject:?} to `conditions.gaps` in this file"
             ));
         }
-        for verdict in &verdict.verdicts {
-            if self
-                .failure
-                .symptoms
+        let symptoms = &self.failure.symptoms;
+        for checked in &verdict.verdicts {
+            let has_found_failure = symptoms
                 .iter()
-                .any(|symptom| symptom.checker == verdict.checker)
-                && let Some(gap) = verdict.gaps.first()
-            {
+                .any(|symptom| symptom.checker == checked.checker);
+            if has_found_failure && let Some(gap) = checked.gaps.first() {
                 self.shown_gaps
-                    .entry(verdict.checker.clone())
+                    .entry(checked.checker.clone())
                     .or_insert_with(|| gap.text.clone());
             }
         }

@@ -22,6 +22,14 @@ pub(super) struct LatePort {
     description: String,
 }
 
+enum BaselineOutcome {
+    Measured(Box<SystemProfile>),
+    /// The system has failed even without faults.
+    Failed(Box<SearchTrial>),
+    /// The plan gets no baseline, or the user has stopped the search.
+    NotRun,
+}
+
 impl SearchOptions {
     /// Derives the open settings of the plans. Returns the runs in which a system failed instead.
     pub(super) async fn apply_baselines(
@@ -57,14 +65,14 @@ impl SearchOptions {
         index: usize,
         engine: TrialEngine<'_>,
     ) -> anyhow::Result<Option<SearchTrial>> {
-        let measured = match self.plans[index].baseline_plan() {
-            Some(plan) => self.measure(&plan, engine).await?,
-            None => None,
+        let outcome = match self.plans[index].baseline_plan() {
+            Some(baseline) => self.measure(&baseline, engine).await?,
+            None => BaselineOutcome::NotRun,
         };
         let plan = &mut self.plans[index];
         let mut failure = None;
-        match measured {
-            Some(Ok(profile)) => {
+        match outcome {
+            BaselineOutcome::Measured(profile) => {
                 if let Some(choice) = &profile.fabric_choice {
                     engine.report_step(format!("{}: {choice}", plan.name));
                     plan.move_to_switch();
@@ -75,15 +83,15 @@ impl SearchOptions {
                         plan.name
                     ));
                 }
-                plan.origin.profile = Some(profile);
+                plan.origin.profile = Some(*profile);
             }
-            Some(Err(trial)) => {
+            BaselineOutcome::Failed(trial) => {
                 if plan.may_use_switch() && has_used_switch(&trial) {
                     plan.move_to_switch();
                 }
-                failure = Some(trial);
+                failure = Some(*trial);
             }
-            None => {}
+            BaselineOutcome::NotRun => {}
         }
         if let Some(text) = plan.derive_settings() {
             engine.report_step(format!("{}: {text}", plan.name));
@@ -113,29 +121,27 @@ impl SearchOptions {
         engine: TrialEngine<'_>,
     ) -> anyhow::Result<bool> {
         let index = port.plan_index;
-        let mut measured = None;
-        if let Some(mut plan) = self.plans[index].baseline_plan() {
-            plan.move_to_switch();
-            measured = self.measure(&plan, engine).await?;
+        let mut outcome = BaselineOutcome::NotRun;
+        if let Some(mut baseline) = self.plans[index].baseline_plan() {
+            baseline.move_to_switch();
+            outcome = self.measure(&baseline, engine).await?;
         }
         let plan = &mut self.plans[index];
-        match (measured, &mut plan.origin.profile) {
-            (Some(Ok(profile)), _) if !profile.reaches_host => {
-                engine.report_step(format!(
-                    "{}: using `fabric: switch`, since {}",
-                    plan.name, port.description
-                ));
-                plan.move_to_switch();
-                plan.origin.profile = Some(profile);
-            }
-            (_, Some(profile)) => {
-                engine.report_step(format!(
-                    "{}: keeping the proxies, since the attempt on the switch failed",
-                    plan.name
-                ));
-                profile.unproxied = Some(port.description);
-            }
-            (_, None) => {}
+        if let BaselineOutcome::Measured(profile) = outcome
+            && !profile.reaches_host
+        {
+            engine.report_step(format!(
+                "{}: using `fabric: switch`, since {}",
+                plan.name, port.description
+            ));
+            plan.move_to_switch();
+            plan.origin.profile = Some(*profile);
+        } else if let Some(profile) = &mut plan.origin.profile {
+            engine.report_step(format!(
+                "{}: keeping the proxies, since the attempt on the switch failed",
+                plan.name
+            ));
+            profile.unproxied = Some(port.description);
         }
         Ok(plan.fabric == FabricKind::Switch)
     }
@@ -143,21 +149,14 @@ impl SearchOptions {
     /// Leaves out the later plans that would fail like the one at `index`, whose baseline has served no call:
     /// those with the same baseline, and if its nodes were unreachable, all that start the same nodes.
     fn drop_plans_like(&mut self, index: usize, is_unreachable: bool, engine: TrialEngine<'_>) {
-        let baseline = |index: usize| {
-            let plan = self.plans[index].baseline_plan()?;
-            Some((
-                plan.target,
-                plan.workload,
-                plan.nodes,
-                plan.recovery,
-                plan.fabric,
-            ))
-        };
-        let alike = (index + 1..self.plans.len()).filter(|other| {
-            baseline(*other) == baseline(index)
-                || (is_unreachable && self.plans[*other].starts_like(&self.plans[index]))
-        });
-        let names: Vec<String> = alike.map(|other| self.plans[other].name.clone()).collect();
+        let failed = &self.plans[index];
+        let names: Vec<String> = self.plans[index + 1..]
+            .iter()
+            .filter(|later| {
+                have_same_baseline(later, failed) || (is_unreachable && later.starts_like(failed))
+            })
+            .map(|later| later.name.clone())
+            .collect();
         for name in names {
             engine.report_step(format!(
                 "{name}: not searched, since the same system has served no call"
@@ -173,43 +172,70 @@ impl SearchOptions {
         }
     }
 
-    /// Runs a baseline in a child process. Returns the profile, or else the run in which the system has
-    /// failed. `None` if the user has stopped the search.
+    /// Runs a baseline in a child process.
     async fn measure(
         &self,
         plan: &Plan,
         engine: TrialEngine<'_>,
-    ) -> anyhow::Result<Option<Result<SystemProfile, SearchTrial>>> {
-        let file = write_suite(&self.out, plan)?;
-        let request = TrialRequest::of_suite(&*file).with(["--only-baseline"]);
-        let request = request.with(plan.may_use_switch().then_some("--choose-fabric"));
-        let lines = plan.origin.operation_lines.iter();
-        let request =
-            request.with(lines.map(|(name, line)| format!("--operation-line={name}={line}")));
+    ) -> anyhow::Result<BaselineOutcome> {
+        let suite_file = write_suite(&self.out, plan)?;
+        let request = TrialRequest::of_suite(&*suite_file)
+            .with(list_baseline_arguments(plan))
+            .showing_warnings(&self.out)?;
         let mut result = None;
-        let keep = |outcome| {
-            result = Some(outcome);
+        let store_result = |finished| {
+            result = Some(finished);
             Flow::Continue
         };
-        let request = request.showing_warnings(&self.out)?;
-        engine.run_each([request].into_iter(), keep).await;
+        engine
+            .run_each(std::iter::once(request), store_result)
+            .await;
         let Some(result) = result else {
-            return Ok(None);
+            return Ok(BaselineOutcome::NotRun);
         };
         if let Ok(run) = &result
             && let Ok(profile) = record::read_json(&profile_file(&RunDir::at(&run.directory)))
         {
             run.remove();
-            return Ok(Some(Ok(profile)));
+            return Ok(BaselineOutcome::Measured(Box::new(profile)));
         }
         let mut trial = SearchTrial::new(plan, "baseline".into(), result);
         trial.omits_faults = true;
         trial.listed_fault = None;
         if trial.is_found() {
-            let _path = file.keep();
+            // The file is temporary, but the command that reproduces the violation names it.
+            let _path = suite_file.keep();
         }
-        Ok(Some(Err(trial)))
+        Ok(BaselineOutcome::Failed(Box::new(trial)))
     }
+}
+
+/// The arguments of the child process. They tell it what the written plan cannot: whether the fabric is
+/// still open, and where the user's suite defines each operation.
+fn list_baseline_arguments(plan: &Plan) -> Vec<String> {
+    let mut arguments = vec!["--only-baseline".to_owned()];
+    if plan.may_use_switch() {
+        arguments.push("--choose-fabric".to_owned());
+    }
+    for (name, line) in &plan.origin.operation_lines {
+        arguments.push(format!("--operation-line={name}={line}"));
+    }
+    arguments
+}
+
+/// Whether the baselines of both plans run the same workload on the same system, or neither has one.
+fn have_same_baseline(first: &Plan, second: &Plan) -> bool {
+    let setup = |plan: &Plan| {
+        let baseline = plan.baseline_plan()?;
+        Some((
+            baseline.target,
+            baseline.workload,
+            baseline.nodes,
+            baseline.recovery,
+            baseline.fabric,
+        ))
+    };
+    setup(first) == setup(second)
 }
 
 fn has_used_switch(trial: &SearchTrial) -> bool {

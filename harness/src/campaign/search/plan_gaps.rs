@@ -57,11 +57,14 @@ impl SearchedPlanGaps {
         if let Some(endpoint) = &profile.local_endpoint
             && !has_tested_links
         {
-            self.of_plan.push(local_traffic_gap(endpoint, true));
+            let is_required = true;
+            self.of_plan.push(local_traffic_gap(endpoint, is_required));
         }
         if let Some(port) = &profile.unproxied {
             let is_about_port = |gap: &Gap| gap.subject.as_deref() == Some(UNPROXIED_PORT);
-            let is_reported = self.of_runs.open_gaps("", &[]).iter().any(is_about_port);
+            // Only the subjects matter here, so the gaps need neither the plan's name nor other tallies.
+            let open_gaps = self.of_runs.open_gaps("", &[]);
+            let is_reported = open_gaps.iter().any(is_about_port);
             if profile.needs_switch || !is_reported {
                 self.of_plan.push(unproxied_gap(port, profile.needs_switch));
             }
@@ -90,6 +93,15 @@ impl SearchedPlanGaps {
         self.of_plan
             .extend(untried.map(|label| untried_command_gap(label).with_remedy(MORE_TIME)));
         self.of_plan.extend(find_fixed_members(plan));
+    }
+
+    pub(super) fn add_unchecked_gates(&mut self, plan: &Plan) {
+        if !plan.gates.is_empty() && plan.nemesis.has_auto_faults() {
+            let text = "a search checks no gates, since its load varies";
+            let gap =
+                Gap::new(GapKind::UnmeasuredGate, text).with_remedy("also use `tribunal run`");
+            self.of_plan.push(gap);
+        }
     }
 
     pub(super) fn add_settings(&mut self, trial: &SearchTrial, options: &SearchOptions) {

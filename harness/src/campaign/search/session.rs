@@ -126,26 +126,18 @@ impl<'a> SearchSession<'a> {
         self.summary.seed = Some(options.seed);
         engine.report_phase("measuring the system without faults");
         engine.within(options.lasts).report_deadline();
-        let baselines = options.apply_baselines(engine).await?;
+        let failed_baselines = options.apply_baselines(engine).await?;
+        // The baselines have used up some of the time.
         let engine = engine.within(options.lasts);
         let context = (stated, engine);
         engine.report_deadline();
-        for trial in baselines {
-            self.record_trial(&trial, (&options, &BehaviourCoverage::default()), context);
-            // Every further run would end in the same way.
-            if let TrialOutcome::Undecided(_) | TrialOutcome::Broken(_) = trial.outcome {
-                if let Some(run) = &trial.run {
-                    (self.on_event)(SearchEvent::DecisiveRun(run));
-                }
-                options.drop_plan(&trial.name);
-            }
-        }
+        self.record_failed_baselines(failed_baselines, &mut options, context);
         let mut tally = SearchTally::default();
-        let clock = ActiveClock::start();
+        let search_clock = ActiveClock::start();
         loop {
             let mut search = SearchState::new(&options, corpus.as_deref_mut());
             search.coverage = std::mem::take(&mut self.coverage);
-            search.clock = clock;
+            search.clock = search_clock;
             search.read_corpus()?;
             let late_port = self.run_trials(&mut search, context).await;
             tally.merge(&search.tally);
@@ -154,12 +146,32 @@ impl<'a> SearchSession<'a> {
                 self.summary
                     .finish(&self.coverage, &tally, search.planners, &options);
                 self.clean_up_examples();
-                self.summary.duration_ms = self.clock.now() / 1_000_000;
+                self.summary.duration_ms =
+                    Duration::from_nanos(self.clock.now()).as_millis() as u64;
                 return search.error.map_or(Ok(()), Err);
             };
             let name = options.plans[port.plan_index].name.clone();
             if options.try_switch(port, engine).await? {
                 self.summary.forget_passes(&name);
+            }
+        }
+    }
+
+    /// Records the trials, and drops each plan whose baseline had no verdict, since every further run of it
+    /// would end in the same way.
+    fn record_failed_baselines(
+        &mut self,
+        trials: Vec<SearchTrial>,
+        options: &mut SearchOptions,
+        context: Context<'_>,
+    ) {
+        for trial in trials {
+            self.record_trial(&trial, (options, &BehaviourCoverage::default()), context);
+            if let TrialOutcome::Undecided(_) | TrialOutcome::Broken(_) = trial.outcome {
+                if let Some(run) = &trial.run {
+                    (self.on_event)(SearchEvent::DecisiveRun(run));
+                }
+                options.drop_plan(&trial.name);
             }
         }
     }
@@ -307,10 +319,11 @@ impl<'a> SearchSession<'a> {
         case: &'b ReplayCase,
         options: &'b SearchOptions,
     ) -> Option<FailureSaver<'b>> {
-        let store = self
-            .store
-            .as_ref()
-            .filter(|_| case.plan.expect.is_empty())?;
+        let expects_anomaly = !case.plan.expect.is_empty();
+        if expects_anomaly {
+            return None;
+        }
+        let store = self.store.as_ref()?;
         let current = options
             .plans
             .iter()

@@ -310,14 +310,7 @@ impl SearchSummary {
             if let Some(profile) = &plan.origin.profile {
                 gaps.add_baseline_doubts(plan, profile);
             }
-            if !plan.gates.is_empty() && plan.nemesis.has_auto_faults() {
-                let gap = Gap::new(
-                    GapKind::UnmeasuredGate,
-                    "a search checks no gates, since its load varies",
-                );
-                gaps.of_plan
-                    .push(gap.with_remedy("also use `tribunal run`"));
-            }
+            gaps.add_unchecked_gates(plan);
             for gap in &mut gaps.of_plan {
                 gap.text = format!("{}: {}", plan.name, gap.text);
             }

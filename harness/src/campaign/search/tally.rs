@@ -64,6 +64,31 @@ const fn count_calls(counts: OutcomeCounts) -> u64 {
     counts.ok + counts.fail + counts.info
 }
 
+/// The tally of a plan that has had only this run.
+fn tally_run(info: &RunInfo, run: &RunVerdict, issues: &[KnownIssue]) -> PlanTally {
+    let evidence = &run.evidence;
+    let is_new_violation = run.class == ResultClass::Violation && run.known.is_empty();
+    let runs_by_ticket = list_shown_tickets(issues, info, run)
+        .into_iter()
+        .map(|ticket| (ticket.to_owned(), 1));
+    let overlapping_calls = evidence.overlap * count_calls(evidence.total) as f64;
+    PlanTally {
+        target: info.target.clone(),
+        runs: 1,
+        failed: if is_new_violation { 1 } else { 0 },
+        tickets: run.known.iter().cloned().collect(),
+        known_issues: KnownIssueCounts(runs_by_ticket.collect()),
+        duration_ms: info.phases.iter().map(|(_, millis)| *millis as u64).sum(),
+        operations: evidence.total,
+        overlapping: overlapping_calls.round() as u64,
+        cross_observations: evidence.cross_observations,
+        concurrency_peak: evidence.concurrency_peak,
+        faults: evidence.faults_bitten.clone(),
+        active_faults: ActiveFaults::of(run).into_names().collect(),
+        outages: Outages::of(run),
+    }
+}
+
 impl PlanTally {
     /// The faults that took effect, or were active when a run ended.
     pub(crate) fn list_faults(&self) -> Vec<String> {
@@ -134,44 +159,31 @@ impl SearchTally {
     }
 
     pub(super) fn add_verdict(&mut self, info: &RunInfo, run: &RunVerdict, issues: &[KnownIssue]) {
-        let shown_tickets = list_shown_tickets(issues, info, run).into_iter();
-        self.plans
-            .entry(info.plan.clone())
-            .or_default()
-            .merge(&PlanTally {
-                target: info.target.clone(),
-                runs: 1,
-                failed: u64::from(run.class == ResultClass::Violation && run.known.is_empty()),
-                tickets: run.known.iter().cloned().collect(),
-                known_issues: KnownIssueCounts(
-                    shown_tickets.map(|ticket| (ticket.to_owned(), 1)).collect(),
-                ),
-                duration_ms: info.phases.iter().map(|(_, millis)| *millis as u64).sum(),
-                operations: run.evidence.total,
-                overlapping: (run.evidence.overlap * count_calls(run.evidence.total) as f64).round()
-                    as u64,
-                cross_observations: run.evidence.cross_observations,
-                concurrency_peak: run.evidence.concurrency_peak,
-                faults: run.evidence.faults_bitten.clone(),
-                active_faults: ActiveFaults::of(run).into_names().collect(),
-                outages: Outages::of(run),
-            });
+        let plan = self.plans.entry(info.plan.clone()).or_default();
+        plan.merge(&tally_run(info, run, issues));
         self.runs += 1;
         self.outages.merge(&Outages::of(run));
-        // These checkers judge the test, not the system.
-        for verdict in run.verdicts.iter().filter(|verdict| {
-            verdict.applies() && !["evidence", "stats"].contains(&&*verdict.checker)
-        }) {
+        self.add_promises(run);
+    }
+
+    /// Counts for each checker whether the system has kept its promise in this run.
+    fn add_promises(&mut self, run: &RunVerdict) {
+        for verdict in &run.verdicts {
+            let judges_only_test = matches!(verdict.checker.as_str(), "evidence" | "stats");
+            if judges_only_test || !verdict.applies() {
+                continue;
+            }
             let promise = self.promises.entry(verdict.checker.clone()).or_default();
+            let has_required_gap = verdict.gaps.iter().any(|gap| gap.is_required);
             match verdict.validity {
                 Validity::Invalid => promise.violated += 1,
-                Validity::Valid if !verdict.gaps.iter().any(|gap| gap.is_required) => {
+                Validity::Valid if !has_required_gap => {
                     promise.held += 1;
                     promise.operations += run.evidence.total.ok;
                     promise.faults += run.evidence.faults_bitten.values().sum::<u64>();
                     promise.example.clone_from(&verdict.summary);
                 }
-                _ => promise.undecided += 1,
+                Validity::Valid | Validity::Unknown => promise.undecided += 1,
             }
         }
     }

@@ -100,6 +100,9 @@ pub(super) fn plans_with_fewer_uses(plan: &Plan) -> Vec<Candidate> {
     candidates.collect()
 }
 
+/// Each step of a schedule this short is tried for removal once more, along with the other details.
+const FEW_STEPS: usize = 2;
+
 /// The plans that are smaller by one detail.
 pub(super) fn smaller_plans(plan: &Plan) -> Vec<Candidate> {
     let is_valid = |plan: &Plan| crate::run::program(plan).is_ok();
@@ -113,7 +116,7 @@ pub(super) fn smaller_plans(plan: &Plan) -> Vec<Candidate> {
     let count = plan.nemesis.schedule.len();
     for step in 0..count {
         let number = step + 1;
-        if count <= 2 {
+        if count <= FEW_STEPS {
             let mut others = plan.nemesis.schedule.clone();
             others.remove(step);
             add(
@@ -130,6 +133,7 @@ pub(super) fn smaller_plans(plan: &Plan) -> Vec<Candidate> {
         }
     }
     for name in plan.workload.drawn_options().keys() {
+        // The uses of clients have candidates of their own.
         if name != CLIENT_USES {
             add(
                 &format!("the default of `{name}`"),

@@ -71,29 +71,33 @@ pub(in crate::campaign) fn concentrate(
     let variations = workload
         .variations(suite.workload.own_options(), &context)
         .concat();
-    let objects = |options: &Json| {
+    let object_count = |options: &Json| {
         let settings = WorkloadSettings::read(options);
         settings.keys.or(settings.locks)
     };
-    let fewest_objects = variations
-        .iter()
-        .filter(|options| objects(options).is_some())
-        .min_by_key(|options| objects(options));
-    let mut changes: Vec<Json> = fewest_objects.cloned().into_iter().collect();
+    let with_fewest_objects = variations
+        .into_iter()
+        .filter(|options| object_count(options).is_some())
+        .min_by_key(object_count);
+    let mut changes = Vec::new();
+    changes.extend(with_fewest_objects);
     if !operations.is_empty() {
-        let unused = SHARES
-            .iter()
-            .filter(|(_, name)| !operations.contains(*name));
-        changes.extend(unused.map(|(share, _)| json!({ *share: 0 })));
+        for (share_option, operation) in SHARES {
+            if !operations.contains(operation) {
+                changes.push(json!({ share_option: 0 }));
+            }
+        }
         changes.push(json!({ "favor": operations }));
     }
+    // Each change is tried on its own, since a workload accepts only some of these options.
     let mut result = plan.clone();
     for options in changes.iter().filter_map(Json::as_object) {
         let changed = Plan {
             workload: result.workload.with_options(options).ok()?,
             ..result.clone()
         };
-        if options.keys().all(|name| suite.workload.is_open(name)) && program(&changed).is_ok() {
+        let are_open = options.keys().all(|name| suite.workload.is_open(name));
+        if are_open && program(&changed).is_ok() {
             result = changed;
         }
     }

@@ -33,23 +33,24 @@ pub(super) fn list_candidates(case: &ReplayCase) -> anyhow::Result<Vec<Candidate
         .unwrap_or_default();
     let mut deposing: Vec<_> = timeline
         .list_deposing_faults()
-        .filter(|(_, failover)| *failover <= anomaly_end)
+        .filter(|(_, failover_at)| *failover_at <= anomaly_end)
         .collect();
     // The latest faults are the likeliest causes.
     deposing.reverse();
     deposing.dedup_by_key(|(fault, _)| &fault.fault);
     let operations = focus::list_operations(case);
     let mut candidates = Vec::new();
-    for (fault, failover) in deposing.into_iter().take(SUSPECTS_MAX) {
-        let Some(plan) = repeat_failover(case, fault, failover - fault.from) else {
+    for (fault, failover_at) in deposing.into_iter().take(SUSPECTS_MAX) {
+        let time_to_failover = failover_at - fault.from;
+        let Some(plan) = repeat_failover(case, fault, time_to_failover) else {
             continue;
         };
         let label = format!("only {} of the leader, repeated", fault.fault);
-        // The options that the search has drawn are open to change, too.
+        // Only the options that the suite states must stay. Its plan is this one without the drawn options.
         let drawn = plan.workload.drawn_options();
-        let drawn: Vec<&str> = drawn.keys().map(String::as_str).collect();
-        let focused = reduce::with_default_options(&plan, &drawn)
-            .and_then(|open| focus::concentrate(&plan, &open, &operations));
+        let drawn_names: Vec<&str> = drawn.keys().map(String::as_str).collect();
+        let focused = reduce::with_default_options(&plan, &drawn_names)
+            .and_then(|suite_plan| focus::concentrate(&plan, &suite_plan, &operations));
         if let Some(focused) = focused {
             candidates.push(Candidate::new(format!("{label}, on few objects"), focused));
         }

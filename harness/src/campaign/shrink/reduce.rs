@@ -219,17 +219,19 @@ pub(super) fn without_operation_kinds(
     plan: &Plan,
     is_valid: impl Fn(&Plan) -> bool,
 ) -> Vec<(String, Plan)> {
-    let without = |share: &&str| {
-        let is_disabled = plan.workload.own_options()[share].as_f64() == Some(0.0);
+    let disable = |share: &str| {
+        if plan.workload.own_options()[share].as_f64() == Some(0.0) {
+            return None;
+        }
         let mut change = serde_json::Map::new();
-        change.insert((*share).to_owned(), Json::from(0));
-        let fewer = Plan {
+        change.insert(share.to_owned(), Json::from(0));
+        let smaller = Plan {
             workload: plan.workload.with_options(&change).ok()?,
             ..plan.clone()
         };
-        (!is_disabled && is_valid(&fewer)).then(|| ((*share).to_owned(), fewer))
+        is_valid(&smaller).then(|| (share.to_owned(), smaller))
     };
-    SHARE_OPTIONS.iter().filter_map(without).collect()
+    SHARE_OPTIONS.into_iter().filter_map(disable).collect()
 }
 
 /// The plan in which these options of the workload have their defaults.

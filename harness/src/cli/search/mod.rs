@@ -108,15 +108,23 @@ fn search_options(
     shard: Option<&ShardManifest>,
 ) -> Result<SearchOptions, CliError> {
     let mut plans = select::load_matching_plans(&args.suite, &args.only, args.deterministic)?;
-    // A search that continues must not repeat the runs of the one before.
-    let salt = args.corpus.as_ref().map_or(0, |_| {
+    // A search that continues from a corpus must not repeat the runs of the one before, so the time
+    // changes its default seed.
+    let salt = if args.corpus.is_some() {
         jiff::Timestamp::now().as_microsecond().unsigned_abs()
-    });
+    } else {
+        0
+    };
     let mut seed = args.seed.unwrap_or_else(|| seed::draw(salt, &args.suite));
-    if let Some(ShardManifest { index, of, .. }) = shard {
+    if let Some(ShardManifest {
+        index,
+        of: shard_count,
+        ..
+    }) = shard
+    {
         seed = seed::draw(seed, &format!("shard {index}"));
         // Each shard begins with other plans, in case the time does not suffice for all.
-        let first = plans.len() as u64 * (index - 1) / of;
+        let first = plans.len() as u64 * (index - 1) / shard_count;
         plans.rotate_left(first as usize);
     }
     let plans = plans.into_iter().map(|(_, plan)| plan).collect();
@@ -143,13 +151,15 @@ async fn verify_and_search(
     // A search that keeps going must know these problems, or it would save them again.
     let problems: Vec<_> = regressions
         .iter()
-        .map(|(file, failure, plan)| match plan {
-            Ok(plan) if args.keep_going => Some(failure.to_problem(file, plan)),
+        .map(|regression| match &regression.plan {
+            Ok(plan) if args.keep_going => {
+                Some(regression.failure.to_problem(&regression.file, plan))
+            }
             _ => None,
         })
         .collect();
-    let for_gates = engine.with_jobs(Jobs::for_gates(args.jobs));
-    let verdicts = regression::verify_all((&args.suite, regressions), for_gates, false).await;
+    let gate_engine = engine.with_jobs(Jobs::for_gates(args.jobs));
+    let verdicts = regression::verify_all(&args.suite, regressions, gate_engine, false).await;
     for (verdict, problem) in verdicts.into_iter().zip(problems) {
         session.summary.add_saved_failure(verdict, problem);
     }
@@ -166,7 +176,6 @@ pub(super) fn run_search(args: &SearchArgs) -> CliResult {
     for file in args.junit.iter().chain(&args.summary) {
         output::check_not_input(file, args.suite.as_ref())?;
     }
-    // This comes first, so that an earlier result never counts for a search that cannot start.
     run::ensure_writable(&args.out.out)?;
     let manifest = ShardManifest::begin(args.shard, &args.suite);
     let store = FailureStore::of(&args.suite, args.seed_corpus.as_deref());
@@ -174,16 +183,19 @@ pub(super) fn run_search(args: &SearchArgs) -> CliResult {
     let on_event = |event: SearchEvent<'_>| printer.print_event(event);
     let mut session =
         SearchSession::new((&args.suite, &args.out.out), (manifest, store), &on_event)?;
+    // Replace the reports before loading the suite, so that an earlier result never counts for a search
+    // that cannot start.
     let unfinished = session.report(Some(Ending::unfinished()));
     session
         .write_reports(&unfinished, false)
         .and_then(|()| print::write_copies(args, &unfinished))?;
     let options = search_options(args, session.manifest.as_ref())?;
-    let plans = options
+    // The report lists every plan, even one that gets no run.
+    let empty_tallies = options
         .plans
         .iter()
         .map(|plan| (plan.name.clone(), Default::default()));
-    session.summary.tally.plans = plans.collect();
+    session.summary.tally.plans = empty_tallies.collect();
     let known = &known::unexpired_issues(&args.known.load_issues()?);
     let regressions = regression::load_regressions(session.store.as_ref(), &options.plans)?;
     let regressions = args.shard.of(regressions.into_iter()).collect();
@@ -201,33 +213,48 @@ pub(super) fn run_search(args: &SearchArgs) -> CliResult {
     if let Some(corpus) = corpus {
         print::print_corpus(corpus.counts);
     }
-    let ending = match &result {
+    report_result(args, &session, &options, &printer, result, is_interrupted)
+}
+
+/// Writes the final reports, prints the result, and returns the exit code.
+fn report_result(
+    args: &SearchArgs,
+    session: &SearchSession<'_>,
+    options: &SearchOptions,
+    printer: &SearchPrinter<'_>,
+    result: anyhow::Result<()>,
+    is_interrupted: bool,
+) -> CliResult {
+    let early_ending = match &result {
         Err(error) => Some(Ending(
             ResultClass::HarnessError,
             mask_secrets(&format!("{error:#}")),
         )),
         Ok(()) => is_interrupted.then(Ending::unfinished),
     };
-    let has_ended = ending.is_none();
-    let report = session.report(ending);
+    let is_complete = early_ending.is_none();
+    let report = session.report(early_ending);
     let written = session
-        .write_reports(&report, has_ended)
+        .write_reports(&report, is_complete)
         .and_then(|()| print::write_copies(args, &report))
         .and_then(|()| github::report_search(&report));
     let written = args.format.print_json(&report.to_json()?).and(written);
-    match result {
-        Err(error) if report.class != ResultClass::Violation => return Err(error.into()),
-        Err(error) => note!("the search ended early: {error:#}"),
-        Ok(()) => {}
+    if let Err(error) = result {
+        // A violation counts even if the harness has failed after it.
+        if report.class != ResultClass::Violation {
+            return Err(error.into());
+        }
+        note!("the search ended early: {error:#}");
     }
-    let result = SearchResult {
+    let [own_report, _] = &session.reports;
+    let overview = SearchResult {
         report: &report,
-        outlook: SearchOutlook::new(&options, &session.coverage),
-        file: format!("{}.html", session.reports[0].display()).into(),
+        outlook: SearchOutlook::new(options, &session.coverage),
+        file: format!("{}.html", own_report.display()).into(),
         keeps_going: args.keep_going,
         next_step: printer.next_step(),
         detail: OutputDetail::from_verbose(args.verbose),
     };
-    result.describe().print();
+    overview.describe().print();
     exit_code_after_writing(report.class, written)
 }

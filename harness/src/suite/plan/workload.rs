@@ -112,6 +112,7 @@ impl WorkloadPlan {
             own_options: options,
             ..Self::default()
         };
+        // Move the options that all workloads have out of the workload's own.
         if let Some(own_options) = plan.own_options.as_object_mut() {
             let keys = field_names::<CommonOptions>().iter();
             plan.common_as_written = keys
@@ -301,16 +302,14 @@ fn write_changes(written: &mut Map<String, Json>, before: &Json, after: &Json) {
         if *value == before[key] {
             continue;
         }
-        match written.get_mut(key) {
-            Some(Json::Object(inner)) if value.is_object() => {
-                write_changes(inner, &before[key], value);
-            }
-            _ if value.is_null() => {
-                written.remove(key);
-            }
-            _ => {
-                written.insert(key.clone(), value.clone());
-            }
+        if value.is_null() {
+            written.remove(key);
+        } else if value.is_object()
+            && let Some(Json::Object(inner)) = written.get_mut(key)
+        {
+            write_changes(inner, &before[key], value);
+        } else {
+            written.insert(key.clone(), value.clone());
         }
     }
 }

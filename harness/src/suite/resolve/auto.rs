@@ -35,6 +35,9 @@ pub(super) const DEFAULT_TIME: HumanDuration = HumanDuration::millis(30_000);
 /// The default `ready` with `auto`. The layer for disk faults slows down a setup such as `initdb`.
 pub(in crate::suite) const DEFAULT_READY: HumanDuration = HumanDuration::millis(60_000);
 
+/// The reason for leaving out a fault or a group that the suite excludes.
+const EXCLUDED: &str = "`except` names it";
+
 /// Faults that a suite excludes with another, of which they are a form. They are newer than many suites.
 const IMPLIED_EXCLUSIONS: [(FaultType, FaultType); 7] = [
     (FaultType::PauseHolder, FaultType::Hold),
@@ -87,6 +90,14 @@ fn aim_at_group(fault: &FaultPlan, group: &str) -> FaultPlan {
     fault.aimed_at(&Victims::Nodes(selector))
 }
 
+/// The groups of these nodes, sorted by name.
+fn list_groups(nodes: &[String]) -> Vec<&str> {
+    let mut groups: Vec<&str> = nodes.iter().filter_map(|node| group_of(node)).collect();
+    groups.sort_unstable();
+    groups.dedup();
+    groups
+}
+
 /// The faults that `auto` stands for in one plan.
 #[derive(Default)]
 struct AutoSelection {
@@ -124,31 +135,26 @@ impl AutoSelection {
         groups: &[&str],
         support: &FaultSupport<'_>,
     ) {
-        const EXCLUDED: &str = "`except` names it";
-        let (name, label, mut entry) = (candidate.name, candidate.label(), candidate.to_entry());
-        let checked = if options.is_excluded(name) {
-            Err(EXCLUDED.to_owned())
-        } else {
-            support.check_fault(candidate, &mut entry, |fault| {
-                options.is_excluded(fault.name())
-            })
+        let name = candidate.name;
+        let label = candidate.label();
+        let entry = match self.build_entry(candidate, options, support) {
+            Ok(entry) => entry,
+            Err(reason) => {
+                self.add_decision(format!("left out, since {reason}"), label);
+                return;
+            }
         };
-        let checked = checked.and_then(|()| {
-            support
-                .check_machine(&entry)
-                .inspect_err(|_| self.unavailable.push(name))
-        });
-        if let Err(reason) = checked {
-            self.add_decision(format!("left out, since {reason}"), label);
-            return;
-        }
-        // These faults find the groups that write files or send requests by themselves.
+        // A fault that needs a disk by default finds the groups that write files or send requests by itself.
+        // It gets an entry for each group only if some group must be left out.
+        let default_options = Json::Null;
         let finds_groups = find(name)
-            .is_some_and(|fault| fault.needs(&Json::Null) == Some(FaultRequirement::Disk))
-            && !groups
-                .iter()
-                .any(|group| options.is_spared(group, name) || support.may_damage(group, name));
-        if groups.is_empty() || !strikes_nodes(name) || finds_groups {
+            .is_some_and(|fault| fault.needs(&default_options) == Some(FaultRequirement::Disk));
+        let must_spare =
+            |group: &&str| options.is_spared(group, name) || support.may_damage(group, name);
+        if groups.is_empty()
+            || !strikes_nodes(name)
+            || (finds_groups && !groups.iter().any(must_spare))
+        {
             self.faults.push(entry);
             self.add_decision("chosen".into(), label);
             return;
@@ -166,6 +172,28 @@ impl AutoSelection {
             };
             self.add_decision(heading, label.clone());
         }
+    }
+
+    /// The entry for a candidate, or the reason why the plan cannot have it. If that reason is the machine,
+    /// also lists the fault as unavailable.
+    fn build_entry(
+        &mut self,
+        candidate: &FaultCandidate,
+        options: &AutoOptions,
+        support: &FaultSupport<'_>,
+    ) -> Result<FaultPlan, String> {
+        if options.is_excluded(candidate.name) {
+            return Err(EXCLUDED.to_owned());
+        }
+        let mut entry = candidate.to_entry();
+        support.check_fault(candidate, &mut entry, |fault| {
+            options.is_excluded(fault.name())
+        })?;
+        if let Err(reason) = support.check_machine(&entry) {
+            self.unavailable.push(candidate.name);
+            return Err(reason);
+        }
+        Ok(entry)
     }
 
     fn explain(&self) -> String {
@@ -199,9 +227,7 @@ impl Resolver<'_> {
             );
         }
         let nodes = node_names(plan);
-        let mut groups: Vec<&str> = nodes.iter().filter_map(|node| group_of(node)).collect();
-        groups.sort_unstable();
-        groups.dedup();
+        let groups = list_groups(&nodes);
         let evidence = self.draft.fields.get("evidence");
         let has_minimum = evidence.is_some_and(|given| given.value.get("faults_of_each").is_some());
         // A target with invalid options has no groups, and was reported before.
@@ -210,6 +236,7 @@ impl Resolver<'_> {
         };
         let options = self.parse_auto_options(&entry.written_options(), *index, &groups);
         let selection = AutoSelection::new(&options, &groups, &support);
+        // The baseline may move the plan to the switch, which supports further faults.
         let on_switch = Plan {
             fabric: FabricKind::Switch,
             ..plan.clone()
@@ -221,6 +248,7 @@ impl Resolver<'_> {
         }
         let explanation = selection.explain();
         plan.nemesis.faults = selection.faults;
+        // The chosen faults need not all take effect, unless the suite demands that.
         if !has_minimum && plan.nemesis.has_auto_faults() {
             plan.evidence.faults_of_each = 0;
         }
@@ -229,6 +257,7 @@ impl Resolver<'_> {
                 .faults
                 .extend(options.spare_groups(fault, &groups));
         }
+        // The first entry carries the names of the unavailable faults, so that a stored plan keeps them.
         if let Some(first) = plan.nemesis.faults.first_mut()
             && !selection.unavailable.is_empty()
         {

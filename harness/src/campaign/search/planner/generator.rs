@@ -31,6 +31,17 @@ const QUIET: (f64, f64) = (0.05, 1.0);
 const KINDS_MAX: usize = 4;
 /// The length of a run with overtaking, in injections. The first three only learn.
 const OVERTAKING_STEPS: f64 = 12.0;
+/// How many horizons a run of rounds lasts at least. A fault holds for up to one horizon, so it then takes
+/// at most half of the run.
+const HORIZONS_PER_RUN: f64 = 2.0;
+/// The same for catch-ups, in each of which a node is absent for at least half a horizon, and then struck again.
+const HORIZONS_PER_CATCH_UP_RUN: f64 = 4.0;
+/// A run that may depose the leader has time for this many leaders in turn.
+const TERMS_PER_RUN: f64 = 3.0;
+/// Each failover lets a lease run out, so a run of failovers lasts at least this many leases.
+const LEASES_PER_RUN: f64 = 6.0;
+/// A run of strikes is one of the longer usual ones, even if the system's timers are short.
+const STRIKES_SECONDS_MIN: f64 = 9.0;
 
 pub(super) struct ScenarioGenerator<'a> {
     pub(super) space: ScenarioSpace<'a>,
@@ -41,7 +52,7 @@ pub(super) struct ScenarioGenerator<'a> {
     pub(super) throughput: f64,
 }
 
-impl ScenarioGenerator<'_> {
+impl<'a> ScenarioGenerator<'a> {
     /// Draws a time in seconds that is beyond the system's lease or its timeouts. The system does not
     /// report the latter, but they are rarely much longer than the one of its clients.
     fn draw_horizon(&mut self) -> f64 {
@@ -158,57 +169,69 @@ impl ScenarioGenerator<'_> {
     /// Draws rounds, whose faults do not wait for each other.
     pub(super) fn draw_rounds(&mut self, theme: Theme) -> Scenario {
         let horizon = self.draw_horizon();
-        let mut nemesis = self.without_random_faults();
-        // A run that may depose the leader needs the time for three terms.
-        let may_depose = self.space.has_leader && self.space.may_strike_anywhere();
-        let failover = self
-            .space
-            .failovers
-            .slowest_reaction()
-            .filter(|_| may_depose);
-        let three_terms = 3.0 * failover.unwrap_or_default().as_secs_f64();
-        let lease = self.space.lease.unwrap_or_default().as_secs_f64();
-        let (_, usual_time_max) = TIME;
-        let time = self.draw_time(match theme {
-            Theme::Strikes => (2.0 * horizon).max(0.75 * usual_time_max).max(three_terms),
-            Theme::Failovers => three_terms.max(6.0 * lease),
-            Theme::CatchUps => 4.0 * horizon,
-            Theme::Retries | Theme::Slowdowns => 2.0 * horizon,
-        });
-        // Every other time, the faults strike only one group.
-        let groups = self.space.dependent_groups();
-        let group = self
-            .sampler
-            .one_of("group", &groups)
-            .filter(|_| self.sampler.one_in("confined", 2));
-        let confined = group.map(|group| self.space.confined_to(group));
-        let mut schedule = self.schedule(time, horizon);
-        schedule.space = confined.as_ref().unwrap_or(schedule.space);
+        let planned_time = self.draw_time(self.min_time_for(theme, horizon));
+        let confined_space = self.draw_confined_space();
+        let mut schedule = self.schedule(planned_time, horizon);
+        if let Some(space) = &confined_space {
+            schedule.space = space;
+        }
         let steps = schedule.draw(theme);
+        // Drawing the steps may have changed the length of the schedule.
         let time = (schedule.start + schedule.time).as_secs_f64();
         match theme {
-            // The full load takes the others far ahead.
+            // Under the suite's full rate, the other nodes get far ahead of the absent one.
             Theme::CatchUps => self.with_suite_workload(steps, self.space.original.rate, time),
             Theme::Retries => self.with_suite_workload(steps, self.moderate_rate(), time),
-            Theme::Failovers => {
-                nemesis.schedule.extend(steps);
-                let mut scenario = self.draw_workload(nemesis, time);
-                // Some clients renew at the next leader, and some at the deposed one.
-                if let Some(Json::Object(options)) = scenario
-                    .load
-                    .and_then(|load| self.space.failover_options(load))
-                {
-                    scenario.shape = options;
-                }
-                scenario
-            }
+            Theme::Failovers => self.with_failover_workload(steps, time),
             Theme::Strikes | Theme::Slowdowns => {
-                if !self.space.original.origin.is_auto && theme == Theme::Strikes {
+                let mut nemesis = self.without_random_faults();
+                if theme == Theme::Strikes && !self.space.original.origin.is_auto {
+                    // A list of faults does not promise that the system survives the loss of its quorum.
                     nemesis.budget = DisruptionBudget::Minority;
                 }
                 self.complete_schedule(nemesis, steps, time, horizon)
             }
         }
+    }
+
+    /// The time in seconds that rounds of this theme need for the system's timers to expire.
+    fn min_time_for(&self, theme: Theme, horizon: f64) -> f64 {
+        let may_depose_leader = self.space.has_leader && self.space.may_strike_anywhere();
+        let time_for_terms = match self.space.failovers.slowest_reaction() {
+            Some(failover) if may_depose_leader => TERMS_PER_RUN * failover.as_secs_f64(),
+            _ => 0.0,
+        };
+        let lease = self.space.lease.unwrap_or_default().as_secs_f64();
+        match theme {
+            Theme::Strikes => (HORIZONS_PER_RUN * horizon)
+                .max(STRIKES_SECONDS_MIN)
+                .max(time_for_terms),
+            Theme::Failovers => time_for_terms.max(LEASES_PER_RUN * lease),
+            Theme::CatchUps => HORIZONS_PER_CATCH_UP_RUN * horizon,
+            Theme::Retries | Theme::Slowdowns => HORIZONS_PER_RUN * horizon,
+        }
+    }
+
+    /// If some groups depend on others, every other run confines its faults to one of the dependent groups.
+    fn draw_confined_space(&mut self) -> Option<ScenarioSpace<'a>> {
+        let groups = self.space.dependent_groups();
+        let group = self.sampler.one_of("group", &groups)?;
+        let is_confined = self.sampler.one_in("confined", 2);
+        is_confined.then(|| self.space.confined_to(group))
+    }
+
+    /// Completes steps to a scenario in which some clients renew their leases at the next leader, and
+    /// some at the deposed one, if the workload has options for that.
+    fn with_failover_workload(&mut self, steps: Vec<ScheduleStep>, time: f64) -> Scenario {
+        let mut nemesis = self.without_random_faults();
+        nemesis.schedule.extend(steps);
+        let mut scenario = self.draw_workload(nemesis, time);
+        if let Some(load) = scenario.load
+            && let Some(Json::Object(options)) = self.space.failover_options(load)
+        {
+            scenario.shape = options;
+        }
+        scenario
     }
 
     /// Completes steps to a scenario with the suite's own clients and workload options.

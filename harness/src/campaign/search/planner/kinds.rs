@@ -1,8 +1,10 @@
 //! The faults of a plan, grouped into the kinds among which a search chooses.
 
-use tribunal_nemesis::FaultRequirement;
+use std::collections::BTreeSet;
+
 use tribunal_nemesis::profile::{FaultClass, FaultPriority, FaultProfile, FaultScope};
 use tribunal_nemesis::schedule::{FaultPlan, Victims};
+use tribunal_nemesis::{FaultRequirement, RegisteredFault};
 use tribunal_results::history::endpoint::group_name;
 use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::history::holds::HeldUntil;
@@ -60,6 +62,110 @@ pub(super) struct FaultKind {
     pub(super) repeats: u32,
 }
 
+/// Where a kind of fault can have an effect, as far as the plan and its baseline show.
+struct FaultReach<'a> {
+    requirement: Option<FaultRequirement>,
+    /// Whether it is aimed at the requests of nodes, which then decide its victims.
+    is_at_requests: bool,
+    /// Whether it strikes the disks or clocks of processes that share one directory.
+    shares_files: bool,
+    /// The groups that write files, if it can affect no others.
+    writers: Option<&'a BTreeSet<String>>,
+    /// The nodes that use links, if it can affect no others.
+    talkers: Option<Vec<String>>,
+    /// Whether the baseline had none of the traffic that it strikes.
+    lacks_traffic: bool,
+}
+
+impl<'a> FaultReach<'a> {
+    fn new(
+        fault: &dyn RegisteredFault,
+        entry: &FaultPlan,
+        plan: &Plan,
+        system: Option<&'a SystemProfile>,
+    ) -> Self {
+        let requirement = fault.needs(&entry.options);
+        let mut reach = Self {
+            requirement,
+            // The other aimed faults strike at file calls, and so require a disk.
+            is_at_requests: fault.as_aimed().is_some() && requirement.is_none(),
+            shares_files: requirement.is_some() && plan.hosting().shares_directory(plan.nodes),
+            writers: None,
+            talkers: None,
+            lacks_traffic: false,
+        };
+        let Some(system) = system else {
+            return reach;
+        };
+        // Processes on one directory coordinate through files that may all be gone when the baseline
+        // ends, so the baseline cannot tell which of them write.
+        if requirement == Some(FaultRequirement::Disk) && !reach.shares_files {
+            reach.writers = Some(&system.writing_groups);
+        }
+        reach.lacks_traffic = reach.is_at_requests && system.parsed_groups.is_empty();
+        if fault.profile().strikes_links() {
+            let talkers = system.find_talkers(&node_names(plan));
+            reach.lacks_traffic |= talkers.is_empty();
+            // Nodes that were all silent in the baseline may still talk now and then, so none is ruled out.
+            if !reach.lacks_traffic {
+                reach.talkers = Some(talkers);
+            }
+        }
+        reach
+    }
+
+    /// The entry with the victims that it can affect. `None` if `auto` has chosen a disk fault for nodes
+    /// that write no files.
+    fn build_choice(
+        &self,
+        entry: &FaultPlan,
+        profile: FaultProfile,
+        plan: &Plan,
+    ) -> Option<FaultChoice> {
+        let mut victims = if self.is_at_requests {
+            Vec::new()
+        } else {
+            find_victims(entry, plan)
+        };
+        let is_exclusive = must_strike_alone(profile, &victims, plan);
+        if let Some(writers) = self.writers {
+            victims.retain(|node| writers.contains(group_name(node)));
+        }
+        if let Some(talkers) = &self.talkers {
+            victims.retain(|node| talkers.contains(node));
+        }
+        if entry.is_from_auto() && self.writers.is_some() && victims.is_empty() {
+            return None;
+        }
+        Some(FaultChoice {
+            entry: entry.clone(),
+            profile,
+            victims,
+            is_exclusive,
+            confinement: None,
+        })
+    }
+
+    fn choose_priority(
+        &self,
+        entry: &FaultPlan,
+        profile: FaultProfile,
+        plan: &Plan,
+    ) -> FaultPriority {
+        // The disks and clocks of ready-made servers are out of reach of the user's code.
+        let misses_user_code = self.requirement.is_some() && plan.has_only_ready_made_servers();
+        if !entry.is_from_auto() || self.shares_files {
+            FaultPriority::High
+        } else if entry.is_on_client_link() {
+            rank_on_client_link(entry, plan)
+        } else if self.lacks_traffic || misses_user_code {
+            FaultPriority::Low
+        } else {
+            profile.priority
+        }
+    }
+}
+
 impl FaultKind {
     pub(super) fn list(plan: &Plan, system: Option<&SystemProfile>) -> Vec<Self> {
         let entries_by_kind = plan.nemesis.faults.chunk_by(FaultPlan::is_same_kind);
@@ -83,55 +189,21 @@ impl FaultKind {
             return None;
         }
         let profile = fault.profile();
-        let requirement = fault.needs(&first.options);
-        // Processes on one directory coordinate through files, which may all be gone after the baseline.
-        let shares_files = requirement.is_some() && plan.hosting().shares_directory(plan.nodes);
-        let writers = system
-            .map(|system| &system.writing_groups)
-            .filter(|_| requirement == Some(FaultRequirement::Disk) && !shares_files);
-        let is_at_requests = fault.as_aimed().is_some() && requirement.is_none();
-        // Nodes that have not talked in the baseline may still do so now and then.
-        let talkers = system
-            .filter(|_| profile.strikes_links())
-            .map(|system| system.find_talkers(&node_names(plan)));
-        let is_unlikely = talkers.as_ref().is_some_and(Vec::is_empty)
-            || (is_at_requests && system.is_some_and(|system| system.parsed_groups.is_empty()));
-        let to_choice = |entry: &FaultPlan| {
-            let mut victims = if is_at_requests {
-                Vec::new()
-            } else {
-                find_victims(entry, plan)
-            };
-            let is_exclusive = must_strike_alone(profile, &victims, plan);
-            victims.retain(|node| {
-                writers.is_none_or(|groups| groups.contains(group_name(node)))
-                    && (talkers.as_ref()).is_none_or(|nodes| is_unlikely || nodes.contains(node))
-            });
-            let lacks_files = entry.is_from_auto() && writers.is_some() && victims.is_empty();
-            (!lacks_files).then(|| FaultChoice {
-                entry: entry.clone(),
-                profile,
-                victims,
-                is_exclusive,
-                confinement: None,
-            })
-        };
-        let choices: Vec<_> = entries.iter().filter_map(to_choice).collect();
-        (!choices.is_empty()).then(|| Self {
+        let reach = FaultReach::new(fault, first, plan, system);
+        let choices: Vec<_> = entries
+            .iter()
+            .filter_map(|entry| reach.build_choice(entry, profile, plan))
+            .collect();
+        if choices.is_empty() {
+            return None;
+        }
+        Some(Self {
             choices,
             name: first.label().to_owned(),
             class: profile.class,
             scope: profile.scope,
-            priority: if !first.is_from_auto() || shares_files {
-                FaultPriority::High
-            } else if first.is_on_client_link() {
-                rank_on_client_link(first, plan)
-            } else if is_unlikely || (requirement.is_some() && plan.has_only_ready_made_servers()) {
-                FaultPriority::Low
-            } else {
-                profile.priority
-            },
-            requirement,
+            priority: reach.choose_priority(first, profile, plan),
+            requirement: reach.requirement,
             coverage_label: plan.nemesis.coverage_goal(first).map(|goal| goal.label),
             uncovered_points: 0,
             is_listed: !first.is_from_auto(),
@@ -290,10 +362,13 @@ impl FaultKind {
 }
 
 fn must_strike_alone(profile: FaultProfile, victims: &[String], plan: &Plan) -> bool {
+    // Without `auto`, neither a command nor a crash of unknown nodes is known to be harmless.
+    let is_command = profile.scope == FaultScope::External;
+    let crashes_unknown_nodes = profile.class == FaultClass::Crash && victims.is_empty();
+    if !plan.origin.is_auto && (is_command || crashes_unknown_nodes) {
+        return true;
+    }
     match profile.class {
-        // Without `auto`, neither a command nor a crash of unknown nodes is known to be harmless.
-        _ if !plan.origin.is_auto && profile.scope == FaultScope::External => true,
-        FaultClass::Crash if !plan.origin.is_auto && victims.is_empty() => true,
         FaultClass::Slowdown | FaultClass::Outage => false,
         FaultClass::Crash => may_restart_dependent(victims, plan),
         FaultClass::Damage | FaultClass::ClientPause => true,

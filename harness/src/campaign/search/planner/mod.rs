@@ -255,10 +255,13 @@ impl<'a> Planner<'a> {
             return Strategy::Drawn(scenario.into());
         }
         let sampler = &mut self.generator.sampler;
-        // A fork repeats the beginning of an earlier run, so only about half of all runs are forks.
-        if !self.novel_runs.is_empty() && sampler.one_in("fork", 1 + fork::RUNS_PER_FORK as u32) {
+        // One fork yields `RUNS_PER_FORK` runs, so these odds make about half of all runs forks. More would
+        // add little, since each repeats the beginning of an earlier run.
+        let fork_odds = 1 + fork::RUNS_PER_FORK as u32;
+        if !self.novel_runs.is_empty() && sampler.one_in("fork", fork_odds) {
             Strategy::Forked
         } else if !is_auto && sampler.one_in("as written", 4) {
+            // A suite that lists its own faults gets every fourth run exactly as it has written it.
             Strategy::AsWritten
         } else {
             Strategy::Drawn(self.queue.draw_weighted(&mut self.generator).into())

@@ -10,6 +10,7 @@ use tribunal_nemesis::schedule::{
 use tribunal_results::history::fault_type::FaultType::{
     self, AddNode, Delay, Kill, Partition, RemoveNode, ReplaceNode,
 };
+use tribunal_results::options::HumanDuration;
 
 use super::generator::ScenarioGenerator;
 use super::space::{ScenarioSpace, duration};
@@ -22,6 +23,12 @@ const RUN_LENGTH: Duration = Duration::from_secs(9);
 const RATE_MAX: f64 = 200.0;
 /// The delay of a joiner's or a leader's messages, in seconds.
 const DELAY: (f64, f64) = (0.03, 0.2);
+/// How long clients use the undisturbed system after the warm-up, and after each round.
+const PAUSE: Duration = Duration::from_millis(500);
+/// The time between the first tries of two actions.
+const ACTION_SPACING: Duration = Duration::from_millis(250);
+/// How long the run goes on after the last pause, so that clients can observe what the rounds have done.
+const FINAL_LOAD_TIME: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum OperatorRound {
@@ -64,6 +71,16 @@ impl ScenarioSpace<'_> {
             .iter()
             .any(|it| self.find_entry(*it).is_some());
         self.may_combine_faults() && (has_change || self.list_actions().next().is_some())
+    }
+
+    /// Notes that the kinds of faults in these steps have had a round, which stands in for their first run.
+    fn mark_kinds_in_rounds(&mut self, steps: &[ScheduleStep]) {
+        for kind in &mut self.kinds {
+            let mut faults = steps.iter().filter_map(ScheduleStep::drawn_fault);
+            if faults.any(|fault| fault.label() == kind.name) {
+                kind.has_had_round = true;
+            }
+        }
     }
 
     /// An entry with this fault that may strike any member.
@@ -120,39 +137,37 @@ fn once_struck(earlier: &FaultPlan, fault: FaultPlan) -> FaultPlan {
 }
 
 impl ScenarioGenerator<'_> {
+    /// Draws a run that tries each action once, and then has random rounds. `None` if it would have no steps.
     pub(super) fn draw_operator_rounds(&mut self) -> Option<Scenario> {
-        let mut at = duration(self.space.warm_up).0 + SERVICE / 4;
-        let end = at + RUN_LENGTH;
+        let HumanDuration(warm_up) = duration(self.space.warm_up);
+        let mut next_start = warm_up + PAUSE;
+        let end = next_start + RUN_LENGTH;
         let mut steps: Vec<ScheduleStep> = Vec::new();
         // Each action is first tried on a healthy system, to show that it can work.
         for action in self.space.list_actions() {
-            steps.push(step(when_serving(action.clone()), at, BRIEF_HOLD));
-            at += SERVICE / 8;
+            steps.push(step(when_serving(action.clone()), next_start, BRIEF_HOLD));
+            next_start += ACTION_SPACING;
         }
+        // A round whose faults the plan lacks takes no time, so the number of draws needs a limit, too.
         for _ in 0..ROUNDS.len() {
             let round = *self.sampler.one_of("operator's round", &ROUNDS)?;
             if let Some((faults, length)) = self.draw_operator_round(round) {
-                steps.extend(
-                    faults
-                        .into_iter()
-                        .map(|(fault, hold)| step(fault, at, hold)),
-                );
-                at += length + SERVICE / 4;
+                for (fault, hold) in faults {
+                    steps.push(step(fault, next_start, hold));
+                }
+                next_start += length + PAUSE;
             }
-            if at >= end {
+            if next_start >= end {
                 break;
             }
         }
         if steps.is_empty() {
             return None;
         }
-        for kind in &mut self.space.kinds {
-            let mut faults = steps.iter().filter_map(ScheduleStep::drawn_fault);
-            kind.has_had_round |= faults.any(|fault| fault.label() == kind.name);
-        }
-        let time = self.limit_time((at + SERVICE / 2).as_secs_f64());
-        let mut scenario =
-            self.with_suite_workload(steps, self.moderate_rate().min(RATE_MAX), time);
+        self.space.mark_kinds_in_rounds(&steps);
+        let time = self.limit_time((next_start + FINAL_LOAD_TIME).as_secs_f64());
+        let rate = self.moderate_rate().min(RATE_MAX);
+        let mut scenario = self.with_suite_workload(steps, rate, time);
         if !self.space.original.origin.is_auto {
             // A list of faults does not promise that the system survives the loss of its quorum.
             scenario.nemesis.budget = DisruptionBudget::Minority;

@@ -35,21 +35,29 @@ const LEASE_STALLS: [f64; 4] = [1.0, 1.25, 0.8, 1.0];
 const CALLS_AFTER_RENAME: [u64; 6] = [0, 1, 2, 3, 5, 8];
 
 /// A gap if no replica has missed enough writes to need a snapshot.
-pub(in crate::campaign::search) fn find_lag_gap(plan: &Plan, missed: u64) -> Option<Gap> {
-    let applies = plan.origin.is_auto
+pub(in crate::campaign::search) fn find_lag_gap(plan: &Plan, missed_writes: u64) -> Option<Gap> {
+    let expects_lag = plan.origin.is_auto
         && plan.origin.profile.is_some()
         && !plan.takes_locks()
         && ScenarioSpace::new(plan).is_replicated();
-    let lag = match missed {
+    let [_, longest_absence] = ABSENCES;
+    if !expects_lag || missed_writes >= longest_absence {
+        return None;
+    }
+    let lag = match missed_writes {
         0 => "no node was seen to fall behind".to_owned(),
-        _ => format!("no node fell more than {} behind", counted(missed, "write")),
+        _ => format!(
+            "no node fell more than {} behind",
+            counted(missed_writes, "write")
+        ),
     };
     let text = format!("{lag}, so none may have needed a snapshot");
-    (applies && missed < ABSENCES[1]).then(|| {
+    let remedy = "raise `--for`, or `vary` a setting that makes snapshots frequent";
+    Some(
         Gap::new(GapKind::Other, text)
             .with_subject("lag")
-            .with_remedy("raise `--for`, or `vary` a setting that makes snapshots frequent")
-    })
+            .with_remedy(remedy),
+    )
 }
 
 impl ScenarioGenerator<'_> {

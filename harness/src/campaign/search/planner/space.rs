@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use serde_json::Value as Json;
+use serde_json::{Map, Value as Json};
 use tribunal_nemesis::Requirement;
 use tribunal_nemesis::profile::{FaultClass, FaultPriority, FaultScope};
 use tribunal_nemesis::schedule::{DisruptionBudget, STEPS_MAX};
@@ -21,6 +21,8 @@ use crate::suite::plan::{
 };
 use crate::suite::system_profile::SystemProfile;
 
+/// It takes two clients to race, and a third to see the result.
+const RACING_CLIENTS: usize = 3;
 const CLIENTS_MAX: usize = 128;
 /// The time that a user's model needs grows exponentially with the clients on a key.
 const CUSTOM_CLIENTS_MAX: usize = 16;
@@ -320,9 +322,10 @@ impl<'a> ScenarioSpace<'a> {
         }
     }
 
+    /// The fewest and the most clients that runs may have.
     pub(super) fn client_range(&self) -> (usize, usize) {
         let plan = self.original;
-        // More clients would only keep the locks busy, and fewer would rarely contend.
+        // A lock workload keeps its clients: more would only keep the locks busy, and fewer would rarely contend.
         if !self.may_vary_load(Setting::Clients) || plan.takes_locks() {
             return (plan.clients, plan.clients);
         }
@@ -335,12 +338,12 @@ impl<'a> ScenarioSpace<'a> {
             Some(profile) => profile.clients_max(plan).min(limit),
             None => limit,
         };
-        // It takes two clients to race, and one to see it. With a primary, one more stays at each node.
+        // Each node gets a client. With a primary, those stay at their nodes, so the racing ones are extra.
         let nodes = client_nodes(plan).len();
         let min = if self.has_primary() {
-            nodes + 3
+            nodes + RACING_CLIENTS
         } else {
-            nodes.max(3)
+            nodes.max(RACING_CLIENTS)
         };
         (min.min(max), max)
     }
@@ -425,21 +428,12 @@ impl<'a> ScenarioSpace<'a> {
     /// Builds the plan of a scenario within the limits. The scenario may come from a corpus.
     pub(super) fn build_plan(&self, mut scenario: Scenario) -> Plan {
         let load = self.limit_load(scenario.load.unwrap_or(Load::of(self.original)));
-        let mut declared = self.variations(load).concat();
-        declared.extend(self.failover_options(load));
-        declared.retain(|options| {
-            option_names(options).all(|name| scenario.shape.get(name) == options.get(name))
-        });
-        scenario.shape.retain(|name, _| {
-            declared.iter().any(|options| options.get(name).is_some())
-                || (["bursts", CLIENT_USES].contains(&&**name)
-                    && self.original.workload.is_open(name))
-        });
+        self.limit_shape(&mut scenario.shape, load);
         scenario.load = Some(load);
         scenario.nemesis.schedule.truncate(STEPS_MAX);
         let mut plan = match scenario.apply_to(self.original) {
             Ok(plan) if program(&plan).is_ok() => plan,
-            // Some options need a certain number of clients.
+            // Some options need a certain number of clients, so fall back to the suite's options and clients.
             _ => {
                 scenario.load = Some(Load {
                     clients: self.original.clients,
@@ -450,6 +444,21 @@ impl<'a> ScenarioSpace<'a> {
         };
         plan.workload.allow_unjudged_majority();
         plan
+    }
+
+    /// Removes the options of the workload that a search could not have drawn under this load. The options
+    /// of a variation belong together, so they stay only if the shape has all of them.
+    fn limit_shape(&self, shape: &mut Map<String, Json>, load: Load) {
+        let mut variations = self.variations(load).concat();
+        variations.extend(self.failover_options(load));
+        variations.retain(|options| {
+            option_names(options).all(|name| shape.get(name) == options.get(name))
+        });
+        shape.retain(|name, _| {
+            let is_in_variation = variations.iter().any(|options| options.get(name).is_some());
+            let suits_any_workload = name == "bursts" || name == CLIENT_USES;
+            is_in_variation || (suits_any_workload && self.original.workload.is_open(name))
+        });
     }
 }
 

@@ -62,12 +62,16 @@ impl<'a> FaultSupport<'a> {
         let mut servers = nodes.clone();
         servers.retain(|node| !is_job(&*system, node));
         let mut lacks = plan.unmet_requirements();
-        lacks.extend((!workload.takes_locks()).then_some(Requirement::Locks));
-        let forbidden = &plan.workload.common.forbid_gaps;
-        let is_strict = (has_minimum && plan.evidence.faults_of_each > 0)
-            || forbidden
-                .iter()
-                .any(|kind| *kind != GapKind::UnavailableFault);
+        if !workload.takes_locks() {
+            lacks.push(Requirement::Locks);
+        }
+        let demands_each_fault = has_minimum && plan.evidence.faults_of_each > 0;
+        // A gap for an unavailable fault does not count here, since no injected fault can cause it.
+        let forbidden_gaps = &plan.workload.common.forbid_gaps;
+        let forbids_gaps = forbidden_gaps
+            .iter()
+            .any(|kind| *kind != GapKind::UnavailableFault);
+        let is_strict = demands_each_fault || forbids_gaps;
         Some(Self {
             is_strict,
             plan,
@@ -121,6 +125,7 @@ impl<'a> FaultSupport<'a> {
             link.aim(entry, is_excluded)?;
         }
         if let Err(reason) = plan.nemesis.rehearse(entry, &self.conditions) {
+            // The explanation of `auto` names the fault already.
             return Err(reason.replacen(&format!("`{name}` cannot happen: "), "", 1));
         }
         if fault.waits_for_effect() {
@@ -171,33 +176,55 @@ impl<'a> FaultSupport<'a> {
         nodes_of_group(self.plan, group).iter().any(is_unsafe)
     }
 
+    /// Fails if the system need not tolerate the fault.
     fn check_tolerance(&self, candidate: &FaultCandidate) -> Result<(), &'static str> {
-        let declared = self.system.target().facts().survives;
+        let is_declared = self
+            .system
+            .target()
+            .facts()
+            .survives
+            .contains(&candidate.name);
+        match candidate.tolerance {
+            FaultTolerance::OnRequest(reason) => Err(reason),
+            FaultTolerance::Declared(_) | FaultTolerance::Expected(_) if is_declared => Ok(()),
+            FaultTolerance::Declared(reason) => {
+                // A suite that describes how to change the members thereby declares those changes.
+                let fault = self.plan.nemesis.fault(candidate.name);
+                let changes_members =
+                    fault.and_then(|fault| fault.requires()) == Some(Requirement::Members);
+                if changes_members && self.plan.shape().members.is_some() {
+                    self.plan.check_member_changes()
+                } else {
+                    Err(reason)
+                }
+            }
+            FaultTolerance::Expected(general_fault) => {
+                self.check_expected_tolerance(candidate, general_fault)
+            }
+        }
+    }
+
+    /// Checks a fault that systems usually tolerate, and that is a special case of `general_fault`.
+    fn check_expected_tolerance(
+        &self,
+        candidate: &FaultCandidate,
+        general_fault: &'static str,
+    ) -> Result<(), &'static str> {
+        let target = self.system.target();
+        let declared = target.facts().survives;
         // For the systems that Tribunal knows, an empty list means that they tolerate nothing, or
         // that it depends on their options. For a user's system, it means no objection.
         let has_declaration = !declared.is_empty()
-            || self.system.target().reference().is_some()
+            || target.reference().is_some()
             || self.plan.hosting() == Hosting::Installed;
-        let is_maelstrom = self.system.target().facts().carries_lines.is_some();
-        let fault = self.plan.nemesis.fault(candidate.name);
-        let is_change = fault.and_then(|fault| fault.requires()) == Some(Requirement::Members);
-        match candidate.tolerance {
-            FaultTolerance::OnRequest(reason) => Err(reason),
-            _ if declared.contains(&candidate.name) => Ok(()),
-            FaultTolerance::Declared(_) if is_change && self.plan.shape().members.is_some() => {
-                self.plan.check_member_changes()
-            }
-            FaultTolerance::Declared(reason) => Err(reason),
-            FaultTolerance::Expected(general)
-                if has_declaration && !declared.contains(&general) =>
-            {
-                Err("the target does not declare that it tolerates it")
-            }
-            _ if is_maelstrom && !MAELSTROM_FAULTS.contains(&FaultType::of(candidate.name)) => {
-                Err("nodes for Maelstrom need only tolerate pauses, and late or lost messages")
-            }
-            FaultTolerance::Expected(_) => Ok(()),
+        if has_declaration && !declared.contains(&general_fault) {
+            return Err("the target does not declare that it tolerates it");
         }
+        let is_maelstrom = target.facts().carries_lines.is_some();
+        if is_maelstrom && !MAELSTROM_FAULTS.contains(&FaultType::of(candidate.name)) {
+            return Err("nodes for Maelstrom need only tolerate pauses, and late or lost messages");
+        }
+        Ok(())
     }
 
     /// A single node sends no requests. Those of its clients matter only if a client may retry, or
@@ -220,14 +247,14 @@ impl<'a> FaultSupport<'a> {
             return Ok(());
         }
         if self.plan.deterministic.is_some() {
-            // The machine has its own FUSE. But a node that lacked a file would seem to have crashed.
-            let reason = "the deterministic machine cannot detect missing files under disk faults";
-            return self
-                .system
-                .target()
-                .reference()
-                .map(|_| ())
-                .ok_or_else(|| reason.to_owned());
+            // That machine has its own FUSE, so it needs no probe. But under disk faults it cannot tell a node
+            // that lacks a file from one that has crashed, so only reference targets get them.
+            if self.system.target().reference().is_some() {
+                return Ok(());
+            }
+            return Err(
+                "the deterministic machine cannot detect missing files under disk faults".into(),
+            );
         }
         let program = (self.settings.find_program)().map_err(|error| format!("{error:#}"))?;
         let mut probed = PROBED.lock().unwrap_or_else(PoisonError::into_inner);
