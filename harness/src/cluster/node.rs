@@ -125,6 +125,7 @@ struct NodeClocks {
 }
 
 impl ClusterNode {
+    /// A node that has not been started. `disk` is its layer for disk faults, or why it has none.
     pub(super) fn new(
         spec: NodeSpec,
         location: NodeLocation,
@@ -135,7 +136,7 @@ impl ClusterNode {
         let has_versions = context.launch_depends_on_version(&spec);
         let mut status = ProcessStatus::new(NodeState::Stopped, None);
         if context.is_spare(&spec) {
-            // Like a removed member, the spare stays down until the nemesis starts it.
+            // The spare node joins later. Like a removed member, it stays down until a fault starts it.
             status.absence = Some(SelfExit::Removal);
         }
         let may_start = true;

@@ -77,24 +77,24 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts the guard and then every node. They need not be ready yet.
+    /// Starts the guard process and then every node. The nodes need not be ready yet.
     ///
     /// # Errors
     /// If the guard or any node cannot be started. Nodes that were started are stopped again.
     pub async fn start(setup: ClusterSetup<'_>) -> Result<Arc<Self>, ClusterError> {
         let ready = setup.ready;
-        let cluster = Self::prepare(setup, None, Duration::MAX).await?;
-        if let Err(error) = cluster
-            .start_nodes(ready, std::future::pending(), Duration::MAX)
-            .await
-        {
+        let no_limit = Duration::MAX;
+        let cluster = Self::prepare(setup, None, no_limit).await?;
+        let no_interruption = std::future::pending();
+        if let Err(error) = cluster.start_nodes(ready, no_interruption, no_limit).await {
             cluster.stop().await;
             return Err(error);
         }
         Ok(cluster)
     }
 
-    /// Starts the guard, but no node. `patience` limits how long a fault waits for a node to exit.
+    /// Sets up the cluster without starting a node, and starts the guard process, which cleans up if
+    /// the controller dies. `patience` limits how long a fault waits for a node to exit.
     pub(crate) async fn prepare(
         setup: ClusterSetup<'_>,
         fabric: Option<Arc<Fabric>>,
@@ -341,7 +341,8 @@ fn exempt_from_proxy(nodes: &[Arc<ClusterNode>]) -> ProxyExemption {
     ProxyExemption::new(BTreeSet::from_iter(addresses.map(|it| it.ip())))
 }
 
-/// Collects the mounts of the run's containers. Only nodes with their own network can have one.
+/// Collects the mounts of the run's containers. Containers need their own network namespaces, so a run
+/// without those has no mounts.
 fn plan_storage(setup: &ClusterSetup<'_>) -> std::io::Result<super::container::RunStorage> {
     let specs: &[NodeSpec] = if setup.homes.is_empty() {
         &[]

@@ -169,11 +169,12 @@ impl ClusterNode {
         ready
     }
 
+    /// Asks the node for its status, and drops a list of members that may mean something else.
     pub(super) async fn query_status(&self) -> std::io::Result<Status> {
         let target = &self.context.target;
         let mut status = target.status(self.id(), self.location.probe).await?;
-        // If a suite describes the system, the field `members` lists the cluster's members only for
-        // the nodes that the suite's `members` section covers. Others may mean something else by it.
+        // For a system that a suite describes, `status.members` is known to list the cluster's members
+        // only if the suite's `members` section covers this node.
         let is_covered = self
             .context
             .members

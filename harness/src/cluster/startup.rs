@@ -35,26 +35,19 @@ impl Cluster {
         restart_patience: Duration,
     ) -> Result<(), ClusterError> {
         let target = &self.context.target;
-        for node in &self.nodes {
-            let reset = within(RESET_TIMEOUT, target.reset(&node.spec)).await;
-            let reset = reset.unwrap_or_else(|error| Err(std::io::Error::other(error)));
-            reset.map_err(|cause| ClusterError::Reset {
-                node: node.id().clone(),
-                cause,
-            })?;
-        }
+        self.reset_nodes().await?;
         let limit = self.startup_limit(ready);
         let mut tasks = JoinSet::new();
-        for (index, node) in self
-            .nodes
-            .iter()
-            .enumerate()
-            .filter(|(_, it)| !it.is_absent())
-        {
+        for (index, node) in self.nodes.iter().enumerate() {
+            if node.is_absent() {
+                continue;
+            }
             // A node waits only for nodes before it, so the waits cannot form a cycle.
-            let before = self.nodes.iter().take(index).filter(|it| !it.is_absent());
-            let needed = before.filter(|other| target.starts_after(node.id(), other.id()));
-            let needed: Vec<_> = needed.cloned().collect();
+            let needed: Vec<_> = self.nodes[..index]
+                .iter()
+                .filter(|other| !other.is_absent() && target.starts_after(node.id(), other.id()))
+                .cloned()
+                .collect();
             if needed.is_empty() {
                 node.start().await?;
                 continue;
@@ -79,6 +72,20 @@ impl Cluster {
             () = interrupted => Ok(()),
             error = self.detect_restart_loop(restart_patience) => Err(error),
         }
+    }
+
+    /// Removes the data that earlier runs have left on each node.
+    async fn reset_nodes(&self) -> Result<(), ClusterError> {
+        for node in &self.nodes {
+            within(RESET_TIMEOUT, self.context.target.reset(&node.spec))
+                .await
+                .unwrap_or_else(|timeout| Err(std::io::Error::other(timeout)))
+                .map_err(|cause| ClusterError::Reset {
+                    node: node.id().clone(),
+                    cause,
+                })?;
+        }
+        Ok(())
     }
 
     /// Completes with a warning once a node listens elsewhere. That is no error yet, since a server

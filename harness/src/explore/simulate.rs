@@ -53,6 +53,8 @@ impl Case {
         }
     }
 
+    /// Simulates the workload under the faults that `seed` draws, heals them, and runs the final
+    /// operations. With `with_adversary`, new leaders are also isolated.
     fn run_schedule(&self, seed: u64, with_adversary: bool) -> anyhow::Result<RunRecord> {
         let context = WorkloadContext {
             clients: self.clients,
@@ -68,8 +70,9 @@ impl Case {
             .map_err(option_error)?;
         let mut world = World::new(self, seed, with_adversary)?;
         let main = simulate::run(&mut program.main, self.clients, &mut world);
-        let healed_at = world.heal_all_faults(SETTLE_TIME);
-        let finale = simulate::run_from(&mut program.finale, self.clients, healed_at, &mut world);
+        let finale_start = world.heal_all_faults(SETTLE_TIME);
+        let finale =
+            simulate::run_from(&mut program.finale, self.clients, finale_start, &mut world);
         let ids = world.node_ids();
         world.check_recovery()?;
         Ok(RunRecord {

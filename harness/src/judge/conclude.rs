@@ -237,7 +237,8 @@ fn withdraw_unsettled_rules(
     Some(judgement)
 }
 
-/// Adds the gaps of the run as a whole, and marks those that the suite forbids as required.
+/// Adds the gaps (things left untested) of the run as a whole to the `evidence` verdict, and then
+/// applies the plan's gap policy to all verdicts.
 fn add_run_gaps(
     plan: &Plan,
     judgement: &mut Judgement,
@@ -317,7 +318,8 @@ struct Conclusion {
     claim: String,
 }
 
-/// The conclusion for a run that had an anomaly, failed or was interrupted. Gaps do not change it.
+/// The conclusion for a run that had an anomaly, failed or was interrupted; the first case that applies
+/// decides. `None` if the run ended normally, so that its gaps decide the result.
 fn describe_ending(
     plan: &Plan,
     judgement: &Judgement,

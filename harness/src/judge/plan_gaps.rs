@@ -47,7 +47,7 @@ impl WorkGoal {
     }
 }
 
-/// Compares a finished run with its plan.
+/// The gaps for what the plan asked for but the finished run did not test or measure.
 pub(super) fn find_plan_gaps(
     plan: &Plan,
     evidence: &Evidence,
@@ -171,8 +171,8 @@ pub(crate) fn find_fixed_members(plan: &Plan) -> Option<Gap> {
 /// The subject of the gap of [`find_fixed_members`].
 pub(crate) const FIXED_MEMBERS: &str = "members";
 
-/// The gap of a run whose steps wait for a failover, although no leader is known. Their condition
-/// `fails-over` then also holds if they have struck only followers.
+/// A gap if steps of the schedule wait for a failover although the leader is unknown. Such a step may
+/// strike only a follower, and its `fails-over` condition then holds without any failover.
 fn find_blind_failovers(plan: &Plan, evidence_verdict: &Verdict) -> Option<Gap> {
     // Equal steps may all strike the same node, so they count once.
     let distinct_steps: BTreeSet<_> = plan
@@ -262,7 +262,8 @@ pub(crate) fn listed_disk_faults(plan: &Plan) -> impl Iterator<Item = &str> {
         .map(|entry| entry.fault.as_str())
 }
 
-/// The faults that `auto` had to leave out. The gap is required if the suite lists such a fault, too.
+/// A gap for the disk faults that the `auto` selection had to leave out. It is required if the suite
+/// also lists a disk fault by name, and `is_tested` is false for that fault.
 pub(crate) fn find_unavailable_faults(
     plan: &Plan,
     is_tested: impl Fn(&str) -> bool,

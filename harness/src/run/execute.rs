@@ -14,7 +14,7 @@ use super::step2_start::local::LocalMachine;
 use super::{network, step6_judge, step7_report};
 use crate::suite::plan::Plan;
 
-/// Runs a plan on this machine as it is, without a baseline.
+/// Runs a plan on this machine, without first measuring a baseline or deriving settings from it.
 ///
 /// # Errors
 /// If the run directory cannot be made or written to. Every other error becomes part of the result.

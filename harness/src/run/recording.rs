@@ -44,7 +44,8 @@ pub(super) async fn record_here(run: ActiveRun<'_>, kind: RecordingKind) -> Reco
     }
 }
 
-/// Step 2 and the preparation of step 3, followed by [`run_load`].
+/// Starts the system, prepares the load, and calls [`run_load`] while suspected outages are displayed.
+/// Returns early, without an error, if the start or the preparation is given up.
 async fn start_and_run_load(
     resources: &mut RunResources,
     run: ActiveRun<'_>,
@@ -93,6 +94,7 @@ pub(super) async fn run_load(
         run.phases.measure("frozen", inspected).await;
         return Ok(());
     }
+    // A system that has failed its calls from the start has nothing to recover from.
     if system.is_failing() {
         return Ok(());
     }
@@ -125,7 +127,7 @@ async fn drive_and_inject(
         None => drive_clients(plan, load, triggers, stop.clone()).await,
     }
     time_is_up.send_replace(true);
-    // The nemesis may still wait for an operator's work, which may need writes to advance.
+    // A command or a change of members may still be in progress, and may need writes to finish.
     if frozen.is_none() && plan.has_operator_work() {
         continue_while(|| !nemesis.is_finished(), load, stop.clone()).await;
     }

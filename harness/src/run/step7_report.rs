@@ -24,7 +24,7 @@ pub(super) fn write_report(
     } = execution;
     info.machine.extend(recorded.machine_facts);
     requests::store_log(dir, verdict, recorded.requests);
-    // A judging error is not stored in `run.json`, since the record can be judged again.
+    // Only the recording's error is stored. One from judging is not, since judging can be repeated.
     info.error = recorded.ending.error;
     directory::use_display_names(plan, info, verdict);
     info.class = verdict.class;

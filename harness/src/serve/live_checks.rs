@@ -36,6 +36,8 @@ impl LiveChecks {
 }
 
 impl LiveCheck {
+    /// Checks an active run in the background, and publishes its first anomaly in `found`. A run
+    /// without a stored plan is not checked.
     fn start(dir: &RunDir) -> Self {
         let (sender, found) = watch::channel(None);
         let has_plan = dir.plan().exists();

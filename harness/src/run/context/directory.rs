@@ -175,8 +175,8 @@ fn random_key_suffix(plan: &Plan) -> Option<String> {
     if starts_empty || names_keys || plan.deterministic.is_some() {
         return None;
     }
-    // The second character is forced to be a digit. The names of fault points leave out words that
-    // contain a digit, so they are the same for every suffix.
+    // The suffix must contain a digit: words with digits are left out of the names of fault points,
+    // which keeps those names the same in every run. This mask makes the second character a digit.
     let second_is_digit = DIGIT_INDEX_BITS << BITS_PER_CHARACTER;
     let bits = RandomState::new().hash_one(plan.seed) | second_is_digit;
     let character_at = |position: u32| {
@@ -198,6 +198,7 @@ fn describe_tested_product(plan: &Plan) -> Option<String> {
     plan.system()?.installed().ok().flatten()
 }
 
+/// The `machine` section of `run.json`: the tested product, a new key suffix, and the host.
 fn machine_facts(plan: &Plan) -> BTreeMap<String, String> {
     let mut facts = BTreeMap::new();
     let mut insert = |name: &str, value: String| facts.insert(name.to_owned(), value);

@@ -59,7 +59,7 @@ impl<'a> Execution<'a> {
         })
     }
 
-    /// The view of this run for one recording of `plan`, which is the run's own plan or its baseline.
+    /// Borrows what steps 2 to 5 need to record `plan`: the run's own, or that of its baseline.
     pub(in crate::run) fn active_run<'b>(&'b self, plan: &'b Plan) -> ActiveRun<'b> {
         ActiveRun {
             environment: self.environment,

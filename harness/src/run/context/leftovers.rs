@@ -20,7 +20,8 @@ const BYTES_MAX: u64 = 1 << 20;
 /// The content of the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct ControllerProcess {
-    controller: u32,
+    #[serde(rename = "controller")]
+    pid: u32,
     started: u64,
 }
 
@@ -28,24 +29,25 @@ struct ControllerProcess {
 #[derive(Debug)]
 pub struct LeftoverRegister {
     file: PathBuf,
-    _held: Option<File>,
+    _directory_lock: Option<File>,
 }
 
 impl LeftoverRegister {
-    /// Creates the file. From now on the run counts as active.
+    /// Marks the run as active: locks its directory, and writes this process's id and start time to the
+    /// `leftovers` file.
     pub fn begin(dir: &RunDir) -> io::Result<Self> {
         let path = dir.path().join(FILE);
-        let held = hold(dir.path());
+        let directory_lock = hold(dir.path());
         let mut file = File::create_new(&path)?;
         let pid = std::process::id();
         let controller = ControllerProcess {
-            controller: pid,
+            pid,
             started: started(pid).unwrap_or_default(),
         };
         file.write_all(format!("{}\n", serde_json::to_string(&controller)?).as_bytes())?;
         Ok(Self {
             file: path,
-            _held: held,
+            _directory_lock: directory_lock,
         })
     }
 
@@ -128,7 +130,7 @@ fn read_killed_run(file: &Path) -> Option<KilledRun> {
         .and_then(|line| serde_json::from_str(line).ok());
     let was_killed = match controller {
         // Some file systems cannot lock directories, so the process itself is checked, too.
-        Some(process) => !is_running(process.controller, process.started),
+        Some(process) => !is_running(process.pid, process.started),
         // A file without a valid first line is treated as the user's own, unless it is an empty file
         // in a run directory: the controller was then killed before it wrote the first line.
         None => text.is_empty() && file.with_file_name("run.json").exists(),
@@ -138,7 +140,8 @@ fn read_killed_run(file: &Path) -> Option<KilledRun> {
     })
 }
 
-/// Removes all leftovers, and returns the errors.
+/// Cleans up after killed runs: ends their processes, heals their faults, and removes their `leftovers`
+/// files. Returns the errors.
 pub fn undo(scan: &LeftoverScan) -> Vec<String> {
     let mut problems = Vec::new();
     for orphan in &scan.processes {

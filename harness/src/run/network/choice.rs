@@ -7,7 +7,9 @@
 use tribunal_results::run::RunInfo;
 
 use super::Network;
-use super::rules::{find_doubt, has_certain_violation, prefers_switch, report_network_limits};
+use super::rules::{
+    find_reason_to_try_switch, has_certain_violation, prefers_switch, report_network_limits,
+};
 use super::switch_trigger::SwitchTrigger;
 use crate::record::write_info;
 use crate::run::context::execution::Execution;
@@ -41,8 +43,8 @@ enum ChoiceState {
     },
 }
 
-/// Records `plan` until its fabric is decided, and returns the recording that counts. The run directory
-/// then has that record, and the run's plan has that fabric.
+/// Records `plan` with proxies, repeats it on the switch if they may not suffice, and returns the better
+/// recording. The run directory then holds that recording, and the run's plan names its fabric.
 pub(super) async fn record(
     execution: &mut Execution<'_>,
     plan: Plan,
@@ -103,14 +105,15 @@ impl FabricChoice<'_, '_> {
         self.execution.plan.origin.profile.as_ref()
     }
 
+    /// Records the first attempt, with proxies, and decides whether the switch must be tried, too.
     async fn try_proxies(&self) -> ChoiceState {
         let network = match self.kind {
             RecordingKind::Baseline => Network::ProxiesOnTrial(SwitchTrigger::IfStuck),
             RecordingKind::Run if self.profile().is_some_and(SystemProfile::rules_out_switch) => {
                 Network::Proxies
             }
-            // Once such a run has worked on the switch, it cannot be repeated with proxies, even if it needs
-            // a server on this machine. So it leaves the proxies only if it is stuck.
+            // A run that sees the writes of earlier attempts cannot return to proxies once it has worked
+            // on the switch. So it tries the switch only if its start-up is stuck.
             RecordingKind::Run if self.plan.may_inherit_state() => {
                 Network::ProxiesOnTrial(SwitchTrigger::IfStuck)
             }
@@ -118,10 +121,12 @@ impl FabricChoice<'_, '_> {
         };
         let run = self.execution.active_run(&self.plan);
         let mut proxies = network.record(run, self.kind).await;
-        if let Some(doubt) = find_doubt(run, self.kind, &proxies, self.profile()).await {
+        if let Some(doubt) =
+            find_reason_to_try_switch(run, self.kind, &proxies, self.profile()).await
+        {
             return ChoiceState::TrySwitch { proxies, doubt };
         }
-        // An abandoned start-up is always repeated on the switch, unless the user has stopped the run.
+        // An abandoned start-up gets here only if the user has stopped the run.
         proxies.ending.interrupted |= proxies.stage == SetupStage::Abandoned;
         ChoiceState::KeepProxies {
             proxies,
@@ -129,6 +134,8 @@ impl FabricChoice<'_, '_> {
         }
     }
 
+    /// Repeats the recording on the switch, because of `doubt`. Then keeps one of the two recordings,
+    /// or retries abandoned proxies if the switch did no better.
     async fn try_switch(
         &mut self,
         proxies: RecordedRun,
@@ -136,7 +143,7 @@ impl FabricChoice<'_, '_> {
     ) -> anyhow::Result<ChoiceState> {
         let phase = format!("{doubt}; trying the switch");
         self.execution.status.phase(&phase);
-        let with_proxies = self.shelve()?;
+        let shelved_proxies = self.shelve()?;
         let mut plan_on_switch = self.plan.clone();
         plan_on_switch.move_to_switch();
         self.execution.plan.move_to_switch();
@@ -149,15 +156,15 @@ impl FabricChoice<'_, '_> {
             return Ok(ChoiceState::UseSwitch { switch, doubt });
         }
         if proxies.stage != SetupStage::Abandoned {
-            self.restore(with_proxies)?;
+            self.restore(shelved_proxies)?;
             let switch = Some(Box::new(switch));
             return Ok(ChoiceState::KeepProxies { proxies, switch });
         }
-        // A further recording might see what the one on the switch has written.
+        // Proxies cannot be retried if that attempt might see the writes of the one on the switch.
         if switch.stage == SetupStage::Working && self.plan.may_inherit_state() {
             return Ok(ChoiceState::UseSwitch { switch, doubt });
         }
-        let run_plan = Box::new(with_proxies.run_plan);
+        let run_plan = Box::new(shelved_proxies.run_plan);
         Ok(ChoiceState::RetryProxies {
             switch,
             doubt,
@@ -165,6 +172,8 @@ impl FabricChoice<'_, '_> {
         })
     }
 
+    /// Records with proxies again, this time to the end, and keeps the better of that recording and
+    /// `switch`. `run_plan` is the run's plan from before it moved to the switch.
     async fn retry_proxies(
         &mut self,
         switch: RecordedRun,
@@ -173,7 +182,7 @@ impl FabricChoice<'_, '_> {
     ) -> anyhow::Result<ChoiceState> {
         let phase = "the attempt on the switch failed; trying proxies again";
         self.execution.status.phase(phase);
-        let on_switch = self.shelve()?;
+        let shelved_switch = self.shelve()?;
         *self.execution.plan = run_plan;
         self.execution.write_plan()?;
         let run = self.execution.active_run(&self.plan);
@@ -185,7 +194,7 @@ impl FabricChoice<'_, '_> {
             let switch = Some(Box::new(switch));
             return Ok(ChoiceState::KeepProxies { proxies, switch });
         }
-        self.restore(on_switch)?;
+        self.restore(shelved_switch)?;
         Ok(ChoiceState::UseSwitch { switch, doubt })
     }
 
@@ -198,7 +207,7 @@ impl FabricChoice<'_, '_> {
         })
     }
 
-    /// Puts an attempt back, in place of the current one.
+    /// Makes a shelved attempt the current one again: its plan, its `run.json` and its record.
     fn restore(&mut self, attempt: ShelvedAttempt) -> anyhow::Result<()> {
         let execution = &mut *self.execution;
         *execution.plan = attempt.run_plan;

@@ -81,24 +81,28 @@ impl Network {
             startup_watcher,
             ..run
         };
-        // The future of a recording is too large to be part of those of all its callers.
+        // Box this large future, so that it does not inflate the future of every caller.
         Box::pin(record_here(run, kind)).await
     }
 }
 
-/// Records the plan of a run, which step 1 has completed.
+/// Chooses the network for the run's completed plan, and records the run there.
 pub(super) async fn record_run(execution: &mut Execution<'_>) -> anyhow::Result<RecordedRun> {
     let plan = execution.plan.clone();
+    if execution.measuring == Measuring::OpenSettings && plan.may_use_switch() {
+        return choice::record(execution, plan, RecordingKind::Run).await;
+    }
     let run = execution.active_run(&plan);
-    let network = match execution.measuring {
-        _ if plan.deterministic.is_some() => Network::DeterministicMachine,
-        Measuring::OpenSettings if plan.may_use_switch() => {
-            return choice::record(execution, plan, RecordingKind::Run).await;
-        }
-        // In these two cases, this process did not know at its start which fabric it would need.
-        Measuring::StoredPlan => Network::in_any_process(run),
-        _ if plan.fabric != execution.given_fabric => Network::in_any_process(run),
-        _ => Network::in_this_process(&plan),
+    // A process can enter the switch's namespace only at its start, when the fabric of a stored plan,
+    // or one that step 1 has chosen, is not yet known.
+    let may_need_child =
+        execution.measuring == Measuring::StoredPlan || plan.fabric != execution.given_fabric;
+    let network = if plan.deterministic.is_some() {
+        Network::DeterministicMachine
+    } else if may_need_child {
+        Network::in_any_process(run)
+    } else {
+        Network::in_this_process(&plan)
     };
     let mut recorded = network.record(run, RecordingKind::Run).await;
     rules::report_network_limits(&mut recorded, None, execution.plan.origin.profile.as_ref());

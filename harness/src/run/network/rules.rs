@@ -10,10 +10,10 @@ use crate::run::context::recorded::{RecordedRun, RecordingKind, SetupStage};
 use crate::suite::plan::Plan;
 use crate::suite::system_profile::SystemProfile;
 
-/// Whether the recording shows a violation that no missing proxy can explain.
+/// Whether the recording with proxies shows a violation that the lack of a proxy cannot explain.
 ///
-/// Blocked traffic can make a node of a failed set-up exit or stall. But it is no excuse for a wrong result
-/// of a system that must tolerate faults of links.
+/// If traffic may have been blocked, that excuses crashes and stalls. It never excuses a wrong result,
+/// provided that the plan has link faults, since the system must then tolerate lost traffic.
 pub(super) async fn has_certain_violation(run: ActiveRun<'_>, proxies: &RecordedRun) -> bool {
     if proxies.is_clean_baseline()
         || proxies.stage <= SetupStage::NotStarted
@@ -30,7 +30,7 @@ pub(super) async fn has_certain_violation(run: ActiveRun<'_>, proxies: &Recorded
 }
 
 /// The reason to repeat a recording on the switch, if there is one.
-pub(super) async fn find_doubt(
+pub(super) async fn find_reason_to_try_switch(
     run: ActiveRun<'_>,
     kind: RecordingKind,
     proxies: &RecordedRun,
@@ -50,7 +50,7 @@ pub(super) async fn find_doubt(
     Some(doubt.clone())
 }
 
-/// Whether a recording on the switch could replace this doubtful one.
+/// Whether to repeat on the switch a recording for which proxies may not have sufficed.
 fn is_worth_repeating(
     plan: &Plan,
     kind: RecordingKind,
@@ -65,7 +65,7 @@ fn is_worth_repeating(
     if kind == RecordingKind::Baseline {
         return proxies.has_failed() || proxies.network_doubt.is_some();
     }
-    // The next recording might see what this one has written.
+    // A run that has served calls cannot be repeated if the repetition might see its writes.
     if proxies.stage == SetupStage::Working && plan.may_inherit_state() {
         return false;
     }
@@ -74,14 +74,16 @@ fn is_worth_repeating(
     proxies.has_failed() || (has_unproxied_port && !is_switch_ruled_out)
 }
 
-/// Whether the nodes seem to talk through a port without a proxy, since they use no other way.
+/// Whether the nodes seem to depend on a port without a proxy: the port appears to be in use, and they
+/// talk neither through the proxies nor to a server on this machine.
 fn lacks_other_route(proxies: &RecordedRun) -> bool {
     let channels = &proxies.channels;
     let Some(port) = &channels.port else {
         return false;
     };
     let is_used = match &proxies.profile {
-        // A short baseline may end before the first gossip.
+        // Only a baseline has a profile. There, a medium suspicion is not enough, since it may end
+        // before the nodes first talk through the proxies.
         Some(profile) => port.suspicion == Suspicion::High || profile.has_failing_node(),
         None => port.suspicion > Suspicion::Low,
     };
@@ -98,75 +100,85 @@ pub(super) fn prefers_switch(
         RecordingKind::Baseline => recorded.is_clean_baseline(),
         RecordingKind::Run => !recorded.has_failed(),
     };
-    let works = switch.stage == SetupStage::Working;
-    let are_proxies_complete = proxies.stage != SetupStage::Abandoned;
-    if are_proxies_complete && !is_sound(proxies) {
-        return works || switch.stage > proxies.stage;
+    // Nodes on the switch cannot reach servers on this machine, so they must not have tried to.
+    let switch_suffices = is_sound(switch) && !switch.channels.reaches_host;
+    if proxies.stage == SetupStage::Abandoned {
+        return switch_suffices;
     }
-    // If nodes talk to each other only on the switch, they have bypassed the proxies.
-    let is_only_carrier = are_proxies_complete
-        && !proxies.channels.has_peer_traffic
-        && switch.channels.has_peer_traffic;
-    // What goes wrong only on the switch may come from the lack of a server on this machine.
-    (is_sound(switch) && !switch.channels.reaches_host) || (works && is_only_carrier)
+    let works_on_switch = switch.stage == SetupStage::Working;
+    if !is_sound(proxies) {
+        return works_on_switch || switch.stage > proxies.stage;
+    }
+    // If traffic between nodes is seen only on the switch, it has bypassed the proxies.
+    let bypassed_proxies = !proxies.channels.has_peer_traffic && switch.channels.has_peer_traffic;
+    switch_suffices || (works_on_switch && bypassed_proxies)
 }
 
-/// Reports a port without a proxy: as an error if the nodes surely depend on it, and otherwise as a gap.
-fn report_port(
+/// Describes the port without a proxy, if there is one. What the baseline found takes precedence if it
+/// needed the switch, or if this recording found no port itself.
+fn describe_unproxied_port(
+    proxies: &RecordedRun,
+    baseline: Option<&SystemProfile>,
+) -> Option<String> {
+    if let Some(baseline) = baseline
+        && let Some(port) = &baseline.unproxied
+        && (baseline.needs_switch || proxies.channels.port.is_none())
+    {
+        return Some(port.clone());
+    }
+    proxies.channels.reason_for_switch().cloned()
+}
+
+/// Reports a port that has no proxy, so that link faults miss its traffic. A run gets a gap. A baseline
+/// fails if the nodes surely depend on the port, and otherwise notes it in its profile for later runs.
+fn report_unproxied_port(
     proxies: &mut RecordedRun,
     switch: Option<&RecordedRun>,
     baseline: Option<&SystemProfile>,
 ) {
+    let Some(port) = describe_unproxied_port(proxies, baseline) else {
+        return;
+    };
     let suspicion = proxies.channels.port.as_ref().map(|port| port.suspicion);
     let is_suspicious = matches!(suspicion, Some(Suspicion::Medium | Suspicion::High));
-    // Nodes that use a server on this machine may talk to each other through it.
+    // Nodes that use a server on this machine may talk to each other through it instead of the port.
     let needs_host =
         switch.is_some_and(|switch| switch.channels.reaches_host && !switch.has_failed());
     let has_host_route = needs_host || baseline.is_some_and(|baseline| baseline.reaches_host);
     let is_only_route = lacks_other_route(proxies) && !has_host_route;
     let is_switch_unavailable = switch.is_some_and(|switch| switch.stage == SetupStage::NoSwitch);
-    let baseline_needs_switch = baseline.is_some_and(|baseline| baseline.needs_switch);
-    let is_gap_required =
-        is_only_route || (is_switch_unavailable && is_suspicious) || baseline_needs_switch;
+    let is_gap_required = is_only_route
+        || (is_switch_unavailable && is_suspicious)
+        || baseline.is_some_and(|baseline| baseline.needs_switch);
 
-    let port_of_baseline = baseline
-        .and_then(|baseline| baseline.unproxied.as_ref())
-        .filter(|_| baseline_needs_switch || suspicion.is_none());
-    let Some(port) = port_of_baseline.or(proxies.channels.reason_for_switch()) else {
-        return;
-    };
+    // Only a baseline has a profile.
     let Some(profile) = &mut proxies.profile else {
-        proxies
-            .ending
-            .link_gaps
-            .push(unproxied_gap(port, is_gap_required));
+        let gap = unproxied_gap(&port, is_gap_required);
+        proxies.ending.link_gaps.push(gap);
         return;
     };
-    // This is a baseline. It either fails, or passes the port on to its runs, which report the gap.
     if is_only_route && suspicion == Some(Suspicion::High) {
-        proxies.ending.error = Some(explain_bypass(port));
+        proxies.ending.error = Some(explain_bypass(&port));
         proxies.profile = None;
     } else {
-        profile.unproxied = Some(port.clone());
+        profile.unproxied = Some(port);
         profile.needs_switch = is_gap_required;
         profile.reaches_host |= needs_host;
     }
 }
 
-/// Completes a recording that keeps its network, with what that network leaves untested. `switch` is the
-/// attempt on the switch, if there was one.
+/// Reports any port without a proxy in `recorded`. If `switch`, a discarded attempt on the switch, was
+/// interrupted or failed as well, adds that to the outcome.
 pub(super) fn report_network_limits(
     recorded: &mut RecordedRun,
     switch: Option<&RecordedRun>,
     baseline: Option<&SystemProfile>,
 ) {
-    report_port(recorded, switch, baseline);
-    let Some(RecordedRun {
-        ending: on_switch, ..
-    }) = switch
-    else {
+    report_unproxied_port(recorded, switch, baseline);
+    let Some(switch) = switch else {
         return;
     };
+    let on_switch = &switch.ending;
     let ending = &mut recorded.ending;
     ending.interrupted |= on_switch.interrupted;
     let error = ending.error.as_mut().or(ending.broken_setup.as_mut());

@@ -30,8 +30,8 @@ pub(crate) struct SwitchRecording {
 }
 
 impl SwitchRecording {
-    /// Records the plan, and writes the outcome to `report`. The process must have only one thread.
-    /// `watch_stop` is called in a runtime.
+    /// Enters the switch's network namespace, which requires a single-threaded process, records the plan,
+    /// and writes the outcome to `report`. `watch_stop` creates the stop signal, inside a tokio runtime.
     pub(crate) fn run(
         &self,
         report: &Path,
@@ -54,6 +54,8 @@ impl SwitchRecording {
         Ok(std::fs::write(report, serde_json::to_vec(&outcome)?)?)
     }
 
+    /// Loads the plan, sets up logging and runtimes as a controller would, and runs steps 2 to 5. The
+    /// result is masked, so that it can be passed to the parent process.
     fn record(
         &self,
         private: PrivateNetwork,

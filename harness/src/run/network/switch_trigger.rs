@@ -49,24 +49,26 @@ impl StartupWatcher for SwitchTrigger {
     }
 }
 
-/// Waits for a reason to give up a start-up with proxies.
+/// Returns a reason to move to the switch, once several periodic checks have found one. Checks count
+/// only if the plan has link faults, or while a set-up step is running.
 async fn await_stuck_startup(plan: &Plan, cluster: &Cluster, monitor: &BypassMonitor) -> String {
     let has_link_faults = plan.breaks_peer_links();
-    let mut checks_left = if has_link_faults {
+    let mut tolerated_findings = if has_link_faults {
         STARTUP_CHECKS_MAX
     } else {
         SETUP_STEP_CHECKS_MAX
     };
-    let is_running_step = |node: &NodeId| plan.is_setup_step(node) && cluster.pid(node).is_some();
+    let is_running_setup_step =
+        |node: &NodeId| plan.is_setup_step(node) && cluster.pid(node).is_some();
     loop {
         sleep(STARTUP_CHECK_INTERVAL).await;
-        if (has_link_faults || cluster.ids().iter().any(is_running_step))
+        if (has_link_faults || cluster.ids().iter().any(is_running_setup_step))
             && let Some(reason) = monitor.find_reason_for_switch().await
         {
-            if checks_left == 0 {
+            if tolerated_findings == 0 {
                 return reason;
             }
-            checks_left -= 1;
+            tolerated_findings -= 1;
         }
     }
 }

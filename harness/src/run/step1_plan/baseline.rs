@@ -29,9 +29,9 @@ use crate::run::step5_settle::finish_recording;
 use crate::suite::plan::{Plan, client_nodes, node_names};
 use crate::suite::system_profile::{OperationProfile, SystemProfile};
 
-const TIME_MIN: Duration = Duration::from_millis(700);
-const TIME_MAX: Duration = Duration::from_secs(3);
-/// The load goes on after `TIME_MIN`, at most until `TIME_MAX`, while it has fewer answers than this.
+const LOAD_TIME_MIN: Duration = Duration::from_millis(700);
+const LOAD_TIME_MAX: Duration = Duration::from_secs(3);
+/// The load exceeds `LOAD_TIME_MIN` only while it has fewer answers than this.
 const CALLS_MIN: u64 = 50;
 /// These may wait for another client, so only their fastest call shows the speed of the system.
 const WAITING_OPERATIONS: [&str; 6] = [
@@ -70,8 +70,8 @@ pub(in crate::run) async fn record(mut resources: RunResources, run: ActiveRun<'
     // The phases of a baseline do not count as those of the run.
     let phases = &PhaseTimer::start();
     let run = ActiveRun { phases, ..run };
-    // The nodes start with the full plan, since their set-up for faults may slow them down. The load
-    // is prepared without faults, so that none strikes the first start of a node.
+    // The nodes start with the full plan, so that the overhead of their fault hooks is measured, too.
+    // The load is prepared without faults, since `prepare_load` would otherwise inject some.
     let mut plan_without_faults = run.plan.clone();
     plan_without_faults.nemesis = NemesisPlan::default();
     plan_without_faults.use_clients_plainly();
@@ -107,11 +107,16 @@ async fn drive(
     }
     let start = system.recorder.clock().now();
     let setup_check = system.setup_check.as_ref();
+    // A system that is still forming fails its first calls, and works from the last such failure on.
     let works_since = || setup_check.map_or(0, |check| check.last_failure());
     // The load is extended by the time that the system took to begin working.
     let load_time = || {
         let has_enough_calls = system.recorder.totals().completed() >= CALLS_MIN;
-        let time = if has_enough_calls { TIME_MIN } else { TIME_MAX };
+        let time = if has_enough_calls {
+            LOAD_TIME_MIN
+        } else {
+            LOAD_TIME_MAX
+        };
         time + Duration::from_nanos(works_since().saturating_sub(start))
     };
     // The search for connections that bypass the proxies never ends, so the load decides the time.
@@ -150,7 +155,8 @@ async fn has_violation(run: ActiveRun<'_>) -> bool {
     verdicts.iter().any(|verdict| !verdict.anomalies.is_empty())
 }
 
-/// Adds the profile, unless the baseline has failed.
+/// Marks the record as a baseline. If it ended normally and shows no violation, also measures the
+/// system's profile, and stores the usual patterns of the nodes' logs.
 async fn conclude(
     run: ActiveRun<'_>,
     mut recorded: RecordedRun,
@@ -260,14 +266,14 @@ fn find_slowest_call(calls: &[Call]) -> Nanos {
     prompt.map(latency).max().unwrap_or_default()
 }
 
-/// When the first call was answered, if it took longer than all later calls together: it has then waited
-/// for the system to form.
+/// The time of the first answer, if the first calls had to wait for the system to form. That is assumed
+/// if the wait was long, outlasted the rest of the load, and preceded most calls.
 fn find_late_start(calls: &[Call]) -> Option<Nanos> {
     let answer_times = || calls.iter().filter_map(|call| Some(call.completed?.time));
     let first_answer = answer_times().min()?;
     let last_answer = answer_times().max()?;
     let initial_wait = first_answer - calls.first()?.invoked.time;
-    let is_late = initial_wait > nanos(TIME_MIN) && initial_wait > last_answer - first_answer;
+    let is_late = initial_wait > nanos(LOAD_TIME_MIN) && initial_wait > last_answer - first_answer;
     let later_calls = calls
         .iter()
         .filter(|call| call.invoked.time > first_answer)
@@ -314,16 +320,16 @@ struct SteadyLoad<'a> {
 }
 
 impl<'a> SteadyLoad<'a> {
+    /// Selects the calls invoked within `working_time`, after any wait for the system to form.
     fn find(all_calls: &'a [Call], first_call_at: Nanos, working_time: &Range<Nanos>) -> Self {
-        // The calls before the first election say nothing about the speed of the system.
         let start = find_late_start(all_calls)
             .unwrap_or(first_call_at)
             .max(working_time.start);
         let count_before = |time| all_calls.partition_point(|call| call.invoked.time < time);
         let calls = &all_calls[count_before(start)..count_before(working_time.end.max(start))];
         // The last calls end one by one, so only the time until the last invocation has the full load.
-        let last_call_at = calls.last().map_or(0, |call| call.invoked.time);
-        let end = last_call_at.max(start + nanos(TIME_MIN));
+        let last_call_at = calls.last().map_or(start, |call| call.invoked.time);
+        let end = last_call_at.max(start + nanos(LOAD_TIME_MIN));
         Self { calls, start, end }
     }
 
@@ -342,7 +348,8 @@ impl<'a> SteadyLoad<'a> {
     }
 }
 
-/// Returns `None` if a node exited. The record then shows a violation, and must be kept.
+/// Computes the system's profile from the baseline's history. Returns `None` if a node exited: the
+/// record then shows a violation, and must be kept.
 fn measure(
     plan: &Plan,
     dir: &RunDir,

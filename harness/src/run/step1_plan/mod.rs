@@ -18,8 +18,9 @@ pub(super) enum PlanningOutcome {
     OnlyBaseline,
 }
 
-/// Measures the system if the run needs that, and derives the open settings. `record_baseline` records
-/// the plan of the baseline on the network that suits it.
+/// Step 1: records a baseline with `record_baseline` if the run needs one, and keeps only its profile.
+/// Then fills in the settings that the suite leaves open, and writes the plan again. Ends early if the
+/// baseline fails, or is all that was asked for.
 pub(super) async fn complete_plan(
     execution: &mut Execution<'_>,
     record_baseline: impl AsyncFnOnce(&mut Execution<'_>, Plan) -> anyhow::Result<RecordedRun>,
@@ -27,7 +28,7 @@ pub(super) async fn complete_plan(
     let baseline_plan = match execution.measuring {
         Measuring::Nothing | Measuring::StoredPlan => return Ok(PlanningOutcome::Ready),
         Measuring::OnlyBaseline => Some(execution.plan.clone()),
-        // The run would see what its baseline has written.
+        // Skip the baseline if the run would see its writes.
         Measuring::OpenSettings if execution.plan.may_inherit_state() => None,
         Measuring::OpenSettings => execution.plan.baseline_plan(),
     };

@@ -53,6 +53,7 @@ impl RunNetwork {
         let seed = seed::stream(plan.seed, "links");
         let one_address = advertises_one_address(plan);
         let fabric_options = FabricOptions {
+            // If all links to a node share one address, the socket's owner tells who has connected.
             owners: one_address
                 .then(|| Arc::new(ProcfsSocketOwners::of(&block, CLIENTS.into())) as _),
             base: plan.topology.rules(nodes, services.unwrap_or_default()),
@@ -74,6 +75,7 @@ impl RunNetwork {
                     let links = link_specs(nodes, &block, one_address);
                     let opening = Fabric::open(fabric_options, links, seed);
                     let task = async { opening.await.inspect(|fabric| fabric.follow_listeners()) };
+                    // The proxies run on the fabric's own runtime, so they must be opened there.
                     run.context.fabric.spawn(task).await?
                 }
                 FabricKind::Switch => {
@@ -91,6 +93,7 @@ impl RunNetwork {
         })
     }
 
+    /// What the cluster needs to start `nodes` on this network, and to report them to `events`.
     pub(super) fn cluster_setup<'a>(
         &self,
         target: Arc<dyn System>,

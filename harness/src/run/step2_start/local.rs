@@ -47,6 +47,8 @@ struct LocalDeployment {
 }
 
 impl LocalDeployment {
+    /// Opens the network, starts the nodes, and waits until they are ready. Each part is stored in `self`
+    /// at once, so that it is stopped even after an error. `None` if the start-up ends early.
     async fn start_processes(
         &mut self,
         run: ActiveRun<'_>,
@@ -57,34 +59,36 @@ impl LocalDeployment {
             target,
             clock,
             stalls,
-            ..
+            events,
+            logs_requests,
         } = startup;
         let ids: Vec<NodeId> = all_node_names(plan).into_iter().map(Into::into).collect();
         stalls
             .watch_disk(dir)
             .context("cannot monitor this machine for stalls")?;
-        let network = self
-            .network
-            .insert(RunNetwork::open(run, &*target, &ids, clock).await?);
+
+        let network = RunNetwork::open(run, &*target, &ids, clock).await?;
+        let network = self.network.insert(network);
         let fabric = Arc::clone(&network.fabric);
         fabric.set_secret_mask(mask_secrets);
-        if startup.logs_requests {
+        if logs_requests {
             fabric.start_request_log(clock);
         }
         target.attach(Arc::clone(&fabric) as _, seed::stream(plan.seed, "target"));
+
         self.assertions = plan
             .assertions
             .then(|| AssertionCollector::start(dir, &ids, clock));
-        let setup = network.cluster_setup(target, plan, dir, &ids, startup.events)?;
-
-        // The nodes are started only below, once the bypass monitor exists.
+        let setup = network.cluster_setup(target, plan, dir, &ids, events)?;
         let cluster =
             Cluster::prepare(setup, Some(Arc::clone(&fabric)), plan.restart_patience()).await?;
-        let is_inspected = plan.breaks_peer_links() || run.startup_watcher.is_some();
-        let bypass = BypassMonitor::new(&cluster, is_inspected.then_some(plan));
+        let checks_for_bypass = plan.breaks_peer_links() || run.startup_watcher.is_some();
+        let plan_to_inspect = checks_for_bypass.then_some(plan);
+        let bypass = BypassMonitor::new(&cluster, plan_to_inspect);
         let (cluster, bypass) = &*self.nodes.insert((cluster, bypass));
         let logs = follow_logs(run, cluster, clock);
         self.logs = Some(logs.context("cannot follow the logs of the nodes")?);
+
         let mut stop = run.context.stop.clone();
         // The start-up ends early if the user stops the run, or the watcher abandons it.
         let interrupted = async {
@@ -167,7 +171,8 @@ fn follow_logs(
     })
 }
 
-/// Returns whether all nodes became ready before `interrupted` completed.
+/// Starts the nodes and their monitors, and waits until all nodes are ready. Returns false if
+/// `interrupted` completes first.
 async fn start_nodes(
     run: ActiveRun<'_>,
     cluster: &Arc<Cluster>,
@@ -175,6 +180,7 @@ async fn start_nodes(
     stalls: &mut StallMonitor,
     interrupted: impl Future<Output = ()>,
 ) -> anyhow::Result<bool> {
+    // The check for wrong addresses runs alongside, whenever `interrupted` is polled.
     let mut interrupted = std::pin::pin!(async {
         tokio::select! {
             biased;
@@ -207,6 +213,7 @@ async fn start_nodes(
         error = cluster.detect_restart_loop(patience) => Err(error),
     };
     bypass.count_setup_connections().await;
+    // Disk faults must not lose what the set-up has written.
     cluster.sync_setup();
     Ok(readiness?)
 }

@@ -126,6 +126,7 @@ impl RunResources {
         }))
     }
 
+    /// Collects, before the teardown, what shows whether the system and its network have worked.
     pub(in crate::run) async fn inspect_setup(&self, plan: &Plan) -> SetupFindings {
         let DeploymentFindings {
             fabric,
@@ -217,6 +218,8 @@ pub(in crate::run) struct EventSenders {
 }
 
 impl Recording {
+    /// Creates the history file, and spawns the task that writes the events of nodes and faults to it.
+    /// Also returns the senders for those events.
     pub(in crate::run) fn create(
         plan: &Plan,
         dir: &RunDir,
@@ -229,10 +232,8 @@ impl Recording {
         let recorder = Recorder::create(&dir.history(), &header, RunClock::start())
             .map_err(|e| anyhow::anyhow!("cannot create the history: {e}"))?;
         let recorder = Arc::new(recorder);
-        // Nodes report while they lock their status, so they cannot wait for room in a queue. Their
-        // queue stays short anyway: all senders run on the same thread as `record_events`, and each
-        // reports only a few changes per node before it yields. If the history's writer falls
-        // behind, it blocks that thread, and with it every sender.
+        // The nodes' queue is unbounded, because they send while holding a lock and cannot wait. It stays
+        // short anyway: they share a thread with `record_events`, and send only a few events at a time.
         let (nodes, node_events) = mpsc::unbounded_channel();
         let (faults, fault_events) = mpsc::channel(FAULT_QUEUE_MAX);
         let reports = tokio::spawn(record_events(

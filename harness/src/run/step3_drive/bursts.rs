@@ -22,17 +22,18 @@ pub(super) struct BurstyLoad<F> {
     skipped: Cell<Nanos>,
 }
 
-/// The lengths of a busy and an idle period. The workload `watch` applies them itself, to its writers.
+/// The lengths of the busy and the idle period, in that order, if the load comes in bursts.
 pub(super) fn find_periods(plan: &Plan) -> Option<(Nanos, Nanos)> {
     let Bursts { busy, idle } = plan.workload.common.bursts?;
     let policy = plan.recovery_policy();
     let mut outage_limit = policy.limit;
+    // The `watch` workload pauses only its writers, so its idle periods need not fit `catch_up`.
     if plan.workload.kind() != WorkloadType::Watch
         && let Some(catch_up) = policy.catch_up
     {
         outage_limit = outage_limit.min(catch_up);
     }
-    // An idle period lasts at most half of that limit. Otherwise, one failure before it and one
+    // An idle period lasts at most half of the limit. Otherwise, one failure before it and one
     // after it could look like a single outage that exceeds the limit.
     let idle_max = outage_limit / 2;
     Some((nanos(busy.0), nanos(idle.0).min(idle_max)))
@@ -42,6 +43,7 @@ impl<F: Fn() -> bool> BurstyLoad<F> {
     pub(super) fn new(workload: Box<dyn Generator>, plan: &Plan, is_needed: F) -> Self {
         Self {
             workload,
+            // The `watch` workload applies the periods itself, to its writers.
             periods: find_periods(plan).filter(|_| plan.workload.kind() != WorkloadType::Watch),
             is_needed,
             started_at: OnceCell::new(),

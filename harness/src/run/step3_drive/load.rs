@@ -28,7 +28,7 @@ use crate::run::step4_inject::critical_sections::CriticalSections;
 use crate::suite::plan::{Plan, WorkloadType, client_nodes, nodes_of_group};
 use crate::suite::seed;
 
-/// Connects the clients of a plan to the nodes, round-robin.
+/// Lists the addresses that clients may use, and starts the plan's clients, spread round-robin.
 pub(in crate::run) fn open_clients(
     run: ActiveRun<'_>,
     system: &RunningSystem<'_>,
@@ -59,6 +59,7 @@ pub(in crate::run) fn open_clients(
             destinations.push(locate(&node)?);
         }
     }
+
     let open_session = session_factory(run, system, &sections, node_addresses.into(), destinations);
     let moves_after = plan
         .parts
@@ -143,6 +144,7 @@ pub(in crate::run) fn system_facts(
     Ok(facts)
 }
 
+/// The facts for the workload that follow from the plan alone, without a running system.
 fn planned_facts(plan: &Plan, names: ObjectNames) -> SystemFacts {
     let knows_holders = plan.system().is_none_or(|system| system.knows_holders());
     let mut facts = SystemFacts::new(knows_holders, names);

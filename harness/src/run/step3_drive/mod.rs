@@ -47,8 +47,8 @@ pub(super) struct PreparedLoad {
     pub(super) progress: Arc<ObligationMonitor>,
 }
 
-/// Connects the clients and runs the workload's preparation. Returns `None` if none of the
-/// preparation's operations succeeded.
+/// Lets disk faults strike the first start of the nodes, builds the workload, connects the clients, and
+/// runs the workload's preparation. `None` if no operation of the preparation succeeded.
 pub(super) async fn prepare_load(
     run: ActiveRun<'_>,
     system: &RunningSystem<'_>,
@@ -62,18 +62,8 @@ pub(super) async fn prepare_load(
         let strike = strike_first_start(run, system, &fault_context);
         phases.measure("first start", strike).await;
     }
-    let mut facts = system_facts(plan, &*system.target, run.key_suffix)?;
-    if plan.tests_resource() {
-        let probe = unless_stopped(
-            &mut stop,
-            probe_resource_support(run, system, &fault_context, &facts.names),
-        );
-        facts.resource_operations = phases
-            .measure("probe", probe)
-            .await
-            .transpose()?
-            .unwrap_or_default();
-    }
+    let facts = gather_facts(run, system, &fault_context, &mut stop).await?;
+
     let mut clients = open_clients(run, system, &fault_context, Arc::clone(&sections))?;
     let progress = ObligationMonitor::new(plan, *system.recorder.clock());
     let mut generators = build_generators(plan, &facts)?;
@@ -109,6 +99,26 @@ pub(super) async fn prepare_load(
     }))
 }
 
+/// The facts that the workload needs. If it tests a resource, probes which operations that supports.
+async fn gather_facts(
+    run: ActiveRun<'_>,
+    system: &RunningSystem<'_>,
+    fault_context: &FaultContext,
+    stop: &mut watch::Receiver<bool>,
+) -> anyhow::Result<SystemFacts> {
+    let mut facts = system_facts(run.plan, &*system.target, run.key_suffix)?;
+    if run.plan.tests_resource() {
+        let probe = probe_resource_support(run, system, fault_context, &facts.names);
+        let supported = run
+            .phases
+            .measure("probe", unless_stopped(stop, probe))
+            .await;
+        facts.resource_operations = supported.transpose()?.unwrap_or_default();
+    }
+    Ok(facts)
+}
+
+/// Builds the tracker of the clients that hold a lock, through which faults can pause them.
 fn build_critical_sections(plan: &Plan, system: &RunningSystem<'_>) -> CriticalSections {
     let can_renew = workload_context(plan)
         .available
@@ -148,9 +158,9 @@ pub(super) async fn drive_clients(
             Duration::ZERO
         };
         let for_coverage = progress.coverage_time().saturating_sub(planned_time);
-        let for_verdict = for_coverage.max(for_evidence).saturating_add(paused_time);
+        let for_missing_results = for_coverage.max(for_evidence).saturating_add(paused_time);
         let for_late_schedule = triggers.overtime();
-        for_late_schedule.max(for_verdict)
+        for_late_schedule.max(for_missing_results)
     };
     clients.is_under_load = true;
     clients

@@ -64,7 +64,7 @@ pub(super) async fn build_fault_context(
     }
 }
 
-/// Lets the plan's crash faults strike while the node creates its files.
+/// Injects the plan's crash faults while a node first creates its files, except in containers.
 pub(super) async fn strike_first_start(
     run: ActiveRun<'_>,
     system: &RunningSystem<'_>,

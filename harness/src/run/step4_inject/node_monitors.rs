@@ -41,6 +41,7 @@ const POLL_COST_FACTOR: u32 = 10;
 const STATUS_TIMEOUT: Duration = Duration::from_millis(200);
 const COSTLY_STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 const LEADER: &str = "leader";
+const UNKNOWN_ROLE: &str = "";
 const DETAIL_MAX: usize = 200;
 /// The longest log line, in bytes. The rest of a longer one counts as a new line.
 const LINE_MAX: usize = 64 << 10;
@@ -111,6 +112,8 @@ struct StatusMonitor {
 }
 
 impl StatusMonitor {
+    /// Polls the node's status until the task is dropped. Records changes of leadership, and reports
+    /// changes of status to the triggers, if there are any.
     async fn poll_status(self) {
         let (period, time_limit) = if !self.target.has_cheap_status() {
             (COSTLY_POLL_INTERVAL, COSTLY_STATUS_TIMEOUT)
@@ -146,6 +149,7 @@ impl StatusMonitor {
             let Some(triggers) = &self.triggers else {
                 continue;
             };
+            // Triggers must react quickly, so poll as often as the cost of a poll allows.
             let pause = (POLL_COST_FACTOR * quickest_poll).clamp(TRIGGER_POLL_INTERVAL, period);
             ticks.reset_at(polled_at + pause);
             // A ready node that misses a poll keeps its role, or its next answer would look like an
@@ -181,18 +185,18 @@ impl StatusMonitor {
             .record(Process::Nemesis, None, EventBody::Leader(event));
     }
 
-    /// Notifies the triggers of a new role, and of a changed status text.
+    /// Tells the triggers how role, leadership and text differ from `last`, and updates `last`.
     fn trigger_steps(&self, triggers: &StepTriggers, last: &mut LastStatus, status: Status) {
         let is_leader = status.is_of_leader(&self.node);
         let role = if is_leader {
             LEADER
         } else if status.has_leading_role() {
-            // The node has a leading role but names another node as the leader, so its role is unknown.
-            ""
+            // The node claims a leading role, but names another node as the leader.
+            UNKNOWN_ROLE
         } else {
             &status.role
         };
-        if role != last.role && !role.is_empty() {
+        if role != last.role && role != UNKNOWN_ROLE {
             triggers.report(EventSource::Role, &self.node, role);
         }
         if is_leader && last.role != LEADER {
@@ -225,6 +229,7 @@ async fn feed_log_to_triggers(
     }
 }
 
+/// Reports each line that is appended to the file from now on. Returns only on an error.
 async fn follow_log(
     path: &Path,
     mut growth: FileGrowthWatcher,

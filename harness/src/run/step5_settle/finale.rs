@@ -40,17 +40,12 @@ pub(super) async fn continue_until_recovered(
     stop: &mut watch::Receiver<bool>,
 ) {
     let is_recovering = |waited| monitor.poll_wait(Waiter::EndOfLoad, waited);
-    // Further writes must not hide that a fault has lost the last ones.
-    if !is_recovering(Duration::ZERO)
-        || !probe(
-            monitor,
-            clients,
-            ProbeScope::Recent,
-            monitor.clock.now(),
-            stop,
-        )
-        .await
-    {
+    if !is_recovering(Duration::ZERO) {
+        return;
+    }
+    // Read the latest writes first, since further writes could hide that a fault has lost them.
+    let now = monitor.clock.now();
+    if !run_probe_round(monitor, clients, ProbeScope::Recent, now, stop).await {
         return;
     }
     let since = monitor.clock.now();
@@ -62,7 +57,8 @@ pub(super) async fn continue_until_recovered(
             Duration::ZERO
         }
     };
-    // The calls that were outstanding at the end of the first round may have failed.
+    // Run twice: calls that were outstanding when the first pass ended may have failed since, so
+    // that the system counts as recovering again.
     for _ in 0..2 {
         clients
             .run_for_at_least(Duration::ZERO, overtime, generator, stop)
@@ -70,30 +66,37 @@ pub(super) async fn continue_until_recovered(
     }
 }
 
-/// Runs a round of probes without the workload. Returns false if an obligation is overdue.
-async fn probe(
+/// Probes the objects and locks in `scope` while the workload rests, except those that have answered a
+/// call made from `since` on. Returns whether the round finished in time.
+async fn run_probe_round(
     monitor: &ObligationMonitor,
     clients: &mut ClientDriver,
     scope: ProbeScope,
     since: Nanos,
     stop: &mut watch::Receiver<bool>,
 ) -> bool {
-    let (steering, start) = (&monitor.steering, monitor.clock.now());
+    let steering = &monitor.steering;
+    let start = monitor.clock.now();
     steering.prober().begin_round(scope, since);
-    // Deadlines do not advance while this machine stalls or a node is unready. Leases come on top of them.
+    // The prober has its own deadlines, which stalls, unready nodes and leases can extend. So the round
+    // is given up only after twice the longest wait without progress, or sooner if the run has failed.
     let mut patience = monitor.wait_max.saturating_mul(2);
     if monitor.has_failed() {
         patience = patience.min(Plan::default().recovery.0);
     }
     let time_limit = || match steering.prober().round_progress() {
-        Some(time) => Duration::from_nanos(time.saturating_sub(start)).saturating_add(patience),
+        Some(progress_at) => {
+            Duration::from_nanos(progress_at.saturating_sub(start)).saturating_add(patience)
+        }
+        // The round has ended.
         None => Duration::ZERO,
     };
     clients.run_probes(time_limit, stop).await;
     let mut prober = steering.prober();
-    let is_met = prober.overdue_since().is_none() && prober.round_progress().is_none();
+    let is_overdue = prober.overdue_since().is_some();
+    let has_ended = prober.round_progress().is_none();
     prober.cancel_round();
-    is_met
+    has_ended && !is_overdue
 }
 
 /// How long the replicas take to agree from now on, without the time that reading them takes. `None` if
@@ -103,22 +106,24 @@ pub(in crate::run) async fn measure_agreement(
     clients: &mut ClientDriver,
     stop: &mut watch::Receiver<bool>,
 ) -> Option<Duration> {
-    let mut durations = [0; 2];
-    for duration in &mut durations {
-        let since = monitor.clock.now();
-        probe(monitor, clients, ProbeScope::All, since, stop)
-            .await
-            .then_some(())?;
-        *duration = monitor.clock.now() - since;
-    }
-    Some(Duration::from_nanos(
-        durations[0].saturating_sub(durations[1]),
-    ))
+    let mut time_round = async || {
+        let start = monitor.clock.now();
+        let has_agreed = run_probe_round(monitor, clients, ProbeScope::All, start, stop).await;
+        has_agreed.then(|| Duration::from_nanos(monitor.clock.now() - start))
+    };
+    let waiting_and_reading = time_round().await?;
+    // The replicas agree now, so a second round takes only the time for reading.
+    let only_reading = time_round().await?;
+    Some(waiting_and_reading.saturating_sub(only_reading))
 }
 
 /// How long the final operations are retried. Once a node has exited, the run has failed, and only the
 /// other nodes can still show a loss of data.
-fn patience(plan: &Plan, system: &RunningSystem<'_>, monitor: &ObligationMonitor) -> Duration {
+fn final_retry_time(
+    plan: &Plan,
+    system: &RunningSystem<'_>,
+    monitor: &ObligationMonitor,
+) -> Duration {
     let has_exited = |node: &NodeId| system.cluster.state(node) == NodeState::Died;
     if client_nodes(plan).iter().all(has_exited) {
         Duration::ZERO
@@ -142,7 +147,7 @@ fn final_round_limit(
     let mut limit = FINALE_TIMEOUT + settle_time + Duration::from_nanos(background_wait);
     // A workload that waits for background work retries within the round, which takes time, too.
     if background_wait > 0 {
-        limit += patience(plan, system, monitor);
+        limit += final_retry_time(plan, system, monitor);
     }
     limit
 }
@@ -177,13 +182,14 @@ pub(super) async fn run_final_operations(
         clients.run_for(time_limit, &mut *generator, stop).await;
         // The final operations of a lock stay at one node, which may be a follower. Probes try all nodes.
         if plan.takes_locks() && totals.succeeded() == succeeded_before {
-            probe(monitor, clients, ProbeScope::All, monitor.clock.now(), stop).await;
+            run_probe_round(monitor, clients, ProbeScope::All, monitor.clock.now(), stop).await;
         }
-        // Done if an operation succeeded, or if the generator had none.
-        let is_done =
-            totals.succeeded() > succeeded_before || totals.completed() == completed_before;
-        let remaining = system.stalls.left(since, patience(plan, system, monitor));
-        if is_done || *stop.borrow() || remaining.is_zero() {
+        let has_succeeded = totals.succeeded() > succeeded_before;
+        let had_no_operations = totals.completed() == completed_before;
+        let remaining = system
+            .stalls
+            .left(since, final_retry_time(plan, system, monitor));
+        if has_succeeded || had_no_operations || *stop.borrow() || remaining.is_zero() {
             break;
         }
         unless_stopped(stop, tokio::time::sleep(FINALE_PAUSE)).await;
@@ -208,16 +214,16 @@ pub(super) async fn read_back(
         .iter()
         .any(|target| target.name() == plan.target.target);
     let may_expire = !is_reference && monitor.steering.prober().has_objects();
-    if !probe(monitor, clients, ProbeScope::All, since, stop).await {
+    if !run_probe_round(monitor, clients, ProbeScope::All, since, stop).await {
         return Ok(());
     }
     if may_expire {
         unless_stopped(stop, tokio::time::sleep(REREAD_PAUSE)).await;
         since = monitor.clock.now();
     }
-    // The second round is needed even without a pause: if the first has shown that leases expire,
-    // further permits must be probed.
-    let are_obligations_met = probe(monitor, clients, ProbeScope::All, since, stop).await;
+    // The second round runs even without a pause, because the first may have shown that leases expire,
+    // which leaves further permits of semaphores to probe.
+    let are_obligations_met = run_probe_round(monitor, clients, ProbeScope::All, since, stop).await;
     if are_obligations_met && plan.awaits_convergence() {
         read_until_converged(run, system, monitor, clients, since, stop).await?;
     }
@@ -257,7 +263,7 @@ async fn read_until_converged(
         unless_stopped(stop, tokio::time::sleep(pause.min(remaining))).await;
         pause = (2 * pause).min(PAUSE_MAX);
         round_start = monitor.clock.now();
-        if !probe(monitor, clients, ProbeScope::All, round_start, stop).await {
+        if !run_probe_round(monitor, clients, ProbeScope::All, round_start, stop).await {
             return Ok(());
         }
     }

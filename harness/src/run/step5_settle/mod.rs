@@ -68,8 +68,8 @@ pub(super) async fn settle(
         replicas.finish(&mut stop).await
     };
     phases.measure("finale", finale).await?;
-    // The watch cannot tell the controller's connections from those of nodes. So it needs the
-    // monitors to be stopped, and all nodes to be ready, since an unready one is still probed.
+    // Finally, look for connections that bypass the proxies. The controller's own would look the same,
+    // so its monitors must be stopped, and no node may be unready, as it would still be probed.
     drop(monitors);
     if is_ready && let Some(bypass) = system.bypass {
         unless_stopped(&mut stop, bypass.watch_idle_nodes()).await;
@@ -120,7 +120,8 @@ async fn heal_and_wait_ready(
     }
 }
 
-/// Ends a recording, however far it has come. `result` is that of the steps before.
+/// Stops the system and builds the outcome of the recording. `result` is that of the earlier steps,
+/// which may have failed at any point.
 pub(super) async fn finish_recording(
     resources: RunResources,
     run: ActiveRun<'_>,

@@ -17,6 +17,8 @@ use super::context::execution::Execution;
 use super::context::recorded::RecordedRun;
 use crate::{judge, record};
 
+/// Step 6: stores which traffic link faults could not reach, runs the checkers, and returns their
+/// verdict, with example calls that help to explain it.
 pub(super) async fn judge_record(
     execution: &Execution<'_>,
     recorded: &mut RecordedRun,

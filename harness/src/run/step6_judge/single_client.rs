@@ -38,8 +38,8 @@ pub(super) struct ClientDiagnosis {
 
 impl ClientDiagnosis {
     pub(super) fn new(execution: &Execution<'_>) -> Self {
-        // The trials of a campaign measure nothing, and do not try one client. A search tries it
-        // only for its baseline.
+        // Trying one client takes time, so runs of stored plans and the trials of a campaign (which
+        // measure nothing) skip it. A search tries it only for its baseline.
         let may_try = match execution.measuring {
             Measuring::Nothing | Measuring::StoredPlan => return Self::default(),
             Measuring::OpenSettings => !execution.plan.origin.is_stored_plan,
@@ -129,7 +129,17 @@ impl ClientDiagnosis {
             run.context,
             &status,
         )?;
-        let Execution { dir, info, .. } = &execution;
+        self.reproduce_anomaly(&execution, checker).await
+    }
+
+    /// Records and judges the run with one client, removes its directory, and describes the first
+    /// anomaly that `checker` has found.
+    async fn reproduce_anomaly(
+        &self,
+        execution: &Execution<'_>,
+        checker: &str,
+    ) -> anyhow::Result<Option<Vec<String>>> {
+        let Execution { dir, info, .. } = execution;
         let leftovers = LeftoverRegister::begin(dir)?;
         let single_client_run = execution.active_run(execution.plan);
         let recorded = record_briefly(single_client_run).await;
@@ -138,7 +148,7 @@ impl ClientDiagnosis {
         } else {
             single_client_run.judge().await.verdicts
         };
-        // The history is read before its directory is removed, but is only needed for an anomaly.
+        // Read the history before the directory is removed. An error matters only if there is an anomaly.
         let journal = record::history(&dir.history());
         if let Err(error) = leftovers
             .end()
@@ -225,7 +235,7 @@ fn plan_for_one_client(original: &Plan) -> Option<Plan> {
     (starts_afresh && load::program(&plan).is_ok()).then_some(plan)
 }
 
-/// Records a run, and interrupts it at the time limit.
+/// Records a run, and stops it after `TIME_LIMIT`, or when the user interrupts it.
 async fn record_briefly(run: ActiveRun<'_>) -> RecordedRun {
     let (halt, stop) = watch::channel(false);
     let mut user_stop = run.context.stop.clone();

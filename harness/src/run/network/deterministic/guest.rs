@@ -101,6 +101,7 @@ fn should_record_lookups(plan: &Plan) -> bool {
     uses_external_programs(plan) && !plan.nemesis.needs().contains(&FaultRequirement::Disk)
 }
 
+/// Runs steps 2 to 5 inside the guest, and writes the outcome to a file for the host.
 async fn record_plan(
     plan: &Plan,
     dir: &RunDir,

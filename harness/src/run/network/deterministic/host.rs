@@ -42,6 +42,8 @@ pub(super) const EMULATOR: &str = "emulator";
 /// run at the same instruction.
 pub(super) const INTERRUPTED_KEY: &str = "ended by hand";
 
+/// Records the run in the deterministic machine. Errors become part of the outcome, and a run that is
+/// stopped before it has a history gets an empty one.
 pub(in crate::run) async fn run_in_machine(run: ActiveRun<'_>) -> RecordedRun {
     let mut machine_facts = BTreeMap::new();
     let mut result = try_run_in_machine(run, &mut machine_facts).await;
@@ -90,6 +92,8 @@ fn check_nodes_supported(plan: &Plan) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Prepares the machine and emulates the run in it. If programs looked for files that the machine
+/// lacks, adds those and tries again. Describes the machine in `facts`.
 async fn try_run_in_machine(
     run: ActiveRun<'_>,
     facts: &mut BTreeMap<String, String>,
@@ -323,7 +327,8 @@ pub(crate) fn describe_machine() -> anyhow::Result<String> {
     ))
 }
 
-/// Tells an interruption by the user from the early end that a plan may schedule. Both use the stop signal.
+/// Notes in `facts` whether the user interrupted the run. The guest also reports the early end that a
+/// plan may schedule as an interruption, so that flag is cleared unless the user has stopped the run.
 fn conclude_emulation(
     run: ActiveRun<'_>,
     mut ending: ExecutionOutcome,
@@ -343,7 +348,7 @@ fn conclude_emulation(
     ending
 }
 
-/// Writes everything that determines the history into `run.json`.
+/// Adds the machine's snapshot, emulator, kernel and image to `facts`, for `run.json`.
 fn record_machine_facts(metadata: &SnapshotMetadata, facts: &mut BTreeMap<String, String>) {
     let mut insert = |name: &str, value: String| facts.insert(name.into(), value);
     insert(DETERMINISTIC_MACHINE, metadata.key.clone());
@@ -353,7 +358,8 @@ fn record_machine_facts(metadata: &SnapshotMetadata, facts: &mut BTreeMap<String
         "emulated kernel",
         format!("{} ({})", metadata.kernel, metadata.kernel_hash),
     );
-    let (files, mib) = (metadata.image_files, metadata.image_bytes >> 20);
+    let files = metadata.image_files;
+    let mib = metadata.image_bytes / (1024 * 1024);
     insert(
         "image",
         format!("{} ({files} files, {mib} MiB)", metadata.image_hash),

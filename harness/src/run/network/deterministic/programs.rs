@@ -32,11 +32,11 @@ const NAMED_MAX: usize = 5;
 /// The files and the environment that the nodes and clients of a plan need.
 pub(super) struct GuestPrograms {
     environment: WorkEnvironment,
-    named: BTreeSet<PathBuf>,
+    option_paths: BTreeSet<PathBuf>,
     /// The files that the suite adds to its machine.
-    added: ImageFiles,
+    suite_files: ImageFiles,
     /// The name under which the selection of files is stored in the cache.
-    name: String,
+    cache_key: String,
     selection: FileSelection,
 }
 
@@ -45,37 +45,37 @@ impl GuestPrograms {
     pub(super) async fn discover(run: ActiveRun<'_>) -> anyhow::Result<Self> {
         let plan = run.plan;
         let environment = work_environment()?;
-        let mut named = BTreeSet::new();
-        collect_option_paths(&plan.target.options, &mut named);
+        let mut option_paths = BTreeSet::new();
+        collect_option_paths(&plan.target.options, &mut option_paths);
         let workload_options = plan.workload.written_options().into();
-        collect_option_paths(&workload_options, &mut named);
-        // The cache of selections knows this plan by all that decides which files it needs.
-        let name = format!(
-            "{:?} {} {workload_options} {named:?} {environment:?}",
+        collect_option_paths(&workload_options, &mut option_paths);
+        // The key contains everything that affects which files the programs need.
+        let cache_key = format!(
+            "{:?} {} {workload_options} {option_paths:?} {environment:?}",
             plan.target, plan.workload.workload
         );
-        let mut added = ImageFiles::default();
+        let mut suite_files = ImageFiles::default();
         if let Some(machine) = &plan.deterministic {
-            add_suite_files(machine, &mut added)?;
+            add_suite_files(machine, &mut suite_files)?;
         }
-        let _lock = FileSelection::lock_cache_entry(&name).await?;
-        let selection = match FileSelection::load_cached(&name)? {
+        let _lock = FileSelection::lock_cache_entry(&cache_key).await?;
+        let selection = match FileSelection::load_cached(&cache_key)? {
             Some(cached) => cached,
             None => {
                 run.status
                     .phase("finding the files that the nodes need, by a trial run");
                 let lookups = run_trial(plan, &environment, run.context).await?;
-                let chosen = FileSelection::from_lookups(lookups, &named)?;
-                chosen.save_to_cache(&name)?;
-                warn_about_withheld(&paths_not_in_image(&added, chosen.withheld.clone()));
+                let chosen = FileSelection::from_lookups(lookups, &option_paths)?;
+                chosen.save_to_cache(&cache_key)?;
+                warn_about_withheld(&paths_not_in_image(&suite_files, chosen.withheld.clone()));
                 chosen
             }
         };
         Ok(Self {
             environment,
-            named,
-            added,
-            name,
+            option_paths,
+            suite_files,
+            cache_key,
             selection,
         })
     }
@@ -101,14 +101,14 @@ impl GuestPrograms {
         };
         fs::remove_file(path)?;
         let lookups: FileLookups = serde_json::from_slice(&text)?;
-        let missing = paths_not_in_image(&self.added, self.selection.missing_files(&lookups));
+        let missing = paths_not_in_image(&self.suite_files, self.selection.missing_files(&lookups));
         if !missing.is_empty() {
             let before = std::mem::take(&mut self.selection);
             let known = before.withheld.clone();
-            self.selection = before.with_lookups(lookups, &self.named)?;
-            self.selection.save_to_cache(&self.name)?;
+            self.selection = before.with_lookups(lookups, &self.option_paths)?;
+            self.selection.save_to_cache(&self.cache_key)?;
             let withheld = &self.selection.withheld - &known;
-            warn_about_withheld(&paths_not_in_image(&self.added, withheld));
+            warn_about_withheld(&paths_not_in_image(&self.suite_files, withheld));
         }
         Ok(missing)
     }

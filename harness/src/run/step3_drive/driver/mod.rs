@@ -136,7 +136,8 @@ pub(in crate::run) struct ClientMix {
 }
 
 impl ClientDriver {
-    /// Starts `count` clients in a tokio runtime; thread `t` connects to node `t % nodes`.
+    /// Starts `count` clients in a tokio runtime; thread `t` connects to node `t % nodes`, and moves
+    /// to the next node every `moves_after` operations.
     pub fn start(
         count: usize,
         nodes: Vec<NodeId>,
@@ -158,6 +159,7 @@ impl ClientDriver {
         )
     }
 
+    /// Like [`start`](Self::start), but the mix also sets client usage and cross-node calls.
     pub(in crate::run) fn start_with_usage(
         ClientMix {
             count,
@@ -171,8 +173,9 @@ impl ClientDriver {
         sections: Arc<CriticalSections>,
     ) -> Self {
         let total = count + cross_node.client_count();
+        // Each client has room for one message. A channel needs a capacity even if there is no client.
         let (report, completions) = mpsc::channel(total.max(1));
-        let (connects, connecting) = mpsc::channel(count.max(1));
+        let (connect_failures, connecting) = mpsc::channel(count.max(1));
         let mut clients = Self {
             threads: ClientThreads::new(count).among(total),
             routing: Routing::new(count, nodes, moves_after),
@@ -198,7 +201,7 @@ impl ClientDriver {
             serving_nodes: BTreeSet::new(),
         };
         for thread in 0..count {
-            let requests = clients.spawn_worker(thread, Some(connects.clone()));
+            let requests = clients.spawn_worker(thread, Some(connect_failures.clone()));
             clients.workers.push(Worker {
                 requests,
                 origin: Origin::Workload,

@@ -49,7 +49,7 @@ struct MakeUpGoal {
 }
 
 impl MakeUpGoal {
-    /// `None` if the run is not extended even if it is starved.
+    /// The goal if a busy machine starves the run; `None` if the plan allows no extension.
     fn of(plan: &Plan) -> Option<Self> {
         // Gates and schedules are written for the planned duration, which must therefore not change.
         let has_fixed_duration = !plan.gates.is_empty() || !plan.nemesis.schedule.is_empty();
@@ -78,8 +78,8 @@ fn declared_main_operations(plan: &Plan) -> Vec<String> {
         .collect()
 }
 
-/// How many waits are added to the overtime: one for each random fault, if faults may have to wait
-/// for a lease or for a change of members.
+/// How many times the longest wait of a fault is added to the overtime, so that waiting does not cost
+/// other faults their turn. Faults wait only for leases and for changes of members.
 fn count_refunded_waits(plan: &Plan) -> u32 {
     let faults = &plan.nemesis.faults;
     let changes_voters = faults
@@ -121,7 +121,7 @@ impl EvidenceTracker {
         let random_faults = &plan.nemesis.faults;
         Self {
             floor: plan.evidence.clone(),
-            // More time can bring further random faults, but no further steps of a schedule.
+            // Only random faults are worth waiting for, since more time adds no steps to a schedule.
             needs_any_fault: plan.nemesis.has_auto_faults() && !random_faults.is_empty(),
             has_schedule: !plan.nemesis.schedule.is_empty(),
             operations: declared_main_operations(plan)
@@ -133,6 +133,7 @@ impl EvidenceTracker {
                 .map(|entry| (entry.fault.clone(), Tries::default()))
                 .collect(),
             calls: Vec::new(),
+            // The first check is due at once.
             next_check: Some(0),
             overtime: plan.workload.common.overtime.map(|time| time.0),
             make_up_goal: MakeUpGoal::of(plan),
@@ -205,10 +206,12 @@ impl EvidenceTracker {
         self.operations.values().map(|tries| tries.successful).sum()
     }
 
+    /// The overtime in which a starved run may make up for its missing operations. `None` if the run is
+    /// not starved, has caught up, or has had no success at all.
     fn make_up_time(&self) -> Option<Duration> {
         let MakeUpGoal { work, time_max } = self.make_up_goal?;
         let successes = self.successes();
-        if !self.is_starved? || successes == 0 || successes >= work.operations {
+        if self.is_starved != Some(true) || successes == 0 || successes >= work.operations {
             return None;
         }
         Some(time_max.min(self.overtime.unwrap_or(Duration::MAX)))
@@ -219,7 +222,8 @@ impl EvidenceTracker {
         self.next_check.is_none() && self.make_up_time().is_some()
     }
 
-    /// How long the workload may last beyond its planned end, which has passed.
+    /// How long the workload may last beyond its planned end, to gain evidence or to make up for a busy
+    /// machine. The first call decides whether the run is starved.
     pub(super) fn poll_overtime(&mut self, now: Nanos) -> Duration {
         if self.next_check.is_some_and(|time| time <= now) {
             self.next_check = self.can_gain_evidence().then_some(now + CHECK_INTERVAL);
@@ -229,7 +233,8 @@ impl EvidenceTracker {
         {
             self.is_starved = Some(goal.work.is_starved(self.successes(), self.stalled));
         }
-        let for_evidence = if self.next_check.is_some() {
+        let is_awaiting_evidence = self.next_check.is_some();
+        let for_evidence = if is_awaiting_evidence {
             let refund = self.longest_wait * self.refunded_waits;
             self.overtime.unwrap_or_default().saturating_add(refund)
         } else {

@@ -26,8 +26,8 @@ use crate::run::step2_start::resources::RunningSystem;
 use crate::run::step2_start::setup_check::SetupCheck;
 use crate::suite::plan::Plan;
 
-/// Makes random faults wait for the system to recover. Dropping the result stops the tasks that
-/// enforce the time limits.
+/// Makes random faults wait for the system to recover. The returned tasks, which stop when dropped,
+/// report nodes that recover late, and may end the faults through `time_is_up`.
 pub(in crate::run) fn monitor_recovery(
     plan: &Plan,
     system: &RunningSystem<'_>,
