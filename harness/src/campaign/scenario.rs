@@ -72,7 +72,8 @@ impl Scenario {
         })
     }
 
-    /// Applies everything except the options of the workload.
+    /// Returns `original` with this scenario's load, faults and target settings, but not its `shape` (the
+    /// options of the workload). Also drops the gates, and lowers the evidence that the run must gather.
     pub(crate) fn apply_without_shape(&self, original: &Plan) -> Plan {
         let Load {
             clients,

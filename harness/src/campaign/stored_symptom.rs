@@ -6,7 +6,8 @@ use tribunal_results::Verdict;
 use tribunal_results::verdict::proof::ProvenAnomaly;
 use tribunal_results::verdict::symptom::SymptomDetail;
 
-/// The detail of a listed anomaly, in a verdict of any release.
+/// The symptom detail of one of the verdict's anomalies. Earlier releases stored no details, so for their
+/// verdicts it is parsed from the anomaly's sentence.
 pub(super) fn read_detail(verdict: &Verdict, anomaly: &ProvenAnomaly) -> Option<SymptomDetail> {
     if verdict.has_symptoms() {
         return anomaly.symptom.clone();

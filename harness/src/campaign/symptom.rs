@@ -32,6 +32,8 @@ pub(crate) struct Symptom {
 }
 
 impl Symptom {
+    /// Identifies an anomaly by its checker and a label: the name that the user gave to the assertion or rule,
+    /// or else the anomaly's name, with a pattern of its details in brackets if it has any.
     pub(super) fn of(verdict: &Verdict, anomaly: &ProvenAnomaly) -> Self {
         let checker = verdict.checker.clone();
         let label = if NAMED_BY_USER.contains(&checker.as_str())

@@ -36,7 +36,8 @@ pub(super) fn report_empty_shard(shard: Shard) -> CliResult {
 /// Runs a campaign and prints its results. Appends each run with a verdict to `runs`.
 pub(super) fn run_campaign(
     args: &RunArgs,
-    (options, known): (&CampaignOptions, &[KnownIssue]),
+    options: &CampaignOptions,
+    known: &[KnownIssue],
     runs: &mut Vec<RunOutcome>,
 ) -> anyhow::Result<SuiteOutcome> {
     let settings = EngineSettings {

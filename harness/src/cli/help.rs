@@ -151,6 +151,7 @@ const OPTION_GROUPS: [OptionGroups; 5] = [
     },
 ];
 
+/// Sorts the options of the subcommands under the help headings that `OPTION_GROUPS` gives them.
 pub(super) fn group_options(mut root: Command) -> Command {
     for groups in &OPTION_GROUPS {
         let command = groups
@@ -165,7 +166,8 @@ pub(super) fn group_options(mut root: Command) -> Command {
 }
 
 impl OptionGroups {
-    /// `mut_arg` moves an option to the end, so the headings appear in the order of the table.
+    /// Gives each listed option of `command` its help heading. The headings appear in the order of
+    /// `self.headings`, because `mut_arg` moves each option to the end.
     fn apply(&self, mut command: Command) -> Command {
         for (heading, names) in self.headings {
             for name in *names {

@@ -71,8 +71,10 @@ impl InitArgs {
     }
 }
 
+/// Runs `tribunal init`: generates a suite, an adapter and any CI files, and adds them to the project.
 pub(super) fn run_init(args: &InitArgs) -> CliResult {
     let suites = init::read_suites(&args.dir);
+    // This is the text of the existing suites if they stay in place of a new one, and otherwise `None`.
     let kept_text = join_kept_suites(args, &suites);
     let node = choose_program(args, kept_text.as_deref())?;
     let kept_language = kept_text.as_deref().and_then(find_adapter_language);
@@ -104,7 +106,7 @@ pub(super) fn run_init(args: &InitArgs) -> CliResult {
     if let Some(kept_text) = &kept_text {
         remove_unused_adapter(args, language, kept_text, &mut files);
     }
-    add_to_project(args, &options, (files, &own_code), suites)
+    add_to_project(args, &options, files, &own_code, suites)
 }
 
 /// The text of all existing suites, if they stay in place of a new one.
@@ -116,8 +118,8 @@ fn join_kept_suites(args: &InitArgs, suites: &[GeneratedFile]) -> Option<String>
     (needs_no_suite && !args.force).then(|| join(suites.iter().map(|suite| &suite.text), "\n"))
 }
 
-/// The program under test. A lock library has none, and a project that keeps its suites needs none, unless
-/// --model or --bin refers to it.
+/// Finds the program under test. Returns a placeholder without a server of its own for a lock library (--lock),
+/// and if none is found in a project that keeps its suites (`kept_text`), unless --model or --bin needs one.
 fn choose_program(args: &InitArgs, kept_text: Option<&str>) -> Result<NodeProgram, CliError> {
     if args.lock {
         return Ok(init::library_program(&args.dir, kept_text));
@@ -146,7 +148,8 @@ fn with_servers_of_suites(args: &InitArgs, node: &NodeProgram, suites_text: &str
     extended
 }
 
-/// Leaves out the adapter and its helper if the kept suites do not use them.
+/// Removes the adapter from `files` unless `kept_text`, the text of the kept suites, names it. Its helper
+/// library goes too, unless the files of --model or --lock import it.
 fn remove_unused_adapter(
     args: &InitArgs,
     language: Language,
@@ -163,44 +166,48 @@ fn remove_unused_adapter(
     }
 }
 
+/// Writes the generated files, and prints a summary and the next steps. Existing files are kept unless --force
+/// is given, and those in `own_code`, which hold the user's own code, are always kept.
 fn add_to_project(
     args: &InitArgs,
     options: &InitOptions<'_>,
-    (files, own_code): (Vec<GeneratedFile>, &[PathBuf]),
-    suites: Vec<GeneratedFile>,
+    generated: Vec<GeneratedFile>,
+    own_code: &[PathBuf],
+    existing_suites: Vec<GeneratedFile>,
 ) -> CliResult {
-    let (node, language) = (options.program, options.language);
-    // Even --force keeps the files that contain the user's own code.
-    let (kept, mut files): (Vec<_>, Vec<_>) = files.into_iter().partition(|it| {
-        args.dir.join(&it.path).exists() && (!args.force || own_code.contains(&it.path))
+    let (kept, mut files): (Vec<_>, Vec<_>) = generated.into_iter().partition(|file| {
+        args.dir.join(&file.path).exists() && (!args.force || own_code.contains(&file.path))
     });
+    // --lock and --requests draft a suite, which is lost if an existing one is kept in its place.
     let is_draft_lost =
         (args.lock || args.requests.is_some()) && init::list_suites(&kept).next().is_some();
     if is_draft_lost || (args.ci == CiProvider::None && files.is_empty()) {
         return Err(usage!(
             "nothing was written, because these files exist: {}. --force overwrites them, and keeps backups",
-            join(kept.iter().map(|it| it.path.display()), ", ")
+            join(kept.iter().map(|file| file.path.display()), ", ")
         ));
     }
-    // CI also runs the suites that stay.
+    // The CI files must also run the existing suites, so those are appended, but not written.
     let new_count = files.len();
-    for suite in suites {
-        if files.iter().all(|it| it.path != suite.path) {
+    for suite in existing_suites {
+        if files.iter().all(|file| file.path != suite.path) {
             files.push(suite);
         }
     }
     init::adapt_ci_files(&mut files);
-    write_files(args, &files[..new_count]).map_err(CliError::usage)?;
-    print_summary(args, node, language, &files[..new_count]);
+    let new_files = &files[..new_count];
+    write_files(args, new_files).map_err(CliError::usage)?;
+    print_summary(args, options.program, options.language, new_files);
     match init::extend_gitignore(&args.dir) {
         Ok(true) => say!("added  Tribunal's output to .gitignore"),
         Ok(false) => {}
         Err(error) => note!("cannot extend .gitignore: {error}"),
     }
-    kept.iter()
-        .for_each(|it| say!("kept   {}", it.path.display()));
-    if init::list_suites(&files[..new_count]).next().is_some() {
-        print_next_steps(args, node, language, &files[..new_count]);
+    for file in &kept {
+        say!("kept   {}", file.path.display());
+    }
+    if init::list_suites(new_files).next().is_some() {
+        print_next_steps(args, options.program, options.language, new_files);
     }
     if args.ci != CiProvider::None {
         for path in init::find_omitted_suites(&args.dir, &files) {

@@ -80,11 +80,13 @@ pub(super) struct ProveArgs {
     markdown: Option<PathBuf>,
 }
 
+/// Runs `tribunal prove`: checks that planted bugs and findings are detected, without false alarms.
 pub(super) fn run_prove(args: &ProveArgs) -> CliResult {
     let mut plans = select::load_matching_plans(&args.suite, &args.only, args.deterministic)?;
     for binary in &args.binary {
         select::apply_binary_option(&mut plans, binary)?;
     }
+    // Only the plans with a planted bug matter, except in a suite with findings, where all do.
     let has_findings = plans.iter().any(|(_, plan)| plan.finding.is_some());
     plans.retain(|(_, plan)| {
         let is_relevant = plan.target.bug.is_some() || has_findings;

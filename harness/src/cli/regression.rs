@@ -86,7 +86,7 @@ fn build_trial_plan(file: &Path, failure: &SavedFailure, current: &Plan) -> Resu
     Ok(plan)
 }
 
-/// Loads the suite's plan that has this name, or had it.
+/// Loads the suite's plan with this name. Also accepts the suite's only plan if its default name has changed.
 pub(super) fn load_current_plan(suite: &str, name: &str) -> Result<Option<Plan>, CliError> {
     let plans = select::load_matching_plans(suite, &[], false)?;
     // A default name begins with the target and the workload, and changes with the faults. A saved failure
@@ -118,11 +118,12 @@ pub(super) fn load_regressions(
     let mut regressions = Vec::new();
     for (file, failure) in store.load().map_err(to_usage_error)? {
         let mut current = find_selected(&failure.run);
-        // The run may have a new name, or the command may have left it out.
+        // The run may have been renamed since the failure was saved.
         if current.is_none()
             && let Some(plan) = load_current_plan(&store.suite, &failure.run)?
         {
             let Some(renamed) = find_selected(&plan.name) else {
+                // The suite still has the run, but this command has not selected it.
                 continue;
             };
             current = Some(renamed);
@@ -132,8 +133,8 @@ pub(super) fn load_regressions(
     Ok(regressions)
 }
 
-/// Decides on each failure, and prints the verdicts. With `is_json`, they go to standard error, and a
-/// trial that fails is printed like any run.
+/// Runs trials of each saved failure to decide whether it is fixed, and prints and returns the verdicts. With
+/// `is_json`, the verdicts go to standard error, and a failing trial goes to standard output as JSON.
 pub(super) async fn verify_all(
     suite: &str,
     regressions: Vec<Regression>,
@@ -148,8 +149,8 @@ pub(super) async fn verify_all(
     } in regressions
     {
         engine.report_step(format!("trying {}", file.display()));
-        let (verdict, failed) = match plan {
-            Ok(plan) => verify_fix((&file, &failure), plan, engine).await,
+        let (verdict, failing_run) = match plan {
+            Ok(plan) => verify_fix(&file, &failure, plan, engine).await,
             Err(explanation) => (
                 FixVerdict {
                     file,
@@ -163,10 +164,15 @@ pub(super) async fn verify_all(
                 None,
             ),
         };
-        verdict.run.iter().for_each(|run| write_source(run, suite));
+        if let Some(run) = &verdict.run {
+            write_source(run, suite);
+        }
         if is_json {
-            note!("{}", describe_verdict(&verdict).0.join("\n"));
-            let _printed = failed.map(|run| output::print_json(&run.into()));
+            let Block(lines) = describe_verdict(&verdict);
+            note!("{}", lines.join("\n"));
+            if let Some(run) = failing_run {
+                let _printed = output::print_json(&run.into());
+            }
         } else {
             describe_verdict(&verdict).print();
         }

@@ -106,7 +106,8 @@ pub(super) struct ReplayArgs {
     format: ResultFormat,
 }
 
-/// Decides whether the bug of a saved failure is fixed. Known issues excuse nothing here.
+/// Runs trials of the saved failure in `args.run` to decide whether its bug is fixed, and stores the seed and
+/// the verdict in `result`. Unlike `tribunal run`, it does not let known issues excuse a failing trial.
 fn verify_saved_failure(args: &ReplayArgs, result: &mut ReplayJson) -> CliResult {
     if args.times.is_some() || args.until_fail.is_some() || args.until.is_some() || args.when {
         return Err(usage!(
@@ -122,8 +123,11 @@ fn verify_saved_failure(args: &ReplayArgs, result: &mut ReplayJson) -> CliResult
         .clone()
         .unwrap_or_else(super::run_args::default_out);
     run::ensure_writable(&out)?;
-    let (verdicts, is_interrupted) = EngineSettings::new(&out, Jobs::for_gates(args.jobs))
-        .run(async |engine| regression::verify_all(&suite, vec![prepared], engine, false).await)?;
+    let is_json = false;
+    let (verdicts, is_interrupted) =
+        EngineSettings::new(&out, Jobs::for_gates(args.jobs)).run(async |engine| {
+            regression::verify_all(&suite, vec![prepared], engine, is_json).await
+        })?;
     let mut block = output::Block::default();
     for verdict in &verdicts {
         if let Some(step) = regression::next_step(verdict, &suite) {

@@ -32,14 +32,9 @@ use crate::suite;
 use crate::suite::known::KnownIssue;
 use crate::suite::plan::{Plan, Setting};
 
-pub(super) fn run_suite(mut args: RunArgs) -> CliResult {
-    if let Some(name) = args.profile.take() {
-        let words = attach_round_limit(std::env::args_os());
-        // The first two words are `tribunal run`.
-        let given_arguments = words.into_iter().skip(2).collect();
-        args = profile::apply_profile(&name, given_arguments)?;
-        args.of_profile = Some(name);
-    }
+/// Runs `tribunal run`: loads the suite's plans, tries its saved failures, and then executes the plans.
+pub(super) fn run_suite(args: RunArgs) -> CliResult {
+    let args = resolve_profile(args)?;
     check_files(&args)?;
     let mut plans = select::load_checked_plans(&args.suite, &args.overrides(), args.deterministic)?;
     let explanations: Vec<String> = plans
@@ -55,14 +50,14 @@ pub(super) fn run_suite(mut args: RunArgs) -> CliResult {
         }
     }
     let known = args.known.load_issues()?;
-    let (saved, stopped) = try_saved_failures(&args, &plans, &known)?;
+    let (fix_verdicts, stopped) = try_saved_failures(&args, &plans, &known)?;
     if stopped {
         let outcome = SuiteOutcome {
             not_run: plans.len(),
             stopped,
             ..SuiteOutcome::default()
         };
-        return report_suite_results(&args, (Vec::new(), &saved), outcome, None, &known);
+        return report_suite_results(&args, Vec::new(), &fix_verdicts, outcome, None, &known);
     }
     // Plain runs execute in this process; a campaign starts a child process for each.
     if args.dry_run || !args.campaign.needs_child_processes() {
@@ -70,7 +65,7 @@ pub(super) fn run_suite(mut args: RunArgs) -> CliResult {
             &args,
             plans.into_iter().map(|(_, plan)| plan).collect(),
             &known,
-            &saved,
+            &fix_verdicts,
         )?;
         if args.dry_run && !explanations.is_empty() {
             say!("{}", explanations.join("\n\n"));
@@ -84,8 +79,8 @@ pub(super) fn run_suite(mut args: RunArgs) -> CliResult {
     }
     let manifest = prepare_output(&args)?;
     let mut runs = Vec::new();
-    let outcome = campaign::run_campaign(&args, (&options, &unexpired), &mut runs)?;
-    report_suite_results(&args, (runs, &saved), outcome, manifest, &known)
+    let outcome = campaign::run_campaign(&args, &options, &unexpired, &mut runs)?;
+    report_suite_results(&args, runs, &fix_verdicts, outcome, manifest, &known)
 }
 
 fn check_files(args: &RunArgs) -> Result<(), CliError> {
@@ -101,6 +96,19 @@ fn check_files(args: &RunArgs) -> Result<(), CliError> {
     Ok(())
 }
 
+/// With `--profile`, parses the command line again together with the options of that profile.
+fn resolve_profile(args: RunArgs) -> Result<RunArgs, CliError> {
+    let Some(name) = args.profile else {
+        return Ok(args);
+    };
+    let words = attach_round_limit(std::env::args_os());
+    // The first two words are `tribunal run`.
+    let given_arguments = words.into_iter().skip(2).collect();
+    let mut resolved = profile::apply_profile(&name, given_arguments)?;
+    resolved.of_profile = Some(name);
+    Ok(resolved)
+}
+
 /// Creates the output directory, and writes the manifest if this is a shard. That happens before the runs,
 /// so that a killed shard shows as unfinished.
 fn prepare_output(args: &RunArgs) -> Result<Option<ShardManifest>, CliError> {
@@ -112,15 +120,17 @@ fn prepare_output(args: &RunArgs) -> Result<Option<ShardManifest>, CliError> {
     Ok(manifest)
 }
 
-/// Returns the verdicts, and whether the user has stopped the command. `--seed` asks for one particular
-/// run, as a campaign does of its processes. Of several shards, the first tries all failures.
+/// Checks whether the saved failures of these plans are fixed. Returns the verdicts, and whether the user has
+/// stopped the command.
 fn try_saved_failures(
     args: &RunArgs,
     plans: &[(String, Plan)],
     known: &[KnownIssue],
 ) -> Result<(Vec<FixVerdict>, bool), CliError> {
-    let is_due = args.seed.is_none() && args.campaign.shard.is_first();
-    let store = FailureStore::of(&args.suite, args.seed_corpus.as_deref()).filter(|_| is_due);
+    // `--seed` asks for one particular run and nothing else; a campaign passes it to its child processes.
+    // Of several shards, the first tries all failures.
+    let should_try = args.seed.is_none() && args.campaign.shard.is_first();
+    let store = FailureStore::of(&args.suite, args.seed_corpus.as_deref()).filter(|_| should_try);
     let selected: Vec<Plan> = plans.iter().map(|(_, plan)| plan.clone()).collect();
     let regressions = regression::load_regressions(store.as_ref(), &selected)?;
     let known = &known::unexpired_issues(known);
@@ -135,19 +145,19 @@ fn try_saved_failures(
     })?)
 }
 
-/// Prints the plans, their Compose projects, and each distinct reason why one cannot run on this machine.
-/// Fails if a model or rules crash at their start.
+/// Prints the output of --dry-run: the plans as YAML, their Compose projects, and each distinct reason why one
+/// cannot run on this machine. Also starts the user's model and rule programs, and fails if one crashes.
 fn print_plans(plans: &[Plan]) -> CliResult {
     let mut printed_reasons = BTreeSet::new();
     let mut printed_projects = BTreeSet::new();
     for plan in plans {
-        let open = plan.list_open_settings();
-        let comment = if open.is_empty() {
+        let open_settings = plan.list_open_settings();
+        let comment = if open_settings.is_empty() {
             "The settings of this run, with all defaults.".into()
         } else {
             format!(
                 "The baseline may still change these settings: {}.",
-                open.join(", ")
+                open_settings.join(", ")
             )
         };
         let mut shown = plan.clone();
@@ -173,7 +183,8 @@ fn print_plans(plans: &[Plan]) -> CliResult {
     Ok(exit::PASS)
 }
 
-/// Puts the failing runs of the corpus first, in place of identical plans of the suite, and returns them.
+/// Inserts the plans of the corpus's failing runs at the front of `plans`, and removes their duplicates from
+/// the rest. Returns the inserted plans.
 fn prepend_stored_plans(
     args: &RunArgs,
     corpus: Option<&Corpus>,
@@ -197,11 +208,13 @@ fn prepend_stored_plans(
     Ok(stored)
 }
 
+/// Executes this shard's plans one after another in this process, the corpus's failing runs first, and reports
+/// them along with `fix_verdicts`, the verdicts on the saved failures. With --dry-run, only prints the plans.
 fn run_in_process(
     args: &RunArgs,
     mut plans: Vec<Plan>,
     known: &[KnownIssue],
-    saved: &[FixVerdict],
+    fix_verdicts: &[FixVerdict],
 ) -> CliResult {
     let corpus = args.seed_corpus.as_deref().map(Corpus::at).transpose();
     let corpus = corpus.map_err(CliError::usage)?;
@@ -220,7 +233,7 @@ fn run_in_process(
     }
     // Enter the new network namespace before any other thread starts, since existing threads would
     // stay in the old one.
-    let private = enter_private_network(&plans, &stored);
+    let private_network = enter_private_network(&plans, &stored);
     crate::run::logging::start();
     check_open_files(&plans)?;
     map_large_allocations();
@@ -238,7 +251,7 @@ fn run_in_process(
     let context = SuiteContext {
         fabric: fabric.handle(),
         stop: &stop,
-        private,
+        private: private_network,
         corpus: corpus.as_ref(),
         stored: &stored,
     };
@@ -249,26 +262,20 @@ fn run_in_process(
         failed: result.err(),
         ..SuiteOutcome::default()
     };
-    report_suite_results(args, (runs, saved), outcome, manifest, known)
+    report_suite_results(args, runs, fix_verdicts, outcome, manifest, known)
 }
 
 /// Prints the totals, writes the requested files, and returns the exit code.
 fn report_suite_results(
     args: &RunArgs,
-    (mut runs, saved): (Vec<RunOutcome>, &[FixVerdict]),
+    mut runs: Vec<RunOutcome>,
+    fix_verdicts: &[FixVerdict],
     outcome: SuiteOutcome,
     manifest: Option<ShardManifest>,
     issues: &[KnownIssue],
 ) -> CliResult {
     if args.format == RunOutputFormat::Human {
-        if runs.len() > 1 {
-            Failures::from_runs(&runs).print_groups();
-        }
-        output::print_cap_table(&runs);
-        output::print_suite_totals(&runs, outcome.not_run);
-        for verdict in saved.iter().filter(|it| it.class() != ResultClass::Pass) {
-            say!("saved failure {}: {}", verdict.name(), verdict.label());
-        }
+        print_totals(&runs, fix_verdicts, outcome.not_run);
     }
     let dirs = runs.iter().map(|run| &run.dir);
     let assertions_met = output::print_assertions(dirs, args.format == RunOutputFormat::Human);
@@ -276,37 +283,54 @@ fn report_suite_results(
     let (infos, mut verdicts): (Vec<_>, Vec<_>) = pairs.unzip();
     known::mark_known_violations(issues, &infos, &mut verdicts, args.is_json());
     // `report merge` must not pass a shard that has left a saved failure undecided.
-    let manifest = manifest.filter(|_| {
-        saved
-            .iter()
-            .all(|it| it.class() != ResultClass::Insufficient)
-    });
+    let has_undecided_failure = fix_verdicts
+        .iter()
+        .any(|verdict| verdict.class() == ResultClass::Insufficient);
+    let has_ended = !outcome.stopped && !has_undecided_failure;
     // Even after an error, the results of the finished runs are reported and count.
-    let written = write_combined_reports(args, &runs, saved).and_then(|()| match manifest {
-        Some(manifest) if !outcome.stopped => ShardManifest {
+    let written = write_combined_reports(args, &runs, fix_verdicts).and_then(|()| match manifest {
+        Some(manifest) if has_ended => ShardManifest {
             ended: true,
             ..manifest
         }
         .write(args.out_dir()),
         _ => Ok(()),
     });
-    let failed = outcome.failed.or(written.err());
+    let error = outcome.failed.or(written.err());
     let mut classes = known::effective_classes(runs.iter().map(|run| &run.verdict));
     classes.extend(outcome.classes);
-    classes.extend(saved.iter().map(FixVerdict::class));
-    classes.extend((outcome.not_run > 0 && outcome.stopped).then_some(ResultClass::Interrupted));
+    classes.extend(fix_verdicts.iter().map(FixVerdict::class));
+    if outcome.not_run > 0 && outcome.stopped {
+        classes.push(ResultClass::Interrupted);
+    }
+    if error.is_some() {
+        classes.push(ResultClass::HarnessError);
+    }
     let mut gaps = outcome.gaps;
-    gaps.extend(
-        (args.require_assertions && !assertions_met)
-            .then(|| output::unmet_option("--require-assertions")),
-    );
-    classes.extend(failed.as_ref().map(|_| ResultClass::HarnessError));
+    if args.require_assertions && !assertions_met {
+        gaps.push(output::unmet_option("--require-assertions"));
+    }
     let code = if classes.is_empty() {
         exit::INSUFFICIENT
     } else {
-        classify(classes, &gaps).0.exit_code()
+        let (class, _) = classify(classes, &gaps);
+        class.exit_code()
     };
-    failed.map_or(Ok(code), |error| Err(CliError::new(code, error)))
+    error.map_or(Ok(code), |error| Err(CliError::new(code, error)))
+}
+
+/// Prints the summary of a suite's runs, and the saved failures that have not passed.
+fn print_totals(runs: &[RunOutcome], fix_verdicts: &[FixVerdict], not_run: usize) {
+    if runs.len() > 1 {
+        Failures::from_runs(runs).print_groups();
+    }
+    output::print_cap_table(runs);
+    output::print_suite_totals(runs, not_run);
+    for verdict in fix_verdicts {
+        if verdict.class() != ResultClass::Pass {
+            say!("saved failure {}: {}", verdict.name(), verdict.label());
+        }
+    }
 }
 
 struct SuiteContext<'a> {
@@ -330,6 +354,8 @@ fn enter_private_network(plans: &[Plan], stored: &[Plan]) -> Result<PrivateNetwo
     switch::enter().map_err(|refusal| refusal.to_string())
 }
 
+/// Executes and prints the plans in order, and appends their outcomes to `runs`, which keeps them even after an
+/// error. Stores the runs with a violation in the corpus, if there is one.
 async fn execute_plans(
     args: &RunArgs,
     plans: &[Plan],
@@ -423,8 +449,8 @@ fn report_run(args: &RunArgs, finished: &RunOutcome) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A search passes the plan of its baseline as a file, which states every setting. What that file cannot
-/// say arrives on the command line.
+/// Restores what was lost when a search passed its baseline to this process as a file: that the fabric is still
+/// open, and at which line the user's suite defines each operation. Both arrive as command-line options.
 fn restore_origin(args: &RunArgs, plan: &mut Plan) {
     if args.choose_fabric {
         plan.origin.stated.remove(&Setting::Fabric);

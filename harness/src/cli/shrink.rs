@@ -12,7 +12,7 @@ use super::trials::EngineSettings;
 use super::{CliError, CliResult, OutputArgs, exit, output, regression, replay, run};
 use crate::campaign::engine::{Jobs, TrialEngine};
 use crate::campaign::regression::{
-    FailureSaver, FailureStore, choose_problem, read_source, shrink_and_save,
+    FailureSaver, FailureStore, choose_problem, read_source, time_for_shrinking,
 };
 use crate::campaign::replay::ReplayCase;
 use crate::campaign::shrink::{
@@ -74,6 +74,7 @@ pub(super) struct ShrinkArgs {
     out: OutputArgs,
 }
 
+/// Runs `tribunal shrink`: reduces a failing run to a small suite and, if possible, saves a regression test.
 pub(super) fn run_shrink(args: &ShrinkArgs) -> CliResult {
     let mut case = replay::read_replay_case(&args.run)?;
     if args.deterministic {
@@ -93,28 +94,28 @@ pub(super) fn run_shrink(args: &ShrinkArgs) -> CliResult {
     check_writable(&file)?;
     let store = find_store(args, &case);
     let problem = choose_problem(&case, store.as_ref());
-    let mut current = None;
+    let current_plan;
+    let mut saver = None;
     if let Some(store) = &store {
         // A saved failure stands for one problem, so shrinking must keep the symptoms of that one.
         case.seek(&problem.symptoms);
-        current = load_plan_for_saving(store, &case.plan.name);
-    }
-    let saver = store
-        .as_ref()
-        .zip(current.as_ref())
-        .map(|(store, current)| FailureSaver {
+        current_plan = load_plan_for_saving(store, &case.plan.name);
+        saver = current_plan.as_ref().map(|current| FailureSaver {
             store,
             problem: &problem,
             case: &case,
             current,
         });
+    }
     let settings = EngineSettings {
         is_verbose: true,
         on_stop: "keeping the best result so far",
         ..EngineSettings::new(&args.out.out, shrink::default_jobs(args.jobs, &case))
     };
-    let (result, is_interrupted) =
-        settings.run(async |engine| shrink_and_print(args, &case, file, saver, engine).await)?;
+    let (result, is_interrupted) = settings.run(async |engine| match &saver {
+        Some(saver) => shrink_and_save(args, saver, file, engine).await,
+        None => shrink_and_print(args, &case, file, engine.within(args.within.0)).await,
+    })?;
     result?;
     Ok(if is_interrupted {
         exit::INTERRUPTED
@@ -137,11 +138,11 @@ fn load_plan_for_saving(store: &FailureStore, name: &str) -> Option<Plan> {
     plan
 }
 
+/// Shrinks the run, writes the smallest suite to `file`, and prints the result.
 async fn shrink_and_print(
     args: &ShrinkArgs,
     case: &ReplayCase,
     file: PathBuf,
-    saver: Option<FailureSaver<'_>>,
     engine: TrialEngine<'_>,
 ) -> anyhow::Result<ShrinkOutcome> {
     let options = ShrinkOptions {
@@ -150,22 +151,28 @@ async fn shrink_and_print(
         at_least: args.at_least.clamp(0.0, 1.0),
         ..DEFAULT
     };
-    let saving = saver
-        .as_ref()
-        .map(|saver| (saver, Jobs::for_gates(args.jobs)));
-    let print = |outcome: &ShrinkOutcome| print_outcome(case, outcome);
-    let (shrunk, measured) = shrink_and_save(
-        case,
-        (options, file),
-        saving,
-        (engine, args.within.0),
-        print,
-    )
-    .await;
-    let (Some(saver), Some(measured)) = (saver, measured) else {
-        return shrunk;
-    };
-    match measured {
+    let outcome = shrink::shrink(case, (options, file), engine).await?;
+    print_outcome(case, &outcome);
+    Ok(outcome)
+}
+
+/// Saves the failure as a regression test, shrinks it into `file`, and spends the remaining time on measuring
+/// and improving the saved test. Returns the result of shrinking; an error of saving is only printed.
+async fn shrink_and_save(
+    args: &ShrinkArgs,
+    saver: &FailureSaver<'_>,
+    file: PathBuf,
+    engine: TrialEngine<'_>,
+) -> anyhow::Result<ShrinkOutcome> {
+    let HumanDuration(time_limit) = args.within;
+    let saving_engine = engine
+        .within(time_limit)
+        .with_jobs(Jobs::for_gates(args.jobs));
+    // An error is ignored here, since `improve` saves again and then reports it.
+    let _saved = saver.save_recorded(saving_engine);
+    let shrinking_engine = engine.within(time_for_shrinking(time_limit, saver.case));
+    let shrunk = shrink_and_print(args, saver.case, file, shrinking_engine).await;
+    match saver.improve(shrunk.as_ref().ok(), saving_engine).await {
         Ok(measurement) => {
             let (mut block, next_step) =
                 regression::describe_saved(&saver.file(), &measurement, None);

@@ -40,22 +40,22 @@ pub(crate) fn generate_files(
     client_candidates: &[String],
 ) -> Vec<GeneratedFile> {
     let language = options.language;
-    let within = |name: &str| Path::new(FOLDER).join(name);
+    let in_folder = |name: &str| Path::new(FOLDER).join(name);
     let mut generated = vec![
         GeneratedFile {
-            path: within("suite.yaml"),
+            path: in_folder("suite.yaml"),
             about: "the tests: your server, the load and the faults",
             text: render_suite(options, client_candidates),
             executable: false,
         },
         GeneratedFile {
-            path: within(language.file()),
+            path: in_folder(language.file()),
             about: "the adapter: sends the operations to your server",
             text: language.adapter_source(),
             executable: language != Language::Go && language != Language::Java,
         },
         GeneratedFile {
-            path: within("suite.schema.json"),
+            path: in_folder("suite.schema.json"),
             about: "completion in editors; need not be committed",
             text: format!("{}\n", options.schema),
             executable: false,

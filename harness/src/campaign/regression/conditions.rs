@@ -118,6 +118,7 @@ impl TestConditions {
         self.settings.insert(name.to_owned(), text);
     }
 
+    /// Records the workload's options that could affect whether a trial fails.
     fn add_workload(&mut self, plan: &Plan) {
         // The saved scenario sets the drawn options itself, so the suite cannot change them.
         let drawn = plan.workload.drawn_options();
@@ -130,7 +131,7 @@ impl TestConditions {
             match name {
                 "operations" => {
                     for (operation, definition) in entries(value) {
-                        // The list makes an operation count even if its definition is null.
+                        // The definition is wrapped in a list, so that even a null one is recorded.
                         self.set(&format!("{path}.{operation}"), json!([definition]));
                     }
                 }
@@ -214,7 +215,8 @@ pub(super) struct FaultGap {
     pub(super) is_skipped: bool,
 }
 
-/// What the faults of a trial did not do or could not reach, by subject.
+/// Lists what the faults of a trial could not reach, and the faults that the machine made it skip. The keys are
+/// the gaps' subjects, as a saved failure lists them in `conditions.gaps`.
 pub(super) fn list_fault_gaps(plan: &Plan, verdict: &RunVerdict) -> BTreeMap<String, FaultGap> {
     let reported_gaps = verdict
         .verdicts

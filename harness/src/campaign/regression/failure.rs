@@ -138,13 +138,15 @@ pub(crate) struct SavedFailure {
 }
 
 impl SavedFailure {
-    /// An unmeasured failure with the scenario of `plan`, which was derived from the `recorded` one.
+    /// Builds a failure to save, without secrets and as yet without a measured rate. `plan` is the scenario
+    /// that its trials will run, and `recorded` is the plan of the original failing run.
     pub(crate) fn new(problem: &Problem, plan: &Plan, recorded: &Plan) -> Self {
         let mut plan = suite::conceal_secrets(plan.clone());
         let mut recorded = suite::conceal_secrets(recorded.clone());
         remove_coverage_options(&mut plan.nemesis);
         remove_coverage_options(&mut recorded.nemesis);
         let schedule = std::mem::take(&mut plan.nemesis.schedule);
+        // These random faults replace the aimed steps if the recorded points no longer occur.
         let mut fallback = Vec::new();
         for entry in schedule
             .iter()
@@ -213,7 +215,7 @@ impl SavedFailure {
         }
     }
 
-    /// The scenario, applied to the suite's plan as it is now.
+    /// Builds the plan of a trial, by applying the saved scenario to the suite's `current` plan.
     pub(crate) fn to_plan(&self, current: &Plan) -> Result<Plan, OptionError> {
         let mut base = Plan {
             seed: self.seed,
@@ -236,9 +238,9 @@ impl SavedFailure {
         if self.switch && base.may_use_switch() {
             base.move_to_switch();
         }
-        // With a blank origin, `derive_settings` grants the overtime that a short scenario needs to gather
-        // the suite's evidence, even if the suite states its `time`. It also derives nothing from the
-        // suite's baseline or from `auto`.
+        // A short scenario needs overtime to gather the evidence that the suite demands, but `derive_settings`
+        // grants none if the origin says that the suite states its `time`. Clearing the origin also keeps it
+        // from deriving anything from the suite's baseline or from `auto`.
         base.origin = PlanOrigin::default();
         base.derive_settings();
         let scenario = Scenario {
@@ -265,7 +267,8 @@ impl SavedFailure {
         Ok(plan)
     }
 
-    /// The time limits that the suite has raised, if the failure is a missed deadline.
+    /// The time limits that the suite now states higher than they were recorded. Empty unless the failure is a
+    /// missed deadline, which a higher limit could hide.
     fn list_raised_limits(&self, current: &Plan) -> TestConditions {
         let is_missed_deadline = self
             .symptoms
@@ -292,9 +295,11 @@ impl SavedFailure {
         conditions
     }
 
-    /// Notes the changes of the suite that rule out the verdict *fixed*.
+    /// Stores in `changes` how the `current` suite and its `trial` differ from the conditions under which the
+    /// failure occurred. Any such change rules out the verdict *fixed*.
     pub(crate) fn compare_with_suite(&mut self, current: &Plan, trial: &Plan) {
-        self.changes = if self.conditions.settings.is_empty() {
+        let is_from_earlier_release = self.conditions.settings.is_empty();
+        self.changes = if is_from_earlier_release {
             self.list_implied_changes(current, trial)
         } else {
             self.conditions
@@ -387,7 +392,9 @@ impl SavedFailure {
     }
 }
 
-/// The entry from which a recorded aimed fault was drawn; `None` for other steps.
+/// The random fault that replaces `step` if the point at which it struck no longer occurs: the entry of
+/// `recorded` from which it was drawn, aimed at the same nodes. `None` unless the step is a recorded aimed
+/// fault.
 fn find_fallback(step: &ScheduleStep, recorded: &mut NemesisPlan) -> Option<FaultPlan> {
     let StepAction::Given { injection } = &step.act else {
         return None;
@@ -396,7 +403,8 @@ fn find_fallback(step: &ScheduleStep, recorded: &mut NemesisPlan) -> Option<Faul
         .fault(&injection.fault)
         .filter(|fault| fault.as_aimed().is_some())?;
     let injected_options = &injection.detail["options"];
-    // A plan may list a fault both at file calls and at requests. Only the former needs a disk.
+    // A plan may list the same fault twice: aimed at file calls, and aimed at requests. `needs` tells these
+    // entries apart, since only the former needs a disk.
     let source = recorded.entries_mut().find(|entry| {
         entry.fault == injection.fault
             && fault.needs(&entry.options) == fault.needs(injected_options)
@@ -408,8 +416,7 @@ fn find_fallback(step: &ScheduleStep, recorded: &mut NemesisPlan) -> Option<Faul
         let nodes = injection.nodes.iter().map(ToString::to_string).collect();
         entry = entry.aimed_at(&Victims::Nodes(NodeSelector::Given(nodes)));
     }
-    // The fallback applies when the recorded points no longer occur, perhaps because their files are gone.
-    // A filter could name just those files.
+    // The recorded points may have vanished with their files, and a path filter might match no others.
     entry.remove_path_filter();
     Some(entry)
 }

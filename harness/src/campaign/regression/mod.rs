@@ -11,7 +11,7 @@
 //! | `repetitions` | the scenarios that repeat a recorded run |
 //! | `measure` | what trials with the bug show |
 //! | `save` | saves a failure at once, and improves it while time remains |
-//! | `recorded` | shrinks and saves the failure of one run |
+//! | `recorded` | chooses which problem of one run to save |
 //! | `verify` | counts effective trials until there is a verdict |
 
 mod achievements;
@@ -29,7 +29,7 @@ mod tests;
 mod verify;
 
 pub(crate) use self::failure::{Measurement, SavedFailure};
-pub(crate) use self::recorded::{choose_problem, shrink_and_save};
+pub(crate) use self::recorded::choose_problem;
 pub(crate) use self::save::{FailureSaver, time_for_shrinking};
 pub(crate) use self::store::{FailureStore, is_failure_file, read_source, write_source};
 pub(crate) use self::verify::verify_fix;

@@ -32,7 +32,8 @@ pub(super) fn list_required_assertions(
         .collect()
 }
 
-/// The operations that succeeded in a run, and the checks of their results, each with its operation.
+/// Lists what a run has exercised: each operation that succeeded, and each optional check of an operation's
+/// results. Maps a label, `OPERATION` or `OPERATION (PROPERTY)`, to the name of the operation.
 pub(super) fn list_exercised(run: &RunOutput, history: &History) -> BTreeMap<String, String> {
     let successful_calls = history.calls().iter().filter(|call| call.is_ok());
     let operations: BTreeSet<_> = successful_calls.map(|call| call.operation.name()).collect();

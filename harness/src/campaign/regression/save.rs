@@ -78,19 +78,20 @@ impl FailureSaver<'_> {
         Ok(MeasuredScenario::new(failure, trial))
     }
 
-    /// Saves the run as it was, unless it has a file already.
+    /// Saves the failure with its recorded scenario, unless its file exists already. Returns the file's path.
     pub(crate) fn save_recorded(&self, engine: TrialEngine<'_>) -> anyhow::Result<PathBuf> {
         let file = self.file();
         if !file.exists() {
-            let scenario = repetitions::list_recorded(self.case).swap_remove(0);
-            self.store
-                .save(&file, &self.prepare_scenario(&scenario, engine)?.failure)?;
+            let most_promising = repetitions::list_recorded(self.case).swap_remove(0);
+            let prepared = self.prepare_scenario(&most_promising, engine)?;
+            self.store.save(&file, &prepared.failure)?;
         }
         Ok(file)
     }
 
-    /// Rewrites the file after each batch of trials, unless an earlier command has left a better one.
-    /// Returns what the file then says.
+    /// Measures how often the failure recurs, and tries variants of its scenario that may prove a fix sooner.
+    /// Saves the best variant after each batch of trials, unless an earlier command has left a better one.
+    /// Returns the measurement that the file holds in the end.
     pub(crate) async fn improve(
         &self,
         shrunk: Option<&ShrinkOutcome>,
@@ -103,8 +104,8 @@ impl FailureSaver<'_> {
         };
         let mut has_rewritten_file = false;
         let mut may_add_variants = true;
-        // Each round measures the last variant: a new one if there is one, and otherwise the best.
         let mut variants = vec![self.prepare_scenario(&scenario, engine)?];
+        // Each round measures the last variant: the one just added, or else the best, which is sorted last.
         while let Some(variant) = variants.last_mut()
             && variant.is_worth_measuring()
             && self.case.load_time(&variant.plan) < engine.time_left()
@@ -116,11 +117,7 @@ impl FailureSaver<'_> {
             let Measurement {
                 failures, trials, ..
             } = variant.failure.measured;
-            let concentrated = if variant.is_wasteful() {
-                self.concentrate(&scenario)
-            } else {
-                None
-            };
+            let is_wasteful = variant.is_wasteful();
             engine.report_detail(format!(
                 "measuring the failure rate: {failures} of {} of {}",
                 counted(trials, "trial"),
@@ -140,6 +137,13 @@ impl FailureSaver<'_> {
                 has_rewritten_file = true;
             }
 
+            // The next variant repeats the scenario within a trial, so that more trials fail. If many
+            // trials had no verdict, it also concentrates the load on the operations of the anomaly.
+            let concentrated = if is_wasteful {
+                self.concentrate(&scenario)
+            } else {
+                None
+            };
             let times =
                 repetitions_for(failures, trials).min(self.repetitions_max(&scenario, engine));
             let would_differ = times > 1 || concentrated.is_some();
@@ -164,15 +168,16 @@ impl FailureSaver<'_> {
         focus::concentrate(scenario, self.current, &focus::list_operations(self.case))
     }
 
-    /// Chooses the scenario to measure: the shrunk one, or else the first of the recorded ones that fails
-    /// again in a race. `None` if the failure does not recur.
+    /// Chooses the scenario to measure: the result of shrinking if that has repeated the failure, or else the
+    /// recorded one that first fails again in a race. `None` after an error, or if no time is left.
     async fn choose_scenario(
         &self,
         shrunk: Option<&ShrinkOutcome>,
         engine: TrialEngine<'_>,
     ) -> Option<Plan> {
         if let Some(shrunk) = shrunk {
-            // The runner-up fails much more often per second, so it proves a fix sooner.
+            // Shrinking names a runner-up only if that fails much more often per second than the
+            // smallest plan, so it proves a fix sooner.
             if let Some(runner_up) = &shrunk.runner_up {
                 return Some(runner_up.clone());
             }

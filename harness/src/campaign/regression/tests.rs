@@ -100,12 +100,8 @@ async fn verify(
         let (seconds, class, writes) = script(number);
         (seconds, trial_in(folder.path(), class, writes))
     });
-    let (verdict, _) = verify_fix(
-        (Path::new("a"), failure),
-        Plan::default(),
-        executor.engine(4),
-    )
-    .await;
+    let (verdict, _) =
+        verify_fix(Path::new("a"), failure, Plan::default(), executor.engine(4)).await;
     (verdict, executor.requests.take().len())
 }
 
@@ -241,7 +237,8 @@ async fn a_failure_is_fixed_only_if_its_rule_model_or_assertion_is_still_checked
         let symptoms = json!([{ "checker": checker, "anomaly": anomaly }]);
         failure.symptoms = serde_json::from_value(symptoms).unwrap();
         let (verdict, _) = verify_fix(
-            (Path::new("a"), &failure),
+            Path::new("a"),
+            &failure,
             Plan::default(),
             executor.engine(4),
         )
@@ -344,7 +341,7 @@ async fn a_trial_whose_faults_reach_less_than_with_the_bug_does_not_count() {
         (&["skipped clock-jump", "unproxied port"], FixStatus::Fixed),
     ] {
         failure.conditions.gaps = known.iter().map(|it| (*it).to_owned()).collect();
-        let verified = verify_fix((Path::new("a"), &failure), plan.clone(), executor.engine(4));
+        let verified = verify_fix(Path::new("a"), &failure, plan.clone(), executor.engine(4));
         assert_eq!(verified.await.0.status, expected);
     }
 }
@@ -365,7 +362,8 @@ async fn one_failed_audit_rules_out_a_fix() {
             (1, run)
         });
         let (verdict, _) = verify_fix(
-            (Path::new("a"), &failure),
+            Path::new("a"),
+            &failure,
             Plan::default(),
             executor.engine(4),
         )
@@ -386,8 +384,8 @@ async fn a_partition_of_the_leader_counts_only_with_a_failover_and_then_waits_fo
         failure.measured.achieved = achieved;
         let folder = tempfile::tempdir().unwrap();
         let executor = FakeExecutor::new(|_, _| (1, trial_in(folder.path(), Pass, 1)));
-        let file = (Path::new("a"), &failure);
-        let (verdict, _) = verify_fix(file, plan.clone(), executor.engine(1)).await;
+        let file = Path::new("a");
+        let (verdict, _) = verify_fix(file, &failure, plan.clone(), executor.engine(1)).await;
         assert_eq!(verdict.status, FixStatus::Undecided);
         assert!(
             verdict.explanation.contains("after the full wait"),
@@ -417,7 +415,7 @@ async fn a_waived_failover_is_not_awaited() {
     failure.measured.achieved = Some([].into());
     let folder = tempfile::tempdir().unwrap();
     let executor = FakeExecutor::new(|_, _| (1, trial_in(folder.path(), Pass, 1)));
-    verify_fix((Path::new("a"), &failure), plan, executor.engine(1)).await;
+    verify_fix(Path::new("a"), &failure, plan, executor.engine(1)).await;
     let trial = executor.requests.take().remove(0).plan.unwrap();
     let step = &trial.nemesis.schedule[0];
     assert_eq!((step.has_until(), step.hold.0.as_secs()), (false, 4));

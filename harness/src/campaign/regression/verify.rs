@@ -80,9 +80,10 @@ struct Trial {
     awaited: BTreeSet<Achievement>,
 }
 
-/// Runs trials of `plan`, the failure's scenario. Also returns the run that shows a failure.
+/// Runs trials of `recorded`, the failure's scenario. Also returns the run that shows a failure.
 pub(crate) async fn verify_fix(
-    (file, failure): (&Path, &SavedFailure),
+    file: &Path,
+    failure: &SavedFailure,
     mut recorded: Plan,
     engine: TrialEngine<'_>,
 ) -> (FixVerdict, Option<RunOutput>) {
@@ -413,8 +414,8 @@ impl Verification<'_> {
         Err(missing.describe_absence(has_waited))
     }
 
-    /// Fails if the faults of a trial reached less than with the bug. The gaps of the failure's own
-    /// checkers are only shown, since a checker that finds an anomaly need not report any.
+    /// Fails if a trial has a fault gap that the saved failure did not have, since its pass may then be due to
+    /// the gap instead of a fix. Gaps that do not rule out a fix are collected in `shown_gaps` for the report.
     fn check_gaps(&mut self, plan: &Plan, verdict: &RunVerdict) -> Result<(), String> {
         let conditions = &self.failure.conditions;
         for (subject, FaultGap { text, is_skipped }) in list_fault_gaps(plan, verdict) {
@@ -430,6 +431,8 @@ impl Verification<'_> {
                 "{text}; if that cannot hide the bug, add {subject:?} to `conditions.gaps` in this file"
             ));
         }
+        // A checker that finds an anomaly need not report its gaps. So those of the checkers that found the
+        // failure may not be new, and are only shown.
         let symptoms = &self.failure.symptoms;
         for checked in &verdict.verdicts {
             let has_found_failure = symptoms

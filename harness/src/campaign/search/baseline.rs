@@ -31,7 +31,9 @@ enum BaselineOutcome {
 }
 
 impl SearchOptions {
-    /// Derives the open settings of the plans. Returns the runs in which a system failed instead.
+    /// Runs each plan without faults, and derives from that baseline the settings that its suite leaves open.
+    /// Drops the plans that would only repeat a baseline which has served no call, and deducts the time spent
+    /// from `time_limit`. Returns the baselines that have failed.
     pub(super) async fn apply_baselines(
         &mut self,
         engine: TrialEngine<'_>,
@@ -43,7 +45,7 @@ impl SearchOptions {
         while index < self.plans.len() {
             if let Some(trial) = self.apply_baseline(index, engine).await? {
                 if let Some(run) = &trial.run
-                    && !trial.is_found()
+                    && !trial.has_violation()
                     && run.verdict.evidence.total.ok == 0
                 {
                     let is_unreachable =
@@ -54,12 +56,14 @@ impl SearchOptions {
             }
             index += 1;
         }
-        // Baselines may use up at most a quarter of the search's time.
-        self.lasts -= Duration::from_nanos(clock.now()).min(self.lasts / 4);
+        // However long the baselines took, the search keeps at least three quarters of its time.
+        let time_spent = Duration::from_nanos(clock.now());
+        self.time_limit -= time_spent.min(self.time_limit / 4);
         Ok(failures)
     }
 
-    /// Measures one plan, and derives its open settings. Returns the baseline's run if it has failed.
+    /// Runs the baseline of the plan at `index`, and updates the plan: its system profile, its network fabric
+    /// and the settings that its suite leaves open. Returns the baseline's trial if it has failed.
     async fn apply_baseline(
         &mut self,
         index: usize,
@@ -99,7 +103,8 @@ impl SearchOptions {
         Ok(failure)
     }
 
-    /// The port without a proxy that a trial has shown, if its plan may still move to the switch.
+    /// Finds a port whose traffic bypassed the fault proxies in `trial`. `None` if there is none, or if the
+    /// trial's plan cannot move to the switch fabric, which would cover that port.
     pub(super) fn find_late_port(&self, trial: &SearchTrial) -> Option<LatePort> {
         let plan_index = self.plans.iter().position(|plan| plan.name == trial.name)?;
         let plan = &self.plans[plan_index];
@@ -114,7 +119,8 @@ impl SearchOptions {
         })
     }
 
-    /// Moves the plan to the switch if its baseline works there, and returns whether it does.
+    /// Repeats a plan's baseline on the switch fabric, because `port` bypasses the proxies, and moves the plan
+    /// there if that works. Returns whether the plan now uses the switch.
     pub(super) async fn try_switch(
         &mut self,
         port: LatePort,
@@ -172,7 +178,7 @@ impl SearchOptions {
         }
     }
 
-    /// Runs a baseline in a child process.
+    /// Runs the baseline `plan` in a child process. It has succeeded if it has written a system profile.
     async fn measure(
         &self,
         plan: &Plan,
@@ -202,7 +208,7 @@ impl SearchOptions {
         let mut trial = SearchTrial::new(plan, "baseline".into(), result);
         trial.omits_faults = true;
         trial.listed_fault = None;
-        if trial.is_found() {
+        if trial.has_violation() {
             // The file is temporary, but the command that reproduces the violation names it.
             let _path = suite_file.keep();
         }

@@ -44,7 +44,7 @@ fn add_run(summary: &mut SearchSummary, fault: &str, anomalies: &[&str]) {
     let trial = SearchTrial::new(&plan, String::new(), Ok(run));
     let options = SearchOptions {
         plans: vec![plan],
-        lasts: Duration::ZERO,
+        time_limit: Duration::ZERO,
         keeps_going: false,
         shrinks: false,
         jobs: None,

@@ -63,8 +63,8 @@ const CONSECUTIVE_ERRORS_MAX: u64 = 3;
 pub(crate) struct SearchOptions {
     /// The plans, which are run in turn.
     pub plans: Vec<Plan>,
-    /// Time limit of the search. No run starts after it has elapsed.
-    pub lasts: Duration,
+    /// No run starts after this time has elapsed.
+    pub time_limit: Duration,
     /// Whether the search goes on after a failure. Runs then do not end at their first anomaly.
     pub(crate) keeps_going: bool,
     /// Whether failures are shrunk and saved.
@@ -126,7 +126,7 @@ impl SearchTrial {
         }
     }
 
-    const fn is_found(&self) -> bool {
+    const fn has_violation(&self) -> bool {
         matches!(
             self.outcome,
             TrialOutcome::Found(..) | TrialOutcome::Other(_)
@@ -199,44 +199,32 @@ impl<F: FnMut(&SearchTrial, &BehaviourCoverage) -> TrialResponse> TrialPolicy
         )
     }
 
+    /// Learns from a finished run, passes it to the callback, and deletes what is no longer needed of it.
+    /// Cancels the other runs if the callback asks for a pause, or the search has failed.
     fn record(&mut self, candidate: Self::Tag, result: TrialResult) -> Flow {
         let Self(search, on_trial) = self;
         let trial = search.learn_from(&candidate, result);
-        // The callback reports the failure with this suite, so a kill must no longer remove it.
-        let suite = trial.is_found().then(|| candidate.file.keep());
+        // The report of a violation names the run's temporary suite file, so that file must stay.
+        let kept_suite = trial.has_violation().then(|| candidate.file.keep());
         let response = on_trial(&trial, &search.coverage);
         search.planners[candidate.plan_index].avoid(&response.avoided_faults, trial.seed);
         if response.is_redundant {
             trial.run.iter().for_each(RunOutput::remove);
-            let _may_remain = suite.map(std::fs::remove_file);
+            let _may_remain = kept_suite.map(std::fs::remove_file);
         } else if trial.outcome == TrialOutcome::Nothing && !response.is_example {
             trial
                 .run
                 .iter()
                 .for_each(|run| search.remove_passed_run(&run.directory));
         }
-        if !trial.is_found() {
+        if !trial.has_violation() {
             trial.run.iter().for_each(RunOutput::remove_needless_data);
         }
-        match &trial.outcome {
-            // The audit cannot see every escape, so the other runs are in doubt, too.
-            TrialOutcome::Broken(reason) if trial.run.iter().any(RunOutput::has_failed_audit) => {
-                search.error = Some(anyhow!("{reason}"));
-            }
-            TrialOutcome::Broken(reason)
-                if search.consecutive_errors + 1 >= CONSECUTIVE_ERRORS_MAX =>
-            {
-                let count = CONSECUTIVE_ERRORS_MAX;
-                search.error = Some(anyhow!(
-                    "{count} runs in a row had no verdict; last error: {reason}"
-                ));
-            }
-            TrialOutcome::Broken(_) => search.consecutive_errors += 1,
-            _ => search.consecutive_errors = 0,
-        }
-        match search.error.is_some() || response.should_pause {
-            true => Flow::Cancel,
-            false => Flow::Continue,
+        search.count_errors(&trial);
+        if search.error.is_some() || response.should_pause {
+            Flow::Cancel
+        } else {
+            Flow::Continue
         }
     }
 }
@@ -288,6 +276,7 @@ fn write_suite(out: &Path, plan: &Plan) -> anyhow::Result<TemporaryPath> {
 }
 
 impl<'a> SearchState<'a> {
+    /// The state before the first run. Each plan gets a planner with its own stream of random numbers.
     fn new(options: &'a SearchOptions, corpus: Option<&'a mut SearchCorpus>) -> Self {
         let planner = |plan: &'a Plan| Planner::new(plan, seed::stream(options.seed, &plan.name));
         Self {
@@ -303,6 +292,24 @@ impl<'a> SearchState<'a> {
             has_known_issue: false,
             error: None,
             corpus,
+        }
+    }
+
+    /// Counts the runs in a row that had no verdict. Sets `error` after too many, or after a failed audit.
+    fn count_errors(&mut self, trial: &SearchTrial) {
+        let TrialOutcome::Broken(reason) = &trial.outcome else {
+            self.consecutive_errors = 0;
+            return;
+        };
+        if trial.run.iter().any(RunOutput::has_failed_audit) {
+            // A fault did not do what the record says. The audit can miss that, so all runs are in doubt.
+            self.error = Some(anyhow!("{reason}"));
+        } else if self.consecutive_errors + 1 >= CONSECUTIVE_ERRORS_MAX {
+            self.error = Some(anyhow!(
+                "{CONSECUTIVE_ERRORS_MAX} runs in a row had no verdict; last error: {reason}"
+            ));
+        } else {
+            self.consecutive_errors += 1;
         }
     }
 

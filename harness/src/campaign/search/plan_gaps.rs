@@ -46,8 +46,9 @@ impl SearchedPlanGaps {
             .then(|| format!("`{fault}` was skipped: {reason}"))
     }
 
-    /// Adds the traffic that may have bypassed the fabric according to the baseline, unless a run has
-    /// settled that doubt, or has reported it already.
+    /// Adds gaps for traffic that network faults may have missed, according to the baseline: a local endpoint,
+    /// unless a fault of links has been tested since, and a port without a proxy, unless a run has reported it
+    /// already and the system does not need the switch fabric.
     pub(super) fn add_baseline_doubts(&mut self, plan: &Plan, profile: &SystemProfile) {
         let has_tested_links = plan
             .nemesis
@@ -79,12 +80,14 @@ impl SearchedPlanGaps {
         };
         for fault in listed_disk_faults(plan) {
             if gap.is_required && !self.of_runs.has_tested(fault) {
+                // The new gap covers this fault, so the runs must not report it as untested, too.
                 self.of_runs.forget_fault(fault);
             }
         }
         self.of_plan.push(gap);
     }
 
+    /// Adds a gap for each operator's command that no run has tried, and one if `auto` changes no members.
     pub(super) fn add_operator_work(&mut self, plan: &Plan) {
         let untried = plan
             .command_labels()
@@ -95,6 +98,7 @@ impl SearchedPlanGaps {
         self.of_plan.extend(find_fixed_members(plan));
     }
 
+    /// Adds a gap if a plan with `auto` faults has gates, which a search does not check.
     pub(super) fn add_unchecked_gates(&mut self, plan: &Plan) {
         if !plan.gates.is_empty() && plan.nemesis.has_auto_faults() {
             let text = "a search checks no gates, since its load varies";
@@ -104,10 +108,12 @@ impl SearchedPlanGaps {
         }
     }
 
+    /// Counts the trial's values of `vary` as tested under the faults that took effect, provided that it has
+    /// found a violation or has passed with full evidence.
     pub(super) fn add_settings(&mut self, trial: &SearchTrial, options: &SearchOptions) {
         if let Some(plan) = options.plans.iter().find(|plan| plan.name == trial.name)
             && let Some(run) = &trial.run
-            && (trial.is_found() || is_decisive(trial, options))
+            && (trial.has_violation() || is_decisive(trial, options))
         {
             let faults: Vec<_> = run.verdict.evidence.faults_bitten.keys().cloned().collect();
             self.settings

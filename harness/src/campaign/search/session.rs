@@ -46,11 +46,17 @@ pub(crate) enum SearchEvent<'a> {
 }
 
 /// Why a search has no result of its own.
-pub(crate) struct Ending(pub(crate) ResultClass, pub(crate) String);
+pub(crate) struct Ending {
+    pub(crate) class: ResultClass,
+    pub(crate) reason: String,
+}
 
 impl Ending {
     pub(crate) fn unfinished() -> Self {
-        Self(ResultClass::Interrupted, "The search did not finish".into())
+        Self {
+            class: ResultClass::Interrupted,
+            reason: "The search did not finish".into(),
+        }
     }
 }
 
@@ -74,22 +80,38 @@ pub(crate) struct SearchSession<'a> {
 /// The options before any baseline has changed them, and the engine.
 type Context<'a> = (&'a SearchOptions, TrialEngine<'a>);
 
+/// The problems of a failed run, apart from the anomalies that known issues explain.
+fn list_new_problems(run: &RunOutput, engine: TrialEngine<'_>) -> Vec<Problem> {
+    let problems = Problem::of_run(run, |symptom, anomaly| {
+        !is_known_anomaly(engine.known, (symptom, anomaly), &run.run)
+    });
+    if problems.is_empty() {
+        // All listed anomalies are known, so the run has failed for unlisted ones, which may be new.
+        return Problem::of_run(run, |_, _| true);
+    }
+    problems
+}
+
 impl<'a> SearchSession<'a> {
+    /// Creates the folder for searches in `out`, and chooses the paths of the reports.
     pub(crate) fn new(
-        (suite, out): (&'a str, &'a Path),
-        (manifest, store): (Option<ShardManifest>, Option<FailureStore>),
+        suite: &'a str,
+        out: &'a Path,
+        manifest: Option<ShardManifest>,
+        store: Option<FailureStore>,
         on_event: &'a dyn Fn(SearchEvent<'_>),
     ) -> anyhow::Result<Self> {
         let folder = out.join(FOLDER);
         std::fs::create_dir_all(&folder)
             .with_context(|| format!("cannot create {}", folder.display()))?;
-        let part = manifest
+        let shard_suffix = manifest
             .as_ref()
-            .map(|it| format!("-{}-of-{}", it.index, it.of));
+            .map(|shard| format!("-{}-of-{}", shard.index, shard.of));
         let stem = Path::new(suite).file_stem().unwrap_or_default().display();
-        let name = format!("{stem}{}", part.unwrap_or_default());
+        let name = format!("{stem}{}", shard_suffix.unwrap_or_default());
         let start = jiff::Timestamp::now().strftime("%Y%m%dT%H%M%SZ");
-        let own = folder.join(format!("{start}-{name}-{}", std::process::id()));
+        let own_report = folder.join(format!("{start}-{name}-{}", std::process::id()));
+        let latest_report = out.join(format!("search-{name}"));
         Ok(Self {
             suite,
             out,
@@ -97,7 +119,7 @@ impl<'a> SearchSession<'a> {
             store,
             summary: SearchSummary::default(),
             coverage: BehaviourCoverage::default(),
-            reports: [own, out.join(format!("search-{name}"))],
+            reports: [own_report, latest_report],
             provisional: BTreeSet::new(),
             examples: Vec::new(),
             clock: ActiveClock::start(),
@@ -109,12 +131,13 @@ impl<'a> SearchSession<'a> {
     fn should_pause(&self, (options, engine): Context<'_>) -> bool {
         let has_pending = options.shrinks && self.summary.problems.pending_count() > 0;
         match options.keeps_going {
-            true => has_pending && engine.time_left() <= options.lasts / 2,
+            true => has_pending && engine.time_left() <= options.time_limit / 2,
             false => self.summary.has_violation(),
         }
     }
 
-    /// Measures the baselines, and searches. If a plan must try the switch, the search begins again.
+    /// Measures the baselines, runs trials until the search is over, and completes the summary. `stated` are
+    /// the options as the user gave them; the baselines adjust a copy.
     pub(crate) async fn run(
         &mut self,
         stated: &SearchOptions,
@@ -125,15 +148,17 @@ impl<'a> SearchSession<'a> {
         self.clock = ActiveClock::start();
         self.summary.seed = Some(options.seed);
         engine.report_phase("measuring the system without faults");
-        engine.within(options.lasts).report_deadline();
+        engine.within(options.time_limit).report_deadline();
         let failed_baselines = options.apply_baselines(engine).await?;
-        // The baselines have used up some of the time.
-        let engine = engine.within(options.lasts);
+        // `apply_baselines` has deducted its time from the limit.
+        let engine = engine.within(options.time_limit);
         let context = (stated, engine);
         engine.report_deadline();
         self.record_failed_baselines(failed_baselines, &mut options, context);
         let mut tally = SearchTally::default();
         let search_clock = ActiveClock::start();
+        // A trial may show a port that bypasses the fault proxies. Its plan then tries the switch fabric,
+        // and the search begins again, with the coverage and the clock carried over.
         loop {
             let mut search = SearchState::new(&options, corpus.as_deref_mut());
             search.coverage = std::mem::take(&mut self.coverage);
@@ -166,7 +191,7 @@ impl<'a> SearchSession<'a> {
         context: Context<'_>,
     ) {
         for trial in trials {
-            self.record_trial(&trial, (options, &BehaviourCoverage::default()), context);
+            self.record_trial(&trial, options, &BehaviourCoverage::default(), context);
             if let TrialOutcome::Undecided(_) | TrialOutcome::Broken(_) = trial.outcome {
                 if let Some(run) = &trial.run {
                     (self.on_event)(SearchEvent::DecisiveRun(run));
@@ -176,13 +201,16 @@ impl<'a> SearchSession<'a> {
         }
     }
 
-    /// Runs trials until the search is over, or one shows a reason to move its plan to the switch.
+    /// Runs trials, and pauses them to improve the failures found. Returns `None` when the search is over, or
+    /// earlier a port that bypasses the fault proxies, so that its plan can move to the switch fabric.
     async fn run_trials(
         &mut self,
         search: &mut SearchState<'_>,
-        context @ (_, engine): Context<'_>,
+        context: Context<'_>,
     ) -> Option<LatePort> {
-        let (options, mut late_port) = (search.options, None);
+        let (_, engine) = context;
+        let options = search.options;
+        let mut late_port = None;
         loop {
             if self.should_pause(context) {
                 self.improve_pending(context).await;
@@ -196,7 +224,7 @@ impl<'a> SearchSession<'a> {
                 return late_port;
             }
             let record = |trial: &_, coverage: &_| {
-                let mut response = self.record_trial(trial, (options, coverage), context);
+                let mut response = self.record_trial(trial, options, coverage, context);
                 late_port = late_port.take().or_else(|| options.find_late_port(trial));
                 response.should_pause |= late_port.is_some();
                 response
@@ -223,51 +251,50 @@ impl<'a> SearchSession<'a> {
         failure.iter().for_each(|run| link_latest(&RunDir::at(run)));
     }
 
+    /// Adds a trial to the summary, and saves and reports its violation, if any. Returns what the search should
+    /// do next: keep or delete the run, avoid the faults of problems that it has seen, or pause.
     fn record_trial(
         &mut self,
         trial: &SearchTrial,
-        (options, coverage): (&SearchOptions, &BehaviourCoverage),
-        context @ (_, engine): Context<'_>,
+        options: &SearchOptions,
+        coverage: &BehaviourCoverage,
+        context: Context<'_>,
     ) -> TrialResponse {
+        let (_, engine) = context;
         (self.on_event)(SearchEvent::Trial(
             trial,
             coverage,
             Duration::from_nanos(self.clock.now()),
         ));
-        let (is_first, mut response) = (!self.summary.has_violation(), TrialResponse::default());
+        let is_first_violation = !self.summary.has_violation();
+        let mut response = TrialResponse::default();
         self.summary.count(trial, options, engine.known);
-        if let Some(run) = trial
-            .run
-            .as_ref()
-            .filter(|run| self.summary.is_example(&run.directory))
+        if let Some(run) = &trial.run
+            && self.summary.is_example(&run.directory)
         {
             response.is_example = true;
             self.examples.push(run.clone());
         }
-        if let Some(run) = trial.run.as_ref().filter(|_| trial.is_found()) {
+        if let Some(run) = &trial.run
+            && trial.has_violation()
+        {
             write_source(&run.directory, self.suite);
-            let mut failures = Problem::of_run(run, |symptom, anomaly| {
-                !is_known_anomaly(engine.known, (symptom, anomaly), &run.run)
-            });
-            if failures.is_empty() {
-                // The run has unlisted anomalies, which may be new.
-                failures = Problem::of_run(run, |_, _| true);
-            }
-            if is_first && !options.keeps_going {
+            let problems = list_new_problems(run, engine);
+            if is_first_violation && !options.keeps_going {
                 (self.on_event)(SearchEvent::DecisiveRun(run));
             }
-            for mut failure in failures {
-                failure.settings.clone_from(&trial.settings);
-                if let Some(known) = self.summary.problems.find_explanation(&failure) {
-                    response
-                        .avoided_faults
-                        .extend(known.triggers.iter().map(|it| it.fault.clone()));
+            for mut problem in problems {
+                problem.settings.clone_from(&trial.settings);
+                if let Some(earlier) = self.summary.problems.find_explanation(&problem) {
+                    let faults = earlier.triggers.iter().map(|trigger| trigger.fault.clone());
+                    response.avoided_faults.extend(faults);
                 } else if options.keeps_going {
-                    (self.on_event)(SearchEvent::NewProblem(&failure));
+                    (self.on_event)(SearchEvent::NewProblem(&problem));
                 }
-                self.summary.problems.add(failure);
+                self.summary.problems.add(problem);
             }
-            // A kill must not lose the finding. If a report fails, the last write says why.
+            // Save and report at once, so that the finding survives if the search is killed. An error is
+            // ignored here, since writing the final reports will show it.
             self.save_pending(context);
             let report = self.report(Some(Ending::unfinished()));
             let _written = self.write_reports(&report, false);
@@ -312,7 +339,7 @@ impl<'a> SearchSession<'a> {
         Ok(case)
     }
 
-    /// `None` if the suite has no place for failures, or expects this anomaly.
+    /// Prepares to save `problem`. `None` if the suite has no place for failures, or expects this anomaly.
     fn saver<'b>(
         &'b self,
         problem: &'b Problem,
@@ -453,12 +480,13 @@ impl<'a> SearchSession<'a> {
         Some(shrunk)
     }
 
-    /// A violation counts even if the search has had another `ending` since.
+    /// Builds the report of the search so far. An early `ending` replaces the result of the runs, unless they
+    /// have found a violation.
     pub(crate) fn report(&self, ending: Option<Ending>) -> SearchReport<'_> {
         let (suite, summary) = (self.suite, &self.summary);
         let gaps = summary.gaps(self.manifest.is_none().then_some(summary).as_slice());
         let (class, reason) = match ending.filter(|_| !summary.has_violation()) {
-            Some(Ending(class, reason)) => (class, reason),
+            Some(Ending { class, reason }) => (class, reason),
             None => summary.result_with(&gaps),
         };
         SearchReport {

@@ -172,42 +172,49 @@ impl SearchSummary {
         self.saved_failures.push(verdict);
     }
 
+    /// Adds a trial to the summary: what it has tested of its plan, its totals, and its outcome.
     pub(crate) fn count(
         &mut self,
         trial: &SearchTrial,
         options: &SearchOptions,
         issues: &[KnownIssue],
     ) {
-        let is_nothing = matches!(trial.outcome, TrialOutcome::Nothing);
+        let found_nothing_new = matches!(trial.outcome, TrialOutcome::Nothing);
         *self.decided.entry(trial.name.clone()).or_default() |= is_decisive(trial, options);
         let gaps = self.gaps.entry(trial.name.clone()).or_default();
         let mut plans = options.plans.iter().filter(|plan| plan.name == trial.name);
         if !trial.omits_faults && plans.any(demands_each_fault) {
-            let is_met = is_nothing && trial.has_fault_minimum;
+            let is_met = found_nothing_new && trial.has_fault_minimum;
             *gaps.has_met_fault_minimum.get_or_insert(false) |= is_met;
         }
         gaps.add_settings(trial, options);
-        let tally = &mut gaps.of_runs;
+        let gap_tally = &mut gaps.of_runs;
         let Some(run) = &trial.run else {
             if let TrialOutcome::Broken(reason) = &trial.outcome {
-                tally.add_missing_verdict(reason, false);
+                gap_tally.add_missing_verdict(reason, false);
             }
             return;
         };
-        // A run with a violation may be deleted, or else would count when shards are merged.
-        let kept = Some(relative_to_cwd(&run.directory))
-            .filter(|_| run.verdict.class != ResultClass::Violation && !trial.is_found());
+        // The gaps must not name a run with a violation as their example: it may be deleted, and otherwise
+        // it would count when shards are merged.
+        let has_violation = run.verdict.class == ResultClass::Violation || trial.has_violation();
+        let directory = if has_violation {
+            String::new()
+        } else {
+            relative_to_cwd(&run.directory).display().to_string()
+        };
         let info = RunInfo {
-            directory: kept.map(|it| it.display().to_string()).unwrap_or_default(),
+            directory,
             ..run.run.clone()
         };
-        tally.add_run(&info, &run.verdict);
-        // Other runs may also skip a fault because of the victim that the search has chosen.
+        gap_tally.add_run(&info, &run.verdict);
+        // Only runs of the unchanged suite count here. Others may skip a fault merely because of the victim
+        // that the search has chosen.
         if trial.has_fault_minimum {
             let reasons = run.verdict.evidence.skip_reasons.clone();
             gaps.skip_reasons.extend(reasons);
         }
-        if is_nothing && tally.has_example(&info.directory) {
+        if found_nothing_new && gap_tally.has_example(&info.directory) {
             self.examples.insert(directory_name(&run.directory));
         }
         self.tally.add_verdict(&run.run, &run.verdict, issues);
@@ -215,7 +222,7 @@ impl SearchSummary {
             *self.phase_ms.entry(phase.clone()).or_default() += *millis as u64;
         }
         if auto_plans(options).any(|plan| plan.name == trial.name) {
-            let class = if is_nothing {
+            let class = if found_nothing_new {
                 ResultClass::Pass
             } else {
                 run.verdict.class
@@ -230,9 +237,10 @@ impl SearchSummary {
         self.count_outcome(trial, run);
     }
 
+    /// Counts a run as a violation, a known issue, a pass or undecided.
     fn count_outcome(&mut self, trial: &SearchTrial, run: &RunOutput) {
         let survival = &mut self.gaps.entry(trial.name.clone()).or_default().survival;
-        if trial.is_found() {
+        if trial.has_violation() {
             self.violation.get_or_insert(run.verdict.claim.clone());
         } else if !run.verdict.known.is_empty() {
             self.known += 1;
@@ -281,7 +289,8 @@ impl SearchSummary {
         self.decided.insert(plan.to_owned(), false);
     }
 
-    /// Adds what is known only after the last run.
+    /// Completes the summary after the last run: adds the totals and the coverage, and for each plan the gaps
+    /// that only the search as a whole can show. `planners` has one planner for each plan, in the same order.
     pub(super) fn finish(
         &mut self,
         coverage: &BehaviourCoverage,

@@ -103,7 +103,7 @@ pub(super) fn plans_with_fewer_uses(plan: &Plan) -> Vec<Candidate> {
 /// Each step of a schedule this short is tried for removal once more, along with the other details.
 const FEW_STEPS: usize = 2;
 
-/// The plans that are smaller by one detail.
+/// Lists the valid plans that are smaller than `plan` in one respect, each with a label that says in which.
 pub(super) fn smaller_plans(plan: &Plan) -> Vec<Candidate> {
     let is_valid = |plan: &Plan| crate::run::program(plan).is_ok();
     let mut candidates = Vec::new();
@@ -133,7 +133,7 @@ pub(super) fn smaller_plans(plan: &Plan) -> Vec<Candidate> {
         }
     }
     for name in plan.workload.drawn_options().keys() {
-        // The uses of clients have candidates of their own.
+        // The option `CLIENT_USES` is shrunk separately.
         if name != CLIENT_USES {
             add(
                 &format!("the default of `{name}`"),

@@ -56,8 +56,9 @@ pub(in crate::campaign) fn list_operations(case: &ReplayCase) -> BTreeSet<String
     calls.map(|call| call.operation.name().to_owned()).collect()
 }
 
-/// The scenario with its load on few objects, and on these operations. It uses only options that a search
-/// may vary or turn off, and that the `suite` leaves open. `None` if there are none.
+/// Returns `plan` with its load concentrated on few keys or locks, and on the given `operations`, if any.
+/// Changes only workload options that a search may vary or turn off, and that `suite`, the suite's own plan,
+/// leaves open. `None` if nothing can be changed.
 pub(in crate::campaign) fn concentrate(
     plan: &Plan,
     suite: &Plan,

@@ -23,8 +23,8 @@ const SUSPECTS_MAX: usize = 2;
 /// A trial repeats its failover for about this long. It ends at its first anomaly.
 const TRIAL_TIME: Duration = Duration::from_secs(12);
 
-/// Plans that only repeat a failover which came just before the anomaly: with the load on few objects, and
-/// as it was.
+/// Suspects the last faults that deposed a leader before the anomaly ended. For each, lists a plan that only
+/// repeats this failover, preceded by a variant with the load on few keys or locks, if there is one.
 pub(super) fn list_candidates(case: &ReplayCase) -> anyhow::Result<Vec<Candidate>> {
     let timeline = Timeline::of(&record::history(&case.dir.history())?.history);
     let (_, anomaly_end) = case
@@ -46,7 +46,8 @@ pub(super) fn list_candidates(case: &ReplayCase) -> anyhow::Result<Vec<Candidate
             continue;
         };
         let label = format!("only {} of the leader, repeated", fault.fault);
-        // Only the options that the suite states must stay. Its plan is this one without the drawn options.
+        // `concentrate` needs the suite's own plan, to keep the options that it states. Resetting the drawn
+        // options gives that plan.
         let drawn = plan.workload.drawn_options();
         let drawn_names: Vec<&str> = drawn.keys().map(String::as_str).collect();
         let focused = reduce::with_default_options(&plan, &drawn_names)

@@ -60,7 +60,7 @@ pub(super) struct SearchArgs {
     only: Vec<String>,
     /// Time limit, including shrinking but not the saved failures; current runs may finish after it
     #[arg(long = "for", id = "for", value_name = "TIME", value_parser = HumanDuration::parse, default_value = "10m")]
-    lasts: HumanDuration,
+    time_limit: HumanDuration,
     /// Seed for all choices of the search [default: derived from the suite; with --corpus, a new one]
     #[arg(long)]
     seed: Option<u64>,
@@ -103,6 +103,7 @@ pub(super) struct SearchArgs {
     out: OutputArgs,
 }
 
+/// Loads the plans to search and chooses the seed. Each shard gets its own seed and order of plans.
 fn search_options(
     args: &SearchArgs,
     shard: Option<&ShardManifest>,
@@ -124,13 +125,14 @@ fn search_options(
     {
         seed = seed::draw(seed, &format!("shard {index}"));
         // Each shard begins with other plans, in case the time does not suffice for all.
+        // Shards are numbered from 1.
         let first = plans.len() as u64 * (index - 1) / shard_count;
         plans.rotate_left(first as usize);
     }
     let plans = plans.into_iter().map(|(_, plan)| plan).collect();
     Ok(SearchOptions {
         seed,
-        lasts: args.lasts.0,
+        time_limit: args.time_limit.0,
         jobs: args.jobs,
         keeps_going: args.keep_going,
         shrinks: !args.no_shrink,
@@ -139,7 +141,8 @@ fn search_options(
     })
 }
 
-/// Tries the saved failures, and then searches unless one of them fails.
+/// Tries the saved failures, and then searches. If one of them still fails, only --keep-going starts the
+/// search.
 async fn verify_and_search(
     args: &SearchArgs,
     session: &mut SearchSession<'_>,
@@ -148,7 +151,7 @@ async fn verify_and_search(
     regressions: Vec<Regression>,
     engine: TrialEngine<'_>,
 ) -> anyhow::Result<()> {
-    // A search that keeps going must know these problems, or it would save them again.
+    // With --keep-going, the search must know the saved failures as problems, or it would save them again.
     let problems: Vec<_> = regressions
         .iter()
         .map(|regression| match &regression.plan {
@@ -159,7 +162,8 @@ async fn verify_and_search(
         })
         .collect();
     let gate_engine = engine.with_jobs(Jobs::for_gates(args.jobs));
-    let verdicts = regression::verify_all(&args.suite, regressions, gate_engine, false).await;
+    let is_json = false;
+    let verdicts = regression::verify_all(&args.suite, regressions, gate_engine, is_json).await;
     for (verdict, problem) in verdicts.into_iter().zip(problems) {
         session.summary.add_saved_failure(verdict, problem);
     }
@@ -171,6 +175,7 @@ async fn verify_and_search(
     session.run(options, corpus, engine).await
 }
 
+/// Runs `tribunal search`: tries the suite's saved failures, searches for new ones, and writes the reports.
 pub(super) fn run_search(args: &SearchArgs) -> CliResult {
     args.format.begin();
     for file in args.junit.iter().chain(&args.summary) {
@@ -181,13 +186,13 @@ pub(super) fn run_search(args: &SearchArgs) -> CliResult {
     let store = FailureStore::of(&args.suite, args.seed_corpus.as_deref());
     let printer = SearchPrinter::new(args);
     let on_event = |event: SearchEvent<'_>| printer.print_event(event);
-    let mut session =
-        SearchSession::new((&args.suite, &args.out.out), (manifest, store), &on_event)?;
+    let mut session = SearchSession::new(&args.suite, &args.out.out, manifest, store, &on_event)?;
     // Replace the reports before loading the suite, so that an earlier result never counts for a search
     // that cannot start.
     let unfinished = session.report(Some(Ending::unfinished()));
+    let is_complete = false;
     session
-        .write_reports(&unfinished, false)
+        .write_reports(&unfinished, is_complete)
         .and_then(|()| print::write_copies(args, &unfinished))?;
     let options = search_options(args, session.manifest.as_ref())?;
     // The report lists every plan, even one that gets no run.
@@ -226,10 +231,10 @@ fn report_result(
     is_interrupted: bool,
 ) -> CliResult {
     let early_ending = match &result {
-        Err(error) => Some(Ending(
-            ResultClass::HarnessError,
-            mask_secrets(&format!("{error:#}")),
-        )),
+        Err(error) => Some(Ending {
+            class: ResultClass::HarnessError,
+            reason: mask_secrets(&format!("{error:#}")),
+        }),
         Ok(()) => is_interrupted.then(Ending::unfinished),
     };
     let is_complete = early_ending.is_none();

@@ -23,7 +23,7 @@ pub(super) fn print_header(args: &SearchArgs, jobs: Jobs) {
     say!(
         "{faint}searching {} for {}, {}{} at a time{faint:#}",
         args.suite,
-        args.lasts,
+        args.time_limit,
         jobs.count(),
         if jobs.is_adaptive { " or more" } else { "" }
     );

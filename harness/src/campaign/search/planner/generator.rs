@@ -166,8 +166,9 @@ impl<'a> ScenarioGenerator<'a> {
         }
     }
 
-    /// Draws rounds, whose faults do not wait for each other.
+    /// Draws rounds of faults that do not wait for each other, and a workload that suits their theme.
     pub(super) fn draw_rounds(&mut self, theme: Theme) -> Scenario {
+        // The horizon is a time in seconds within which the system's timers should expire.
         let horizon = self.draw_horizon();
         let planned_time = self.draw_time(self.min_time_for(theme, horizon));
         let confined_space = self.draw_confined_space();
@@ -186,7 +187,7 @@ impl<'a> ScenarioGenerator<'a> {
             Theme::Strikes | Theme::Slowdowns => {
                 let mut nemesis = self.without_random_faults();
                 if theme == Theme::Strikes && !self.space.original.origin.is_auto {
-                    // A list of faults does not promise that the system survives the loss of its quorum.
+                    // A suite that lists its own faults does not claim to survive the loss of a quorum.
                     nemesis.budget = DisruptionBudget::Minority;
                 }
                 self.complete_schedule(nemesis, steps, time, horizon)
@@ -194,7 +195,8 @@ impl<'a> ScenarioGenerator<'a> {
         }
     }
 
-    /// The time in seconds that rounds of this theme need for the system's timers to expire.
+    /// The shortest run, in seconds, in which rounds of this theme let the system's timers expire. `horizon` is
+    /// the assumed length of those timers, also in seconds.
     fn min_time_for(&self, theme: Theme, horizon: f64) -> f64 {
         let may_depose_leader = self.space.has_leader && self.space.may_strike_anywhere();
         let time_for_terms = match self.space.failovers.slowest_reaction() {
@@ -220,8 +222,8 @@ impl<'a> ScenarioGenerator<'a> {
         is_confined.then(|| self.space.confined_to(group))
     }
 
-    /// Completes steps to a scenario in which some clients renew their leases at the next leader, and
-    /// some at the deposed one, if the workload has options for that.
+    /// Builds a scenario of `time` seconds from `steps` and a drawn workload. If the workload has options for
+    /// that, some clients renew their leases at the next leader, and some at the deposed one.
     fn with_failover_workload(&mut self, steps: Vec<ScheduleStep>, time: f64) -> Scenario {
         let mut nemesis = self.without_random_faults();
         nemesis.schedule.extend(steps);

@@ -78,6 +78,8 @@ struct FaultReach<'a> {
 }
 
 impl<'a> FaultReach<'a> {
+    /// Works out where the fault of `entry` can have an effect. `system` is what the baseline has measured;
+    /// without it, no node is ruled out.
     fn new(
         fault: &dyn RegisteredFault,
         entry: &FaultPlan,
@@ -87,7 +89,7 @@ impl<'a> FaultReach<'a> {
         let requirement = fault.needs(&entry.options);
         let mut reach = Self {
             requirement,
-            // The other aimed faults strike at file calls, and so require a disk.
+            // An aimed fault strikes either at file calls, which requires a disk, or at requests.
             is_at_requests: fault.as_aimed().is_some() && requirement.is_none(),
             shares_files: requirement.is_some() && plan.hosting().shares_directory(plan.nodes),
             writers: None,
@@ -114,8 +116,8 @@ impl<'a> FaultReach<'a> {
         reach
     }
 
-    /// The entry with the victims that it can affect. `None` if `auto` has chosen a disk fault for nodes
-    /// that write no files.
+    /// Pairs `entry` with the nodes at which a search may aim it, leaving out those that it cannot affect.
+    /// `None` if `auto` has chosen a disk fault for nodes that write no files.
     fn build_choice(
         &self,
         entry: &FaultPlan,
@@ -146,6 +148,8 @@ impl<'a> FaultReach<'a> {
         })
     }
 
+    /// Faults that the suite lists itself, or that strike shared files, get a high priority. Those that are
+    /// unlikely to have an effect get a low one.
     fn choose_priority(
         &self,
         entry: &FaultPlan,
@@ -167,13 +171,14 @@ impl<'a> FaultReach<'a> {
 }
 
 impl FaultKind {
+    /// Groups the plan's faults by kind, and leaves out the kinds that cannot affect this system.
     pub(super) fn list(plan: &Plan, system: Option<&SystemProfile>) -> Vec<Self> {
         let entries_by_kind = plan.nemesis.faults.chunk_by(FaultPlan::is_same_kind);
         let mut kinds: Vec<Self> = entries_by_kind
             .filter_map(|entries| Self::new(entries, plan, system))
             .collect();
-        // A power failure, which `auto` lists later, is also a crash at a file call. So only the last
-        // kind that crashes at file calls keeps its priority, unless the suite lists the others.
+        // Of the kinds that crash a node at a file call, `auto` lists the power failure last, and that one
+        // subsumes the others. So all but the last get a low priority, unless the suite lists them itself.
         let at_files = kinds.iter_mut().filter(|kind| kind.crashes_at_file_calls());
         for subsumed in at_files.rev().skip(1).filter(|kind| !kind.is_listed) {
             subsumed.priority = FaultPriority::Low;
@@ -185,6 +190,7 @@ impl FaultKind {
     fn new(entries: &[FaultPlan], plan: &Plan, system: Option<&SystemProfile>) -> Option<Self> {
         let first = entries.first()?;
         let fault = plan.nemesis.fault(&first.fault)?;
+        // Such a fault pauses the schedule until its victim has lost a lock, which must happen soon enough.
         if first.is_from_auto() && fault.waits_for_effect() && !may_lose_locks(plan) {
             return None;
         }
@@ -361,6 +367,8 @@ impl FaultKind {
     }
 }
 
+/// Whether the system must have recovered from other faults before this one strikes. `victims` is empty if the
+/// suite or the fault selects the nodes.
 fn must_strike_alone(profile: FaultProfile, victims: &[String], plan: &Plan) -> bool {
     // Without `auto`, neither a command nor a crash of unknown nodes is known to be harmless.
     let is_command = profile.scope == FaultScope::External;

@@ -236,16 +236,21 @@ impl<'a> Planner<'a> {
         })
     }
 
-    /// Quick recoveries so far do not show that the next fault starts no slower timer.
+    /// Raises the recovery limit of a plan with faults to a multiple of the slowest recovery or failover so
+    /// far, if the suite allows that.
     fn allow_for_recovery(&self, plan: &mut Plan) {
         let space = &self.generator.space;
         if space.original.may_raise_recovery() && plan.nemesis.kinds().next().is_some() {
-            let reaction = space.failovers.slowest_reaction().unwrap_or_default();
-            let limit = self.longest_recovery.max(reaction) * HEADROOM;
-            plan.allow_recovery(Duration::from_secs(limit.as_secs()).max(REACTION_MAX));
+            let slowest_failover = space.failovers.slowest_reaction().unwrap_or_default();
+            let limit = self.longest_recovery.max(slowest_failover) * HEADROOM;
+            let whole_seconds = Duration::from_secs(limit.as_secs());
+            // Even after quick recoveries, the next fault may start a timer as slow as `REACTION_MAX`.
+            plan.allow_recovery(whole_seconds.max(REACTION_MAX));
         }
     }
 
+    /// Decides how the next run is made: as the suite has written it, from a drawn scenario, or as a fork of an
+    /// earlier run that showed new behaviour.
     fn draw_strategy(&mut self) -> Strategy {
         let is_auto = self.generator.space.original.origin.is_auto;
         if !is_auto && !self.has_begun {

@@ -137,7 +137,8 @@ fn once_struck(earlier: &FaultPlan, fault: FaultPlan) -> FaultPlan {
 }
 
 impl ScenarioGenerator<'_> {
-    /// Draws a run that tries each action once, and then has random rounds. `None` if it would have no steps.
+    /// Draws a run that tries each operator's action (such as a leadership transfer) once, and then fills its
+    /// time with random entries of `ROUNDS`. `None` if it would have no steps.
     pub(super) fn draw_operator_rounds(&mut self) -> Option<Scenario> {
         let HumanDuration(warm_up) = duration(self.space.warm_up);
         let mut next_start = warm_up + PAUSE;
@@ -169,7 +170,7 @@ impl ScenarioGenerator<'_> {
         let rate = self.moderate_rate().min(RATE_MAX);
         let mut scenario = self.with_suite_workload(steps, rate, time);
         if !self.space.original.origin.is_auto {
-            // A list of faults does not promise that the system survives the loss of its quorum.
+            // A suite that lists its own faults does not claim to survive the loss of a quorum.
             scenario.nemesis.budget = DisruptionBudget::Minority;
         }
         Some(scenario)

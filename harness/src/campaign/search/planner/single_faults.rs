@@ -34,7 +34,8 @@ const LEASE_STALLS: [f64; 4] = [1.0, 1.25, 0.8, 1.0];
 /// How many file calls a catch-up gets between its rename and each crash. It repeats them after the crash.
 const CALLS_AFTER_RENAME: [u64; 6] = [0, 1, 2, 3, 5, 8];
 
-/// A gap if no replica has missed enough writes to need a snapshot.
+/// A gap if no replica has fallen far enough behind to need a snapshot. `missed_writes` is the most writes that
+/// any node was seen to miss.
 pub(in crate::campaign::search) fn find_lag_gap(plan: &Plan, missed_writes: u64) -> Option<Gap> {
     let expects_lag = plan.origin.is_auto
         && plan.origin.profile.is_some()
@@ -138,13 +139,15 @@ impl ScenarioGenerator<'_> {
         Some(scenario)
     }
 
+    /// A scenario that restarts each group while a paused client holds a lock, if the plan allows that.
     pub(super) fn draw_restarts_under_locks(&self) -> Option<Scenario> {
         let steps = self.space.original.build_restarts_under_locks();
-        let end = steps
+        let last_heal = steps
             .iter()
             .map(|step| start_time(step) + step.hold.0)
             .max()?;
-        Some(self.with_suite_workload(steps, self.moderate_rate(), (end + SERVICE).as_secs_f64()))
+        let run_time = last_heal + SERVICE;
+        Some(self.with_suite_workload(steps, self.moderate_rate(), run_time.as_secs_f64()))
     }
 
     /// Connections of a client library end within replies.

@@ -28,8 +28,8 @@ const CLIENTS_MAX: usize = 128;
 const CUSTOM_CLIENTS_MAX: usize = 16;
 /// In seconds. A cluster that takes longer to form is unlikely to have short timers.
 const SLOW_START: f64 = 6.0;
-/// Operations per second.
-const RATE: (f64, f64) = (40.0, 4000.0);
+/// The lowest and the highest rate, in operations per second.
+const RATE_RANGE: (f64, f64) = (40.0, 4000.0);
 
 pub(super) fn duration(seconds: f64) -> HumanDuration {
     HumanDuration::millis(((1000.0 * seconds) as u64).max(1))
@@ -81,7 +81,7 @@ impl<'a> ScenarioSpace<'a> {
         peers
     }
 
-    /// The nodes to which a node may talk: its peers, or else those of other groups.
+    /// The peers to which `node` may talk according to the baseline, or else such nodes of other groups.
     pub(super) fn neighbours_of(&self, node: &str) -> Vec<String> {
         let Some(profile) = &self.profile else {
             return self.peers_of(node);
@@ -95,7 +95,8 @@ impl<'a> ScenarioSpace<'a> {
         }
     }
 
-    /// Adds the faults of disks for groups that have written files only after the baseline.
+    /// Notes that these groups write files. If the baseline has not shown that for all of them, rebuilds the
+    /// kinds of disk faults, so that they can strike these groups, too.
     pub(super) fn add_writing_groups(&mut self, groups: BTreeSet<String>) {
         let Some(profile) = &mut self.profile else {
             return;
@@ -338,7 +339,8 @@ impl<'a> ScenarioSpace<'a> {
             Some(profile) => profile.clients_max(plan).min(limit),
             None => limit,
         };
-        // Each node gets a client. With a primary, those stay at their nodes, so the racing ones are extra.
+        // A run needs a client for each node, and enough clients that race on the same data. If there is a
+        // primary, the clients of the nodes stay where they are, so they cannot also be the racing ones.
         let nodes = client_nodes(plan).len();
         let min = if self.has_primary() {
             nodes + RACING_CLIENTS
@@ -356,14 +358,14 @@ impl<'a> ScenarioSpace<'a> {
                 .profile
                 .as_ref()
                 .and_then(SystemProfile::replicable_rate);
-            let (lowest, highest) = RATE;
+            let (lowest, highest) = RATE_RANGE;
             (lowest.min(rate), replicable.unwrap_or(highest).max(rate))
         } else {
             (rate, rate)
         }
     }
 
-    /// Asks the workload about a run with this load.
+    /// Calls `query` with the workload, its options, and the context of a run with this `load`.
     fn query_workload<T>(
         &self,
         load: Load,
@@ -425,7 +427,8 @@ impl<'a> ScenarioSpace<'a> {
             && !self.original.origin.is_stated(Setting::Recovery)
     }
 
-    /// Builds the plan of a scenario within the limits. The scenario may come from a corpus.
+    /// Builds the plan of a scenario. Its load, workload options and steps are first cut down to what this
+    /// search could have drawn, since the scenario may come from a corpus.
     pub(super) fn build_plan(&self, mut scenario: Scenario) -> Plan {
         let load = self.limit_load(scenario.load.unwrap_or(Load::of(self.original)));
         self.limit_shape(&mut scenario.shape, load);
@@ -446,8 +449,9 @@ impl<'a> ScenarioSpace<'a> {
         plan
     }
 
-    /// Removes the options of the workload that a search could not have drawn under this load. The options
-    /// of a variation belong together, so they stay only if the shape has all of them.
+    /// Removes from `shape`, a scenario's workload options, those that a search could not have drawn under this
+    /// load. A variation is a set of options that are drawn together, so they stay only if `shape` has all of
+    /// them.
     fn limit_shape(&self, shape: &mut Map<String, Json>, load: Load) {
         let mut variations = self.variations(load).concat();
         variations.extend(self.failover_options(load));
