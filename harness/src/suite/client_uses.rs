@@ -18,14 +18,16 @@ pub(crate) const NEVER_CANCELLED: [&str; 5] = [
 ];
 
 impl Plan {
-    /// The uses that its client supports and its workload can have, unless the workload limits them.
+    /// The ways in which the run uses its client: those that the client supports and that make sense for
+    /// the workload, limited by the option `client_uses`.
     pub(crate) fn client_uses(&self) -> ClientUses {
         let supports = self.shape().client.supports;
         if supports.is_empty() {
             return supports;
         }
         let possible = supports.filter(|usage| {
-            self.takes_locks() || !matches!(usage, ClientUse::Wait | ClientUse::Readers)
+            let needs_locks = matches!(usage, ClientUse::Wait | ClientUse::Readers);
+            self.takes_locks() || !needs_locks
         });
         let Some(limit) = &self.workload.common.client_uses else {
             return possible;
@@ -34,8 +36,8 @@ impl Plan {
         if self.hosting() != Hosting::Embedded {
             return uses;
         }
-        // The clients of a script always share it, and one that waits must not block the others. So the
-        // workload cannot turn these two uses off.
+        // With embedded hosting, the clients of a script always share it, and one that waits must not block
+        // the others. So the option cannot turn off `Reuse` and `Share`.
         let unavoidable =
             possible.filter(|usage| matches!(usage, ClientUse::Reuse | ClientUse::Share));
         unavoidable.union(&uses)

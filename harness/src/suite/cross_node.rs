@@ -45,7 +45,8 @@ impl Plan {
             && client_nodes(self).len() > 1
     }
 
-    /// Enables them, unless the suite has stated the load, or depends on it.
+    /// Turns on `cross_node_reads` by default for `nemesis: auto`. Its extra clients add load, so it stays
+    /// off if the suite states the load, or needs a fixed one for gates or the deterministic machine.
     pub(super) fn derive_cross_node_reads(&mut self) {
         let is_open = |setting| !self.origin.is_stated(setting);
         if self.origin.is_auto
@@ -60,7 +61,8 @@ impl Plan {
         }
     }
 
-    /// The nodes that have extra clients, in the order of their indexes for sessions.
+    /// The nodes that get extra clients for cross-node reads; empty if those are off. Sessions refer to
+    /// these nodes by their position in the list.
     pub(crate) fn list_cross_read_nodes(&self) -> Vec<NodeId> {
         let is_enabled = self.workload.common.cross_node_reads == Some(true);
         if !is_enabled || !self.can_use_cross_node_reads() {

@@ -81,7 +81,8 @@ impl SystemProfile {
         }
     }
 
-    /// Raises the time limits that the suite leaves open to what the system needs.
+    /// Raises `timeout`, `ready` and `recovery` to what the system needs, unless the suite states them.
+    /// Also passes the measured startup time to the faults that need it.
     fn raise_time_limits(&self, plan: &mut Plan) {
         let raise = |setting: Setting, limit: &mut HumanDuration, needed: Duration| {
             if !plan.origin.is_stated(setting) && needed > limit.0 {
@@ -97,6 +98,7 @@ impl SystemProfile {
         // A recovery may include a restart, and an election that is as slow as the one in the warm-up. It also
         // takes several timeouts to prove an outage.
         let for_outage = startup.max(self.warm_up.0).max(timeout) * HEADROOM;
+        // A run waits several times `recovery` for a lease to end, so a fraction of the lease is enough.
         let for_lease = self
             .lease
             .map(|lease| lease.0 / AWAITED_LEASE_FACTOR)
@@ -110,6 +112,7 @@ impl SystemProfile {
         }
     }
 
+    /// Fits the load and the time limits of `plan` to these measurements, unless the user has stated them.
     fn apply(&self, plan: &mut Plan) {
         if !plan.origin.is_stated(Setting::Clients) {
             self.limit_clients(plan);
@@ -182,6 +185,7 @@ impl Plan {
         (self.origin.is_auto || must_choose_fabric || must_measure_startup).then_some(plan)
     }
 
+    /// Whether this kind of plan can have a baseline, the run that first measures the system.
     fn allows_baseline(&self) -> bool {
         // A baseline may change the load, but gates and the deterministic machine need the same one each time.
         let needs_fixed_load = !self.gates.is_empty() || self.deterministic.is_some();
@@ -192,7 +196,7 @@ impl Plan {
             && self.workload.kind() != WorkloadType::TestTemplate
     }
 
-    /// The fields that the baseline of `tribunal run` may still change.
+    /// Names the settings that the baseline of `tribunal run` may still change, for a message to the user.
     pub(crate) fn list_open_settings(&self) -> Vec<String> {
         if self.baseline_plan().is_none() || self.may_inherit_state() {
             return Vec::new();
@@ -202,7 +206,7 @@ impl Plan {
             .filter(|setting| !self.origin.is_stated(*setting))
             .map(Setting::key)
             .collect();
-        // Whether a run ends with a failover depends on its having a profile, so any profile will do here.
+        // `may_await_reactions` asks only whether a baseline has left a profile, so an empty one will do.
         let mut measured = self.clone();
         measured.origin.profile = Some(SystemProfile::default());
         if measured.may_await_reactions() && self.nodes > 1 {
@@ -221,21 +225,24 @@ impl Plan {
                 .is_some_and(|options| !options.uses_only_new_objects())
     }
 
-    /// Sets what the suite leaves open, and describes what the baseline has changed.
-    pub(crate) fn derive_settings(&mut self) -> Option<String> {
+    /// Adapts `recovery` and the faults of `auto` to the kind of lock that the workload takes, if any.
+    fn adapt_to_locks(&mut self) {
         // The lock of a lost client stays taken for a session, whose length is unknown.
         if self.held_until() == HeldUntil::Session && !self.origin.is_stated(Setting::Recovery) {
             self.allow_recovery(REACTION_MAX);
         }
-        // A lock without a lease may rightly end with its client's connection.
-        let has_lease = self
-            .origin
-            .profile
-            .as_ref()
-            .is_some_and(|profile| profile.lease.is_some());
+        // A lock without a lease may rightly end with its client's connection, so no fault may break that.
+        let profile = self.origin.profile.as_ref();
+        let has_lease = profile.is_some_and(|profile| profile.lease.is_some());
         if self.origin.is_auto && self.takes_locks() && !has_lease {
             self.spare_client_link();
         }
+    }
+
+    /// Chooses the settings that the suite leaves open, and drops faults that the workload's locks need not
+    /// survive. Returns a message that lists the values which the baseline has changed, if there are any.
+    pub(crate) fn derive_settings(&mut self) -> Option<String> {
+        self.adapt_to_locks();
         self.derive_cross_node_reads();
         let before = describe_measurable_settings(self);
         if let Some(profile) = self.origin.profile.clone() {

@@ -41,6 +41,7 @@ impl Plan {
 
     /// Whether the suite leaves the fabric open, and asks for nothing that only proxies can do.
     pub(crate) fn may_use_switch(&self) -> bool {
+        // The faults of `auto` are no obstacle, since `move_to_switch` drops those that need proxies.
         let mut listed = self.nemesis.clone();
         listed.faults.retain(|entry| !entry.is_from_auto());
         self.fabric == FabricKind::Proxy
@@ -51,7 +52,8 @@ impl Plan {
             && listed.kinds().all(|fault| self.works_on_switch(fault))
     }
 
-    /// Sets the fabric, and the faults that `auto` chooses with it.
+    /// Makes the switch the plan's fabric. Drops the faults that do not work on it, and adds those that
+    /// `auto` chooses only there, after the other faults of `auto`.
     pub(crate) fn move_to_switch(&mut self) {
         self.fabric = FabricKind::Switch;
         let mut faults = std::mem::take(&mut self.nemesis.faults);

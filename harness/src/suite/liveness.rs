@@ -24,7 +24,8 @@ impl Plan {
     pub(crate) fn recovery_policy(&self) -> RecoveryPolicy {
         let liveness = self.workload.common.liveness;
         let workload = self.parts.workload(&self.workload.workload);
-        // Test commands have their own time limits, and their own checker judges their failures.
+        // A test template runs commands, not operations. They have their own time limits and their own
+        // checker, so no progress is demanded of them.
         let has_operations = self.workload.kind() != WorkloadType::TestTemplate;
         let mut policy = RecoveryPolicy::new(nanos(self.recovery.0));
         policy.demands_progress = liveness.progress && has_operations;

@@ -93,13 +93,14 @@ enum ReadPurpose {
     Inspect,
 }
 
+/// Calls [`read_suite`] with the default settings, which take the path of `tribunal` from the catalogue.
 fn load_plans(
     source: &SuiteSource,
     catalogue: &Catalogue,
     overrides: &Overrides,
     purpose: ReadPurpose,
 ) -> Result<Vec<Plan>, SuiteError> {
-    // The current executable may be any program that uses this library, so it must not be started.
+    // There is no fallback to the current executable, which may be any program that uses this library.
     let find_program = || {
         catalogue
             .parts
@@ -115,6 +116,8 @@ fn load_plans(
     read_suite(source, catalogue, settings, purpose)
 }
 
+/// Parses a suite, fills in its environment variables, and builds the plans that the overrides select. Also
+/// registers the secrets of their Compose projects, so that output masks them.
 fn read_suite(
     source: &SuiteSource,
     catalogue: &Catalogue,
@@ -125,14 +128,14 @@ fn read_suite(
         SuiteError::for_whole_file("command line", problem.title, "see --help")
     })?;
     let text = source.read_suite_text()?;
-    let (mut document, written) = text.parse()?;
+    let (mut document, varied_settings) = text.parse()?;
     recover_secrets(&text.yaml);
     let file = match source {
         SuiteSource::File(path) => std::path::absolute(path).ok(),
         _ => None,
     };
     let unresolved = environment::expand_variables(&mut document.root, file.as_deref());
-    written.add_labels(&mut document.root);
+    varied_settings.add_labels(&mut document.root);
     let mut unset_variables = SuiteProblems::default();
     for problem in unresolved.problems {
         unset_variables.push(problem);
@@ -141,6 +144,7 @@ fn read_suite(
     if purpose != ReadPurpose::Inspect && !unset_variables.is_empty() {
         return Err(document.located_error(unset_variables));
     }
+
     let is_recorded = purpose != ReadPurpose::Run;
     let mut problems = SuiteProblems::default();
     let built = build_plans(
@@ -156,8 +160,10 @@ fn read_suite(
         Vec::new()
     });
     plans.iter().for_each(compose::register_secrets);
-    // A user's variable may hold any setting, so an unset one is the likely cause of other problems. Even an
-    // inspection needs valid options of the target, since they determine which checkers apply.
+
+    // A variable that the user wrote may hold any setting. So if one is unset and the suite is invalid,
+    // report the variable as the likely cause. Invalid options of the target count even for an inspection,
+    // since they determine which checkers apply.
     if unresolved.has_user_variable
         && (!problems.is_empty() || plans.iter().any(has_invalid_target))
     {
@@ -180,7 +186,7 @@ fn has_invalid_target(plan: &Plan) -> bool {
 /// Keeps the plans whose names match the patterns in `only`. Fails if there are none.
 fn select_plans(mut plans: Vec<Plan>, only: &str, file: &str) -> Result<Vec<Plan>, SuiteError> {
     let names: Vec<String> = plans.iter().map(|plan| plan.name.clone()).collect();
-    let (selected, _) = naming::match_run_names(only, &names);
+    let (selected, _unmatched_patterns) = naming::match_run_names(only, &names);
     plans.retain(|plan| selected.contains(&plan.name));
     if plans.is_empty() {
         return Err(SuiteError::no_matching_run(file, only, &names));
@@ -229,9 +235,12 @@ pub(super) struct SuiteFile {
     _runs: Json,
 }
 
+/// Builds a named and seeded plan for each run of the suite, whose default name is `file_stem`. The
+/// problems of single runs are added to `problems`; an error means that the document as a whole is no
+/// suite.
 fn build_plans(
     document: &Document,
-    stem: &str,
+    file_stem: &str,
     catalogue: &Catalogue,
     settings: LoadSettings<'_>,
     is_recorded: bool,
@@ -244,7 +253,7 @@ fn build_plans(
     let root =
         expect_mapping("a suite", &document.root).map_err(|problem| problem.help(example))?;
     let file: SuiteFile = options::decode(&document.root)?;
-    let suite = file.suite.unwrap_or_else(|| stem.to_owned());
+    let suite = file.suite.unwrap_or_else(|| file_stem.to_owned());
     let mut names = PlanNamer::default();
     let mut plans = Vec::new();
     for draft in expand::expand_to_drafts(root, problems) {

@@ -247,19 +247,21 @@ impl Plan {
         };
         let target = system.target();
         let has_messages = target.reference().is_some() || target.facts().carries_lines.is_some();
-        // The returned future is never polled, so this changes no member.
-        let member: NodeId = "n1".into();
+        // The system shows whether it can change members by returning a future for a sample change. The
+        // future is never polled, so nothing happens.
+        let sample_node: NodeId = "n1".into();
         let dummy_address = ([127, 0, 0, 1], 1).into();
-        let change = MemberChange::Add(member.clone());
+        let change = MemberChange::Add(sample_node.clone());
         let can_change_members = system
-            .change_members(&member, dummy_address, &change)
+            .change_members(&sample_node, dummy_address, &change)
             .is_some();
+        let starts_own_nodes = system.runs_at(&sample_node).is_none();
         let requirements = [
             (Requirement::Leader, system.names_leader()),
             (Requirement::Messages, has_messages),
             (Requirement::Members, can_change_members),
             (Requirement::Versions, self.versions.is_some()),
-            (Requirement::OwnNodes, system.runs_at(&member).is_none()),
+            (Requirement::OwnNodes, starts_own_nodes),
         ];
         let unmet = requirements.into_iter().filter(|(_, is_met)| !is_met);
         unmet.map(|(requirement, _)| requirement).collect()

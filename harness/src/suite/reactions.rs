@@ -26,6 +26,8 @@ pub(crate) const SERVICE: Duration = Duration::from_secs(2);
 const FAILOVER_SPACING: Duration = Duration::from_millis(2_500);
 /// The first restart under a lock leaves clients this long to start taking locks.
 const FIRST_RESTART_AT: Duration = Duration::from_secs(1);
+/// How long a restart is assumed to take if no baseline has measured it.
+const ASSUMED_RESTART_TIME: Duration = Duration::from_secs(2);
 /// The hold of a fault that strikes the holder of a lock. It ends well before the next such fault begins.
 const HOLDER_FAULT_HOLD: Duration = Duration::from_secs(1);
 /// Makes [`aim_at_server`] watch every node.
@@ -120,12 +122,15 @@ impl Plan {
         needs.any(|it| it == group) || has_dependants(self, group)
     }
 
-    /// Whether the system's timers are its own, and the suite lets runs and faults last until they expire.
+    /// Whether runs and faults may be extended until the system reacts, as with a failover. This is for
+    /// systems with timers that Tribunal does not control, and needs `nemesis: auto` and a suite that
+    /// states no timing.
     pub(crate) fn may_await_reactions(&self) -> bool {
         let is_third_party = self.hosting() == Hosting::Installed
             && self.deterministic.is_none()
             && self.gates.is_empty();
-        let has_own_timers = is_third_party || self.origin.profile.is_some();
+        let has_had_baseline = self.origin.profile.is_some();
+        let has_own_timers = is_third_party || has_had_baseline;
         let is_timing_stated = self.origin.is_stated(Setting::Time)
             || Setting::PACE
                 .iter()
@@ -135,8 +140,8 @@ impl Plan {
         has_own_timers && self.origin.is_auto && !is_timing_stated
     }
 
-    /// Slow is not broken: a limit that the suite does not state must allow for the system's own timers.
-    /// Rules for background work are exempt, since each of their violations waits out the limit.
+    /// Whether Tribunal may raise the limit `recovery`, so that a system with slow timers is not reported
+    /// as broken.
     pub(crate) fn may_raise_recovery(&self) -> bool {
         // Errors are excused for the time of `recovery` after a fault. A longer one could cover the whole
         // pause between two faults, and so excuse every error.
@@ -145,6 +150,7 @@ impl Plan {
         let may_be_patient =
             (self.origin.profile.is_some() && !forbids_errors) || self.may_await_reactions();
         let has_faults = self.nemesis.kinds().next().is_some();
+        // Rules for background work keep the short limit, since each of their violations waits it out.
         let has_background_rules = self
             .custom_options()
             .is_some_and(|options| options.catch_up_time().is_some());
@@ -155,7 +161,9 @@ impl Plan {
             && !self.origin.is_stated(Setting::Recovery)
     }
 
-    /// Prepares a run that cannot learn from others: it is patient, and ends with a failover.
+    /// Prepares a single run, which cannot learn the system's timers from earlier runs. As far as the suite
+    /// allows, raises `recovery`, schedules faults against held locks and a final failover, and extends the
+    /// run's time to fit them.
     pub(crate) fn allow_for_unknown_timers(&mut self) {
         if self.may_raise_recovery() {
             self.allow_recovery(REACTION_MAX);
@@ -172,8 +180,10 @@ impl Plan {
         }
     }
 
-    /// Each group restarts while a paused client holds a lock, as far as the budget allows. A
-    /// session may rightly end in a restart.
+    /// Builds the steps that test whether a lock survives a restart of the servers. For each `kill` that
+    /// `auto` has chosen, one step pauses a client that holds a lock, and the next restarts that fault's
+    /// group of nodes. Returns no steps for a lock that is tied to a session, since a restart may rightly
+    /// end the session.
     pub(crate) fn build_restarts_under_locks(&self) -> Vec<ScheduleStep> {
         let locks_survive_restarts =
             matches!(self.held_until(), HeldUntil::Lease | HeldUntil::Release);
@@ -183,16 +193,19 @@ impl Plan {
         let Some(client_pause) = auto_faults(self, FaultType::Hold).next() else {
             return Vec::new();
         };
-        let restart_time = self.origin.profile.as_ref().map_or(SERVICE, |profile| {
-            profile.startup_of(None) + profile.warm_up.0
-        });
-        // The holder stays paused for twice the time of a restart, rounded up to whole seconds, and then
-        // while the other clients use the system.
-        let pause_time = Duration::from_secs((2 * restart_time).as_secs() + 1) + SERVICE;
+        let restart_time = match &self.origin.profile {
+            Some(profile) => profile.startup_of(None) + profile.warm_up.0,
+            None => ASSUMED_RESTART_TIME,
+        };
+        // The pause must outlast the restart, so allow twice its time, raised to the next whole second. After
+        // that, the other clients need time to try to take the lock.
+        let restart_allowance = Duration::from_secs((2 * restart_time).as_secs() + 1);
+        let pause_time = restart_allowance + SERVICE;
         let mut steps = Vec::new();
         let mut at = FIRST_RESTART_AT;
         for kill in auto_faults(self, FaultType::Kill) {
-            // The pause stops the schedule until it has caught a holder, so the kill follows right after that.
+            // The schedule waits at the first step until a client holds a lock. So a brief delay is enough
+            // to put the kill inside the pause.
             steps.extend([
                 step(aim_at_server(client_pause, ALL_NODES), at, pause_time),
                 step(self.widen_to_group(kill), at + BRIEF_HOLD, Duration::ZERO),
@@ -214,16 +227,18 @@ impl Plan {
         fault.aimed_at(&Victims::Nodes(NodeSelector::Given(nodes)))
     }
 
-    /// Moves the faults that strike the holder of a lock into the schedule. Only they test a session, so they
-    /// are not left to chance.
+    /// For a lock that is tied to a session, moves the faults that strike its holder from the random faults
+    /// into the schedule. No other fault tests the end of a session, so these must not be left to chance.
     fn schedule_holder_faults(&mut self) {
         if self.held_until() != HeldUntil::Session {
             return;
         }
+        // The faults that wait for their effect are those that strike a holder.
         let holder_faults = self.nemesis.faults.extract_if(.., |entry| {
             entry.is_from_auto()
                 && find(&entry.fault).is_some_and(RegisteredFault::waits_for_effect)
         });
+        // Clients get time to use the system before each fault.
         let mut at = SERVICE;
         for fault in holder_faults {
             let aimed = aim_at_server(&fault, ALL_NODES);
@@ -234,17 +249,20 @@ impl Plan {
         }
     }
 
-    /// The steps that cut off the leader until another node takes over. If no leader is known, each replica
-    /// is cut off in turn.
+    /// The steps at the end of the run that cut off the leader until another node takes over. If no leader
+    /// is known, each replica is cut off in turn. Returns `None` if `auto` has chosen no partition, or
+    /// there are no replicas.
     fn build_failovers(&self) -> Option<Vec<ScheduleStep>> {
         let partition = auto_faults(self, FaultType::Partition).next()?;
         let profile = self.origin.profile.as_ref();
         let mut nodes = node_names(self);
         if let Some(profile) = profile {
+            // Keep only the nodes that may talk to another node.
             nodes = profile.find_talkers(&nodes);
         }
         let replicas = nodes.iter().filter(|node| self.is_replica(node, profile));
-        let group = group_name(replicas.min_by_key(|node| self.rank_for_failover(node))?);
+        let best_replica = replicas.min_by_key(|node| self.rank_for_failover(node))?;
+        let group = group_name(best_replica);
         let has_leader = !self.unmet_requirements().contains(&Requirement::Leader)
             || profile.is_some_and(SystemProfile::has_primary);
         // Leave the time for clients to use the system after the failover, and again after the heal.

@@ -26,7 +26,8 @@ use super::locate::{PathSegment, ValuePath};
 use super::overrides::LoadSettings;
 use super::plan::{Plan, PlanOrigin, Setting, node_names, workload_context};
 
-/// Parses a draft, and validates the plan unless it `is_recorded`. Name and seed may still be unset.
+/// Turns a draft into a plan, with the overrides and defaults applied. Unless the plan `is_recorded` from
+/// an earlier run, also validates it and completes its faults. The caller fills in a missing name or seed.
 pub(super) fn resolve_plan(
     suite: &str,
     draft: &PlanDraft<'_>,
@@ -82,8 +83,8 @@ struct Resolver<'a> {
 }
 
 impl<'a> Resolver<'a> {
-    /// Finds the settings that the user has stated. The options of a profile arrive as those of the
-    /// command line.
+    /// Finds out which settings the suite or the overrides state, whether the suite is a stored plan, and
+    /// whether it lists `auto`.
     fn find_origin(&self, plan: &Plan) -> PlanOrigin {
         let fields = &self.draft.fields;
         let mut stated = BTreeSet::from([Setting::Seed, Setting::Time]);
@@ -246,7 +247,8 @@ impl<'a> Resolver<'a> {
         plan.nodes = count;
     }
 
-    /// Checks that the parts fit together.
+    /// Checks that target, workload and faults fit together, and completes the plan with what follows from
+    /// them: the number of nodes, the evidence, the faults of `auto`, and the expected anomalies.
     fn check_compatibility(
         &mut self,
         plan: &mut Plan,
@@ -254,25 +256,10 @@ impl<'a> Resolver<'a> {
         workload: &WorkloadEntry,
     ) {
         self.set_node_count(plan);
-        let nodes: Vec<NodeId> = node_names(plan)
-            .iter()
-            .map(|name| name.as_str().into())
-            .collect();
-        let mut supported = match (target.check)(&plan.target.options, &nodes) {
-            Ok(supported) => supported,
-            Err(error) => {
-                self.report_problem(
-                    SuiteProblem::from(error).nested_under(&field_path("target").key("options")),
-                );
-                // Continue with the default operations, to report further problems, too.
-                target.operations.clone()
-            }
-        };
-        if self.check_operation_names(plan) {
-            supported.push(OperationKind::Custom);
-        }
+        let nodes: Vec<NodeId> = node_names(plan).into_iter().map(NodeId::from).collect();
+        let supported = self.check_target_options(plan, target, &nodes);
         if let Some(mut problem) =
-            missing_operations_problem((target, &supported), workload, self.catalogue)
+            missing_operations_problem(target, &supported, workload, self.catalogue)
         {
             if let Some(given) = self.draft.fields.get("target") {
                 problem = problem.related(given.path.clone(), "this target");
@@ -307,6 +294,27 @@ impl<'a> Resolver<'a> {
         }
     }
 
+    /// Checks the options of the target, and returns the operations that it supports with them.
+    fn check_target_options(
+        &mut self,
+        plan: &Plan,
+        target: &TargetEntry,
+        nodes: &[NodeId],
+    ) -> Vec<OperationKind> {
+        let mut supported = (target.check)(&plan.target.options, nodes).unwrap_or_else(|error| {
+            let path = field_path("target").key("options");
+            self.report_problem(SuiteProblem::from(error).nested_under(&path));
+            // Continue with the default operations, to report further problems, too.
+            target.operations.clone()
+        });
+        let has_custom_operations = self.check_operation_names(plan);
+        if has_custom_operations {
+            supported.push(OperationKind::Custom);
+        }
+        supported
+    }
+
+    /// Checks the options of the workload and of every fault, then the scheduled steps and the forks.
     fn check_options(
         &mut self,
         plan: &Plan,
@@ -320,8 +328,8 @@ impl<'a> Resolver<'a> {
         if let Err(error) = checked {
             self.report_problem(SuiteProblem::from(error).nested_under(&field_path("workload")));
         }
-        let random = plan.nemesis.faults.iter().enumerate();
-        let random = random.map(|(index, fault)| (fault_path(index), fault.clone()));
+        let faults = plan.nemesis.faults.iter().enumerate();
+        let random = faults.map(|(index, fault)| (fault_path(index), fault.clone()));
         let steps = plan.nemesis.schedule.iter().enumerate();
         let scheduled =
             steps.filter_map(|(index, step)| Some((step_path(index), step.drawn_fault()?)));
@@ -538,7 +546,8 @@ fn entry_names<T>(entries: &[T], name: impl Fn(&T) -> &'static str) -> Vec<&'sta
 
 /// The problem if the target lacks operations that the workload needs.
 fn missing_operations_problem(
-    (target, supported): (&TargetEntry, &[OperationKind]),
+    target: &TargetEntry,
+    supported: &[OperationKind],
     workload: &WorkloadEntry,
     catalogue: &Catalogue,
 ) -> Option<SuiteProblem> {

@@ -25,8 +25,8 @@ pub fn schema(catalogue: &Catalogue) -> Json {
     let mut definitions = Definitions::new();
     let target = define_targets(catalogue, &mut definitions);
     define_faults(catalogue, &mut definitions);
-    // Only targets and faults may refer to environment variables, and only they are defined so far. The
-    // name of a target may not, but the budget of the nemesis, which is defined below, may.
+    // Note which definitions may refer to environment variables: those of targets and faults, which are all
+    // that exist so far, except the target's name; and the budget of the nemesis, which is defined later.
     let mut allowing_variables: Vec<String> = definitions.keys().cloned().collect();
     allowing_variables.retain(|name| name != "target-name");
     allowing_variables.push("DisruptionBudget".into());
@@ -260,9 +260,11 @@ fn add_nemesis_forms(definitions: &mut Json) {
     });
 }
 
-/// Adds the names and the short forms that the types of a run's fields do not show.
+/// Adds to the schemas of a run's fields what their Rust types do not show: the real defaults, the known
+/// names of anomalies and metrics, and the alternative ways to write a value.
 fn complete_fields(fields: &mut Json) {
-    // `WrittenPlan::default` has only placeholders for these.
+    // The defaults of these fields in `WrittenPlan` are only placeholders, so the schema must not show
+    // them.
     for name in ["name", "target", "workload", "seed"] {
         if let Some(field) = fields[name].as_object_mut() {
             field.remove("default");

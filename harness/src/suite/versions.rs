@@ -52,7 +52,8 @@ impl Plan {
         Ok(())
     }
 
-    /// Each version of the system, the old one first, with the version string that it reports.
+    /// For the old and then the new version, the pair of its name in the suite and the version string that
+    /// the system reports. Returns `None` if the run has no `versions`, and fails if one is not installed.
     pub(crate) fn reported_versions(&self) -> anyhow::Result<Option<[(String, String); 2]>> {
         let Some(SystemVersions { old, new }) = &self.versions else {
             return Ok(None);

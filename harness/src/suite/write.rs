@@ -28,7 +28,7 @@ pub fn plan_to_yaml(plan: &Plan) -> Result<String, serde_yaml::Error> {
     )
 }
 
-/// Like [`plan_to_yaml`], with another first comment.
+/// Like [`plan_to_yaml`], but starts the file with `comment`.
 pub(crate) fn plan_to_yaml_with(plan: &Plan, comment: &str) -> Result<String, serde_yaml::Error> {
     let mut run = conceal_secrets(plan.clone()).to_written();
     // Serialize without the schedule, and insert it below in a compact form, one step per line.

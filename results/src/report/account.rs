@@ -32,6 +32,8 @@ const LOG_EVENTS_MAX: usize = 500;
 const LEAD_TIME: Nanos = 500_000_000;
 /// How long before its first call an account begins at the earliest.
 const CONTEXT_TIME: Nanos = 10_000_000_000;
+/// The end of the span of an anomaly whose time is unknown.
+const UNKNOWN_TIME: Nanos = 0;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -91,8 +93,51 @@ pub struct Account {
     pub entries: Vec<AccountEntry>,
 }
 
+/// The time that an account covers.
+struct AccountPeriod {
+    start: Nanos,
+    end: Nanos,
+    /// Entries before this time lie so long before the calls that they must not stretch the period.
+    cutoff: Nanos,
+}
+
+impl AccountPeriod {
+    /// The period that covers an anomaly, its calls, and the faults that led up to them.
+    fn new(
+        anomaly: &Anomaly,
+        calls: &[AccountEntry],
+        faults: &[AccountEntry],
+        history: &History,
+    ) -> Self {
+        let (anomaly_start, anomaly_end) = anomaly.span;
+        let call_times = || calls.iter().map(|entry| entry.time);
+        let last_call = call_times().max().unwrap_or(anomaly_end);
+        let mut end = anomaly_end.max(last_call);
+        if end == UNKNOWN_TIME {
+            end = history.end().map_or(UNKNOWN_TIME, |event| event.time);
+        }
+        let first_call = call_times().min().unwrap_or_default();
+        let cutoff = first_call.saturating_sub(CONTEXT_TIME);
+        let mut start = anomaly_start.max(cutoff);
+        for entry in calls.iter().chain(faults) {
+            if (cutoff..=end).contains(&entry.time) {
+                start = start.min(entry.time);
+            }
+        }
+        Self { start, end, cutoff }
+    }
+
+    /// Moves the entries from before the cutoff to the start, and puts their real time into their text.
+    fn move_early_entries_to_start(&self, entries: &mut [AccountEntry]) {
+        for entry in entries.iter_mut().filter(|entry| entry.time < self.cutoff) {
+            entry.text = format!("earlier, at {}: {}", instant(entry.time), entry.text);
+            entry.time = self.start;
+        }
+    }
+}
+
 impl Account {
-    /// The account of the first anomaly, without log lines.
+    /// Lists the calls, faults and changes of nodes around the run's first anomaly, without log lines.
     pub fn new(run: &RunVerdict, history: &History) -> Self {
         let mut verdicts = run.verdicts.iter();
         let Some((verdict, headline)) =
@@ -100,7 +145,8 @@ impl Account {
         else {
             return Self::default();
         };
-        let anomaly = find_exit_after(verdict, headline).unwrap_or(headline);
+        // A crash that was found in a log has no time, so the account is built around the exit of its node.
+        let anomaly = find_exit_of_crashed_node(verdict, headline).unwrap_or(headline);
         let calls: Vec<&Call> = anomaly
             .calls
             .iter()
@@ -112,38 +158,19 @@ impl Account {
             .iter()
             .map(|call| describe_call(call, &calls))
             .collect();
-        let (anomaly_start, anomaly_end) = anomaly.span;
-        let first_call_time = entries.iter().map(|entry| entry.time).min();
-        let call_times = entries.iter().map(|entry| entry.time);
-        let end = match call_times.fold(anomaly_end, Nanos::max) {
-            // The anomaly has no time, so the account lasts until the end of the history.
-            0 => history.end().map_or(0, |end| end.time),
-            latest => latest,
-        };
         let faults = describe_candidates(anomaly, &chosen, history);
-        entries.extend(faults.into_iter().filter(|entry| entry.time <= end));
-
-        // Entries from long before the calls would stretch the account. So they do not count for
-        // its start, and are shown there with their real time in the text.
-        let cutoff = first_call_time.map_or(0, |time| time.saturating_sub(CONTEXT_TIME));
-        let start = entries
-            .iter()
-            .map(|entry| entry.time)
-            .filter(|time| *time >= cutoff)
-            .fold(anomaly_start.max(cutoff), Nanos::min);
-        entries.extend(describe_leader_before(history, start));
+        let period = AccountPeriod::new(anomaly, &entries, &faults, history);
+        entries.extend(faults.into_iter().filter(|entry| entry.time <= period.end));
+        entries.extend(describe_leader_before(history, period.start));
         entries.sort_by_key(|entry| entry.time);
-        for entry in entries.iter_mut().filter(|entry| entry.time < cutoff) {
-            entry.text = format!("earlier, at {}: {}", instant(entry.time), entry.text);
-            entry.time = start;
-        }
+        period.move_early_entries_to_start(&mut entries);
 
         let mut account = Self {
             summary: summarize_losses(verdict, history),
-            span: (start.saturating_sub(LEAD_TIME), end),
+            span: (period.start.saturating_sub(LEAD_TIME), period.end),
             entries,
         };
-        account.add(summarize_changes(history, start, end));
+        account.add(summarize_changes(history, period.start, period.end));
         account
     }
 
@@ -227,8 +254,11 @@ fn summarize_changes(history: &History, start: Nanos, end: Nanos) -> Vec<Account
     changes
 }
 
-/// A logged crash has no time, so the exit of its node stands in for it.
-fn find_exit_after<'a>(verdict: &'a Verdict, crash: &ProvenAnomaly) -> Option<&'a ProvenAnomaly> {
+/// If `crash` was found in a node's log, finds the anomaly that reports the exit of that node.
+fn find_exit_of_crashed_node<'a>(
+    verdict: &'a Verdict,
+    crash: &ProvenAnomaly,
+) -> Option<&'a ProvenAnomaly> {
     let Some(SymptomDetail::LoggedCrash { node }) = &crash.symptom else {
         return None;
     };
@@ -260,7 +290,8 @@ struct CallRelevance {
     end: Nanos,
 }
 
-/// Chooses the most relevant of an anomaly's calls.
+/// Chooses the most relevant of an anomaly's calls, the best first. The calls that its headline names may
+/// exceed the usual limit.
 fn choose_calls<'a>(proof: Option<&Proof>, anomaly: &Anomaly, calls: &[&'a Call]) -> Vec<&'a Call> {
     let facts = proof.into_iter().flat_map(|proof| &proof.facts);
     let proof_events: HashSet<_> = facts.flat_map(|fact| &fact.calls).collect();
@@ -387,9 +418,9 @@ fn describe_heal(fault: &FaultSpan, history: &History) -> Option<(Nanos, String)
     Some((to, format!("end of: {}", fault.description())))
 }
 
-/// Describes the most relevant candidate faults of an anomaly, and the last other faults that
-/// disrupted the calls of its headline. An anomaly with neither calls nor candidates gets the last
-/// faults before its end.
+/// Describes the faults that may have caused an anomaly: its most relevant candidates, and then the latest
+/// other faults that disrupted the calls named in its headline. An anomaly with neither calls nor
+/// candidates gets the latest faults before its end.
 fn describe_candidates(
     anomaly: &ProvenAnomaly,
     calls: &[&Call],
@@ -401,7 +432,7 @@ fn describe_candidates(
     let mut headline_calls = calls.to_vec();
     headline_calls.retain(|call| is_in_headline(anomaly, call));
     let (_, anomaly_end) = anomaly.span;
-    let has_no_time = anomaly_end == 0;
+    let has_no_time = anomaly_end == UNKNOWN_TIME;
     let is_related = |fault: &FaultSpan| {
         if calls.is_empty() {
             candidates.is_empty() && (has_no_time || fault.from <= anomaly_end)
@@ -430,9 +461,10 @@ fn describe_candidates(
 /// Whether a fault struck a node of `calls` between their first invocation and their last completion.
 fn strikes_during(fault: &FaultSpan, calls: &[&Call]) -> bool {
     let invocations = calls.iter().map(|call| call.invoked.time);
-    let start = invocations.min().unwrap_or(Nanos::MAX);
     let completions = calls.iter().filter_map(|call| Some(call.completed?.time));
-    let end = completions.max().unwrap_or(0);
+    let (Some(start), Some(end)) = (invocations.min(), completions.max()) else {
+        return false;
+    };
     let mut nodes = calls.iter().filter_map(|call| call.node.as_ref());
     fault.from < end && start < fault.end() && nodes.any(|node| fault.strikes(node))
 }

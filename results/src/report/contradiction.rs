@@ -183,7 +183,8 @@ pub(super) fn anomaly_views<'a>(
         .collect()
 }
 
-/// Builds the view of the anomaly at `position` among those that the report shows.
+/// Builds the texts and drawings of one anomaly. `position` is its index among those that the report shows;
+/// only the first few get the history of their object, and only the first a plot of the total balance.
 fn build_view<'a>(
     report: &RunReport<'a>,
     spans: &[FaultSpan],
@@ -194,7 +195,7 @@ fn build_view<'a>(
     let calls = anomaly_calls(report, anomaly);
     let object = match &anomaly.key {
         Some(key) if position < OBJECT_HISTORIES_MAX => {
-            draw_object_history(report, spans, (verdict, anomaly), key)
+            draw_object_history(report, spans, verdict, anomaly, key)
         }
         _ => None,
     };
@@ -203,6 +204,7 @@ fn build_view<'a>(
         _ => None,
     };
     let orders = orders::describe_orders(report.history, &anomaly.refuted_orders);
+    // The culprit is the call whose result no order of the calls can explain.
     let culprit = orders
         .as_ref()
         .and_then(|orders| orders.culprit)
@@ -276,7 +278,8 @@ pub(super) fn merge_equal_crashes(views: Vec<AnomalyView<'_>>) -> Vec<AnomalyVie
 fn draw_object_history(
     report: &RunReport<'_>,
     spans: &[FaultSpan],
-    (verdict, anomaly): (&Verdict, &Anomaly),
+    verdict: &Verdict,
+    anomaly: &Anomaly,
     key: &Scalar,
 ) -> Option<ObjectStrip> {
     let calls = anomaly_calls(report, anomaly);

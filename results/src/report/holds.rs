@@ -23,6 +23,8 @@ pub(super) struct AnomalyHolds {
 }
 
 impl AnomalyHolds {
+    /// Selects from a checker's verdict the holds that `calls` acquired, and the permit curve that goes
+    /// with them.
     pub(super) fn new(verdict: &Verdict, calls: &[&Call]) -> Self {
         let mut held = verdict.held.clone();
         held.retain(|index, _| calls.iter().any(|call| call.invoked.index == *index));

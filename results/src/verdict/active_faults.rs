@@ -25,6 +25,8 @@ impl ActiveFaults {
         active
     }
 
+    /// The faults that were active when the run ended, from the checker that recorded them; empty if none
+    /// did.
     pub fn of(run: &RunVerdict) -> Self {
         run.verdicts
             .iter()

@@ -253,6 +253,7 @@ impl Verdict {
         gaps
     }
 
+    /// The required gap that stands for this checker's unknown result, with the code of the reason.
     fn unknown_result_gap(&self) -> Gap {
         let code = self
             .unknown

@@ -110,6 +110,7 @@ impl GapTally {
         }
     }
 
+    /// Counts a run, and adds what it has tested and the gaps that it has left.
     fn add_verdict(&mut self, info: &RunInfo, run: &RunVerdict) {
         let gaps = run.gaps();
         if matches!(
@@ -134,29 +135,34 @@ impl GapTally {
             self.outage.add(&Outages::of(run).total());
             self.count_tested_faults(run.evidence.faults_bitten.keys().cloned());
         }
-        // A fault that was active at an anomaly counts as tested, too, unless the anomaly is a known
-        // issue. The runs can still pass after that, and a pass needs faults with a measured effect.
+        // A fault that was still active at an anomaly has no measured effect, but counts as tested. A known
+        // issue is the exception: the runs can still pass despite it, and a pass needs measured effects.
         if has_anomaly && run.known.is_empty() {
             self.count_tested_faults(ActiveFaults::of(run).into_names());
         }
         for verdict in &run.verdicts {
             self.has_served_without_leader |= verdict.has_served_without_leader;
-            let AttemptTally(attempts) = &verdict.attempts;
-            for (label, counts) in attempts {
-                let has_worked = self.attempts.entry(label.clone()).or_default();
-                *has_worked |= counts.ok > 0;
-            }
+            self.add_attempts(&verdict.attempts);
             for gap in verdict.all_gaps() {
                 // An anomaly may end a run early, so the other checkers are expected to lack evidence.
                 if has_anomaly && gap.is_required {
                     continue;
                 }
+                // Untested faults are tracked one by one, since other runs may test them.
                 if gap.kind == GapKind::UnusedFault && gap.subject.as_deref() == Some(FAULT_LIST) {
                     self.expect_faults(info.faults.iter().map(String::as_str));
                 } else {
                     self.add_gap(&verdict.checker, gap, is_pass);
                 }
             }
+        }
+    }
+
+    /// Notes which commands and changes a run has tried, and which of them have worked.
+    fn add_attempts(&mut self, AttemptTally(attempts): &AttemptTally) {
+        for (label, counts) in attempts {
+            let has_worked = self.attempts.entry(label.clone()).or_default();
+            *has_worked |= counts.ok > 0;
         }
     }
 

@@ -196,7 +196,8 @@ impl Verdict {
         verdict
     }
 
-    /// Replaces the anomalies and the summary, as [`invalid`](Self::invalid) sets them.
+    /// Replaces the anomalies, and makes the first one's sentence the summary. Keeps at most
+    /// `ANOMALIES_LISTED_MAX` of them. `total` is the number found, which may exceed the number passed.
     pub fn set_anomalies(&mut self, anomalies: Vec<ProvenAnomaly>, total: u64) {
         let first_sentence = anomalies.first().map(|first| first.sentence.clone());
         self.summary = first_sentence.unwrap_or_default();
@@ -235,17 +236,17 @@ impl Verdict {
         }
     }
 
-    /// Adds the number of anomalies in `other` to this verdict's total. The anomalies themselves
-    /// are not copied.
-    pub fn count_those_of(&mut self, other: &Self) {
-        if other.anomalies_total == 0 {
+    /// Adds the number of anomalies in `counted` to this verdict's total, without copying the anomalies. If
+    /// both verdicts know the names of all their anomalies, also records the union of the names.
+    pub fn count_those_of(&mut self, counted: &Self) {
+        if counted.anomalies_total == 0 {
             return;
         }
-        let names: BTreeSet<String> = (self.names().chain(other.names()))
+        let names: BTreeSet<String> = (self.names().chain(counted.names()))
             .map(str::to_owned)
             .collect();
-        let are_complete = self.names_are_complete() && other.names_are_complete();
-        self.anomalies_total += other.anomalies_total;
+        let are_complete = self.names_are_complete() && counted.names_are_complete();
+        self.anomalies_total += counted.anomalies_total;
         if are_complete {
             self.all_names = Some(names);
         }
@@ -433,8 +434,8 @@ impl RunVerdict {
         self.worst_validity(is_liveness_checker)
     }
 
-    /// The worst result among the checkers whose names `is_included` accepts; `Unknown` if none of
-    /// them ran.
+    /// The worst result among the checkers whose names `is_included` accepts; `Unknown` if none of them
+    /// ran. A valid result with a required gap counts as `Unknown`.
     fn worst_validity(&self, is_included: impl Fn(&str) -> bool) -> Validity {
         self.verdicts
             .iter()

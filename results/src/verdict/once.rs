@@ -89,7 +89,8 @@ impl RunVerdict {
         groups.iter().map(|it| it.1).fold(0, u64::saturating_add)
     }
 
-    /// Merges anomalies that different checkers found in the same calls.
+    /// Returns a copy of the verdict that lists each anomaly once. If several checkers found an anomaly in
+    /// the same calls, the first keeps it, and the others are noted as agreeing.
     pub fn once(&self) -> DeduplicatedVerdict {
         let mut verdict = self.clone();
         let mut reported: Vec<ReportedAnomaly> = Vec::new();

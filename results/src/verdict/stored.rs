@@ -103,7 +103,7 @@ impl From<Verdict> for super::Verdict {
     fn from(mut stored: Verdict) -> Self {
         let gaps = take_gaps(&mut stored);
         let restore =
-            |stored: ProvenAnomaly| proof::ProvenAnomaly::new(stored.anomaly, stored.proof);
+            |listed: ProvenAnomaly| proof::ProvenAnomaly::new(listed.anomaly, listed.proof);
         let mut verdict = Self {
             unknown: stored.unknown,
             anomalies: stored.anomalies.into_iter().map(restore).collect(),
@@ -145,7 +145,8 @@ impl super::Verdict {
     }
 }
 
-/// The statistics of a verdict, with a figure for each field that is set.
+/// All figures to store for a verdict: its typed fields encoded as figures, the checker's own statistics,
+/// and the gaps as one text.
 fn stored_figures(verdict: &super::Verdict) -> Figures {
     let mut figures = write_fields(verdict);
     figures.extend(write_anomaly_fields(verdict));
@@ -156,6 +157,7 @@ fn stored_figures(verdict: &super::Verdict) -> Figures {
     figures
 }
 
+/// Encodes each typed field of a verdict as a figure, unless it has its default value.
 fn write_fields(verdict: &super::Verdict) -> Figures {
     let mut figures = Figures::new();
     let mut write = |key: &str, value: Json| figures.insert(key.into(), value);
@@ -196,6 +198,7 @@ fn write_fields(verdict: &super::Verdict) -> Figures {
     figures
 }
 
+/// The inverse of [`write_fields`]. A field whose figure is missing or unparsable gets its default.
 fn read_fields(verdict: &mut super::Verdict, figures: &Figures) {
     verdict.applies = parse(figures.get(APPLIES)).unwrap_or(true);
     verdict.all_names = parse(figures.get(NAMES));
@@ -210,8 +213,9 @@ fn read_fields(verdict: &mut super::Verdict, figures: &Figures) {
     verdict.diagnosis = parse(figures.get(DIAGNOSIS));
 }
 
-/// Refuted orders are stored in the order of the anomalies. Candidates and symptoms are stored by the
-/// name of their anomaly, and then in that order.
+/// Encodes the typed fields of a verdict's anomalies as figures. Refuted orders become one list, in the
+/// order of the anomalies. Candidates and symptoms become a list for each name of an anomaly, in that same
+/// order.
 fn write_anomaly_fields(verdict: &super::Verdict) -> Figures {
     let mut orders = Vec::new();
     let mut candidates = BTreeMap::<_, Vec<_>>::new();
@@ -241,6 +245,7 @@ fn write_anomaly_fields(verdict: &super::Verdict) -> Figures {
     figures
 }
 
+/// The inverse of [`write_anomaly_fields`]: gives each anomaly its refuted orders, candidates and symptom.
 fn read_anomaly_fields(verdict: &mut super::Verdict, figures: &Figures) {
     let orders = figures.get(REFUTED_ORDERS).unwrap_or(&Json::Null);
     let mut candidates = parse(figures.get(CANDIDATES)).unwrap_or_default();

@@ -120,6 +120,7 @@ impl WorkloadPlan {
                 .collect();
         }
         plan.read_own_options();
+        // In the simple tests of a web application, an error is a violation by default.
         if plan.needs_no_code() && !plan.common_as_written.contains_key("errors") {
             plan.common.errors = ErrorPolicy::Violation;
         }
@@ -127,9 +128,11 @@ impl WorkloadPlan {
         Ok(plan)
     }
 
+    /// Updates `settings` and `custom`, the typed views of `own_options`.
     fn read_own_options(&mut self) {
         self.settings = WorkloadSettings::read(&self.own_options);
-        // The workload reports invalid options, with their place in the suite.
+        // A decoding error is ignored here, since the workload reports it later with its place in the
+        // suite.
         self.custom = match self.kind {
             WorkloadType::Custom => decode(&self.own_options).ok(),
             _ => None,
@@ -152,6 +155,7 @@ impl WorkloadPlan {
     pub(crate) fn written_options(&self) -> Map<String, Json> {
         let mut options = self.own_options.as_object().cloned().unwrap_or_default();
         options.extend(self.common_as_written.clone());
+        // Rewrite only the common options that have changed since parsing, so the others keep their spelling.
         write_changes(
             &mut options,
             &json!(self.common_as_read),
@@ -215,8 +219,9 @@ impl WorkloadPlan {
         options
     }
 
-    /// The options that a saved failure must keep: those that a search has chosen, those that shrinking has
-    /// changed since the `recorded` run, and the extra clients, which the suite may no longer get by default.
+    /// The options that a saved failure must keep: those that a search has drawn, those that shrinking has
+    /// changed since the `recorded` run, and `cross_node_reads`, whose default may be different in a later
+    /// run.
     pub(crate) fn options_to_save(&self, recorded: &Self) -> Map<String, Json> {
         let recorded = recorded.written_options();
         let mut options = self.written_options();
@@ -238,7 +243,7 @@ impl WorkloadPlan {
         Self::parse(self.workload.clone(), options.into())
     }
 
-    /// Like [`with_options`](Self::with_options), and records that a search has chosen just these.
+    /// Like [`with_options`](Self::with_options), and marks exactly these options as drawn by a search.
     pub(crate) fn with_drawn_options(
         &self,
         drawn: &Map<String, Json>,
@@ -277,7 +282,8 @@ impl WorkloadPlan {
         liveness.may_lack_majority |= liveness.majority;
     }
 
-    /// Removes the overtime, the extra clients, and the options that divide the clients among the keys.
+    /// Adapts the workload to a run with a single client: removes `overtime`, `cross_node_reads`, and the
+    /// options that divide the clients among the keys.
     pub(crate) fn prepare_for_one_client(&mut self) {
         self.common.overtime = None;
         self.common.cross_node_reads = None;

@@ -177,6 +177,7 @@ fn deserialize_machine<'de, D: Deserializer<'de>>(
     })
 }
 
+/// Writes `deterministic` as a boolean, unless the machine has settings other than the defaults.
 fn serialize_machine<S: Serializer>(
     machine: &Option<MachinePlan>,
     serializer: S,

@@ -90,6 +90,16 @@ fn aim_at_group(fault: &FaultPlan, group: &str) -> FaultPlan {
     fault.aimed_at(&Victims::Nodes(selector))
 }
 
+/// Lists the faults that this machine cannot inject in the plan's first fault, so a stored plan keeps them.
+fn record_unavailable_faults(plan: &mut Plan, unavailable: &[&str]) {
+    if let Some(first) = plan.nemesis.faults.first_mut()
+        && !unavailable.is_empty()
+    {
+        let names = unavailable.iter().copied().map(String::from);
+        first.auto_lacks.get_or_insert_with(|| names.collect());
+    }
+}
+
 /// The groups of these nodes, sorted by name.
 fn list_groups(nodes: &[String]) -> Vec<&str> {
     let mut groups: Vec<&str> = nodes.iter().filter_map(|node| group_of(node)).collect();
@@ -127,7 +137,8 @@ impl AutoSelection {
         }
     }
 
-    /// Adds the entries of a candidate, or the reasons against them.
+    /// Decides whether `auto` chooses a candidate, and records the decision for the explanation. A chosen
+    /// fault gets one entry, or one for each group of nodes that it may strike.
     fn consider(
         &mut self,
         candidate: &FaultCandidate,
@@ -212,7 +223,8 @@ impl Resolver<'_> {
         fault.fault == AUTO && self.catalogue.fault(AUTO).is_none()
     }
 
-    /// Replaces `auto`, if the plan lists it. This moves the other entries, so their problems must be
+    /// Replaces the entry `auto` among the plan's faults with the faults that suit the plan, and records
+    /// why they were chosen. This changes the indexes of the other entries, so their problems must be
     /// reported first.
     pub(super) fn expand_auto(&mut self, plan: &mut Plan, workload: &WorkloadEntry) {
         let entries = plan.nemesis.faults.iter().cloned().enumerate();
@@ -229,19 +241,23 @@ impl Resolver<'_> {
         let nodes = node_names(plan);
         let groups = list_groups(&nodes);
         let evidence = self.draft.fields.get("evidence");
-        let has_minimum = evidence.is_some_and(|given| given.value.get("faults_of_each").is_some());
-        // A target with invalid options has no groups, and was reported before.
-        let Some(support) = FaultSupport::new(plan, workload, self.settings, has_minimum) else {
+        let states_minimum =
+            evidence.is_some_and(|given| given.value.get("faults_of_each").is_some());
+        // This fails only if the target's options are invalid, which has already been reported.
+        let Some(support) = FaultSupport::new(plan, workload, self.settings, states_minimum) else {
             return;
         };
         let options = self.parse_auto_options(&entry.written_options(), *index, &groups);
         let selection = AutoSelection::new(&options, &groups, &support);
-        // The baseline may move the plan to the switch, which supports further faults.
+        // Remember the further faults that `auto` would choose if the baseline moves the plan to the
+        // switch.
         let on_switch = Plan {
             fabric: FabricKind::Switch,
             ..plan.clone()
         };
-        if let Some(support) = FaultSupport::new(&on_switch, workload, self.settings, has_minimum) {
+        if let Some(support) =
+            FaultSupport::new(&on_switch, workload, self.settings, states_minimum)
+        {
             let mut faults = AutoSelection::new(&options, &groups, &support).faults;
             faults.retain(|fault| !selection.faults.contains(fault));
             plan.origin.switch_faults = faults;
@@ -249,7 +265,7 @@ impl Resolver<'_> {
         let explanation = selection.explain();
         plan.nemesis.faults = selection.faults;
         // The chosen faults need not all take effect, unless the suite demands that.
-        if !has_minimum && plan.nemesis.has_auto_faults() {
+        if !states_minimum && plan.nemesis.has_auto_faults() {
             plan.evidence.faults_of_each = 0;
         }
         for (_, fault) in &listed {
@@ -257,13 +273,7 @@ impl Resolver<'_> {
                 .faults
                 .extend(options.spare_groups(fault, &groups));
         }
-        // The first entry carries the names of the unavailable faults, so that a stored plan keeps them.
-        if let Some(first) = plan.nemesis.faults.first_mut()
-            && !selection.unavailable.is_empty()
-        {
-            let names = selection.unavailable.into_iter().map(String::from);
-            first.auto_lacks.get_or_insert_with(|| names.collect());
-        }
+        record_unavailable_faults(plan, &selection.unavailable);
         if plan.nemesis.kinds().next().is_none() {
             let problem = SuiteProblem::new("`auto` finds no fault for this run")
                 .help("list the faults yourself, or write `nemesis: none`");

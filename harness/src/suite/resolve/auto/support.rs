@@ -49,13 +49,13 @@ pub(super) struct FaultSupport<'a> {
 }
 
 impl<'a> FaultSupport<'a> {
-    /// Returns `None` if the target or its options are invalid. `has_minimum` says whether the suite
-    /// states `evidence.faults_of_each`.
+    /// Returns `None` if the target or its options are invalid. `states_minimum` says whether the
+    /// suite states `evidence.faults_of_each`.
     pub(super) fn new(
         plan: &'a Plan,
         workload: &WorkloadEntry,
         settings: LoadSettings<'a>,
-        has_minimum: bool,
+        states_minimum: bool,
     ) -> Option<Self> {
         let system = plan.find_target()?.configure(&plan.target.options).ok()?;
         let nodes: Vec<NodeId> = node_names(plan).into_iter().map(NodeId::from).collect();
@@ -65,7 +65,7 @@ impl<'a> FaultSupport<'a> {
         if !workload.takes_locks() {
             lacks.push(Requirement::Locks);
         }
-        let demands_each_fault = has_minimum && plan.evidence.faults_of_each > 0;
+        let demands_each_fault = states_minimum && plan.evidence.faults_of_each > 0;
         // A gap for an unavailable fault does not count here, since no injected fault can cause it.
         let forbidden_gaps = &plan.workload.common.forbid_gaps;
         let forbids_gaps = forbidden_gaps
@@ -82,7 +82,9 @@ impl<'a> FaultSupport<'a> {
         })
     }
 
-    /// Adapts the entry to a single server. Fails with the first reason to leave the fault out.
+    /// Checks whether `auto` may choose the candidate, and fails with the first reason to leave it out. If
+    /// the system is a single server, also aims an `entry` that strikes links at the link between it and
+    /// its clients.
     pub(super) fn check_fault(
         &self,
         candidate: &FaultCandidate,
@@ -227,19 +229,21 @@ impl<'a> FaultSupport<'a> {
         Ok(())
     }
 
-    /// A single node sends no requests. Those of its clients matter only if a client may retry, or
-    /// send several for one operation.
+    /// Whether the fault can matter in a system with one node. That node sends no requests to peers. Faults
+    /// on its clients' requests matter only if a client may retry, or send several requests for one
+    /// operation.
     fn can_affect_single_node(&self, candidate: &FaultCandidate) -> bool {
-        let has_plain_client = self.system.target().reference().is_some()
+        let sends_each_request_once = self.system.target().reference().is_some()
             || self.plan.hosting() == Hosting::Embedded
             || self.plan.shape().client.http.is_some();
         match FaultType::of(candidate.name) {
-            FaultType::HoldRequest | FaultType::LoseReply => !has_plain_client,
+            FaultType::HoldRequest | FaultType::LoseReply => !sends_each_request_once,
             _ => !candidate.is_crash_at_requests(),
         }
     }
 
-    /// Fails if the fault applies to the system, but this machine cannot inject it.
+    /// Fails if this machine cannot inject the fault. Only disk faults depend on the machine; it is probed
+    /// once for each path of `tribunal`, and the result is cached.
     pub(super) fn check_machine(&self, entry: &FaultPlan) -> Result<(), String> {
         static PROBED: Mutex<BTreeMap<PathBuf, Result<(), String>>> = Mutex::new(BTreeMap::new());
         let fault = self.plan.nemesis.fault(&entry.fault);
@@ -247,8 +251,9 @@ impl<'a> FaultSupport<'a> {
             return Ok(());
         }
         if self.plan.deterministic.is_some() {
-            // That machine has its own FUSE, so it needs no probe. But under disk faults it cannot tell a node
-            // that lacks a file from one that has crashed, so only reference targets get them.
+            // The deterministic machine has its own FUSE, so it needs no probe. But under disk faults it
+            // cannot tell a node that lacks a file from one that has crashed, so only reference targets get
+            // them.
             if self.system.target().reference().is_some() {
                 return Ok(());
             }
