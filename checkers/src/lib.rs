@@ -66,8 +66,9 @@ pub mod verify {
     pub use crate::judge::verify::*;
     use crate::{ALL, Budget};
 
-    /// Confirms an anomaly whose proof is not available. If it cannot be derived from its calls,
-    /// the proof of a checker that finds the same anomaly is used.
+    /// Confirms an anomaly that comes without a proof. First tries to derive a proof from its
+    /// calls. If that fails, reruns the checkers that can report such an anomaly, and tries their
+    /// proofs.
     ///
     /// # Errors
     /// If the calls do not contradict each other, or that cannot be decided.

@@ -117,13 +117,12 @@ impl<'r> IsolationJudge<'r> {
     }
 
     /// Judges an isolation level by the anomalies that `list-append` or `rw-register` classified.
-    /// `exact_result` says whether the level holds according to its exact checker, and is `None` if
-    /// there is no such result.
-    fn judge_anomalies(&self, level: &str, exact_result: Option<bool>) -> Verdict {
+    /// `holds_exactly` is the result of the level's exact checker, or `None` if it gave none.
+    fn judge_anomalies(&self, level: &str, holds_exactly: Option<bool>) -> Verdict {
         let classified = self.classified_verdict();
         let types = anomaly_types(classified);
         let mut allowed = types.clone();
-        let mut verdict = match self.decide_level(level, &types, exact_result) {
+        let mut verdict = match self.decide_level(level, &types, holds_exactly) {
             LevelDecision::Holds => self.valid_verdict(level, &types),
             LevelDecision::ViolatedBy(forbidden) => {
                 allowed.retain(|name| !forbidden.contains(name));
@@ -140,12 +139,14 @@ impl<'r> IsolationJudge<'r> {
             .figure("allowed-anomalies", allowed)
     }
 
-    /// Decides a level by the `types` of the classified anomalies, or else by an exact check.
+    /// Decides whether `level` holds. An anomaly of a type that the level forbids is a violation.
+    /// Otherwise the exact check decides: its result is `holds_exactly`, or it is run here if
+    /// needed.
     fn decide_level(
         &self,
         level: &str,
         types: &[String],
-        exact_result: Option<bool>,
+        holds_exactly: Option<bool>,
     ) -> LevelDecision {
         let classified = self.classified_verdict();
         let types_with_stance = |stance: LevelStance| -> Vec<String> {
@@ -158,14 +159,14 @@ impl<'r> IsolationJudge<'r> {
         if !forbidden.is_empty() {
             return LevelDecision::ViolatedBy(forbidden);
         }
-        let doubtful = types_with_stance(LevelStance::Depends);
-        let fallback = match exact_result {
+        let possibly_forbidden = types_with_stance(LevelStance::Depends);
+        let violation = match holds_exactly {
             Some(true) => return LevelDecision::Holds,
             Some(false) => classified.clone(),
             None => {
                 // No exact check is needed if all anomalies are definitely allowed, and the
                 // classification cannot have missed any.
-                if doubtful.is_empty() && lists_all_anomalies(classified) {
+                if possibly_forbidden.is_empty() && lists_all_anomalies(classified) {
                     return LevelDecision::Holds;
                 }
                 let exact = self.decide_level_exactly(level);
@@ -176,12 +177,12 @@ impl<'r> IsolationJudge<'r> {
                 }
             }
         };
-        // The exact check shows that the level is violated, although no anomaly is definitely
-        // forbidden. So report the anomalies that the level may forbid as the cause, if there are any.
-        if doubtful.is_empty() {
-            LevelDecision::Adopt(Box::new(fallback))
+        // The exact check has found a violation. Blame the anomalies that the level may forbid, if
+        // there are any.
+        if possibly_forbidden.is_empty() {
+            LevelDecision::Adopt(Box::new(violation))
         } else {
-            LevelDecision::ViolatedBy(doubtful)
+            LevelDecision::ViolatedBy(possibly_forbidden)
         }
     }
 

@@ -44,8 +44,8 @@ pub(super) fn lead_with_divergence(history: &History, verdict: &mut Verdict) {
         let mut divergence = diverged
             .iter()
             .find(|(key, _)| Some(*key) == anomaly.key.as_ref());
-        // The first anomaly is the headline. A later write may have repaired its own key, so it
-        // mentions the divergence of any other key instead.
+        // The first anomaly is the headline of the verdict. If its own key has not diverged,
+        // perhaps because a later write repaired it, it mentions another key that has.
         if position == 0 {
             divergence = divergence.or(diverged.first());
         }

@@ -42,17 +42,16 @@ impl<'a> FaultsAndLeaders<'a> {
         }
     }
 
-    /// Adds simultaneous leaders and the candidate faults to the end of each anomaly's facts.
-    /// The anomaly's sentence remains the symptom, which includes diverged replicas.
+    /// Adds possible causes to each anomaly: diverged replicas, simultaneous leaders, an earlier
+    /// cancelled or timed-out call of the same client, lost setup files, and candidate faults.
     pub fn annotate(&self, verdict: &mut Verdict) {
         lead_with_divergence(self.history, verdict);
         for anomaly in &mut verdict.anomalies {
             let rivals = self.describe_rival_leaders(anomaly);
             let client_use = describe_client_use(self.history, anomaly);
             anomaly.facts.extend(rivals.into_iter().chain(client_use));
-            if matches!(verdict.checker.as_str(), "crash-log" | "recovery")
-                && let Some(hint) = describe_lost_setup(self.history, anomaly)
-            {
+            let is_node_failure = matches!(verdict.checker.as_str(), "crash-log" | "recovery");
+            if is_node_failure && let Some(hint) = describe_lost_setup(self.history, anomaly) {
                 anomaly.edit_explanation(|facts| facts.insert(0, hint));
             }
             let node = anomaly.symptom.as_ref().and_then(SymptomDetail::node);

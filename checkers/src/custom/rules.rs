@@ -300,6 +300,8 @@ fn describe_undeclared_reads(spec: &CustomSpec, repeats: &str) -> Option<String>
     })
 }
 
+/// Builds the invalid verdict for the broken `rules`. If the final operations were repeated,
+/// `repeats` is a phrase that says for how long, and each anomaly gets it as a remark.
 fn report_violations(
     history: &History,
     rules: &mut [RuleResult],

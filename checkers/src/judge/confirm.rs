@@ -35,7 +35,8 @@ pub fn confirmed(record: &RunRecord, mut verdict: Verdict) -> Verdict {
     } else if let Some(first) = refuted.first() {
         report_self_check_failure(&mut verdict, first);
     }
-    // An anomaly without calls, such as a crash, was observed directly and needs no verification.
+    // An anomaly without calls, such as a crash, was observed directly. A verdict that has only
+    // such anomalies gets no figure `not-verified`.
     let has_calls = |anomaly: &ProvenAnomaly| !anomaly.calls.is_empty();
     let is_verifiable = proven_count > 0 || verdict.anomalies.iter().any(has_calls);
     if verdict.validity == Validity::Invalid && is_verifiable && proven_count < total {
@@ -55,6 +56,8 @@ struct Verification {
     refuted: Vec<Refutation>,
 }
 
+/// Moves the anomalies out of `verdict`, and separates those that the verifier refutes from the
+/// rest. A kept anomaly has a proof only if the verifier has confirmed it.
 fn take_and_verify_anomalies(record: &RunRecord, verdict: &mut Verdict) -> Verification {
     let results = verify::confirmed_proofs(record, verdict);
     let anomalies = std::mem::take(&mut verdict.anomalies);

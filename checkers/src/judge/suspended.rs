@@ -10,7 +10,8 @@ use tribunal_results::{History, Verdict};
 /// The anomalies that compare an age with `staleness_ms`.
 const AGE_ANOMALIES: [&str; 3] = ["expired-value", "stale-element", "too-stale"];
 
-/// The verdict stands if any of its anomalies has nothing to do with a suspension.
+/// Makes a verdict unknown if all of its anomalies are about values that were too old, and overlap
+/// a time in which the machine was suspended. Any other verdict is returned unchanged.
 pub(super) fn withdraw_suspended_ages(history: &History, verdict: Verdict) -> Verdict {
     let Some(first) = verdict.anomalies.first() else {
         return verdict;

@@ -78,11 +78,11 @@ fn retyped_variants((key, value): &KeyValue) -> impl Iterator<Item = KeyValue> {
 }
 
 impl<'a> WrittenValues<'a> {
+    /// Indexes only the part of `history` that can explain the `anomalies`: the first write of each
+    /// value that their calls have read, in either type, and their keys in the other type.
     fn new(history: &'a History, anomalies: &[ProvenAnomaly]) -> Self {
         let events = anomalies.iter().flat_map(|anomaly| &anomaly.calls);
         let anomaly_calls = events.filter_map(|event| history.call_at(*event));
-        // Only what the anomalies' calls have read or touched, and its variants of another type, is
-        // looked up later. So the rest of the history is not indexed.
         let mut wanted_pairs: FxHashSet<KeyValue> = FxHashSet::default();
         let mut wanted_keys: FxHashSet<Scalar> = FxHashSet::default();
         for call in anomaly_calls {

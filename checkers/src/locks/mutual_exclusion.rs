@@ -143,13 +143,15 @@ impl HistoryFold for MutualExclusionFold {
         self.overlaps || !self.foreign.is_empty()
     }
 
+    /// Reports overlapping holds of one lock, and foreign releases (by a client that did not hold
+    /// it).
     fn verdict(&self, history: &History) -> Verdict {
         let locks = &self.tracker.locks;
-        let pairs: Vec<OverlappingHolds<'_>> = locks.iter().flat_map(find_double_holds).collect();
-        let total = pairs.len() + self.foreign.len();
-        let held = hold_times(history, &pairs);
-        let mut anomalies = holds::describe_listed_findings(pairs.into_iter(), |pair| {
-            describe_double_hold(history, &self.tracker, &pair)
+        let overlaps: Vec<OverlappingHolds<'_>> =
+            locks.iter().flat_map(find_double_holds).collect();
+        let anomaly_count = overlaps.len() + self.foreign.len();
+        let mut anomalies = holds::describe_listed_findings(overlaps.iter(), |overlap| {
+            describe_double_hold(history, &self.tracker, overlap)
         });
         anomalies.extend(holds::describe_listed_findings(
             self.foreign.iter(),
@@ -159,7 +161,7 @@ impl HistoryFold for MutualExclusionFold {
             let (_, end) = anomaly.span;
             (end, anomaly.calls.clone())
         });
-        // The check is vacuous unless some lock was held by at least two clients.
+        // Count each lock's holders: the verdict is unknown unless some lock had at least two.
         let mut certain_hold_count = 0;
         let mut most_holders = 0;
         for lock in locks {
@@ -170,12 +172,12 @@ impl HistoryFold for MutualExclusionFold {
         }
         let mut verdict = build_verdict(
             anomalies,
-            total,
+            anomaly_count,
             locks.len(),
             certain_hold_count,
             most_holders,
         );
-        verdict.held = held;
+        verdict.held = hold_times(history, &overlaps);
         verdict
     }
 }

@@ -463,6 +463,7 @@ impl HistoryFold for SemaphoreFold {
 
     fn verdict(&self, history: &History) -> Verdict {
         let mut verdict = if self.contradicted() {
+            // Leases and their clock drift are only considered if permits belong to their clients.
             let owner_clocks = self.owned.then_some(self.clocks);
             let anomalies = holds::describe_listed_findings(self.findings.iter(), |finding| {
                 describe_finding(history, finding, self.permits, owner_clocks)

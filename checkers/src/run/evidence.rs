@@ -41,20 +41,22 @@ define_checker! {
 /// request may wait for a lock, it ends when that request begins.
 const FINAL_PHASE_START: (Nanos, Nanos) = (9, 10);
 
+/// Checks that a run did enough for its other verdicts to be meaningful; the result is unknown if
+/// it did not. Also attaches the statistics of the run, and the gaps in what it has tested.
 fn check_record(record: &RunRecord, _: Budget) -> Verdict {
     let evidence = gather(record);
-    let missed = unmet_minimums(&evidence, record);
+    let unmet = unmet_minimums(&evidence, record);
     let mut verdict = if !record.is_run {
         let operations = explain::pluralize(evidence.total.total() as usize, "operation");
         let text = format!("{operations}; no minimum applies, since only a history was given");
         Verdict::valid(NAME, text)
-    } else if missed.is_empty() {
+    } else if unmet.is_empty() {
         Verdict::valid(NAME, summarize_evidence(&evidence))
     } else {
         Verdict::unknown(
             NAME,
             "insufficient",
-            format!("not enough evidence: {}", missed.join("; ")),
+            format!("not enough evidence: {}", unmet.join("; ")),
         )
     };
     if record.is_run {

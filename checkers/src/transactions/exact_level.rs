@@ -94,10 +94,10 @@ pub(super) fn undecided_verdict(
     adopt_verdict(inferred, exact).figure("undecided", level)
 }
 
-/// Returns the verdict `other`, but with the checker name of `verdict`, and with the statistics
-/// (`figures`) of both verdicts.
-pub(super) fn adopt_verdict(verdict: Verdict, mut other: Verdict) -> Verdict {
-    other.checker.clone_from(&verdict.checker);
-    other.inherit_from(verdict);
-    other
+/// Returns the verdict of an `exact` check in place of the `inferred` one. It takes the checker
+/// name of `inferred`, and the statistics, anomaly names, gaps and cycles that it lacks itself.
+pub(super) fn adopt_verdict(inferred: Verdict, mut exact: Verdict) -> Verdict {
+    exact.checker.clone_from(&inferred.checker);
+    exact.inherit_from(inferred);
+    exact
 }

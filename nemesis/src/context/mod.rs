@@ -6,9 +6,11 @@ pub mod disk;
 pub(crate) mod fake;
 mod holders;
 pub(crate) mod members;
+mod wait;
 
 pub use holders::{HolderAction, HolderControl};
 pub use members::NodeLifecycle;
+pub(crate) use wait::WaitLimits;
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -20,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{oneshot, watch};
 use tokio::task::{JoinHandle, JoinSet};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tribunal_results::{NodeId, NodeState};
 use tribunal_targets::{MemberChange, Pending, Status};
 
@@ -92,8 +94,6 @@ impl FaultContext {
 
 /// A suite with tight limits still leaves its faults this long for each wait.
 pub(crate) const WAIT_MIN: Duration = Duration::from_secs(5);
-/// How long a wait goes on after Ctrl-C. Most faults finish within it.
-pub(crate) const INTERRUPT_GRACE: Duration = Duration::from_secs(1);
 
 #[doc(hidden)]
 impl FaultContext {
@@ -112,26 +112,6 @@ impl FaultContext {
     pub(crate) fn is_interrupted(&self) -> bool {
         let state = lock_mutex(&self.tasks.0);
         state.interrupt.as_ref().is_some_and(|it| *it.borrow())
-    }
-
-    /// Awaits `work` for up to `limit`, and for up to `grace` once the run is interrupted. The error
-    /// completes a sentence whose subject is the work.
-    pub(crate) async fn wait_for<T>(
-        &self,
-        (limit, grace): (Duration, Duration),
-        work: impl Future<Output = T>,
-    ) -> Result<T, String> {
-        let interrupt = lock_mutex(&self.tasks.0).interrupt.clone();
-        let interrupted = async {
-            interrupt?.wait_for(|is_set| *is_set).await.ok()?;
-            sleep(grace).await;
-            Some(())
-        };
-        tokio::select! {
-            biased;
-            result = timeout(limit, work) => result.map_err(|_| format!("took longer than {limit:?}")),
-            Some(()) = interrupted => Err("was interrupted".into()),
-        }
     }
 }
 

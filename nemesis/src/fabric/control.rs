@@ -190,7 +190,9 @@ pub struct Fabric {
 }
 
 impl Fabric {
-    /// Starts a proxy for every link. Each directed pair derives its own random stream from `seed`.
+    /// Starts a proxy for every link. Links with the same listening address share one listener,
+    /// which has a route for each of them. Each directed pair derives its own random stream from
+    /// `seed`.
     ///
     /// # Errors
     /// Fails if an address cannot be bound, or is shared without a way to identify the caller. The
@@ -307,6 +309,7 @@ impl Fabric {
                 continue;
             };
             let mut address = network.listen;
+            // If both nodes are on a common network, the caller dials the address on that network.
             if let Some(from_layout) = layout_of(from)
                 && let Some(to_layout) = layout_of(to)
                 && let Some(shared_ip) = from_layout.shared_address(to_layout)

@@ -31,10 +31,12 @@ impl<F: Fault + 'static> RegisteredFault for OwnFault<F> {
     }
 
     fn configure(&'static self, options: &Json) -> Result<InjectionChooser, OptionError> {
-        self.0.check_options(options)?;
+        let Self(fault) = self;
+        fault.check_options(options)?;
         let options = options.clone();
         Ok(Arc::new(move |context, rng| {
-            let injection = self.0.resolve(&options, context, rng);
+            let injection = fault.resolve(&options, context, rng);
+            // A user's fault gives no reason for choosing nothing, so report the generic one.
             injection.ok_or_else(|| NodeSelector::Random.no_eligible_node(context))
         }))
     }

@@ -82,21 +82,23 @@ pub(super) struct FaultClaim {
     /// The nodes that are unavailable without any fault.
     impaired: Vec<NodeId>,
     /// Whether the fault is a change of members.
-    is_change: bool,
+    changes_members: bool,
 }
 
 impl FaultClaim {
+    /// Works out which nodes or links an injection reserves, and which nodes it makes unavailable.
     pub(super) fn new(
         fault: &dyn RegisteredFault,
         injection: &Injection,
         context: &FaultContext,
     ) -> Self {
         let context = &context.without_completed_nodes();
-        // A link fault reserves only links, so a process fault can still be injected into the nodes
-        // at their ends.
         let is_on_links = !injection.links.is_empty();
-        let is_change = fault.requires() == Some(Requirement::Members);
-        let reserves_nodes = !is_on_links && !is_change && !fault.is_action(injection);
+        let changes_members = fault.requires() == Some(Requirement::Members);
+        // A link fault reserves only links, so that a process fault can still strike the nodes at
+        // their ends. An action breaks nothing, and a change of members excludes only other such
+        // changes.
+        let reserves_nodes = !is_on_links && !changes_members && !fault.is_action(injection);
         let is_shared = if is_on_links {
             injection.detail[SHARED] == true
         } else {
@@ -106,7 +108,8 @@ impl FaultClaim {
         // The budget applies to the voters, and to any other node that a change of members disables.
         let voters = context.voters();
         let mut members = context.nodes.clone();
-        members.retain(|node| voters.contains(node) || (is_change && disabled.contains(node)));
+        members
+            .retain(|node| voters.contains(node) || (changes_members && disabled.contains(node)));
         Self {
             nodes: if reserves_nodes {
                 injection.nodes.clone()
@@ -119,7 +122,7 @@ impl FaultClaim {
             disabled,
             members,
             impaired: context.impaired_nodes(),
-            is_change,
+            changes_members,
         }
     }
 
@@ -135,7 +138,7 @@ impl FaultClaim {
         let overlaps = self.nodes.iter().any(|node| other.nodes.contains(node))
             || self.links.iter().any(|link| other.links.contains(link));
         (overlaps && (self.fault == other.fault || !(self.is_shared || other.is_shared)))
-            || (self.is_change && other.is_change)
+            || (self.changes_members && other.changes_members)
     }
 }
 
@@ -175,8 +178,9 @@ impl FaultAdmission {
         *lock_mutex(&self.budget) = budget;
     }
 
-    /// Wraps `choose`, so that it draws again if the victims and the impaired nodes together exceed
-    /// the budget of a group. If no draw fits, the first one is returned.
+    /// Wraps `choose`, so that it draws again if its victims and the nodes that are already
+    /// impaired exceed the disruption budget of a group. If no draw fits, the first one is
+    /// returned.
     pub(super) fn spare_quorums(
         &self,
         fault: &'static dyn RegisteredFault,
@@ -188,7 +192,8 @@ impl FaultAdmission {
         Arc::new(move |context, rng| {
             let fits_budget = |injection: &Injection| {
                 let claim = FaultClaim::new(fault, injection, context);
-                budget.fits_each_group(&claim.unavailable([]), &claim.members)
+                let disabled_by_others = [];
+                budget.fits_each_group(&claim.unavailable(disabled_by_others), &claim.members)
             };
             let first_draw = choose(context, rng)?;
             // Without groups or impaired nodes, the budget treats all nodes alike, so there is no
@@ -411,7 +416,7 @@ mod tests {
                 disabled: names(victims).into_iter().collect(),
                 members: names("n1 n2 n3"),
                 impaired: names(impaired),
-                is_change: false,
+                changes_members: false,
             };
             let outcome = FaultAdmission::new(DisruptionBudget::Minority).try_admit(
                 &mut Vec::new(),
@@ -438,7 +443,7 @@ mod tests {
                 .map(NodeId::from)
                 .into(),
             impaired: Vec::new(),
-            is_change: false,
+            changes_members: false,
         };
         for (other, must_wait) in [("db.n2", true), ("web.n1", false)] {
             let admission = FaultAdmission::new(DisruptionBudget::Minority);

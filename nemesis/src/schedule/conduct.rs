@@ -175,8 +175,8 @@ impl ChosenFault<'_> {
 }
 
 pub(super) struct NemesisRunner {
-    plan: NemesisPlan,
-    context: FaultContext,
+    pub(super) plan: NemesisPlan,
+    pub(super) context: FaultContext,
     seed: u64,
     report: mpsc::Sender<FaultEvent>,
     triggers: Arc<StepTriggers>,
@@ -230,8 +230,8 @@ impl NemesisRunner {
         FaultMix::new(NemesisPlan { own, ..nemesis }, seed)
     }
 
-    /// Runs one fault from injection to healing. Returns whether it took effect, or `None` if it
-    /// was skipped or abandoned. `step` is `None` unless the fault is a step of the schedule.
+    /// Chooses, injects, holds and heals one fault, and reports each phase. Returns whether it took
+    /// effect, or `None` if it was skipped or abandoned. `step` is set for a step of the schedule.
     pub(super) async fn run_fault(
         &self,
         fault: &'static dyn RegisteredFault,
@@ -252,6 +252,7 @@ impl NemesisRunner {
             self.admission.release_claim(id);
             return None;
         };
+        // Later steps are postponed while a fault waits for its effect.
         let _schedule_pause = fault
             .waits_for_effect()
             .then(|| self.triggers.timeline.stop_clock());
@@ -264,7 +265,7 @@ impl NemesisRunner {
         let is_skipped = matches!(outcome, InjectionOutcome::Skipped(_));
         let base_event = event_before_inject(fault, id, injection);
         let injected_event = event_after_inject(&base_event, injection, outcome);
-        self.failed.note(fault, &source, &injected_event);
+        self.failed.record_attempts(fault, &source, &injected_event);
         self.report_event(injected_event).await;
 
         if is_active && let Some(injection) = injection {
@@ -284,9 +285,10 @@ impl NemesisRunner {
         // a node that is still affected.
         self.admission.release_claim(id);
         drop(chosen.permit);
+        let took_effect = healed.bit && is_active;
         self.report_event(FaultEvent {
             phase: FaultPhase::Healed,
-            bit: Some(healed.bit && is_active),
+            bit: Some(took_effect),
             proof: healed.proof,
             ..base_event
         })
@@ -296,9 +298,10 @@ impl NemesisRunner {
             run_unless_stopped(stop, sleep(timing.hold)).await;
             return None;
         }
-        Some(healed.bit)
+        Some(took_effect)
     }
 
+    /// The settings with which an aimed fault picks its point. Only steps have a `step_id`.
     fn aim_settings(
         &self,
         fault: &dyn RegisteredFault,
@@ -312,11 +315,13 @@ impl NemesisRunner {
             is_random: step_id.is_none(),
             follows_event: step_id.is_some_and(|id| self.follows_event(id)),
             is_healed_at_once: timing.hold < INSTANT_HOLD_MAX,
+            // Only a fault from which nothing has to recover runs in bursts.
             is_cheap: fault.as_aimed().and_then(AimedFault::burst).is_some(),
         }
     }
 
-    /// Heals skipped faults too: their injection may have been interrupted halfway.
+    /// Heals a fault, and then tracks the recovery of the nodes that it disabled. A skipped fault
+    /// is healed too, since its injection may have stopped halfway, but its nodes are not tracked.
     async fn heal(
         &self,
         fault: &'static dyn RegisteredFault,
@@ -336,9 +341,9 @@ impl NemesisRunner {
         healed
     }
 
-    /// Runs `work`, which injects or heals a fault. Only a change of members needs more than that:
-    /// it counts against the budget only while such work runs. So it first claims the nodes in
-    /// `to_disable`, and releases all of its nodes afterwards.
+    /// Runs `work`, which injects or heals the fault `id`. A change of members counts against the
+    /// disruption budget only during such work, so it claims the nodes `to_disable` before the
+    /// work, and releases all its disabled nodes afterwards.
     async fn run_phase<T>(
         &self,
         fault: &dyn RegisteredFault,
@@ -367,8 +372,9 @@ impl NemesisRunner {
         step.is_some_and(|it| it.has_await() && !it.stops_schedule())
     }
 
-    /// Waits for the step's `until`, and then for `hold` or as long as the fault requires. Ends early if a
-    /// conflicting fault must start, or if faults are suspended.
+    /// Waits for the step's `until` event, and then for `hold` or the fault's own minimum, which
+    /// may extend the workload. Ends early if a conflicting fault must start, or if faults are
+    /// suspended.
     async fn keep_active(
         &self,
         fault: &dyn RegisteredFault,
@@ -385,17 +391,17 @@ impl NemesisRunner {
             hold
         };
         let required = fault.required_time(injection, &self.context);
-        let (hold_min, extension) = required.unwrap_or_default();
-        self.triggers.timeline.extend_workload(extension);
+        let (hold_min, workload_extension) = required.unwrap_or_default();
+        self.triggers.timeline.extend_workload(workload_extension);
         // The steps have the lowest ids, and the random faults follow.
-        let is_random = id >= self.plan.schedule.len() as u64;
+        let random_fault_id = (id >= self.plan.schedule.len() as u64).then_some(id);
         let held = async {
             if let Some(step) = step {
                 self.wait_for_end(step, injection, fault.disables(injection, &self.context))
                     .await;
             }
             self.triggers
-                .wait_for_heal(hold.max(hold_min), is_random.then_some(id))
+                .wait_for_heal(hold.max(hold_min), random_fault_id)
                 .await;
         };
         tokio::select! {
@@ -406,8 +412,9 @@ impl NemesisRunner {
         }
     }
 
-    /// Waits for the point of an aimed fault; any other fault can strike at once. The error is the
-    /// reason to skip the fault. Returns `None` if the run stops or faults are suspended first.
+    /// Makes a chosen injection ready to run; an aimed fault first waits for a node to reach its
+    /// point. `Some(Err(reason))` skips the fault. `None` means that the run stopped or suspended
+    /// faults.
     async fn prepare_strike(
         &self,
         fault: &'static dyn RegisteredFault,
@@ -434,8 +441,9 @@ impl NemesisRunner {
         }
     }
 
-    /// Reports that a fault begins, and injects it. The report has all that a replay needs, since the run
-    /// may end before any further event.
+    /// Reports that a fault begins, and runs its `strike`. If that is an error, the fault is
+    /// skipped for that reason. Returns the injection as it was carried out, if any, and the
+    /// outcome.
     async fn inject(
         &self,
         fault: &dyn RegisteredFault,
@@ -448,6 +456,7 @@ impl NemesisRunner {
         }
         self.context.end_warm_up();
         self.context.end_stale_excuses();
+        // The run may end before any further event, so this first one has all that a replay needs.
         let planned = strike
             .as_ref()
             .ok()
@@ -468,6 +477,7 @@ impl NemesisRunner {
         if fault.profile().strikes_nodes() && fault.as_aimed().is_none() {
             timeline.begin_injection(id);
         }
+        // This guard reports the progress of the strike if the task is aborted during it.
         let unfinished = UnfinishedStrike::new(fault, id, &strike, &self.report);
         let (injection, outcome) = inject_with_timeout(fault, strike, &self.context).await;
         unfinished.dismiss();

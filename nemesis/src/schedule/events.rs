@@ -6,6 +6,7 @@ use tribunal_results::{FaultEvent, FaultPhase};
 
 use crate::fault::{Injection, InjectionOutcome, RegisteredFault, Strike};
 
+/// The event that announces a fault. `injection` is `None` if none could be chosen.
 pub(super) fn event_before_inject(
     fault: &dyn RegisteredFault,
     id: u64,
@@ -57,10 +58,12 @@ impl<'a> UnfinishedStrike<'a> {
         strike: &Strike,
         report: &'a mpsc::Sender<FaultEvent>,
     ) -> Self {
+        // Only an aimed fault makes choices during its strike that are not reported yet.
+        let is_aimed = fault.as_aimed().is_some();
         Self {
             fault,
             id,
-            injection: fault.as_aimed().map(|_| strike.injection.clone()),
+            injection: is_aimed.then(|| strike.injection.clone()),
             report,
         }
     }

@@ -38,7 +38,9 @@ struct WrittenFault {
 }
 
 impl From<WrittenFault> for FaultPlan {
-    /// A mark with an unexpected value stays among the options, where the fault rejects it.
+    /// Moves the keys that `auto` writes into stored plans out of the options and into their own
+    /// fields. A key with an unexpected value stays among the options, so that the fault rejects
+    /// it.
     fn from(written: WrittenFault) -> Self {
         let mut plan = Self::new(&written.fault, written.options);
         if plan.options[CHOSEN_BY] == AUTO {
@@ -143,7 +145,7 @@ impl FaultPlan {
         FaultType::of(&self.fault)
     }
 
-    /// Describes the marks of `auto`, which every fault may have.
+    /// The schema of the two keys that `auto` may add to any fault in a stored plan.
     pub fn marks_schema() -> OptionsSchema {
         let chosen_by = json!({
             "enum": [AUTO],
@@ -174,7 +176,7 @@ impl FaultPlan {
         self.is_from_auto
     }
 
-    /// All keys that a file has for it, besides `type`.
+    /// All keys that a plan file stores besides `type`: options, marks of `auto`, and events.
     pub fn written_options(&self) -> Json {
         let mut written = self.options.clone();
         if self.is_from_auto {
@@ -189,8 +191,7 @@ impl FaultPlan {
         written
     }
 
-    /// Applies `edit` to all that a suite has written for it, and so may have secrets: its options
-    /// and its events.
+    /// Applies `edit` to what the user wrote, which may contain secrets: options and events.
     pub(super) fn edit_written_values(&mut self, mut edit: impl FnMut(&mut Json)) {
         edit(&mut self.options);
         for (role, written) in self.events.clone().written() {
@@ -317,8 +318,9 @@ impl FaultPlan {
         self.events.set(role, written);
     }
 
-    /// Makes the fault last until a failover, with the default time limit. Returns `false`, and
-    /// changes nothing, if its `until` is invalid, or has events of which none is a state.
+    /// Replaces the fault's `until` by a wait for a failover, with the default time limit. Returns
+    /// `false`, and changes nothing, if `until` is invalid, or has events but awaits no system
+    /// state.
     pub fn await_failover(&mut self) -> bool {
         let until = self.events.get(EventRole::Until);
         let can_wait = until.is_ok_and(|events| events.is_empty() || events.has_state());

@@ -18,17 +18,18 @@ use crate::rng::stream;
 /// The id of the first of these faults. It is above the ids of all others.
 const FIRST_ID: u64 = 1 << 32;
 
-/// Strikes the first start of a single node: at the points that the plan's steps have recorded, and
-/// for about the time `budget` with each of its random crash faults. The node may take
-/// `context.recovery` for each start. It keeps the files of its last start.
+/// Repeatedly crashes the only node of a cluster during its first start. First replays the crashes
+/// that the plan's schedule has recorded. Then each random crash fault of the plan strikes for about
+/// `time_per_fault`. The node keeps the files of its last start.
 pub async fn strike_first_start(
     plan: &NemesisPlan,
     context: &FaultContext,
-    (seed, budget): (u64, Duration),
+    (seed, time_per_fault): (u64, Duration),
     report: &mpsc::Sender<FaultEvent>,
     mut stop: watch::Receiver<bool>,
 ) {
-    // Other nodes would remember what an emptied one has told them.
+    // Repeating a first start empties the node. In a larger cluster, the other nodes would remember
+    // what it had told them.
     let [node] = context.nodes.as_slice() else {
         return;
     };
@@ -38,45 +39,52 @@ pub async fn strike_first_start(
         StepAction::Given { injection } if injection.is_at_first_start() => Some(injection.clone()),
         _ => None,
     });
-    let (mut injections, mut deadline) = (Vec::from_iter(recorded), None);
-    let mut random_faults = plan.faults.iter();
-    loop {
-        for injection in injections {
-            let Some(fault) = plan.fault(&injection.fault) else {
-                continue;
-            };
-            runner
-                .run_fault(
-                    fault,
-                    InjectionSource::Given(injection),
-                    FaultTiming::held_for(Duration::ZERO),
-                    None,
-                    &mut stop,
-                )
-                .await;
-            let is_ready = tokio::select! {
-                biased;
-                _ = stop.wait_for(|stopped| *stopped) => false,
-                ready = timeout(context.recovery, context.processes.ready(node)) => matches!(ready, Ok(Ok(()))),
-            };
-            if !is_ready {
-                // The node stays as it is, and the run reports it.
-                return;
-            }
-            if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
-                break;
-            }
-        }
-        let Some(fault_plan) = random_faults.next() else {
-            return;
-        };
-        deadline = Some(Instant::now() + budget);
-        injections = tokio::select! {
+    if !run_strikes(&runner, node, recorded.collect(), None, &mut stop).await {
+        return;
+    }
+    for fault_plan in &plan.faults {
+        let deadline = Instant::now() + time_per_fault;
+        let injections = tokio::select! {
             biased;
             _ = stop.wait_for(|stopped| *stopped) => return,
             planned = plan_strikes(plan, fault_plan, context, seed) => planned.unwrap_or_default(),
         };
+        if !run_strikes(&runner, node, injections, Some(deadline), &mut stop).await {
+            return;
+        }
     }
+}
+
+/// Runs the `injections` in order until the `deadline`, and waits after each for `node` to be ready.
+/// Returns `false` if the run stops, or if the node does not recover, which the run then reports.
+async fn run_strikes(
+    runner: &NemesisRunner,
+    node: &str,
+    injections: Vec<Injection>,
+    deadline: Option<Instant>,
+    stop: &mut watch::Receiver<bool>,
+) -> bool {
+    let context = &runner.context;
+    let timing = FaultTiming::held_for(Duration::ZERO);
+    for injection in injections {
+        let Some(fault) = runner.plan.fault(&injection.fault) else {
+            continue;
+        };
+        let source = InjectionSource::Given(injection);
+        runner.run_fault(fault, source, timing, None, stop).await;
+        let is_ready = tokio::select! {
+            biased;
+            _ = stop.wait_for(|stopped| *stopped) => false,
+            ready = timeout(context.recovery, context.processes.ready(node)) => matches!(ready, Ok(Ok(()))),
+        };
+        if !is_ready {
+            return false;
+        }
+        if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
+            break;
+        }
+    }
+    true
 }
 
 async fn plan_strikes(

@@ -133,9 +133,9 @@ impl NemesisPlan {
         (self.schedule.iter()).any(|step| step.valid_events().sources().any(|it| it == source))
     }
 
-    /// Returns a canonical plan that requires the same node setup (clock control, disk layer) as
-    /// this plan. The canonical plan contains only the built-in faults whose setup this plan
-    /// [needs](Self::needs).
+    /// Reduces the plan to what matters for starting nodes: the built-in faults that
+    /// [need](Self::needs) the same node setup (clock control, disk layer). Plans with the same
+    /// setup give equal results.
     pub fn start(&self) -> Self {
         let needs = self.needs();
         let default_options = Json::Null;
@@ -196,6 +196,7 @@ impl NemesisPlan {
         Ok((fault, fault.configure(&fault_plan.options)?))
     }
 
+    /// Validates a step's hold time, trigger, events and fault.
     pub(super) fn check_step(&self, step: &ScheduleStep) -> Result<(), OptionError> {
         let HumanDuration(hold) = step.hold;
         if hold.is_zero() {
@@ -211,6 +212,7 @@ impl NemesisPlan {
         }
         match step.drawn_fault() {
             Some(entry) => self.configure_fault(&entry).map(drop),
+            // A recorded injection has no options to validate, so its fault only has to exist.
             None => self
                 .require_fault(step.act.fault(), "injection.fault")
                 .map(drop),

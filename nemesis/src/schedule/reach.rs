@@ -13,8 +13,8 @@ use crate::faults::network::CLIENTS;
 /// How many injections are drawn before a fault counts as unable to act for now.
 const DRAWS_MAX: usize = 16;
 
-/// Returns a random stream from which the fault chooses a place where it can act: `rng` itself, if
-/// possible. `None` if no such place was found.
+/// Returns a random generator with which `choose` picks victims that the fault can affect. Tries a
+/// copy of `rng` first, and then generators derived from it. `None` if no try succeeds.
 pub(super) fn find_effective_stream(
     fault: &dyn RegisteredFault,
     choose: &InjectionChooser,
@@ -24,8 +24,8 @@ pub(super) fn find_effective_stream(
     let mut candidate = rng.clone();
     for _ in 0..DRAWS_MAX {
         let Ok(injection) = choose(context, &mut candidate.clone()) else {
-            // The real choice knows the nodes' current roles, so it may still succeed. If it fails,
-            // too, it reports the reason.
+            // This trial lacks the nodes' current roles. The caller's own draw has them, so it may
+            // still succeed, and otherwise reports the reason.
             return Some(candidate);
         };
         if can_act(fault, &injection, context) {
@@ -36,13 +36,15 @@ pub(super) fn find_effective_stream(
     None
 }
 
+/// Whether an injection can have an effect: a link fault needs a link that may carry traffic, and a
+/// disk fault a node that may have files. Any other fault always can.
 fn can_act(fault: &dyn RegisteredFault, injection: &Injection, context: &FaultContext) -> bool {
     let Injection { links, nodes, .. } = injection;
     if !links.is_empty() {
         return links.iter().any(|link| may_be_used(link, context));
     }
-    fault.needs(&injection.detail["options"]) != Some(FaultRequirement::Disk)
-        || nodes.iter().any(|node| may_have_files(node, context))
+    let is_disk_fault = fault.needs(&injection.detail["options"]) == Some(FaultRequirement::Disk);
+    !is_disk_fault || nodes.iter().any(|node| may_have_files(node, context))
 }
 
 /// Whether any link between the same two groups has carried traffic. A link between two followers is

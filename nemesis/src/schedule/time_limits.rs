@@ -13,7 +13,7 @@ use tribunal_results::NodeState;
 use tribunal_results::history::fault::INCOMPLETE;
 use tribunal_targets::custom::http::InjectedClose;
 
-use crate::context::{FaultContext, INTERRUPT_GRACE};
+use crate::context::{FaultContext, WaitLimits};
 use crate::fault::{
     FAULT_TIMEOUT, HealOutcome, Injection, InjectionChooser, InjectionOutcome, RegisteredFault,
     Requirement, Strike,
@@ -41,14 +41,16 @@ pub(super) async fn choose_with_timeout(
     context: &FaultContext,
     mut rng: Pcg64Mcg,
 ) -> Result<Injection, String> {
-    let (choose, current) = (Arc::clone(choose), context.with_current_roles().await);
-    let resolved = async move { choose(&current, &mut rng) };
-    let limits = (FAULT_TIMEOUT, INTERRUPT_GRACE);
-    run_with_fault_timeout("choosing the fault's targets", context, limits, resolved).await?
+    let choose = Arc::clone(choose);
+    let context_with_roles = context.with_current_roles().await;
+    let choosing = async move { choose(&context_with_roles, &mut rng) };
+    let limits = WaitLimits::with_timeout(FAULT_TIMEOUT);
+    run_with_fault_timeout("choosing the fault's targets", context, limits, choosing).await?
 }
 
-/// Injects a fault. Checkers ignore a skipped fault, so one that hangs, panics, or fails after it has
-/// stopped a node is recorded as abandoned instead.
+/// Runs a strike within the fault's time limit, and returns the injection as it was carried out. A
+/// fault that hangs, panics, or fails after it has stopped a node is recorded as abandoned rather
+/// than skipped, because checkers ignore skipped faults.
 pub(super) async fn inject_with_timeout(
     fault: &dyn RegisteredFault,
     strike: Strike,
@@ -65,9 +67,10 @@ pub(super) async fn inject_with_timeout(
                 && !matches!(processes.state(node), NodeState::Died | NodeState::Stopped)
         })
     };
-    let limits = (fault.time_limit(&injection, context), INTERRUPT_GRACE);
-    // The user's own command may end any process, so clients must expect closed connections while
-    // it runs. The faults of lock holders have the same scope, but strike only clients.
+    let limits = WaitLimits::with_timeout(fault.time_limit(&injection, context));
+    // An external fault runs the user's command, which may end any process, so clients must expect
+    // closed connections meanwhile. Faults that need locks are external too, but strike only
+    // clients.
     let may_close_connections = fault.profile().scope == FaultScope::External
         && fault.requires() != Some(Requirement::Locks);
     let _expected_closes = may_close_connections.then(InjectedClose::begin);
@@ -83,15 +86,18 @@ pub(super) async fn inject_with_timeout(
     (strike.injection.borrow().clone(), outcome)
 }
 
-/// Heals the fault; if that fails, heals everything with [`heal_all`].
+/// Heals the fault. If that hangs or panics, heals everything with [`heal_all`], and reports the
+/// fault as incomplete and without effect.
 pub(super) async fn heal_with_timeout(
     fault: &'static dyn RegisteredFault,
     injection: &Injection,
     context: &FaultContext,
 ) -> HealOutcome {
     // Healing should finish even after Ctrl-C, so it gets a longer grace than injecting.
-    let interrupt_grace = FAULT_TIMEOUT;
-    let limits = (fault.time_limit(injection, context), interrupt_grace);
+    let limits = WaitLimits {
+        timeout: fault.time_limit(injection, context),
+        interrupt_grace: FAULT_TIMEOUT,
+    };
     let injection = injection.clone();
     let task_context = context.clone();
     let healing = async move { fault.heal(&injection, &task_context).await };
@@ -115,7 +121,7 @@ const ABORT_TIMEOUT: Duration = Duration::from_secs(1);
 async fn run_with_fault_timeout<T: Send + 'static>(
     activity: &str,
     context: &FaultContext,
-    limits: (Duration, Duration),
+    limits: WaitLimits,
     work: impl Future<Output = T> + Send + 'static,
 ) -> Result<T, String> {
     let mut task = tokio::spawn(work);

@@ -244,11 +244,13 @@ impl ModelTally {
         Ok(())
     }
 
+    /// Combines the results of all keys. `insufficiency` says why the history is too small, if it
+    /// is.
     fn into_verdict(
         mut self,
         insufficiency: Option<String>,
-        operations: usize,
-        keys: usize,
+        operation_count: usize,
+        key_count: usize,
     ) -> Verdict {
         let verdict = if !self.anomalies.is_empty() {
             let total = self.anomalies.len();
@@ -270,7 +272,7 @@ impl ModelTally {
         } else if let Some((code, text)) = self.undecided.first() {
             let text = match self.undecided.len() {
                 1 => text.clone(),
-                count => format!("{text} ({count} of {keys} keys are undecided)"),
+                count => format!("{text} ({count} of {key_count} keys are undecided)"),
             };
             Verdict::unknown(MODEL, code, text)
         } else if !self.is_discriminating {
@@ -278,8 +280,8 @@ impl ModelTally {
                         expects no result, so it cannot find a violation";
             Verdict::unknown(MODEL, "vacuous", text)
         } else {
-            let operations = pluralize(operations, "operation");
-            let keys = pluralize(keys, "key");
+            let operations = pluralize(operation_count, "operation");
+            let keys = pluralize(key_count, "key");
             Verdict::valid(MODEL, format!("the model allows {operations} on {keys}"))
         };
         verdict.figure("keys-unknown", self.undecided.len())

@@ -30,13 +30,14 @@ use super::{RESOURCE, SCOPE};
 use crate::checker::Budget;
 use crate::run::obligations::ObjectReads;
 
-/// Judges a history of the workload `resource`.
+/// Checks a history of the workload `resource` against its model, and reports what was checked.
 pub fn check_resources(history: &History, budget: Budget) -> Verdict {
     let facts = ResourceFacts::new(history);
     let succeeded = history.calls().iter().filter(|call| call.is_ok());
     let checked: BTreeSet<_> = succeeded
         .filter_map(|call| ResourceOperation::from_name(call.operation.name()))
         .collect();
+    // The `declared` operations, reading and creating, must have succeeded at least once.
     let uses_create = history
         .calls()
         .iter()
@@ -62,7 +63,8 @@ pub fn check_resources(history: &History, budget: Budget) -> Verdict {
         .with_gaps(find_gaps(&checked, &facts.lists))
 }
 
-/// The checks that this service allowed: they need lists without pages, or with values.
+/// Lists the optional checks that were possible. Each needs an operation among the `checked` ones,
+/// and list responses that are complete (not split into pages), contain values, or both.
 fn list_optional_checks(
     checked: &BTreeSet<ResourceOperation>,
     lists: &ListFacts,

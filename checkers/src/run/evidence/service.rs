@@ -92,7 +92,8 @@ fn find_indispensable_node(timeline: &Timeline, history: &History) -> Option<Gap
     Some(gap.with_remedy("the workload's `liveness: { majority: true }` makes this a violation"))
 }
 
-/// Adds the outages, and the most serious gap that they reveal.
+/// Adds the write outages that faults caused, and the first gap that applies: the cluster needs all
+/// its nodes, a replaced leader still claims to lead, or no fault caused a failover.
 pub(super) fn add_outages(mut verdict: Verdict, history: &History) -> Verdict {
     if history.fault_events().next().is_none() {
         return verdict;
@@ -103,7 +104,8 @@ pub(super) fn add_outages(mut verdict: Verdict, history: &History) -> Verdict {
     let mut nodes = history.node_events().iter().map(|(_, event)| &event.node);
     let has_follower = nodes.any(|node| timeline.leaders.is_follower(node));
     let has_served_without_leader = timeline.outages().any(|(fault, writes)| {
-        writes.has_failover && writes.missed_writes > 0 && !has_lasted(fault, writes)
+        let is_served_during_fault = writes.missed_writes > 0 && !has_lasted(fault, writes);
+        writes.has_failover && is_served_during_fault
     });
     verdict.has_served_without_leader = has_served_without_leader;
     let gap = if has_follower

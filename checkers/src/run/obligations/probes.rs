@@ -457,7 +457,8 @@ impl ProbeRound {
         }
     }
 
-    /// Whether the task has proven an outage beyond its deadline, or has had several times as long for that.
+    /// Whether to stop probing the task's lock or object after `call`. That is so once its failures
+    /// prove an outage as long as the deadline, or probing has taken several times the deadline.
     fn is_overdue(&self, task: &Task, call: &CompletedCall<'_>, tracker: &ProgressTracker) -> bool {
         let Some(start) = task.started else {
             return false;
@@ -477,7 +478,8 @@ impl ProbeRound {
                 let objects = &tracker.owed.objects;
                 let object = &objects.all[index];
                 let failures = object.failures.as_ref();
-                // An object that can be read but lags behind has the time limits of replication.
+                // An object that can be read but returns old data is not in an outage. Wait for it
+                // while replication advances, up to a multiple of the allowed lag.
                 if failures.is_none()
                     && let Some((lag_start, lag_end)) = object.lag_at(call.node)
                 {
@@ -491,15 +493,21 @@ impl ProbeRound {
         }
     }
 
-    /// Whether an object has lagged for long enough while nothing was written and no replica advanced.
-    fn has_replication_stopped(&self, from: Nanos, to: Nanos, tracker: &ProgressTracker) -> bool {
+    /// Whether replication has stood still for too long while an object lagged from `lag_start` to
+    /// `lag_end`. Only the time since the last advance of any replica counts.
+    fn has_replication_stopped(
+        &self,
+        lag_start: Nanos,
+        lag_end: Nanos,
+        tracker: &ProgressTracker,
+    ) -> bool {
         let objects = &tracker.owed.objects;
-        let stall_start = from
+        let stall_start = lag_start
             .max(objects.progress.watched_since)
             .max(objects.progress.last_advance);
-        let stalled = tracker.stalls.running_time((stall_start, to));
-        stalled >= tracker.policy.lag_limit()
-            && stalled >= objects.stall_time().saturating_add(DEADLINE_MARGIN)
+        let time_without_progress = tracker.stalls.running_time((stall_start, lag_end));
+        time_without_progress >= tracker.policy.lag_limit()
+            && time_without_progress >= objects.stall_time().saturating_add(DEADLINE_MARGIN)
     }
 }
 

@@ -22,8 +22,8 @@ static WEAK_LEVELS: [&dyn Checker; 4] = [
 /// From this number of calls, the dependency graph would take more memory than the history itself.
 const LONG_HISTORY: usize = 300_000;
 
-/// Decides a long history by the exact search alone, which reports only its first violation. Returns
-/// `None` for a shorter history, or if the search cannot decide.
+/// Checks a long history for strict serializability by the exact search alone, which reports only
+/// the first violation. Returns `None` for a shorter history, or if the search cannot decide.
 pub(super) fn decide_long_history(record: &RunRecord, budget: Budget) -> Option<Verdict> {
     if record.history.calls().len() < LONG_HISTORY {
         return None;

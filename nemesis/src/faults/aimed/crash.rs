@@ -77,6 +77,8 @@ impl Crash {
         check_paths(&options.paths)
     }
 
+    /// Chooses the nodes to crash, and tells the table of crash points which ones earlier runs
+    /// covered. The exact point, a request or a file call, is only found when the fault strikes.
     fn choose_injection(
         self,
         selection: &CrashSelection,
@@ -84,8 +86,8 @@ impl Crash {
         context: &FaultContext,
         rng: &mut Pcg64Mcg,
     ) -> Result<Injection, String> {
-        let is_at_requests = options.requests.is_some();
-        if is_at_requests {
+        let crashes_at_requests = options.requests.is_some();
+        if crashes_at_requests {
             let request_points = &context.fabric.requests.table;
             request_points.prime(self.name, &selection.coverage);
         } else {
@@ -101,7 +103,7 @@ impl Crash {
         }
         // Unless the plan selects nodes, prefer those that can reach a point: the senders of requests,
         // or a node of a group that writes files.
-        if is_at_requests {
+        if crashes_at_requests {
             let senders = crash_at_requests::select_senders(context, rng);
             return choose_running_nodes(self.name, &senders, detail, context, rng);
         }
@@ -224,11 +226,10 @@ impl RegisteredFault for Crash {
 
     fn configure(&self, options: &Json) -> Result<InjectionChooser, OptionError> {
         let crash = *self;
-        let parsed = split_options(options, &["nodes", "coverage"], |options| {
-            crash.check(options)
-        });
-        build_chooser(parsed, move |(selection, options), context, rng| {
-            crash.choose_injection(selection, options.clone(), context, rng)
+        let selection_keys = ["nodes", "coverage"];
+        let parsed = split_options(options, &selection_keys, |own| crash.check(own));
+        build_chooser(parsed, move |(selection, own_options), context, rng| {
+            crash.choose_injection(selection, own_options.clone(), context, rng)
         })
     }
 

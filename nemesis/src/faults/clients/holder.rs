@@ -133,6 +133,7 @@ impl RegisteredFault for HolderFault {
                 links: Vec::new(),
                 what: description.clone(),
                 detail: json!(HolderDetail {
+                    // The token identifies the clients of this injection when it is healed.
                     token: rng.random(),
                     overlap_max: options.overlap_max,
                     waiter: options.waiter,

@@ -13,7 +13,7 @@ use tribunal_results::history::fault::SelfExit;
 use tribunal_results::{NodeId, NodeState};
 
 use crate::context::members::{Damage, Standing};
-use crate::context::{FaultContext, INTERRUPT_GRACE};
+use crate::context::{FaultContext, WaitLimits};
 use crate::fault::Injection;
 use crate::faults::aim::{NodeSelector, minority};
 use crate::faults::members::replace_broken;
@@ -73,12 +73,14 @@ pub(super) async fn heal_wiped(node: &AffectedNode) -> Result<Json, String> {
     heal(node).await
 }
 
-/// Restarts the node, and sees whether it runs.
+/// Restarts the node, and returns the proof of the heal. A damaged node gets time to start and to
+/// catch up. If it cannot start, it is removed, and replaced by an empty node if the target can.
 pub(super) async fn heal(node: &AffectedNode) -> Result<Json, String> {
-    let (context, pid) = (&node.context, node.revive().await?);
+    let context = &node.context;
+    let revived_pid = node.revive().await?;
     let mut proof = json!({});
     if is_damaged(node) {
-        let limits = (context.wait_limit(), INTERRUPT_GRACE);
+        let limits = WaitLimits::with_timeout(context.wait_limit());
         let has_answered = context.wait_for(limits, node.ready()).await.is_ok();
         if !has_answered && node.state() == NodeState::Starting && !context.is_interrupted() {
             context
@@ -93,7 +95,8 @@ pub(super) async fn heal(node: &AffectedNode) -> Result<Json, String> {
             proof = report.to_proof(&goal);
         }
     }
-    (proof["old_pid"], proof["pid"]) = (json!(node.chosen_pid), json!(node.pid().or(pid)));
+    proof["old_pid"] = json!(node.chosen_pid);
+    proof["pid"] = json!(node.pid().or(revived_pid));
     Ok(proof)
 }
 

@@ -17,7 +17,7 @@ use tribunal_targets::target::membership::JoinOrder;
 use tribunal_targets::target::short_command::CommandTracker;
 
 use crate::context::members::Standing;
-use crate::context::{FaultContext, INTERRUPT_GRACE, query_roles};
+use crate::context::{FaultContext, WaitLimits, query_roles};
 
 /// How often a pending request checks that its node still leads.
 const LEADER_POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -58,13 +58,16 @@ pub(crate) async fn change_to(
     goal: &[NodeId],
     stops_first: bool,
 ) -> ChangeReport {
-    let turn = context.tasks.member_turn();
-    let _turn = turn.lock().await;
-    context.with_roster(|it| (it.goal, it.reached_at) = (Some(goal.to_vec()), None));
+    let change_lock = context.tasks.member_turn();
+    let _only_change = change_lock.lock().await;
+    context.with_roster(|roster| {
+        roster.goal = Some(goal.to_vec());
+        roster.reached_at = None;
+    });
     let mut change = Change {
         context,
         goal,
-        order: context.lifecycle().member_shape().map(|it| it.order),
+        order: context.lifecycle().member_shape().map(|shape| shape.order),
         stops_first,
         pending: None,
         last_result: "no leader reported the cluster's `members`".into(),
@@ -75,22 +78,25 @@ pub(crate) async fn change_to(
         removal_positions: BTreeMap::new(),
         report: ChangeReport::default(),
     };
-    // A replacement has two steps, and each gets the whole limit.
-    let limits = (context.wait_limit(), INTERRUPT_GRACE);
-    for _ in 0..2 * context.nodes.len() + 2 {
+    // Each step, which adds or removes one member, gets the whole time limit.
+    let limits = WaitLimits::with_timeout(context.wait_limit());
+    // This is more than enough to remove and add every node.
+    let steps_max = 2 * context.nodes.len() + 2;
+    for _ in 0..steps_max {
         let error = match context.wait_for(limits, change.finish_step()).await {
             Ok(Ok(Progress::Done)) => {
-                context.with_roster(|it| it.reached_at = Some(Instant::now()));
+                context.with_roster(|roster| roster.reached_at = Some(Instant::now()));
                 return change.report;
             }
-            Ok(Ok(_)) => continue,
+            Ok(Ok(Progress::StepDone | Progress::Waiting)) => continue,
             Ok(Err(error)) => error,
-            Err(ending) => format!(
-                "the membership change {ending} (`recovery`): {}{}",
-                change.last_result,
-                (change.tracker.unfinished_command())
-                    .map_or_else(String::new, |name| format!("; {name} did not finish"))
-            ),
+            Err(ending) => {
+                let command = change.tracker.unfinished_command();
+                let note =
+                    command.map_or_else(String::new, |name| format!("; {name} did not finish"));
+                let last_result = &change.last_result;
+                format!("the membership change {ending} (`recovery`): {last_result}{note}")
+            }
         };
         return change.give_up(error).await;
     }

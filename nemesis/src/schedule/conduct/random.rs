@@ -21,7 +21,7 @@ use crate::schedule::time_limits::run_unless_stopped;
 const IDLE_TURN_PAUSE: Duration = Duration::from_millis(50);
 
 impl NemesisRunner {
-    /// Runs random faults one after another, until the plan changes.
+    /// Runs the random faults of `mix` one after another, until the plan changes or the run stops.
     pub(super) async fn run_random_faults(
         self: Arc<Self>,
         mix: Arc<FaultMix>,
@@ -33,6 +33,7 @@ impl NemesisRunner {
         while let Some(mut turn) = mix.next_turn(|label| self.triggers.has_due_points(label)) {
             let ready = async {
                 sleep(turn.quiet).await;
+                // A step that waits for the system takes the write lock to keep random faults out.
                 let turn_lock = self.turns.read().await;
                 let recovery = self.wait_until_ready(&mix, &turn).await;
                 (turn_lock, recovery)
@@ -46,8 +47,8 @@ impl NemesisRunner {
             let fault = turn.entry.fault;
             let mut is_injected = turn.happens;
             if is_injected && fault.waits_for_effect() {
-                // Such a fault pauses the schedule. So it is repeated only while the schedule has
-                // been paused for at most half of the time.
+                // Waiting for the effect pauses the schedule. So the fault is repeated only while the
+                // schedule has been paused for at most half of the time.
                 let is_first_try = tried_faults.insert(fault.name());
                 is_injected = is_first_try || 2 * self.triggers.stopped_time() <= start.elapsed();
             }
@@ -57,6 +58,7 @@ impl NemesisRunner {
                 run_unless_stopped(&mut stop, sleep(turn.hold)).await;
                 continue;
             }
+            // A fault that `auto` chose is only injected where it can have an effect.
             if turn.entry.is_from_auto {
                 let choose = &turn.entry.choose;
                 let Some(rng) = find_effective_stream(fault, choose, &self.context, &turn.rng)
@@ -73,16 +75,16 @@ impl NemesisRunner {
         }
     }
 
-    /// Waits until the system has recovered and the plan's interval has passed. Returns the
-    /// [`recovery`](FaultTiming::recovery) of the turn's fault.
+    /// Waits until the system has recovered and the plan's interval has passed. Returns how long
+    /// the recovery took; an aimed fault lets the nodes serve for that long before it strikes.
     async fn wait_until_ready(&self, mix: &FaultMix, turn: &FaultTurn) -> Duration {
         let waiting_since = Instant::now();
         self.recovering.wait_for_recovery(&self.context).await;
         let mut recovery = waiting_since.elapsed();
         self.triggers.wait_for_progress().await;
         if mix.plan.overlap > 1 && turn.entry.fault.as_aimed().is_some() {
-            // An aimed fault lets recovered nodes serve before it strikes. It would do so with its
-            // nodes claimed, which blocks the overlapping faults. So that time is spent here instead.
+            // The fault would wait with its nodes claimed, which would block the overlapping
+            // faults. So wait here instead, before the claim.
             sleep(recovery.min(SERVING_TIME_MAX)).await;
             recovery = Duration::ZERO;
         }
@@ -118,7 +120,8 @@ impl NemesisRunner {
         }
     }
 
-    /// Repeats a fault for about `duration`. Returns `false` as soon as it has no effect.
+    /// Repeats a fault for about `duration`. Pauses and returns `false` as soon as it has no
+    /// effect.
     async fn run_burst(
         &self,
         turn: &mut FaultTurn,

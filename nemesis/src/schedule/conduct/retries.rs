@@ -13,7 +13,7 @@ use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::history::operator::{ADDING, Attempt, command_label};
 
 use super::{FaultTiming, InjectionSource, NemesisRunner};
-use crate::context::WAIT_MIN;
+use crate::context::{WAIT_MIN, WaitLimits};
 use crate::fault::RegisteredFault;
 use crate::faults::members::{REPLACE_NODE, plan_restoration};
 use crate::lock_mutex;
@@ -47,7 +47,7 @@ impl FailedWork {
     }
 
     /// Remembers the attempts in `event` that have failed, and forgets those that have worked.
-    pub(super) fn note(
+    pub(super) fn record_attempts(
         &self,
         fault: &'static dyn RegisteredFault,
         source: &InjectionSource,
@@ -93,13 +93,16 @@ impl NemesisRunner {
         }
     }
 
+    /// Waits for the system to recover, and then injects the fault once more and heals it at once.
     async fn retry(&self, fault: &'static dyn RegisteredFault, source: InjectionSource) {
         let recovered = async {
             self.recovering.wait_for_recovery(&self.context).await;
             self.triggers.wait_for_progress().await;
         };
-        let interrupt_grace = Duration::ZERO;
-        let limits = (self.context.wait_limit(), interrupt_grace);
+        let limits = WaitLimits {
+            timeout: self.context.wait_limit(),
+            interrupt_grace: Duration::ZERO,
+        };
         // A timeout is ignored here, because a system that does not recover gets its own verdict.
         let _ = self.context.wait_for(limits, recovered).await;
         if self.context.is_interrupted() {

@@ -71,6 +71,9 @@ impl NemesisRunner {
         }
     }
 
+    /// Waits for the start of the step with index `number`, and runs its fault. Returns early if
+    /// the run stops or the plan is replaced first. Fails if the step's events or options are
+    /// invalid.
     async fn try_step(
         &self,
         number: usize,
@@ -126,15 +129,16 @@ impl NemesisRunner {
         Ok(())
     }
 
-    /// Waits for the time or the trigger of a step, and then for the `events` of its `when`. Never
-    /// returns if those do not occur within their time limit.
+    /// Waits for the time or the trigger of a step, and then for the `events` under its key `when`.
+    /// Never returns if those do not occur within their time limit, so that the step never starts.
     async fn wait_for_start(&self, number: usize, events: &AwaitedEvents) {
         let step = &self.plan.schedule[number];
         match &step.start {
             StepStart::At(HumanDuration(time)) => self.triggers.timeline.wait_until(*time).await,
             StepStart::When(_) => self.triggers.wait_for_trigger(number).await,
         }
-        // A new fault would restart the deadline of an open outage, so the faults of `auto` let it end.
+        // A new fault would restart an ongoing outage's deadline, so `auto` faults wait for its
+        // end.
         let is_from_auto = step.drawn_fault().is_some_and(|fault| fault.is_from_auto());
         if is_from_auto && !step.has_await() {
             self.triggers.wait_out_open_outage().await;
@@ -208,7 +212,9 @@ impl NemesisRunner {
         event
     }
 
-    /// Finds the fault of a step that has begun, and waits for the step's events.
+    /// Waits for the `events` of a step that has begun, if any. Returns its fault, and a source
+    /// that aims at the node of the events. If they did not occur, the source skips the fault
+    /// instead.
     async fn prepare_step<'a>(
         &'a self,
         events: &AwaitedEvents,
@@ -229,6 +235,7 @@ impl NemesisRunner {
         };
         if events.is_empty() {
             let (_, choose) = self.plan.configure_fault(&entry)?;
+            // For a fault that `auto` chose, prefer a draw with which it can have an effect.
             let rng = if entry.is_from_auto() {
                 find_effective_stream(fault, &choose, &self.context, &rng).unwrap_or(rng)
             } else {
@@ -254,8 +261,9 @@ impl NemesisRunner {
         Ok((fault, source))
     }
 
-    /// Aims a step's fault at the `node` where its awaited event occurred, unless the fault selects
-    /// its own victims or cannot strike a given node.
+    /// Makes the `node` where a step's awaited event occurred the victim, unless `entry` selects
+    /// victims itself or the fault cannot strike a given node. Adds the event to the injection's
+    /// description.
     fn aim_at_event(
         &self,
         fault: &dyn RegisteredFault,

@@ -67,6 +67,7 @@ fn hosted(script: Launch, spec: &NodeSpec, supports: &ClientUses) -> Launch {
     }
 }
 
+/// Derives the schema of this target from that of the target `command`, keeping only [`OPTIONS`].
 fn options_schema() -> OptionsSchema {
     // Two options that the target `command` nests under `client` are top-level options here.
     let mut client = OptionsSchema::of::<ClientConfig>();

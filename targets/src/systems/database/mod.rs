@@ -78,7 +78,7 @@ fn default_prefix() -> String {
 pub struct RunningDatabase {
     database: SqlDatabase,
     level: SqlLevel,
-    tables: String,
+    table_prefix: String,
     created: OwnedTables,
 }
 
@@ -96,7 +96,7 @@ impl RunningDatabase {
         Ok(Self {
             database,
             level,
-            tables,
+            table_prefix: tables,
             created: OwnedTables::default(),
         })
     }
@@ -179,7 +179,7 @@ impl System for RunningDatabase {
     fn reset<'a>(&'a self, _: &'a NodeSpec) -> Pending<'a, io::Result<()>> {
         Box::pin(async move {
             for (name, columns) in TABLES {
-                let table = format!("{prefix}{name}", prefix = self.tables);
+                let table = format!("{prefix}{name}", prefix = self.table_prefix);
                 let result = self.created.create(&self.database, &table, columns).await;
                 result.map_err(|reason| io::Error::other(reason.text))?;
             }
@@ -205,7 +205,8 @@ impl System for RunningDatabase {
 
     fn status<'a>(&'a self, _: &'a NodeId, _: SocketAddr) -> Pending<'a, io::Result<Status>> {
         Box::pin(async move {
-            let query = format!("select count(*) from {}lists", self.tables);
+            // The server is ready once it answers a query on one of the run's tables.
+            let query = format!("select count(*) from {}lists", self.table_prefix);
             let answer = self.database.run(&query).await;
             answer.map_err(|reason| io::Error::other(reason.text))?;
             Ok(Status::new(true, "server", ""))
@@ -218,7 +219,7 @@ impl System for RunningDatabase {
                 connection: self.database.open().await?,
                 dialect: self
                     .database
-                    .sql_dialect(self.level.begin.clone(), &self.tables),
+                    .sql_dialect(self.level.begin.clone(), &self.table_prefix),
                 is_usable: true,
             }) as Box<dyn Client>)
         })

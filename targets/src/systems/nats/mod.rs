@@ -208,6 +208,7 @@ impl System for Nats {
         })
     }
 
+    /// Reads the cluster size from the monitoring port, and advances the change for each stream.
     fn change_members<'a>(
         &'a self,
         _: &'a NodeId,

@@ -20,7 +20,8 @@ impl CommandSystem {
         options.members.as_ref().filter(|_| has_status)
     }
 
-    /// Runs `members.add` or `members.remove` for the leader at `address`.
+    /// Runs the user's command `members.add` or `members.remove` for the `leader` at `address`.
+    /// Does nothing if there is no command for adding, since a joining node then adds itself.
     pub(super) async fn request_change(
         &self,
         options: &MemberOptions,
@@ -35,9 +36,9 @@ impl CommandSystem {
         let Some(argv) = argv else {
             return Ok(());
         };
-        let values = self.members.values();
+        let membership = self.members.values();
         let (leader_spec, version) = self.spec_and_version(leader)?;
-        let member_spec = if let Some((joined_spec, _generation)) = values.joined.get(member) {
+        let member_spec = if let Some((joined_spec, _generation)) = membership.joined.get(member) {
             self.with_listen_ports(joined_spec)
         } else {
             let (started_spec, _version) = self.spec_and_version(member)?;
@@ -54,12 +55,12 @@ impl CommandSystem {
             member: Some((member, member_spec.listen)),
             version: version.as_deref(),
         };
-        let argv: Vec<String> = argv
+        let filled_argv: Vec<String> = argv
             .iter()
-            .map(|argument| variables.fill_with(argument, &values))
+            .map(|argument| variables.fill_with(argument, &membership))
             .collect::<Result<_, _>>()
             .map_err(io::Error::other)?;
-        let command = self.command_for_node(leader, &argv)?;
+        let command = self.command_for_node(leader, &filled_argv)?;
         command.for_option(option).perform().await.map(drop)
     }
 

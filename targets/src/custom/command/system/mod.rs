@@ -539,6 +539,7 @@ impl System for CommandSystem {
         })
     }
 
+    /// Opens an HTTP, test template or adapter client, with the nodes' actual listening addresses.
     fn open<'a>(&'a self, spec: &'a ClientSpec) -> Pending<'a, Result<Box<dyn Client>, Reason>> {
         Box::pin(async move {
             let nodes = spec.nodes.iter();
