@@ -35,8 +35,8 @@ pub fn confirmed(record: &RunRecord, mut verdict: Verdict) -> Verdict {
     } else if let Some(first) = refuted.first() {
         report_self_check_failure(&mut verdict, first);
     }
-    // An anomaly without calls, such as a crash, was observed directly. A verdict that has only
-    // such anomalies gets no figure `not-verified`.
+    // An anomaly with neither a proof nor calls, such as a crash, was observed directly. A verdict
+    // that has only such anomalies gets no figure `not-verified`.
     let has_calls = |anomaly: &ProvenAnomaly| !anomaly.calls.is_empty();
     let is_verifiable = proven_count > 0 || verdict.anomalies.iter().any(has_calls);
     if verdict.validity == Validity::Invalid && is_verifiable && proven_count < total {

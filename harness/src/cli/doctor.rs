@@ -200,7 +200,7 @@ fn check_installed_systems() -> impl Iterator<Item = (&'static str, HostCheckOut
         let default_options = Json::Null;
         let outcome = match target.with_options(&default_options).installed() {
             Ok(Some(version)) => HostCheckOutcome::Passed(version),
-            // The target has nothing to install.
+            // The target is built in, or its version is unknown.
             Ok(None) => return None,
             Err(missing) => HostCheckOutcome::Degraded(missing),
         };

@@ -40,7 +40,7 @@ pub(super) fn write_report(
     }
 }
 
-/// Adds the error to the run's earlier one, and makes the result a harness error.
+/// Adds the error to the run's earlier one, and makes any result but a violation a harness error.
 fn report_write_error(error: &anyhow::Error, info: &mut RunInfo, verdict: &mut RunVerdict) {
     tracing::error!("{error:#}");
     let mut text = format!("{error:#}; free some space and run again");

@@ -21,14 +21,14 @@ use super::plan::{Plan, Setting, client_nodes, node_names};
 use super::system_profile::SystemProfile;
 
 /// How long clients use the system after a reaction, and after a heal.
-pub(crate) const SERVICE: Duration = Duration::from_secs(2);
+pub(crate) const SERVICE_TIME: Duration = Duration::from_secs(2);
 /// From one failover to the next, which also waits until the system serves.
 const FAILOVER_SPACING: Duration = Duration::from_millis(2_500);
 /// The first restart under a lock leaves clients this long to start taking locks.
 const FIRST_RESTART_AT: Duration = Duration::from_secs(1);
 /// How long a restart is assumed to take if no baseline has measured it.
 const ASSUMED_RESTART_TIME: Duration = Duration::from_secs(2);
-/// The hold of a fault that strikes the holder of a lock. It ends well before the next such fault begins.
+/// The nominal hold of a fault that strikes the holder of a lock. It really lasts until its effect.
 const HOLDER_FAULT_HOLD: Duration = Duration::from_secs(1);
 /// Makes [`aim_at_server`] watch every node.
 const ALL_NODES: &str = "";
@@ -83,7 +83,7 @@ fn cut_off_until_failover(
         EventRole::Until,
         &StepEvent::reaching(SystemState::FailsOver, wait_limit),
     );
-    step(fault, at, SERVICE)
+    step(fault, at, SERVICE_TIME)
 }
 
 /// The faults of this type that `auto` has chosen.
@@ -200,7 +200,7 @@ impl Plan {
         // The pause must outlast the restart, so allow twice its time, raised to the next whole second. After
         // that, the other clients need time to try to take the lock.
         let restart_allowance = Duration::from_secs((2 * restart_time).as_secs() + 1);
-        let pause_time = restart_allowance + SERVICE;
+        let pause_time = restart_allowance + SERVICE_TIME;
         let mut steps = Vec::new();
         let mut at = FIRST_RESTART_AT;
         for kill in auto_faults(self, FaultType::Kill) {
@@ -239,13 +239,13 @@ impl Plan {
                 && find(&entry.fault).is_some_and(RegisteredFault::waits_for_effect)
         });
         // Clients get time to use the system before each fault.
-        let mut at = SERVICE;
+        let mut at = SERVICE_TIME;
         for fault in holder_faults {
             let aimed = aim_at_server(&fault, ALL_NODES);
             self.nemesis
                 .schedule
                 .push(step(aimed, at, HOLDER_FAULT_HOLD));
-            at += SERVICE;
+            at += SERVICE_TIME;
         }
     }
 
@@ -266,7 +266,7 @@ impl Plan {
         let has_leader = !self.unmet_requirements().contains(&Requirement::Leader)
             || profile.is_some_and(SystemProfile::has_primary);
         // Leave the time for clients to use the system after the failover, and again after the heal.
-        let first_at = self.time.0.saturating_sub(2 * SERVICE);
+        let first_at = self.time.0.saturating_sub(2 * SERVICE_TIME);
         if has_leader {
             return Some(vec![cut_off_until_failover(
                 partition, group, first_at, None,

@@ -24,7 +24,8 @@ const FIRST_ID: u64 = 1 << 32;
 pub async fn strike_first_start(
     plan: &NemesisPlan,
     context: &FaultContext,
-    (seed, time_per_fault): (u64, Duration),
+    seed: u64,
+    time_per_fault: Duration,
     report: &mpsc::Sender<FaultEvent>,
     mut stop: watch::Receiver<bool>,
 ) {

@@ -16,7 +16,7 @@ use super::{focus, reduce};
 use crate::campaign::replay::ReplayCase;
 use crate::record;
 use crate::suite::plan::Plan;
-use crate::suite::reactions::{SERVICE, aim_at_server, in_millis, step};
+use crate::suite::reactions::{SERVICE_TIME, aim_at_server, in_millis, step};
 
 /// How many failovers before the end of the anomaly are suspected.
 const SUSPECTS_MAX: usize = 2;
@@ -75,17 +75,17 @@ fn repeat_failover(case: &ReplayCase, fault: &FaultSpan, wait: Nanos) -> Option<
     ) && entry.aimed_at(&Victims::Any).victims() == Victims::Any;
     let mut entry = can_aim.then_some(aim_at_server(&entry, group_name(fault.nodes.first()?)))?;
     let wait = Duration::from_nanos(wait);
-    let within = Some(in_millis(4 * wait + SERVICE));
+    let within = Some(in_millis(4 * wait + SERVICE_TIME));
     entry.set_event(
         EventRole::Until,
         &StepEvent::reaching(SystemState::FailsOver, within),
     );
     let hold = Duration::from_nanos(fault.end().saturating_sub(fault.from))
         .saturating_sub(wait)
-        .clamp(SERVICE / 2, SERVICE);
+        .clamp(SERVICE_TIME / 2, SERVICE_TIME);
     let mut plan = case.again();
-    plan.nemesis.schedule = vec![step(entry, SERVICE / 4, hold)];
-    plan.time = in_millis(SERVICE / 2 + hold);
+    plan.nemesis.schedule = vec![step(entry, SERVICE_TIME / 4, hold)];
+    plan.time = in_millis(SERVICE_TIME / 2 + hold);
     let times = TRIAL_TIME.div_duration_f64(plan.time.0 + wait) as u32;
     Some(focus::repeat(&plan, times.max(1)))
 }

@@ -89,7 +89,8 @@ pub(super) async fn strike_first_start(
     schedule::strike_first_start(
         &plan.nemesis,
         &context,
-        (seed, budget_per_fault),
+        seed,
+        budget_per_fault,
         &system.fault_reports,
         run.context.stop.clone(),
     )

@@ -38,8 +38,8 @@ pub(super) struct ClientDiagnosis {
 
 impl ClientDiagnosis {
     pub(super) fn new(execution: &Execution<'_>) -> Self {
-        // Trying one client takes time, so runs of stored plans and the trials of a campaign (which
-        // measure nothing) skip it. A search tries it only for its baseline.
+        // Trying one client takes time, so stored plans skip it, including the trials of a search. A
+        // search tries it only for its baseline.
         let may_try = match execution.measuring {
             Measuring::Nothing | Measuring::StoredPlan => return Self::default(),
             Measuring::OpenSettings => !execution.plan.origin.is_stored_plan,

@@ -62,10 +62,6 @@ pub struct AffectedNode {
 }
 
 /// The actions that a fault can take on the node. Errors are messages for the user.
-#[expect(
-    clippy::missing_errors_doc,
-    reason = "no `# Errors` sections: the doc comment of this block covers all methods"
-)]
 impl AffectedNode {
     /// The node's state.
     pub fn state(&self) -> NodeState {

@@ -14,7 +14,7 @@ use super::generator::{ScenarioGenerator, TIME};
 use super::space::duration;
 use crate::campaign::scenario::Scenario;
 use crate::suite::plan::{CLIENT_USES, client_nodes};
-use crate::suite::reactions::{BRIEF_HOLD, SERVICE, aim_at_server, in_millis, step};
+use crate::suite::reactions::{BRIEF_HOLD, SERVICE_TIME, aim_at_server, in_millis, step};
 
 /// Replies that take this many seconds are still under way when their call is cancelled, and the next one begins.
 const SLOW_REPLY: (f64, f64) = (0.003, 0.03);
@@ -86,13 +86,13 @@ impl ScenarioGenerator<'_> {
     pub(super) fn draw_slow_replies(&mut self) -> Option<Scenario> {
         let by = duration(self.sampler.log_uniform("slow reply", SLOW_REPLY)).0;
         let (start, time) = (
-            duration(self.space.warm_up).0 + SERVICE / 4,
+            duration(self.space.warm_up).0 + SERVICE_TIME / 4,
             self.limit_time(TIME.0 + self.space.warm_up),
         );
         let steps = vec![step(
             self.delay_replies(by)?,
             start,
-            duration(time).0.checked_sub(start + SERVICE / 4)?,
+            duration(time).0.checked_sub(start + SERVICE_TIME / 4)?,
         )];
         let mut scenario = self.with_suite_workload(steps, self.space.original.rate, time);
         scenario.shape.insert(
@@ -105,11 +105,11 @@ impl ScenarioGenerator<'_> {
     /// Replies arrive just after their clients have given up. An adapter's own timeout is a fifth shorter than ours.
     pub(super) fn draw_late_replies(&mut self) -> Option<Scenario> {
         let timeout = self.space.original.timeout.0;
-        let mut at = duration(self.space.warm_up).0 + SERVICE / 2;
+        let mut at = duration(self.space.warm_up).0 + SERVICE_TIME / 2;
         let mut steps = Vec::new();
         for by in [timeout.mul_f64(0.9), timeout.mul_f64(1.3)] {
             steps.push(step(self.delay_replies(by)?, at, by + BRIEF_HOLD));
-            at += by + SERVICE;
+            at += by + SERVICE_TIME;
         }
         let time = self.limit_time(at.as_secs_f64().ceil());
         (time >= at.as_secs_f64())
@@ -125,11 +125,11 @@ impl ScenarioGenerator<'_> {
         let steps = Vec::from_iter(entries.zip(0..).map(|(choice, turn): (_, u32)| {
             step(
                 aim_at_server(&choice.entry, ""),
-                SERVICE / 4 + turn * SERVICE / 2,
+                SERVICE_TIME / 4 + turn * SERVICE_TIME / 2,
                 BRIEF_HOLD,
             )
         }));
-        let time = (SERVICE / 2 * (1 + steps.len() as u32)).as_secs_f64();
+        let time = (SERVICE_TIME / 2 * (1 + steps.len() as u32)).as_secs_f64();
         (!steps.is_empty()).then(|| self.with_suite_workload(steps, self.moderate_rate(), time))
     }
 
@@ -156,12 +156,12 @@ impl ScenarioGenerator<'_> {
             )
         })?;
         let (busy, idle) = (
-            duration(self.space.warm_up).0 + SERVICE / 2,
+            duration(self.space.warm_up).0 + SERVICE_TIME / 2,
             plan.recovery.0 / 2,
         );
         let (length, steps) = (
             (2 * busy + idle).as_secs_f64(),
-            vec![step(fault, busy + SERVICE / 4, BRIEF_HOLD)],
+            vec![step(fault, busy + SERVICE_TIME / 4, BRIEF_HOLD)],
         );
         let time = self.limit_time(length.ceil());
         let mut scenario = self.with_suite_workload(steps, self.moderate_rate(), time);

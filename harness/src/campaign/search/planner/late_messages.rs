@@ -20,7 +20,7 @@ use tribunal_results::history::times::REACTION_MAX;
 use super::generator::{ScenarioGenerator, TIME};
 use super::space::duration;
 use crate::campaign::scenario::Scenario;
-use crate::suite::reactions::{SERVICE, aim_at_event, aim_at_server, in_millis, step};
+use crate::suite::reactions::{SERVICE_TIME, aim_at_event, aim_at_server, in_millis, step};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum LateRound {
@@ -73,9 +73,13 @@ impl ScenarioGenerator<'_> {
     pub(super) fn draw_late_messages(&mut self) -> Option<Scenario> {
         let replica = self.space.main_replicas().into_iter().next()?;
         let failover = self.estimate_failover()?;
-        let (mut steps, mut at) = (Vec::new(), duration(self.space.warm_up).0 + SERVICE / 4);
+        let (mut steps, mut at) = (
+            Vec::new(),
+            duration(self.space.warm_up).0 + SERVICE_TIME / 4,
+        );
         // The waits for failovers do not count towards the time of a run.
-        let length = (3 * failover.election + failover.first_write + SERVICE / 2).as_secs_f64();
+        let length =
+            (3 * failover.election + failover.first_write + SERVICE_TIME / 2).as_secs_f64();
         let usual = (1.5 * TIME.1 / length).max(ROUNDS.len() as f64);
         let count = (self.time_left / length).min(usual) as usize;
         let first = self.sampler.rng.random_range(0..ROUNDS.len());
@@ -85,10 +89,10 @@ impl ScenarioGenerator<'_> {
             let longest = round[0].1.max(round[1].1);
             steps.extend(round.map(|(fault, hold)| step(fault, at, hold)));
             // The deposed leader may need as long to rejoin.
-            at += longest + failover.election + SERVICE / 4;
+            at += longest + failover.election + SERVICE_TIME / 4;
         }
         steps.first()?;
-        let time = self.limit_time((at + SERVICE / 2).as_secs_f64());
+        let time = self.limit_time((at + SERVICE_TIME / 2).as_secs_f64());
         Some(self.with_suite_workload(steps, self.moderate_rate().min(RATE_MAX), time))
     }
 
@@ -104,7 +108,7 @@ impl ScenarioGenerator<'_> {
             first_write,
         } = failover;
         let mut lead = election.mul_f64(self.sampler.log_uniform("lead of late messages", LEAD));
-        let within = in_millis((4 * election + 2 * first_write + SERVICE).min(REACTION_MAX));
+        let within = in_millis((4 * election + 2 * first_write + SERVICE_TIME).min(REACTION_MAX));
         let find = |fault: FaultType, direction: Option<Direction>| {
             let mut fault = self.space.find_fault(fault, replica)?.entry.clone();
             direction

@@ -266,7 +266,7 @@ impl<'a> Planner<'a> {
         if !self.novel_runs.is_empty() && sampler.one_in("fork", fork_odds) {
             Strategy::Forked
         } else if !is_auto && sampler.one_in("as written", 4) {
-            // A suite that lists its own faults gets every fourth run exactly as it has written it.
+            // If the suite lists its own faults, one in four of these runs keeps them and its load.
             Strategy::AsWritten
         } else {
             Strategy::Drawn(self.queue.draw_weighted(&mut self.generator).into())

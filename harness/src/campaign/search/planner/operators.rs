@@ -15,7 +15,7 @@ use tribunal_results::options::HumanDuration;
 use super::generator::ScenarioGenerator;
 use super::space::{ScenarioSpace, duration};
 use crate::campaign::scenario::Scenario;
-use crate::suite::reactions::{BRIEF_HOLD, SERVICE, in_millis, step, when_serving};
+use crate::suite::reactions::{BRIEF_HOLD, SERVICE_TIME, in_millis, step, when_serving};
 
 /// A run gets rounds until they take this long. The changes themselves stop its clock.
 const RUN_LENGTH: Duration = Duration::from_secs(9);
@@ -199,9 +199,9 @@ impl ScenarioGenerator<'_> {
 
     fn draw_operator_round(&mut self, round: OperatorRound) -> Option<RoundSteps> {
         // A side that is cut off needs this long to elect a leader, and to serve clients.
-        let cut = SERVICE + 2 * self.space.expect_failover().unwrap_or(SERVICE / 2);
+        let cut = SERVICE_TIME + 2 * self.space.expect_failover().unwrap_or(SERVICE_TIME / 2);
         let partition = self.space.find_entry(Partition).cloned();
-        let brief = SERVICE / 4;
+        let brief = SERVICE_TIME / 4;
         let (companion, hold, change) = match round {
             OperatorRound::LeaderLeaves => {
                 let change = self.draw_change(&[RemoveNode, ReplaceNode], false)?;
@@ -234,7 +234,7 @@ impl ScenarioGenerator<'_> {
             ),
             OperatorRound::SlowJoiner => (
                 self.draw_delay(&nodes(&[NON_MEMBERS]))?,
-                SERVICE,
+                SERVICE_TIME,
                 &[AddNode, ReplaceNode][..],
             ),
             OperatorRound::LeaderWithSpare => (
@@ -252,8 +252,8 @@ impl ScenarioGenerator<'_> {
         let change = once_struck(&companion, change);
         // The change waits for the end of a cut, and the clock with it.
         Some((
-            vec![(companion, hold + start), (change, SERVICE)],
-            SERVICE + brief,
+            vec![(companion, hold + start), (change, SERVICE_TIME)],
+            SERVICE_TIME + brief,
         ))
     }
 
@@ -271,7 +271,11 @@ impl ScenarioGenerator<'_> {
         let partition = partition.aimed_at(&side(&[LEADER]));
         let partition = after(EventSource::Struck, &delay, moment, partition);
         Some((
-            vec![(delay, SERVICE), (change, SERVICE / 4), (partition, cut)],
+            vec![
+                (delay, SERVICE_TIME),
+                (change, SERVICE_TIME / 4),
+                (partition, cut),
+            ],
             cut,
         ))
     }
@@ -292,8 +296,8 @@ impl ScenarioGenerator<'_> {
             .space
             .find_entry(ReplaceNode)?
             .aimed_at(&nodes(&[removed]));
-        let catch_up = SERVICE / 2 + duration(self.space.startup + self.space.warm_up).0;
-        let length = cut + 2 * catch_up + SERVICE / 2 + cut + SERVICE / 2 + cut / 2;
+        let catch_up = SERVICE_TIME / 2 + duration(self.space.startup + self.space.warm_up).0;
+        let length = cut + 2 * catch_up + SERVICE_TIME / 2 + cut + SERVICE_TIME / 2 + cut / 2;
         let mut steps = vec![
             (when_serving(kill.clone()), cut),
             (once_struck(&kill, change.clone()), length),
@@ -328,14 +332,14 @@ impl ScenarioGenerator<'_> {
                 after(
                     EventSource::Healed,
                     &kill,
-                    catch_up + SERVICE / 4,
+                    catch_up + SERVICE_TIME / 4,
                     kill.clone(),
                 ),
                 BRIEF_HOLD,
             ),
             (after(EventSource::Healed, &kill, catch_up, split), cut),
             (
-                after(EventSource::Healed, partition, SERVICE / 4, failover),
+                after(EventSource::Healed, partition, SERVICE_TIME / 4, failover),
                 cut / 2,
             ),
         ]);

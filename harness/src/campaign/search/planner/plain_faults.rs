@@ -12,7 +12,9 @@ use tribunal_results::history::fault_type::FaultType::{
 use super::generator::ScenarioGenerator;
 use super::space::duration;
 use crate::campaign::scenario::Scenario;
-use crate::suite::reactions::{BRIEF_HOLD, SERVICE, aim_at_server, in_millis, step, when_serving};
+use crate::suite::reactions::{
+    BRIEF_HOLD, SERVICE_TIME, aim_at_server, in_millis, step, when_serving,
+};
 
 /// A crash comes before a reset, whose damage it might cure.
 const PLAIN_FAULTS: [FaultType; 5] = [Pause, Partition, Kill, LoseUnsynced, Reset];
@@ -21,7 +23,7 @@ const ROUNDS_MAX: usize = 5;
 impl ScenarioGenerator<'_> {
     /// `None` once all of them are planned.
     pub(super) fn draw_plain_faults(&mut self) -> Option<Scenario> {
-        let mut at = duration(self.space.warm_up).0 + SERVICE / 4;
+        let mut at = duration(self.space.warm_up).0 + SERVICE_TIME / 4;
         let mut steps = Vec::new();
         let rounds = self.list_listed_rounds().chain(self.list_plain_rounds());
         let end = self.space.fixed_time().map_or(Duration::MAX, |it| it.0);
@@ -30,10 +32,10 @@ impl ScenarioGenerator<'_> {
                 break;
             }
             steps.push(step(fault, at, hold));
-            at += hold + SERVICE / 4;
+            at += hold + SERVICE_TIME / 4;
         }
         steps.first()?;
-        let time = self.limit_time((at + SERVICE / 2).as_secs_f64());
+        let time = self.limit_time((at + SERVICE_TIME / 2).as_secs_f64());
         Some(self.with_suite_workload(steps, self.moderate_rate(), time))
     }
 
@@ -71,7 +73,7 @@ impl ScenarioGenerator<'_> {
                     &StepEvent::reaching(SystemState::FailsOver, within),
                 );
             }
-            Some((fault, SERVICE / 2))
+            Some((fault, SERVICE_TIME / 2))
         })
     }
 }

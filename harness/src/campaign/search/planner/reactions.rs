@@ -25,7 +25,7 @@ use crate::campaign::executed::list_reactions;
 use crate::campaign::scenario::{Load, Scenario};
 use crate::campaign::shrink::start_time;
 use crate::suite::plan::Plan;
-use crate::suite::reactions::{BRIEF_HOLD, SERVICE, aim_at_server, step};
+use crate::suite::reactions::{BRIEF_HOLD, SERVICE_TIME, aim_at_server, step};
 
 /// A failure must be repeated many times to prove its fix, so a run should stay short.
 const ROUNDS_MAX: u32 = 3;
@@ -143,14 +143,14 @@ impl ReactionPlanner {
             if it.round.aim != Aim::Holder {
                 fault = fault.aimed_at(&Victims::Nodes(NodeSelector::Given(it.nodes.to_vec())));
             }
-            let outage = time_left.clamp(2 * SERVICE, REACTION_MAX) / 2;
+            let outage = time_left.clamp(2 * SERVICE_TIME, REACTION_MAX) / 2;
             let schedule = match it.round.aim {
                 Aim::Leader => self.build_failovers(&it, space, sampler, time_left)?,
-                Aim::Dependency => vec![step(fault, SERVICE, outage)],
+                Aim::Dependency => vec![step(fault, SERVICE_TIME, outage)],
                 Aim::All => (1..=count_crashes(space, time_left))
-                    .map(|number| step(fault.clone(), SERVICE * number, BRIEF_HOLD))
+                    .map(|number| step(fault.clone(), SERVICE_TIME * number, BRIEF_HOLD))
                     .collect(),
-                _ => vec![step(fault, SERVICE, BRIEF_HOLD)],
+                _ => vec![step(fault, SERVICE_TIME, BRIEF_HOLD)],
             };
             *self.run_counts.entry(it.key.clone()).or_default() += 1;
             self.planned_failovers += schedule.iter().filter(|it| it.has_until()).count();
@@ -189,7 +189,7 @@ impl ReactionPlanner {
         let reaction = space.failovers.reaction_to(&key.strike);
         let count = match reaction {
             Some(reaction) => {
-                let length = 2 * (reaction + SERVICE);
+                let length = 2 * (reaction + SERVICE_TIME);
                 (time_left.saturating_sub(startup).div_duration_f64(length) as u32).min(ROUNDS_MAX)
             }
             // A system may never fail over by design. It gets a second try only if another fault took long.
@@ -200,13 +200,15 @@ impl ReactionPlanner {
             None => nodes.len() as u32,
         };
         let count = count.min(count_affordable_rounds(space, time_left));
-        let within = time_left.checked_div(count)?.clamp(SERVICE, REACTION_MAX);
+        let within = time_left
+            .checked_div(count)?
+            .clamp(SERVICE_TIME, REACTION_MAX);
         let mut kills = find_victims(&[FaultType::Kill], Aim::Leader, space).into_iter();
         let kill = kills.find(|it| !it.0.is_exclusive && it.1 == *nodes);
         // A system that is slow to start may serve before any standby can take over.
-        let first = (2 * startup).min(within / 3).max(SERVICE);
+        let first = (2 * startup).min(within / 3).max(SERVICE_TIME);
         // A deposed leader may take as long to notice that, and must rejoin before it can take over.
-        let rest = startup.clamp(SERVICE, first)
+        let rest = startup.clamp(SERVICE_TIME, first)
             + reaction
                 .filter(|_| space.reacts_slowly())
                 .unwrap_or_default();
@@ -228,10 +230,10 @@ impl ReactionPlanner {
             let round = Round {
                 coarse: Some(coarse),
                 patience: Some(within),
-                hold: SERVICE,
+                hold: SERVICE_TIME,
                 precise,
             };
-            steps.extend(round.into_steps(first + (SERVICE + rest) * number));
+            steps.extend(round.into_steps(first + (SERVICE_TIME + rest) * number));
         }
         Some(steps)
     }
@@ -242,7 +244,7 @@ fn count_crashes(space: &ScenarioSpace<'_>, time_left: Duration) -> u32 {
     if !space.has_leader || space.is_slow() {
         return 1;
     }
-    let length = SERVICE + Duration::from_secs_f64(space.startup + space.warm_up);
+    let length = SERVICE_TIME + Duration::from_secs_f64(space.startup + space.warm_up);
     let count = time_left.div_duration_f64(length) as u32;
     count
         .min(count_affordable_rounds(space, time_left))
@@ -264,7 +266,7 @@ fn build_scenario(
 ) -> Option<Scenario> {
     let ends = schedule.iter().map(|it| start_time(it) + it.hold.0);
     let mut load = Load {
-        time: HumanDuration(ends.max()? + SERVICE),
+        time: HumanDuration(ends.max()? + SERVICE_TIME),
         ..Load::of(space.original)
     };
     // A run that waits leaves the processors to others.
@@ -273,7 +275,7 @@ fn build_scenario(
     }
     if turn == Turn::LongCalls {
         load.timeout.0 +=
-            Duration::from_secs(2 * (space.failovers.slowest_reaction()? + SERVICE).as_secs());
+            Duration::from_secs(2 * (space.failovers.slowest_reaction()? + SERVICE_TIME).as_secs());
     }
     Some(Scenario {
         load: Some(load),

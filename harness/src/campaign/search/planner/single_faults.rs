@@ -20,7 +20,7 @@ use crate::campaign::scenario::Scenario;
 use crate::campaign::shrink::start_time;
 use crate::suite::plan::Plan;
 use crate::suite::reactions::{
-    BRIEF_HOLD, SERVICE, aim_at_event, aim_at_server, in_millis, step, when_serving,
+    BRIEF_HOLD, SERVICE_TIME, aim_at_event, aim_at_server, in_millis, step, when_serving,
 };
 use crate::suite::{AIMED_HOLD, AIMED_QUIET};
 
@@ -107,21 +107,21 @@ impl ScenarioGenerator<'_> {
             + space.lease.unwrap_or_default();
         let long = (2 * timers)
             .max(space.usual_horizon())
-            .clamp(2 * SERVICE, REACTION_MAX);
+            .clamp(2 * SERVICE_TIME, REACTION_MAX);
         let mut holds = Vec::new();
         if let Some(lease) = space.lease {
             let timers = lease + space.expect_failover().unwrap_or_default();
             holds.extend(LEASE_STALLS.map(|it| timers.mul_f64(it).min(long)));
         }
         holds.push(long);
-        let time = SERVICE + holds.iter().map(|it| *it + SERVICE).sum::<Duration>();
+        let time = SERVICE_TIME + holds.iter().map(|it| *it + SERVICE_TIME).sum::<Duration>();
         let time = self.limit_time(time.as_secs_f64());
-        let hold_max = duration(time).0.checked_sub(SERVICE)?;
-        let (mut steps, mut at) = (Vec::new(), SERVICE / 2);
+        let hold_max = duration(time).0.checked_sub(SERVICE_TIME)?;
+        let (mut steps, mut at) = (Vec::new(), SERVICE_TIME / 2);
         for hold in holds.into_iter().map(|it| it.min(hold_max)) {
             if at + hold < duration(time).0 {
                 steps.push(step(fault.clone(), at, hold));
-                at += hold + SERVICE;
+                at += hold + SERVICE_TIME;
             }
         }
         let mut scenario = self.with_suite_workload(steps, space.rate_range().0, time);
@@ -146,7 +146,7 @@ impl ScenarioGenerator<'_> {
             .iter()
             .map(|step| start_time(step) + step.hold.0)
             .max()?;
-        let run_time = last_heal + SERVICE;
+        let run_time = last_heal + SERVICE_TIME;
         Some(self.with_suite_workload(steps, self.moderate_rate(), run_time.as_secs_f64()))
     }
 
@@ -195,14 +195,14 @@ impl ScenarioGenerator<'_> {
             None => (kill.entry).aimed_at(&Victims::Nodes(NodeSelector::Given(vec![replica]))),
         };
         absence.set_event(EventRole::Until, &missed);
-        let mut steps = vec![step(when_serving(absence), SERVICE / 2, BRIEF_HOLD)];
-        let restart = SERVICE / 2 + duration(2.0 * space.startup).0;
+        let mut steps = vec![step(when_serving(absence), SERVICE_TIME / 2, BRIEF_HOLD)];
+        let restart = SERVICE_TIME / 2 + duration(2.0 * space.startup).0;
         steps.extend(
             cut.iter()
                 .flat_map(|cut| crash_catch_up(cut, &kill.entry, restart)),
         );
         let crashes = (steps.len() / 2) as u32;
-        let time = TIME.0 - 1.0 + ((restart + SERVICE) * crashes).as_secs_f64();
+        let time = TIME.0 - 1.0 + ((restart + SERVICE_TIME) * crashes).as_secs_f64();
         let mut scenario = self.with_suite_workload(steps, rate, self.limit_time(time));
         scenario.load.as_mut()?.clients *= 3;
         Some(scenario)
@@ -229,8 +229,8 @@ fn crash_catch_up(cut: &FaultPlan, kill: &FaultPlan, restart: Duration) -> Vec<S
         ];
         kill.set_events(EventRole::Await, &events[..3 + usize::from(count > 0)]);
         [
-            step(kill, SERVICE / 2, BRIEF_HOLD),
-            step(cut.clone(), SERVICE / 2, restart),
+            step(kill, SERVICE_TIME / 2, BRIEF_HOLD),
+            step(cut.clone(), SERVICE_TIME / 2, restart),
         ]
     });
     steps.collect()
