@@ -43,7 +43,7 @@ impl<'a> FaultsAndLeaders<'a> {
     }
 
     /// Adds possible causes to each anomaly: diverged replicas, simultaneous leaders, an earlier
-    /// cancelled or timed-out call of the same client, lost setup files, and candidate faults.
+    /// cancelled or indeterminate call of the same client, lost setup files, and candidate faults.
     pub fn annotate(&self, verdict: &mut Verdict) {
         lead_with_divergence(self.history, verdict);
         for anomaly in &mut verdict.anomalies {

@@ -161,7 +161,7 @@ impl HistoryFold for MutualExclusionFold {
             let (_, end) = anomaly.span;
             (end, anomaly.calls.clone())
         });
-        // Count each lock's holders: the verdict is unknown unless some lock had at least two.
+        // Without an anomaly, the verdict is unknown unless some lock had at least two holders.
         let mut certain_hold_count = 0;
         let mut most_holders = 0;
         for lock in locks {

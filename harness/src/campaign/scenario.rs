@@ -64,7 +64,7 @@ impl Scenario {
         }
     }
 
-    /// Fails if the scenario, which may come from a file, has an invalid option for the workload.
+    /// The plan with this scenario. Fails if a stored scenario has an invalid option for the workload.
     pub(crate) fn apply_to(&self, original: &Plan) -> Result<Plan, OptionError> {
         Ok(Plan {
             workload: original.workload.with_drawn_options(&self.shape)?,

@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::anyhow;
-use serde_json::json;
 
 use super::{CliError, exit, output};
 use crate::suite::plan::{Plan, SystemVersions};
@@ -186,8 +185,9 @@ pub(super) fn apply_binary_option(
                            installed third-party systems";
     let mut is_unused = true;
     for (_, plan) in plans.iter_mut().filter(|(_, p)| p.target.target == target) {
-        plan.set_program(json!(path))
-            .ok_or_else(|| error(not_replaceable.into()))?;
+        if !plan.set_program(&path) {
+            return Err(error(not_replaceable.into()));
+        }
         // If the suite has two versions and only one program is given, use it for both.
         let new = new
             .as_ref()

@@ -90,9 +90,10 @@ impl Case {
     /// The names of the faults that a schedule may contain: those that the target tolerates, and
     /// those that are needed to trigger its planted bug.
     pub(super) fn allowed_faults(&self) -> Vec<&'static str> {
-        let needed = self.bug.map_or(&[][..], |bug| bug.faults);
-        let isolates = &[faults::ISOLATE][..usize::from(self.isolates)];
-        [self.target.facts().survives, needed, isolates].concat()
+        let mut names = self.target.facts().survives.to_vec();
+        names.extend(self.bug.iter().flat_map(|bug| bug.faults));
+        names.extend(self.isolates.then_some(faults::ISOLATE));
+        names
     }
 }
 

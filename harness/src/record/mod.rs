@@ -246,7 +246,7 @@ pub(crate) fn write_all(
         logs: &logs,
         plan_yaml: &plan_yaml,
         colours: &colours,
-        cutting: &cutting(&plan.parts.faults),
+        cutting: &list_cutting_faults(&plan.parts.faults),
     };
     let requests = verdict
         .headline()
@@ -360,7 +360,9 @@ pub(crate) fn common(dir: &RunDir, verdict: &RunVerdict) -> Option<String> {
 
 /// The names of the faults that partition the network completely, among the built-in faults and
 /// `custom_faults`.
-pub(crate) fn cutting(custom_faults: &[&'static dyn RegisteredFault]) -> Vec<&'static str> {
+pub(crate) fn list_cutting_faults(
+    custom_faults: &[&'static dyn RegisteredFault],
+) -> Vec<&'static str> {
     let faults = custom_faults.iter().chain(tribunal_nemesis::ALL);
     let cutting = faults.filter(|fault| fault.cuts_links());
     cutting.map(|fault| fault.name()).collect()

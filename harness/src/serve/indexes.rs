@@ -155,7 +155,7 @@ fn build_index(
         logs: &logs,
         plan_yaml: "",
         colours: &colours,
-        cutting: &record::cutting(&[]),
+        cutting: &record::list_cutting_faults(&[]),
     };
     let mut frame = window::frame(&report)?;
     frame["end"] = index.end.into();

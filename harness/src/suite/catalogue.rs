@@ -160,11 +160,13 @@ fn fault_entry(fault: &'static dyn RegisteredFault) -> FaultEntry {
     }
 }
 
+/// The only fabric on which the fault works; `None` unless there is exactly one.
 fn required_fabric(fault: &dyn RegisteredFault) -> Option<fabric::FabricKind> {
-    let is_supported = |kind: &fabric::FabricKind| fault.works_on(*kind);
-    match [fabric::FabricKind::Proxy, fabric::FabricKind::Switch] {
-        both if both.iter().all(is_supported) => None,
-        either => either.into_iter().find(is_supported),
+    use fabric::FabricKind::{Proxy, Switch};
+    match (fault.works_on(Proxy), fault.works_on(Switch)) {
+        (true, false) => Some(Proxy),
+        (false, true) => Some(Switch),
+        _ => None,
     }
 }
 

@@ -98,7 +98,8 @@ impl Plan {
             .any(|it| it.strikes_waiter())
     }
 
-    /// Whether a fault may strike the adapter of a single process.
+    /// Whether a fault may strike the adapter of a single process. The faults that wait for their effect
+    /// are those that strike the holder of a lock, and so its adapter.
     pub(crate) fn strikes_adapters(&self) -> bool {
         self.nemesis
             .kinds()

@@ -231,7 +231,7 @@ impl Plan {
         if self.held_until() == HeldUntil::Session && !self.origin.is_stated(Setting::Recovery) {
             self.allow_recovery(REACTION_MAX);
         }
-        // A lock without a lease may rightly end with its client's connection, so no fault may break that.
+        // A lock without a lease may rightly end with its client's connection, so `auto` must not break that.
         let profile = self.origin.profile.as_ref();
         let has_lease = profile.is_some_and(|profile| profile.lease.is_some());
         if self.origin.is_auto && self.takes_locks() && !has_lease {

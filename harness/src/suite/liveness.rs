@@ -82,8 +82,8 @@ impl Plan {
         })
     }
 
-    /// Whether the run reads replicas until they converge, instead of pausing for `settle_ms`. An expected
-    /// anomaly may be a loss that comes only late in that pause.
+    /// Whether the run reads replicas until they converge, instead of pausing for `settle_ms`. A run that expects
+    /// an anomaly keeps the pause, since that anomaly may be a loss that comes only late.
     pub(crate) fn awaits_convergence(&self) -> bool {
         let forbidden = &self.workload.common.forbid_gaps;
         self.is_judged_by("convergence")

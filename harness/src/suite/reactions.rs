@@ -181,9 +181,9 @@ impl Plan {
     }
 
     /// Builds the steps that test whether a lock survives a restart of the servers. For each `kill` that
-    /// `auto` has chosen, one step pauses a client that holds a lock, and the next restarts that fault's
-    /// group of nodes. Returns no steps for a lock that is tied to a session, since a restart may rightly
-    /// end the session.
+    /// `auto` has chosen, one step pauses a client that holds a lock, and the next runs that kill, on its
+    /// whole group if the budget of disruptions allows. Returns no steps for a lock that is tied to a
+    /// session, since a restart may rightly end the session.
     pub(crate) fn build_restarts_under_locks(&self) -> Vec<ScheduleStep> {
         let locks_survive_restarts =
             matches!(self.held_until(), HeldUntil::Lease | HeldUntil::Release);

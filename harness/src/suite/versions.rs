@@ -105,11 +105,13 @@ impl Plan {
         self.target.options[option].as_str()
     }
 
-    /// `None` if the target's program cannot be replaced.
-    pub(crate) fn set_program(&mut self, path: Json) -> Option<()> {
-        let option = self.binary_option()?;
-        self.target.options[option] = path;
-        Some(())
+    /// Replaces the installed program of the target. Returns `false` if it has no option for that.
+    pub(crate) fn set_program(&mut self, path: &Path) -> bool {
+        let Some(option) = self.binary_option() else {
+            return false;
+        };
+        self.target.options[option] = path.to_string_lossy().into();
+        true
     }
 
     /// The target's options for nodes of one version.

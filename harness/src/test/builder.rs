@@ -42,17 +42,18 @@ pub const fn own<T>(part: T) -> OwnPart<T> {
 pub trait TargetPart {
     /// Registers this target in `parts`, unless it is built in, and returns its name.
     #[doc(hidden)]
-    fn join(self, parts: &mut PlanParts) -> String;
+    fn register(self, parts: &mut PlanParts) -> String;
 }
 
 impl TargetPart for &str {
-    fn join(self, _: &mut PlanParts) -> String {
+    fn register(self, _: &mut PlanParts) -> String {
         self.to_owned()
     }
 }
 
 impl<T: Target + 'static> TargetPart for OwnPart<T> {
-    fn join(self, parts: &mut PlanParts) -> String {
+    fn register(self, parts: &mut PlanParts) -> String {
+        // Plans refer to their parts by static references, so a part lives until the process ends.
         let target: &'static dyn RegisteredTarget = Box::leak(Box::new(OwnTarget(self.0)));
         parts.targets.push(target);
         target.name().to_owned()
@@ -63,17 +64,17 @@ impl<T: Target + 'static> TargetPart for OwnPart<T> {
 pub trait WorkloadPart {
     /// Registers this workload in `parts`, unless it is built in, and returns its name.
     #[doc(hidden)]
-    fn join(self, parts: &mut PlanParts) -> String;
+    fn register(self, parts: &mut PlanParts) -> String;
 }
 
 impl WorkloadPart for &str {
-    fn join(self, _: &mut PlanParts) -> String {
+    fn register(self, _: &mut PlanParts) -> String {
         self.to_owned()
     }
 }
 
 impl<W: Workload + 'static> WorkloadPart for OwnPart<W> {
-    fn join(self, parts: &mut PlanParts) -> String {
+    fn register(self, parts: &mut PlanParts) -> String {
         let workload: &'static dyn Workload = Box::leak(Box::new(self.0));
         parts.workloads.push(workload);
         workload.name().to_owned()
@@ -119,7 +120,8 @@ impl Test {
     pub fn new(target: impl TargetPart, workload: impl WorkloadPart) -> Self {
         let mut parts = PlanParts::default();
         let with_type = |name: String| Map::from_iter([("type".to_owned(), Json::String(name))]);
-        let (target, workload) = (target.join(&mut parts), workload.join(&mut parts));
+        let target = target.register(&mut parts);
+        let workload = workload.register(&mut parts);
         Self {
             name: None,
             target: with_type(target),

@@ -137,8 +137,8 @@ impl FaultClaim {
     fn conflicts_with(&self, other: &Self) -> bool {
         let overlaps = self.nodes.iter().any(|node| other.nodes.contains(node))
             || self.links.iter().any(|link| other.links.contains(link));
-        (overlaps && (self.fault == other.fault || !(self.is_shared || other.is_shared)))
-            || (self.changes_members && other.changes_members)
+        let may_overlap = self.fault != other.fault && (self.is_shared || other.is_shared);
+        (overlaps && !may_overlap) || (self.changes_members && other.changes_members)
     }
 }
 

@@ -12,7 +12,7 @@
 //! | module | what it does |
 //! |---|---|
 //! | `plan` | the faults of one run, and their validation |
-//! | [`conduct`] | runs the mix and the steps, and reports them |
+//! | `conduct` | runs the mix and the steps, and reports them |
 //! | `first_start` | crashes a node while it creates its files |
 //! | `coverage` | what a plan demands of the coverage of aimed faults |
 //! | `draw` | chooses the next fault of the mix |

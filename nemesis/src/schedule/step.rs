@@ -155,8 +155,10 @@ impl ScheduleStep {
 
     /// If it awaits a failover, lets its fault last for the whole wait instead.
     pub fn replace_failover_by_hold(&mut self) {
-        let wait = self.awaits_failover().then(|| self.until_limit());
-        if let (Some(wait), StepAction::Drawn(fault)) = (wait, &mut self.act) {
+        let wait = self.until_limit();
+        if self.awaits_failover()
+            && let StepAction::Drawn(fault) = &mut self.act
+        {
             fault.events.remove(EventRole::Until);
             self.hold.0 = self.hold.0.saturating_add(wait);
         }

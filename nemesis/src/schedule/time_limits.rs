@@ -68,7 +68,7 @@ pub(super) async fn inject_with_timeout(
         })
     };
     let limits = WaitLimits::with_timeout(fault.time_limit(&injection, context));
-    // An external fault runs the user's command, which may end any process, so clients must expect
+    // An external fault runs the user's code, which may end any process, so clients must expect
     // closed connections meanwhile. Faults that need locks are external too, but strike only
     // clients.
     let may_close_connections = fault.profile().scope == FaultScope::External

@@ -91,7 +91,7 @@ impl Verdict {
         verdict
     }
 
-    /// Gives each listed anomaly its detail. The listed anomalies are the first ones of their names.
+    /// Gives each listed anomaly the next symptom of its name. The rest belong to unlisted anomalies.
     pub(super) fn assign_symptoms(&mut self, mut symptoms: SymptomsByName) {
         for anomaly in &mut self.anomalies {
             anomaly.symptom = take_first(&mut symptoms, &anomaly.name).flatten();

@@ -80,7 +80,7 @@ pub(crate) struct SearchSession<'a> {
 /// The options before any baseline has changed them, and the engine.
 type Context<'a> = (&'a SearchOptions, TrialEngine<'a>);
 
-/// The problems of a failed run, apart from the anomalies that known issues explain.
+/// The problems of a failed run, without those that known issues explain, unless that leaves none.
 fn list_new_problems(run: &RunOutput, engine: TrialEngine<'_>) -> Vec<Problem> {
     let problems = Problem::of_run(run, |symptom, anomaly| {
         !is_known_anomaly(engine.known, (symptom, anomaly), &run.run)
@@ -127,13 +127,15 @@ impl<'a> SearchSession<'a> {
         })
     }
 
-    /// With `keeps_going`, the first half only searches. Milder runs then make most shrinking needless.
-    fn should_pause(&self, (options, engine): Context<'_>) -> bool {
-        let has_pending = options.shrinks && self.summary.problems.pending_count() > 0;
-        match options.keeps_going {
-            true => has_pending && engine.time_left() <= options.time_limit / 2,
-            false => self.summary.has_violation(),
+    /// Whether to stop drawing trials, and shrink what was found. With `keeps_going`, the first half of the
+    /// time only searches, since it often finds milder runs that need no shrinking.
+    fn should_pause(&self, context: Context<'_>) -> bool {
+        let (options, engine) = context;
+        if !options.keeps_going {
+            return self.summary.has_violation();
         }
+        let has_pending = options.shrinks && self.summary.problems.pending_count() > 0;
+        has_pending && engine.time_left() <= options.time_limit / 2
     }
 
     /// Measures the baselines, runs trials until the search is over, and completes the summary. `stated` are

@@ -242,7 +242,7 @@ pub(in crate::run) fn tested_product(info: &RunInfo) -> &str {
     info.machine.get(TESTED_PRODUCT_KEY).unwrap_or(&info.target)
 }
 
-/// What users call the system of a run. `command` runs any program, so its suite names it.
+/// What users call the system of a run: the product, or the suite's name if its own commands start it.
 pub(crate) fn system_name(info: &RunInfo) -> &str {
     let product = tested_product(info);
     match tribunal_targets::find(product).map(|target| target.facts().hosting) {

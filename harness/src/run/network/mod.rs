@@ -62,6 +62,7 @@ impl Network {
     /// The plan's fabric, in a child process if this one lacks it.
     pub(super) fn in_any_process(run: ActiveRun<'_>) -> Self {
         match Self::in_this_process(run.plan) {
+            // `private` is the network namespace of the switch, if this process has entered it.
             Self::Switch if run.context.private.is_err() => Self::SwitchInChild,
             network => network,
         }

@@ -142,7 +142,7 @@ fn final_round_limit(
 ) -> Duration {
     let workload = plan.parts.workload(&plan.workload.workload);
     let options = plan.workload.own_options();
-    let background_wait = workload.map_or(0, |workload| workload.extra_finale_time(&options));
+    let background_wait = workload.map_or(0, |workload| workload.extra_finale_time(options));
     let settle_time = Duration::from_millis(plan.assume().settle_ms);
     let mut limit = FINALE_TIMEOUT + settle_time + Duration::from_nanos(background_wait);
     // A workload that waits for background work retries within the round, which takes time, too.

@@ -270,6 +270,7 @@ impl WorkloadPlan {
         }
     }
 
+    /// Limits the run to these uses of its client, and marks that option as chosen by a search.
     pub(crate) fn limit_client_uses(&mut self, uses: &ClientUses) {
         self.common.drawn = self.drawn_options().keys().cloned().collect();
         self.common.drawn.insert(CLIENT_USES.into());

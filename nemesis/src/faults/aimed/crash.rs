@@ -200,6 +200,7 @@ impl RegisteredFault for Crash {
         }
     }
 
+    /// A crash at file calls needs the disk layer, but one at requests does not.
     fn needs(&self, options: &Json) -> Option<FaultRequirement> {
         options["requests"]
             .is_null()

@@ -76,7 +76,7 @@ impl NemesisRunner {
     }
 
     /// Waits until the system has recovered and the plan's interval has passed. Returns how long
-    /// the recovery took; an aimed fault lets the nodes serve for that long before it strikes.
+    /// an aimed fault should still let the nodes serve: the time of the recovery, unless it was spent here.
     async fn wait_until_ready(&self, mix: &FaultMix, turn: &FaultTurn) -> Duration {
         let waiting_since = Instant::now();
         self.recovering.wait_for_recovery(&self.context).await;

@@ -116,8 +116,8 @@ impl Maelstrom {
         Ok(started)
     }
 
-    /// Creates the pipes of a node's next process, and returns the paths of its stdin and stdout.
-    fn create_pipes(&self, spec: &NodeSpec) -> io::Result<[PathBuf; 2]> {
+    /// Registers the next incarnation of a node, and returns the paths of its new stdin and stdout pipes.
+    fn begin_incarnation(&self, spec: &NodeSpec) -> io::Result<[PathBuf; 2]> {
         std::fs::create_dir_all(node_directory(spec))?;
         let host = self.ensure_threads(spec)?;
         let (pipes, ends) = {
@@ -245,7 +245,7 @@ impl System for Maelstrom {
     /// If the node's pipes cannot be created, the returned launch has the error text in place of
     /// the pipe paths. Starting the process then fails with a message that shows the cause.
     fn launch(&self, spec: &NodeSpec) -> Launch {
-        let [stdin, stdout] = match self.create_pipes(spec) {
+        let [stdin, stdout] = match self.begin_incarnation(spec) {
             Ok(paths) => paths.map(Some),
             Err(reason) => {
                 let reason = PathBuf::from(format!("(no pipes for {}: {reason})", spec.id));

@@ -383,7 +383,7 @@ fn must_strike_alone(profile: FaultProfile, victims: &[String], plan: &Plan) -> 
     }
 }
 
-/// Whether the lock of a struck holder is freed soon enough.
+/// Whether the lock of a struck holder is freed within a run: with its session, or after a short lease.
 fn may_lose_locks(plan: &Plan) -> bool {
     let has_short_lease =
         |profile: &SystemProfile| profile.lease.is_some_and(|lease| lease.0 <= REACTION_MAX);

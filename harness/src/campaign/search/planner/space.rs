@@ -89,7 +89,11 @@ impl<'a> ScenarioSpace<'a> {
         let is_linked = |other: &String| profile.are_linked(node, other);
         let peers: Vec<String> = self.peers_of(node).into_iter().filter(is_linked).collect();
         if peers.is_empty() {
-            self.nodes.iter().cloned().filter(is_linked).collect()
+            self.nodes
+                .iter()
+                .filter(|node| is_linked(node))
+                .cloned()
+                .collect()
         } else {
             peers
         }
@@ -299,6 +303,7 @@ impl<'a> ScenarioSpace<'a> {
         self.original.origin.is_auto && self.original.origin.is_stated(setting)
     }
 
+    /// Whether the suite leaves the pace of faults open, so that several may overlap.
     pub(super) fn may_combine_faults(&self) -> bool {
         let has_interval = self.original.origin.is_auto && self.original.nemesis.interval.is_some();
         !has_interval
@@ -307,14 +312,15 @@ impl<'a> ScenarioSpace<'a> {
                 .any(|setting| self.is_pace_fixed(*setting))
     }
 
-    /// A slow system may need the stated time, and so do the suite's own steps.
+    /// The duration that every run must keep: one that the suite states, or that its own steps need.
     pub(super) fn fixed_time(&self) -> Option<HumanDuration> {
         (self.original.origin.is_stated(Setting::Time)
             || !self.original.nemesis.schedule.is_empty())
         .then_some(self.original.time)
     }
 
-    /// More than the suite's load could overwhelm a system that was not measured.
+    /// Whether a search may change this setting of the load. It keeps a default unless the suite uses `auto`,
+    /// since more load could overwhelm a system that was not measured.
     fn may_vary_load(&self, setting: Setting) -> bool {
         match self.original.origin.source(setting) {
             SettingSource::Stated => false,

@@ -92,8 +92,8 @@ impl GuestPrograms {
         files.set_environment(&environment)
     }
 
-    /// Adds the files that the machine looked for but lacked to the selection for later runs, and
-    /// returns their paths.
+    /// Consumes the machine's list of file lookups, and returns the files that it lacked. They are added to
+    /// the cached selection for later runs, with a warning about those that must be withheld.
     pub(super) fn add_missing_files(&mut self, dir: &RunDir) -> anyhow::Result<BTreeSet<PathBuf>> {
         let path = dir.path().join(LOOKUPS);
         let Ok(text) = fs::read(&path) else {
@@ -103,12 +103,12 @@ impl GuestPrograms {
         let lookups: FileLookups = serde_json::from_slice(&text)?;
         let missing = paths_not_in_image(&self.suite_files, self.selection.missing_files(&lookups));
         if !missing.is_empty() {
-            let before = std::mem::take(&mut self.selection);
-            let known = before.withheld.clone();
-            self.selection = before.with_lookups(lookups, &self.option_paths)?;
+            let already_withheld = self.selection.withheld.clone();
+            let selection = std::mem::take(&mut self.selection);
+            self.selection = selection.with_lookups(lookups, &self.option_paths)?;
             self.selection.save_to_cache(&self.cache_key)?;
-            let withheld = &self.selection.withheld - &known;
-            warn_about_withheld(&paths_not_in_image(&self.suite_files, withheld));
+            let newly_withheld = &self.selection.withheld - &already_withheld;
+            warn_about_withheld(&paths_not_in_image(&self.suite_files, newly_withheld));
         }
         Ok(missing)
     }

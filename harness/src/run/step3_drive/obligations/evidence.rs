@@ -79,7 +79,7 @@ fn declared_main_operations(plan: &Plan) -> Vec<String> {
 }
 
 /// How many times the longest wait of a fault is added to the overtime, so that waiting does not cost
-/// other faults their turn. Faults wait only for leases and for changes of members.
+/// other faults their turn. Only the waits for leases and for changes of members are long.
 fn count_refunded_waits(plan: &Plan) -> u32 {
     let faults = &plan.nemesis.faults;
     let changes_voters = faults
