@@ -14,7 +14,7 @@ use super::faults;
 #[derive(Clone)]
 #[expect(missing_docs, reason = "self-explanatory fields need no documentation")]
 pub struct Case {
-    /// The target; it must have a state machine ([`Target::reference`]).
+    /// The target: a [`ReferenceTarget`](tribunal_targets::node::ReferenceTarget), of your own or built in.
     pub target: &'static dyn RegisteredTarget,
     pub options: Json,
     /// The planted bug of its nodes, if any.

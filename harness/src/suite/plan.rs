@@ -1,6 +1,6 @@
 //! The plan of one run, in two forms.
 //!
-//! [`WrittenPlan`] is what suites and `plan.yaml` contain. It is converted once, into the resolved
+//! `WrittenPlan` is what suites and `plan.yaml` contain. It is converted once, into the resolved
 //! [`Plan`], which all other code uses: every setting is a typed field, and its source is known.
 //!
 //! | module | what it does |
