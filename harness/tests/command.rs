@@ -166,6 +166,39 @@ fn all_that_a_suite_can_say_is_done() {
     assert_eq!(processes_of(&run), [""; 0]);
 }
 
+/// Checks its input, and serves only if that does not end.
+const CONSOLE_NODE: &str = r#"
+import json, os, select, sys
+ordinal, address, server = sys.argv[1:]
+lines = open(0, "rb", buffering=0, closefd=False)
+greeting = json.loads(lines.readline())
+assert greeting == {"me": int(ordinal), "all": [{"n": 0}]}, greeting
+assert len(lines.readline()) == 100_001
+assert not select.select([0], [], [], 0)[0], "the input has ended"
+os.execvp("python3", ["python3", server, address, ".", "--fixed"])
+"#;
+
+#[test]
+fn a_node_reads_its_text_at_each_start_and_sees_no_end_of_file() {
+    let run = Run::new();
+    let greeting = r#"{"me": {{node.ordinal}}, "all": [{{cluster:{"n": $ordinal}}}]}"#;
+    let options = serde_json::json!({
+        "command": ["python3", "-c", CONSOLE_NODE, "{{node.ordinal}}", "{{node.addr}}", docs("tutorial/server.py")],
+        // This is more than a new pipe can hold.
+        "stdin": format!("{greeting}\n{}\n", "x".repeat(100_000)),
+        "client": { "adapter": ["python3", docs("adapters/client.py")], "operations": ["read", "write"] },
+    });
+    let suite = serde_json::json!({ "runs": [{
+        "target": { "type": "command", "options": options },
+        "workload": "register",
+        "nemesis": { "schedule": [{ "at": "300ms", "hold": "10ms", "type": "kill" }] },
+        "nodes": 1, "clients": 2, "time": "2s", "ready": "60s", "recovery": "60s",
+    }] });
+    let path = run.folder().join("console.yaml");
+    std::fs::write(&path, suite.to_string()).unwrap();
+    run.assert_run(path.to_str().unwrap(), &[], exit(0, &[]));
+}
+
 /// The run has one second, its adapter needs more than that to start.
 #[test]
 #[ignore = "long: runs real nodes for a while"]

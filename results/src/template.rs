@@ -2,6 +2,9 @@
 //!
 //! A variable is a `{{` and the next `}}`, with no other `{{` between them. White space around the
 //! name is ignored. Values are inserted as they are, and are not searched for further variables.
+//!
+//! A variable with a colon may have a JSON object as its form, as in `{{cluster:{"ip": "$host"}}}`. It
+//! ends only once the braces of that form are closed.
 
 use std::convert::Infallible;
 
@@ -48,11 +51,29 @@ pub fn variables(template: &str) -> impl Iterator<Item = &str> {
 }
 
 const OPEN: &str = "{{";
+const CLOSE: &str = "}}";
 
 /// Splits the text after a `{{` into the variable's name and the text that follows the variable.
 fn split_variable(part: &str) -> Option<(&str, &str)> {
-    let (name, rest) = part.split_once("}}")?;
-    Some((name.trim(), rest))
+    let (name, _) = part.split_once(CLOSE)?;
+    let mut end = name.len();
+    if name.contains(':') {
+        let mut open_braces = name
+            .matches('{')
+            .count()
+            .saturating_sub(name.matches('}').count());
+        while open_braces > 0 || !part[end..].starts_with(CLOSE) {
+            let next = part[end..].chars().next()?;
+            match next {
+                '{' => open_braces += 1,
+                // A single brace that closes nothing shows that the form lacks one.
+                '}' => open_braces = open_braces.checked_sub(1)?,
+                _ => {}
+            }
+            end += next.len_utf8();
+        }
+    }
+    Some((part[..end].trim(), &part[end + CLOSE.len()..]))
 }
 
 /// Expands the variables of `template`. For each `{{`, calls `resolve` with the variable's name, or
@@ -98,6 +119,30 @@ mod tests {
         assert_eq!(error("{{a}} {{ b }}"), "unknown variable `{{b}}`");
         assert_eq!(error("{{a"), r#"`{{` is not closed by `}}` in "{{a""#);
         assert!(error("{{a {{a}}").contains("not closed"));
+    }
+
+    #[test]
+    fn a_form_ends_once_its_braces_are_closed() {
+        for (template, expected) in [
+            (r#"[{{c:{"a": 1}}}]"#, Some(r#"[<c:{"a": 1}>]"#)),
+            (
+                r#"{{c:{"a": {"b": "é"}}}}}"#,
+                Some(r#"<c:{"a": {"b": "é"}}>}"#),
+            ),
+            (
+                r#"{{c:{"a": {"b": {}}, "c": 2} }}"#,
+                Some(r#"<c:{"a": {"b": {}}, "c": 2}>"#),
+            ),
+            (r#"{"v": {{json:value}}}"#, Some(r#"{"v": <json:value>}"#)),
+            // Here the separator closes each object but the last.
+            (r#"{{c[},]:{"a": 1}}}"#, Some(r#"<c[},]:{"a": 1>}"#)),
+            ("{{'{'}}a}}", Some("<'{'>a}}")),
+            (r#"[{{c:{"a": 1}}]"#, None),
+            (r#"{"l": [{{c:{"a": 1}}], "m": {"n": 1}}"#, None),
+        ] {
+            let text = render(template, |name| Some(format!("<{name}>")));
+            assert_eq!(text.ok().as_deref(), expected, "{template}");
+        }
     }
 
     #[test]

@@ -6,18 +6,21 @@
 //! the cluster.
 
 use std::fs::File;
-use std::io;
+use std::io::{self, Write as _};
 use std::net::SocketAddr;
+use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
 
+use nix::fcntl::{FcntlArg, fcntl};
 use nix::unistd::{Pid, gettid};
 use tokio::process::{Child, Command};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use tribunal_nemesis::context::clocks::Skew;
 use tribunal_nemesis::fabric::switch::NodeNetwork;
+use tribunal_targets::node::StandardInput;
 use tribunal_targets::target::no_proxy;
 use tribunal_targets::target::reaper::{PendingReaper, Reaper};
 use tribunal_targets::{Launch, NodeSpec};
@@ -195,7 +198,8 @@ pub(super) fn build_command(
     let with_path =
         |path: &PathBuf, e: io::Error| io::Error::new(e.kind(), format!("{}: {e}", path.display()));
     let stdin = match &launch.stdin {
-        Some(path) => File::open(path).map_err(|e| with_path(path, e))?.into(),
+        Some(StandardInput::File(path)) => File::open(path).map_err(|e| with_path(path, e))?.into(),
+        Some(StandardInput::Text(text)) => open_endless_input(text)?.into(),
         None => Stdio::null(),
     };
     let stdout = match &launch.stdout {
@@ -238,6 +242,24 @@ pub(super) fn build_command(
         PendingReaper::insert(&mut command)?
     };
     Ok((command, reaper, log_start))
+}
+
+/// A pipe that holds `text`. It never ends, because its reader has it open for writing, too.
+fn open_endless_input(text: &str) -> io::Result<File> {
+    let (reader, _writer) = io::pipe()?;
+    let path = format!("/proc/self/fd/{}", reader.as_raw_fd());
+    let mut pipe = File::options().read(true).write(true).open(path)?;
+    // Nobody reads the pipe yet, so the whole text must fit.
+    let size = i32::try_from(text.len()).unwrap_or(i32::MAX);
+    if size > fcntl(&pipe, FcntlArg::F_GETPIPE_SZ)? {
+        fcntl(&pipe, FcntlArg::F_SETPIPE_SZ(size)).map_err(|error| {
+            io::Error::other(format!(
+                "no pipe can hold the {size} bytes of `stdin`: {error}"
+            ))
+        })?;
+    }
+    pipe.write_all(text.as_bytes())?;
+    Ok(pipe)
 }
 
 fn write_files(launch: &Launch) -> io::Result<()> {

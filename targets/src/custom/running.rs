@@ -32,7 +32,7 @@ struct RunningOptions {
 
 /// The options of `command` that are refused, because no node is started.
 const LAUNCH_OPTIONS: &[&str] = &[
-    "command", "image", "env", "files", "stop", "volumes", "groups", "members",
+    "command", "image", "env", "files", "stdin", "stop", "volumes", "groups", "members",
 ];
 
 fn options_schema() -> OptionsSchema {

@@ -35,7 +35,7 @@ pub use spec::{Launch, MemberChange, NodeSpec, PlantedBug, Status, TopologyShape
 pub use {
     machine::{BodyHandler, MessageHandler, configure, deliver, receive},
     run::{NO_FSYNC, NodeError, run},
-    spec::{Container, ContainerMount, Router, StopMethod},
+    spec::{Container, ContainerMount, Router, StandardInput, StopMethod},
 };
 
 /// Splits a table of test cases into rows, and each row into `N` cells separated by `|`.

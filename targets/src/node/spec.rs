@@ -80,6 +80,15 @@ pub enum StopMethod {
     Command(Vec<String>),
 }
 
+/// What a node reads on its standard input.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StandardInput {
+    /// A file or a named pipe.
+    File(PathBuf),
+    /// This text. The input then stays open for as long as the node runs.
+    Text(String),
+}
+
 /// How to start a node's process.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Launch {
@@ -96,9 +105,9 @@ pub struct Launch {
     pub stop: StopMethod,
     /// The working directory. Defaults to the node's own directory.
     pub cwd: Option<PathBuf>,
-    /// The file to use as standard input. Defaults to empty input.
+    /// The standard input. By default, it ends at once.
     #[doc(hidden)]
-    pub stdin: Option<PathBuf>,
+    pub stdin: Option<StandardInput>,
     /// The file that receives standard output. Defaults to the node's log.
     #[doc(hidden)]
     pub stdout: Option<PathBuf>,

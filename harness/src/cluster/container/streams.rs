@@ -5,7 +5,7 @@
 
 use std::fs::File;
 use std::io;
-use std::os::fd::{AsRawFd as _, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::OpenOptionsExt as _;
 
 use nix::fcntl::OFlag;
@@ -29,12 +29,6 @@ pub(in crate::cluster) fn connect_streams(
         command.stdin(terminal.try_clone()?);
         command.stdout(terminal.try_clone()?).stderr(terminal);
         return Ok(vec![master]);
-    }
-    if settings.is_stdin_open {
-        // A pipe that its reader has open for writing, too, never ends.
-        let (reader, _writer) = io::pipe()?;
-        let path = format!("/proc/self/fd/{}", reader.as_raw_fd());
-        command.stdin(File::options().read(true).write(true).open(path)?);
     }
     let ((stdout, stdout_writer), (stderr, stderr_writer)) = (io::pipe()?, io::pipe()?);
     command.stdout(stdout_writer).stderr(stderr_writer);

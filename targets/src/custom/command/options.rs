@@ -147,6 +147,9 @@ pub(super) fn deserialize_operations<'de, D: serde::Deserializer<'de>>(
     Ok(names.map(|names| names.iter().map(kind).collect()))
 }
 
+/// The largest pipe that an ordinary user may create, by default.
+const STDIN_BYTES_MAX: usize = 1 << 20;
+
 /// The description of a system in a suite.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -182,6 +185,9 @@ pub(crate) struct CommandOptions {
     /// Files to write before each start, by their paths within the data directory.
     #[serde(default)]
     pub(crate) files: BTreeMap<String, String>,
+    /// Text that a node reads on its standard input at each start, up to 1 MiB. The input then stays
+    /// open, even if the text is empty. Without this option, the input ends at once.
+    pub(crate) stdin: Option<String>,
     /// A command that removes the data of earlier runs. It is run once for each node, before any
     /// node is started.
     pub(crate) reset: Option<Vec<String>>,
@@ -421,7 +427,7 @@ impl CommandOptions {
         check("members.remove", &members.remove, with_member)
     }
 
-    /// Checks the template variables in `env`, `files` and `crash`.
+    /// Checks the template variables in `env`, `files`, `stdin` and `crash`.
     fn check_text_options(&self, variables: &TemplateVariables<'_>) -> Result<(), OptionError> {
         for (name, value) in &self.env {
             reject_variables("env", name)?;
@@ -433,6 +439,13 @@ impl CommandOptions {
             check_template("files", path, variables)?;
             check_relative_path(path)?;
             check_member_template("files", content, variables)?;
+        }
+        if let Some(text) = &self.stdin {
+            check_member_template("stdin", text, variables)?;
+            if text.len() > STDIN_BYTES_MAX {
+                let message = "must not exceed 1 MiB; put longer text into `files`";
+                return Err(OptionError::new("stdin", message));
+            }
         }
         for (path, lines) in [
             ("crash.patterns", &self.crash.patterns),
@@ -598,7 +611,7 @@ mod tests {
     fn placements(option: &str, text: &str) -> Vec<Json> {
         match option {
             "command" | "reset" | "status" | "leader" | "version" => vec![json!(["echo", text])],
-            "install" | "image" | "port" => vec![json!(text)],
+            "install" | "image" | "port" | "stdin" => vec![json!(text)],
             "env" => vec![json!({ "A": text })],
             "files" => vec![json!({ "a": text }), json!({ text: "" })],
             "ready" => vec![
@@ -663,6 +676,7 @@ mod tests {
             "install",
             "env",
             "files",
+            "stdin",
             "reset",
             "ready",
             "stop",
@@ -692,7 +706,8 @@ mod tests {
                 }
                 let is_member = variable.starts_with("{{member.");
                 let changes = ["{{members}}", "{{node.generation}}"].contains(&&**variable);
-                let may_change = ["command", "members", "env", "files"].contains(&&**option);
+                let may_change =
+                    ["command", "members", "env", "files", "stdin"].contains(&&**option);
                 let expected = works.contains(option)
                     && (!is_member || option == "members")
                     && (!changes || may_change)

@@ -10,10 +10,10 @@ use crate::node::NodeSpec;
 use crate::target::membership::MemberValues;
 
 /// The list of template variables that error messages show.
-pub const KNOWN: &str = "node.id, node.index, node.addr, node.host, node.port, node.advertised, \
+pub const KNOWN: &str = "node.id, node.index, node.ordinal, node.addr, node.host, node.port, node.advertised, \
     data_dir, nodes, peer.NODE.addr, peer.NODE.host, peer.NODE.port, peers, all_peers, cluster; \
-    members and node.generation (in `command`, `members`, `env` and `files`); \
-    peers:FORM and cluster:FORM (FORM formats each node with $id, $index, $addr, $host, $port); \
+    members and node.generation (in `command`, `members`, `env`, `files` and `stdin`); \
+    peers:FORM and cluster:FORM (FORM formats each node with $id, $index, $ordinal, $addr, $host, $port); \
     peers[;] and peers[;]:FORM (a separator other than a comma); \
     vary.NAME (with `vary`); version (in a run with `versions`); GROUP.nN.addr, GROUP.addr, GROUP.url (the group's \
     first node) and GROUP (all its addresses, formatted like peers); suite.dir (in a suite's \
@@ -36,7 +36,7 @@ const VARIABLE_PREFIXES: [&str; 11] = [
 /// The variable whose value is `{`. It lets a text contain a literal `{{`.
 const BRACE: &str = "'{'";
 /// The fields of a node that a list format can contain.
-const NODE_FIELDS: [&str; 5] = ["id", "index", "addr", "host", "port"];
+const NODE_FIELDS: [&str; 6] = ["id", "index", "ordinal", "addr", "host", "port"];
 
 /// Returns the first Tribunal variable in `text`, for options that support none. Other names in
 /// double braces are ignored, since many programs have their own templates.
@@ -302,15 +302,16 @@ impl<'a> TemplateVariables<'a> {
         Some(items?.join(separator))
     }
 
+    fn position_in_group(&self, id: &'a NodeId) -> Option<usize> {
+        self.group_with_spare(group_of(id))
+            .position(|(node, _)| node == id)
+    }
+
     fn node_field(&self, id: &'a NodeId, address: SocketAddr, field: &str) -> Option<String> {
         Some(match field {
             "id" => id.to_string(),
-            "index" => {
-                let position = self
-                    .group_with_spare(group_of(id))
-                    .position(|(node, _)| node == id)?;
-                (position + 1).to_string()
-            }
+            "index" => (self.position_in_group(id)? + 1).to_string(),
+            "ordinal" => self.position_in_group(id)?.to_string(),
             "addr" => address.to_string(),
             "url" => {
                 let group = &self.spec.options["groups"][group_of(id)?];
@@ -389,7 +390,9 @@ mod tests {
             {{peers}} → n2=127.64.0.2:21002,n3=127.64.0.3:21002
             {{peers[ ]:$host}} {{cluster[;]:$id}} → 127.64.0.2 127.64.0.3 n1;n2;n3
             {{cluster:$index=$host}} {{peer.n3.index}} → 1=127.64.0.1,2=127.64.0.2,3=127.64.0.3 3
-            {{peers[ ]:$id:$PORT${base}}} → n2:$PORT${base n3:$PORT${base}";
+            {{node.ordinal}} {{cluster:$ordinal}} {{peer.n3.ordinal}} → 0 0,1,2 2
+            [{{peers:{\"id\": $index}}}] → [{\"id\": 2},{\"id\": 3}]
+            {{peers[ ]:$id:$PORT${base}}} → n2:$PORT${base} n3:$PORT${base}";
         for row in table.lines() {
             let (text, expected) = row.trim().split_once(" → ").unwrap();
             assert_eq!(filled(text), expected);

@@ -21,7 +21,7 @@ use super::envelope::{ProtocolErrorLog, WireLog};
 use super::host::{self, NodePipes, SwitchboardThreads};
 use super::options::Options;
 use super::{WIRE_LOG, service};
-use crate::node::{Launch, NodeSpec, Status};
+use crate::node::{Launch, NodeSpec, StandardInput, Status};
 use crate::target::network::Network;
 use crate::target::{
     Client, ClientSpec, ParsingTarget, Pending, RegisteredTarget, System, TargetFacts, lock_mutex,
@@ -256,7 +256,7 @@ impl System for Maelstrom {
             program: Some(self.options.program_path()),
             args: self.options.args.clone(),
             cwd: self.options.cwd.clone(),
-            stdin,
+            stdin: stdin.map(StandardInput::File),
             stdout,
             ..Launch::default()
         }

@@ -11,7 +11,7 @@ use crate::custom::command::image::Image;
 use crate::custom::command::options::CommandOptions;
 use crate::custom::command::template::TemplateVariables;
 use crate::node::service::Service;
-use crate::node::{Container, ContainerMount, Launch};
+use crate::node::{Container, ContainerMount, Launch, StandardInput};
 use crate::target::lock_mutex;
 
 /// Rewrites a launch to run inside the node's container. `hosts` is the content of the container's
@@ -74,7 +74,12 @@ pub(super) fn containerize(
     }
     let or_else =
         |given: &Option<String>, default: &String| given.clone().unwrap_or(default.clone());
+    let open_input = service
+        .process
+        .is_stdin_open
+        .then(|| StandardInput::Text(String::new()));
     Ok(Launch {
+        stdin: launch.stdin.or(open_input),
         args: argv.split_off(argv.len().min(1)),
         program: Some(argv.pop().map_or("false".into(), PathBuf::from)),
         env,

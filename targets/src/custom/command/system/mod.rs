@@ -47,7 +47,7 @@ use super::template::TemplateVariables;
 use crate::custom::adapter::{AdapterPool, START_WITHIN};
 use crate::node::service::Service;
 use crate::node::service::network::layout::NodeLayout;
-use crate::node::{Launch, MemberChange, NodeSpec, Status, StopMethod};
+use crate::node::{Launch, MemberChange, NodeSpec, StandardInput, Status, StopMethod};
 use crate::target::membership::MemberState;
 use crate::target::shape::Hosting;
 use crate::target::short_command::ShortCommand;
@@ -282,6 +282,7 @@ impl CommandSystem {
             files: (options.files.iter())
                 .map(|(path, content)| (spec.data.join(text(path)), text(content)))
                 .collect(),
+            stdin: options.stdin.as_ref().map(text).map(StandardInput::Text),
             stop: match &options.stop {
                 StopOption::Terminate => StopMethod::Terminate,
                 StopOption::Signal(signal) => StopMethod::Signal(*signal as i32),
