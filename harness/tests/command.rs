@@ -332,10 +332,7 @@ fn a_group_that_does_not_exist_is_told_with_those_that_do() {
         text.contains("specify the group that clients connect to: one of api, store"),
         "{text}"
     );
-    assert!(
-        text.contains("the groups of the target have 3 nodes, not 2"),
-        "{text}"
-    );
+    assert!(text.contains("the target has 3 nodes, not 2"), "{text}");
     let text = refused(
         ", group: api",
         "    nemesis: [{type: kill, nodes: cache}]\n",

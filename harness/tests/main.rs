@@ -67,6 +67,8 @@ mod kill;
 mod late_effects;
 mod leftovers;
 mod library;
+#[cfg(feature = "http")]
+mod localhost;
 mod long_logs;
 #[cfg(target_arch = "x86_64")]
 mod machine_failures;

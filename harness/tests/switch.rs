@@ -118,28 +118,29 @@ fn after_a_sigkill_no_process_and_no_network_is_left() {
     wait_until("no network is left", || networks().is_disjoint(&mine));
 }
 
+/// Runs the binary in a user namespace in which it can create no other, and has no capabilities.
+pub(crate) fn without_namespaces(arguments: &[&str]) -> Output {
+    let forbid = "echo 0 > /proc/sys/user/max_user_namespaces &&
+        exec setpriv --inh-caps=-all --bounding-set=-all \"$@\"";
+    let mut command = Command::new("unshare");
+    command.args(["--user", "--map-root-user", "sh", "-c", forbid, "sh"]);
+    command.arg(env!("CARGO_BIN_EXE_tribunal")).args(arguments);
+    command.output().unwrap()
+}
+
 #[test]
 #[ignore = "needs user namespaces"]
 fn where_it_is_forbidden_doctor_says_so_and_a_run_is_a_harness_error() {
     let run = Run::new();
     let suite = suite_in(run.folder());
-    // A user namespace in which no other may be made, and no capability to do without.
-    let forbid = "echo 0 > /proc/sys/user/max_user_namespaces &&
-        exec setpriv --inh-caps=-all --bounding-set=-all \"$@\"";
-    let forbidden = |arguments: &[&str]| {
-        let mut command = Command::new("unshare");
-        command.args(["--user", "--map-root-user", "sh", "-c", forbid, "sh"]);
-        command.arg(env!("CARGO_BIN_EXE_tribunal")).args(arguments);
-        command.output().unwrap()
-    };
-    let text = text_of(&forbidden(&["doctor", "--out", &run.out()]));
+    let text = text_of(&without_namespaces(&["doctor", "--out", &run.out()]));
     let line = text.lines().find(|line| line.contains("network switch"));
     let line = line.expect(&text);
     assert!(
         line.starts_with('–') && line.contains("max_user_namespaces"),
         "{line}"
     );
-    let output = forbidden(&["run", &suite, "--out", &run.out()]);
+    let output = without_namespaces(&["run", &suite, "--out", &run.out()]);
     let said = text_of(&output);
     assert_eq!(output.status.code(), Some(70), "{said}");
     assert!(said.contains("the network switch is unavailable"), "{said}");

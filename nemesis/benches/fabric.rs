@@ -4,6 +4,7 @@
 //! | row | what it is |
 //! |---|---|
 //! | `direct`, `fabric` | bulk throughput, and round trips of small messages, of one connection |
+//! | `mirrored` | the same through a mirrored port, which needs root or user namespaces |
 //! | `bare timer` | how late a thread wakes that sleeps for as long as messages are delayed |
 //! | `runtime` | how late a task wakes that does the same by the runtime's own timer |
 //! | `delayed` | how late messages come through a fabric that delays them, at 10,000 a second |
@@ -13,9 +14,12 @@ use std::io::{self, Read as _, Write as _};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use socket2::Socket;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::Instant;
+use tribunal_nemesis::fabric::mirror::{MirrorLayout, MirroredNode};
+use tribunal_nemesis::fabric::switch::{self, PrivateNetwork};
 use tribunal_nemesis::fabric::{Fabric, FabricOptions, LinkRule, LinkSpec};
 use tribunal_targets::Router;
 
@@ -210,15 +214,51 @@ async fn open(dial: SocketAddr) -> io::Result<(std::sync::Arc<Fabric>, SocketAdd
     Ok((fabric, address))
 }
 
-#[tokio::main]
-async fn main() -> io::Result<()> {
+/// A fabric with one node that serves in its own network, and the address of its mirror.
+async fn open_mirrored(
+    private: PrivateNetwork,
+) -> io::Result<(std::sync::Arc<Fabric>, SocketAddr)> {
+    let listen = SocketAddr::from(([127, 0, 0, 1], 8000));
+    let layout = MirrorLayout {
+        nodes: vec![MirroredNode {
+            id: "n1".into(),
+            listen,
+        }],
+        ..MirrorLayout::default()
+    };
+    let fabric = Fabric::open_mirrored(private, FabricOptions::default(), layout, 1)?;
+    let (mirrors, network) = fabric
+        .mirrors()
+        .cloned()
+        .zip(fabric.home("n1"))
+        .ok_or(io::ErrorKind::NotFound)?;
+    let socket = Socket::from(
+        network
+            .namespace
+            .visit(|| std::net::TcpListener::bind(listen))?,
+    );
+    socket.set_nonblocking(true)?;
+    let mirror = move || mirrors.prepare_listen("n1", &socket, 128).map(|()| socket);
+    let socket = tokio::task::spawn_blocking(mirror).await??;
+    tokio::spawn(serve(TcpListener::from_std(socket.into())?));
+    Ok((fabric, listen))
+}
+
+fn main() -> io::Result<()> {
+    let private = switch::enter_private_network().map_err(io::Error::other)?;
+    tokio::runtime::Runtime::new()?.block_on(measure_all(private))
+}
+
+async fn measure_all(private: PrivateNetwork) -> io::Result<()> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let node = listener.local_addr()?;
     tokio::spawn(serve(listener));
     let (fabric, proxied) = open(node).await?;
+    let (mirrors, mirrored) = open_mirrored(private).await?;
     let mut rows = [
         ("direct", node, Measured::default()),
         ("fabric", proxied, Measured::default()),
+        ("mirrored", mirrored, Measured::default()),
     ];
     for _ in 0..REPETITIONS {
         for (_, address, measured) in &mut rows {
@@ -226,6 +266,7 @@ async fn main() -> io::Result<()> {
         }
     }
     fabric.close().await;
+    mirrors.close().await;
     println!(
         "{:<10} {:>8} {:>12} {:>12}",
         "", "Gbit/s", "RTT p50 µs", "RTT p99 µs"

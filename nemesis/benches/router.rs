@@ -25,6 +25,7 @@ use tokio::time::Instant;
 use tribunal_nemesis::fabric::{Fabric, FabricOptions};
 use tribunal_results::{NodeId, Operation, Outcome};
 use tribunal_targets::custom::maelstrom;
+use tribunal_targets::node::StandardInput;
 use tribunal_targets::target::network::{CLIENTS, Fate, Network, Way};
 use tribunal_targets::{ClientSpec, NodeSpec, RegisteredTarget as _, System};
 
@@ -188,8 +189,11 @@ impl Cluster {
                 bug: None,
                 options: json!(null),
             });
-            let paths = launch.program.zip(launch.stdin).zip(launch.stdout);
-            let ((program, stdin), stdout) = paths.ok_or(io::ErrorKind::NotFound)?;
+            let (Some(program), Some(StandardInput::File(stdin)), Some(stdout)) =
+                (launch.program, launch.stdin, launch.stdout)
+            else {
+                return Err(io::ErrorKind::NotFound.into());
+            };
             let mut command = Command::new(program);
             command
                 .args(launch.args)

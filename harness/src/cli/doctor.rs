@@ -15,6 +15,7 @@ use crate::cluster::{self, AddressBlock, AddressLayout, OrphanProcess};
 use crate::program::clock::RunClock;
 use crate::program::new_runtime;
 use crate::run::deterministic;
+use crate::run::enter_network_for_mirrors;
 use crate::run::leftovers::{self, KilledRun, LeftoverScan};
 
 /// The number of open files that a run with the largest cluster needs.
@@ -31,6 +32,9 @@ pub(super) struct DoctorArgs {
     /// Only test whether disk faults work, and answer by the exit code
     #[arg(long, hide = true)]
     probe_disk_faults: bool,
+    /// Only test whether namespaces work, and print the reason if they do not
+    #[arg(long, hide = true)]
+    probe_namespaces: bool,
 }
 
 enum HostCheckOutcome {
@@ -48,6 +52,11 @@ pub(super) fn run_doctor(args: &DoctorArgs) -> CliResult {
             HostCheckOutcome::Passed(_) => exit::PASS,
             _ => exit::HARNESS_ERROR,
         });
+    }
+    if args.probe_namespaces {
+        let refusal = enter_network_for_mirrors().err();
+        refusal.iter().for_each(|reason| say!("{reason}"));
+        return Ok(refusal.map_or(exit::PASS, |_| exit::HARNESS_ERROR));
     }
     let mut findings = vec![
         ("loopback addresses", check_addresses()),
@@ -68,7 +77,8 @@ pub(super) fn run_doctor(args: &DoctorArgs) -> CliResult {
         ("leftovers", check_leftovers(&args.out.out, args.clean)),
     ];
     findings.extend(check_installed_systems());
-    // This check comes last, since it moves this process to another network namespace.
+    // These checks come last, since they move this process to another network namespace.
+    findings.push(("ports of localhost", check_mirrored_ports()));
     findings.push(("network switch", check_network_switch()));
     let mut broken = false;
     for (name, state) in findings {
@@ -206,6 +216,15 @@ fn check_installed_systems() -> impl Iterator<Item = (&'static str, HostCheckOut
         };
         Some((target.name(), outcome))
     })
+}
+
+fn check_mirrored_ports() -> HostCheckOutcome {
+    match enter_network_for_mirrors() {
+        Ok(_) => HostCheckOutcome::Passed(
+            "nodes can keep their own commands and ports (`client_ports`)".into(),
+        ),
+        Err(reason) => HostCheckOutcome::Degraded(reason),
+    }
 }
 
 fn check_network_switch() -> HostCheckOutcome {

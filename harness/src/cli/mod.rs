@@ -159,9 +159,9 @@ enum Command {
     /// Record a run in the deterministic machine (internal)
     #[command(hide = true)]
     Record(node::GuestRecordArgs),
-    /// Record a run that has moved to the switch (internal)
+    /// Record a run in a private network (internal)
     #[command(hide = true)]
-    RecordOnSwitch(node::SwitchRecordArgs),
+    RecordInChild(node::ChildRecordArgs),
     /// Delay threads of a run in the deterministic machine (internal)
     #[command(hide = true)]
     HoldUp { seed: u64, spared: u32 },
@@ -337,7 +337,7 @@ fn run_command(command: Option<Command>) -> u8 {
         Some(Command::HostScript(args)) => node::host_script(&args),
         Some(Command::Guest(_)) => Ok(node::run_guest_init()),
         Some(Command::Record(args)) => node::record_in_guest(&args),
-        Some(Command::RecordOnSwitch(args)) => node::record_on_switch(args),
+        Some(Command::RecordInChild(args)) => node::record_in_child(args),
         Some(Command::HoldUp { seed, spared }) => node::delay_threads(seed, spared),
     };
     result.unwrap_or_else(|failure| failure.print_and_exit_code())

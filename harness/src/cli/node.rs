@@ -1,4 +1,4 @@
-//! `tribunal node`, the host of an embedded store, and the commands that record a run on the switch or
+//! `tribunal node`, the host of an embedded store, and the commands that record a run in a private network or
 //! inside the deterministic machine.
 
 use std::ffi::OsString;
@@ -14,7 +14,7 @@ use tribunal_targets::custom::embedded;
 use tribunal_targets::target::uses::ClientUse;
 
 use super::{CliResult, exit, stop};
-use crate::run::{RecordingKind, SwitchRecording, deterministic, guest};
+use crate::run::{ChildRecording, RecordingKind, deterministic, guest};
 use crate::vm;
 
 #[derive(Debug, Args)]
@@ -104,10 +104,12 @@ pub(super) fn run_node(args: NodeArgs) -> CliResult {
 }
 
 #[derive(Debug, Args)]
-pub(super) struct SwitchRecordArgs {
+pub(super) struct ChildRecordArgs {
     directory: PathBuf,
     plan: PathBuf,
     report: PathBuf,
+    #[arg(long)]
+    switch: bool,
     #[arg(long)]
     baseline: bool,
     #[arg(long)]
@@ -116,10 +118,11 @@ pub(super) struct SwitchRecordArgs {
     fail_fast: bool,
 }
 
-pub(super) fn record_on_switch(args: SwitchRecordArgs) -> CliResult {
-    let recording = SwitchRecording {
+pub(super) fn record_in_child(args: ChildRecordArgs) -> CliResult {
+    let recording = ChildRecording {
         dir: RunDir::at(args.directory),
         plan: args.plan,
+        needs_switch: args.switch,
         kind: match args.baseline {
             true => RecordingKind::Baseline,
             false => RecordingKind::Run,

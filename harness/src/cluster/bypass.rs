@@ -115,8 +115,10 @@ impl BypassMonitor {
     /// Looks for short connections without a proxy that the nodes began to open only after the baseline.
     /// The controller must not probe the nodes any more.
     pub(crate) async fn watch_idle_nodes(&self) {
-        let watch =
-            |it: &mut ChannelInspector| it.has_proxies().then(|| it.watch_closed_connections());
+        let watch = |it: &mut ChannelInspector| {
+            it.has_shared_network()
+                .then(|| it.watch_closed_connections())
+        };
         if self.search.inspect_links(watch).await.flatten().is_some() {
             sleep(IDLE_WATCH).await;
         }
@@ -208,7 +210,7 @@ impl BypassSearch {
 
 impl Cluster {
     /// Finds a process of this run that is connected to a node directly, and describes that
-    /// connection. Nodes behind a switch cannot be bypassed.
+    /// connection. Nodes with their own networks cannot be bypassed.
     pub fn bypass(&self) -> Option<String> {
         let reachable = self
             .nodes

@@ -20,6 +20,8 @@ pub struct UnreadyNode {
     pub taken: Option<String>,
     /// Whether it listens, but not where it is probed.
     pub listens_elsewhere: bool,
+    /// Whether it chooses its own ports of localhost.
+    pub has_literal_ports: bool,
     /// Set if the last probe failed because of a command of the suite.
     pub probe_fault: Option<ProbeFault>,
 }
@@ -135,9 +137,16 @@ fn not_ready_advice(nodes: &[UnreadyNode]) -> String {
         return address_in_use_advice(line);
     }
     let refused = |node: &UnreadyNode| node.detail.contains(Errno::ECONNREFUSED.desc());
-    let advice = if nodes.iter().any(refused) {
+    let advice = if nodes
+        .iter()
+        .any(|node| refused(node) && node.has_literal_ports)
+    {
+        "nothing listens there: `client_ports` must list the port at which each node serves clients, in \
+         the order of the nodes. If a node just needs longer, raise `ready:` or `recovery:` in the suite"
+    } else if nodes.iter().any(refused) {
         "nothing listens there: pass the node both its host and its port, and make it listen \
-         on that host, not on 127.0.0.1. If the node just needs longer, raise `ready:` or `recovery:` in \
+         on that host, not on 127.0.0.1. Or keep its ports of localhost, and list each node's command and \
+         port instead: `commands: [./kv 8001, ./kv 8002]` and `client_ports: [8001, 8002]`. If the node just needs longer, raise `ready:` or `recovery:` in \
          the suite"
     } else if nodes.iter().any(|node| node.probe_fault.is_some()) {
         "make that command exit by itself, with a short answer. If it waits for nodes that need longer, \

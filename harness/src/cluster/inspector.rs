@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use tribunal_nemesis::Processes as _;
-use tribunal_nemesis::fabric::{Fabric, FabricKind};
+use tribunal_nemesis::fabric::Fabric;
 use tribunal_results::NodeId;
 
 use super::Cluster;
@@ -66,15 +66,15 @@ impl ChannelInspector {
         })
     }
 
-    pub(super) fn has_proxies(&self) -> bool {
-        self.fabric.kind() == FabricKind::Proxy
+    pub(super) fn has_shared_network(&self) -> bool {
+        self.fabric.has_shared_network()
     }
 
     /// Whether anyone has opened a listener or a datagram socket since the last call. This costs far less
     /// than an inspection, which also reports the tables that cannot be read.
     pub(super) fn has_new_receiver(&mut self) -> bool {
         let mut receivers = HashSet::new();
-        if self.has_proxies() {
+        if self.has_shared_network() {
             let network = Path::new(OWN_NETWORK);
             let tables = [
                 socket_tables::read_listeners(network),
@@ -110,7 +110,7 @@ impl ChannelInspector {
         };
         update(&mut open);
         open.lists_pipes = false;
-        if self.has_proxies() {
+        if self.has_shared_network() {
             let tables = InetTables::read(earlier.is_some());
             // A short connection may have an owner only before, or only after its row is read.
             update(&mut open);
@@ -138,7 +138,7 @@ impl ChannelInspector {
     /// Finds a link that is still in use although its node has completed, as when a set-up step has
     /// passed on the addresses that it was given.
     pub(super) fn inspect_inherited_links(&mut self) {
-        if !self.has_proxies() {
+        if !self.has_shared_network() {
             return;
         }
         let (cluster, counts) = (&self.cluster, &mut self.final_counts);
@@ -191,7 +191,7 @@ impl ChannelInspector {
         } else {
             Some(0)
         };
-        if let Some(excused) = excused.filter(|_| !self.has_proxies()) {
+        if let Some(excused) = excused.filter(|_| !self.has_shared_network()) {
             self.findings.reaches_host = self.count_failed_connections() > excused;
         }
         self.findings.has_peer_traffic = has_traffic;

@@ -12,6 +12,7 @@ use tribunal_targets::{ContainerMount, Launch, StopMethod};
 
 use super::container::{ContainerEntry, add_init, connect_streams};
 use super::error::ClusterError;
+use super::held_calls::CallHandlers;
 use super::logs::LogStart;
 use super::node::{ClusterNode, RELEASE_TIMEOUT};
 use super::ownership::{RUN_VARIABLE, node_mark};
@@ -115,8 +116,8 @@ impl ClusterNode {
         Ok(Some(Arc::new(entry)))
     }
 
-    /// Puts the disk layer and the container around a command. The child takes these steps in this
-    /// order: the container's mounts must see both the run's overlays and the disk layer.
+    /// Puts the disk layer and the container or view around a command. The child takes these steps in
+    /// this order: the mounts of a container or view must see both the overlays and the disk layer.
     async fn isolate(
         &self,
         command: &mut Command,
@@ -125,13 +126,27 @@ impl ClusterNode {
         if let Some(entry) = entry {
             entry.join_run_mounts(command);
         }
+        if let Some(view) = &self.view {
+            view.join_namespace(command);
+        }
+        let mut handlers = CallHandlers {
+            node: self.id().clone(),
+            disk: None,
+            mirrors: self.context.mirrors().cloned(),
+            view: self.view.clone(),
+        };
         if let Ok(disk) = &self.disk
             && !self.context.shared_mount.join(command, disk)?
         {
             // The node's previous process may still have files open on this disk.
             disk.idle(RELEASE_TIMEOUT).await;
             super::mount::mount_disk_layer(command, disk)?;
+            handlers.disk = Some(Arc::clone(disk));
         }
+        if let Some(view) = &self.view {
+            view.apply_to(command)?;
+        }
+        handlers.apply_to(command)?;
         if let Some(entry) = entry {
             entry.apply_to(command);
             let service = self.context.target.service(self.id());

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use tribunal_nemesis::Pending;
 use tribunal_nemesis::context::NodeLifecycle;
+use tribunal_nemesis::context::view::ProjectView;
 use tribunal_nemesis::faults::disk::files;
 use tribunal_results::history::fault::SelfExit;
 use tribunal_results::{NodeId, NodeState};
@@ -47,10 +48,15 @@ impl ClusterNode {
             disk.released().await?;
             disk.settle();
         }
-        match data.exists() {
-            true => files::empty(data),
-            false => Ok(()),
+        match &self.view {
+            Some(view) => view.files.empty()?,
+            None if data.exists() => files::empty(data)?,
+            None => {}
         }
+        if let Ok(disk) = &self.disk {
+            disk.forget_names();
+        }
+        Ok(())
     }
 }
 
@@ -90,6 +96,10 @@ impl NodeLifecycle for Cluster {
         {
             disk.settle();
         }
+    }
+
+    fn project_view(&self, node: &str) -> Option<&ProjectView> {
+        Some(&self.find_node(node).ok()?.view.as_ref()?.files)
     }
 
     fn list_processes(&self, node: &str) -> Vec<u32> {

@@ -26,6 +26,9 @@
 //! | `pending_heals` | records the heal commands that a killed run would leave undone |
 //! | `starvation` | measures how long nodes waited for a CPU |
 //! | `mount` | mounts a FUSE layer for disk faults over a node's files |
+//! | `view`, `overlay` | give a node a private view of the user's project |
+//! | `held_calls`, `descriptors` | hold the system calls that the disk layer, mirrors and views must see |
+//! | `localhost` | the gaps of mirrored ports and views |
 //! | `container` | runs a node in a container |
 //! | `vdso` | skews the clocks of all processes of a node |
 //! | `trace_stops` | tells paused threads from those that `vdso` holds for a moment |
@@ -40,17 +43,21 @@ mod bypass;
 mod channels;
 mod client_processes;
 mod container;
+mod descriptors;
 mod error;
 mod grace;
 pub mod guard;
+mod held_calls;
 mod idle;
 mod inspector;
 mod launch;
 mod lifecycle;
+mod localhost;
 mod logs;
 mod mount;
 mod node;
 mod nodes;
+mod overlay;
 mod ownership;
 pub(crate) mod pending_heals;
 mod process_status;
@@ -71,6 +78,7 @@ mod trace_stops;
 mod traffic;
 mod unix_sockets;
 mod vdso;
+mod view;
 
 pub use self::addresses::{AddressBlock, AddressLayout, NODES_MAX};
 pub use self::bypass::BypassMonitor;

@@ -8,36 +8,32 @@
 //! to the directory fails. Nodes that share a directory also share the mount ([`SharedMount`]).
 //!
 //! The kernel does not pass `sync` and `syncfs` to a FUSE file system. So these calls are
-//! [intercepted](crate::program::seccomp), and block until the controller has made the files
+//! [intercepted](super::held_calls), and block until the controller has made the files
 //! durable on the node's disk.
 
 use std::ffi::{CStr, CString};
 use std::fs::File;
-use std::io::{self, IoSliceMut, Write};
-use std::os::fd::{AsFd, AsRawFd, FromRawFd, OwnedFd};
+use std::io::{self, Write};
+use std::os::fd::{AsFd, AsRawFd};
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use fuser::{Config, Session, SessionACL};
-use nix::cmsg_space;
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, open};
 use nix::libc;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
-use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sched::{CloneFlags, setns, unshare};
-use nix::sys::socket::{
-    AddressFamily, ControlMessage, ControlMessageOwned, MsgFlags, SockFlag, SockType, UnixAddr,
-    recvmsg, sendmsg, socketpair,
-};
 use nix::sys::stat::{Mode, umask};
 use nix::unistd::{getegid, geteuid, write};
 use tokio::process::Command;
 use tokio::runtime::Handle;
 use tribunal_nemesis::context::disk::{Disk, PassThrough};
 
-use crate::program::seccomp::{HeldSyscall, SyscallFilter};
+use super::descriptors::{receive_descriptor, send_descriptor};
+use crate::program::seccomp::HeldSyscall;
 
 /// The file system type under which the FUSE layer appears in `/proc/PID/mountinfo`.
 const FILE_SYSTEM: &str = "fuse.tribunal";
@@ -46,12 +42,11 @@ const OPTIONS_BYTES: usize = 160;
 /// Everything that the child needs to mount the layer. It is built before the fork, since the child
 /// must not allocate.
 struct MountSetup {
-    channel: OwnedFd,
+    channel: UnixStream,
     directory: CString,
     users: String,
     groups: String,
     options: String,
-    sync_filter: SyscallFilter,
     boot_id: Option<String>,
 }
 
@@ -62,12 +57,7 @@ struct MountSetup {
     reason = "`pre_exec` is needed: the child must change its own namespaces before exec"
 )]
 pub(super) fn mount_disk_layer(command: &mut Command, disk: &Arc<Disk>) -> io::Result<()> {
-    let (ours, theirs) = socketpair(
-        AddressFamily::Unix,
-        SockType::Stream,
-        None,
-        SockFlag::SOCK_CLOEXEC,
-    )?;
+    let (ours, theirs) = UnixStream::pair()?;
     let (user, group) = (geteuid(), getegid());
     let child = MountSetup {
         channel: theirs,
@@ -77,7 +67,6 @@ pub(super) fn mount_disk_layer(command: &mut Command, disk: &Arc<Disk>) -> io::R
         options: format!(
             "rootmode=40000,user_id={user},group_id={group},default_permissions,allow_other"
         ),
-        sync_filter: SyscallFilter::new(&[libc::SYS_sync, libc::SYS_syncfs]),
         boot_id: disk.boot_id(),
     };
     spawn_fuse_server(ours, disk)?;
@@ -85,7 +74,7 @@ pub(super) fn mount_disk_layer(command: &mut Command, disk: &Arc<Disk>) -> io::R
     // message in `sendmsg`, is safe if the allocator survives a fork, as those of glibc and musl
     // do.
     unsafe {
-        command.pre_exec(move || Ok(child.mount_and_send_fds()?));
+        command.pre_exec(move || Ok(child.mount_and_send_device()?));
     }
     Ok(())
 }
@@ -140,7 +129,7 @@ impl SharedMount {
 }
 
 impl MountSetup {
-    fn mount_and_send_fds(&self) -> Result<(), Errno> {
+    fn mount_and_send_device(&self) -> Result<(), Errno> {
         match unshare(CloneFlags::CLONE_NEWNS) {
             Err(Errno::EPERM) => {
                 unshare(CloneFlags::CLONE_NEWUSER | CloneFlags::CLONE_NEWNS)?;
@@ -183,15 +172,7 @@ impl MountSetup {
             MsFlags::MS_NOSUID | MsFlags::MS_NODEV,
             Some(options),
         )?;
-        let syncs = self.sync_filter.install()?;
-        let devices = [device.as_raw_fd(), syncs.as_raw_fd()];
-        sendmsg::<UnixAddr>(
-            self.channel.as_raw_fd(),
-            &[io::IoSlice::new(b"!")],
-            &[ControlMessage::ScmRights(&devices)],
-            MsgFlags::empty(),
-            None,
-        )?;
+        send_descriptor(&self.channel, device.as_fd())?;
         // The working directory still refers to the directory that the mount now hides, so enter it
         // again through the mount.
         nix::unistd::chdir(self.directory.as_c_str())
@@ -223,15 +204,15 @@ fn write_file(path: &CStr, bytes: &[u8]) -> Result<(), Errno> {
 }
 
 /// Starts a thread that receives the FUSE device and serves it until the mount is gone.
-fn spawn_fuse_server(channel: OwnedFd, disk: &Arc<Disk>) -> io::Result<()> {
+fn spawn_fuse_server(channel: UnixStream, disk: &Arc<Disk>) -> io::Result<()> {
     let (disk, runtime) = (Arc::clone(disk), Handle::current());
     let in_use = disk.in_use();
     std::thread::Builder::new()
         .name("disk".into())
         .spawn(move || {
             let _in_use = in_use;
-            // No descriptors arrive if the child process fails before it sends them.
-            let Ok([device, syncs]) = receive_descriptors(&channel) else {
+            // No descriptor arrives if the child process fails before it sends one.
+            let Ok(device) = receive_descriptor(&channel) else {
                 return;
             };
             // The kernel has already applied the node's umask, so this thread must not apply its own.
@@ -242,12 +223,6 @@ fn spawn_fuse_server(channel: OwnedFd, disk: &Arc<Disk>) -> io::Result<()> {
             } else {
                 umask(Mode::empty());
             }
-            let (synced, timers) = (Arc::clone(&disk), runtime.clone());
-            let sync_thread = std::thread::Builder::new().name("sync".into());
-            let sync_thread = sync_thread.spawn(move || serve_sync_calls(syncs, &synced, &timers));
-            if let Err(e) = sync_thread {
-                tracing::warn!("cannot serve a node's sync calls: {e}");
-            }
             let files = PassThrough::new(disk, runtime);
             let result = Session::from_fd(files, device, SessionACL::All, Config::default())
                 .and_then(Session::run);
@@ -256,30 +231,6 @@ fn spawn_fuse_server(channel: OwnedFd, disk: &Arc<Disk>) -> io::Result<()> {
             }
         })
         .map(drop)
-}
-
-#[expect(
-    unsafe_code,
-    reason = "takes ownership of raw descriptors from `recvmsg`"
-)]
-fn receive_descriptors(channel: &OwnedFd) -> Result<[OwnedFd; 2], Errno> {
-    let (mut byte, mut space) = ([0], cmsg_space!([i32; 2]));
-    let mut buffers = [IoSliceMut::new(&mut byte)];
-    let message = recvmsg::<UnixAddr>(
-        channel.as_raw_fd(),
-        &mut buffers,
-        Some(&mut space),
-        MsgFlags::MSG_CMSG_CLOEXEC,
-    )?;
-    for part in message.cmsgs()? {
-        if let ControlMessageOwned::ScmRights(descriptors) = part
-            && let Ok(pair) = <[i32; 2]>::try_from(descriptors)
-        {
-            // SAFETY: the kernel has just created the descriptors, so they have no other owner.
-            return Ok(pair.map(|descriptor| unsafe { OwnedFd::from_raw_fd(descriptor) }));
-        }
-    }
-    Err(Errno::ENODATA)
 }
 
 /// Whether a sync call covers the FUSE layer. `sync` covers all file systems, `syncfs` only that of
@@ -307,60 +258,18 @@ fn flush_mapped_files(call: &HeldSyscall, directory: &Path) -> io::Result<()> {
     }
 }
 
-/// Serves `sync` and `syncfs` calls until all filtered processes have exited.
-fn serve_sync_calls(listener: OwnedFd, disk: &Arc<Disk>, runtime: &Handle) {
-    let listener = Arc::new(listener);
-    loop {
-        let mut waiting = [PollFd::new(listener.as_fd(), PollFlags::POLLIN)];
-        match poll(&mut waiting, PollTimeout::NONE) {
-            Err(Errno::EINTR) => continue,
-            Err(_) => return,
-            Ok(_) => {}
-        }
-        let events = waiting[0].revents().unwrap_or(PollFlags::POLLHUP);
-        if !events.contains(PollFlags::POLLIN) {
-            return;
-        }
-        // This fails if the caller has ended meanwhile.
-        let Ok(call) = HeldSyscall::receive_next(&listener) else {
-            continue;
-        };
-        if !affects_layer(&call) {
-            call.resume_in_kernel();
-            continue;
-        }
-        let written = flush_mapped_files(&call, disk.root());
-        match written.and_then(|()| disk.begin_sync_all()) {
-            Ok(None) => call.reply_with(Ok(())),
-            Ok(Some(delay)) => {
-                let synced = disk.sync_all_after(delay);
-                runtime.spawn(async move { call.reply_with(synced.await) });
-            }
-            Err(e) => call.reply_with(Err(e)),
-        }
+/// Answers a `sync` or `syncfs` call once the node's files are durable on its disk.
+pub(super) fn serve_sync_call(call: HeldSyscall, disk: &Arc<Disk>, runtime: &Handle) {
+    if !affects_layer(&call) {
+        return call.resume_in_kernel();
     }
-}
-
-/// Tests whether the layer can be mounted, by running `program --version` with it.
-pub(super) async fn check_fuse_support(program: &Path) -> Result<(), String> {
-    // The test writes nothing, so any existing directory will do. A newly created directory could
-    // be left behind if this process is killed.
-    let root = std::env::temp_dir().canonicalize();
-    let root = root.map_err(|e| e.to_string())?;
-    let disk = Arc::new(Disk::new(root));
-    let mut command = Command::new(program);
-    command.arg("--version").kill_on_drop(true);
-    command.stdout(std::process::Stdio::null());
-    mount_disk_layer(&mut command, &disk).map_err(|e| e.to_string())?;
-    let run = tokio::time::timeout(std::time::Duration::from_secs(10), command.status());
-    let reason = match run.await {
-        Ok(Ok(status)) if status.success() => return Ok(()),
-        Ok(Ok(status)) => format!("the test process exited with {status}"),
-        Ok(Err(e)) => e.to_string(),
-        Err(_) => "the test process timed out".into(),
-    };
-    Err(format!(
-        "cannot mount a FUSE layer in a private namespace ({reason}); this needs access to \
-         /dev/fuse, seccomp, and either root or user namespaces"
-    ))
+    let written = flush_mapped_files(&call, disk.root());
+    match written.and_then(|()| disk.begin_sync_all()) {
+        Ok(None) => call.reply_with(Ok(())),
+        Ok(Some(delay)) => {
+            let synced = disk.sync_all_after(delay);
+            runtime.spawn(async move { call.reply_with(synced.await) });
+        }
+        Err(e) => call.reply_with(Err(e)),
+    }
 }

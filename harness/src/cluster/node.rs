@@ -21,11 +21,14 @@ use tribunal_nemesis::FaultRequirement;
 use tribunal_nemesis::context::clocks::{ClockCoverage, ClockReading, Skew};
 use tribunal_nemesis::context::disk::{Disk, DiskCounters};
 use tribunal_nemesis::fabric::Fabric;
+use tribunal_nemesis::fabric::mirror::MirroredPorts;
 use tribunal_results::history::fault::{HOLDS_CLIENT_LOCKS, SelfExit, UntrackedExit};
 use tribunal_results::{NodeEvent, NodeId, NodeState};
 use tribunal_targets::node::service::lifecycle::{Lifecycle, RestartPolicy};
 use tribunal_targets::target::membership::MemberShape;
+use tribunal_targets::target::namespace::run_in;
 use tribunal_targets::target::shape::Hosting;
+use tribunal_targets::target::short_command::ShortCommand;
 use tribunal_targets::{NodeSpec, System};
 
 use super::error::ClusterError;
@@ -34,6 +37,7 @@ use super::logs::{LogStart, NodeLogFiles};
 use super::process_status::ProcessStatus;
 use super::spawn::{NodeLocation, NodeProcess, Spawner};
 use super::vdso::ClockControl;
+use super::view::NodeView;
 use crate::program::lock;
 
 /// How long the address and files of a node may stay in use after it has exited.
@@ -78,6 +82,16 @@ pub(super) struct ClusterContext {
 }
 
 impl ClusterContext {
+    pub(super) fn mirrors(&self) -> Option<&Arc<MirroredPorts>> {
+        self.fabric.as_ref()?.mirrors()
+    }
+
+    /// Runs a command of the suite so that it reaches the literal addresses of the nodes, past all faults.
+    pub(super) async fn perform(&self, command: ShortCommand) -> io::Result<String> {
+        let namespace = self.mirrors().map(|mirrors| mirrors.control_namespace());
+        run_in(namespace.as_deref(), command.perform()).await
+    }
+
     /// The spare is not among the nodes that start with the run.
     pub(super) fn is_spare(&self, node: &NodeSpec) -> bool {
         self.members.as_ref().is_some_and(MemberShape::has_join) && !node.nodes.contains(&node.id)
@@ -113,6 +127,7 @@ pub(super) struct ClusterNode {
     /// The layer that injects disk faults into the node's files, or the reason why the node has no
     /// such layer.
     pub(super) disk: Result<Arc<Disk>, String>,
+    pub(super) view: Option<Arc<NodeView>>,
     /// The thread that started its container, if it has one. The container dies with the thread.
     pub(super) container: std::sync::Mutex<Option<Spawner>>,
 }
@@ -130,6 +145,7 @@ impl ClusterNode {
         spec: NodeSpec,
         location: NodeLocation,
         disk: Result<Arc<Disk>, String>,
+        view: Option<Arc<NodeView>>,
         logs: NodeLogFiles,
         context: Arc<ClusterContext>,
     ) -> Self {
@@ -148,6 +164,7 @@ impl ClusterNode {
             location,
             logs,
             disk,
+            view,
             context,
             lifecycle: Mutex::new(may_start),
             status: watch::Sender::new(status),

@@ -34,6 +34,7 @@ use super::pending_heals::{self, COMMAND_TIMEOUT};
 use super::process_status::TerminationCause;
 use super::procfs;
 use super::spawn::{ClockSetup, NodeLocation, Spawner};
+use super::view::NodeView;
 use crate::program::clock::nanos;
 use crate::program::lock;
 
@@ -309,15 +310,25 @@ async fn create_nodes(
         spec.data = std::path::absolute(&spec.data)?;
         let node_dir = std::path::absolute(run_dir.node(&spec.id))?;
         std::fs::create_dir_all(&node_dir)?;
+        let project = context.target.project_directory(&spec.id);
+        let view = project.map(|project| NodeView::create(&project, &spec.data, run_dir.path()));
+        let view =
+            (view.transpose()).map_err(|error| std::io::Error::other(format!("{error:#}")))?;
+        if view.is_some() {
+            // Links on the way to the directory may lead through the hidden part of `/tmp`.
+            spec.data = spec.data.canonicalize()?;
+        }
         let disk = if context.shares_directory
             && let Some(first) = nodes.first()
         {
             spec.data.clone_from(&first.spec.data);
             first.disk.clone()
         } else {
-            disk_support
-                .clone()
-                .map(|()| Arc::new(Disk::new(spec.data.clone())))
+            let disk = match &view {
+                Some(view) => Disk::with_view(spec.data.clone(), &view.files),
+                None => Disk::new(spec.data.clone()),
+            };
+            disk_support.clone().map(|()| Arc::new(disk))
         };
         let location = match networks.get(&spec.id) {
             Some(network) => NodeLocation::in_own_network(network)?,
@@ -328,7 +339,14 @@ async fn create_nodes(
             // The spare may never start. Create its logs now, or they would count as lost evidence.
             logs.open_for_append()?;
         }
-        let node = ClusterNode::new(spec, location, disk, logs, Arc::clone(context));
+        let node = ClusterNode::new(
+            spec,
+            location,
+            disk,
+            view.map(Arc::new),
+            logs,
+            Arc::clone(context),
+        );
         nodes.push(Arc::new(node));
     }
     Ok(nodes)
@@ -517,12 +535,16 @@ impl Processes for Cluster {
             // The command does not get the run's marker, so processes that it starts may outlive
             // the run.
             let command = ShortCommand::new(&arguments, &[]).map_err(|e| e.to_string())?;
-            let result = within(COMMAND_TIMEOUT, command.perform()).await;
+            let result = within(COMMAND_TIMEOUT, self.context.perform(command)).await;
             (result.map_err(|e| e.to_string())?).map_err(|e| e.to_string())
         })
     }
 
     fn note_debt(&self, debt: &HealDebt, is_pending: bool) -> Result<(), String> {
+        // Outside of the run's networks, the literal addresses in the command might reach the user's own cluster.
+        if self.context.mirrors().is_some() {
+            return Ok(());
+        }
         pending_heals::update_record(
             debt,
             self.expand_command(&debt.node, &debt.words)?,
@@ -544,7 +566,7 @@ impl Processes for Cluster {
 /// # Errors
 /// The reason why they do not work.
 pub async fn can_break_disks(program: &Path) -> Result<(), String> {
-    super::mount::check_fuse_support(program).await
+    super::held_calls::check_fuse_support(program).await
 }
 
 /// Tests whether clock faults work on this machine, by running `program` once.

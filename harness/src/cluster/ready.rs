@@ -265,7 +265,7 @@ impl ClusterNode {
                 exit: status.exit.clone(),
                 last: status.detail.clone(),
                 log: self.logs.most_relevant_file(status.log_start).to_owned(),
-                taken: self.logs.find_address_in_use(status.log_start),
+                taken: self.find_address_in_use(status),
             }),
             (None, _) => Err(ClusterError::NotRunning {
                 node,
@@ -320,6 +320,7 @@ impl ClusterNode {
         let listeners = self.describe_other_listeners(&status);
         UnreadyNode {
             listens_elsewhere: listeners.is_some(),
+            has_literal_ports: self.context.mirrors().is_some(),
             probe_fault: status.probe_fault,
             node: self.id().clone(),
             detail: match listeners {
@@ -327,7 +328,13 @@ impl ClusterNode {
                 None => self.describe_delay(&status),
             },
             log: self.logs.most_relevant_file(status.log_start).to_owned(),
-            taken: self.logs.find_address_in_use(status.log_start),
+            taken: self.find_address_in_use(&status),
         }
+    }
+
+    /// The line of the log that reports an address in use, unless the node has its own choice of ports.
+    fn find_address_in_use(&self, status: &ProcessStatus) -> Option<String> {
+        let line = self.logs.find_address_in_use(status.log_start);
+        line.filter(|_| self.context.mirrors().is_none())
     }
 }

@@ -47,8 +47,8 @@ impl ClusterNode {
             Err(_) => Ok(()),
         };
         self.logs.flush();
-        if lock(&self.container).take().is_some() {
-            super::container::remove_work_dirs(&self.dir());
+        if lock(&self.container).take().is_some() || self.view.is_some() {
+            super::overlay::remove_work_dirs(&self.dir());
         }
         result
     }
@@ -94,7 +94,7 @@ impl ClusterNode {
                 let mark = [(RUN_VARIABLE.to_owned(), self.context.run.clone())];
                 let run = async {
                     let command = ShortCommand::new(&arguments, &mark)?;
-                    command.for_option("stop").perform().await
+                    self.context.perform(command.for_option("stop")).await
                 };
                 let result = within(SHORT_GRACE, run).await;
                 let Err(reason) = result.map_err(io::Error::other).flatten() else {

@@ -16,6 +16,7 @@ use tribunal_targets::node::service::lifecycle::{
 use tribunal_targets::target::short_command::within;
 
 use super::error::ClusterError;
+use super::idle::IdleDetector;
 use super::node::{ClusterNode, ClusterPhase};
 use super::processes::Cluster;
 
@@ -23,6 +24,9 @@ use super::processes::Cluster;
 const RESET_TIMEOUT: Duration = Duration::from_secs(60);
 /// The most time that the settings of a Compose service add to a limit of the plan.
 const ALLOWANCE_MAX: Duration = Duration::from_secs(15 * 60);
+/// How long a node that is not ready may be idle before the next one starts. A node that founds its cluster
+/// alone elects itself within about this time.
+const HEAD_START_IDLE: Duration = Duration::from_secs(2);
 
 impl Cluster {
     /// Removes the data of earlier runs, and starts each node once its dependencies allow it. Each
@@ -48,7 +52,12 @@ impl Cluster {
                 .filter(|other| !other.is_absent() && target.starts_after(node.id(), other.id()))
                 .cloned()
                 .collect();
-            if needed.is_empty() {
+            // Nodes with their own commands start in the order in which a README would start them.
+            let previous = self.nodes[..index].last().cloned().filter(|previous| {
+                target.client_port(node.id()).is_some()
+                    && group_of(previous.id()) == group_of(node.id())
+            });
+            if needed.is_empty() && previous.is_none() {
                 node.start().await?;
                 continue;
             }
@@ -56,6 +65,9 @@ impl Cluster {
             tasks.spawn(async move {
                 for other in needed {
                     node.await_dependency(&other, limit).await?;
+                }
+                if let Some(previous) = previous {
+                    previous.await_head_start().await;
                 }
                 node.start().await.map(drop)
             });
@@ -96,8 +108,12 @@ impl Cluster {
             tokio::time::sleep(Duration::from_secs(1)).await;
             let found = self.nodes.iter().find_map(|node| {
                 let listeners = node.describe_other_listeners(&node.status.borrow())?;
+                let wanted = match self.context.target.client_port(node.id()) {
+                    Some(port) => format!("its client port {port}"),
+                    None => "{{node.addr}}".into(),
+                };
                 Some(format!(
-                    "waiting for {} to listen on {{{{node.addr}}}}; so far, {listeners}",
+                    "waiting for {} to listen on {wanted}; so far, {listeners}",
                     node.id()
                 ))
             });
@@ -246,6 +262,26 @@ impl Cluster {
 }
 
 impl ClusterNode {
+    /// Waits until the node is ready, has exited, or seems to wait for the nodes after it.
+    async fn await_head_start(&self) {
+        let mut status = self.status.subscribe();
+        let started = status.wait_for(|status| status.past.starts > 0).await;
+        let Some(pid) = started.ok().and_then(|status| status.pid) else {
+            return;
+        };
+        let mut idle = IdleDetector::new(pid, HEAD_START_IDLE);
+        let is_waiting = async {
+            while !idle.poll() {
+                tokio::time::sleep(HEAD_START_IDLE / 20).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            _ = status.wait_for(|status| status.ready || status.pid != Some(pid)) => {}
+            () = is_waiting => {}
+        }
+    }
+
     /// Waits until `other` meets the condition on which this node depends. `limit` counts from the
     /// start of `other`, whose own waits are limited in the same way.
     async fn await_dependency(&self, other: &Self, limit: Duration) -> Result<(), ClusterError> {

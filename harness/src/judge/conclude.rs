@@ -11,7 +11,7 @@ use tribunal_results::history::suspensions::MACHINE_STALLED;
 use tribunal_results::run::{RunDir, RunInfo};
 use tribunal_results::text::join;
 use tribunal_results::verdict::diagnosis::Diagnosis;
-use tribunal_results::verdict::gap::{BROKEN_SETUP, Gap, GapKind, classify};
+use tribunal_results::verdict::gap::{BROKEN_MIRRORS, BROKEN_SETUP, Gap, GapKind, classify};
 use tribunal_results::verdict::gates::{self, GateOutcome};
 use tribunal_results::verdict::is_liveness_checker;
 use tribunal_results::{Anomaly, ResultClass, RunVerdict, Signature, Validity, Verdict};
@@ -41,7 +41,7 @@ pub struct ExecutionOutcome {
     /// Why the run ended before its first fault, if the system did not work.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub broken_setup: Option<String>,
-    /// The sockets of nodes that faults of links could not reach.
+    /// The sockets and files of nodes that faults could not reach.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub link_gaps: Vec<Gap>,
     /// Whether faults of links were planned, but no node has talked to another through the fabric.
@@ -82,6 +82,7 @@ pub fn conclude(plan: &Plan, judgement: &Judgement, execution: &ExecutionOutcome
     let mut judgement = unsettled.unwrap_or_else(|| judgement.clone());
     withdraw_effects_of_full_disk(plan, &mut judgement, execution);
     withdraw_effects_of_suspension(plan, &mut judgement);
+    withdraw_effects_of_broken_mirrors(&mut judgement, execution);
     if let Some(settings) = VariedSettings::of(&plan.target.options).describe() {
         let anomalies = judgement
             .verdicts
@@ -173,6 +174,21 @@ fn withdraw_effects_of_full_disk(
         DISK_FULL,
         "the disk of this machine was full",
     );
+}
+
+/// Nodes that could not reach each other as they would on one machine are not the user's system.
+fn withdraw_effects_of_broken_mirrors(judgement: &mut Judgement, execution: &ExecutionOutcome) {
+    let mut gaps = execution.link_gaps.iter();
+    let Some(gap) = gaps.find(|gap| gap.subject.as_deref() == Some(BROKEN_MIRRORS)) else {
+        return;
+    };
+    judgement.error.get_or_insert_with(|| gap.text.clone());
+    for verdict in &mut judgement.verdicts {
+        if verdict.validity == Validity::Invalid {
+            let text = format!("a port was not mirrored: {}", verdict.summary);
+            *verdict = Verdict::unknown(&verdict.checker, gap.reason(), text);
+        }
+    }
 }
 
 /// A node that exited while the controller was suspended stays down, which explains an outage.

@@ -1,14 +1,22 @@
 //! Intercepts system calls of other processes, which block until this program replies. A seccomp
 //! filter selects the calls of a thread and its descendants; all other calls run at full speed.
 
+use std::ffi::{CStr, OsStr};
+use std::fs::File;
 use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use nix::errno::Errno;
 use nix::libc::{
     self, c_long, c_ulong, seccomp_notif, seccomp_notif_resp, sock_filter, sock_fprog,
 };
+use procfs_core::FromRead as _;
+use procfs_core::process::Status;
+use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
 
 /// The `AUDIT_ARCH` value of this architecture. System call numbers are only valid with it.
 #[cfg(target_arch = "x86_64")]
@@ -27,39 +35,56 @@ const ARCHITECTURE: u32 = 0;
 /// Offsets in `seccomp_data`, which the filter reads.
 const NUMBER_OFFSET: u32 = 0;
 const ARCHITECTURE_OFFSET: u32 = 4;
+const ARGUMENTS_OFFSET: u32 = 16;
 
 const LOAD: u32 = libc::BPF_LD | libc::BPF_W | libc::BPF_ABS;
 const JUMP_IF_EQUAL: u32 = libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K;
+const JUMP_IF_ANY_BIT: u32 = libc::BPF_JMP | libc::BPF_JSET | libc::BPF_K;
 const RETURN: u32 = libc::BPF_RET | libc::BPF_K;
 
-/// A BPF program that selects the calls to intercept.
+const fn instruction(code: u32, argument: u32, jump_if_true: u8, jump_if_false: u8) -> sock_filter {
+    sock_filter {
+        code: code as u16,
+        jt: jump_if_true,
+        jf: jump_if_false,
+        k: argument,
+    }
+}
+
+const ALLOW: sock_filter = instruction(RETURN, libc::SECCOMP_RET_ALLOW, 0, 0);
+const HOLD: sock_filter = instruction(RETURN, libc::SECCOMP_RET_USER_NOTIF, 0, 0);
+
+/// A BPF program that selects the calls to intercept. Its last instruction allows all other calls.
 pub(crate) struct SyscallFilter(Vec<sock_filter>);
 
 impl SyscallFilter {
-    /// Creates a filter that intercepts the system calls with these numbers. Pass at most about a
-    /// hundred, since BPF jumps have a limited range.
+    /// Creates a filter that intercepts the system calls with these numbers.
     pub(crate) fn new(calls: &[c_long]) -> Self {
-        let instruction =
-            |code: u32, argument: u32, jump_true: usize, jump_false: usize| sock_filter {
-                code: code as u16,
-                jt: jump_true as u8,
-                jf: jump_false as u8,
-                k: argument,
-            };
-        // A call from another architecture jumps to the "allow" instruction. A call with a matching
-        // number jumps past "allow" to the "notify" instruction.
         let mut instructions = vec![
             instruction(LOAD, ARCHITECTURE_OFFSET, 0, 0),
-            instruction(JUMP_IF_EQUAL, ARCHITECTURE, 0, calls.len() + 1),
+            instruction(JUMP_IF_EQUAL, ARCHITECTURE, 1, 0),
+            ALLOW,
             instruction(LOAD, NUMBER_OFFSET, 0, 0),
         ];
-        let checks = calls.iter().enumerate();
-        instructions.extend(
-            checks.map(|(i, call)| instruction(JUMP_IF_EQUAL, *call as u32, calls.len() - i, 0)),
-        );
-        instructions.push(instruction(RETURN, libc::SECCOMP_RET_ALLOW, 0, 0));
-        instructions.push(instruction(RETURN, libc::SECCOMP_RET_USER_NOTIF, 0, 0));
+        for call in calls {
+            instructions.extend([instruction(JUMP_IF_EQUAL, *call as u32, 0, 1), HOLD]);
+        }
+        instructions.push(ALLOW);
         Self(instructions)
+    }
+
+    /// Also intercepts `call` if its argument with this index has any of the `flags`.
+    pub(crate) fn add_call_with_flags(&mut self, call: c_long, index: u32, flags: u32) {
+        self.0.pop();
+        self.0.extend([
+            instruction(JUMP_IF_EQUAL, call as u32, 0, 4),
+            // All supported architectures store the low half of an argument first.
+            instruction(LOAD, ARGUMENTS_OFFSET + 8 * index, 0, 0),
+            instruction(JUMP_IF_ANY_BIT, flags, 0, 1),
+            HOLD,
+            ALLOW,
+            ALLOW,
+        ]);
     }
 
     /// Installs the filter for this thread and its descendants, and returns the listener. Does not
@@ -89,6 +114,7 @@ mod requests {
     use super::{seccomp_notif, seccomp_notif_resp};
     nix::ioctl_readwrite!(receive, b'!', 0, seccomp_notif);
     nix::ioctl_readwrite!(answer, b'!', 1, seccomp_notif_resp);
+    nix::ioctl_write_ptr!(is_valid, b'!', 2, u64);
 }
 
 /// An intercepted system call that waits for a reply.
@@ -120,6 +146,52 @@ impl HeldSyscall {
     /// The path of `file` in the `/proc` directory of the process that made the system call.
     pub(crate) fn proc_path(&self, file: &str) -> String {
         format!("/proc/{}/{file}", self.call.pid)
+    }
+
+    /// Reads the memory to which an argument points: `length` bytes, or fewer if its mapping ends.
+    pub(crate) fn read_argument(&self, index: usize, length: usize) -> io::Result<Vec<u8>> {
+        let mut bytes = vec![0; length];
+        let read = File::open(self.proc_path("mem"))?.read_at(&mut bytes, self.argument(index))?;
+        bytes.truncate(read);
+        Ok(bytes)
+    }
+
+    /// The absolute path in an argument. A relative one begins at the descriptor in the argument
+    /// `directory`, or else at the working directory. `None` if it is empty or cannot be read.
+    pub(crate) fn path_argument(&self, index: usize, directory: Option<usize>) -> Option<PathBuf> {
+        let bytes = self.read_argument(index, libc::PATH_MAX as usize).ok()?;
+        let text = CStr::from_bytes_until_nul(&bytes)
+            .ok()
+            .filter(|text| !text.is_empty())?;
+        let path = Path::new(OsStr::from_bytes(text.to_bytes()));
+        if path.is_absolute() {
+            return Some(path.to_owned());
+        }
+        let start = match directory.map_or(libc::AT_FDCWD, |index| self.argument(index) as i32) {
+            libc::AT_FDCWD => self.proc_path("cwd"),
+            descriptor => self.proc_path(&format!("fd/{descriptor}")),
+        };
+        Some(std::fs::read_link(start).ok()?.join(path))
+    }
+
+    /// Duplicates the caller's descriptor that an argument names.
+    pub(crate) fn descriptor_argument(&self, index: usize) -> io::Result<OwnedFd> {
+        // Before Linux 6.9, only a whole process has a pidfd.
+        let status = Status::from_file(self.proc_path("status")).map_err(io::Error::other)?;
+        let process = Pid::from_raw(status.tgid).ok_or(io::ErrorKind::NotFound)?;
+        let process = pidfd_open(process, PidfdFlags::empty())?;
+        Ok(pidfd_getfd(
+            process,
+            self.argument(index) as i32,
+            PidfdGetfdFlags::empty(),
+        )?)
+    }
+
+    /// Whether the caller still waits. If so, what was read of its process was not read of another.
+    #[expect(unsafe_code, reason = "the seccomp ioctl has no safe wrapper")]
+    pub(crate) fn is_waiting(&self) -> bool {
+        // SAFETY: the kernel reads exactly one `u64`.
+        unsafe { requests::is_valid(self.listener.as_raw_fd(), &raw const self.call.id) }.is_ok()
     }
 
     /// Returns success or an error to the caller, without executing the call.

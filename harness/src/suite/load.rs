@@ -425,6 +425,7 @@ impl SuiteText {
         if let Some(dir) = &self.dir {
             secrets::mark_public(&dir.display().to_string());
             substitute_suite_dir(&mut document.root, dir);
+            anchor_target_paths(&mut document.root, dir);
         }
         Ok((document, written))
     }
@@ -514,6 +515,24 @@ fn default_suite_name(path: &Path) -> String {
     match name.trim_start_matches(|c: char| !c.is_ascii_alphanumeric()) {
         "" => "suite".into(),
         name => name.into(),
+    }
+}
+
+/// Resolves the paths that the targets of a document state relative to the suite.
+fn anchor_target_paths(value: &mut Json, dir: &Path) {
+    match value {
+        Json::Array(items) => items
+            .iter_mut()
+            .for_each(|item| anchor_target_paths(item, dir)),
+        Json::Object(fields) => {
+            for (name, field) in fields {
+                match name.as_str() {
+                    "target" => tribunal_targets::custom::command::anchor_paths(field, dir),
+                    _ => anchor_target_paths(field, dir),
+                }
+            }
+        }
+        _ => {}
     }
 }
 

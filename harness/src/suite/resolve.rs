@@ -237,11 +237,9 @@ impl<'a> Resolver<'a> {
         }
         let count = node_names(plan).len();
         if count != plan.nodes && is_given {
-            let title = format!(
-                "the groups of the target have {count} nodes, not {}",
-                plan.nodes
-            );
-            let help = "leave `nodes` out, or change `count` in a group";
+            let title = format!("the target has {count} nodes, not {}", plan.nodes);
+            let help =
+                "leave `nodes` out; it follows from `client_ports`, or from `count` in each group";
             self.report_problem(SuiteProblem::new(title).help(help).at(field_path("nodes")));
         }
         plan.nodes = count;
@@ -412,9 +410,11 @@ impl<'a> Resolver<'a> {
 
     /// Checks that the fabric supports the target and the faults.
     fn check_fabric(&mut self, plan: &mut Plan, target: &TargetEntry) {
-        if (target.needs_own_address)(&plan.target.options)
-            && plan.fabric != fabric::FabricKind::Switch
-        {
+        let needs_own_address = (target.needs_own_address)(&plan.target.options);
+        if let Some(problem) = plan.find_localhost_conflict(needs_own_address) {
+            return self.report_problem(problem);
+        }
+        if needs_own_address && plan.fabric != fabric::FabricKind::Switch {
             if self.draft.fields.contains_key("fabric") {
                 let title = format!("each node of `{}` needs an address of its own", target.name);
                 let problem =

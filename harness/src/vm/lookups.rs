@@ -1,9 +1,7 @@
 //! Records which files a program, and all processes that it starts, look up.
 
-use std::fs::File;
 use std::io::{self, PipeReader};
 use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
 
@@ -32,10 +30,6 @@ const CALLS: [(c_long, Option<usize>, usize); 14] = [
     (libc::SYS_readlink, None, 0),
     (libc::SYS_readlinkat, Some(0), 1),
 ];
-const PATH_MAX: usize = 4096;
-/// The page size in bytes. Reads from another process stop at page boundaries, since the next page
-/// may not be mapped.
-const PAGE_BYTES: u64 = 4096;
 
 /// Runs `work` on another thread, and records each file that it and its processes look up.
 pub(crate) fn record_lookups<T: Send>(
@@ -108,43 +102,8 @@ fn path_argument(call: &HeldSyscall) -> Option<PathBuf> {
     let (_, folder, path) = CALLS
         .into_iter()
         .find(|(number, ..)| *number == call.number())?;
-    let text = read_c_string(
-        &File::open(call.proc_path("mem")).ok()?,
-        call.argument(path),
-    )?;
-    let path = PathBuf::from(
-        String::from_utf8(text)
-            .ok()
-            .filter(|text| !text.is_empty())?,
-    );
-    if path.is_absolute() {
-        return Some(normalize_path(&path));
-    }
-    let folder = folder.map_or(libc::AT_FDCWD, |index| call.argument(index) as i32);
-    let folder = match folder {
-        libc::AT_FDCWD => call.proc_path("cwd"),
-        folder => call.proc_path(&format!("fd/{folder}")),
-    };
-    Some(normalize_path(&std::fs::read_link(folder).ok()?.join(path)))
-}
-
-/// Reads a NUL-terminated string from the memory of a process.
-fn read_c_string(memory: &File, mut address: u64) -> Option<Vec<u8>> {
-    let mut text = Vec::new();
-    while text.len() < PATH_MAX {
-        let mut page = vec![0; (PAGE_BYTES - address % PAGE_BYTES) as usize];
-        let read = memory
-            .read_at(&mut page, address)
-            .ok()
-            .filter(|read| *read > 0)?;
-        if let Some(end) = page[..read].iter().position(|byte| *byte == 0) {
-            text.extend(&page[..end]);
-            return Some(text);
-        }
-        text.extend(&page[..read]);
-        address += read as u64;
-    }
-    None
+    let path = call.path_argument(path, folder)?;
+    path.to_str().is_some().then(|| normalize_path(&path))
 }
 
 #[cfg(test)]

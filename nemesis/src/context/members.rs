@@ -14,6 +14,7 @@ use tribunal_targets::Pending;
 use tribunal_targets::target::membership::MemberShape;
 
 use super::FaultContext;
+use super::view::ProjectView;
 use crate::lock_mutex;
 
 const POSITION_TIMEOUT: Duration = Duration::from_secs(2);
@@ -48,6 +49,11 @@ pub trait NodeLifecycle: Send + Sync {
     /// Notes that a node has joined, so that it must no longer exit.
     fn end_join(&self, node: &str) {
         self.allow_exit(node, None);
+    }
+
+    /// The node's view of the user's project, if it works in one.
+    fn project_view(&self, _node: &str) -> Option<&ProjectView> {
+        None
     }
 
     /// The ids of all processes of the node.

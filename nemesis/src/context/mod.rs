@@ -1,11 +1,12 @@
-//! The interfaces through which faults act on a run: processes, clocks, disks, the network and
-//! clients.
+//! The interfaces through which faults act on a run: processes, clocks, disks, views of the
+//! user's project, the network and clients.
 
 pub mod clocks;
 pub mod disk;
 pub(crate) mod fake;
 mod holders;
 pub(crate) mod members;
+pub mod view;
 mod wait;
 
 pub use holders::{HolderAction, HolderControl};

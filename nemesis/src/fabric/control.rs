@@ -1,6 +1,6 @@
-//! Opens the links of a cluster, sets their rules, and closes them.
+//! The links of a cluster: sets their rules, and closes them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -11,7 +11,6 @@ use tokio::task::JoinHandle;
 use tribunal_results::NodeId;
 use tribunal_results::history::request::ObservedRequest;
 use tribunal_targets::Router;
-use tribunal_targets::node::service::network::layout::NodeLayout;
 use tribunal_targets::target::clock::RunClock;
 
 use super::isolation::PortOwner;
@@ -20,26 +19,12 @@ use super::links::link::{Counters, Link, LinkSetup};
 use super::links::rule::LinkRule;
 use super::links::tap::{LinkTap, TapSetup};
 use super::links::timer::Timer;
-use super::proxy::gate::{Gate, NodeGates};
-use super::proxy::listener::{ProxyListener, ProxyRoute, SocketOwners, wait_for_stop};
+use super::mirror::MirroredPorts;
+use super::proxy::gate::NodeGates;
+use super::proxy::listener::{SocketOwners, wait_for_stop};
 use super::{FabricKind, RequestObserver, switch};
 use crate::lock_mutex;
-use crate::points::Site;
 use crate::rng::stream;
-
-/// Describes one proxy: who connects, where the proxy listens, and where it forwards to.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LinkSpec {
-    /// The connecting side: a node, or `clients`.
-    pub from: NodeId,
-    /// The accepting node.
-    pub to: NodeId,
-    /// The proxy's listening address. With port 0, the kernel chooses a port. Links to the same
-    /// node may share an address if [`FabricOptions::owners`] can identify the connecting node.
-    pub listen: SocketAddr,
-    /// The address on which `to` itself listens.
-    pub dial: SocketAddr,
-}
 
 /// The owner name under which [`Fabric::set`] stores its rules. Each owner has at most one rule per
 /// link.
@@ -67,7 +52,7 @@ pub struct FabricOptions {
 
 #[derive(Debug)]
 pub(super) struct LinkFactory {
-    options: FabricOptions,
+    pub(super) options: FabricOptions,
     seed: u64,
     corruption_context: Arc<CorruptionContext>,
     timer: Arc<Timer>,
@@ -98,6 +83,18 @@ impl LinkFactory {
         })
     }
 
+    /// Creates a link in each direction between any two of the endpoints.
+    pub(super) fn link_all(&self, endpoints: &[NodeId]) -> BTreeMap<DirectedLink, Arc<Link>> {
+        let mut links = BTreeMap::new();
+        for from in endpoints {
+            for to in endpoints.iter().filter(|to| *to != from) {
+                let link = Arc::new(self.create_link(from, to));
+                links.insert((Arc::clone(from), Arc::clone(to)), link);
+            }
+        }
+        links
+    }
+
     pub(super) fn create_link(&self, from: &NodeId, to: &NodeId) -> Link {
         let pair = (Arc::clone(from), Arc::clone(to));
         let listener = self.options.listener.as_ref();
@@ -121,48 +118,6 @@ impl LinkFactory {
     }
 }
 
-/// Groups the links that share a listening address.
-fn group_by_address(specs: Vec<LinkSpec>) -> Vec<Vec<LinkSpec>> {
-    let mut groups: Vec<Vec<LinkSpec>> = Vec::new();
-    for spec in specs {
-        let has_same_address = |shared: &&mut Vec<LinkSpec>| {
-            let first = shared.first();
-            // Port 0 is never shared: the kernel assigns a different port to each bind.
-            spec.listen.port() != 0 && first.is_some_and(|first| first.listen == spec.listen)
-        };
-        match groups.iter_mut().find(has_same_address) {
-            Some(shared) => shared.push(spec),
-            None => groups.push(vec![spec]),
-        }
-    }
-    groups
-}
-
-/// Binds the address that these links share.
-fn bind_shared_address(shared: &[LinkSpec], options: &FabricOptions) -> std::io::Result<Arc<Gate>> {
-    let Some(LinkSpec {
-        from, to, listen, ..
-    }) = shared.first()
-    else {
-        return Err(std::io::ErrorKind::InvalidInput.into());
-    };
-    let with_context = |e: std::io::Error| {
-        std::io::Error::new(
-            e.kind(),
-            format!("the fabric cannot listen on {listen} for the link {from}→{to}: {e}"),
-        )
-    };
-    if shared.len() > 1 && options.owners.is_none() {
-        let message =
-            "several links share the address, but the connecting node cannot be identified";
-        return Err(with_context(std::io::Error::new(
-            std::io::ErrorKind::InvalidInput,
-            message,
-        )));
-    }
-    Gate::bind(*listen).map(Arc::new).map_err(with_context)
-}
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FabricTraffic {
     Connections,
@@ -183,156 +138,14 @@ pub struct Fabric {
     pub(super) stop: watch::Sender<bool>,
     pub(super) servers: Mutex<Vec<JoinHandle<()>>>,
     pub(super) gates: BTreeMap<NodeId, Arc<NodeGates>>,
-    /// The packet switch, if the fabric uses one. If it is `None`, the fabric uses no network
-    /// namespaces.
+    /// The packet switch, if the fabric uses one.
     pub(super) switch: Option<switch::Switch>,
+    /// The proxies at the nodes' literal ports, if they have such ports.
+    pub(super) mirrors: Option<Arc<MirroredPorts>>,
     pub(crate) requests: Arc<RequestObserver>,
 }
 
 impl Fabric {
-    /// Starts a proxy for every link. Links with the same listening address share one listener,
-    /// which has a route for each of them. Each directed pair derives its own random stream from
-    /// `seed`.
-    ///
-    /// # Errors
-    /// Fails if an address cannot be bound, or is shared without a way to identify the caller. The
-    /// error names the link and the address.
-    pub async fn open(
-        options: FabricOptions,
-        specs: Vec<LinkSpec>,
-        seed: u64,
-    ) -> std::io::Result<Arc<Self>> {
-        let nodes = specs.iter().map(|spec| Arc::clone(&spec.to)).collect();
-        let factory = LinkFactory::new(options, nodes, seed)?;
-        let mut addresses = BTreeMap::new();
-        let mut links = BTreeMap::new();
-        let mut servers = Vec::new();
-        let stop = watch::Sender::new(false);
-        let requests: Arc<RequestObserver> = Arc::default();
-        let gates: BTreeMap<_, _> = specs
-            .iter()
-            .map(|spec| (spec.to.clone(), Arc::new(NodeGates::new(spec.dial))))
-            .collect();
-        for specs_at_address in group_by_address(specs) {
-            let listener = bind_shared_address(&specs_at_address, &factory.options)?;
-            let mut proxy = ProxyListener {
-                routes: Vec::new(),
-                owners: factory.options.owners.clone(),
-            };
-            for spec in specs_at_address {
-                // A connection carries bytes in both directions, so it needs both directed links.
-                // The same two links also serve the connections that the other node opens.
-                let mut get_or_create_link = |from: &NodeId, to: &NodeId| {
-                    let link = links
-                        .entry((Arc::clone(from), Arc::clone(to)))
-                        .or_insert_with(|| Arc::new(factory.create_link(from, to)));
-                    Arc::clone(link)
-                };
-                let route = Arc::new(ProxyRoute {
-                    to: spec.dial,
-                    gates: Arc::clone(&gates[&spec.to]),
-                    caller_gates: gates.get(&spec.from).cloned(),
-                    forward: get_or_create_link(&spec.from, &spec.to),
-                    reverse: get_or_create_link(&spec.to, &spec.from),
-                    site: Site {
-                        from: Some(Arc::clone(&spec.from)),
-                        node: Arc::clone(&spec.to),
-                    },
-                    requests: Arc::clone(&requests),
-                });
-                proxy.routes.push((Arc::clone(&spec.from), route));
-                let pair = (spec.from, spec.to);
-                addresses.entry(pair).or_insert(listener.address);
-            }
-            proxy.register_gate(&listener);
-            servers.push(tokio::spawn(
-                Arc::new(proxy).accept_connections(listener, stop.subscribe()),
-            ));
-        }
-        Ok(Arc::new(Self {
-            addresses,
-            links,
-            is_framed: factory.options.is_framed,
-            traffic: FabricTraffic::Connections,
-            services: Vec::new(),
-            stop,
-            servers: Mutex::new(servers),
-            gates,
-            switch: None,
-            requests,
-        }))
-    }
-
-    /// Opens a fabric in which each node has its own network namespace, and a packet switch
-    /// connects the nodes. `clients_name` is the name that stands for the clients in links. Messages
-    /// cannot be observed with a tap, because a switch sees only packets.
-    ///
-    /// `layouts` has the addresses and names of each node. Nodes beyond its end get the defaults.
-    ///
-    /// # Errors
-    /// Fails if this machine does not permit a switch. The error suggests a fix.
-    pub fn open_switch(
-        private_network: switch::PrivateNetwork,
-        options: &FabricOptions,
-        nodes: &[NodeId],
-        layouts: &[NodeLayout],
-        clients_name: &NodeId,
-        seed: u64,
-    ) -> std::io::Result<Arc<Self>> {
-        let mut layouts = layouts.to_vec();
-        layouts.resize_with(nodes.len(), NodeLayout::default);
-        let factory = LinkFactory::new(options.clone(), nodes.to_vec(), seed)?;
-        let endpoints = || nodes.iter().chain([clients_name]);
-        let pairs = endpoints().flat_map(|from| endpoints().map(move |to| (from, to)));
-        let links: BTreeMap<DirectedLink, Arc<Link>> = pairs
-            .filter(|(from, to)| from != to)
-            .map(|(from, to)| {
-                let link = Arc::new(factory.create_link(from, to));
-                ((Arc::clone(from), Arc::clone(to)), link)
-            })
-            .collect();
-        let requests: Arc<RequestObserver> = Arc::default();
-        let find_link =
-            |from: &NodeId, to: &NodeId| links.get(&(from.clone(), to.clone())).cloned();
-        let switch = switch::Switch::start(
-            private_network,
-            (nodes, &layouts),
-            clients_name,
-            &requests,
-            find_link,
-        )?;
-        let layout_of = |node: &NodeId| layouts.get(nodes.iter().position(|other| other == node)?);
-        let mut addresses = BTreeMap::new();
-        for (from, to) in links.keys() {
-            // The clients have no network of their own, so the links to them have no address.
-            let Some(network) = switch.networks.get(to) else {
-                continue;
-            };
-            let mut address = network.listen;
-            // If both nodes are on a common network, the caller dials the address on that network.
-            if let Some(from_layout) = layout_of(from)
-                && let Some(to_layout) = layout_of(to)
-                && let Some(shared_ip) = from_layout.shared_address(to_layout)
-            {
-                address.set_ip(shared_ip.into());
-            }
-            addresses.insert((Arc::clone(from), Arc::clone(to)), address);
-        }
-        Ok(Arc::new(Self {
-            addresses,
-            links,
-            // The switch does not reassemble packets into lines.
-            is_framed: false,
-            traffic: FabricTraffic::Connections,
-            services: Vec::new(),
-            stop: watch::Sender::new(false),
-            servers: Mutex::default(),
-            gates: BTreeMap::new(),
-            switch: Some(switch),
-            requests,
-        }))
-    }
-
     /// From now on, proxies refuse connections while their node does not listen. All links to a node
     /// must dial one loopback address. Call this once, on the runtime of the proxies.
     pub fn follow_listeners(&self) {
@@ -350,9 +163,14 @@ impl Fabric {
 
     /// Makes the proxies of a node that may have started or stopped listening follow it at once.
     pub fn probe_listener(&self, node: &str) {
-        if let Some(gates) = self.gates.get(node) {
-            gates.probe();
-        }
+        self.gates_of(node).for_each(|gates| gates.probe());
+    }
+
+    /// The gates of each address at which the node may listen.
+    fn gates_of(&self, node: &str) -> impl Iterator<Item = Arc<NodeGates>> {
+        let mirrored = self.mirrors.as_ref().map(|mirrors| mirrors.gates_of(node));
+        let mirrored = mirrored.into_iter().flatten();
+        self.gates.get(node).cloned().into_iter().chain(mirrored)
     }
 
     /// Resets the connections of those `links` on which `owner` has a rule, and discards their
@@ -397,9 +215,22 @@ impl Fabric {
         }
     }
 
-    /// Returns the addresses and the network namespace of a node, if the fabric is a switch.
+    /// Returns the addresses and the network namespace of a node, if it has its own.
     pub fn home(&self, node: &str) -> Option<&switch::NodeNetwork> {
-        self.switch.as_ref()?.networks.get(node)
+        match &self.mirrors {
+            Some(mirrors) => mirrors.networks.get(node),
+            None => self.switch.as_ref()?.networks.get(node),
+        }
+    }
+
+    /// Whether the nodes share the network of this process, and so could bypass their proxies.
+    pub const fn has_shared_network(&self) -> bool {
+        self.switch.is_none() && self.mirrors.is_none()
+    }
+
+    /// The proxies at the nodes' literal ports, if they have such ports.
+    pub const fn mirrors(&self) -> Option<&Arc<MirroredPorts>> {
+        self.mirrors.as_ref()
     }
 
     /// Whether a proxy had to complete a handshake on a link that was cut.
@@ -415,7 +246,7 @@ impl Fabric {
     }
 
     fn apply_rule_change(&self, from: &str, to: &str) {
-        let ends = [from, to].into_iter().filter_map(|end| self.gates.get(end));
+        let ends = [from, to].into_iter().flat_map(|end| self.gates_of(end));
         ends.for_each(|gates| gates.apply_rules());
         self.notify_switch();
     }
@@ -474,7 +305,9 @@ impl Fabric {
             link.clear_all_rules();
         }
         self.requests.overtaker.stop();
-        self.gates.values().for_each(|gates| gates.apply_rules());
+        let nodes = BTreeSet::from_iter(self.links.keys().map(|link| &link.1));
+        let gates = nodes.into_iter().flat_map(|node| self.gates_of(node));
+        gates.for_each(|gates| gates.apply_rules());
         self.notify_switch();
     }
 
@@ -537,6 +370,9 @@ impl Fabric {
             if let Err(e) = server.await {
                 tracing::error!("a proxy task of the fabric failed: {e}");
             }
+        }
+        if let Some(mirrors) = &self.mirrors {
+            mirrors.close().await;
         }
         if let Some(switch) = &self.switch {
             switch.close().await;

@@ -8,9 +8,12 @@
 //!
 //! | module | what it does |
 //! |---|---|
-//! | `control` | [`Fabric`]: opens the links of a cluster and sets their rules |
+//! | `control` | [`Fabric`]: the links of a cluster and their rules |
+//! | `open` | opens each kind of fabric |
 //! | `links` | directed links: their rules, random streams and counters |
 //! | `proxy` | carries bytes from socket to socket |
+//! | [`mirror`] | puts proxies at the literal ports of nodes that have private networks |
+//! | `address` | an address in one of these networks |
 //! | [`switch`] | carries packets between network namespaces |
 //! | `requests` | follows the requests on connections, for aimed faults and reports |
 //! | `messages` | learns the kinds of messages between nodes, and holds them for faults |
@@ -20,6 +23,7 @@
 //! | `audit` | counts the traffic that faults should prevent |
 //! | `usage` | which links the system has used |
 
+mod address;
 mod audit;
 mod control;
 mod decision;
@@ -27,12 +31,14 @@ mod isolation;
 mod lines;
 mod links;
 pub(crate) mod messages;
+pub mod mirror;
+mod open;
 mod proxy;
 mod requests;
 pub mod switch;
 mod usage;
 
-pub use control::{Fabric, FabricOptions, LinkSpec};
+pub use control::{Fabric, FabricOptions};
 pub use isolation::PortOwner;
 pub use links::link::Counters;
 pub use links::link::{Port, Transport};
@@ -42,6 +48,7 @@ pub use links::rule::{
 pub use links::spread::{DelayDistribution, DelayRule};
 pub use links::tap::{Tap, TapSetup};
 pub(crate) use messages::MessagePair;
+pub use open::LinkSpec;
 pub use proxy::listener::SocketOwners;
 pub(crate) use requests::{HeldMessage, RETRY_DELAY_MAX, ReplyLoss, RequestObserver};
 pub use usage::UsedLink;

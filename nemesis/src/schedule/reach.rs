@@ -8,6 +8,7 @@ use tribunal_targets::custom::command::groups::group_of;
 
 use crate::context::FaultContext;
 use crate::fault::{FaultRequirement, Injection, InjectionChooser, RegisteredFault};
+use crate::faults::disk::files;
 use crate::faults::network::CLIENTS;
 
 /// How many injections are drawn before a fault counts as unable to act for now.
@@ -67,6 +68,9 @@ fn may_be_used((from, to): &(NodeId, NodeId), context: &FaultContext) -> bool {
 fn may_have_files(node: &str, context: &FaultContext) -> bool {
     // Processes on one directory coordinate through files that come and go.
     let is_shared = context.processes.disk(node).is_ok_and(|it| it.is_shared());
-    let entries = context.processes.data(node).map(std::fs::read_dir);
-    is_shared || !matches!(entries.map(|it| it.map(Iterator::count)), Ok(Ok(0)))
+    let content = context
+        .processes
+        .data(node)
+        .map(|data| files::content(&data));
+    is_shared || !matches!(content, Ok(Ok(size)) if size.files == 0)
 }

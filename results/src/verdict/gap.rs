@@ -13,6 +13,8 @@ use super::{ResultClass, RunVerdict, Validity, Verdict};
 
 /// The subject of the gap of a run whose system did not work even before its first fault.
 pub const BROKEN_SETUP: &str = "set-up";
+/// The subject of the gap of a run in which a port of a node could not be mirrored.
+pub const BROKEN_MIRRORS: &str = "mirrored ports";
 /// Reason codes that also explain why other checkers had too little evidence.
 const ROOT_CAUSES: [&str; 3] = ["machine-stood-still", "disk-full", LOST_EVIDENCE];
 

@@ -32,13 +32,25 @@ struct RunningOptions {
 
 /// The options of `command` that are refused, because no node is started.
 const LAUNCH_OPTIONS: &[&str] = &[
-    "command", "image", "env", "files", "stdin", "stop", "volumes", "groups", "members",
+    "command",
+    "commands",
+    "procfile",
+    "client_ports",
+    "working_dir",
+    "image",
+    "env",
+    "files",
+    "stdin",
+    "stop",
+    "volumes",
+    "groups",
+    "members",
 ];
 
 fn options_schema() -> OptionsSchema {
     let inherited = groups::options_schema().without(LAUNCH_OPTIONS);
     // `nodes` replaces the first of these, and the others require `image`.
-    let inherited = inherited.without(&["running", "aliases", "entrypoint", "user", "working_dir"]);
+    let inherited = inherited.without(&["running", "aliases", "entrypoint", "user"]);
     inherited.merge(OptionsSchema::of::<RunningOptions>())
 }
 

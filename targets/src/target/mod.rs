@@ -20,6 +20,7 @@
 //! | `lock_clients` | what sessions share with the faults that strike lock holders |
 //! | `login` | the credentials that a worker keeps across connections |
 //! | [`assertion_files`] | the files to which assertions inside nodes and clients write |
+//! | `namespace` | works in another network namespace |
 //! | [`network`] | the delay or loss of single messages, for targets whose messages the controller routes |
 //! | `no_proxy` | exempts the nodes from the user's HTTP proxy |
 //! | [`program`] | finds installed programs and their versions |
@@ -39,6 +40,7 @@ mod limits;
 mod lock_clients;
 mod login;
 pub mod membership;
+pub mod namespace;
 pub mod network;
 pub mod no_proxy;
 pub(crate) mod output;

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use tribunal_results::NodeId;
 
+use super::namespace::NetworkNamespace;
+
 /// The endpoint name that stands for all clients together, as one end of a link direction ([`Way`]).
 pub const CLIENTS: &str = "clients";
 
@@ -45,4 +47,9 @@ pub trait Way: Send + Sync {
 pub trait Network: Send + Sync {
     /// The link direction from `from` to `to`; `None` if they are not linked.
     fn way(&self, from: &NodeId, to: &NodeId) -> Option<Arc<dyn Way>>;
+
+    /// Where the controller's own requests avoid the faults, if they need a namespace for that.
+    fn control_namespace(&self) -> Option<Arc<NetworkNamespace>> {
+        None
+    }
 }

@@ -2,7 +2,7 @@
 //!
 //! A usual `no_proxy` lists only 127.0.0.1, and not every library understands a range of addresses.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::{Arc, Mutex, Weak};
 
 use super::lock_mutex;
@@ -36,18 +36,17 @@ pub fn variables() -> Vec<(&'static str, String)> {
         return Vec::new();
     }
     let hosts = Vec::from_iter(lock_mutex(&HOSTS).iter().filter_map(Weak::upgrade)).concat();
+    let mut hosts = Vec::from_iter(hosts.iter().map(IpAddr::to_string));
+    if hosts.contains(&Ipv4Addr::LOCALHOST.to_string()) {
+        hosts.extend(["localhost", "::1"].map(str::to_owned));
+    }
     let read = |name: &str| std::env::var(name).ok().filter(|it| !it.is_empty());
     let extend = |name| match read(name).or_else(|| EXEMPTIONS.into_iter().find_map(read)) {
         // This matches all hosts only if it stands alone.
         Some(all) if all == "*" => (name, all),
         listed => (
             name,
-            Vec::from_iter(
-                listed
-                    .into_iter()
-                    .chain(hosts.iter().map(IpAddr::to_string)),
-            )
-            .join(","),
+            Vec::from_iter(listed.into_iter().chain(hosts.clone())).join(","),
         ),
     };
     EXEMPTIONS.map(extend).into()

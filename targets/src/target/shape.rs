@@ -51,6 +51,10 @@ pub struct SystemShape {
     pub lists_members: bool,
     /// `None` unless the suite says how members change.
     pub members: Option<MemberShape>,
+    /// Whether nodes listen on ports of localhost that they choose, which must then be mirrored.
+    pub has_literal_ports: bool,
+    /// Whether a node that is no container works in a private view of the user's project.
+    pub has_project_views: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -115,13 +119,32 @@ fn read_members(options: &Json) -> Option<MemberShape> {
     })
 }
 
+/// Whether the target or one of its groups sets the option.
+fn is_set_anywhere(options: &Json, name: &str) -> bool {
+    let groups = options["groups"].as_object().into_iter();
+    let mut places = groups.flat_map(|groups| groups.values()).chain([options]);
+    places.any(|place| !place[name].is_null())
+}
+
+fn has_project_views(options: &Json) -> bool {
+    let has_view = |group: &Json| {
+        let is_set = |name: &str| !group[name].is_null() || !options[name].is_null();
+        (is_set("working_dir") || is_set("procfile")) && !is_set("image")
+    };
+    match options["groups"].as_object() {
+        Some(groups) => groups.values().any(has_view),
+        None => has_view(options),
+    }
+}
+
 impl SystemShape {
     pub(super) fn read(hosting: Hosting, options: &Json) -> Self {
         let client = match hosting {
             Hosting::Embedded => options,
             _ => &options["client"],
         };
-        let members = read_members(options).filter(|_| hosting == Hosting::Commands);
+        let has_commands = hosting == Hosting::Commands;
+        let members = read_members(options).filter(|_| has_commands);
         Self {
             groups: map_entries(&options["groups"], |group| GroupShape {
                 needs: texts(&group["needs"]),
@@ -142,6 +165,8 @@ impl SystemShape {
                 None => !options["members"].is_null(),
             },
             members,
+            has_literal_ports: has_commands && is_set_anywhere(options, "client_ports"),
+            has_project_views: has_commands && has_project_views(options),
         }
     }
 

@@ -160,6 +160,21 @@ pub trait System: Send + Sync {
         self.target().facts().needs_own_address
     }
 
+    /// The port of localhost at which a node serves clients, if the node chooses its own ports.
+    fn client_port(&self, _node: &NodeId) -> Option<u16> {
+        None
+    }
+
+    /// The numbers in the commands of its nodes that may be ports.
+    fn mentioned_ports(&self) -> Vec<u16> {
+        Vec::new()
+    }
+
+    /// The directory of the user's project, if the node works in a private view of it.
+    fn project_directory(&self, _node: &NodeId) -> Option<PathBuf> {
+        None
+    }
+
     /// The names of its nodes in a run with `count` nodes. A target with several kinds of nodes
     /// ignores `count`.
     fn node_names(&self, count: usize) -> Vec<String> {
@@ -323,8 +338,8 @@ pub trait System: Send + Sync {
         Box::pin(async {})
     }
 
-    /// Gives a target that [routes its own messages](TargetFacts::carries_lines) the network, and a seed
-    /// for its random choices. Called before the first node starts.
+    /// Gives the system the network, and a seed for its random choices if it
+    /// [routes its own messages](TargetFacts::carries_lines). Called before the first node starts.
     fn attach(&self, _network: Arc<dyn Network>, _seed: u64) {}
 }
 

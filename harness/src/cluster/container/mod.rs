@@ -12,10 +12,9 @@
 //! | `root` | assembles the container's file systems |
 //! | `process` | sets the user, limits and variables of its processes |
 //! | `streams` | connects its standard streams |
-//! | `overlay`, `files` | overlays, copies, and paths below a root |
+//! | `files` | copies, and paths below a root |
 
 mod files;
-mod overlay;
 mod process;
 mod root;
 mod storage;
@@ -45,12 +44,11 @@ use tribunal_targets::target::short_command;
 use tribunal_targets::{Container, ContainerMount, Launch};
 
 use self::files::{canonical, join_below, resolve_below};
-use self::overlay::Overlay;
-pub(super) use self::overlay::remove_work_dirs;
 use self::process::{ProcessSetup, read_from_image};
 use self::root::{MountContent, PlannedMount, RootPlan};
 pub(super) use self::storage::RunStorage;
 pub(super) use self::streams::connect_streams;
+use crate::cluster::overlay::Overlay;
 use crate::program::cache::{self, CacheAddition};
 
 /// Distinguishes cached images from those of earlier releases, which lack the files in every

@@ -21,7 +21,7 @@ use tribunal_targets::files::copy_attributes;
 use tribunal_targets::node::service::process::{MemoryFile, TmpfsOptions};
 
 use super::files::join_below;
-use super::overlay::{NONE, Overlay, enter_private_mounts};
+use crate::cluster::overlay::{NONE, Overlay, enter_private_mounts};
 
 /// Devices that every container has.
 const DEVICES: [&str; 6] = ["null", "zero", "full", "random", "urandom", "tty"];

@@ -22,8 +22,8 @@ use tribunal_targets::node::service::process::{
 use tribunal_targets::{Container, NodeSpec, System};
 
 use super::files::{canonical, copy_from_host, fill_if_empty, find_copy_obstacle, join_below};
-use super::overlay::{Overlay, mount_in_new_namespace, remove_work_dirs};
 use super::root::{MountContent, PlannedMount};
+use crate::cluster::overlay::{Overlay, mount_in_new_namespace, remove_work_dirs};
 use crate::program::lock;
 
 /// The directories in the run for shared volumes, and for shared copies and overlays.

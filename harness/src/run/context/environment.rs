@@ -9,6 +9,7 @@ use tribunal_nemesis::Pending;
 use tribunal_nemesis::fabric::Fabric;
 use tribunal_results::NodeEvent;
 use tribunal_results::run::RunDir;
+use tribunal_results::verdict::gap::Gap;
 use tribunal_targets::System;
 use tribunal_targets::target::exchanges::ExchangeLog;
 
@@ -87,6 +88,10 @@ pub(crate) struct DeploymentFindings {
     /// Why the start-up was given up in favour of the switch.
     pub(crate) abandoned: Option<String>,
     pub(crate) channels: ChannelFindings,
+    /// The gaps of mirrored ports and of views of the project.
+    pub(crate) gaps: Vec<Gap>,
+    /// What may explain it if the system has not worked.
+    pub(crate) hints: Vec<String>,
 }
 
 /// What one recording sees of its run. Steps 2 to 5 pass it on, and cannot change the run.

@@ -3,6 +3,7 @@
 //! [`Network`] lists the possibilities. [`record_run`] and [`record_baseline`] choose among them:
 //!
 //! - A plan for the deterministic machine runs there.
+//! - Nodes with `client_ports` get mirrored ports.
 //! - If the suite leaves the fabric open (`Plan::may_use_switch`), `choice` tries proxies first, and the
 //!   switch if they may not suffice. If a baseline moves to the switch, its run follows.
 //! - Any other plan gets the fabric that it names.
@@ -12,18 +13,18 @@
 //! | `choice` | the states of an open choice, and the recordings between them |
 //! | `rules` | decides whether to try the switch, which try counts, and what proxies leave untested |
 //! | `switch_trigger` | abandons a start-up with proxies that seems to need the switch |
-//! | `switch_process`, `switch_child` | record on the switch in a child process: the parent's and the child's side |
+//! | `child_process`, `child` | record in the private network of a child process: the parent's and the child's side |
 //! | [`deterministic`] | records in an emulated machine |
 //!
 //! A new kind of network is a variant of [`Network`], with its arm in [`Network::record`], and its links
 //! in `RunNetwork::open` (`step2_start/fabric.rs`). If a run tries it by itself, it also gets a state in
 //! `choice`.
 
+pub(super) mod child;
+mod child_process;
 mod choice;
 pub(crate) mod deterministic;
 mod rules;
-pub(super) mod switch_child;
-mod switch_process;
 mod switch_trigger;
 
 use tribunal_nemesis::fabric::FabricKind;
@@ -42,6 +43,9 @@ pub(super) enum Network {
     Proxies,
     /// Proxies, but the start-up is abandoned if the nodes seem to need the switch.
     ProxiesOnTrial(SwitchTrigger),
+    /// Every node has a loopback network of its own, with proxies at the ports of its peers. The clients'
+    /// ports are literal, too, so each recording has a child process.
+    MirroredPorts,
     /// Every node has a network namespace. This process must have entered the switch's at its start.
     Switch,
     /// The switch, in a child process that enters its namespace.
@@ -51,9 +55,10 @@ pub(super) enum Network {
 }
 
 impl Network {
-    /// The plan's fabric. If that is the switch and this process lacks it, the recording fails, and says why.
+    /// The plan's fabric, without a child process for the switch. If this process lacks the switch, the recording fails, and says why.
     fn in_this_process(plan: &Plan) -> Self {
         match plan.fabric {
+            FabricKind::Proxy if plan.shape().has_literal_ports => Self::MirroredPorts,
             FabricKind::Proxy => Self::Proxies,
             FabricKind::Switch => Self::Switch,
         }
@@ -73,7 +78,9 @@ impl Network {
         let startup_watcher = match &self {
             Self::Proxies | Self::Switch => None,
             Self::ProxiesOnTrial(trigger) => Some(trigger as &dyn StartupWatcher),
-            Self::SwitchInChild => return switch_process::record_on_switch(run, kind).await,
+            Self::SwitchInChild | Self::MirroredPorts => {
+                return child_process::record_in_child(run, kind).await;
+            }
             Self::DeterministicMachine => {
                 return Box::pin(deterministic::run_in_machine(run)).await;
             }

@@ -455,6 +455,7 @@ impl Nodes for World {
                     log: PathBuf::new(),
                     taken: None,
                     listens_elsewhere: false,
+                    has_literal_ports: false,
                     probe_fault: None,
                 };
                 ClusterError::NotReady {

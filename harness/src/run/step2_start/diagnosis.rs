@@ -62,6 +62,15 @@ pub(in crate::run) fn diagnose(
     let failure = findings.failure.as_ref();
     ending.broken_setup = failure.map(|failure| describe_failure(run, failure));
     add_link_findings(&mut ending, &findings);
+    let startup_error = ending.error.as_mut().filter(|_| !findings.has_started);
+    if let Some(text) = startup_error.or(ending.broken_setup.as_mut()) {
+        text.extend(
+            findings
+                .hints
+                .iter()
+                .map(|hint| format!("\n{}", mask_secrets(hint))),
+        );
+    }
     let network_doubt = find_network_doubt(run, &findings, ending.error.as_deref());
     RecordedRun {
         ending,
@@ -90,9 +99,13 @@ fn reached_stage(findings: &SetupFindings) -> SetupStage {
     }
 }
 
-/// Notes the traffic between nodes that faults of links could not reach.
+/// Notes the traffic between nodes, and the files, that faults could not reach.
 fn add_link_findings(ending: &mut ExecutionOutcome, findings: &SetupFindings) {
     ending.are_links_idle = findings.are_links_idle;
+    for mut gap in findings.gaps.iter().cloned() {
+        gap.text = mask_secrets(&gap.text);
+        ending.link_gaps.push(gap);
+    }
     if findings.has_connected_across_cut {
         ending.link_gaps.push(shared_listener_gap());
     }

@@ -1,11 +1,12 @@
 //! The network between the nodes and clients of a run: their addresses, and the links between them.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use anyhow::Context as _;
 use tokio::sync::mpsc;
+use tribunal_nemesis::fabric::mirror::{MirrorLayout, MirroredNode};
 use tribunal_nemesis::fabric::switch::NodeNetwork;
 use tribunal_nemesis::fabric::{Fabric, FabricKind, FabricOptions, LinkSpec, TapSetup};
 use tribunal_results::history::endpoint::CLIENTS;
@@ -35,7 +36,7 @@ enum MessageLog {
 
 impl RunNetwork {
     /// Reserves addresses, and opens the fabric: a router if the controller routes the target's
-    /// messages, and otherwise a proxy for every link, or a switch.
+    /// messages, and otherwise a proxy for every link, mirrors of literal ports, or a switch.
     pub(super) async fn open(
         run: ActiveRun<'_>,
         target: &dyn System,
@@ -71,6 +72,12 @@ impl RunNetwork {
             )
         } else {
             match plan.fabric {
+                FabricKind::Proxy if plan.shape().has_literal_ports => {
+                    let private = run.context.private.clone().map_err(anyhow::Error::msg)?;
+                    let layout = mirror_layout(plan, target, nodes, &block);
+                    let _entered = run.context.fabric.enter();
+                    Fabric::open_mirrored(private, fabric_options, layout, seed)
+                }
                 FabricKind::Proxy => {
                     let links = link_specs(nodes, &block, one_address);
                     let opening = Fabric::open(fabric_options, links, seed);
@@ -181,6 +188,36 @@ fn listen_addresses(nodes: &[NodeId], block: &AddressBlock) -> Vec<(NodeId, Sock
         .enumerate()
         .map(|(index, node)| (node.clone(), block.node(index + 1)))
         .collect()
+}
+
+/// A node without a client port, such as a ready-made server, listens at its address in the block.
+fn mirror_layout(
+    plan: &Plan,
+    target: &dyn System,
+    nodes: &[NodeId],
+    block: &AddressBlock,
+) -> MirrorLayout {
+    let mut layout = MirrorLayout::default();
+    for (id, assigned) in listen_addresses(nodes, block) {
+        let literal = target
+            .client_port(&id)
+            .map(|port| (Ipv4Addr::LOCALHOST, port).into());
+        let listen = literal.unwrap_or(assigned);
+        layout.nodes.push(MirroredNode { id, listen });
+    }
+    layout.expected_ports.extend(target.mentioned_ports());
+    // The baseline also shows the ports that stand in configuration files.
+    for link in plan
+        .origin
+        .profile
+        .iter()
+        .flat_map(|profile| &profile.links)
+    {
+        layout
+            .expected_ports
+            .extend(link.ports.iter().map(|port| port.number));
+    }
+    layout
 }
 
 fn advertises_one_address(plan: &Plan) -> bool {

@@ -122,7 +122,12 @@ impl Deployment for LocalDeployment {
 
     fn inspect(&self) -> Pending<'_, DeploymentFindings> {
         Box::pin(async {
+            let cluster = self.nodes.as_ref().map(|nodes| &*nodes.0);
             DeploymentFindings {
+                gaps: cluster
+                    .map(Cluster::find_localhost_gaps)
+                    .unwrap_or_default(),
+                hints: cluster.map(Cluster::list_startup_hints).unwrap_or_default(),
                 fabric: self.network.as_ref().map(|it| Arc::clone(&it.fabric)),
                 abandoned: self.abandoned.clone(),
                 channels: match &self.nodes {

@@ -11,6 +11,7 @@ use tribunal_nemesis::fabric::Fabric;
 use tribunal_results::history::holds::{HeldUntil, SessionGrace};
 use tribunal_results::history::journal::JournalHeader;
 use tribunal_results::run::RunDir;
+use tribunal_results::verdict::gap::Gap;
 use tribunal_results::{EventBody, FaultEvent, NodeEvent, NodeId, Process};
 use tribunal_targets::System;
 use tribunal_targets::node::service::lifecycle::StartCondition;
@@ -49,6 +50,9 @@ pub(in crate::run) struct SetupFindings {
     /// Why the start-up was given up in favour of the switch.
     pub(in crate::run) abandoned: Option<String>,
     pub(in crate::run) channels: ChannelFindings,
+    pub(in crate::run) gaps: Vec<Gap>,
+    /// What may explain it if the system has not worked.
+    pub(in crate::run) hints: Vec<String>,
     pub(in crate::run) are_links_idle: bool,
     pub(in crate::run) has_connected_across_cut: bool,
     /// The fabric, if it is open and logs requests.
@@ -132,6 +136,8 @@ impl RunResources {
             fabric,
             abandoned,
             channels,
+            gaps,
+            hints,
         } = match &self.deployment {
             Some(deployment) => deployment.inspect().await,
             None => DeploymentFindings::default(),
@@ -147,6 +153,8 @@ impl RunResources {
             logging_fabric: fabric.filter(|_| self.logs_requests),
             abandoned,
             channels,
+            gaps,
+            hints,
         }
     }
 

@@ -32,6 +32,13 @@ pub(super) struct DiskContent {
 }
 
 impl DiskContent {
+    pub(super) fn on_overlay() -> Self {
+        Self {
+            tree: InodeTable::on_overlay(),
+            ..Self::default()
+        }
+    }
+
     pub(super) fn mark_all_synced(&mut self) {
         self.unsynced.clear();
         self.names.clear();
@@ -99,7 +106,10 @@ impl Disk {
     /// # Errors
     /// Fails if the file's metadata cannot be read.
     pub fn changed_outside(&self, path: &Path) -> io::Result<()> {
-        let metadata = path.metadata()?;
+        let served = path
+            .strip_prefix(&self.root)
+            .map(|path| self.served.join(path));
+        let metadata = served.as_deref().unwrap_or(path).metadata()?;
         let content = &mut *lock_mutex(&self.content);
         content
             .stale
@@ -141,6 +151,12 @@ impl PassThrough {
             Err(e) if e.kind() == io::ErrorKind::PermissionDenied && writes => open(false)?,
             opened => opened?,
         };
+        if writes {
+            let metadata = file.metadata()?;
+            lock_mutex(&self.disk.content)
+                .tree
+                .follow_copy(inode.0, &metadata);
+        }
         // Reads from the page cache never reach this layer. While reads must fail, the kernel
         // therefore has to drop its cached pages.
         let reads_fail = lock_mutex(&self.disk.rules)
@@ -157,8 +173,23 @@ impl PassThrough {
         offset: u64,
         size: u32,
     ) -> io::Result<Vec<u8>> {
-        self.disk.fail_if_injected(DiskCall::Read, false)?;
-        read_up_to(&self.file_for_handle(handle)?.file, offset, size as usize)
+        let OpenFile { number, file } = self.file_for_handle(handle)?;
+        let reads_fail = lock_mutex(&self.disk.rules)
+            .failing
+            .contains(&DiskCall::Read);
+        if reads_fail && !self.is_project_file(number) {
+            self.disk.fail_if_injected(DiskCall::Read, false)?;
+        }
+        read_up_to(&file, offset, size as usize)
+    }
+
+    /// Whether a file is in the user's project and unchanged. It may be the node's code or
+    /// configuration, whose failure no system is expected to survive.
+    fn is_project_file(&self, inode: u64) -> bool {
+        let path = lock_mutex(&self.disk.content).tree.relative_path(inode);
+        path.is_some_and(|path| {
+            !self.disk.root.join(&path).exists() && self.disk.served.join(path).exists()
+        })
     }
 
     /// Writes `data`, or on a full disk as much of it as needs no new block. Returns how much that is.

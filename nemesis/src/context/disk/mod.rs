@@ -58,6 +58,7 @@ use tribunal_results::history::points::PowerOutcome;
 use tribunal_results::history::times::STALL_EXIT_DELAY;
 use tribunal_results::options::DurationRange;
 
+use super::view::ProjectView;
 use crate::lock_mutex;
 use crate::points::UnsyncedState;
 
@@ -147,6 +148,8 @@ impl PowerLosses {
 #[derive(Debug)]
 pub struct Disk {
     root: PathBuf,
+    /// The directory that the layer serves: `root`, or the same with the user's project in it.
+    served: PathBuf,
     pub(super) rules: Mutex<DiskRules>,
     pub(super) tally: Mutex<DiskCounters>,
     /// The counters when each fault began, by the fault's name.
@@ -177,6 +180,7 @@ impl Disk {
             is_stalled: watch::Sender::default(),
             last_stall: Mutex::default(),
             is_on_trial: AtomicBool::default(),
+            served: root.clone(),
             root,
             rules: Mutex::default(),
             tally: Mutex::default(),
@@ -186,6 +190,14 @@ impl Disk {
             watches: holds::CallWatches::default(),
             boot_id: Mutex::default(),
         }
+    }
+
+    /// A disk that also shows the files of the user's project, as `view` does.
+    pub fn with_view(root: PathBuf, view: &ProjectView) -> Self {
+        let mut disk = Self::new(root);
+        disk.served = view.merged_root();
+        disk.content = Mutex::new(files::DiskContent::on_overlay());
+        disk
     }
 
     /// The real directory that holds the disk's files, beneath the FUSE layer.
@@ -291,6 +303,11 @@ impl Disk {
         self.is_on_trial.load(Ordering::Relaxed)
     }
 
+    /// Call this when files were removed outside of the layer.
+    pub fn forget_names(&self) {
+        lock_mutex(&self.content).tree.forget_names();
+    }
+
     /// Call this when the directory was replaced, and no process uses the disk.
     pub(crate) fn forget_files(&self) {
         drop(std::mem::take(&mut *lock_mutex(&self.content)));
@@ -303,19 +320,19 @@ impl Disk {
     pub fn lose_unsynced(&self) -> io::Result<BTreeMap<PathBuf, LostWrites>> {
         self.renew_boot_id();
         self.protect_durable_setup();
-        lock_mutex(&self.content).discard_unsynced(&self.root)
+        lock_mutex(&self.content).discard_unsynced(&self.served)
     }
 
     /// What a power failure could destroy now.
     pub(crate) fn unsynced_state(&self, guarantees: Guarantees) -> io::Result<UnsyncedState> {
-        lock_mutex(&self.content).unsynced_state(&self.root, guarantees)
+        lock_mutex(&self.content).unsynced_state(&self.served, guarantees)
     }
 
     /// Leaves a state that a power failure can leave. No process may be using the disk.
     pub(crate) fn fail_power(&self, failure: PowerFailure) -> io::Result<PowerLosses> {
         self.renew_boot_id();
         self.protect_durable_setup();
-        lock_mutex(&self.content).fail_power(&self.root, failure)
+        lock_mutex(&self.content).fail_power(&self.served, failure)
     }
 
     /// The boot id that the node should see, if it has lost power. Some stores trust their unsynced

@@ -40,12 +40,7 @@ impl PassThrough {
     }
 
     fn register_lookup(&self, name: DirectoryName, metadata: &Metadata) -> FileAttr {
-        let number = {
-            let tree = &mut lock_mutex(&self.disk.content).tree;
-            let number = tree.get_or_assign_inode(metadata);
-            tree.add_name(number, name);
-            number
-        };
+        let number = lock_mutex(&self.disk.content).tree.register(name, metadata);
         lock_mutex(&self.session).count_lookup(file_attributes(number, metadata))
     }
 
@@ -320,8 +315,7 @@ impl PassThrough {
             let name = entry.file_name();
             let kind = FileType::from_std(metadata.file_type()).unwrap_or(FileType::RegularFile);
             let tree = &mut lock_mutex(&self.disk.content).tree;
-            let child = tree.get_or_assign_inode(&metadata);
-            tree.add_name(child, (inode.0, name.clone()));
+            let child = tree.register((inode.0, name.clone()), &metadata);
             entries.push((INodeNo(child), kind, name));
         }
         Ok(entries)

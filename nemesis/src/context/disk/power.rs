@@ -25,7 +25,7 @@ impl Disk {
     /// Drops the pages whose write-back has failed. Linux may do that at any time. Doing it between two
     /// processes lets a store that exits after a failed fsync recover from what its disk holds.
     pub(super) fn evict_failed_pages(&self) {
-        match lock_mutex(&self.content).evict_failed(self.root()) {
+        match lock_mutex(&self.content).evict_failed(&self.served) {
             Ok(losses) => losses.iter().for_each(|loss| tracing::info!("{loss}")),
             Err(error) => tracing::warn!("cannot drop the pages of a failed fsync: {error}"),
         }

@@ -108,7 +108,7 @@ impl PassThrough {
             return Ok(proc_fd_path(held));
         }
         let path = lock_mutex(&self.disk.content).tree.relative_path(inode.0);
-        Ok(self.disk.root().join(path.ok_or(Errno::NOENT)?))
+        Ok(self.disk.served.join(path.ok_or(Errno::NOENT)?))
     }
 
     /// Opens a file of any kind with `O_PATH`, which does not open its content.

@@ -48,9 +48,18 @@ pub(super) struct InodeTable {
     numbers: HashMap<FileIdentity, u64>,
     names: HashMap<DirectoryName, u64>,
     last_number: u64,
+    /// An overlay gives a file a new identity when it is first changed. There, a known name decides.
+    is_on_overlay: bool,
 }
 
 impl InodeTable {
+    pub(super) fn on_overlay() -> Self {
+        Self {
+            is_on_overlay: true,
+            ..Self::default()
+        }
+    }
+
     /// The path of a file relative to the root; `None` if it has no name.
     pub(super) fn relative_path(&self, inode: u64) -> Option<PathBuf> {
         Self::path_by(inode, |inode| self.first_name(inode))
@@ -110,6 +119,25 @@ impl InodeTable {
         self.nodes
             .insert(self.last_number, TrackedFile { identity, names });
         self.last_number
+    }
+
+    /// Returns the inode number of the file that was found under a name, and notes that name.
+    pub(super) fn register(&mut self, name: DirectoryName, metadata: &Metadata) -> u64 {
+        if let Some(known) = self.find_inode(&name) {
+            self.follow_copy(known, metadata);
+        }
+        let number = self.get_or_assign_inode(metadata);
+        self.add_name(number, name);
+        number
+    }
+
+    /// Notes the identity that a file has now, if an overlay may have copied it.
+    pub(super) fn follow_copy(&mut self, inode: u64, metadata: &Metadata) {
+        if let Some(file) = self.nodes.get_mut(&inode).filter(|_| self.is_on_overlay) {
+            self.numbers.remove(&file.identity);
+            file.identity = FileIdentity::from_metadata(metadata);
+            self.numbers.insert(file.identity, inode);
+        }
     }
 
     /// Whether `metadata` belongs to the file with this inode number.

@@ -36,16 +36,22 @@ impl RemovedEntry {
     }
 
     fn restore(&self, path: &Path) -> io::Result<()> {
-        match &self.content {
-            RemovedContent::File(content) if content.metadata()?.nlink() > 0 => {
-                return Ok(linkat(
-                    CWD,
-                    proc_fd_path(content),
-                    CWD,
-                    path,
-                    AtFlags::SYMLINK_FOLLOW,
-                )?);
+        if let RemovedContent::File(content) = &self.content
+            && content.metadata()?.nlink() > 0
+        {
+            match linkat(
+                CWD,
+                proc_fd_path(content),
+                CWD,
+                path,
+                AtFlags::SYMLINK_FOLLOW,
+            ) {
+                // An overlay still counts the link of a file that it only hides.
+                Err(rustix::io::Errno::NOENT) => {}
+                linked => return Ok(linked?),
             }
+        }
+        match &self.content {
             RemovedContent::File(content) => {
                 let mut copy = File::create_new(path)?;
                 io::copy(&mut &*content, &mut copy)?;

@@ -6,6 +6,7 @@
 //! | `rule` | the rules that faults can set on a link |
 //! | `spread` | delay distributions |
 //! | `fate` | drops, duplicates, delays or corrupts one message |
+//! | `way` | applies a rule to single messages |
 //! | `tap` | observes whole messages as they cross a link |
 //! | `answers` | notices the answers of a node that should be down |
 //! | `timer` | a timer with sub-millisecond resolution |
@@ -17,3 +18,4 @@ pub(crate) mod rule;
 pub(crate) mod spread;
 pub(crate) mod tap;
 pub(crate) mod timer;
+pub(crate) mod way;

@@ -9,14 +9,16 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use socket2::{Domain, SockAddr, Socket, Type};
+use socket2::{SockAddr, Socket, Type};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
+use tribunal_targets::target::namespace::NetworkNamespace;
 
 use super::silence::{AcceptQueue, count_drops};
+use crate::fabric::address::NetworkAddress;
 use crate::fabric::links::link::{Link, add_count};
 use crate::lock_mutex;
 
@@ -38,25 +40,34 @@ enum GateMode {
 pub(crate) struct Gate {
     socket: Socket,
     pub(crate) address: SocketAddr,
+    namespace: Option<Arc<NetworkNamespace>>,
     /// Changes only while `queue` is locked.
     mode: watch::Sender<GateMode>,
     queue: Mutex<AcceptQueue>,
 }
 
 impl Gate {
+    /// Listens in the network of this process.
     pub(crate) fn bind(address: SocketAddr) -> io::Result<Self> {
-        let socket = new_socket(address)?;
+        Self::bind_in_network(address.into())
+    }
+
+    pub(crate) fn bind_in_network(place: NetworkAddress) -> io::Result<Self> {
+        let socket = place.new_socket(Type::STREAM)?;
+        let NetworkAddress { address, namespace } = place;
         socket.set_reuse_address(true)?;
         socket.bind(&address.into())?;
         if address.port() == 0 {
             // A socket that stops listening keeps its port only if it has asked for that port.
             let chosen = socket.local_addr()?.as_socket();
-            return Self::bind(chosen.ok_or(io::ErrorKind::AddrNotAvailable)?);
+            let address = chosen.ok_or(io::ErrorKind::AddrNotAvailable)?;
+            return Self::bind_in_network(NetworkAddress { address, namespace });
         }
         socket.listen(BACKLOG)?;
         Ok(Self {
             socket,
             address,
+            namespace,
             mode: watch::Sender::new(GateMode::Accept),
             queue: Mutex::default(),
         })
@@ -76,7 +87,10 @@ impl Gate {
                 *queue = AcceptQueue::default();
                 self.socket.shutdown(std::net::Shutdown::Read)
             }
-            (_, GateMode::Ignore) => queue.fill(&self.socket, self.address),
+            (_, GateMode::Ignore) => {
+                let (address, namespace) = (self.address, self.namespace.clone());
+                queue.fill(&self.socket, &NetworkAddress { address, namespace })
+            }
             (GateMode::Ignore, GateMode::Accept) => queue.drain(&self.socket),
             (_, GateMode::Accept) => Ok(()),
         };
@@ -131,24 +145,18 @@ impl Gate {
     }
 }
 
-fn new_socket(address: SocketAddr) -> io::Result<Socket> {
-    let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
-    socket.set_nonblocking(true)?;
-    Ok(socket)
-}
-
 /// Whether a local address refuses connections. A listening program does not see the probe: the
 /// last ACK of the handshake is delayed, and an RST is sent first. This takes microseconds, whereas
 /// reading `/proc/net/tcp` takes milliseconds and can skip rows.
-fn is_refused(address: SocketAddr) -> bool {
+fn is_refused(server: &NetworkAddress) -> bool {
     /// A probe gets no answer if the backlog is full, but also if a closed connection from the same
     /// port is still in `TIME_WAIT`. Each further probe has another port.
     const PROBES_MAX: usize = 16;
     let probe = || -> io::Result<Option<bool>> {
-        let socket = new_socket(address)?;
+        let socket = server.new_socket(Type::STREAM)?;
         socket.set_tcp_quickack(false)?;
         socket.set_linger(Some(Duration::ZERO))?;
-        let started = socket.connect(&address.into());
+        let started = socket.connect(&server.address.into());
         // On loopback, the answer arrives during the call.
         let result = socket.take_error()?.map_or(started, Err);
         let is_refused = result.is_err_and(|e| e.kind() == io::ErrorKind::ConnectionRefused);
@@ -157,11 +165,11 @@ fn is_refused(address: SocketAddr) -> bool {
     (0..PROBES_MAX).find_map(|_| probe().unwrap_or(Some(false))) == Some(true)
 }
 
-/// The gates of all proxies that lead to one node.
+/// The gates of all proxies that lead to one address of a node.
 #[derive(Debug)]
 pub(crate) struct NodeGates {
     /// The address on which the node itself listens.
-    address: SocketAddr,
+    pub(crate) address: NetworkAddress,
     state: Mutex<GatesState>,
     changed: Notify,
     /// The ports from which proxies have connected to the node.
@@ -231,7 +239,7 @@ impl GatesState {
 }
 
 impl NodeGates {
-    pub(crate) fn new(address: SocketAddr) -> Self {
+    pub(crate) fn new(address: NetworkAddress) -> Self {
         Self {
             address,
             state: Mutex::default(),
@@ -279,7 +287,7 @@ impl NodeGates {
         }
     }
 
-    pub(super) fn is_refusing(&self) -> bool {
+    pub(crate) fn is_refusing(&self) -> bool {
         lock_mutex(&self.state).is_refusing
     }
 
@@ -287,7 +295,7 @@ impl NodeGates {
     pub(crate) fn probe(&self) {
         // Probe under the lock, so that an older answer never replaces a newer one.
         let mut state = lock_mutex(&self.state);
-        let is_refusing = state.is_following && is_refused(self.address);
+        let is_refusing = state.is_following && is_refused(&self.address);
         if std::mem::replace(&mut state.is_refusing, is_refusing) != is_refusing {
             state.update_gates();
             self.changed.notify_one();
@@ -309,6 +317,10 @@ mod tests {
     use crate::fabric::{Fabric, LinkRule, LinkSpec};
 
     const PATIENCE: Duration = Duration::from_secs(20);
+
+    fn is_refused(address: SocketAddr) -> bool {
+        super::is_refused(&address.into())
+    }
 
     impl Gate {
         fn set_open(&self, is_open: bool) -> io::Result<()> {
@@ -360,7 +372,9 @@ mod tests {
                 let address = fabric.address(from, "b").unwrap();
                 if is_cut {
                     // On loopback, an answer would arrive during the call.
-                    let socket = new_socket(address).unwrap();
+                    let socket = NetworkAddress::from(address)
+                        .new_socket(Type::STREAM)
+                        .unwrap();
                     socket.connect(&address.into()).unwrap_err();
                     assert!(
                         socket.peer_addr().is_err() && socket.take_error().unwrap().is_none(),

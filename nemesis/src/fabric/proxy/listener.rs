@@ -13,11 +13,13 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tribunal_results::NodeId;
+use tribunal_targets::target::network::CLIENTS;
 
 use super::ConnectionReset;
 use super::gate::{Gate, NodeGates};
 use super::one_sided::{ProxiedSockets, wait_for_one_sided_close};
 use super::pump::{CHUNK_BYTES, Pump, SharedConnection};
+use crate::fabric::address::NetworkAddress;
 use crate::fabric::links::answers::AnswerDetector;
 use crate::fabric::links::link::{Link, Transport, add_count};
 use crate::fabric::requests::{Conversation, RequestObserver, Speaker};
@@ -59,10 +61,12 @@ impl ProxyListener {
         }
     }
 
-    /// Accepts connections until `stop` is set, then aborts them and waits for their tasks.
+    /// Accepts connections until `retired` is set or closed, and drops it once `listener` is dropped.
+    /// Serves them until `stop` is set, then aborts them and waits for their tasks.
     pub(crate) async fn accept_connections(
         self: Arc<Self>,
         listener: Arc<Gate>,
+        mut retired: watch::Receiver<bool>,
         mut stop: watch::Receiver<bool>,
     ) {
         let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
@@ -76,6 +80,7 @@ impl ProxyListener {
             tokio::select! {
                 biased;
                 () = wait_for_stop(&mut stop) => break,
+                () = wait_for_stop(&mut retired) => break,
                 // Reap finished tasks, so that the set does not grow without bound.
                 Some(_) = connections.join_next() => {}
                 (accepted, permit) = accept => match accepted {
@@ -87,14 +92,19 @@ impl ProxyListener {
                         });
                     }
                     Err(e) => {
-                        let to = self.routes.first().map(|(_, route)| route.to);
-                        tracing::warn!("the proxy for {to:?} cannot accept a connection: {e}");
+                        let address = listener.address;
+                        tracing::warn!("the proxy at {address} cannot accept a connection: {e}");
                         sleep(ACCEPT_PAUSE).await;
                     }
                 }
             }
         }
-        drop(listener);
+        drop((listener, retired));
+        tokio::select! {
+            biased;
+            () = wait_for_stop(&mut stop) => {}
+            () = async { while connections.join_next().await.is_some() {} } => {}
+        }
         connections.shutdown().await;
     }
 
@@ -142,13 +152,13 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The destination of a connection, and the links for its two directions.
 #[derive(Debug)]
 pub(crate) struct ProxyRoute {
-    pub(crate) to: SocketAddr,
     /// The link for bytes from the connecting side to the accepting side.
     pub(crate) forward: Arc<Link>,
     /// The link for bytes from the accepting side back to the connecting side.
     pub(crate) reverse: Arc<Link>,
+    /// They have the address at which the accepting side listens.
     pub(crate) gates: Arc<NodeGates>,
-    /// The gates of the connecting side, if it is a node.
+    /// The gates of the connecting side, if they must be probed to learn that it listens.
     pub(crate) caller_gates: Option<Arc<NodeGates>>,
     pub(crate) site: Site,
     pub(crate) requests: Arc<RequestObserver>,
@@ -187,10 +197,8 @@ impl ProxyRoute {
         &self,
         sockets: &mut ProxiedSockets,
     ) -> Result<(), ConnectionReset> {
-        let client = sockets
-            .client
-            .as_ref()
-            .filter(|_| self.caller_gates.is_none());
+        let is_from_client = self.site.from.as_deref() == Some(CLIENTS);
+        let client = sockets.client.as_ref().filter(|_| is_from_client);
         let Some(peer) = client.and_then(|it| it.peer_addr().ok()) else {
             return self.proxy_connection(sockets).await;
         };
@@ -218,14 +226,15 @@ impl ProxyRoute {
         let answers = AnswerDetector::new(&self.reverse.sender);
         // Do not cancel the connect call: dropping its socket would send the node a FIN instead of
         // an RST.
-        let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(self.to)).await;
+        let connected = timeout(CONNECT_TIMEOUT, self.destination_of(client).connect()).await;
         let node = sockets.node.insert(
             connected
                 .map_err(|_| ConnectionReset)?
                 .map_err(|_| ConnectionReset)?,
         );
         add_count(&self.forward.tally.opened, 1);
-        self.forward.record_port(Transport::Tcp, self.to.port());
+        self.forward
+            .record_port(Transport::Tcp, self.gates.address.address.port());
         lock_mutex(&self.gates.source_ports).extend(node.local_addr().map(|it| it.port()));
         let close = tokio::select! {
             biased;
@@ -242,6 +251,17 @@ impl ProxyRoute {
         }
     }
 
+    /// A node that listens on all addresses is reached at the one that the caller has dialled.
+    fn destination_of(&self, client: &TcpStream) -> NetworkAddress {
+        let mut destination = self.gates.address.clone();
+        if destination.address.ip().is_unspecified()
+            && let Ok(dialled) = client.local_addr()
+        {
+            destination.address = dialled;
+        }
+        destination
+    }
+
     async fn forward_bytes(
         &self,
         client: &mut TcpStream,
@@ -253,9 +273,10 @@ impl ProxyRoute {
         for socket in [&*client, &*node] {
             socket.set_nodelay(true).map_err(|_| ConnectionReset)?;
         }
+        let server = self.destination_of(client);
         let (client_reader, client_writer) = client.split();
         let (node_reader, node_writer) = node.split();
-        let mut conversation = Conversation::new(&self.requests, self.site.clone(), self.to);
+        let mut conversation = Conversation::new(&self.requests, self.site.clone(), server);
         conversation.hear(Speaker::Client, &buffered, false);
         let shared = SharedConnection {
             conversation: conversation.into(),

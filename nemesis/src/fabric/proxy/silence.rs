@@ -5,12 +5,13 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::net::SocketAddr;
 use std::os::fd::AsRawFd as _;
 use std::time::Duration;
 
 use nix::libc;
-use socket2::{Domain, SockAddr, Socket, Type};
+use socket2::{SockAddr, Socket, Type};
+
+use crate::fabric::address::NetworkAddress;
 
 /// With a backlog of zero, some kernels log a SYN flood.
 const SILENT_BACKLOG: i32 = 1;
@@ -36,7 +37,7 @@ impl AcceptQueue {
     }
 
     /// Makes the socket drop each SYN, until a connection is accepted or the backlog is raised.
-    pub(super) fn fill(&mut self, listener: &Socket, address: SocketAddr) -> io::Result<()> {
+    pub(super) fn fill(&mut self, listener: &Socket, address: &NetworkAddress) -> io::Result<()> {
         listener.listen(SILENT_BACKLOG)?;
         for _ in 0..FILL_ATTEMPTS_MAX {
             self.drain(listener)?;
@@ -67,10 +68,10 @@ impl AcceptQueue {
     }
 
     /// A connection stays in the queue after a reset, and then uses no descriptor and no port.
-    fn add_filler(&mut self, address: SocketAddr) -> io::Result<()> {
-        let filler = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
+    fn add_filler(&mut self, address: &NetworkAddress) -> io::Result<()> {
+        let filler = address.new_socket(Type::STREAM)?;
         filler.set_linger(Some(Duration::ZERO))?;
-        filler.connect_timeout(&address.into(), FILL_TIMEOUT)?;
+        filler.connect_timeout(&address.address.into(), FILL_TIMEOUT)?;
         self.fillers.push(filler.local_addr()?);
         Ok(())
     }

@@ -5,7 +5,6 @@
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -23,6 +22,7 @@ use super::parser::{
     ParsedRequest, PathNamer, Protocol, ReplyStart, RequestParser, SecretMask, is_client_hello,
 };
 use super::retries::RetryObserver;
+use crate::fabric::address::NetworkAddress;
 use crate::fabric::decision::PendingDecision;
 use crate::fabric::isolation::ClientIsolation;
 use crate::fabric::messages::Overtaker;
@@ -90,7 +90,7 @@ pub(crate) enum Speaker {
 pub(crate) struct Conversation {
     observer: Arc<RequestObserver>,
     site: Site,
-    server: SocketAddr,
+    server: NetworkAddress,
     number: u32,
     client_reads: usize,
     has_server_spoken: bool,
@@ -107,7 +107,7 @@ pub(crate) struct Conversation {
 }
 
 impl Conversation {
-    pub(crate) fn new(observer: &Arc<RequestObserver>, site: Site, server: SocketAddr) -> Self {
+    pub(crate) fn new(observer: &Arc<RequestObserver>, site: Site, server: NetworkAddress) -> Self {
         Self {
             number: observer
                 .connection_count
@@ -382,7 +382,10 @@ impl Conversation {
                     request: identity.clone(),
                     begins_response,
                     first_half: reply[..CUT_REPLY_BYTES_MAX.min(reply.len() / 2)].to_vec(),
-                    repeatable: self.pending_bytes.clone().map(|bytes| (self.server, bytes)),
+                    repeatable: self
+                        .pending_bytes
+                        .clone()
+                        .map(|bytes| (self.server.clone(), bytes)),
                     log: self.observer.log.get().cloned(),
                     log_numbers: affected.iter().flatten().copied().collect(),
                     decision,
@@ -410,7 +413,7 @@ mod tests {
                 from,
                 node: "b".into(),
             },
-            ([127, 0, 0, 1], 1).into(),
+            std::net::SocketAddr::from(([127, 0, 0, 1], 1)).into(),
         )
     }
 

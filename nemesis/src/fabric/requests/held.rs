@@ -1,18 +1,17 @@
 //! A request or reply that the fabric holds for a fault.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use super::log::RequestLog;
 use super::parser::precedes_final_response;
+use crate::fabric::address::NetworkAddress;
 use crate::fabric::decision::Closing;
 use crate::points::Site;
 
@@ -58,7 +57,7 @@ pub(crate) struct HeldMessage {
     /// The start of the reply; empty for a request.
     pub(super) first_half: Vec<u8>,
     /// The server and the bytes of the request, if it can be sent again.
-    pub(super) repeatable: Option<(SocketAddr, Vec<u8>)>,
+    pub(super) repeatable: Option<(NetworkAddress, Vec<u8>)>,
     pub(super) log: Option<Arc<RequestLog>>,
     pub(super) log_numbers: Vec<u64>,
     pub(super) decision: oneshot::Sender<Closing>,
@@ -113,9 +112,9 @@ impl HeldMessage {
             return false;
         };
         sleep(delay).await;
-        let result = timeout(RESEND_TIMEOUT, resend_request(&request, server)).await;
+        let result = timeout(RESEND_TIMEOUT, resend_request(&request, &server)).await;
         if let Ok(Err(e)) = &result {
-            tracing::warn!("cannot deliver a request to {server} again: {e}");
+            tracing::warn!("cannot deliver a request to {} again: {e}", server.address);
         }
         matches!(result, Ok(Ok(())))
     }
@@ -123,8 +122,8 @@ impl HeldMessage {
 
 /// Sends an HTTP request, and waits for its final status. Closing after a `100 Continue` would
 /// reset the connection before the server has read the body.
-async fn resend_request(request: &[u8], server: SocketAddr) -> std::io::Result<()> {
-    let mut connection = TcpStream::connect(server).await?;
+async fn resend_request(request: &[u8], server: &NetworkAddress) -> std::io::Result<()> {
+    let mut connection = server.connect().await?;
     connection.write_all(request).await?;
     let mut reply = Vec::new();
     while reply.len() < INTERIM_BYTES_MAX && precedes_final_response(&reply) {
@@ -159,8 +158,8 @@ mod tests {
                     .await
                     .unwrap();
             };
-            let (result, ()) =
-                tokio::join!(resend_request(REQUEST, server.local_addr().unwrap()), serve);
+            let address = server.local_addr().unwrap().into();
+            let (result, ()) = tokio::join!(resend_request(REQUEST, &address), serve);
             assert_eq!(result.is_ok(), last == FINAL);
         }
     }
@@ -176,7 +175,7 @@ mod tests {
             },
             begins_response: true,
             first_half: Vec::new(),
-            repeatable: Some((server.local_addr().unwrap(), REQUEST.to_vec())),
+            repeatable: Some((server.local_addr().unwrap().into(), REQUEST.to_vec())),
             log: None,
             log_numbers: Vec::new(),
             decision: oneshot::channel().0,

@@ -261,3 +261,10 @@ fn bring_interface_up(name: InterfaceName) -> io::Result<()> {
 pub fn loopback_up() -> io::Result<()> {
     bring_interface_up(interface_name("lo"))
 }
+
+/// Gives the loopback interface of this thread's namespace a second address. If there is none besides
+/// 127.0.0.1, glibc's `getaddrinfo` with `AI_ADDRCONFIG` finds no IPv4 address for any name.
+pub(in crate::fabric) fn add_loopback_alias() -> io::Result<()> {
+    let (address, netmask) = (Ipv4Addr::new(127, 0, 1, 1), Ipv4Addr::new(255, 0, 0, 0));
+    set_address(interface_name("lo:1"), address, netmask)
+}

@@ -9,7 +9,8 @@
 //!
 //! | module | what it does |
 //! |---|---|
-//! | `start` | creates namespaces, starts and stops the thread |
+//! | `start` | starts and stops the thread |
+//! | `namespaces` | creates namespaces, also for mirrored ports |
 //! | `refusal` | explains why a machine does not permit the switch |
 //! | `engine` | the thread that carries packets |
 //! | `device` | TUN devices |
@@ -31,6 +32,7 @@ mod device;
 mod engine;
 mod flows;
 mod names;
+mod namespaces;
 mod packet;
 mod refusal;
 mod routing;
@@ -38,7 +40,10 @@ mod start;
 mod streams;
 mod subnet;
 
+pub(super) use device::add_loopback_alias;
 pub use device::loopback_up;
+pub(super) use namespaces::create_network;
+pub use namespaces::{NodeNetwork, PrivateNetwork, enter_private_network, permit_mounts};
 pub use refusal::Refusal;
 pub(super) use start::Switch;
-pub use start::{NetworkNamespace, NodeNetwork, PrivateNetwork, enter};
+pub use start::enter;

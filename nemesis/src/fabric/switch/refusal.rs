@@ -7,6 +7,8 @@ use std::{fmt, io};
 pub(super) enum SwitchSetupStep {
     /// Creating a network namespace for the whole process, with a user namespace if needed.
     Enter,
+    /// Creating a mount namespace for the whole process, with a user namespace if needed.
+    Mounts,
     NodeNamespace,
     /// Opening `/dev/net/tun`.
     OpenTun,
@@ -24,6 +26,7 @@ impl SwitchSetupStep {
     const fn failure_message(self) -> &'static str {
         match self {
             Self::Enter => "cannot create a network namespace",
+            Self::Mounts => "cannot create a mount namespace",
             Self::NodeNamespace => "cannot create a network namespace for a node",
             Self::OpenTun => "cannot open /dev/net/tun",
             Self::MakeInterface => "cannot create a TUN interface",
@@ -40,17 +43,21 @@ pub struct Refusal {
     cause: io::Error,
 }
 
-impl fmt::Display for Refusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+impl Refusal {
+    /// What has failed, and how to permit it.
+    pub fn cause_and_remedy(&self) -> String {
         let Self { step, cause } = self;
         let advice = suggest_fix(*step, cause.kind(), |name| {
             std::fs::read_to_string(format!("/proc/sys/{name}")).ok()
         });
-        write!(
-            f,
-            "the network switch is unavailable: {} ({cause}); {advice}",
-            step.failure_message()
-        )?;
+        format!("{} ({cause}); {advice}", step.failure_message())
+    }
+}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let reason = self.cause_and_remedy();
+        write!(f, "the network switch is unavailable: {reason}")?;
         match f.alternate() {
             true => Ok(()),
             false => f.write_str(", or use `fabric: proxy`"),

@@ -2,27 +2,23 @@
 //! If the machine does not permit that, a [`Refusal`] suggests a fix.
 
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::io::{ErrorKind, Write};
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::Ipv4Addr;
 use std::os::unix::net::UnixStream;
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::{io, thread};
 
-use nix::errno::Errno;
-use nix::sched::{CloneFlags, setns, unshare};
-use nix::unistd::{getegid, geteuid};
 use tribunal_results::NodeId;
 use tribunal_targets::node::service::network::NAME_SERVER;
 use tribunal_targets::node::service::network::layout::{NodeAddress, NodeLayout};
+use tribunal_targets::target::namespace::NetworkNamespace;
 
 use super::client_filter::ClientFilter;
-use super::device::{
-    CONTAINER_INTERFACE, INTERFACE, LoopbackSender, Tun, has_route_to, loopback_up,
-};
+use super::device::{CONTAINER_INTERFACE, INTERFACE, LoopbackSender, Tun, has_route_to};
 use super::engine::{NameServers, SwitchEngine};
 use super::names::NameServer;
+use super::namespaces::{NodeNetwork, PrivateNetwork, create_network, enter_private_network};
 use super::refusal::{Refusal, SwitchSetupStep};
 use super::routing::RoutingTable;
 use super::streams::StreamTable;
@@ -31,23 +27,8 @@ use crate::fabric::links::link::Link;
 use crate::fabric::requests::RequestObserver;
 use crate::lock_mutex;
 
-/// The maximum number of attempts to call `unshare`, which fails while the kernel still counts
-/// threads that have just exited. All attempts together take about a second.
-const UNSHARE_ATTEMPTS: u32 = 1_000_000;
-
 /// The netmask of a route to a single address.
 const HOST_MASK: Ipv4Addr = Ipv4Addr::BROADCAST;
-
-/// The network of a node behind a switch.
-#[derive(Clone, Debug)]
-pub struct NodeNetwork {
-    /// Where the node listens, and other nodes reach it.
-    pub listen: SocketAddr,
-    /// The address at which the controller reaches the node, bypassing all rules.
-    pub probe: SocketAddr,
-    /// The node's network namespace.
-    pub namespace: Arc<NetworkNamespace>,
-}
 
 /// A running switch. Dropping it stops its thread.
 #[derive(Debug)]
@@ -201,96 +182,23 @@ fn open_node_port(
     Ok((tun, Some(sender)))
 }
 
-/// Creates the network namespace and the TUN device of a node. This runs on a temporary thread,
-/// because `unshare` moves the calling thread into the new namespace.
+/// Creates the network namespace and the TUN device of a node.
 fn create_node_network(
     subnet: Subnet,
     port: usize,
     layout: &NodeLayout,
 ) -> Result<(NetworkNamespace, Tun, Option<LoopbackSender>), Refusal> {
-    let layout = layout.clone();
-    let make = move || {
-        let namespace = NetworkNamespace::create_for_this_thread()?;
-        let (tun, sender) = open_node_port(subnet, port, &layout)?;
-        Ok((namespace, tun, sender))
-    };
-    let result = thread::Builder::new()
-        .name("network".into())
-        .spawn(make)
-        .map(|thread| thread.join());
-    let error_mapper = SwitchSetupStep::NodeNamespace.error_mapper();
-    match result {
-        Ok(Ok(result)) => result,
-        Ok(Err(_)) => Err(error_mapper(io::Error::other(
-            "the thread that sets up the node's network panicked",
-        ))),
-        Err(e) => Err(error_mapper(e)),
-    }
+    let (namespace, (tun, sender)) = create_network(|| open_node_port(subnet, port, layout))?;
+    Ok((namespace, tun, sender))
 }
 
-/// Proof that this process is in a private network namespace, which is destroyed when it exits.
-#[derive(Clone, Copy, Debug)]
-pub struct PrivateNetwork(());
-
-/// Moves this process to its own network namespace, which has only loopback addresses. An
-/// unprivileged process also enters a user namespace, with the same user and group ids. Call this
-/// while the process has one thread: other threads would stay behind.
+/// Like [`enter_private_network`], for a process that will start switches.
 ///
 /// # Errors
 /// Fails if the machine does not permit namespaces or TUN devices. Both are tested here.
 pub fn enter() -> Result<PrivateNetwork, Refusal> {
-    match unshare(CloneFlags::CLONE_NEWNET) {
-        // A new user namespace grants the capability that this process lacks.
-        Err(Errno::EPERM) => enter_user_namespace(),
-        done => done.map_err(io::Error::from),
-    }
-    .and_then(|()| loopback_up())
-    .map_err(SwitchSetupStep::Enter.error_mapper())?;
+    let private = enter_private_network()?;
     // Create a throwaway node network, so that a missing permission shows up now.
     create_node_network(Subnet::allocate(), 1, &NodeLayout::default())?;
-    Ok(PrivateNetwork(()))
-}
-
-fn enter_user_namespace() -> io::Result<()> {
-    // Read the ids first: in the new namespace they are unmapped.
-    let (user, group) = (geteuid(), getegid());
-    // `unshare` fails with EINVAL while the process has several threads, and a thread that has
-    // exited may still count for a moment.
-    let mut attempts_left = UNSHARE_ATTEMPTS;
-    while let Err(error) = unshare(CloneFlags::CLONE_NEWUSER | CloneFlags::CLONE_NEWNET) {
-        attempts_left -= 1;
-        if error != Errno::EINVAL || attempts_left == 0 {
-            return Err(error.into());
-        }
-        thread::yield_now();
-    }
-    // The kernel allows an unprivileged process to write `gid_map` only after `setgroups` is denied.
-    std::fs::write("/proc/self/setgroups", "deny")?;
-    std::fs::write("/proc/self/uid_map", format!("{user} {user} 1"))?;
-    std::fs::write("/proc/self/gid_map", format!("{group} {group} 1"))
-}
-
-/// The network namespace of a node. It is destroyed once this handle and its processes are gone.
-#[derive(Debug)]
-pub struct NetworkNamespace(File);
-
-impl NetworkNamespace {
-    /// Moves this thread to a new namespace with loopback addresses.
-    pub(super) fn create_for_this_thread() -> Result<Self, Refusal> {
-        unshare(CloneFlags::CLONE_NEWNET)
-            .map_err(io::Error::from)
-            .and_then(|()| loopback_up())
-            .and_then(|()| File::open("/proc/thread-self/ns/net"))
-            .map(Self)
-            .map_err(SwitchSetupStep::NodeNamespace.error_mapper())
-    }
-
-    /// Moves this thread into the namespace. Threads and processes that it starts inherit it, so
-    /// use a dedicated thread.
-    ///
-    /// # Errors
-    /// Fails if the kernel refuses.
-    pub fn enter(&self) -> io::Result<()> {
-        Ok(setns(&self.0, CloneFlags::CLONE_NEWNET)?)
-    }
+    Ok(private)
 }

@@ -229,8 +229,8 @@ impl StreamTable {
             from: Some(self.names[from].clone()),
             node: self.names[to].clone(),
         };
-        let server = (packet.destination(), segment.destination_port).into();
-        let conversation = Conversation::new(&self.observer, site, server);
+        let server = std::net::SocketAddr::from((packet.destination(), segment.destination_port));
+        let conversation = Conversation::new(&self.observer, site, server.into());
         if self.streams.len() >= FLOWS_MAX {
             return conversation.mark_unsupported("too many connections were open");
         }

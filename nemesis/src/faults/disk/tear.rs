@@ -41,7 +41,13 @@ impl DamageFault for Tear {
 
     async fn inject(node: AffectedNode) -> Result<Json, String> {
         let (bytes, seed) = (node.drawn("bytes")?, node.drawn("seed")?);
-        let positions = find_write_positions(&node).await;
+        let mut positions = find_write_positions(&node).await;
+        if let Some(view) = node.context.lifecycle().project_view(&node.name) {
+            let stored = positions
+                .into_iter()
+                .map(|entry| (view.stored_path(&entry.0), entry.1));
+            positions = stored.collect();
+        }
         kill_and_change_tail(&node, |file| {
             let (end, length) = written_end(file)?;
             if length - end < PREALLOCATION_MIN {

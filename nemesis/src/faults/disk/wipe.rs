@@ -25,7 +25,13 @@ impl DamageFault for Wipe {
         let pid = node.pid();
         let status = node.kill_to_damage().await?;
         let before = files::content(&data)?;
-        files::empty(&data)?;
+        match node.context.lifecycle().project_view(&node.name) {
+            Some(view) => view.empty()?,
+            None => files::empty(&data)?,
+        }
+        if let Ok(disk) = node.disk() {
+            disk.forget_names();
+        }
         let after = files::content(&data)?;
         if before.files == 0 {
             return Err("the node's directory was empty: there was nothing to wipe".into());

@@ -2,6 +2,7 @@
 //!
 //! A node of the group `store` is called `store.n1`, so a node's name identifies its group.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use schemars::JsonSchema;
@@ -11,6 +12,7 @@ use tribunal_results::NodeId;
 use tribunal_results::options::{OptionError, OptionsSchema, decode};
 
 use super::checks::reject_variables;
+use super::localhost::PER_NODE_OPTIONS;
 pub use super::node_name::group_of;
 use super::options::CommandOptions;
 use super::settings::VariedSettings;
@@ -158,10 +160,12 @@ impl CommandGroup {
         let options = &VariedSettings::apply(options)?;
         let Some(groups) = options.get("groups") else {
             let options = CommandOptions::read(options)?;
-            return Ok(vec![Self {
+            let group = Self {
+                count: options.client_ports.len(),
                 options,
                 ..Self::default()
-            }]);
+            };
+            return check_all(vec![group], "client_ports");
         };
         let groups = groups.as_object().filter(|groups| !groups.is_empty());
         let groups = groups.ok_or_else(|| {
@@ -174,6 +178,13 @@ impl CommandGroup {
         if common.contains_key("members") || changing.count() > 1 {
             let message = "put `members` into the one group whose members change";
             return Err(OptionError::new("groups", message));
+        }
+        if let Some(name) = PER_NODE_OPTIONS
+            .iter()
+            .find(|name| common.contains_key(**name))
+        {
+            let message = "put this option into the group whose nodes it lists";
+            return Err(OptionError::new(*name, message));
         }
         let project = common.remove(COMPOSE_PROJECT);
         let groups = groups.iter().map(|(name, own)| {
@@ -193,13 +204,7 @@ impl CommandGroup {
         });
         let mut groups = sort_by_dependencies(groups.collect::<Result<_, OptionError>>()?)?;
         disable_postgres_tls(&mut groups);
-        match groups.iter().map(|group| group.count).sum::<usize>() {
-            ..=NODES_MAX => Ok(groups),
-            count => {
-                let message = format!("{count} nodes are too many: a run has at most {NODES_MAX}");
-                Err(OptionError::new("groups", message))
-            }
-        }
+        check_all(groups, "groups")
     }
 
     fn parse_group(
@@ -236,9 +241,18 @@ impl CommandGroup {
         merged.extend(node_options);
         let locate = |error| prefix_group_path(name, &own, error);
         let options = CommandOptions::read(&merged.into()).map_err(locate)?;
+        let count = match options.client_ports.len() {
+            0 => group.count,
+            ports if !group.once && [1, ports].contains(&group.count) => ports,
+            _ => {
+                let message =
+                    "the group has one server for each port: leave out `count` and `once`";
+                return Err(OptionError::new(format!("{path}.client_ports"), message));
+            }
+        };
         Ok(Self {
             name: Some(name.to_owned()),
-            count: group.count,
+            count,
             needs: group.needs,
             options,
             own,
@@ -258,6 +272,12 @@ impl CommandGroup {
     pub(super) fn nodes(&self) -> impl Iterator<Item = String> + '_ {
         let group = self.name.as_deref().unwrap_or_default();
         (1..=self.count).map(move |n| format!("{group}.n{n}"))
+    }
+
+    /// The position of one of its nodes, counted from 0.
+    pub(super) fn ordinal_of(node: &str) -> Option<usize> {
+        let (_, number) = node.rsplit_once('n')?;
+        number.parse::<usize>().ok()?.checked_sub(1)
     }
 
     /// Whether the node belongs to this group.
@@ -280,6 +300,22 @@ impl CommandGroup {
             None => error,
         })
     }
+}
+
+/// Checks the groups as a whole. `path` is the option that determines the number of nodes.
+fn check_all(groups: Vec<CommandGroup>, path: &str) -> Result<Vec<CommandGroup>, OptionError> {
+    let count: usize = groups.iter().map(|group| group.count).sum();
+    if count > NODES_MAX {
+        let message = format!("{count} nodes are too many: a run has at most {NODES_MAX}");
+        return Err(OptionError::new(path, message));
+    }
+    let ports = groups.iter().flat_map(|group| &group.options.client_ports);
+    let mut seen = BTreeSet::new();
+    if let Some(port) = ports.into_iter().find(|port| !seen.insert(**port)) {
+        let message = format!("two groups have the client port {port}");
+        return Err(OptionError::new(path, message));
+    }
+    Ok(groups)
 }
 
 /// Tells programs that a ready-made PostgreSQL has no TLS, which Go's lib/pq requires by default. The

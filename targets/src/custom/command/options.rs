@@ -14,6 +14,7 @@ use super::checks::{
     check_relative_path, check_template, check_url, prefix_error_path, reject_variables,
     reject_variables_in_all,
 };
+use super::command_line::CommandLine;
 use super::members::MemberOptions;
 use super::template::{TemplateVariables, specimen, with_version};
 use crate::custom::http::config::HttpConfig;
@@ -158,13 +159,25 @@ pub(crate) struct CommandOptions {
     /// command.
     #[serde(default)]
     pub(crate) command: Vec<String>,
+    /// The command of each node, instead of `command`, as it is typed in a shell or as a list of words.
+    /// This needs `client_ports`.
+    #[serde(default)]
+    pub(crate) commands: Vec<CommandLine>,
+    /// A Procfile whose entries are the `commands`. The path is relative to the suite.
+    pub(crate) procfile: Option<String>,
+    /// The port of localhost at which each node serves clients. The nodes may then use any ports of
+    /// localhost, since each gets a private network into which the ports of its peers are mirrored.
+    #[serde(default)]
+    pub(crate) client_ports: Vec<u16>,
     /// The container image in which nodes run, or a directory with its files.
     pub(crate) image: Option<String>,
     /// Overrides the image's entry point.
     pub(crate) entrypoint: Option<Vec<String>>,
     /// The user in the container, instead of the image's.
     pub(crate) user: Option<String>,
-    /// The working directory in the container, instead of the image's.
+    /// The project's directory, relative to the suite. Each node works in a private view of it, and has
+    /// a private `/tmp`. The default is the directory of `procfile`, if there is one. With `image`, this
+    /// is the working directory in the container instead.
     pub(crate) working_dir: Option<String>,
     /// Mounts of the container: `PATH`, `NAME:PATH` or `DIRECTORY:PATH`, optionally with `:ro`.
     #[serde(default)]
@@ -234,9 +247,11 @@ pub(crate) struct CommandOptions {
 impl CommandOptions {
     pub(super) fn read(options: &Json) -> Result<Self, OptionError> {
         let read: Self = decode(options)?;
-        if options.get("command").is_none() && read.image.is_none() {
+        let has_commands = !read.commands.is_empty() || read.procfile.is_some();
+        if options.get("command").is_none() && read.image.is_none() && !has_commands {
             return Err(OptionError::new("", "missing field `command`"));
         }
+        read.check_localhost_form()?;
         Ok(read)
     }
 
@@ -268,7 +283,6 @@ impl CommandOptions {
         let given = [
             ("entrypoint", self.entrypoint.is_some()),
             ("user", self.user.is_some()),
-            ("working_dir", self.working_dir.is_some()),
             ("volumes", !self.volumes.is_empty()),
             ("aliases", !self.aliases.is_empty()),
         ];
@@ -367,6 +381,7 @@ impl CommandOptions {
             true => check_image_command,
             false => check_host_command,
         };
+        self.check_localhost_files(&variables)?;
         self.check_launch_commands(&variables)?;
         self.check_text_options(&variables)?;
         (self.reset.iter()).try_for_each(|command| check_command("reset", command, &variables))?;
@@ -410,10 +425,15 @@ impl CommandOptions {
             }
             match self.image {
                 Some(_) => Ok(()),
+                None if path == "command" || path == "members.join" => {
+                    check_program(path, &self.locate_program(command.clone()))
+                }
                 None => check_program(path, command),
             }
         };
-        check("command", &self.command, variables)?;
+        if self.commands.is_empty() && self.procfile.is_none() {
+            check("command", &self.command, variables)?;
+        }
         let Some(members) = &self.members else {
             return Ok(());
         };

@@ -13,6 +13,7 @@ use super::fallback;
 use super::keys::KeyReview;
 use super::locate::position_in;
 use super::project::{ProjectSource, replicas};
+use crate::custom::command::PER_NODE_OPTIONS;
 use crate::custom::command::groups::{COMPOSE_PROJECT, NODES_MAX};
 use crate::custom::command::image::Image;
 use crate::custom::command::template::escape_foreign_templates;
@@ -49,6 +50,7 @@ pub(super) fn options_schema() -> OptionsSchema {
                        They override the Compose file. `count: 0` leaves a service out.";
     let inherited =
         crate::custom::command::groups::options_schema().with_description("groups", description);
+    let inherited = inherited.without(&PER_NODE_OPTIONS);
     inherited.merge(OptionsSchema::of::<ComposeOptions>())
 }
 

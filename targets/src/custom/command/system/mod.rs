@@ -6,6 +6,7 @@
 //! | `client_group` | chooses the group that clients access |
 //! | `container` | launches nodes in containers |
 //! | `hosts` | the host names that containers see |
+//! | `launch` | builds the command of a node |
 //! | `members` | adds and removes members |
 //! | `probe` | checks whether a node is ready |
 //! | `readiness` | chooses the readiness probe and the port of a node |
@@ -16,6 +17,7 @@
 mod client_group;
 mod container;
 mod hosts;
+mod launch;
 mod members;
 mod probe;
 mod readiness;
@@ -35,20 +37,21 @@ use tribunal_results::history::replica::ReplicaReport;
 use tribunal_results::options::OptionError;
 use tribunal_results::{Assumptions, NodeId, OperationKind, Reason};
 
-use self::container::containerize;
 use self::probe::LogSearch;
 use self::status::{parse_replica_report, parse_version};
 use self::test_template::ClientFiles;
 use super::groups::{CommandGroup, group_of};
 use super::image::Image;
 use super::members::MemberOptions;
-use super::options::{CommandOptions, StopOption};
+use super::options::CommandOptions;
 use super::template::TemplateVariables;
 use crate::custom::adapter::{AdapterPool, START_WITHIN};
 use crate::node::service::Service;
 use crate::node::service::network::layout::NodeLayout;
-use crate::node::{Launch, MemberChange, NodeSpec, StandardInput, Status, StopMethod};
+use crate::node::{Launch, MemberChange, NodeSpec, Status};
 use crate::target::membership::MemberState;
+use crate::target::namespace::{NetworkNamespace, run_in};
+use crate::target::network::Network;
 use crate::target::shape::Hosting;
 use crate::target::short_command::ShortCommand;
 use crate::target::{
@@ -105,6 +108,8 @@ pub struct CommandSystem {
     adapters: Arc<AdapterPool>,
     /// The addresses of already running nodes, resolved on first use.
     running: OnceLock<Vec<SocketAddr>>,
+    /// Where queries and commands reach the literal addresses of the nodes, past all faults.
+    control_namespace: OnceLock<Arc<NetworkNamespace>>,
     #[cfg(feature = "http")]
     http_state: Arc<crate::custom::http::client::HttpRunState>,
 }
@@ -147,12 +152,18 @@ impl CommandSystem {
             client_files: Mutex::default(),
             adapters: Arc::new(adapters),
             running: OnceLock::new(),
+            control_namespace: OnceLock::new(),
         }
     }
 
     fn node_options(&self, node: &NodeId) -> &CommandOptions {
         let group = self.groups.iter().find(|group| group.has(node));
         group.map_or(&self.common, |group| &group.options)
+    }
+
+    /// Runs a query or a command of the suite so that no fault of the network affects it.
+    async fn avoid_faults<T>(&self, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+        run_in(self.control_namespace.get().map(Arc::as_ref), work).await
     }
 
     /// Returns the specification of a started node, and its version if the run has several.
@@ -259,66 +270,6 @@ impl CommandSystem {
         .await
         .map(Some)
     }
-
-    /// Builds the `Launch` that starts a node, and records the node as started. The templates were
-    /// validated when the suite was loaded, so substituting their variables cannot fail.
-    fn prepare_launch(&self, spec: &NodeSpec, version: Option<&str>) -> Launch {
-        let spec = &self.with_listen_ports(spec);
-        let variables = TemplateVariables {
-            version,
-            ..TemplateVariables::of(spec)
-        };
-        let (options, values) = (self.node_options(&spec.id), self.members.values());
-        let text = |text: &String| variables.fill_with(text, &values).unwrap_or_default();
-        let join = options.members.as_ref().and_then(|it| it.join.as_ref());
-        let join = join.filter(|_| values.joined.contains_key(&spec.id));
-        let mut argv = join.unwrap_or(&options.command).iter().map(text);
-        let launch = Launch {
-            program: argv.next().map(PathBuf::from),
-            args: argv.collect(),
-            env: (options.env.iter())
-                .map(|(k, v)| (k.clone(), text(v)))
-                .collect(),
-            files: (options.files.iter())
-                .map(|(path, content)| (spec.data.join(text(path)), text(content)))
-                .collect(),
-            stdin: options.stdin.as_ref().map(text).map(StandardInput::Text),
-            stop: match &options.stop {
-                StopOption::Terminate => StopMethod::Terminate,
-                StopOption::Signal(signal) => StopMethod::Signal(*signal as i32),
-                StopOption::Command(argv) => StopMethod::Command(argv.iter().map(text).collect()),
-            },
-            ..Launch::default()
-        };
-        let launch = match &options.image {
-            None => self.server_launch(spec).unwrap_or(launch),
-            // The image was found before the run. If it has disappeared since, the node fails to
-            // start, with an error that says why.
-            Some(_) => containerize(
-                launch,
-                options,
-                &variables,
-                &self.service(&spec.id),
-                self.render_hosts_file(&variables),
-            )
-            .unwrap_or_else(|error| Launch {
-                program: Some("sh".into()),
-                args: ["-c", r#"echo "$0" >&2; exit 1"#, &error]
-                    .map(str::to_owned)
-                    .into(),
-                ..Launch::default()
-            }),
-        };
-        let started = StartedNode {
-            version: version.map(str::to_owned),
-            log_search: LogSearch::from_now(log_paths(spec)),
-            setup: None,
-            env: launch.env.clone(),
-            spec: spec.clone(),
-        };
-        lock_mutex(&self.nodes).insert(spec.id.clone(), started);
-        launch
-    }
 }
 
 fn log_paths(spec: &NodeSpec) -> Vec<PathBuf> {
@@ -342,6 +293,28 @@ impl System for CommandSystem {
                 .iter()
                 .filter_map(CommandGroup::server)
                 .any(|server| server.needs_own_address)
+    }
+
+    fn client_port(&self, node: &NodeId) -> Option<u16> {
+        let ports = &self.node_options(node).client_ports;
+        ports.get(CommandGroup::ordinal_of(node)?).copied()
+    }
+
+    fn mentioned_ports(&self) -> Vec<u16> {
+        let groups = self.groups.iter();
+        groups
+            .flat_map(|group| group.options.mentioned_ports())
+            .collect()
+    }
+
+    fn project_directory(&self, node: &NodeId) -> Option<PathBuf> {
+        self.node_options(node).project_directory()
+    }
+
+    fn attach(&self, network: Arc<dyn Network>, _seed: u64) {
+        if let Some(namespace) = network.control_namespace() {
+            self.control_namespace.get_or_init(|| namespace);
+        }
     }
 
     fn runs_at(&self, node: &NodeId) -> Option<String> {
@@ -404,6 +377,9 @@ impl System for CommandSystem {
         match self.groups.as_slice() {
             [CommandGroup { name: None, .. }] if !self.common.running.is_empty() => {
                 numbered_node_names(1, self.common.running.len())
+            }
+            [group] if group.name.is_none() && group.count > 0 => {
+                numbered_node_names(1, group.count)
             }
             [CommandGroup { name: None, .. }] => numbered_node_names(1, count),
             groups => groups.iter().flat_map(CommandGroup::nodes).collect(),
@@ -494,7 +470,8 @@ impl System for CommandSystem {
             };
             let spec = self.with_listen_ports(spec);
             let command = self.render_command(argv, &TemplateVariables::of(&spec))?;
-            command.for_option("reset").perform().await.map(drop)
+            let reset = command.for_option("reset").perform();
+            self.avoid_faults(reset).await.map(drop)
         })
     }
 
@@ -511,7 +488,7 @@ impl System for CommandSystem {
         node: &'a NodeId,
         address: SocketAddr,
     ) -> Pending<'a, io::Result<Status>> {
-        Box::pin(self.query_status(node, address))
+        Box::pin(self.avoid_faults(self.query_status(node, address)))
     }
 
     /// Returns the field `version` of the node's status output.
@@ -580,7 +557,8 @@ impl System for CommandSystem {
     ) -> Option<Pending<'a, Result<(), Reason>>> {
         let options = self.member_options()?;
         Some(Box::pin(async move {
-            let result = self.request_change(options, leader, address, change).await;
+            let request = self.request_change(options, leader, address, change);
+            let result = self.avoid_faults(request).await;
             result.map_err(|e| Reason::new("command-failed", e.to_string()))
         }))
     }

@@ -86,7 +86,8 @@ impl CommandSystem {
         let (spec, version) = self.spec_and_version(node).ok()?;
         let address = self.listen_address(node, address);
         let variables = TemplateVariables::of_running(&spec, address, version.as_deref());
-        self.run_query(NodeQuery::Status, &variables).await.ok()?
+        let query = self.run_query(NodeQuery::Status, &variables);
+        self.avoid_faults(query).await.ok()?
     }
 }
 

@@ -1,6 +1,6 @@
-//! Records a run on the switch, although the controller has not entered its network.
+//! Records a run on the switch or with mirrored ports, although the controller is not in a private network.
 //!
-//! A process can enter that network only at its start, and never leave it. So a child process records into
+//! A process can enter such a network only at its start, and never leave it. So a child process records into
 //! the run's directory, and the controller judges that record as usual.
 
 use std::io::Write as _;
@@ -11,6 +11,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
 use tokio::process::Command;
+use tribunal_nemesis::fabric::FabricKind;
 
 use crate::program::child::die_with_parent;
 use crate::program::secrets;
@@ -22,13 +23,13 @@ use crate::suite::plan_to_yaml;
 
 /// What the child process prints.
 #[derive(Serialize, Deserialize)]
-pub(super) struct SwitchReport {
+pub(super) struct ChildReport {
     pub(super) recorded: RecordedRun,
     pub(super) phases: Vec<(String, f64)>,
 }
 
-/// Records a plan that uses the switch, in a child process.
-pub(super) async fn record_on_switch(run: ActiveRun<'_>, kind: RecordingKind) -> RecordedRun {
+/// Records a plan that needs a private network, in a child process.
+pub(super) async fn record_in_child(run: ActiveRun<'_>, kind: RecordingKind) -> RecordedRun {
     match run.status.hide_during(run_child(run, kind)).await {
         Ok(report) => {
             run.phases.add_phases(report.phases);
@@ -46,7 +47,7 @@ pub(super) async fn record_on_switch(run: ActiveRun<'_>, kind: RecordingKind) ->
     }
 }
 
-async fn run_child(run: ActiveRun<'_>, kind: RecordingKind) -> anyhow::Result<SwitchReport> {
+async fn run_child(run: ActiveRun<'_>, kind: RecordingKind) -> anyhow::Result<ChildReport> {
     let name = TemporaryName {
         suffix: ".yaml",
         ..TemporaryName::HIDDEN
@@ -54,10 +55,11 @@ async fn run_child(run: ActiveRun<'_>, kind: RecordingKind) -> anyhow::Result<Sw
     let (mut file, plan) = TemporaryPath::create_file(run.dir.path(), name, PRIVATE)?;
     file.write_all(plan_to_yaml(run.plan)?.as_bytes())?;
     let (_, report) = TemporaryPath::create_file(run.dir.path(), TemporaryName::HIDDEN, PRIVATE)?;
-    let mut command = Command::new(std::env::current_exe()?);
-    command.arg("record-on-switch");
+    let mut command = Command::new(run.plan.parts.program()?);
+    command.arg("record-in-child");
     command.args([run.dir.path(), &plan, &report]);
     for (flag, is_set) in [
+        ("--switch", run.plan.fabric == FabricKind::Switch),
         ("--baseline", kind == RecordingKind::Baseline),
         ("--quiet", run.status.is_quiet()),
         ("--fail-fast", run.context.fail_fast),
@@ -69,7 +71,7 @@ async fn run_child(run: ActiveRun<'_>, kind: RecordingKind) -> anyhow::Result<Sw
     die_with_parent(&mut command);
     let mut child = command
         .spawn()
-        .context("cannot start the switch's process")?;
+        .context("cannot start the recording process")?;
     let status = match unless_stopped(&mut run.context.stop.clone(), child.wait()).await {
         Some(status) => status?,
         None => {
@@ -81,5 +83,5 @@ async fn run_child(run: ActiveRun<'_>, kind: RecordingKind) -> anyhow::Result<Sw
         }
     };
     crate::record::read_json(&report)
-        .with_context(|| format!("the switch's process ended without a result ({status})"))
+        .with_context(|| format!("the recording process ended without a result ({status})"))
 }

@@ -1,4 +1,4 @@
-//! The child's side of `switch_process`: enters the switch's network, and records a plan.
+//! The child's side of `child_process`: enters a private network, and records a plan.
 
 use std::path::{Path, PathBuf};
 
@@ -7,7 +7,7 @@ use tokio::sync::watch;
 use tribunal_nemesis::fabric::switch::{self, PrivateNetwork};
 use tribunal_results::run::{RunDir, RunInfo};
 
-use super::switch_process::SwitchReport;
+use super::child_process::ChildReport;
 use crate::program::pages::map_large_allocations;
 use crate::program::secrets;
 use crate::run::context::environment::ActiveRun;
@@ -21,16 +21,26 @@ use crate::run::recording::record_here;
 use crate::run::step2_start::local::LocalMachine;
 use crate::{record, suite};
 
-pub(crate) struct SwitchRecording {
+/// Moves this process to a private network, or says why nodes cannot have literal ports on this machine.
+pub(crate) fn enter_network_for_mirrors() -> Result<PrivateNetwork, String> {
+    switch::enter_private_network().map_err(|refusal| {
+        let reason = refusal.cause_and_remedy();
+        format!("`client_ports` and `working_dir` are unavailable: {reason}")
+    })
+}
+
+pub(crate) struct ChildRecording {
     pub(crate) dir: RunDir,
     pub(crate) plan: PathBuf,
+    /// Otherwise, the nodes' ports are mirrored.
+    pub(crate) needs_switch: bool,
     pub(crate) kind: RecordingKind,
     pub(crate) is_quiet: bool,
     pub(crate) fail_fast: bool,
 }
 
-impl SwitchRecording {
-    /// Enters the switch's network namespace, which requires a single-threaded process, records the plan,
+impl ChildRecording {
+    /// Enters a private network namespace, which requires a single-threaded process, records the plan,
     /// and writes the outcome to `report`. `watch_stop` creates the stop signal, inside a tokio runtime.
     pub(crate) fn run(
         &self,
@@ -38,16 +48,21 @@ impl SwitchRecording {
         watch_stop: fn() -> std::io::Result<watch::Receiver<bool>>,
     ) -> anyhow::Result<()> {
         let phases = PhaseTimer::start();
-        let recorded = match switch::enter() {
+        let entered = if self.needs_switch {
+            switch::enter().map_err(|refusal| format!("{refusal:#}"))
+        } else {
+            enter_network_for_mirrors()
+        };
+        let recorded = match entered {
             Ok(private) => self
                 .record(private, watch_stop, &phases)
                 .unwrap_or_else(|error| RecordedRun::from_error(&error)),
             Err(refusal) => RecordedRun {
                 stage: SetupStage::NoSwitch,
-                ..RecordedRun::from_error(&anyhow::anyhow!("{refusal:#}"))
+                ..RecordedRun::from_error(&anyhow::anyhow!(refusal))
             },
         };
-        let outcome = SwitchReport {
+        let outcome = ChildReport {
             recorded,
             phases: phases.phases(),
         };

@@ -46,6 +46,16 @@ impl Overlay {
 
     /// Mounts the overlay in the current mount namespace.
     pub(super) fn mount(&self) -> anyhow::Result<()> {
+        self.mount_layers(&self.changes(), &self.merged())
+    }
+
+    /// Mounts the overlay with its changes in `directory`, which it covers.
+    pub(super) fn mount_over(&self, directory: &Path) -> anyhow::Result<()> {
+        fs::create_dir_all(self.dir.join(WORK))?;
+        self.mount_layers(directory, directory)
+    }
+
+    fn mount_layers(&self, changes: &Path, merged: &Path) -> anyhow::Result<()> {
         let escape = |path: &Path| {
             let path = path.display().to_string().replace('\\', r"\\");
             path.replace(':', r"\:").replace(',', r"\,")
@@ -53,7 +63,7 @@ impl Overlay {
         let options = format!(
             "lowerdir={},upperdir={},workdir={}{}",
             escape(&self.lower),
-            escape(&self.changes()),
+            escape(changes),
             escape(&self.dir.join(WORK)),
             if geteuid().is_root() {
                 ""
@@ -62,13 +72,13 @@ impl Overlay {
             }
         );
         let (kind, flags) = (Some("overlay"), MsFlags::MS_NODEV);
-        mount(kind, &self.merged(), kind, flags, Some(options.as_str()))
+        mount(kind, merged, kind, flags, Some(options.as_str()))
             .with_context(|| format!("cannot mount an overlay on {}", self.lower.display()))
     }
 }
 
 /// Removes the directories that only a mounted overlay needs.
-pub(in crate::cluster) fn remove_work_dirs(dir: &Path) {
+pub(super) fn remove_work_dirs(dir: &Path) {
     let inner = dir.join(WORK).join("work");
     // The kernel creates this directory without any permissions, which would prevent its removal.
     // The error is ignored because the directory may not exist.

@@ -1,0 +1,91 @@
+//! What a run has shown of its mirrored ports and its views of the project, as gaps.
+
+use std::path::PathBuf;
+
+use tribunal_nemesis::fabric::mirror::MirroredPorts;
+use tribunal_results::NodeId;
+use tribunal_results::text::{join, list_first};
+use tribunal_results::verdict::gap::{BROKEN_MIRRORS, Gap, GapKind};
+
+use super::processes::Cluster;
+use super::socket_tables::read_listeners;
+use super::view::NodeView;
+
+/// How many files a gap names.
+const NAMED_FILES_MAX: usize = 3;
+
+impl Cluster {
+    /// The gaps that follow from how the nodes have used their ports and files so far.
+    pub(crate) fn find_localhost_gaps(&self) -> Vec<Gap> {
+        let mut gaps = Vec::new();
+        if let Some(mirrors) = self.context.mirrors() {
+            self.report_unseen_listeners(mirrors);
+            let problems = mirrors.problems();
+            if !problems.is_empty() {
+                let gap = Gap::new(GapKind::NoVerdict, problems.join("; "));
+                gaps.push(gap.with_subject(BROKEN_MIRRORS).required());
+            }
+        }
+        if let Some(files) =
+            self.describe_files(|view| view.files.list_old_data().unwrap_or_default())
+        {
+            let text = format!(
+                "the project seems to hold old data of a cluster, since nodes changed it in their views: {files}"
+            );
+            let gap = Gap::new(GapKind::Unchecked, text).with_subject("old data");
+            gaps.push(gap.with_remedy("delete that data, so that the nodes start empty"));
+        }
+        if let Some(files) = self.describe_files(NodeView::list_outside_files) {
+            let text = format!(
+                "faults miss the files outside of the project and /tmp, and all runs share them: {files}"
+            );
+            let gap = Gap::new(GapKind::Unchecked, text).with_subject("outside files");
+            gaps.push(gap.with_remedy("if they hold the node's state, move them into the project"));
+        }
+        gaps
+    }
+
+    /// Names the files that `list` finds, with the nodes that have any.
+    fn describe_files(&self, list: impl Fn(&NodeView) -> Vec<PathBuf>) -> Option<String> {
+        let (mut writers, mut files) = (Vec::<&NodeId>::new(), Vec::new());
+        for node in &self.nodes {
+            let own = node.view.as_deref().map(&list).unwrap_or_default();
+            writers.extend((!own.is_empty()).then_some(node.id()));
+            files.extend(own);
+        }
+        files.sort();
+        files.dedup();
+        let names = list_first(files.iter().map(|file| file.display()), NAMED_FILES_MAX);
+        (!files.is_empty()).then(|| format!("{} wrote {names}", join(writers, ", ")))
+    }
+
+    /// A program can listen without the system call, as through io_uring.
+    fn report_unseen_listeners(&self, mirrors: &MirroredPorts) {
+        for node in &self.nodes {
+            for listener in read_listeners(&node.location.network).unwrap_or_default() {
+                let (node, address) = (node.id(), listener.local);
+                if !mirrors.has_seen_listener(address.port()) {
+                    mirrors.report_problem(format!(
+                        "{node} listens on {address}, but no `listen` call was seen"
+                    ));
+                }
+            }
+        }
+    }
+
+    /// What may explain that the nodes have not formed a cluster.
+    pub(crate) fn list_startup_hints(&self) -> Vec<String> {
+        let mut hints = Vec::from_iter(self.find_localhost_gaps().iter().map(Gap::to_string));
+        let private = self
+            .context
+            .mirrors()
+            .map(|mirrors| mirrors.private_ports());
+        if let Some(ports) = private.filter(|ports| !ports.is_empty()) {
+            hints.push(format!(
+                "several nodes listen on port {}, where each therefore reaches only itself",
+                join(ports, ", ")
+            ));
+        }
+        hints
+    }
+}
