@@ -49,6 +49,8 @@ class Handler(BaseHTTPRequestHandler):
         first_request.set()
         token = self.headers["Token"] or uuid.uuid4().hex[:8]
         if time.monotonic() < serves_at:
+            if mode == "forming":
+                time.sleep(max(0, serves_at - time.monotonic()))
             status, total = 503, 0
         else:
             status, total = forward(self.command, self.path, token) if store else apply(self.path, token)
@@ -71,4 +73,6 @@ if mode == "late-setup" and os.path.exists("config"):
 elif mode == "late-setup":
     serves_at = float("inf")
     threading.Thread(target=set_up_late).start()
+elif mode == "forming":
+    serves_at = time.monotonic() + 5
 ThreadingHTTPServer((host, int(port)), Handler).serve_forever()

@@ -2,7 +2,7 @@
 
 use serde_json::{Value as Json, json};
 
-use crate::common::{Run, exit};
+use crate::common::{Run, exit, text_of, tribunal};
 
 fn node(arguments: &[&str]) -> Json {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/slow_systems.py");
@@ -61,4 +61,17 @@ fn a_durable_setup_lasts_until_the_system_serves() {
         let plan = json!({ "nemesis": { "schedule": [step] }, "timeout": "5s", "ready": "30s", "evidence": { "faults_of_each": 0 } });
         Run::new().assert_yaml(&suite(json!({ "api": server }), plan), exit(code, &[]));
     }
+}
+
+#[test]
+#[ignore = "slow"]
+fn a_baseline_waits_for_a_cluster_that_holds_its_first_calls_and_then_fails_them() {
+    let plan = json!({ "nemesis": "auto", "time": "1s" });
+    let (run, yaml) = (
+        Run::new(),
+        suite(json!({ "api": node(&["forming"]) }), plan),
+    );
+    let output = tribunal(&["run", &run.write_suite(&yaml), "--out", &run.out()]);
+    let measured = run.latest("suite").join("measured.json");
+    assert!(measured.exists(), "{}", text_of(&output));
 }

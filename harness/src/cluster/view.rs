@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::fs::{self, File, Permissions};
 use std::io;
 use std::os::fd::AsRawFd as _;
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
@@ -17,8 +17,10 @@ use anyhow::{Context as _, anyhow};
 use nix::libc::{self, c_long};
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, setns, unshare};
+use nix::unistd::{getegid, geteuid};
 use tokio::process::Command;
 use tribunal_nemesis::context::view::{PRIVATE_TMP, PROJECT_CHANGES, ProjectView};
+use walkdir::{DirEntry, WalkDir};
 
 use super::overlay::{NONE, Overlay, enter_private_mounts};
 use crate::program::lock;
@@ -29,6 +31,9 @@ const TMP: &str = "/tmp";
 const VIRTUAL_DIRECTORIES: [&str; 3] = ["/dev", "/proc", "/sys"];
 /// How many files outside of the view are remembered.
 const OUTSIDE_FILES_MAX: usize = 256;
+/// These limit the search for directories of other users, so that a large project costs no time.
+const SEARCH_DEPTH: usize = 3;
+const SEARCHED_ENTRIES_MAX: usize = 1000;
 /// File systems stamp their files with a coarse clock.
 const TIMESTAMP_LAG: Duration = Duration::from_millis(20);
 
@@ -71,11 +76,32 @@ struct BindMount {
     target: PathBuf,
 }
 
+/// Creates the project's directories of another user or group among the changes. In a user namespace, the
+/// overlay could not copy them there, and so no file could be created in them.
+fn create_foreign_directories(project: &Path, changes: &Path) -> io::Result<()> {
+    let own_ids = (geteuid().as_raw(), getegid().as_raw());
+    let is_foreign = |entry: &DirEntry| {
+        entry
+            .metadata()
+            .is_ok_and(|file| (file.uid(), file.gid()) != own_ids)
+    };
+    let levels =
+        (1..=SEARCH_DEPTH).map(|depth| WalkDir::new(project).min_depth(depth).max_depth(depth));
+    let entries = levels.flatten().take(SEARCHED_ENTRIES_MAX).flatten();
+    for directory in entries.filter(|entry| entry.file_type().is_dir() && is_foreign(entry)) {
+        if let Ok(path) = directory.path().strip_prefix(project) {
+            fs::create_dir_all(changes.join(path))?;
+        }
+    }
+    Ok(())
+}
+
 impl NodeView {
     /// Mounts the overlay. `data` is the node's data directory, below `run_dir`.
     pub(super) fn create(project: &Path, data: &Path, run_dir: &Path) -> anyhow::Result<Self> {
         let changes = data.join(PROJECT_CHANGES);
         fs::create_dir_all(&changes)?;
+        create_foreign_directories(project, &changes)?;
         let data = data.canonicalize()?;
         let overlay = Overlay {
             lower: project.to_owned(),

@@ -117,7 +117,11 @@ async fn drive(
         } else {
             LOAD_TIME_MAX
         };
-        time + Duration::from_nanos(works_since().saturating_sub(start))
+        let first_timeout = start.saturating_add(nanos(run.plan.timeout.0));
+        let now = || system.recorder.clock().now().min(first_timeout);
+        let answers_since =
+            setup_check.map_or(0, |check| check.first_completion().unwrap_or_else(now));
+        time + Duration::from_nanos(works_since().max(answers_since).saturating_sub(start))
     };
     // The search for connections that bypass the proxies never ends, so the load decides the time.
     let bypass_search = async {

@@ -89,6 +89,7 @@ struct SetupState {
     /// The errors of each built-in operation; `None` once it has worked.
     operations: BTreeMap<&'static str, Option<FailedCalls>>,
     last_failure: Nanos,
+    first_completion: Option<Nanos>,
 }
 
 impl SetupState {
@@ -171,6 +172,7 @@ impl SetupCheck {
     ) {
         let (mut state, is_write) = (lock(&self.state), !operation.is_read_only());
         state.has_had_fault = has_had_fault;
+        state.first_completion.get_or_insert(now);
         // While nothing can be written, an error says nothing about one operation.
         if !has_had_fault
             && (state.has_written || outcome.reason().is_none())
@@ -233,6 +235,11 @@ impl SetupCheck {
     /// When the last call failed before the system worked; 0 if none did.
     pub(in crate::run) fn last_failure(&self) -> Nanos {
         lock(&self.state).last_failure
+    }
+
+    /// When the first call ended. A cluster that is still forming may hold its calls until then.
+    pub(in crate::run) fn first_completion(&self) -> Option<Nanos> {
+        lock(&self.state).first_completion
     }
 
     pub(in crate::run) fn failure(&self) -> Option<SetupFailure> {

@@ -613,7 +613,7 @@ mod tests {
         assert_eq!(launch.files, [("data/n1.conf".into(), filled.to_owned())]);
         assert_eq!(
             launch.stop,
-            StopMethod::Command(vec!["stop".into(), filled.into()])
+            crate::node::StopMethod::Command(vec!["stop".into(), filled.into()])
         );
         system.launch(&other);
         let status = system.status(&one, spec.listen).await.unwrap();
