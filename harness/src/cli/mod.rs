@@ -28,6 +28,7 @@ mod known;
 mod list;
 mod maelstrom;
 mod merge;
+mod namespaces;
 mod node;
 mod output;
 mod profile;

@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 
 use anyhow::Context as _;
 use tokio::sync::watch;
-use tribunal_nemesis::fabric::FabricKind;
-use tribunal_nemesis::fabric::switch::{self, PrivateNetwork, Refusal};
+use tribunal_nemesis::fabric::switch::PrivateNetwork;
 use tribunal_results::run::RunInfo;
 use tribunal_results::verdict::gap::classify;
 use tribunal_results::{ResultClass, RunVerdict};
 
 use super::campaign::{self, SuiteOutcome};
 use super::known;
+use super::namespaces::{check_namespaces, enter_private_network, permit_views};
 use super::output::{self, Failures};
 use super::run_args::{RunArgs, RunOutputFormat, attach_round_limit};
 use super::trials::EngineSettings;
@@ -145,18 +145,6 @@ fn try_saved_failures(
     })?)
 }
 
-/// Checks in a child process that this machine permits the namespaces of mirrored ports and views.
-fn check_namespaces(plan: &Plan) -> anyhow::Result<()> {
-    let shape = plan.shape();
-    if shape.has_literal_ports || shape.has_project_views {
-        let mut probe = std::process::Command::new(plan.parts.program()?);
-        let output = probe.args(["doctor", "--probe-namespaces"]).output()?;
-        let reason = String::from_utf8_lossy(&output.stdout);
-        anyhow::ensure!(output.status.success(), "{}", reason.trim());
-    }
-    Ok(())
-}
-
 /// Prints the output of --dry-run: the plans as YAML, their Compose projects, and each distinct reason why one
 /// cannot run on this machine. Also starts the user's model and rule programs, and fails if one crashes.
 fn print_plans(plans: &[Plan]) -> CliResult {
@@ -247,15 +235,7 @@ fn run_in_process(
     // Enter the new network namespace before any other thread starts, since existing threads would
     // stay in the old one.
     let private_network = enter_private_network(&plans, &stored);
-    if plans.iter().any(needs_mounts_in_this_process) {
-        let refused = |refusal: Refusal| {
-            anyhow::anyhow!(
-                "`working_dir` is unavailable: {}",
-                refusal.cause_and_remedy()
-            )
-        };
-        switch::permit_mounts().map_err(refused)?;
-    }
+    permit_views(&plans)?;
     crate::run::logging::start();
     check_open_files(&plans)?;
     map_large_allocations();
@@ -362,24 +342,6 @@ struct SuiteContext<'a> {
     corpus: Option<&'a Corpus>,
     /// The plans from the corpus, which are repeated as they are.
     stored: &'a [Plan],
-}
-
-/// Moves this process to its own network namespace if any plan of the suite uses `fabric: switch`. A
-/// `stored` plan may have moved there, and must not cut the others off from this machine.
-fn enter_private_network(plans: &[Plan], stored: &[Plan]) -> Result<PrivateNetwork, String> {
-    if !plans
-        .iter()
-        .any(|plan| plan.fabric == FabricKind::Switch && !stored.contains(plan))
-    {
-        return Err("the process was started without a network switch".into());
-    }
-    switch::enter().map_err(|refusal| refusal.to_string())
-}
-
-/// A plan with mirrored ports is recorded by a child process, which mounts the views of its nodes.
-fn needs_mounts_in_this_process(plan: &Plan) -> bool {
-    let shape = plan.shape();
-    shape.has_project_views && !shape.has_literal_ports
 }
 
 /// Executes and prints the plans in order, and appends their outcomes to `runs`, which keeps them even after an

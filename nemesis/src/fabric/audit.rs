@@ -7,7 +7,8 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use tribunal_results::NodeId;
 
-use super::control::{DirectedLink, Fabric};
+use super::control::Fabric;
+use super::links::link::DirectedLink;
 
 impl Fabric {
     /// Notes that all processes of a node have stopped, or that they are about to run again. `tables` is the

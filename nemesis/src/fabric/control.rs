@@ -15,7 +15,7 @@ use tribunal_targets::target::clock::RunClock;
 
 use super::isolation::PortOwner;
 use super::links::fate::CorruptionContext;
-use super::links::link::{Counters, Link, LinkSetup};
+use super::links::link::{Counters, DirectedLink, Link, LinkSetup};
 use super::links::rule::LinkRule;
 use super::links::tap::{LinkTap, TapSetup};
 use super::links::timer::Timer;
@@ -33,8 +33,6 @@ const DEFAULT_OWNER: &str = "";
 /// How long to wait for aborted connections. One that takes longer is still connecting to its node,
 /// and notices the abort before it forwards anything.
 const ABORT_TIMEOUT: Duration = Duration::from_secs(2);
-
-pub(super) type DirectedLink = (NodeId, NodeId);
 
 /// Options of a fabric.
 #[derive(Clone, Debug, Default)]

@@ -12,7 +12,8 @@ use tribunal_results::NodeId;
 use tribunal_targets::target::namespace::NetworkNamespace;
 use tribunal_targets::target::network::{CLIENTS, Network, Way};
 
-use super::control::{DirectedLink, Fabric, FabricOptions, FabricTraffic, LinkFactory};
+use super::control::{Fabric, FabricOptions, FabricTraffic, LinkFactory};
+use super::links::link::DirectedLink;
 use super::links::way::MessageWay;
 
 impl Fabric {

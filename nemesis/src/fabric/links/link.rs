@@ -22,6 +22,8 @@ use super::tap::LinkTap;
 use super::timer::Timer;
 use crate::lock_mutex;
 
+pub(in crate::fabric) type DirectedLink = (NodeId, NodeId);
+
 /// The most ports that a link remembers. Replies to datagrams may go to a new port each time.
 const PORTS_MAX: usize = 8;
 

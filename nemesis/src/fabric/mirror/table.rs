@@ -13,8 +13,7 @@ use tokio::task::JoinSet;
 use tribunal_results::NodeId;
 
 use super::hosts::Host;
-use crate::fabric::control::DirectedLink;
-use crate::fabric::links::link::{Link, Transport};
+use crate::fabric::links::link::{DirectedLink, Link, Transport};
 use crate::fabric::proxy::gate::NodeGates;
 use crate::lock_mutex;
 

@@ -31,16 +31,7 @@ pub(super) fn containerize(
     let image = Image::find(&name)?;
     let config = &image.config;
     let command = launch.program.iter().map(|path| path.display().to_string());
-    let command: Vec<String> = command.chain(launch.args).collect();
-    let arguments = match (&options.entrypoint, command.is_empty()) {
-        // As in Docker, overriding the entry point discards the image's default command.
-        (None, true) => config.cmd.clone().unwrap_or_default(),
-        _ => command,
-    };
-    let entrypoint = options.entrypoint.as_ref();
-    let entrypoint = entrypoint.map(|argv| argv.iter().map(|word| text(word)).collect());
-    let entrypoint = entrypoint.or_else(|| config.entrypoint.clone());
-    let argv = entrypoint.unwrap_or_default().into_iter().chain(arguments);
+    let mut argv = build_arguments(command.chain(launch.args).collect(), options, &image, text);
     let env = config.env.iter().flatten();
     let env = env.filter_map(|line| line.split_once('='));
     let env = env.map(|(name, value)| (name.to_owned(), value.to_owned()));
@@ -61,7 +52,6 @@ pub(super) fn containerize(
     let mut mounts: Vec<ContainerMount> = volumes
         .map(|it| parse_mount(&it, &variables.spec.data))
         .collect();
-    let mut argv: Vec<String> = argv.collect();
     // The suite's variables come last, so that they override the image's.
     let env: Vec<(String, String)> = env.chain(launch.env).collect();
     let texts = argv.iter().chain(env.iter().map(|(_, value)| value));
@@ -93,6 +83,25 @@ pub(super) fn containerize(
         }),
         ..launch
     })
+}
+
+/// The entry point, followed by `command` or else by the image's own.
+fn build_arguments(
+    command: Vec<String>,
+    options: &CommandOptions,
+    image: &Image,
+    fill: impl Fn(&str) -> String,
+) -> Vec<String> {
+    let config = &image.config;
+    let arguments = match (&options.entrypoint, command.is_empty()) {
+        // As in Docker, overriding the entry point discards the image's default command.
+        (None, true) => config.cmd.clone().unwrap_or_default(),
+        _ => command,
+    };
+    let entrypoint = options.entrypoint.as_ref();
+    let entrypoint = entrypoint.map(|argv| argv.iter().map(|word| fill(word)).collect());
+    let entrypoint = entrypoint.or_else(|| config.entrypoint.clone());
+    [entrypoint.unwrap_or_default(), arguments].concat()
 }
 
 /// The path in the container of a volume such as `data:/var/lib/kv:ro`.
