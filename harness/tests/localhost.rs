@@ -229,6 +229,79 @@ fn old_data_and_files_outside_of_the_view_are_named() {
 }
 
 #[test]
+#[ignore = "needs user namespaces"]
+fn short_commands_work_in_the_view_of_their_node() {
+    let run = Run::new();
+    let mut plan = plan_with(
+        &run,
+        1,
+        json!({ "ON_START": "open('/tmp/role', 'w').write('from-the-view')" }),
+    );
+    fs::write(project_of(&run).join("mine"), "").unwrap();
+    plan["target"]["options"]["reset"] = json!(["rm", project_of(&run).join("mine")]);
+    plan["target"]["options"]["ready"] =
+        json!({ "command": ["grep", "from-the-view", "/tmp/role"] });
+    execute(&run, &plan, exit(0, &["PASS"]));
+}
+
+#[test]
+#[ignore = "needs user namespaces"]
+fn a_program_in_tmp_stays_visible_to_a_shell() {
+    let (run, script) = (
+        Run::new(),
+        tempfile::Builder::new()
+            .suffix(".py")
+            .tempfile_in("/tmp")
+            .unwrap(),
+    );
+    let mut plan = plan_at(&run, 1, BASE_PORT);
+    fs::copy(project_of(&run).join("node.py"), script.path()).unwrap();
+    let command = format!(
+        "A=1 python3 -S {} 1 8000 &> log & # the first",
+        script.path().display()
+    );
+    plan["target"]["options"]["commands"][0] = command.into();
+    execute(&run, &plan, exit(0, &["PASS"]));
+}
+
+#[test]
+#[ignore = "needs user namespaces"]
+fn what_private_ports_and_views_may_have_caused_is_no_violation() {
+    // Both nodes take the port for their own, and so each believes that it is the first.
+    let alone = "first = socket.create_server(('', 7100)); base_port += number - 1; number = 1";
+    let rename = "def rotate():
+    try: os.rename('a', 'b')
+    except OSError as error: print(error, flush=True); os.abort()
+threading.Timer(1.5, rotate).start()";
+    for (code, expected) in [
+        (alone, exit(70, &["several listen on port 7100"])),
+        (rename, exit(2, &["may have refused a call of n1"])),
+    ] {
+        let run = Run::new();
+        let mut plan = plan_with(&run, 2, json!({ "ON_START": code, "PEER_PORT": "0" }));
+        plan["time"] = "3s".into();
+        fs::create_dir(project_of(&run).join("a")).unwrap();
+        execute(&run, &plan, expected);
+    }
+}
+
+#[test]
+#[ignore = "needs user namespaces"]
+fn a_node_may_try_the_wildcard_address_before_it_listens_on_one_host() {
+    let run = Run::new();
+    let probe = "number == 1 and socket.create_server(('', 7000)).close()";
+    let plan = plan_with(
+        &run,
+        2,
+        json!({ "ON_START": probe, "BIND": "127.0.0.2", "DIAL": "127.0.0.2" }),
+    );
+    execute(&run, &plan, exit(0, &["PASS"]));
+    let history = fs::read_to_string(run.latest("localhost").join("history.jsonl")).unwrap();
+    let is_served_by_n2 = |line: &str| line.contains(r#""node":"n2","type":"ok""#);
+    assert!(history.lines().any(is_served_by_n2));
+}
+
+#[test]
 #[ignore = "needs FUSE"]
 fn a_power_failure_reaches_what_a_node_writes_in_its_view() {
     let replace = "os.path.exists('log.old') or os.rename('old', 'log.old'); os.path.exists('node.py') or sys.exit(1)";

@@ -49,6 +49,12 @@ impl CallHandlers {
         };
         let (ours, theirs) = UnixStream::pair()?;
         let runtime = Handle::current();
+        // Programs do not expect `bind` or `open` to fail with EINTR.
+        let install = if self.mirrors.is_some() || self.view.is_some() {
+            SyscallFilter::install_uninterruptible
+        } else {
+            SyscallFilter::install
+        };
         std::thread::Builder::new()
             .name("held-calls".into())
             .spawn(move || {
@@ -57,10 +63,10 @@ impl CallHandlers {
                     self.serve(listener, &runtime);
                 }
             })?;
-        let install = move || Ok(send_descriptor(&theirs, filter.install()?.as_fd())?);
+        let hand_over = move || Ok(send_descriptor(&theirs, install(&filter)?.as_fd())?);
         // SAFETY: only system calls on data built before the fork. The one allocation, for the control
         // message, is safe if the allocator survives a fork, as those of glibc and musl do.
-        unsafe { command.pre_exec(install) };
+        unsafe { command.pre_exec(hand_over) };
         Ok(())
     }
 

@@ -4,9 +4,12 @@ use std::path::PathBuf;
 
 use tribunal_nemesis::fabric::mirror::MirroredPorts;
 use tribunal_results::NodeId;
+use tribunal_results::history::endpoint::CLIENTS;
 use tribunal_results::text::{join, list_first};
-use tribunal_results::verdict::gap::{BROKEN_MIRRORS, Gap, GapKind};
+use tribunal_results::verdict::gap::{BROKEN_MIRRORS, DISTORTING_VIEW, Gap, GapKind};
 
+use super::logs::LogStart;
+use super::node::ClusterNode;
 use super::processes::Cluster;
 use super::socket_tables::read_listeners;
 use super::view::NodeView;
@@ -14,12 +17,46 @@ use super::view::NodeView;
 /// How many files a gap names.
 const NAMED_FILES_MAX: usize = 3;
 
+/// The errors of an overlay that cannot rename a directory of the project, or copy a file of another owner.
+fn reports_overlay_error(line: &str) -> bool {
+    let line = line.to_lowercase();
+    line.contains("cross-device link") || line.contains("value too large for defined data type")
+}
+
+impl ClusterNode {
+    /// How the view may have made the node fail.
+    fn find_distortion(&self) -> Option<Gap> {
+        let (view, node) = (self.view.as_ref()?, self.id());
+        let (text, remedy) = if view.files.is_partly_emptied() {
+            let text = format!(
+                "{node} has lost files that the project already had, but may have kept related ones"
+            );
+            (text, "delete the old data from the project")
+        } else {
+            let line = self
+                .logs
+                .find_line(LogStart::default(), reports_overlay_error)?;
+            let text = format!("the view of the project may have refused a call of {node}: {line}");
+            (
+                text,
+                "let the node create its directories itself, and own the project's files",
+            )
+        };
+        Some(
+            Gap::new(GapKind::Unchecked, text)
+                .with_subject(DISTORTING_VIEW)
+                .with_remedy(remedy),
+        )
+    }
+}
+
 impl Cluster {
     /// The gaps that follow from how the nodes have used their ports and files so far.
     pub(crate) fn find_localhost_gaps(&self) -> Vec<Gap> {
         let mut gaps = Vec::new();
         if let Some(mirrors) = self.context.mirrors() {
             self.report_unseen_listeners(mirrors);
+            self.report_separated_nodes(mirrors);
             let problems = mirrors.problems();
             if !problems.is_empty() {
                 let gap = Gap::new(GapKind::NoVerdict, problems.join("; "));
@@ -33,7 +70,9 @@ impl Cluster {
                 "the project seems to hold old data of a cluster, since nodes changed it in their views: {files}"
             );
             let gap = Gap::new(GapKind::Unchecked, text).with_subject("old data");
-            gaps.push(gap.with_remedy("delete that data, so that the nodes start empty"));
+            gaps.push(gap.with_remedy(
+                "unless that is configuration, delete it, so that the nodes start empty",
+            ));
         }
         if let Some(files) = self.describe_files(NodeView::list_outside_files) {
             let text = format!(
@@ -42,6 +81,7 @@ impl Cluster {
             let gap = Gap::new(GapKind::Unchecked, text).with_subject("outside files");
             gaps.push(gap.with_remedy("if they hold the node's state, move them into the project"));
         }
+        gaps.extend(self.nodes.iter().find_map(|node| node.find_distortion()));
         gaps
     }
 
@@ -70,6 +110,24 @@ impl Cluster {
                     ));
                 }
             }
+        }
+    }
+
+    /// A port that has become private may be the one through which the nodes should have met, as when
+    /// each takes the first that is free.
+    fn report_separated_nodes(&self, mirrors: &MirroredPorts) {
+        let private = mirrors.private_ports();
+        let mut links = self
+            .context
+            .fabric
+            .iter()
+            .flat_map(|fabric| fabric.used_links());
+        if !private.is_empty() && !links.any(|link| *link.from != *CLIENTS && *link.to != *CLIENTS)
+        {
+            mirrors.report_problem(format!(
+                "no node has reached another, and several listen on port {}, which cannot be mirrored; give each its own port",
+                join(private, ", ")
+            ));
         }
     }
 

@@ -285,11 +285,16 @@ impl NodeLogFiles {
 
     /// The first line after `since` that reports that the node's address is in use.
     pub(super) fn find_address_in_use(&self, since: LogStart) -> Option<String> {
+        self.find_line(since, reports_address_in_use)
+    }
+
+    /// The first line after `since` that `is_wanted`, near the end of a log.
+    pub(super) fn find_line(&self, since: LogStart, is_wanted: fn(&str) -> bool) -> Option<String> {
         self.flush();
         let logs = [(&self.stderr, since.stderr), (&self.stdout, since.stdout)];
         logs.iter().find_map(|(path, since)| {
             let text = read_plain_tail(path, *since, SEARCHED_BYTES_MAX).ok()?;
-            let line = text.lines().find(|line| reports_address_in_use(line))?;
+            let line = text.lines().find(|line| is_wanted(line))?;
             Some(quote_start(line.trim(), QUOTED_CHARS_MAX))
         })
     }

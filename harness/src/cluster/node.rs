@@ -28,7 +28,7 @@ use tribunal_targets::node::service::lifecycle::{Lifecycle, RestartPolicy};
 use tribunal_targets::target::membership::MemberShape;
 use tribunal_targets::target::namespace::run_in;
 use tribunal_targets::target::shape::Hosting;
-use tribunal_targets::target::short_command::ShortCommand;
+use tribunal_targets::target::short_command::{CommandView, ShortCommand};
 use tribunal_targets::{NodeSpec, System};
 
 use super::error::ClusterError;
@@ -175,6 +175,11 @@ impl ClusterNode {
             }),
             container: std::sync::Mutex::default(),
         }
+    }
+
+    /// The view in which the node's short commands run.
+    pub(super) fn command_view(&self) -> Option<Arc<dyn CommandView>> {
+        Some(self.view.clone()?)
     }
 
     pub(super) fn id(&self) -> &NodeId {

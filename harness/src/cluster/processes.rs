@@ -347,6 +347,9 @@ async fn create_nodes(
             logs,
             Arc::clone(context),
         );
+        if let Some(view) = node.command_view() {
+            context.target.attach_view(node.id(), view);
+        }
         nodes.push(Arc::new(node));
     }
     Ok(nodes)
@@ -534,15 +537,21 @@ impl Processes for Cluster {
             let arguments = self.expand_command(node, arguments)?;
             // The command does not get the run's marker, so processes that it starts may outlive
             // the run.
-            let command = ShortCommand::new(&arguments, &[]).map_err(|e| e.to_string())?;
+            let view = self
+                .find_node(node)
+                .ok()
+                .and_then(|node| node.command_view());
+            let command =
+                ShortCommand::new(&arguments, &[]).and_then(|command| command.in_view(view));
+            let command = command.map_err(|e| e.to_string())?;
             let result = within(COMMAND_TIMEOUT, self.context.perform(command)).await;
             (result.map_err(|e| e.to_string())?).map_err(|e| e.to_string())
         })
     }
 
     fn note_debt(&self, debt: &HealDebt, is_pending: bool) -> Result<(), String> {
-        // Outside of the run's networks, the literal addresses in the command might reach the user's own cluster.
-        if self.context.mirrors().is_some() {
+        // Outside of the run's networks and views, the command might reach the user's own cluster or files.
+        if self.context.mirrors().is_some() || self.nodes.iter().any(|node| node.view.is_some()) {
             return Ok(());
         }
         pending_heals::update_record(

@@ -93,7 +93,8 @@ impl ClusterNode {
             StopMethod::Command(arguments) if cause == TerminationCause::Stop => {
                 let mark = [(RUN_VARIABLE.to_owned(), self.context.run.clone())];
                 let run = async {
-                    let command = ShortCommand::new(&arguments, &mark)?;
+                    let command =
+                        ShortCommand::new(&arguments, &mark)?.in_view(self.command_view())?;
                     self.context.perform(command.for_option("stop")).await
                 };
                 let result = within(SHORT_GRACE, run).await;

@@ -54,7 +54,7 @@ impl Cluster {
                 .collect();
             // Nodes with their own commands start in the order in which a README would start them.
             let previous = self.nodes[..index].last().cloned().filter(|previous| {
-                target.client_port(node.id()).is_some()
+                target.has_head_start(previous.id())
                     && group_of(previous.id()) == group_of(node.id())
             });
             if needed.is_empty() && previous.is_none() {

@@ -5,6 +5,7 @@
 //! two directories from its data directory, and so from the disk layer if it has one.
 
 use std::collections::BTreeSet;
+use std::ffi::OsStr;
 use std::fs::{self, File, Permissions};
 use std::io;
 use std::os::fd::AsRawFd as _;
@@ -20,6 +21,7 @@ use nix::sched::{CloneFlags, setns, unshare};
 use nix::unistd::{getegid, geteuid};
 use tokio::process::Command;
 use tribunal_nemesis::context::view::{PRIVATE_TMP, PROJECT_CHANGES, ProjectView};
+use tribunal_targets::target::short_command::CommandView;
 use walkdir::{DirEntry, WalkDir};
 
 use super::overlay::{NONE, Overlay, enter_private_mounts};
@@ -34,6 +36,8 @@ const OUTSIDE_FILES_MAX: usize = 256;
 /// These limit the search for directories of other users, so that a large project costs no time.
 const SEARCH_DEPTH: usize = 3;
 const SEARCHED_ENTRIES_MAX: usize = 1000;
+/// The files with code that need not be executable.
+const SCRIPT_EXTENSIONS: [&str; 8] = ["dll", "jar", "js", "mjs", "py", "rb", "sh", "ts"];
 /// File systems stamp their files with a coarse clock.
 const TIMESTAMP_LAG: Duration = Duration::from_millis(20);
 
@@ -58,19 +62,20 @@ pub(super) const OPEN_CALLS: &[OpenCall] = &[
     },
 ];
 
+#[derive(Debug)]
 pub(super) struct NodeView {
     pub(super) files: ProjectView,
     namespace: File,
     data: PathBuf,
     run_dir: PathBuf,
     created_at: SystemTime,
-    /// The directories of the real `/tmp` that the node sees in its own.
+    /// The entries of the real `/tmp` that the node sees in its own.
     visible_in_tmp: Mutex<BTreeSet<PathBuf>>,
     /// The files outside of the view that the node has tried to open for writing.
     outside_files: Mutex<BTreeSet<PathBuf>>,
 }
 
-/// Shows the directory `source` at `target`.
+/// Shows `source` at `target`.
 struct BindMount {
     source: PathBuf,
     target: PathBuf,
@@ -94,6 +99,22 @@ fn create_foreign_directories(project: &Path, changes: &Path) -> io::Result<()> 
         }
     }
     Ok(())
+}
+
+impl CommandView for NodeView {
+    fn enter(self: Arc<Self>, command: &mut Command) -> io::Result<()> {
+        self.join_namespace(command);
+        self.apply_to(command)
+    }
+}
+
+/// Whether a word of a command names code, and not data that the node must have for itself.
+fn is_program(path: &Path) -> bool {
+    let is_script = path
+        .extension()
+        .is_some_and(|extension| SCRIPT_EXTENSIONS.iter().any(|known| extension == *known));
+    path.metadata()
+        .is_ok_and(|file| file.is_file() && (is_script || file.mode() & 0o111 != 0))
 }
 
 impl NodeView {
@@ -152,7 +173,7 @@ impl NodeView {
     )]
     pub(super) fn apply_to(&self, command: &mut Command) -> io::Result<()> {
         let project = self.files.project().to_owned();
-        let mounts = self.plan_mounts(Path::new(command.as_std().get_program()))?;
+        let mounts = self.plan_mounts(command.as_std())?;
         // A disk fault could damage these caches, which Python does not expect.
         command
             .env("PYTHONDONTWRITEBYTECODE", "1")
@@ -185,7 +206,7 @@ impl NodeView {
     }
 
     /// The mounts of one process, in their order. Creates their mount points in the private `/tmp`.
-    fn plan_mounts(&self, program: &Path) -> io::Result<Vec<BindMount>> {
+    fn plan_mounts(&self, command: &std::process::Command) -> io::Result<Vec<BindMount>> {
         let (project, private_tmp) = (self.files.project(), self.data.join(PRIVATE_TMP));
         fs::create_dir_all(&private_tmp)?;
         fs::set_permissions(&private_tmp, Permissions::from_mode(0o1777))?;
@@ -194,7 +215,7 @@ impl NodeView {
             target: target.to_owned(),
         };
         let mut mounts = vec![bind(&private_tmp, Path::new(TMP))];
-        let installations = self.find_installations_in_tmp(program);
+        let installations = self.find_installations_in_tmp(command);
         mounts.extend(
             installations
                 .iter()
@@ -204,22 +225,38 @@ impl NodeView {
         mounts.push(bind(&self.data.join(PROJECT_CHANGES), project));
         mounts.push(bind(&self.run_dir, &self.run_dir));
         for bind in &mounts {
-            if let Ok(rest) = bind.target.strip_prefix(TMP) {
-                fs::create_dir_all(private_tmp.join(rest))?;
+            match bind.target.strip_prefix(TMP) {
+                Ok(rest) if bind.source.is_dir() => fs::create_dir_all(private_tmp.join(rest))?,
+                Ok(rest) => drop(File::create(private_tmp.join(rest))?),
+                Err(_) => {}
             }
         }
         Ok(mounts)
     }
 
-    /// The directories in `/tmp` that hold the program, a part of `PATH`, or the project with its neighbours.
-    fn find_installations_in_tmp(&self, program: &Path) -> BTreeSet<PathBuf> {
-        let search_path = std::env::var_os("PATH").unwrap_or_default();
-        let paths = std::env::split_paths(&search_path)
-            .chain([program, self.files.project()].map(Path::to_owned));
+    /// The entries of `/tmp` that hold the command's programs, a part of its `PATH`, or the project.
+    fn find_installations_in_tmp(&self, command: &std::process::Command) -> BTreeSet<PathBuf> {
+        let own_path = command.get_envs().find(|variable| variable.0 == "PATH");
+        let own_path = own_path.and_then(|variable| Some(variable.1?.to_owned()));
+        let search_path = own_path
+            .or_else(|| std::env::var_os("PATH"))
+            .unwrap_or_default();
+        // An argument may be the whole command of a shell.
+        let arguments = command.get_args().chain([command.get_program()]);
+        let arguments = Vec::from_iter(arguments.filter_map(OsStr::to_str));
+        let words = arguments
+            .iter()
+            .flat_map(|text| shlex::split(text).unwrap_or_default());
+        let programs = words
+            .map(PathBuf::from)
+            .chain(arguments.iter().map(PathBuf::from));
+        let paths = (programs.filter(|path| is_program(path)))
+            .chain(std::env::split_paths(&search_path))
+            .chain([self.files.project().to_owned()]);
         let tops = paths.filter_map(|path| {
             Some(Path::new(TMP).join(path.strip_prefix(TMP).ok()?.iter().next()?))
         });
-        tops.filter(|top| top.is_dir()).collect()
+        tops.filter(|top| top.exists()).collect()
     }
 
     /// Notes the file that a call opens for writing, if it may be outside of the view.

@@ -11,7 +11,9 @@ use tribunal_results::history::suspensions::MACHINE_STALLED;
 use tribunal_results::run::{RunDir, RunInfo};
 use tribunal_results::text::join;
 use tribunal_results::verdict::diagnosis::Diagnosis;
-use tribunal_results::verdict::gap::{BROKEN_MIRRORS, BROKEN_SETUP, Gap, GapKind, classify};
+use tribunal_results::verdict::gap::{
+    BROKEN_MIRRORS, BROKEN_SETUP, DISTORTING_VIEW, Gap, GapKind, classify,
+};
 use tribunal_results::verdict::gates::{self, GateOutcome};
 use tribunal_results::verdict::is_liveness_checker;
 use tribunal_results::{Anomaly, ResultClass, RunVerdict, Signature, Validity, Verdict};
@@ -82,7 +84,7 @@ pub fn conclude(plan: &Plan, judgement: &Judgement, execution: &ExecutionOutcome
     let mut judgement = unsettled.unwrap_or_else(|| judgement.clone());
     withdraw_effects_of_full_disk(plan, &mut judgement, execution);
     withdraw_effects_of_suspension(plan, &mut judgement);
-    withdraw_effects_of_broken_mirrors(&mut judgement, execution);
+    withdraw_effects_of_isolation(&mut judgement, execution);
     if let Some(settings) = VariedSettings::of(&plan.target.options).describe() {
         let anomalies = judgement
             .verdicts
@@ -176,16 +178,23 @@ fn withdraw_effects_of_full_disk(
     );
 }
 
-/// Nodes that could not reach each other as they would on one machine are not the user's system.
-fn withdraw_effects_of_broken_mirrors(judgement: &mut Judgement, execution: &ExecutionOutcome) {
-    let mut gaps = execution.link_gaps.iter();
-    let Some(gap) = gaps.find(|gap| gap.subject.as_deref() == Some(BROKEN_MIRRORS)) else {
+/// Nodes whose ports or files did not work as they would without Tribunal are not the user's system.
+fn withdraw_effects_of_isolation(judgement: &mut Judgement, execution: &ExecutionOutcome) {
+    let find_gap = |subject| {
+        execution
+            .link_gaps
+            .iter()
+            .find(|gap| gap.subject.as_deref() == Some(subject))
+    };
+    if let Some(gap) = find_gap(BROKEN_MIRRORS) {
+        judgement.error.get_or_insert_with(|| gap.text.clone());
+    }
+    let Some(gap) = find_gap(BROKEN_MIRRORS).or_else(|| find_gap(DISTORTING_VIEW)) else {
         return;
     };
-    judgement.error.get_or_insert_with(|| gap.text.clone());
     for verdict in &mut judgement.verdicts {
         if verdict.validity == Validity::Invalid {
-            let text = format!("a port was not mirrored: {}", verdict.summary);
+            let text = format!("{}, which may explain: {}", gap.text, verdict.summary);
             *verdict = Verdict::unknown(&verdict.checker, gap.reason(), text);
         }
     }

@@ -89,22 +89,36 @@ impl SyscallFilter {
 
     /// Installs the filter for this thread and its descendants, and returns the listener. Does not
     /// allocate.
-    #[expect(unsafe_code, reason = "`seccomp(2)` has no safe wrapper")]
     pub(crate) fn install(&self) -> Result<OwnedFd, Errno> {
+        self.install_with_flags(0)
+    }
+
+    /// Like [`Self::install`], but since Linux 5.19, only a fatal signal interrupts a call that has been received.
+    pub(crate) fn install_uninterruptible(&self) -> Result<OwnedFd, Errno> {
+        self.install_with_flags(libc::SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV)
+    }
+
+    #[expect(unsafe_code, reason = "`seccomp(2)` has no safe wrapper")]
+    fn install_with_flags(&self, flags: c_ulong) -> Result<OwnedFd, Errno> {
         let program = sock_fprog {
             len: self.0.len() as u16,
             filter: self.0.as_ptr().cast_mut(),
         };
-        // SAFETY: the program outlives the call, and the kernel copies it.
-        let listener = unsafe {
-            libc::syscall(
-                libc::SYS_seccomp,
+        let install = |flags: c_ulong| {
+            let (mode, flags) = (
                 libc::SECCOMP_SET_MODE_FILTER as c_ulong,
-                libc::SECCOMP_FILTER_FLAG_NEW_LISTENER,
-                &raw const program,
-            )
+                flags | libc::SECCOMP_FILTER_FLAG_NEW_LISTENER,
+            );
+            // SAFETY: the program outlives the call, and the kernel copies it.
+            Errno::result(unsafe {
+                libc::syscall(libc::SYS_seccomp, mode, flags, &raw const program)
+            })
         };
-        let listener = Errno::result(listener)?;
+        let listener = match install(flags) {
+            // The kernel is too old for these flags.
+            Err(Errno::EINVAL) => install(0)?,
+            result => result?,
+        };
         // SAFETY: the kernel has just created the descriptor, so it has no other owner.
         Ok(unsafe { OwnedFd::from_raw_fd(listener as i32) })
     }

@@ -8,6 +8,7 @@ use std::io;
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use walkdir::WalkDir;
 
@@ -23,6 +24,7 @@ pub struct ProjectView {
     data: PathBuf,
     /// The data directory in the mount namespace in which the overlay covers [`PROJECT_CHANGES`].
     merged: File,
+    is_partly_emptied: AtomicBool,
 }
 
 impl ProjectView {
@@ -32,6 +34,7 @@ impl ProjectView {
             project,
             data,
             merged,
+            is_partly_emptied: AtomicBool::new(false),
         }
     }
 
@@ -100,7 +103,20 @@ impl ProjectView {
                 self.project.join(directory).display()
             ));
         }
+        let has_old_files = self
+            .list_old_data()
+            .map_err(describe)?
+            .iter()
+            .any(|path| path.iter().count() == 1);
+        self.is_partly_emptied
+            .fetch_or(has_old_files, Ordering::Relaxed);
         self.remove_written_files(&merged).map_err(describe)
+    }
+
+    /// Whether emptying has hidden old files at the top of the project. The node may then have found only
+    /// the rest of an old state, or missed a configuration that it rewrites.
+    pub fn is_partly_emptied(&self) -> bool {
+        self.is_partly_emptied.load(Ordering::Relaxed)
     }
 
     /// A directory of the project with old data, and with files that the node has left as they are. Nothing

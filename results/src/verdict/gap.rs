@@ -15,6 +15,8 @@ use super::{ResultClass, RunVerdict, Validity, Verdict};
 pub const BROKEN_SETUP: &str = "set-up";
 /// The subject of the gap of a run in which a port of a node could not be mirrored.
 pub const BROKEN_MIRRORS: &str = "mirrored ports";
+/// The subject of the gap of a run in which the view of the project may have made a node fail.
+pub const DISTORTING_VIEW: &str = "view of the project";
 /// Reason codes that also explain why other checkers had too little evidence.
 const ROOT_CAUSES: [&str; 3] = ["machine-stood-still", "disk-full", LOST_EVIDENCE];
 

@@ -52,6 +52,15 @@ pub fn register_container(pid: u32, setup: impl Fn(&mut Command) + Send + 'stati
     containers.insert(pid, Box::new(setup));
 }
 
+/// A node's private view of the user's project. Only the harness, which mounts it, can enter it.
+pub trait CommandView: std::fmt::Debug + Send + Sync {
+    /// Makes a command see the files that the node sees.
+    ///
+    /// # Errors
+    /// The mount points cannot be created.
+    fn enter(self: Arc<Self>, command: &mut Command) -> io::Result<()>;
+}
+
 /// The process group of a running command, which is killed when this is dropped.
 struct ProcessGroupGuard(Option<i32>);
 
@@ -227,6 +236,17 @@ impl ShortCommand {
             .envs(env.iter().cloned())
             .env(MARK.0, MARK.1);
         Ok(command.into())
+    }
+
+    /// Makes the command run in this view, if there is one.
+    ///
+    /// # Errors
+    /// The view cannot be prepared.
+    pub fn in_view(mut self, view: Option<Arc<dyn CommandView>>) -> io::Result<Self> {
+        if let Some(view) = view {
+            view.enter(&mut self.command)?;
+        }
+        Ok(self)
     }
 
     /// A command in the container of the process `pid`, with only the variables in `env`.

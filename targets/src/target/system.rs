@@ -15,6 +15,7 @@ use tribunal_results::{Assumptions, NodeId, OperationKind, Reason};
 use super::membership::MemberState;
 use super::network::Network;
 use super::shape::{Hosting, SystemShape};
+use super::short_command::CommandView;
 use super::{Client, ClientSpec, Pending, Probe, numbered_node_names};
 use crate::node::service::Service;
 use crate::node::service::network::layout::NodeLayout;
@@ -173,6 +174,14 @@ pub trait System: Send + Sync {
     /// The directory of the user's project, if the node works in a private view of it.
     fn project_directory(&self, _node: &NodeId) -> Option<PathBuf> {
         None
+    }
+
+    /// Gives the system that view, for the node's short commands. Called before the first of them.
+    fn attach_view(&self, _node: &NodeId, _view: Arc<dyn CommandView>) {}
+
+    /// Whether the next node of its group starts only when this one is ready or idle.
+    fn has_head_start(&self, _node: &NodeId) -> bool {
+        false
     }
 
     /// The names of its nodes in a run with `count` nodes. A target with several kinds of nodes

@@ -11,6 +11,7 @@ use tribunal_results::history::endpoint::group_name;
 use tribunal_results::history::request::ObservedRequest;
 use tribunal_results::options::HumanDuration;
 use tribunal_results::run::RunDir;
+use tribunal_results::verdict::gap::{BROKEN_MIRRORS, DISTORTING_VIEW};
 use tribunal_results::{Answer, Call, History, LockGrant, Nanos, NodeId, NodeState, Outcome};
 use walkdir::WalkDir;
 
@@ -173,7 +174,7 @@ async fn conclude(
     // A short baseline may end before the nodes first talk to each other, so what it shows about
     // their links must not make it fail.
     recorded.ending.are_links_idle = false;
-    recorded.ending.link_gaps.clear();
+    let mut gaps = std::mem::take(&mut recorded.ending.link_gaps);
     let local_endpoint = recorded.ending.local_endpoint.take();
     let has_ended_normally =
         recorded.stage != SetupStage::Abandoned && recorded.ending == ExecutionOutcome::default();
@@ -185,6 +186,15 @@ async fn conclude(
                 recorded.ending.error = Some(format!("cannot measure the baseline: {error:#}"));
             }
         }
+    } else {
+        // These may explain the failure.
+        gaps.retain(|gap| {
+            matches!(
+                gap.subject.as_deref(),
+                Some(BROKEN_MIRRORS | DISTORTING_VIEW)
+            )
+        });
+        recorded.ending.link_gaps = gaps;
     }
     if let Some(profile) = &mut recorded.profile {
         let mut usual = UsualPatterns::default();

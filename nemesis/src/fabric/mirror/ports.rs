@@ -326,18 +326,19 @@ impl MirroredPorts {
         open: impl FnOnce() -> io::Result<Mirror>,
     ) {
         let mut table = lock_mutex(&self.shared.table);
-        if table.find(host, owner, name).is_some() {
+        let is_current = |mirror: &Mirror| mirror.name == name || mirror.is_held();
+        if table.find(host, owner, name).is_some_and(is_current) {
             return;
         }
-        let is_narrower = |mirror: &Mirror| {
+        let is_outdated = |mirror: &Mirror| {
             mirror.host.name == host.name
                 && mirror.owner.name == owner.name
-                && name.covers(mirror.name)
+                && name.overlaps(mirror.name)
         };
-        let narrower = table.take(name.address.port(), is_narrower);
-        if !narrower.is_empty() {
+        let outdated = table.take(name.address.port(), is_outdated);
+        if !outdated.is_empty() {
             drop(table);
-            self.close_mirrors(narrower);
+            self.close_mirrors(outdated);
             table = lock_mutex(&self.shared.table);
         }
         match open() {

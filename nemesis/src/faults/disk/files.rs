@@ -14,6 +14,8 @@ use serde_json::{Map, Value as Json, json};
 use tribunal_results::options::OptionError;
 use walkdir::WalkDir;
 
+use crate::context::view::PRIVATE_TMP;
+
 use super::written::written_end;
 use crate::faults::process::AffectedNode;
 use crate::rng::stream;
@@ -238,6 +240,15 @@ pub(super) fn is_unchanged_copy(dir: &Path, file: &Path, metadata: &fs::Metadata
     file.starts_with(&copies) && metadata.modified().ok() < copied()
 }
 
+/// Whether the JVM or `go run` has put the file in the node's private `/tmp`. It holds no data of the node.
+fn is_runtime_file(dir: &Path, file: &Path) -> bool {
+    let path = file
+        .strip_prefix(dir.join(PRIVATE_TMP))
+        .ok()
+        .and_then(Path::to_str);
+    path.is_some_and(|path| path.starts_with("hsperfdata_") || path.starts_with("go-build"))
+}
+
 struct RegularFile {
     path: PathBuf,
     bytes: u64,
@@ -253,6 +264,7 @@ fn list_regular_files(dir: &Path) -> Result<Vec<RegularFile>, String> {
         if let Ok(metadata) = entry.metadata()
             && metadata.is_file()
             && !is_unchanged_copy(dir, entry.path(), &metadata)
+            && !is_runtime_file(dir, entry.path())
         {
             files.push(RegularFile {
                 path: entry.into_path(),

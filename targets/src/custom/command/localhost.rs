@@ -63,6 +63,7 @@ impl CommandOptions {
     pub(super) fn locate_program(&self, mut command: Vec<String>) -> Vec<String> {
         if let Some(program) = command.first_mut()
             && program.contains('/')
+            && !program.starts_with("{{")
             && let Some(project) = self.project_directory()
         {
             let path: PathBuf = project.join(&*program).components().collect();

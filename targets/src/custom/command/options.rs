@@ -377,10 +377,11 @@ impl CommandOptions {
         }
         self.check_container_options(&variables)?;
         // The programs of a container are in its image, so they are not looked up in `PATH`.
-        let check_command = match self.image.is_some() {
-            true => check_image_command,
-            false => check_host_command,
-        };
+        let check_command =
+            |path: &str, command: &[String], variables: &TemplateVariables<'_>| match self.image {
+                Some(_) => check_image_command(path, command, variables),
+                None => check_host_command(path, &self.locate_program(command.to_vec()), variables),
+            };
         self.check_localhost_files(&variables)?;
         self.check_launch_commands(&variables)?;
         self.check_text_options(&variables)?;
@@ -425,10 +426,7 @@ impl CommandOptions {
             }
             match self.image {
                 Some(_) => Ok(()),
-                None if path == "command" || path == "members.join" => {
-                    check_program(path, &self.locate_program(command.clone()))
-                }
-                None => check_program(path, command),
+                None => check_program(path, &self.locate_program(command.clone())),
             }
         };
         if self.commands.is_empty() && self.procfile.is_none() {

@@ -40,6 +40,7 @@ use tribunal_results::{Assumptions, NodeId, OperationKind, Reason};
 use self::probe::LogSearch;
 use self::status::{parse_replica_report, parse_version};
 use self::test_template::ClientFiles;
+use super::command_line::CommandLine;
 use super::groups::{CommandGroup, group_of};
 use super::image::Image;
 use super::members::MemberOptions;
@@ -53,7 +54,7 @@ use crate::target::membership::MemberState;
 use crate::target::namespace::{NetworkNamespace, run_in};
 use crate::target::network::Network;
 use crate::target::shape::Hosting;
-use crate::target::short_command::ShortCommand;
+use crate::target::short_command::{CommandView, ShortCommand};
 use crate::target::{
     Client, ClientSpec, ParsingTarget, Pending, RegisteredTarget, System, TargetFacts, lock_mutex,
     numbered_node_names,
@@ -110,6 +111,7 @@ pub struct CommandSystem {
     running: OnceLock<Vec<SocketAddr>>,
     /// Where queries and commands reach the literal addresses of the nodes, past all faults.
     control_namespace: OnceLock<Arc<NetworkNamespace>>,
+    views: Mutex<BTreeMap<NodeId, Arc<dyn CommandView>>>,
     #[cfg(feature = "http")]
     http_state: Arc<crate::custom::http::client::HttpRunState>,
 }
@@ -153,6 +155,7 @@ impl CommandSystem {
             adapters: Arc::new(adapters),
             running: OnceLock::new(),
             control_namespace: OnceLock::new(),
+            views: Mutex::default(),
         }
     }
 
@@ -188,13 +191,14 @@ impl CommandSystem {
         self.command_for_node(&spec.id, &render_argv(argv, &variables)?)
     }
 
-    /// A command that runs in the node's container, if it has one.
+    /// A command that runs in the node's container or view, if it has one.
     fn command_for_node(&self, node: &NodeId, argv: &[String]) -> io::Result<ShortCommand> {
         if self.node_options(node).image.is_some() {
             let pid = self.container_pid(node)?.unwrap_or_default();
             return ShortCommand::in_container(pid, argv, &self.container_env(node));
         }
-        ShortCommand::new(argv, &lock_mutex(&self.mark))
+        let view = lock_mutex(&self.views).get(node).cloned();
+        ShortCommand::new(argv, &lock_mutex(&self.mark))?.in_view(view)
     }
 
     /// The address at which a node listens, given the address that the harness assigned to it.
@@ -309,6 +313,16 @@ impl System for CommandSystem {
 
     fn project_directory(&self, node: &NodeId) -> Option<PathBuf> {
         self.node_options(node).project_directory()
+    }
+
+    fn attach_view(&self, node: &NodeId, view: Arc<dyn CommandView>) {
+        lock_mutex(&self.views).insert(node.clone(), view);
+    }
+
+    fn has_head_start(&self, node: &NodeId) -> bool {
+        let commands = self.node_options(node).node_commands().unwrap_or_default();
+        let command = CommandGroup::ordinal_of(node).and_then(|index| commands.get(index));
+        self.client_port(node).is_some() && !command.is_some_and(CommandLine::is_in_background)
     }
 
     fn attach(&self, network: Arc<dyn Network>, _seed: u64) {
