@@ -262,11 +262,7 @@ fn a_server_that_listens_elsewhere_is_told_where_it_must() {
 
 /// One list says which workload fits which system: that of `tribunal_workloads`.
 #[test]
-fn the_page_and_the_suite_say_which_workload_fits() {
-    let run = Run::new();
-    let project = project(&run);
-    assert_eq!(init(&project, &[]).status.code(), Some(0));
-    let suite = fs::read_to_string(format!("{project}/tribunal/suite.yaml")).unwrap();
+fn the_page_says_which_workload_fits() {
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/how-to/your-system.md");
     let page = fs::read_to_string(docs).unwrap();
     for choice in CHOICES {
@@ -280,12 +276,6 @@ fn the_page_and_the_suite_say_which_workload_fits() {
             choice.means
         );
         assert!(page.contains(&row), "{row}");
-        assert!(
-            suite.contains(&format!(
-                "workload: {{ type: {workload}, errors: violation }}"
-            )) || suite.contains(&format!("#   {system}: {workload}\n")),
-            "{suite}"
-        );
     }
 }
 

@@ -60,6 +60,7 @@ mod gates;
 #[cfg(feature = "http")]
 mod https;
 mod init;
+mod init_clusters;
 mod init_requests;
 mod isolation;
 mod kill;

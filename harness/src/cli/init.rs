@@ -10,8 +10,8 @@ use tribunal_targets::target::program;
 
 use super::{CliError, CliResult, exit, output, quoted};
 use crate::init::{
-    self, CiProvider, EXAMPLE, FOLDER, GeneratedFile, GitSource, InitOptions, LOOKED_FOR, Language,
-    NodeProgram,
+    self, AdapterDraft, CiProvider, Cluster, EXAMPLE, FOLDER, GeneratedFile, GitSource,
+    InitOptions, Interface, LOOKED_FOR, Language, NodeCommands, NodeProgram,
 };
 use crate::program::secrets;
 use crate::suite;
@@ -23,13 +23,17 @@ Examples:
   tribunal init --bin target/debug/kv -- --listen '{{node.addr}}' --data '{{data_dir}}'
                                                   set the arguments of your server; `{{…}}` are
                                                   variables (see docs/reference/command.md)
+  tribunal init --command './kv --http 8001' --command './kv --http 8002 --join localhost:8001'
+                                                  start a cluster with the commands of its README
+  tribunal init --procfile Procfile --client-ports 7001,7002,7003 --client redis
+                                                  start its entries, and draft a client for this protocol
   tribunal init --requests session.har            draft the tests from a HAR file or curl commands
   tribunal init --model                           add a model of your own operations
   tribunal init --lock                            draft the test of a lock library
   tribunal init --ci github                       add a GitHub Actions workflow
 
 Only missing files are added. --force overwrites the others, and keeps them as FILE.bak.
-Exit codes: 0 files written · 64 no program found, or the test exists already.";
+Exit codes: 0 files written · 64 no program or several found, or the test exists already.";
 
 #[derive(Debug, Args)]
 #[command(after_help = AFTER_HELP)]
@@ -40,7 +44,21 @@ pub(super) struct InitArgs {
     /// Program that runs one node [default: the program that the project builds]
     #[arg(long, value_name = "FILE")]
     bin: Option<String>,
-    /// Language of the adapter [default: that of the program, or Python]
+    /// Command that starts one node of a cluster on localhost, as typed in a shell; repeat it for each node
+    #[arg(long = "command", value_name = "COMMAND", conflicts_with_all = ["bin", "arguments", "lock"])]
+    commands: Vec<String>,
+    /// Procfile whose every entry is a node [default: the project's, if it starts one program several times]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["commands", "bin", "arguments", "lock"])]
+    procfile: Option<PathBuf>,
+    /// Port at which each node of the cluster serves clients, in order [default: from the commands, if they are clear]
+    #[arg(long, value_name = "PORTS", value_delimiter = ',', value_parser = clap::value_parser!(u16).range(1..))]
+    #[arg(conflicts_with_all = ["bin", "arguments", "lock"])]
+    client_ports: Vec<u16>,
+    /// Interface for which a client is drafted
+    #[arg(long, value_enum, value_name = "INTERFACE", default_value = "http")]
+    #[arg(conflicts_with_all = ["model", "requests", "lock"])]
+    client: Interface,
+    /// Language of the adapter [default: that of the program, or Python; a cluster with HTTP needs no adapter]
     #[arg(long, value_enum)]
     lang: Option<Language>,
     /// Test your own operations: write custom.yaml, an example model and its helper, too
@@ -66,8 +84,19 @@ pub(super) struct InitArgs {
 impl InitArgs {
     /// Whether the command asks for a CI configuration, and for nothing that would change a suite.
     fn adds_only_ci(&self) -> bool {
-        let has_draft = self.lock || self.requests.is_some();
-        self.ci != CiProvider::None && !has_draft && !self.model && self.bin.is_none()
+        self.ci != CiProvider::None && !self.drafts_suite() && !self.model && self.bin.is_none()
+    }
+
+    fn describes_cluster(&self) -> bool {
+        !self.commands.is_empty() || self.procfile.is_some() || !self.client_ports.is_empty()
+    }
+
+    /// Whether the options are meant for a new `suite.yaml`, and so are lost if an existing one is kept.
+    fn drafts_suite(&self) -> bool {
+        self.lock
+            || self.requests.is_some()
+            || self.client != Interface::Http
+            || (self.describes_cluster() && !self.model)
     }
 }
 
@@ -76,16 +105,20 @@ pub(super) fn run_init(args: &InitArgs) -> CliResult {
     let suites = init::read_suites(&args.dir);
     // This is the text of the existing suites if they stay in place of a new one, and otherwise `None`.
     let kept_text = join_kept_suites(args, &suites);
-    let node = choose_program(args, kept_text.as_deref())?;
+    let (node, cluster) = choose_nodes(args, kept_text.as_deref())?;
     let kept_language = kept_text.as_deref().and_then(find_adapter_language);
-    let language = args.lang.or(kept_language).unwrap_or(node.language);
+    let own_language = Some(kept_language.unwrap_or(node.language))
+        .filter(|language| args.client.has_draft_in(*language));
+    let language = args.lang.or(own_language).unwrap_or(Language::Python);
+    let adapter = draft_adapter(args, language, cluster.is_some())?;
     let source = GitSource::find();
     let schema = serde_json::to_string_pretty(&suite::schema(&suite::Catalogue::built_in()));
     let client_candidates = find_client_candidates(args, &node);
     let options = InitOptions {
         program: &node,
         arguments: &args.arguments,
-        language,
+        cluster: cluster.as_ref(),
+        adapter: adapter.as_ref(),
         ci: args.ci,
         source: source.as_ref(),
         schema: &schema.map_err(anyhow::Error::new)?,
@@ -102,11 +135,65 @@ pub(super) fn run_init(args: &InitArgs) -> CliResult {
             !file.path.ends_with("suite.yaml") || args.dir.join(&file.path).exists()
         });
     }
-    let own_code = add_drafts(args, language, &mut files)?;
-    if let Some(kept_text) = &kept_text {
-        remove_unused_adapter(args, language, kept_text, &mut files);
+    let mut own_code = add_drafts(args, language, &mut files)?;
+    if let Some(adapter) = &adapter {
+        own_code.push(Path::new(FOLDER).join(adapter.file_name));
+        if let Some(kept_text) = &kept_text {
+            remove_unused_adapter(args, adapter, kept_text, &mut files);
+        }
     }
     add_to_project(args, &options, files, &own_code, suites)
+}
+
+/// Finds the program under test, and its cluster if each node has its own command.
+fn choose_nodes(
+    args: &InitArgs,
+    kept_text: Option<&str>,
+) -> Result<(NodeProgram, Option<Cluster>), CliError> {
+    let read_own_procfile = || NodeCommands::from_procfile(&args.dir, Path::new("Procfile"));
+    let commands = if let Some(path) = &args.procfile {
+        NodeCommands::from_procfile(&args.dir, path)
+    } else if !args.commands.is_empty() {
+        NodeCommands::given(&args.commands)
+    } else if !args.client_ports.is_empty() {
+        if !args.dir.join("Procfile").exists() {
+            return Err(usage!(
+                "--client-ports needs the commands of the nodes: pass each with --command, or name a file with --procfile"
+            ));
+        }
+        read_own_procfile()
+    } else {
+        let program = choose_program(args, kept_text)?;
+        let needs_nodes = kept_text.is_none() || args.model;
+        let may_be_cluster = needs_nodes && !args.lock && !program.processes.is_empty();
+        if !may_be_cluster || !init::has_cluster_procfile(&args.dir) {
+            return Ok((program, None));
+        }
+        read_own_procfile()
+    };
+    let cluster = commands
+        .and_then(|commands| commands.with_ports(&args.client_ports, args.client))
+        .map_err(|reason| usage!("{reason}"))?;
+    Ok((cluster.program(&args.dir), Some(cluster)))
+}
+
+/// Returns `None` if the suite can describe the requests itself.
+fn draft_adapter(
+    args: &InitArgs,
+    language: Language,
+    is_cluster: bool,
+) -> Result<Option<AdapterDraft>, CliError> {
+    if is_cluster && args.client == Interface::Http && args.lang.is_none() && !args.model {
+        return Ok(None);
+    }
+    let adapter = AdapterDraft::new(&args.dir, args.client, language).ok_or_else(|| {
+        let languages = Language::value_variants().iter();
+        let drafted = languages.filter(|language| args.client.has_draft_in(**language));
+        let names = drafted.filter_map(Language::to_possible_value);
+        let flags = names.map(|name| format!("--lang {}", name.get_name()));
+        usage!("this --client needs {}", join(flags, " or "))
+    })?;
+    Ok(Some(adapter))
 }
 
 /// The text of all existing suites, if they stay in place of a new one.
@@ -125,7 +212,7 @@ fn choose_program(args: &InitArgs, kept_text: Option<&str>) -> Result<NodeProgra
         return Ok(init::library_program(&args.dir, kept_text));
     }
     let is_required = kept_text.is_none() || args.model || args.bin.is_some();
-    match find_program(args) {
+    match find_program(args, kept_text.unwrap_or_default()) {
         Err(_) if !is_required => Ok(init::library_program(&args.dir, kept_text)),
         found => found,
     }
@@ -152,16 +239,16 @@ fn with_servers_of_suites(args: &InitArgs, node: &NodeProgram, suites_text: &str
 /// library goes too, unless the files of --model or --lock import it.
 fn remove_unused_adapter(
     args: &InitArgs,
-    language: Language,
+    adapter: &AdapterDraft,
     kept_text: &str,
     files: &mut Vec<GeneratedFile>,
 ) {
-    if kept_text.contains(&format!("/{}", language.file())) {
+    if kept_text.contains(&format!("/{}", adapter.file_name)) {
         return;
     }
-    files.retain(|file| !file.path.ends_with(language.file()));
+    files.retain(|file| !file.path.ends_with(adapter.file_name));
     let has_other_importer = args.model || args.lock;
-    if !has_other_importer && let Some((helper_name, _)) = language.helper() {
+    if !has_other_importer && let Some((helper_name, _)) = adapter.language.helper() {
         files.retain(|file| !file.path.ends_with(helper_name));
     }
 }
@@ -178,9 +265,7 @@ fn add_to_project(
     let (kept, mut files): (Vec<_>, Vec<_>) = generated.into_iter().partition(|file| {
         args.dir.join(&file.path).exists() && (!args.force || own_code.contains(&file.path))
     });
-    // --lock and --requests draft a suite, which is lost if an existing one is kept in its place.
-    let is_draft_lost =
-        (args.lock || args.requests.is_some()) && init::list_suites(&kept).next().is_some();
+    let is_draft_lost = args.drafts_suite() && init::list_suites(&kept).next().is_some();
     if is_draft_lost || (args.ci == CiProvider::None && files.is_empty()) {
         return Err(usage!(
             "nothing was written, because these files exist: {}. --force overwrites them, and keeps backups",
@@ -197,7 +282,7 @@ fn add_to_project(
     init::adapt_ci_files(&mut files);
     let new_files = &files[..new_count];
     write_files(args, new_files).map_err(CliError::usage)?;
-    print_summary(args, options.program, options.language, new_files);
+    print_summary(args, options, new_files);
     match init::extend_gitignore(&args.dir) {
         Ok(true) => say!("added  Tribunal's output to .gitignore"),
         Ok(false) => {}
@@ -207,7 +292,8 @@ fn add_to_project(
         say!("kept   {}", file.path.display());
     }
     if init::list_suites(new_files).next().is_some() {
-        print_next_steps(args, options.program, options.language, new_files);
+        print_advice(args, options);
+        print_next_steps(args, options, new_files);
     }
     if args.ci != CiProvider::None {
         for path in init::find_omitted_suites(&args.dir, &files) {
@@ -229,7 +315,7 @@ fn add_drafts(
     language: Language,
     files: &mut Vec<GeneratedFile>,
 ) -> Result<Vec<PathBuf>, CliError> {
-    let mut own_code = vec![Path::new(FOLDER).join(language.file())];
+    let mut own_code = Vec::new();
     if let Some(path) = &args.requests {
         use_requests(path, language, files)?;
     }
@@ -241,7 +327,7 @@ fn add_drafts(
     if args.lock {
         let [suite, adapter] = init::lock_files(&args.dir, language)
             .ok_or_else(|| usage!("--lock needs --lang python or --lang node"))?;
-        files.retain(|it| it.path != suite.path && !own_code.contains(&it.path));
+        files.retain(|file| file.path != suite.path && !file.path.ends_with(language.file()));
         own_code.push(adapter.path.clone());
         files.splice(..0, [suite, adapter]);
     }
@@ -302,26 +388,48 @@ fn use_requests(
     Ok(())
 }
 
-fn find_program(args: &InitArgs) -> Result<NodeProgram, CliError> {
+/// Of several programs, takes the one that `suites_text` names.
+fn find_program(args: &InitArgs, suites_text: &str) -> Result<NodeProgram, CliError> {
     let dir = args.dir.display();
     if let Some(name) = &args.bin {
         return NodeProgram::named(&args.dir, name).map_err(|reason| usage!("{reason}"));
     }
     // Arguments on the command line can only belong to a single program, so Compose files and
     // Procfiles are not considered if any are given.
-    let found = match args.arguments.is_empty() {
+    let mut found = match args.arguments.is_empty() {
         true => init::find_in_checkout(&args.dir),
-        false => NodeProgram::find(&args.dir),
+        false => NodeProgram::find_all(&args.dir),
     };
-    found.ok_or_else(|| {
+    let is_named = |program: &NodeProgram| program.is_named_in(suites_text);
+    if found.iter().any(is_named) {
+        found.retain(is_named);
+    }
+    if found.len() > 1 {
+        return Err(ask_for_program(&found));
+    }
+    found.pop().ok_or_else(|| {
         if let Some(reason) = init::explain_missing_program(&args.dir) {
             return usage!("{reason}. Or specify your server with `tribunal init --bin FILE`");
         }
         usage!(
             "found no program in {dir}: looked for {LOOKED_FOR}. Specify your server with \
-             `tribunal init --bin FILE`"
+             `tribunal init --bin FILE`, or each node of a cluster with --command"
         )
     })
+}
+
+fn ask_for_program(candidates: &[NodeProgram]) -> CliError {
+    const LISTED_MAX: usize = 20;
+    let mut lines: Vec<String> = (candidates.iter().take(LISTED_MAX))
+        .map(|program| format!("--bin {}", quoted(&program.file.display().to_string())))
+        .collect();
+    if candidates.len() > LISTED_MAX {
+        lines.push(format!("and {} more", candidates.len() - LISTED_MAX));
+    }
+    usage!(
+        "found several programs. Choose your server, or pass the command of each node of a cluster with --command:\n  {}",
+        lines.join("\n  ")
+    )
 }
 
 /// The services of a Compose project, with the likeliest one for clients first. A project that
@@ -349,7 +457,8 @@ fn print_install_source(source: Option<&GitSource>) {
     }
 }
 
-fn print_summary(args: &InitArgs, node: &NodeProgram, language: Language, files: &[GeneratedFile]) {
+fn print_summary(args: &InitArgs, options: &InitOptions<'_>, files: &[GeneratedFile]) {
+    let node = options.program;
     let faint = output::FAINT;
     let interpreter: Vec<&str> = node.interpreter.iter().map(String::as_str).collect();
     let with = match interpreter.is_empty() {
@@ -364,12 +473,11 @@ fn print_summary(args: &InitArgs, node: &NodeProgram, language: Language, files:
             file.about
         );
     }
-    let needed = language
-        .starter()
-        .first()
-        .copied()
-        .filter(|_| args.requests.is_none());
-    let needed = needed.into_iter().chain(interpreter.first().copied());
+    let adapter = options.adapter.filter(|_| args.requests.is_none());
+    let starter = adapter.and_then(|adapter| adapter.language.starter().first().copied());
+    let is_in_path = options.cluster.is_some() && node.in_path;
+    let program = (interpreter.first().copied()).or(node.file.to_str().filter(|_| is_in_path));
+    let needed = starter.into_iter().chain(program);
     let in_path = |name: &&str| !name.contains('/');
     for missing in needed
         .filter(in_path)
@@ -380,17 +488,18 @@ fn print_summary(args: &InitArgs, node: &NodeProgram, language: Language, files:
     }
 }
 
-fn print_next_steps(
-    args: &InitArgs,
-    node: &NodeProgram,
-    language: Language,
-    files: &[GeneratedFile],
-) {
-    if !node.is_compose && node.processes.is_empty() {
+/// Says what the draft assumes about the system.
+fn print_advice(args: &InitArgs, options: &InitOptions<'_>) {
+    let node = options.program;
+    if !node.is_compose && node.processes.is_empty() && options.cluster.is_none() {
         init::note_missing_servers(&args.dir);
     }
     if args.lock {
         say!("\nThe adapter calls a lock library for Redis: replace its calls with yours.");
+    } else if let Some(cluster) = options.cluster {
+        for paragraph in cluster.advice() {
+            say!("\n{paragraph}");
+        }
     } else if node.is_compose {
         say!(
             "\nEach service of the Compose file is a group of nodes. Clients use the one that `client.group` names."
@@ -406,15 +515,20 @@ fn print_next_steps(
         );
     }
     if args.requests.is_none() && !args.lock {
-        say!(
-            "\nThe adapter sends GET, PUT and POST /KEY: replace them with your requests. A web application\nneeds no adapter: see --requests."
+        let advice = options.adapter.map_or(
+            "The suite sends GET and PUT /KEY: replace them with your requests. If those need code, --lang drafts\nan adapter.",
+            |adapter| adapter.interface.advice(),
         );
+        say!("\n{advice}");
     }
+}
+
+fn print_next_steps(args: &InitArgs, options: &InitOptions<'_>, files: &[GeneratedFile]) {
     say!("\nNext:");
     if args.dir != Path::new(".") {
         say!("  cd {}", quoted(&args.dir.display().to_string()));
     }
-    if let Some(build) = &node.build {
+    if let Some(build) = &options.program.build {
         say!("  {build}");
     }
     if args.requests.is_some() || args.lock {
@@ -423,8 +537,12 @@ fn print_next_steps(
         }
         return;
     }
-    let adapter = language.adapter_command(FOLDER);
-    say!("  tribunal adapter test -- {}", adapter.join(" "));
+    if let Some(adapter) = options.adapter {
+        if let Some(install) = adapter.install_command() {
+            say!("  {install}");
+        }
+        say!("  tribunal adapter test -- {}", adapter.command().join(" "));
+    }
     say!("  tribunal run {FOLDER}/suite.yaml");
     say!("  tribunal search {FOLDER}/suite.yaml");
     if args.model {

@@ -1,7 +1,7 @@
 //! Chooses between a project's Compose file and its program, so that the test runs the checkout.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde_yaml::Value as Yaml;
 
@@ -36,9 +36,11 @@ fn runs_checkout(file: &Path, program: Option<&NodeProgram>) -> bool {
             .is_some_and(|services| services.values().any(is_local))
 }
 
-/// Finds what to run, and says so if a Compose file has only published images.
-pub(crate) fn find_in_checkout(project: &Path) -> Option<NodeProgram> {
-    let own = NodeProgram::several(project).or_else(|| NodeProgram::find(project));
+/// Finds what to run, and says so if a Compose file has only published images. Returns several
+/// programs if the user must choose.
+pub(crate) fn find_in_checkout(project: &Path) -> Vec<NodeProgram> {
+    let mut own = NodeProgram::several(project)
+        .map_or_else(|| NodeProgram::find_all(project), |program| vec![program]);
     let Some(composed) = NodeProgram::composed(project) else {
         return own;
     };
@@ -48,18 +50,25 @@ pub(crate) fn find_in_checkout(project: &Path) -> Option<NodeProgram> {
         file.with_extension("override.yml"),
         file,
     ];
-    if files.iter().any(|file| runs_checkout(file, own.as_ref())) {
-        return Some(composed);
+    let is_run = |file: &PathBuf| match own.as_slice() {
+        [] => runs_checkout(file, None),
+        programs => programs
+            .iter()
+            .any(|program| runs_checkout(file, Some(program))),
+    };
+    if files.iter().any(is_run) {
+        return vec![composed];
     }
     // Beside a Compose file, a shell script usually deploys it.
-    let own = own.filter(|program| program.interpreter != ["bash"]);
-    let consequence = match own {
-        Some(_) => "it is not used; add the servers that your program needs as `groups`",
-        None => "the test does not run this checkout; add `build:`, or use --bin",
+    own.retain(|program| program.interpreter != ["bash"]);
+    let consequence = if own.is_empty() {
+        "the test does not run this checkout; add `build:`, or use --bin"
+    } else {
+        "it is not used; add the servers that your program needs as `groups`"
     };
     note!(
         "{} runs only published images, so {consequence}",
         composed.file.display()
     );
-    own.or(Some(composed))
+    if own.is_empty() { vec![composed] } else { own }
 }

@@ -1,27 +1,28 @@
-//! Finds the program that a project builds, to run it as a node.
+//! Finds the programs that a project builds, to run one as a node.
 
+use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
+use serde_json::Value as Json;
 use tribunal_targets::custom::compose::FILES;
 use tribunal_targets::target::program;
 
 use super::Language;
 use super::procfile::{self, ProcfileEntry};
 use super::python::find_application;
+use super::start_script::{NODE_EXTENSIONS, StartScript, TYPESCRIPT_RUNNERS};
 
 /// Maximum number of entries that are examined per folder.
 const ENTRIES_MAX: usize = 1000;
+/// A larger file is not examined as a shell script.
+const SCRIPT_BYTES_MAX: u64 = 1 << 20;
 /// Conventional names of server scripts, the most common first.
 const SERVER_STEMS: [&str; 4] = ["server", "main", "app", "index"];
 /// Conventional names of scripts that are not servers.
 const NON_SERVER_STEMS: [&str; 5] = ["setup", "conftest", "noxfile", "fabfile", "gulpfile"];
-/// File extensions of scripts that Node can run. TypeScript needs Node 22.18, or one of
-/// `TYPESCRIPT_RUNNERS`.
-const NODE_EXTENSIONS: [&str; 6] = ["js", "mjs", "cjs", "ts", "mts", "cts"];
-const TYPESCRIPT_RUNNERS: [&str; 2] = ["tsx", "ts-node"];
 /// Usual folders of virtual environments for Python.
 pub(super) const VIRTUAL_ENVIRONMENTS: [&str; 3] = [".venv", "venv", "env"];
 /// Name fragments of JAR files that do not contain the program.
@@ -50,19 +51,26 @@ pub(crate) struct NodeProgram {
     pub language: Language,
 }
 
-/// Lists what [`NodeProgram::find`] looks for, for the error message.
+/// Lists what [`NodeProgram::find_all`] looks for, for the error message.
 pub(crate) const LOOKED_FOR: &str = "a Compose file, Procfile, Cargo.toml, go.mod, package.json, a .jar in target/ or build/libs/, \
                               server.py (main, app, index; .py or .js), a Python package with \
                               __main__.py or server.py, here or in src/, a single script, a single \
                               executable file here or in bin/";
 
 impl NodeProgram {
-    /// Finds the program given by `--bin`: a path, or a name in `PATH`.
+    /// Finds the program given by `--bin`: a path, a name in `PATH`, or one of [`Self::find_all`].
     pub(crate) fn named(project: &Path, name: &str) -> Result<Self, String> {
         let given = Path::new(name);
         let found_by = format!("--bin {name}");
+        let find_known = |file: &Path| {
+            let mut programs = Self::find_all(project).into_iter();
+            programs.find(|program| program.file == file)
+        };
         let candidates = [given.to_owned(), project.join(given)];
         let Some(path) = candidates.iter().find(|path| path.is_file()) else {
+            if let Some(known) = find_known(given.strip_prefix(".").unwrap_or(given)) {
+                return Ok(known);
+            }
             if name.contains('/') {
                 return Err(format!(
                     "{name} does not exist; build it first, or correct --bin"
@@ -81,15 +89,17 @@ impl NodeProgram {
         let file = path
             .strip_prefix(&project)
             .map_or(path.clone(), Path::to_owned);
-        Ok(Self::from_file(file, found_by).with_local_interpreter(&project))
+        let known = find_known(&file);
+        Ok(known
+            .unwrap_or_else(|| Self::from_file(file, found_by).with_local_interpreter(&project)))
     }
 
     /// The programs of a project's Procfile and the servers that they need. A single program
-    /// counts only if [`Self::find`] finds none.
+    /// counts only if the project's other files do not say enough.
     pub(crate) fn several(project: &Path) -> Option<Self> {
         let processes = procfile::read_entries(project);
         let application = find_application(project).map(|(file, _)| file);
-        if processes.len() == 1 && application.is_none() && Self::find(project).is_some() {
+        if processes.len() == 1 && application.is_none() && !needs_own_command(project) {
             return None;
         }
         let names: Vec<&str> = processes.iter().map(|it| it.name.as_str()).collect();
@@ -104,7 +114,9 @@ impl NodeProgram {
         let mut program = Self::from_file(file.into(), names.join(", "));
         if file == "package.json" {
             program.language = Language::Node;
-            program.build = find_node_script(project).and_then(|script| script.build);
+            program.build = find_node_scripts(project)
+                .into_iter()
+                .find_map(|script| script.build);
         }
         (!processes.is_empty()).then_some(Self {
             processes,
@@ -113,21 +125,39 @@ impl NodeProgram {
         })
     }
 
-    /// Detects the project's server program; see [`LOOKED_FOR`].
-    pub(crate) fn find(project: &Path) -> Option<Self> {
+    /// Finds the programs that may be the project's server; see [`LOOKED_FOR`].
+    pub(crate) fn find_all(project: &Path) -> Vec<Self> {
         // Build manifests are the strongest evidence, so they come before guesses by file name.
+        let built = [
+            find_cargo_binaries(project),
+            find_go_programs(project),
+            find_node_scripts(project),
+            Vec::from_iter(find_jar(project)),
+        ]
+        .concat();
+        if !built.is_empty() {
+            return built;
+        }
         let finders = [
-            find_cargo_binary,
-            find_go_program,
-            find_node_script,
-            find_jar,
-            find_conventional_script,
-            find_python_package,
-            find_only_script,
-            find_only_executable,
+            find_conventional_scripts,
+            find_python_packages,
+            find_other_programs,
         ];
-        let found = finders.iter().find_map(|finder| finder(project))?;
-        Some(found.with_local_interpreter(project))
+        let mut found = finders.iter().map(|finder| finder(project));
+        let programs = found
+            .find(|programs| !programs.is_empty())
+            .unwrap_or_default();
+        let programs = programs.into_iter();
+        programs
+            .map(|program| program.with_local_interpreter(project))
+            .collect()
+    }
+
+    /// Whether a suite has the path of this program.
+    pub(crate) fn is_named_in(&self, suite: &str) -> bool {
+        let mut words =
+            suite.split(|letter: char| letter.is_whitespace() || "\"',[]".contains(letter));
+        words.any(|word| word.contains('/') && Path::new(word).ends_with(&self.file))
     }
 
     /// Uses the interpreter that is installed in the project: the Python of a virtual environment,
@@ -135,17 +165,13 @@ impl NodeProgram {
     fn with_local_interpreter(mut self, project: &Path) -> Self {
         let extension = self.file.extension().and_then(OsStr::to_str).unwrap_or("");
         let installed = match self.interpreter.first().map(String::as_str) {
-            Some("python3") => VIRTUAL_ENVIRONMENTS
-                .map(|folder| format!("{folder}/bin/python"))
-                .to_vec(),
+            Some("python3") => find_local_python(project),
             Some("node") if extension.ends_with("ts") => TYPESCRIPT_RUNNERS
                 .map(|name| format!("node_modules/.bin/{name}"))
-                .to_vec(),
-            _ => Vec::new(),
+                .into_iter()
+                .find(|path| project.join(path).exists()),
+            _ => None,
         };
-        let installed = installed
-            .into_iter()
-            .find(|path| project.join(path).exists());
         if let (Some(first), Some(installed)) = (self.interpreter.first_mut(), installed) {
             *first = installed;
         }
@@ -199,7 +225,35 @@ impl NodeProgram {
     }
 }
 
-/// Says why a project of a known kind has no program for [`NodeProgram::find`], and what to do.
+/// The Python of the project's virtual environment, relative to the project.
+pub(super) fn find_local_python(project: &Path) -> Option<String> {
+    let paths = VIRTUAL_ENVIRONMENTS.map(|folder| format!("{folder}/bin/python"));
+    paths.into_iter().find(|path| project.join(path).exists())
+}
+
+/// Whether the only command of the Procfile, or else the start script, must be run as it is.
+fn needs_own_command(project: &Path) -> bool {
+    let programs = NodeProgram::find_all(project);
+    if project.join("Procfile").is_file() {
+        return programs.len() != 1;
+    }
+    let start = read_node_package(project)
+        .as_ref()
+        .and_then(parse_start_script);
+    // In a project of another language, the script usually starts a front end.
+    let is_node = programs
+        .iter()
+        .all(|program| program.language == Language::Node);
+    let is_found = |start: StartScript| {
+        start.is_complete
+            && programs
+                .iter()
+                .all(|program| program.file == Path::new(&start.file))
+    };
+    programs.is_empty() || (is_node && !start.is_some_and(is_found))
+}
+
+/// Says why a project of a known kind has no program for [`NodeProgram::find_all`], and what to do.
 pub(crate) fn explain_missing_program(project: &Path) -> Option<String> {
     const PROCFILE: &str = "list the programs in a Procfile, such as `web: COMMAND --port $PORT`";
     const NO_JAR: &str = "has no .jar in target/ or build/libs/ yet";
@@ -240,80 +294,110 @@ pub(crate) fn explain_missing_program(project: &Path) -> Option<String> {
         .find(|(name, ..)| project.join(name).is_file())?;
     let path = project.join(name);
     if name == "package.json"
-        && let Err(error) = serde_json::from_slice::<serde_json::Value>(&fs::read(&path).ok()?)
+        && let Err(error) = serde_json::from_slice::<Json>(&fs::read(&path).ok()?)
     {
         return Some(format!("{} is not valid JSON: {error}", path.display()));
     }
     Some(format!("{} {problem}: {remedy}", path.display()))
 }
 
-/// Finds the first binary of a Rust package. Prefers the release build, and uses the debug build
-/// only if no release build exists.
-fn find_cargo_binary(project: &Path) -> Option<NodeProgram> {
-    let manifest = fs::read_to_string(project.join("Cargo.toml")).ok()?;
-    // A line-based scan is enough to find `name`, and avoids a dependency on a TOML parser.
-    let name_in = |section: &str| {
-        let mut lines = manifest
-            .lines()
-            .skip_while(|line| line.trim() != section)
-            .skip(1);
-        let within = lines.by_ref().take_while(|line| !line.starts_with('['));
-        let mut names = within.filter_map(|line| {
-            let (key, value) = line.split_once('=')?;
-            (key.trim() == "name").then(|| value.trim().trim_matches('"').to_owned())
+/// The text that `key` has in each `section` of a Cargo manifest.
+fn read_manifest_values<'a>(manifest: &'a str, section: &str, key: &str) -> Vec<&'a str> {
+    // A line-based scan is enough for names, and avoids a dependency on a TOML parser.
+    let mut is_within = false;
+    let mut values = Vec::new();
+    for line in manifest.lines().map(str::trim) {
+        if line.starts_with('[') {
+            is_within = line.starts_with(section);
+        } else if let Some((name, value)) = line.split_once('=')
+            && is_within
+            && name.trim() == key
+        {
+            values.extend(value.split(['"', '\'']).nth(1));
+        }
+    }
+    values
+}
+
+/// The names of a Rust package's binaries, or only the one that `cargo run` starts by default.
+fn list_cargo_binaries(project: &Path) -> BTreeSet<String> {
+    let Ok(manifest) = fs::read_to_string(project.join("Cargo.toml")) else {
+        return BTreeSet::new();
+    };
+    let values = |section, key| read_manifest_values(&manifest, section, key);
+    if let [default] = values("[package]", "default-run")[..] {
+        return BTreeSet::from([default.to_owned()]);
+    }
+    let declared_paths = values("[[bin]]", "path");
+    let is_undeclared_source = |file: &Path| {
+        file.is_file() && declared_paths.iter().all(|path| project.join(path) != file)
+    };
+    let mut names = values("[[bin]]", "name");
+    if is_undeclared_source(&project.join("src/main.rs")) {
+        names.extend(values("[package]", "name"));
+    }
+    let entries = sorted_entries(&project.join("src/bin"));
+    let binaries = entries.iter().filter(|entry| {
+        let is_source = entry.extension() == Some(OsStr::new("rs"));
+        (is_source && is_undeclared_source(entry)) || is_undeclared_source(&entry.join("main.rs"))
+    });
+    names.extend(binaries.filter_map(|entry| entry.file_stem()?.to_str()));
+    names.into_iter().map(str::to_owned).collect()
+}
+
+/// Prefers the release build of a binary, and uses the debug build only if no release build exists.
+fn find_cargo_binaries(project: &Path) -> Vec<NodeProgram> {
+    let locate = |name: String| {
+        let path_for = |profile: &str| Path::new("target").join(profile).join(&name);
+        let is_built = |profile: &str| project.join(path_for(profile)).exists();
+        let debug_only = !is_built("release") && is_built("debug");
+        let file = path_for(if debug_only { "debug" } else { "release" });
+        let found_by = format!("Cargo.toml, binary {name}");
+        NodeProgram::with_build_command(project, file, found_by, "cargo build --release".into())
+    };
+    list_cargo_binaries(project)
+        .into_iter()
+        .map(locate)
+        .collect()
+}
+
+/// Finds the name and package of each program of a Go module: at its root, and in `cmd`.
+pub(super) fn find_go_packages(project: &Path) -> Vec<(String, String)> {
+    let module = fs::read_to_string(project.join("go.mod")).unwrap_or_default();
+    let Some(path) = module.lines().find_map(|line| line.strip_prefix("module ")) else {
+        return Vec::new();
+    };
+    let module_name = path.trim().rsplit('/').next().unwrap_or_default();
+    let mut packages = Vec::new();
+    if is_go_program(project) {
+        packages.push((module_name.to_owned(), ".".to_owned()));
+    }
+    for folder in sorted_entries(&project.join("cmd")) {
+        if let Some(name) = folder.file_name().and_then(OsStr::to_str)
+            && is_go_program(&folder)
+        {
+            packages.push((name.to_owned(), format!("./cmd/{name}")));
+        }
+    }
+    packages
+}
+
+fn find_go_programs(project: &Path) -> Vec<NodeProgram> {
+    let mut programs = Vec::new();
+    for (name, package) in find_go_packages(project) {
+        // The built program needs another file name if a package folder already has its name.
+        let file = match project.join(&name).is_dir() {
+            true => Path::new("bin").join(&name),
+            false => PathBuf::from(&name),
+        };
+        let build = format!("go build -o {} {package}", file.display());
+        let found_by = format!("go.mod, program {name}");
+        programs.push(NodeProgram {
+            language: Language::Go,
+            ..NodeProgram::with_build_command(project, file, found_by, build)
         });
-        names.next()
-    };
-    let in_bin = || first_file_stem(&project.join("src/bin"), "rs");
-    let in_main = || {
-        let main = project.join("src/main.rs").exists();
-        main.then(|| name_in("[package]")).flatten()
-    };
-    let name = name_in("[[bin]]").or_else(in_main).or_else(in_bin)?;
-    let path_for = |profile: &str| Path::new("target").join(profile).join(&name);
-    let debug_only =
-        !project.join(path_for("release")).exists() && project.join(path_for("debug")).exists();
-    let file = path_for(if debug_only { "debug" } else { "release" });
-    let build = "cargo build --release".to_owned();
-    Some(NodeProgram::with_build_command(
-        project,
-        file,
-        format!("Cargo.toml, binary {name}"),
-        build,
-    ))
-}
-
-/// Finds the name and package of a Go module's program: the module's root if that holds the package
-/// `main`, or else the first folder in `cmd`.
-pub(super) fn find_go_package(project: &Path) -> Option<(String, String)> {
-    let module = fs::read_to_string(project.join("go.mod")).ok()?;
-    let path = module
-        .lines()
-        .find_map(|line| line.strip_prefix("module "))?;
-    Some(if is_go_program(project) {
-        (path.trim().rsplit('/').next()?.to_owned(), ".".to_owned())
-    } else {
-        let mut folders = sorted_entries(&project.join("cmd")).into_iter();
-        let folder = folders.find(|folder| is_go_program(folder))?;
-        let name = folder.file_name()?.to_str()?.to_owned();
-        (name.clone(), format!("./cmd/{name}"))
-    })
-}
-
-fn find_go_program(project: &Path) -> Option<NodeProgram> {
-    let (name, package) = find_go_package(project)?;
-    // The built program needs another file name if a package folder already has its name.
-    let file = match project.join(&name).is_dir() {
-        true => Path::new("bin").join(&name),
-        false => PathBuf::from(&name),
-    };
-    let build = format!("go build -o {} {package}", file.display());
-    let program =
-        NodeProgram::with_build_command(project, file, format!("go.mod, program {name}"), build);
-    Some(NodeProgram {
-        language: Language::Go,
-        ..program
-    })
+    }
+    programs
 }
 
 /// Whether a folder holds the package `main`.
@@ -321,65 +405,88 @@ fn is_go_program(folder: &Path) -> bool {
     sorted_entries(folder).iter().any(|file| {
         let is_source = file.extension() == Some(OsStr::new("go"));
         let text = is_source.then(|| fs::read_to_string(file).unwrap_or_default());
-        text.is_some_and(|text| text.lines().any(|line| line.trim_end() == "package main"))
+        let has_line = |wanted| {
+            text.iter()
+                .flat_map(|text| text.lines())
+                .any(|line| line.trim_end() == wanted)
+        };
+        has_line("package main") && !has_line("//go:build ignore")
     })
 }
 
-/// Finds a Node package's script: the one that `start` runs, its `bin` or `main`, or a usual name. If
-/// the file does not exist yet, sets `npm run build` as the build command.
-fn find_node_script(project: &Path) -> Option<NodeProgram> {
-    let text = fs::read_to_string(project.join("package.json")).ok()?;
-    let package: serde_json::Value = serde_json::from_str(&text).ok()?;
-    let text_at = |pointer| package.pointer(pointer).and_then(|text| text.as_str());
-    let started = text_at("/scripts/start").and_then(|start| {
-        let is_script = |word: &&str| {
-            let extension = word.rsplit_once('.').map(|(_, extension)| extension);
-            extension.is_some_and(|extension| NODE_EXTENSIONS.contains(&extension))
-        };
-        let mut words = start.split_whitespace().skip_while(|word| *word == "npx");
-        let runs_node = words
-            .next()
-            .is_some_and(|word| word == "node" || TYPESCRIPT_RUNNERS.contains(&word));
-        runs_node.then(|| words.find(is_script))?
-    });
-    // `main` is what other packages import.
-    let name = text_at("/name")
-        .and_then(|name| name.rsplit('/').next())
-        .unwrap_or_default();
-    let programs = package["bin"].as_object();
-    let program = programs.and_then(|all| all.get(name).or_else(|| all.values().next()));
-    let program = program.unwrap_or(&package["bin"]).as_str();
-    let named = [started, program.or_else(|| text_at("/main"))]
+fn read_node_package(project: &Path) -> Option<Json> {
+    serde_json::from_slice(&fs::read(project.join("package.json")).ok()?).ok()
+}
+
+fn parse_start_script(package: &Json) -> Option<StartScript> {
+    StartScript::parse(package["scripts"]["start"].as_str()?)
+}
+
+/// The files in a Node package's `bin`, or only the one that has the package's name.
+fn list_node_binaries(package: &Json) -> Vec<&str> {
+    let name = package["name"].as_str().unwrap_or_default();
+    let name = name.rsplit('/').next().unwrap_or_default();
+    let binaries = &package["bin"];
+    if let Some(file) = binaries.as_str().or_else(|| binaries[name].as_str()) {
+        return vec![file];
+    }
+    let files = binaries
+        .as_object()
         .into_iter()
-        .flatten();
-    let named = named.map(|name| PathBuf::from(name.trim_start_matches("./")));
-    let named = Vec::from_iter(named);
-    let usual = |extension: &str| {
-        let files = ["", "src"].into_iter().flat_map(|folder| {
-            SERVER_STEMS.map(|stem| Path::new(folder).join(format!("{stem}.{extension}")))
-        });
-        Vec::from_iter(files)
+        .flat_map(|all| all.values());
+    Vec::from_iter(BTreeSet::from_iter(files.filter_map(Json::as_str)))
+}
+
+/// Finds a Node package's scripts: the one that `start` runs, or else those of `bin`, `main`, or a
+/// usual name. If a file does not exist yet, sets `npm run build` as the build command.
+fn find_node_scripts(project: &Path) -> Vec<NodeProgram> {
+    let Some(package) = read_node_package(project) else {
+        return Vec::new();
     };
-    let exists = |file: &&PathBuf| project.join(file).is_file();
-    let is_built = text_at("/scripts/build").is_some();
-    let file = (named.iter().find(exists).cloned())
-        .or_else(|| {
-            named
-                .first()
-                .filter(|_| is_built && program.is_some())
-                .cloned()
-        })
-        .or_else(|| usual("js").iter().find(exists).cloned())
-        .or_else(|| named.first().filter(|_| is_built).cloned())
-        .or_else(|| usual("ts").iter().find(exists).cloned())?;
-    let found_by = format!("package.json, {}", file.display());
-    let program =
-        NodeProgram::with_build_command(project, file, found_by, "npm run build".to_owned());
-    Some(NodeProgram {
-        interpreter: vec!["node".into()],
-        language: Language::Node,
-        ..program
-    })
+    let to_program = |file: &str| {
+        let file = file.trim_start_matches("./");
+        let found_by = format!("package.json, {file}");
+        NodeProgram {
+            interpreter: vec!["node".into()],
+            language: Language::Node,
+            ..NodeProgram::with_build_command(
+                project,
+                file.into(),
+                found_by,
+                "npm run build".into(),
+            )
+        }
+    };
+    let is_built = package["scripts"]["build"].is_string();
+    let exists = |file: &&str| project.join(file).is_file();
+    let will_exist = |file: &&str| is_built || exists(file);
+    if let Some(start) = parse_start_script(&package).filter(|start| will_exist(&&*start.file)) {
+        return vec![NodeProgram {
+            interpreter: start.interpreter(project),
+            ..to_program(&start.file)
+        }];
+    }
+    let usual = |extension: &str| {
+        ["", "src/"].map(|folder| SERVER_STEMS.map(|stem| format!("{folder}{stem}.{extension}")))
+    };
+    let (scripts, sources) = (usual("js").concat(), usual("ts").concat());
+    // `main` is what other packages import.
+    let main = package["main"].as_str();
+    let choices: [Vec<&str>; 5] = [
+        list_node_binaries(&package)
+            .into_iter()
+            .filter(will_exist)
+            .collect(),
+        main.into_iter().filter(exists).collect(),
+        scripts.iter().map(String::as_str).filter(exists).collect(),
+        main.into_iter().filter(will_exist).collect(),
+        sources.iter().map(String::as_str).filter(exists).collect(),
+    ];
+    let files = choices.into_iter().find(|files| !files.is_empty());
+    let programs = files.into_iter().flatten().map(to_program);
+    programs
+        .map(|program| program.with_local_interpreter(project))
+        .collect()
 }
 
 /// Finds the largest JAR of Maven or Gradle, which is the one that contains the dependencies.
@@ -400,86 +507,105 @@ fn find_jar(project: &Path) -> Option<NodeProgram> {
     })
 }
 
-fn find_conventional_script(project: &Path) -> Option<NodeProgram> {
-    let names = SERVER_STEMS
-        .iter()
-        .flat_map(|stem| ["py", "js"].map(|kind| format!("{stem}.{kind}")));
-    let mut names = names.map(PathBuf::from);
-    let file = names.find(|name| project.join(name).is_file())?;
+fn program_at(file: PathBuf) -> NodeProgram {
     let found_by = file.display().to_string();
-    Some(NodeProgram::from_file(file, found_by))
+    NodeProgram::from_file(file, found_by)
 }
 
-fn find_only_script(project: &Path) -> Option<NodeProgram> {
+fn find_conventional_scripts(project: &Path) -> Vec<NodeProgram> {
+    let names = SERVER_STEMS
+        .iter()
+        .flat_map(|stem| ["py", "js"].map(|kind| PathBuf::from(format!("{stem}.{kind}"))));
+    let files = names.filter(|name| project.join(name).is_file());
+    files.map(program_at).collect()
+}
+
+/// Finds the Python packages to run as modules. Run as a file, one could not import its siblings.
+fn find_python_packages(project: &Path) -> Vec<NodeProgram> {
+    let find_module = |folder: &str, package: &Path| {
+        let name = package.file_name()?.to_str()?;
+        let is_package = package.join("__init__.py").is_file();
+        let stems = ["__main__"].into_iter().chain(SERVER_STEMS);
+        let mut stems = stems.filter(|stem| package.join(format!("{stem}.py")).is_file());
+        let stem = stems
+            .next()
+            .filter(|stem| is_package || *stem == "__main__")?;
+        let module = match stem {
+            "__main__" => name.to_owned(),
+            _ => format!("{name}.{stem}"),
+        };
+        Some(NodeProgram {
+            interpreter: vec!["python3".into(), "-m".into()],
+            python_path: Some(folder.into()),
+            file: module.into(),
+            in_path: true,
+            ..program_at(Path::new(folder).join(name).join(format!("{stem}.py")))
+        })
+    };
+    let mut programs = Vec::new();
+    for folder in ["src", ""] {
+        let packages = sorted_entries(&project.join(folder));
+        programs.extend(
+            packages
+                .iter()
+                .filter_map(|package| find_module(folder, package)),
+        );
+    }
+    programs
+}
+
+/// Finds the only script of the directory, or else all its scripts, and the executable files of the
+/// directory and of its `bin`.
+fn find_other_programs(project: &Path) -> Vec<NodeProgram> {
     let is_script = |file: &PathBuf| {
         let extension = file.extension().and_then(OsStr::to_str);
         let stem = file.file_stem().and_then(OsStr::to_str).unwrap_or_default();
         let is_server = !NON_SERVER_STEMS.contains(&stem) && !stem.ends_with(".config");
         matches!(extension, Some("py" | "js")) && is_server && file.is_file()
     };
-    let mut scripts = sorted_entries(project).into_iter().filter(is_script);
-    // If there are several scripts, it is unclear which is the server, so choose none.
-    let (only, None) = (scripts.next()?, scripts.next()) else {
-        return None;
+    let is_executable = |file: &PathBuf| {
+        let meta = file.metadata();
+        meta.is_ok_and(|meta| meta.is_file() && meta.permissions().mode() & 0o111 != 0)
     };
-    let file = PathBuf::from(only.file_name()?);
-    let found_by = file.display().to_string();
-    Some(NodeProgram::from_file(file, found_by))
-}
-
-/// Finds a Python package to run as a module. Run as a file, it could not import its siblings.
-fn find_python_package(project: &Path) -> Option<NodeProgram> {
-    ["src", ""].iter().find_map(|folder| {
-        let packages = sorted_entries(&project.join(folder)).into_iter();
-        packages.filter(|it| it.is_dir()).find_map(|package| {
-            let name = package.file_name()?.to_str()?;
-            let is_package = package.join("__init__.py").is_file();
-            let stems = ["__main__"].into_iter().chain(SERVER_STEMS);
-            let mut stems = stems.filter(|stem| package.join(format!("{stem}.py")).is_file());
-            let stem = stems
-                .next()
-                .filter(|stem| is_package || *stem == "__main__")?;
-            let module = match stem {
-                "__main__" => name.to_owned(),
-                _ => format!("{name}.{stem}"),
-            };
-            let found_by = Path::new(folder).join(name).join(format!("{stem}.py"));
-            let script = NodeProgram::from_file(found_by.clone(), found_by.display().to_string());
-            Some(NodeProgram {
-                interpreter: vec!["python3".into(), "-m".into()],
-                python_path: Some(folder.into()),
-                file: module.into(),
-                in_path: true,
-                ..script
-            })
-        })
-    })
-}
-
-/// The only executable file of the directory, or of its `bin`.
-fn find_only_executable(project: &Path) -> Option<NodeProgram> {
-    ["", "bin"].iter().find_map(|folder| {
-        let mut files = sorted_entries(&project.join(folder))
+    let entries = sorted_entries(project);
+    let mut files: BTreeSet<PathBuf> = entries
+        .iter()
+        .filter(|file| is_script(file))
+        .cloned()
+        .collect();
+    if files.len() != 1 {
+        let entries = entries
             .into_iter()
-            .filter(|file| {
-                let meta = file.metadata();
-                meta.is_ok_and(|meta| meta.is_file() && meta.permissions().mode() & 0o111 != 0)
-            });
-        let (file, None) = (files.next()?, files.next()) else {
-            return None;
-        };
-        let file = Path::new(folder).join(file.file_name()?);
-        Some(NodeProgram::from_file(
-            file.clone(),
-            format!("the only executable, {}", file.display()),
-        ))
-    })
+            .chain(sorted_entries(&project.join("bin")));
+        files.extend(entries.filter(|file| is_executable(file) && !is_cluster_script(file)));
+    }
+    let files = files
+        .iter()
+        .filter_map(|file| file.strip_prefix(project).ok());
+    files.map(|file| program_at(file.to_owned())).collect()
 }
 
-fn first_file_stem(folder: &Path, extension: &str) -> Option<String> {
-    let mut files = sorted_entries(folder).into_iter();
-    let first = files.find(|file| file.extension() == Some(OsStr::new(extension)))?;
-    first.file_stem()?.to_str().map(str::to_owned)
+/// Whether a shell script starts several processes in the background, or kills some by name. Such a
+/// script manages a whole cluster, and may erase its data, so it must not become the command of a node.
+fn is_cluster_script(file: &Path) -> bool {
+    let is_small = file
+        .metadata()
+        .is_ok_and(|meta| meta.len() <= SCRIPT_BYTES_MAX);
+    let Some(text) = is_small.then(|| fs::read_to_string(file).ok()).flatten() else {
+        return false;
+    };
+    let is_shell = text
+        .lines()
+        .next()
+        .is_some_and(|line| line.starts_with("#!") && line.contains("sh"));
+    let lines = text
+        .lines()
+        .filter(|line| !line.trim_start().starts_with('#'));
+    let words: Vec<&str> = lines.flat_map(str::split_whitespace).collect();
+    let jobs = words.iter().filter(|word| **word == "&").count();
+    let has_several_jobs = jobs > 1 || (jobs == 1 && words.contains(&"done"));
+    (is_shell || file.extension() == Some(OsStr::new("sh")))
+        && (has_several_jobs || words.contains(&"pkill") || words.contains(&"killall"))
 }
 
 /// Lists a folder in sorted order; empty if it cannot be read.
@@ -496,6 +622,12 @@ mod tests {
 
     /// The program that is found in a project with these files.
     fn find_in(files: &[(&str, &str)]) -> Option<NodeProgram> {
+        let mut programs = find_all_in(files);
+        assert!(programs.len() <= 1, "{programs:?}");
+        programs.pop()
+    }
+
+    fn find_all_in(files: &[(&str, &str)]) -> Vec<NodeProgram> {
         let dir = tempfile::tempdir().unwrap();
         for (name, text) in files {
             let file = dir.path().join(name);
@@ -504,7 +636,7 @@ mod tests {
             let mode = if text.starts_with("#!") { 0o755 } else { 0o644 };
             fs::set_permissions(&file, fs::Permissions::from_mode(mode)).unwrap();
         }
-        NodeProgram::find(dir.path())
+        NodeProgram::find_all(dir.path())
     }
 
     const PACKAGE: (&str, &str) = ("Cargo.toml", "[package]\nname = \"kv\"\n\n[dependencies]\n");
@@ -573,10 +705,51 @@ mod tests {
         );
         let only = find_in(&[("minikv.py", ""), ("README", "")]);
         assert_eq!(only.unwrap().file, Path::new("minikv.py"));
-        // Two scripts are ambiguous.
-        assert_eq!(find_in(&[("one.py", ""), ("two.py", "")]), None);
-        assert_eq!(find_in(&[("one", "#!"), ("two", "#!")]), None);
         assert_eq!(find_in(&[("README", "")]), None);
+    }
+
+    #[test]
+    fn all_programs_are_listed_unless_the_project_names_one() {
+        let list = |files: &[(&str, &str)]| {
+            let programs = find_all_in(files);
+            let names = programs.iter().map(|program| program.file.display());
+            tribunal_results::text::join(names, " ").replace("target/release/", "")
+        };
+        assert_eq!(list(&[("one.py", ""), ("two.py", "")]), "one.py two.py");
+        assert_eq!(
+            list(&[("main.py", ""), ("server.py", "")]),
+            "server.py main.py"
+        );
+        assert_eq!(list(&[("build", "#!"), ("bin/kv", "#!")]), "bin/kv build");
+        assert_eq!(list(&[("a/__main__.py", ""), ("b/__main__.py", "")]), "a b");
+        let (module, go) = (("go.mod", "module kv"), "package main");
+        assert_eq!(
+            list(&[module, ("cmd/bench/a.go", go), ("cmd/kvd/a.go", go)]),
+            "bench kvd"
+        );
+        let binaries = ("package.json", r#"{"bin": {"a": "a.js", "b": "b.js"}}"#);
+        assert_eq!(list(&[binaries, ("a.js", ""), ("b.js", "")]), "a.js b.js");
+        let (main, tool) = (("src/main.rs", ""), ("src/bin/ctl/main.rs", ""));
+        assert_eq!(list(&[PACKAGE, main, tool]), "ctl kv");
+        for (more, expected) in [
+            ("default-run = 'kv' # the server", "kv"),
+            ("[[bin]]\nname = 'kvd'\npath = 'src/main.rs'", "ctl kvd"),
+        ] {
+            let manifest = format!("[package]\nname = 'kv'\n{more}");
+            assert_eq!(list(&[("Cargo.toml", &manifest), main, tool]), expected);
+        }
+    }
+
+    #[test]
+    fn a_script_that_manages_a_cluster_is_no_node() {
+        for (script, is_node) in [
+            ("#!/bin/sh\n# Stop it with pkill\nexec kv \"$@\"", true),
+            ("#!/bin/sh\nkv 1 &\nkv 2 &\nwait", false),
+            ("#!/bin/bash\nfor id in 1 2; do\n  kv $id &\ndone", false),
+            ("#!/bin/sh\npkill kv\nkv", false),
+        ] {
+            assert_eq!(find_in(&[("start", script)]).is_some(), is_node, "{script}");
+        }
     }
 
     #[test]
@@ -598,6 +771,26 @@ mod tests {
         let program = find_in(&[("package.json", starts), ("src/kv.ts", ""), tsx]).unwrap();
         assert_eq!(program.interpreter, ["node_modules/.bin/tsx"]);
         assert_eq!(program.file, Path::new("src/kv.ts"));
+        let ts_node = ("node_modules/.bin/ts-node", "#!");
+        for (start, installed, expected) in [
+            (
+                "ts-node ./src/main.ts",
+                ts_node,
+                "node_modules/.bin/ts-node",
+            ),
+            ("ts-node src/main.ts", tsx, "ts-node"),
+            ("node src/main.ts", ts_node, "node"),
+            ("next start", ts_node, "node_modules/.bin/tsx"),
+        ] {
+            let package = format!(r#"{{"scripts":{{"start":"{start}"}}}}"#);
+            let files = [
+                ("package.json", &*package),
+                ("src/main.ts", ""),
+                tsx,
+                installed,
+            ];
+            assert_eq!(find_in(&files).unwrap().interpreter, [expected], "{start}");
+        }
         // Nothing says what to run.
         assert_eq!(
             find_in(&[("package.json", "{}"), ("jest.config.js", "")]),
@@ -633,6 +826,10 @@ mod tests {
         write(r#"{"scripts":{"start":"next start"}}"#);
         assert!(NodeProgram::several(dir.path()).is_some());
         fs::write(dir.path().join("server.js"), "").unwrap();
+        assert!(NodeProgram::several(dir.path()).is_some());
+        write(r#"{"scripts":{"start":"node --import tsx server.js"}}"#);
+        assert!(NodeProgram::several(dir.path()).is_some());
+        write(r#"{"scripts":{"start":"node server.js"}}"#);
         assert_eq!(NodeProgram::several(dir.path()), None);
     }
 

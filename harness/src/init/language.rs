@@ -14,7 +14,7 @@ const PROJECT_DESCRIPTION: &str = "sends GET, PUT and POST /KEY to the server un
 pub(crate) enum Language {
     /// Python 3, with its standard library only.
     Python,
-    /// Go, started by `go run`.
+    /// Go, which Tribunal builds before a run.
     Go,
     /// JavaScript, for Node.
     Node,
@@ -25,7 +25,7 @@ pub(crate) enum Language {
 }
 
 impl Language {
-    /// The file name of the adapter.
+    /// The file name of the adapter for HTTP.
     pub(crate) const fn file(self) -> &'static str {
         match self {
             Self::Python => "client.py",
@@ -64,16 +64,6 @@ impl Language {
             ),
             Self::Java | Self::Shell => return None,
         })
-    }
-
-    /// The command that runs the adapter in `folder`.
-    pub(crate) fn adapter_command(self, folder: &str) -> Vec<String> {
-        let mut words: Vec<String> = self.starter().iter().map(ToString::to_string).collect();
-        words.push(format!("{folder}/{}", self.file()));
-        if let (Self::Go, Some((helper, _))) = (self, self.helper()) {
-            words.push(format!("{folder}/{helper}"));
-        }
-        words
     }
 
     const fn sample_adapter(self) -> &'static str {

@@ -2,9 +2,12 @@
 
 use std::path::Path;
 
-use super::find::VIRTUAL_ENVIRONMENTS;
+use super::find::find_local_python;
 use super::servers::SERVERS;
-use super::{FOLDER, GeneratedFile, Language, NodeProgram, ProcfileEntry, quote_for_yaml};
+use super::{
+    FOLDER, GeneratedFile, Language, NodeProgram, ProcfileEntry, quote_for_yaml,
+    suite_relative_path,
+};
 
 /// Stands for a project that has no server of its own. CI installs the servers that `suite` names.
 pub(crate) fn library_program(project: &Path, suite: Option<&str>) -> NodeProgram {
@@ -30,12 +33,7 @@ pub(crate) fn library_program(project: &Path, suite: Option<&str>) -> NodeProgra
 
 /// The suite and its adapter; `None` if there is no draft in this language.
 pub(crate) fn lock_files(project: &Path, language: Language) -> Option<[GeneratedFile; 2]> {
-    let mut pythons = VIRTUAL_ENVIRONMENTS
-        .iter()
-        .map(|it| format!("{it}/bin/python"));
-    let python = pythons
-        .find(|it| project.join(it).exists())
-        .map(|it| format!("{{{{suite.dir}}}}/../{it}"));
+    let python = find_local_python(project).map(|path| suite_relative_path(&path));
     let (starter, name, adapter) = match language {
         Language::Python => (
             python.as_deref().unwrap_or("python3"),

@@ -4,17 +4,21 @@
 
 mod checkout;
 mod ci;
+mod cluster;
 mod existing;
 mod files;
 mod find;
+mod interface;
 mod language;
 mod lock;
 mod model;
+mod ports;
 mod procfile;
 mod python;
 mod requests;
 mod servers;
 mod setup;
+mod start_script;
 
 use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions};
@@ -23,12 +27,16 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use tribunal_targets::custom::command::template::stray_variable;
+
 pub(crate) use checkout::find_in_checkout;
 pub(crate) use ci::{adapt_ci_files, github_secret_name, list_suites};
+pub(crate) use cluster::{Cluster, NodeCommands, has_cluster_procfile};
 pub(crate) use existing::{back_up, extend_gitignore, find_omitted_suites, read_suites};
 pub(crate) use files::{CiProvider, InitOptions, generate_files};
 pub(crate) use find::explain_missing_program;
 pub(crate) use find::{LOOKED_FOR, NodeProgram};
+pub(crate) use interface::{AdapterDraft, Interface};
 pub(crate) use language::Language;
 pub(crate) use lock::{library_program, lock_files};
 pub(crate) use model::model_files;
@@ -176,6 +184,25 @@ fn strip_credentials(url: &str) -> String {
         }
         _ => url.to_owned(),
     }
+}
+
+/// Converts a path in the project to one that starts at `{{suite.dir}}`.
+fn suite_relative_path(path: &str) -> String {
+    format!("{{{{suite.dir}}}}/../{path}")
+}
+
+/// Escapes each `{{` that does not begin one of Tribunal's variables, as in a template of Go.
+fn escape_foreign_templates(text: &str) -> String {
+    let mut parts = text.split("{{");
+    let mut escaped = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let name = part.trim_start();
+        let is_variable = stray_variable(&["{{", part].concat()).is_some()
+            || (part.contains("}}") && (name.starts_with("env.") || name.starts_with("vary.")));
+        escaped += if is_variable { "{{" } else { "{{'{'}}{{'{'}}" };
+        escaped += part;
+    }
+    escaped
 }
 
 /// Quotes a word for YAML as a JSON string, unless it is a simple identifier.

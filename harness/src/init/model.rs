@@ -70,12 +70,14 @@ pub(crate) fn model_files(language: Language, others: &[GeneratedFile]) -> Model
     ModelFiles { files, own_code }
 }
 
-/// Fills a template with the target of the suite among `others`, up to its adapter.
+/// Fills a template with the target of the suite among `others`, up to its adapter or its requests.
 pub(super) fn fill_target(template: &str, others: &[GeneratedFile]) -> String {
     let plain = others.iter().find(|file| file.path.ends_with("suite.yaml"));
     let plain = plain.map_or("", |file| &file.text);
     let lines = plain.lines().skip_while(|line| *line != "  target:");
-    let lines = lines.take_while(|line| !line.trim_start().starts_with("adapter:"));
+    let is_client =
+        |line: &str| line.trim_start().starts_with("adapter:") || line.trim() == "http:";
+    let lines = lines.take_while(|line| !is_client(line));
     let target: Vec<&str> = lines
         .filter(|line| !line.trim_start().starts_with('#'))
         .collect();

@@ -3,9 +3,11 @@
 use std::fs;
 use std::path::Path;
 
+use tribunal_targets::custom::command::procfile::{ProcfileEntry as ProcfileLine, parse};
+
 use super::python::find_application;
-use super::quote_for_yaml;
 use super::servers::{NeededServer, find_servers};
+use super::{escape_foreign_templates, quote_for_yaml};
 
 /// Procfile entries that run once before the others, in this order.
 const ONE_OFF_PROCESSES: [&str; 2] = ["release", "postdeploy"];
@@ -23,7 +25,7 @@ pub(crate) struct ProcfileEntry {
 
 impl ProcfileEntry {
     fn from_command(project: &Path, name: &str, command: &str) -> Self {
-        let name = name.trim().to_ascii_lowercase();
+        let name = name.to_ascii_lowercase();
         let mut script = String::from("cd \"{{suite.dir}}/..\" && ");
         for folder in PROGRAM_FOLDERS {
             if project.join(folder).is_dir() {
@@ -31,8 +33,7 @@ impl ProcfileEntry {
             }
         }
         // All nodes have the same port, so none may listen on all addresses.
-        let command = command
-            .trim()
+        let command = escape_foreign_templates(command)
             .replace("0.0.0.0", "$HOST")
             .replace(" :$PORT", " $HOST:$PORT");
         script += &with_exec(&command);
@@ -67,6 +68,21 @@ fn with_exec(command: &str) -> String {
     }
 }
 
+/// Skips the lines that are no entries, as foreman does.
+pub(super) fn parse_leniently(text: &str) -> Vec<ProcfileLine> {
+    text.lines().flat_map(parse).flatten().collect()
+}
+
+/// Whether the entries need what only groups provide: `HOST`, the project's installed programs in
+/// `PATH`, or servers such as a database.
+pub(super) fn needs_groups(project: &Path, lines: &[ProcfileLine]) -> bool {
+    let uses_host = |line: &ProcfileLine| line.command.replace('{', "").contains("$HOST");
+    let exists = |folder: &&str| project.join(folder).is_dir();
+    lines.iter().any(uses_host)
+        || PROGRAM_FOLDERS.iter().any(exists)
+        || !find_servers(project).is_empty()
+}
+
 /// Reads the servers that a project needs and its processes, in the order in which they start; empty
 /// without a long-running process.
 pub(super) fn read_entries(project: &Path) -> Vec<ProcfileEntry> {
@@ -74,12 +90,9 @@ pub(super) fn read_entries(project: &Path) -> Vec<ProcfileEntry> {
     let text = text
         .or_else(|| default_procfile(project))
         .unwrap_or_default();
-    let mut processes: Vec<ProcfileEntry> = text
-        .lines()
-        .filter(|line| !line.trim_start().starts_with('#'))
-        .filter_map(|line| line.split_once(':'))
-        .filter(|(_, command)| !command.trim().is_empty())
-        .map(|(name, command)| ProcfileEntry::from_command(project, name, command))
+    let mut processes: Vec<ProcfileEntry> = parse_leniently(&text)
+        .iter()
+        .map(|line| ProcfileEntry::from_command(project, &line.name, &line.command))
         .collect();
     processes.sort_by_key(|entry| ONE_OFF_PROCESSES.map(|name| entry.name != name));
     // A Procfile for development may start a server itself.
@@ -122,7 +135,7 @@ pub(super) fn client_process(entries: &[ProcfileEntry]) -> Option<&str> {
 }
 
 /// Renders the entries as the `env` and `groups` of a suite.
-pub(super) fn render_groups(entries: &[ProcfileEntry]) -> String {
+pub(super) fn render_groups(entries: &[ProcfileEntry]) -> Vec<String> {
     let mut lines = vec!["env:".to_owned()];
     for (name, value) in shared_environment(entries) {
         lines.push(format!("  {name}: {}", quote_for_yaml(&value)));
@@ -150,7 +163,7 @@ pub(super) fn render_groups(entries: &[ProcfileEntry]) -> String {
             lines.push("    ready: started     # it does not listen".into());
         }
     }
-    lines.join("\n      ")
+    lines
 }
 
 fn shared_environment(entries: &[ProcfileEntry]) -> Vec<(&'static str, String)> {
@@ -194,7 +207,7 @@ mod tests {
     }
 
     fn render(entries: &[ProcfileEntry]) -> Json {
-        serde_yaml::from_str(&format!("      {}", render_groups(entries))).unwrap()
+        serde_yaml::from_str(&render_groups(entries).join("\n")).unwrap()
     }
 
     #[test]

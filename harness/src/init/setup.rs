@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-use super::find::{VIRTUAL_ENVIRONMENTS, find_go_package};
+use super::find::{VIRTUAL_ENVIRONMENTS, find_go_packages};
 use super::{FOLDER, GeneratedFile, Language, NodeProgram};
 
 const TEMPLATE: &str = include_str!("../../templates/ci/setup.sh");
@@ -31,6 +31,7 @@ pub(crate) fn setup_file(project: &Path, node: &NodeProgram, adapter: Language) 
         .chain(node.processes.iter().map(|entry| &entry.command))
         .flat_map(|command| command.split_whitespace())
         .collect();
+    programs.extend(node.file.to_str().filter(|_| node.in_path));
     programs.extend(adapter.starter().iter().copied());
     if adapter == Language::Shell {
         programs.insert("curl");
@@ -130,9 +131,9 @@ fn python_commands(project: &Path) -> Vec<String> {
 }
 
 fn go_command(project: &Path, node: &NodeProgram) -> Option<String> {
-    let (_, first) = find_go_package(project)?;
+    let (_, first) = find_go_packages(project).into_iter().next()?;
     let is_binary = node.processes.is_empty() && node.interpreter.is_empty() && !node.in_path;
-    if !is_binary || node.file.is_absolute() {
+    if !is_binary || node.file.is_absolute() || node.file == project {
         let packages = if first == "." { "." } else { "./cmd/..." };
         return Some(format!("go build -o bin/ {packages}"));
     }

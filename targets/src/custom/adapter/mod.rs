@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`message`] | requests and responses |
 //! | `child` | the operating-system process |
+//! | `go` | builds an adapter whose command is `go run` |
 //! | [`process`] | adapters, their pool, and the client |
 //! | `kept` | an adapter whose client outlives a process |
 //! | `multiplexer` | concurrent requests |
@@ -16,6 +17,7 @@
 
 mod child;
 pub mod exam;
+mod go;
 mod kept;
 pub mod message;
 pub(super) mod multiplexer;

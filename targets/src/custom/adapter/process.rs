@@ -8,6 +8,7 @@ use std::time::Duration;
 use serde_json::Value as Json;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::{ChildStdin, ChildStdout};
+use tokio::sync::OnceCell;
 use tokio::time::{sleep, timeout};
 use tribunal_results::assertion::OUTPUT_VARIABLE;
 use tribunal_results::history::usage::CallUsage;
@@ -16,6 +17,7 @@ use tribunal_results::{Operation, Outcome, Reason};
 
 pub use super::child::AdapterProcess;
 use super::child::{OwnedProcess, StderrTail};
+use super::go;
 use super::kept::KeptAdapter;
 use super::message::{
     AdapterOutcome, AdapterRequest, AdapterResponse, Request, Response, TOO_LONG, is_sdk_greeting,
@@ -223,6 +225,8 @@ pub(crate) const ADDRESSES_VARIABLE: &str = "TRIBUNAL_ADDRS";
 #[derive(Debug)]
 pub struct AdapterPool {
     command: Vec<String>,
+    /// The command that starts the built adapter, or why it cannot be built.
+    built: OnceCell<Result<Vec<String>, String>>,
     env: Vec<(String, String)>,
     supports: ClientUses,
     state: Mutex<AdapterPoolState>,
@@ -244,6 +248,7 @@ impl AdapterPool {
     pub fn new(command: Vec<String>, env: Vec<(String, String)>) -> Self {
         Self {
             command,
+            built: OnceCell::new(),
             env,
             supports: ClientUses::default(),
             state: Mutex::default(),
@@ -268,7 +273,7 @@ impl AdapterPool {
 
     /// An upper bound on the time that [`open`](Self::open) takes to succeed or to explain its failure.
     pub(crate) fn opens_within(timeout: Duration) -> Duration {
-        3 * timeout + FIRST_READ_WITHIN + START_WITHIN
+        3 * timeout + go::BUILD_WITHIN + FIRST_READ_WITHIN + START_WITHIN
     }
 
     /// Opens a connection through an idle adapter or a new one.
@@ -286,7 +291,7 @@ impl AdapterPool {
         let (mut adapter, limit, start_limit) = match reused {
             Some(adapter) => (adapter, spec.timeout, Duration::ZERO),
             None => (
-                self.start_adapter(spec)?,
+                self.start_adapter(self.built_command().await?, spec)?,
                 spec.timeout + START_WITHIN,
                 FIRST_READ_WITHIN,
             ),
@@ -304,7 +309,17 @@ impl AdapterPool {
         Ok(Box::new(AdapterClient::new(adapter, Arc::clone(self))))
     }
 
-    fn start_adapter(&self, spec: &ClientSpec) -> Result<Adapter, Reason> {
+    async fn built_command(&self) -> Result<&[String], Reason> {
+        let build = || async {
+            let mark = lock_mutex(&self.state).mark.clone();
+            let built = go::build_if_needed(&self.command, &self.env, &mark).await;
+            built.map_err(|error| error.to_string())
+        };
+        let built = self.built.get_or_init(build).await.as_deref();
+        built.map_err(|text| Reason::new("no-adapter", text.clone()))
+    }
+
+    fn start_adapter(&self, command: &[String], spec: &ClientSpec) -> Result<Adapter, Reason> {
         let failed = |text: String| Reason::new("no-adapter", text);
         let mut state = lock_mutex(&self.state);
         if state.is_closed {
@@ -327,8 +342,7 @@ impl AdapterPool {
                 env.push((OUTPUT_VARIABLE.into(), file.display().to_string()));
             }
         }
-        let adapter =
-            Adapter::start(&self.command, &env).map_err(|error| failed(error.to_string()))?;
+        let adapter = Adapter::start(command, &env).map_err(|error| failed(error.to_string()))?;
         state.alive.push(Arc::clone(adapter.life()));
         Ok(adapter)
     }

@@ -22,6 +22,7 @@ use tribunal_results::{Operation, OperationKind};
 use self::AdapterCheckOutcome::{Fault, Pass, Warn};
 use self::operations::example_mutations;
 use self::trial::{AdapterUnderTest, FaultyServer, ServerBehaviour, TIMED_OUT, no_response_fault};
+use super::go;
 use super::message::{AdapterOutcome, AdapterRequest, AdapterResponse};
 use crate::target::uses::ClientUses;
 
@@ -72,8 +73,12 @@ impl AdapterTestOptions {
         supports: &ClientUses,
         on_check: impl FnMut(&AdapterCheck),
     ) -> io::Result<Vec<AdapterCheck>> {
+        let options = Self {
+            command: go::build_if_needed(&self.command, &[], env).await?,
+            ..self.clone()
+        };
         let test = AdapterTest {
-            options: self,
+            options: &options,
             env,
             declared,
             supports,
