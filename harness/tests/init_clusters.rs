@@ -99,7 +99,7 @@ fn commands_become_a_short_suite_and_are_not_run() {
         let output = project.init(&[&commands[..], &options].concat());
         assert_output(&output, 0, &["5 nodes"]);
         assert!(project.suite().lines().count() <= 25, "{}", project.suite());
-        assert_output(&project.dry_run("suite.yaml"), 0, &["5 nodes"]);
+        assert_output(&project.dry_run("suite.yaml"), 0, &["nodes: 5"]);
         assert_eq!(project.read("kv.ran"), None);
     }
 }
@@ -111,7 +111,7 @@ fn a_procfile_with_one_program_becomes_a_cluster() {
     assert_output(&project.init(&["--model"]), 0, &["clients at 8001, 8002"]);
     assert!(project.suite().contains("procfile: \"../Procfile\""));
     for suite in ["suite.yaml", "custom.yaml"] {
-        assert_output(&project.dry_run(suite), 0, &["2 nodes"]);
+        assert_output(&project.dry_run(suite), 0, &["nodes: 2"]);
     }
     assert_eq!(project.read("kv.ran"), None);
 }

@@ -1,11 +1,14 @@
 //! Chooses between a project's Compose file and its program, so that the test runs the checkout.
+//! Explains why a project has neither.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use serde_json::Value as Json;
 use serde_yaml::Value as Yaml;
 
 use super::find::NodeProgram;
+use super::procfile;
 
 /// Whether a service builds an image, or mounts the program. If that is unknown, it is assumed.
 fn runs_checkout(file: &Path, program: Option<&NodeProgram>) -> bool {
@@ -71,4 +74,67 @@ pub(crate) fn find_in_checkout(project: &Path) -> Vec<NodeProgram> {
         composed.file.display()
     );
     if own.is_empty() { vec![composed] } else { own }
+}
+
+/// Says why a project of a known kind has no program for [`NodeProgram::find_all`], and what to do.
+pub(crate) fn explain_missing_program(project: &Path) -> Option<String> {
+    const PROCFILE: &str = "list the programs in a Procfile, such as `web: COMMAND --port $PORT`";
+    const NO_JAR: &str = "has no .jar in target/ or build/libs/ yet";
+    const NO_SERVER: &str = "does not say how the server starts";
+    if !procfile::read_entries(project).is_empty() {
+        return Some("the project has its own start command: omit the arguments after `--`".into());
+    }
+    let hints = [
+        (
+            "Procfile",
+            "has no long-running process",
+            "add `web: COMMAND`",
+        ),
+        ("manage.py", NO_SERVER, PROCFILE),
+        (
+            "package.json",
+            "has no start script",
+            "add `scripts.start`, or list the programs in a Procfile",
+        ),
+        (
+            "Cargo.toml",
+            "has no binary of its own",
+            "run `tribunal init` in the server's package",
+        ),
+        (
+            "go.mod",
+            "has no package `main` beside it or in cmd/",
+            PROCFILE,
+        ),
+        ("pom.xml", NO_JAR, "run `mvn package`"),
+        ("build.gradle", NO_JAR, "run `gradle build`"),
+        ("build.gradle.kts", NO_JAR, "run `gradle build`"),
+        ("pyproject.toml", NO_SERVER, PROCFILE),
+        ("requirements.txt", NO_SERVER, PROCFILE),
+    ];
+    let (name, problem, remedy) = hints
+        .into_iter()
+        .find(|(name, ..)| project.join(name).is_file())?;
+    let path = project.join(name);
+    if name == "package.json"
+        && let Err(error) = serde_json::from_slice::<Json>(&fs::read(&path).ok()?)
+    {
+        return Some(format!("{} is not valid JSON: {error}", path.display()));
+    }
+    Some(format!("{} {problem}: {remedy}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_package_without_a_start_script_is_explained() {
+        let dir = tempfile::tempdir().unwrap();
+        for (text, expected) in [("{}", "has no start script"), ("{", "not valid JSON")] {
+            fs::write(dir.path().join("package.json"), text).unwrap();
+            let message = explain_missing_program(dir.path()).unwrap();
+            assert!(message.contains(expected), "{message}");
+        }
+    }
 }

@@ -253,54 +253,6 @@ fn needs_own_command(project: &Path) -> bool {
     programs.is_empty() || (is_node && !start.is_some_and(is_found))
 }
 
-/// Says why a project of a known kind has no program for [`NodeProgram::find_all`], and what to do.
-pub(crate) fn explain_missing_program(project: &Path) -> Option<String> {
-    const PROCFILE: &str = "list the programs in a Procfile, such as `web: COMMAND --port $PORT`";
-    const NO_JAR: &str = "has no .jar in target/ or build/libs/ yet";
-    const NO_SERVER: &str = "does not say how the server starts";
-    if !procfile::read_entries(project).is_empty() {
-        return Some("the project has its own start command: omit the arguments after `--`".into());
-    }
-    let hints = [
-        (
-            "Procfile",
-            "has no long-running process",
-            "add `web: COMMAND`",
-        ),
-        ("manage.py", NO_SERVER, PROCFILE),
-        (
-            "package.json",
-            "has no start script",
-            "add `scripts.start`, or list the programs in a Procfile",
-        ),
-        (
-            "Cargo.toml",
-            "has no binary of its own",
-            "run `tribunal init` in the server's package",
-        ),
-        (
-            "go.mod",
-            "has no package `main` beside it or in cmd/",
-            PROCFILE,
-        ),
-        ("pom.xml", NO_JAR, "run `mvn package`"),
-        ("build.gradle", NO_JAR, "run `gradle build`"),
-        ("build.gradle.kts", NO_JAR, "run `gradle build`"),
-        ("pyproject.toml", NO_SERVER, PROCFILE),
-        ("requirements.txt", NO_SERVER, PROCFILE),
-    ];
-    let (name, problem, remedy) = hints
-        .into_iter()
-        .find(|(name, ..)| project.join(name).is_file())?;
-    let path = project.join(name);
-    if name == "package.json"
-        && let Err(error) = serde_json::from_slice::<Json>(&fs::read(&path).ok()?)
-    {
-        return Some(format!("{} is not valid JSON: {error}", path.display()));
-    }
-    Some(format!("{} {problem}: {remedy}", path.display()))
-}
-
 /// The text that `key` has in each `section` of a Cargo manifest.
 fn read_manifest_values<'a>(manifest: &'a str, section: &str, key: &str) -> Vec<&'a str> {
     // A line-based scan is enough for names, and avoids a dependency on a TOML parser.
@@ -818,11 +770,6 @@ mod tests {
     fn a_package_needs_a_start_script_of_any_kind() {
         let dir = tempfile::tempdir().unwrap();
         let write = |text: &str| fs::write(dir.path().join("package.json"), text).unwrap();
-        for (text, expected) in [("{}", "has no start script"), ("{", "not valid JSON")] {
-            write(text);
-            let message = explain_missing_program(dir.path()).unwrap();
-            assert!(message.contains(expected), "{message}");
-        }
         write(r#"{"scripts":{"start":"next start"}}"#);
         assert!(NodeProgram::several(dir.path()).is_some());
         fs::write(dir.path().join("server.js"), "").unwrap();

@@ -29,12 +29,11 @@ use std::process::Command;
 
 use tribunal_targets::custom::command::template::stray_variable;
 
-pub(crate) use checkout::find_in_checkout;
+pub(crate) use checkout::{explain_missing_program, find_in_checkout};
 pub(crate) use ci::{adapt_ci_files, github_secret_name, list_suites};
 pub(crate) use cluster::{Cluster, NodeCommands, has_cluster_procfile};
 pub(crate) use existing::{back_up, extend_gitignore, find_omitted_suites, read_suites};
 pub(crate) use files::{CiProvider, InitOptions, generate_files};
-pub(crate) use find::explain_missing_program;
 pub(crate) use find::{LOOKED_FOR, NodeProgram};
 pub(crate) use interface::{AdapterDraft, Interface};
 pub(crate) use language::Language;

@@ -27,12 +27,11 @@ const BOUNDARIES: [&str; 11] = [
 ];
 
 /// The other files, each with the number of its places.
-const EXCEPTIONS: [(&str, usize); 12] = [
+const EXCEPTIONS: [(&str, usize); 11] = [
     // These write options or a schema, or choose among names of their own.
     ("harness/src/cli/maelstrom/plan.rs", 1),
     ("harness/src/explore/case.rs", 4),
     ("harness/src/explore/faults.rs", 2),
-    ("harness/src/init/files.rs", 1),
     ("harness/src/isolation/load.rs", 1),
     ("harness/src/suite/schema.rs", 1),
     // A fault reads its own option.
