@@ -52,7 +52,7 @@ pub use {
     catalogue::{ALL, applicable, checkers_for_calls, find, is_moot, judge_parts, of_messages},
     causes::FaultsAndLeaders,
     history::stream::{CallEvent, HistoryFold},
-    judge::{confirmed, has_special_values, judge, with_initial},
+    judge::{DOUBTED_CALL, confirmed, has_special_values, judge, with_initial},
     run::evidence::gather,
     transactions::dependencies::{
         LevelStance, forbids, level_called, level_implies, levels, other_names, stance, tabled,

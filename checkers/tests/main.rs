@@ -28,6 +28,7 @@ mod custom_values;
 mod cycles;
 mod deletes;
 mod deliveries;
+mod doubts;
 mod exact;
 mod exact_oracle;
 mod files;

@@ -58,6 +58,8 @@ mod follow;
 mod gaps;
 mod gates;
 #[cfg(feature = "http")]
+mod habits;
+#[cfg(feature = "http")]
 mod https;
 mod init;
 mod init_requests;

@@ -5,9 +5,11 @@ use serde_json::{Value as Json, json};
 
 use crate::RunVerdict;
 use crate::history::event::EventLine;
-use crate::history::journal::{JournalHeader, USAGE};
+use crate::history::journal::JournalHeader;
 use crate::history::message::{MessageJournalHeader, MessageLine};
+use crate::history::notes::{DOUBTS, USAGE};
 use crate::history::usage::CallUsage;
+use crate::operation::doubt::Doubt;
 use crate::run::RunInfo;
 use crate::verdict::reasons::{self, ReasonScope};
 
@@ -74,13 +76,22 @@ pub fn published(anomalies: &[&str]) -> Vec<PublishedSchema> {
 }
 
 fn event_schema() -> Schema {
-    let (mut schema, mut usage) = (schema_for!(EventLine), schema_for!(CallUsage));
-    usage.remove("$schema");
-    usage.remove("title");
+    let mut schema = schema_for!(EventLine);
     if let Some(Json::Object(properties)) = schema.get_mut("properties") {
-        properties.insert(USAGE.into(), usage.into());
+        properties.insert(USAGE.into(), field_schema::<CallUsage>());
+        properties.insert(DOUBTS.into(), field_schema::<Vec<Doubt>>());
     }
     schema
+}
+
+/// The schema of a type, without references, for use inside another schema.
+fn field_schema<T: schemars::JsonSchema>() -> Json {
+    let mut settings = schemars::generate::SchemaSettings::default();
+    settings.inline_subschemas = true;
+    let mut schema = settings.into_generator().into_root_schema_for::<T>();
+    schema.remove("$schema");
+    schema.remove("title");
+    schema.into()
 }
 
 /// The schema of a verdict, with the valid values of codes and names enumerated.

@@ -509,3 +509,35 @@ async fn a_login_that_rejects_its_old_cookie_keeps_the_others() {
         "/buy | authorization: Bearer t2 | cookie: seen=5"
     );
 }
+
+#[tokio::test]
+async fn an_error_or_a_truncated_body_is_never_absent_and_ends_no_list() {
+    let http = "
+operations:
+  get: { method: GET, path: /v, value: /v, absent: [{ missing: /v }] }
+  put: { method: GET, path: /v, fail: [{ contains: busy }] }
+  list: { method: GET, path: /l, value: /v, next: '/l?{{body.next}}', absent: [{ missing: /v }], fail: [{ contains: busy }] }";
+    let script = r#"
+        200 | {}
+        200 | Length: none | {"x": 1,
+        200 | Length: none | {"error": "bu
+        200 | {"v": [1], "next": 2}
+        200 | {}
+        200 | {"v": [1], "next": 2}
+        200 | {"v": [], "error": "no leader"}
+        200 | {"v": [1], "next": 2}
+        200 | {"v": [], "e": "busy"}
+        200 | {"v": [], "e": "busy"}"#;
+    let (mut session, _requests) = start(http, script).await;
+    for (name, expected) in [
+        ("get", "null"),
+        ("get", "info connection-lost"),
+        ("put", "info connection-lost"),
+        ("list", "[1]"),
+        ("list", "info bad-answer"),
+        ("list", "info bad-answer"),
+        ("list", "fail status-200"),
+    ] {
+        assert_eq!(call(&mut session, name, json!({})).await, expected);
+    }
+}

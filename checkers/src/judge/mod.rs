@@ -4,15 +4,18 @@
 //! state ([`initial`]). Its anomalies are then derived again by independent code ([`confirmed`]),
 //! and annotated with the orders of calls that were ruled out ([`orders`]), with releases by
 //! former holders ([`late_release`]), and with writes that may have been repeated ([`repeated_write`]).
-//! An age that spans a suspension of the controller is undecided ([`suspended`]).
+//! An age that spans a suspension of the controller is undecided ([`suspended`]). A violation must
+//! also hold under the [`second_reading`] of answers whose meaning the suite does not state ([`doubts`]).
 
 mod confirm;
 mod cycle;
 mod documents;
+mod doubts;
 mod initial;
 mod late_release;
 mod orders;
 mod repeated_write;
+mod second_reading;
 mod suspended;
 mod types;
 mod values;
@@ -21,6 +24,8 @@ pub(crate) mod verify;
 use tribunal_results::{History, RunRecord, Verdict};
 
 pub use confirm::confirmed;
+pub use doubts::DOUBTED_CALL;
+pub(crate) use doubts::weigh_doubts;
 pub use initial::with_initial;
 
 use self::documents::SpecialRegisters;
@@ -42,6 +47,16 @@ pub fn has_special_values(history: &History) -> bool {
 /// Like [`judge`], but runs the function `check` instead of a [`Checker`]. `checker` is the name
 /// under which the verdict is reported.
 pub(crate) fn judge_with(
+    checker: &str,
+    record: &RunRecord,
+    check: impl Fn(&RunRecord) -> Verdict,
+) -> Verdict {
+    let judge = |record: &RunRecord| judge_literally(checker, record, &check);
+    weigh_doubts(record, judge(record), judge)
+}
+
+/// Judges the outcomes as the history has them.
+fn judge_literally(
     checker: &str,
     record: &RunRecord,
     check: impl Fn(&RunRecord) -> Verdict,

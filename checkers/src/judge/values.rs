@@ -45,6 +45,14 @@ pub(super) fn read_values(call: &Call) -> Vec<KeyValue> {
     }
 }
 
+/// The single value that a call has returned, if any.
+pub(super) const fn read_scalar(call: &Call) -> Option<&Scalar> {
+    match &call.outcome {
+        Outcome::Ok(Answer::Value(value)) => value.as_ref(),
+        _ => None,
+    }
+}
+
 /// The keys that a call touches, including bank accounts.
 pub(super) fn touched_keys(call: &Call) -> Vec<&Scalar> {
     let mut keys: Vec<&Scalar> = call.operation.key().into_iter().collect();

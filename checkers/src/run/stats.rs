@@ -63,8 +63,8 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
         let example = errors.format_example(BAD_ANSWER).unwrap_or_default();
         let text = format!("{malformed} had an invalid format: {example}");
         Verdict::unknown(NAME, "insufficient", text)
-    } else if let Some(text) = describe_unparsable_answers(record) {
-        Verdict::unknown(NAME, LOST_EVIDENCE, text)
+    } else if let Some(verdict) = judge_unparsable_answers(record) {
+        verdict
     } else {
         let operations = explain::pluralize(total as usize, "operation");
         let kinds = explain::pluralize(counts.len(), "kind");
@@ -174,7 +174,7 @@ fn add_outcome_figures(
 
 /// Describes the unparsable answers that may hide a violation; `None` if there are none. While a
 /// fault can truncate or corrupt answers, they say no more than a timeout does.
-fn describe_unparsable_answers(record: &RunRecord) -> Option<String> {
+fn judge_unparsable_answers(record: &RunRecord) -> Option<Verdict> {
     let faults = FaultLog::of(&record.history);
     let overlaps_fault = |call: &Call| {
         faults
@@ -187,14 +187,23 @@ fn describe_unparsable_answers(record: &RunRecord) -> Option<String> {
         };
         (is_unparsable(call) && !overlaps_fault(call)).then_some((call, reason))
     });
+    // If each looks like an absent value or an error, the suite only lacks a line.
+    let mut calls = unexplained.clone().map(|(call, _)| call);
+    let is_recognized = calls.all(|call| !record.history.doubts(call).is_empty());
+    let code = if is_recognized {
+        "insufficient"
+    } else {
+        LOST_EVIDENCE
+    };
     let (call, reason) = unexplained.next()?;
     let answers = explain::pluralize(1 + unexplained.count(), "unparsable answer");
     let text: String = reason.to_string().chars().take(REASON_LENGTH_MAX).collect();
-    Some(format!(
+    let text = format!(
         "{answers} that no fault explains; the first was for {operation} at {time}: {text}",
         operation = call.operation,
         time = explain::format_seconds(call.invoked.time),
-    ))
+    );
+    Some(Verdict::unknown(NAME, code, text))
 }
 
 /// Whether a call got an answer that the client could not parse.

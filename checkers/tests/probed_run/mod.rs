@@ -138,7 +138,9 @@ impl Run {
         let mut history = HistoryBuilder::default();
         for (index, event) in self.events.iter().enumerate() {
             let usage = self.usages.get(index).copied().unwrap_or_default();
-            history.push_with_usage(event.clone(), usage).unwrap();
+            history
+                .push_with_notes(event.clone(), usage.into())
+                .unwrap();
         }
         let mut record = RunRecord {
             recovery: Some(LIMIT),

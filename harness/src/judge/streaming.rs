@@ -225,7 +225,12 @@ impl HistoryFollower {
                     assume: assume.clone(),
                     ..RunRecord::default()
                 };
-                let verdict = confirmed(&record, checkers.fold.verdict(history));
+                // A fold takes every answer literally.
+                let verdict = if history.has_doubts() {
+                    tribunal_checkers::judge(checkers.checker, &record, self.budget)
+                } else {
+                    confirmed(&record, checkers.fold.verdict(history))
+                };
                 // Report only anomalies that the verifier confirms. If it refutes one, the final
                 // check after the run reports the outcome.
                 verdicts.extend(Some(verdict).filter(|it| it.validity == Validity::Invalid));

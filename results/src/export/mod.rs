@@ -21,7 +21,7 @@ use std::io::{self, Write};
 
 use crate::history::event::{EventBody, HistoryEvent, Process};
 use crate::history::journal::{JournalHeader, JournalWriter};
-use crate::history::usage::CallUsage;
+use crate::history::notes::CallNotes;
 use crate::{Call, FaultEvent, History, LeaderEvent, Nanos, NodeEvent};
 
 /// A file format for histories.
@@ -124,11 +124,11 @@ static JSONL: ExportFormat = ExportFormat {
 fn write_jsonl(output: &mut dyn Write, exported: &ExportedHistory<'_>) -> Result<(), ExportError> {
     let mut journal = JournalWriter::new(exported.header)?;
     for event in ExportEvents::of(exported.history) {
-        let usage = match event {
-            ExportEvent::Invoke(call) | ExportEvent::Complete(call) => exported.history.usage(call),
-            _ => CallUsage::default(),
+        let notes = match event {
+            ExportEvent::Invoke(call) | ExportEvent::Complete(call) => exported.history.notes(call),
+            _ => CallNotes::default(),
         };
-        journal.append_with_usage(&to_history_event(journal.next_index(), event), usage)?;
+        journal.append_with_notes(&to_history_event(journal.next_index(), event), notes)?;
         if journal.pending_bytes() > FLUSH_THRESHOLD_BYTES {
             output.write_all(&journal.take())?;
         }

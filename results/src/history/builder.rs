@@ -7,7 +7,7 @@ use rustc_hash::FxHashMap;
 use crate::NodeId;
 use crate::history::event::{EventBody, HistoryEvent, Process};
 use crate::history::long::{CompactCalls, LongHistory};
-use crate::history::usage::CallUsage;
+use crate::history::notes::CallNotes;
 use crate::history::{Call, EventStamp, History, HistoryError};
 use crate::operation::{Operation, OperationKind, Outcome, Reason};
 
@@ -135,21 +135,27 @@ impl HistoryBuilder {
         .map_err(|reason| HistoryError { index, reason })
     }
 
-    /// Like [`push`](Self::push), for an event of a call with this usage.
-    pub fn push_with_usage(
+    /// Like [`push`](Self::push), for an event of a call with these notes.
+    pub fn push_with_notes(
         &mut self,
         event: HistoryEvent,
-        usage: CallUsage,
+        notes: CallNotes,
     ) -> Result<(), HistoryError> {
-        let (Process::Client(process), false) = (event.process, usage.is_plain()) else {
+        let (Process::Client(process), false) = (event.process, notes.is_empty()) else {
             return self.push(event);
         };
+        let CallNotes { usage, doubts } = notes;
         let (invocation, usage) = match self.outstanding_call(process) {
             Some(call) => (call.event(), usage.with_request(self.history.usage(call))),
             None => (event.index, usage.requested()),
         };
         self.push(event)?;
-        Arc::make_mut(&mut self.history.usages).insert(invocation, usage);
+        if !usage.is_plain() {
+            Arc::make_mut(&mut self.history.usages).insert(invocation, usage);
+        }
+        if !doubts.is_empty() {
+            Arc::make_mut(&mut self.history.doubts).insert(invocation, doubts);
+        }
         Ok(())
     }
 

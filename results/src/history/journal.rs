@@ -17,7 +17,7 @@ use crate::Assumptions;
 use crate::history::event::{EventBody, EventLine, HistoryEvent, process_of};
 use crate::history::ignored::IgnoredFields;
 use crate::history::long::LongHistory;
-use crate::history::usage::CallUsage;
+use crate::history::notes::CallNotes;
 use crate::history::{History, HistoryBuilder};
 use fast_path::FastLineReader;
 
@@ -31,9 +31,6 @@ pub const LINE_BYTES_MAX: usize = 16 << 20;
 /// A history with more calls than this is stored as a compact [`LongHistory`], if all of its calls
 /// are on registers.
 pub(crate) const LONG_HISTORY_CALLS: usize = 1 << 20;
-
-/// The field of an event that has its [`CallUsage`].
-pub(crate) const USAGE: &str = "usage";
 
 /// The first line of a history file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
@@ -92,30 +89,34 @@ impl JournalWriter {
     /// # Errors
     /// If serialization fails, which should never happen. Nothing is added then.
     pub fn append(&mut self, event: &HistoryEvent) -> serde_json::Result<()> {
-        self.append_with_usage(event, CallUsage::default())
+        self.append_with_notes(event, CallNotes::default())
     }
 
-    /// Like [`append`](Self::append), for an event of a call with this usage.
-    pub fn append_with_usage(
+    /// Like [`append`](Self::append), for an event of a call with these notes.
+    pub fn append_with_notes(
         &mut self,
         event: &HistoryEvent,
-        usage: CallUsage,
+        notes: CallNotes,
     ) -> serde_json::Result<()> {
         #[derive(Serialize)]
-        struct LineWithUsage {
+        struct LineWithNotes {
             #[serde(flatten)]
             line: EventLine,
-            usage: CallUsage,
+            #[serde(flatten)]
+            notes: CallNotes,
         }
-        let usage = match event.body {
-            EventBody::Invoke(_) => usage.requested(),
-            _ => usage.reported(),
+        let notes = match event.body {
+            EventBody::Invoke(_) => notes.usage.requested().into(),
+            _ => CallNotes {
+                usage: notes.usage.reported(),
+                ..notes
+            },
         };
         let line = event.to_line();
-        if usage.is_plain() {
+        if notes.is_empty() {
             append_json_line(&mut self.pending, &line)?;
         } else {
-            append_json_line(&mut self.pending, &LineWithUsage { line, usage })?;
+            append_json_line(&mut self.pending, &LineWithNotes { line, notes })?;
         }
         self.next = event.index.saturating_add(1);
         Ok(())
@@ -352,23 +353,23 @@ impl JournalReader {
         }
         // Try to deserialize the line directly, which is fast but rejects unknown fields. If that
         // fails, parse it into a JSON tree, from which unknown fields can be removed.
-        let (line, usage) = parse_event_line(line).or_else(|reason| {
+        let (line, notes) = parse_event_line(line).or_else(|reason| {
             self.parse_ignoring_unknown_fields(line)
                 .unwrap_or(Err(reason))
         })?;
         let process = process_of(&line.process)?;
         let event = HistoryEvent::from_line(line, self.builder.outstanding(process))?;
-        (self.builder.push_with_usage(event, usage)).map_err(|e| e.reason)
+        (self.builder.push_with_notes(event, notes)).map_err(|e| e.reason)
     }
 
     /// Parses a line after removing its unknown fields. Returns `None` if it has none.
     fn parse_ignoring_unknown_fields(
         &mut self,
         line: &[u8],
-    ) -> Option<Result<(EventLine, CallUsage), String>> {
+    ) -> Option<Result<(EventLine, CallNotes), String>> {
         let fields: Map<String, Json> = serde_json::from_slice(line).ok()?;
         let is_known = |(name, _): &(String, Json)| {
-            name == USAGE || EventLine::FIELDS.contains(&name.as_str())
+            CallNotes::is_field(name) || EventLine::FIELDS.contains(&name.as_str())
         };
         let (known, unknown): (Map<String, Json>, Map<String, Json>) =
             fields.into_iter().partition(is_known);
@@ -385,7 +386,7 @@ impl JournalReader {
             self.ignored_fields
                 .count_field(name, format_args!("line {}", self.lines));
         }
-        (!unknown.is_empty()).then(|| split_usage(known))
+        (!unknown.is_empty()).then(|| split_notes(known))
     }
 
     const fn error_at_line(&self, reason: String) -> ReadError {
@@ -474,19 +475,18 @@ fn check_line_length(length: usize) -> Result<usize, String> {
 }
 
 /// Parses the line of an event, which must have no unknown field.
-fn parse_event_line(line: &[u8]) -> Result<(EventLine, CallUsage), String> {
-    let plain = parse_json_line(line).map(|line| (line, CallUsage::default()));
+fn parse_event_line(line: &[u8]) -> Result<(EventLine, CallNotes), String> {
+    let plain = parse_json_line(line).map(|line| (line, CallNotes::default()));
     plain.or_else(|reason| match serde_json::from_slice::<Map<_, _>>(line) {
-        Ok(fields) if fields.contains_key(USAGE) => split_usage(fields),
+        Ok(fields) if fields.keys().any(|name| CallNotes::is_field(name)) => split_notes(fields),
         _ => Err(reason),
     })
 }
 
-fn split_usage(mut fields: Map<String, Json>) -> Result<(EventLine, CallUsage), String> {
-    let usage = fields.remove(USAGE).map(CallUsage::deserialize).transpose();
-    let usage = usage.map_err(|e| format!("invalid `{USAGE}`: {e}"))?;
+fn split_notes(mut fields: Map<String, Json>) -> Result<(EventLine, CallNotes), String> {
+    let notes = CallNotes::take_from(&mut fields)?;
     let line = EventLine::deserialize(Json::Object(fields)).map_err(|e| e.to_string())?;
-    Ok((line, usage.unwrap_or_default()))
+    Ok((line, notes))
 }
 
 fn parse_header(line: &[u8]) -> Result<JournalHeader, String> {

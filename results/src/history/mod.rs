@@ -19,6 +19,7 @@ pub(crate) mod ignored;
 pub mod journal;
 pub mod long;
 pub mod message;
+pub mod notes;
 pub mod operator;
 pub mod points;
 pub mod replica;
@@ -34,6 +35,7 @@ use std::sync::Arc;
 
 use crate::history::event::HistoryEvent;
 use crate::history::fault::{FaultEvent, FaultSpan, LeaderEvent, MachineStall, NodeEvent, covered};
+use crate::operation::doubt::Doubt;
 use crate::operation::{Answer, Operation, Outcome};
 use crate::{Nanos, NodeId, Scalar};
 pub use builder::HistoryBuilder;
@@ -194,6 +196,8 @@ pub struct History {
     probed_node: Option<NodeId>,
     /// By the index of the call's invocation.
     usages: Arc<BTreeMap<u64, usage::CallUsage>>,
+    /// By the same index.
+    doubts: Arc<BTreeMap<u64, Vec<Doubt>>>,
 }
 
 impl History {
@@ -330,6 +334,7 @@ impl History {
             end: self.end,
             probed_node: self.probed_node.clone(),
             usages: Arc::clone(&self.usages),
+            doubts: Arc::clone(&self.doubts),
         }
     }
 

@@ -164,7 +164,7 @@ mod tests {
                 node: None,
                 body,
             };
-            writer.append_with_usage(&event, usage).unwrap();
+            writer.append_with_notes(&event, usage.into()).unwrap();
         }
         let file = writer.take();
         assert_eq!(String::from_utf8_lossy(&file).matches("usage").count(), 2);

@@ -3,7 +3,10 @@
 //! Operations belong to data types, not to workloads. To add one, add a row to `operations!`, its JSON
 //! form to `json.rs` and `FORMAT.md`, and the meaning of its replies to `reply.rs`.
 
+pub mod body_pattern;
+pub mod body_words;
 pub mod client_failure;
+pub mod doubt;
 pub mod micro;
 pub mod outcome;
 pub mod reply;

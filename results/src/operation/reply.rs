@@ -16,7 +16,7 @@ const GRANT_FIELDS: [&str; 3] = ["acquired", "granted", "locked"];
 const ERROR_FIELDS: [&str; 2] = ["error", "errors"];
 /// The only words that confirm an update, unless refusals have a status.
 #[rustfmt::skip]
-const CONFIRMATIONS: [&str; 9] = ["ok", "success", "done", "created", "updated", "stored", "added", "removed", "deleted"];
+pub(super) const CONFIRMATIONS: [&str; 9] = ["ok", "success", "done", "created", "updated", "stored", "added", "removed", "deleted"];
 
 /// Which replies confirm an operation, which refuse it, and which data they carry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -244,16 +244,22 @@ fn reports_failure(value: &Json, shape: ReplyShape) -> bool {
         .into_iter()
         .flatten()
         .any(|(name, field)| {
-            let is_in = |names: &[&str]| names.iter().any(|it| name.eq_ignore_ascii_case(it));
             let is_unset = field.is_null() || parse_flag(field) == Some(false);
-            if is_in(&ERROR_FIELDS) {
+            if ERROR_FIELDS
+                .iter()
+                .any(|known| name.eq_ignore_ascii_case(known))
+            {
                 !(is_unset || *field == "" || is_empty_list(field))
             } else {
-                is_unset
-                    && (is_in(&OUTCOME_FIELDS)
-                        || (shape == ReplyShape::Grant && is_in(&GRANT_FIELDS)))
+                is_unset && is_outcome_field(name, shape)
             }
         })
+}
+
+/// Whether a field of this name says if the request has worked.
+pub(super) fn is_outcome_field(name: &str, shape: ReplyShape) -> bool {
+    let is_in = |names: &[&str]| names.iter().any(|known| name.eq_ignore_ascii_case(known));
+    is_in(&OUTCOME_FIELDS) || (shape == ReplyShape::Grant && is_in(&GRANT_FIELDS))
 }
 
 fn is_empty_list(value: &Json) -> bool {
@@ -261,7 +267,7 @@ fn is_empty_list(value: &Json) -> bool {
 }
 
 /// Systems say whether an update took effect with a boolean, or with the number of changed rows.
-fn parse_flag(value: &Json) -> Option<bool> {
+pub(super) fn parse_flag(value: &Json) -> Option<bool> {
     match value {
         Json::Bool(flag) => Some(*flag),
         _ if *value == 1 || *value == "1" => Some(true),

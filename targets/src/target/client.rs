@@ -12,6 +12,7 @@ use serde_json::Value as Json;
 use tokio::io::{AsyncWrite, AsyncWriteExt as _, ReadBuf};
 use tokio::net::TcpStream;
 use tribunal_results::history::usage::CallUsage;
+use tribunal_results::operation::doubt::Doubt;
 use tribunal_results::{Answer, NodeId, Operation, Outcome, Reason};
 
 use crate::node::Status;
@@ -55,6 +56,12 @@ pub trait Client: Send {
         _usage: &'a mut CallUsage,
     ) -> Pending<'a, Outcome> {
         self.invoke(operation)
+    }
+
+    /// The parts of the last answer whose meaning the suite does not state.
+    #[doc(hidden)]
+    fn take_doubts(&mut self) -> Vec<Doubt> {
+        Vec::new()
     }
 
     /// Hands the new connection over to a client that outlives its process.

@@ -7,6 +7,7 @@ use serde_json::Value as Json;
 use tokio::time::{sleep, timeout};
 use tribunal_results::history::holds::{HeldUntil, LOCK_LOST};
 use tribunal_results::history::usage::{ABANDONED, CallUsage};
+use tribunal_results::operation::doubt::Doubt;
 use tribunal_results::operation::watch::WatchOperation;
 use tribunal_results::{Answer, Operation, OperationKind, Outcome, Reason};
 
@@ -37,6 +38,8 @@ pub struct Session {
     locks: Arc<LockClients>,
     renewal: RenewalLease,
     exchanges: Option<(Arc<ExchangeLog>, RunClock)>,
+    /// The doubts about the answer to the last call.
+    doubts: Vec<Doubt>,
 }
 
 impl Session {
@@ -55,6 +58,7 @@ impl Session {
             locks: Arc::default(),
             renewal: RenewalLease::Unknown,
             exchanges: None,
+            doubts: Vec::new(),
         }
     }
 
@@ -152,6 +156,7 @@ impl Session {
         deadline: Option<impl Future<Output = ()>>,
         abandoned: impl Future<Output = ()>,
     ) -> Outcome {
+        self.doubts.clear();
         let outcome = self.call(operation, usage, deadline, abandoned).await;
         usage.client = self.kept.as_ref().map(|it| it.number);
         usage.is_closed = self.kept.as_ref().is_some_and(|it| it.client.is_closed());
@@ -215,9 +220,7 @@ impl Session {
             reason = expired => return unknown(operation, client.explain_timeout(reason)),
             () = abandoned => return Outcome::Info(Reason::new(ABANDONED, "the run no longer waited for it")),
         };
-        if let Some(context) = client.context() {
-            self.context = Some(context.clone());
-        }
+        self.learn_from(&mut *client);
         // After `info`, a late answer could arrive on this connection, so only a kept client is used again.
         if !matches!(outcome, Outcome::Info(_)) {
             self.client = keep_if_usable(client);
@@ -230,6 +233,14 @@ impl Session {
         let outcome = self.renewal.complete(operation, outcome);
         self.encoding
             .decode(operation, locks.apply_promise(outcome))
+    }
+
+    /// Keeps what a client knows about its last answer, since the client may be dropped.
+    fn learn_from(&mut self, client: &mut dyn Client) {
+        self.doubts = client.take_doubts();
+        if let Some(context) = client.context() {
+            self.context = Some(context.clone());
+        }
     }
 
     /// Makes the next process use a new client, if the one with this number is still the current one.
@@ -247,6 +258,11 @@ impl Session {
     /// The credentials that a login has returned since the last call.
     pub fn take_new_credentials(&mut self) -> Vec<Json> {
         std::mem::take(&mut lock_mutex(&self.login).new_credentials)
+    }
+
+    /// The parts of the last answer whose meaning the suite does not state.
+    pub fn take_doubts(&mut self) -> Vec<Doubt> {
+        std::mem::take(&mut self.doubts)
     }
 
     /// Whether the system has ended the login since the last call.

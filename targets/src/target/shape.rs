@@ -156,7 +156,8 @@ impl HttpShape {
         let headers = |of: &Json| map_entries(&of["headers"], text).into_values();
         Self {
             requests: map_entries(&http["operations"], |call| {
-                let fields = ["path", "body", "next"].map(|field| (field, text(&call[field])));
+                let fields =
+                    ["path", "body", "next", "value"].map(|field| (field, text(&call[field])));
                 let headers = headers(call).map(|text| ("headers", text));
                 fields.into_iter().chain(headers).collect()
             }),

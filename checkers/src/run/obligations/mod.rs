@@ -66,6 +66,8 @@ mod verdict;
 
 use tribunal_results::{RunRecord, Verdict};
 
+use crate::judge::weigh_doubts;
+
 pub use crate::consistency::replicas::progress::CATCH_UP_FACTOR;
 
 pub use self::{
@@ -79,6 +81,11 @@ pub use self::{
 
 /// The verdicts of `recovery`, `read-back` and `durability`, with the demands of the record's suite.
 pub fn judge_obligations(record: &RunRecord, policy: recovery::RecoveryPolicy) -> [Verdict; 3] {
-    let tracker = recovery::ProgressTracker::from_record(record, &[], policy);
-    [recovery::judge, read_back::judge, durability::judge].map(|judge| judge(record, &tracker))
+    let tracker = recovery::ProgressTracker::from_record(record, &[], policy.clone());
+    [recovery::judge, read_back::judge, durability::judge].map(|judge| {
+        weigh_doubts(record, judge(record, &tracker), |second| {
+            let tracker = recovery::ProgressTracker::from_record(second, &[], policy.clone());
+            judge(second, &tracker)
+        })
+    })
 }

@@ -172,7 +172,7 @@ impl TestConditions {
         );
         for (name, request) in requests() {
             // These say what a response means. The request itself belongs to the system.
-            for key in ["ok", "fail", "absent", "answer"] {
+            for key in ["ok", "fail", "info", "absent", "answer"] {
                 self.set(&format!("operations.{name}.{key}"), request[key].clone());
             }
         }

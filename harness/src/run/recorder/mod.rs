@@ -29,6 +29,7 @@ use serde::Serialize;
 use tribunal_nemesis::schedule::{EventSource, StepTriggers};
 use tribunal_results::history::fault_type::FaultEffect;
 use tribunal_results::history::journal::{JournalHeader, JournalWriter};
+use tribunal_results::history::notes::CallNotes;
 use tribunal_results::history::usage::CallUsage;
 use tribunal_results::{
     EventBody, FaultPhase, HistoryEvent, Nanos, NodeId, NodeState, Outcome, Process,
@@ -185,17 +186,18 @@ impl Recorder {
     /// Records an event, and returns its time. After an [`error`](Self::error), events are dropped:
     /// no thread would empty the buffer.
     pub fn record(&self, process: Process, node: Option<NodeId>, body: EventBody) -> Nanos {
-        self.record_with_usage(process, node, body, CallUsage::default())
+        self.record_with_notes(process, node, body, CallNotes::default())
     }
 
-    pub(super) fn record_with_usage(
+    pub(super) fn record_with_notes(
         &self,
         process: Process,
         node: Option<NodeId>,
         mut body: EventBody,
-        usage: CallUsage,
+        mut notes: CallNotes,
     ) -> Nanos {
         redact::mask_event(&mut body);
+        notes.doubts.iter_mut().for_each(redact::mask_doubt);
         self.notify_triggers(node.as_ref(), &body);
         self.update_totals(&body);
         let mut state = lock(&self.shared.state);
@@ -217,12 +219,12 @@ impl Recorder {
             body,
         };
         for observer in self.observers.get().into_iter().flatten() {
-            observer.observe(&event, usage);
+            observer.observe(&event, notes.usage);
         }
         if state.error.is_some() {
             return time;
         }
-        if let Err(e) = state.journal.append_with_usage(&event, usage) {
+        if let Err(e) = state.journal.append_with_notes(&event, notes) {
             drop(state);
             self.shared
                 .record_error(&format!("cannot serialize an event: {e}"));

@@ -1,5 +1,7 @@
 //! Removes secrets from the record of a run, before it is judged.
 
+use tribunal_results::operation::body_pattern::BodyPattern;
+use tribunal_results::operation::doubt::Doubt;
 use tribunal_results::operation::test_command::TestCommand;
 use tribunal_results::report::text::visible;
 use tribunal_results::text::{clip, join};
@@ -44,6 +46,16 @@ pub(in crate::run) fn mask_event(body: &mut EventBody) {
         EventBody::Node(event) => mask(&mut event.detail),
         EventBody::Leader(event) => mask(&mut event.detail),
         EventBody::Invoke(_) | EventBody::Complete(..) | EventBody::Machine(_) => {}
+    }
+}
+
+/// Masks the part of a response that a doubt quotes.
+pub(super) fn mask_doubt(doubt: &mut Doubt) {
+    *doubt.answer.pointer_mut() = secrets::mask_secrets(doubt.answer.pointer());
+    match &mut doubt.answer {
+        BodyPattern::Is { is, .. } => secrets::mask_json(is),
+        BodyPattern::Contains { contains, .. } => *contains = secrets::mask_secrets(contains),
+        BodyPattern::Missing { .. } => {}
     }
 }
 

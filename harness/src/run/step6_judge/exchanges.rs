@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use tribunal_checkers::Checker as _;
 use tribunal_checkers::run::stats::{StatsChecker, is_unparsable};
 use tribunal_checkers::run::unclear_answers::{ambiguity_subject, is_ambiguous};
+use tribunal_checkers::{Checker as _, DOUBTED_CALL};
 use tribunal_results::verdict::gap::Gap;
 use tribunal_results::{Anomaly, Call, History, OperationKind, ResultClass, RunVerdict};
 use tribunal_targets::target::exchanges::Exchange;
@@ -68,6 +68,14 @@ impl ExchangeQuoter<'_> {
         self.quote_last(|call| call.operation.kind() == kind && is_ambiguous(call))
     }
 
+    /// Quotes a call with the answer because of which the gap's checker has withdrawn a violation.
+    fn quote_doubted_call(&self, verdict: &RunVerdict, gap: &Gap) -> Option<String> {
+        let mut verdicts = verdict.verdicts.iter();
+        let withdrawn = verdicts.find(|own| gap.subject.as_ref() == Some(&own.checker))?;
+        let event = withdrawn.figures.get(DOUBTED_CALL)?.as_u64()?;
+        self.quote_call(self.history.call_at(event)?)
+    }
+
     /// Quotes a call that shows why a run has too little evidence for a result.
     fn quote_cause(
         &self,
@@ -98,7 +106,9 @@ impl ExchangeQuoter<'_> {
             verdict.class,
             ResultClass::Insufficient | ResultClass::Inconclusive
         );
-        if is_undecided && let Some(example) = self.quote_cause(failed_operation, deciding_gap) {
+        let doubted = deciding_gap.and_then(|gap| self.quote_doubted_call(verdict, gap));
+        let example = || doubted.or_else(|| self.quote_cause(failed_operation, deciding_gap));
+        if is_undecided && let Some(example) = example() {
             verdict.claim += &format!("\n    {example}");
         }
         for checker_verdict in &mut verdict.verdicts {

@@ -14,6 +14,7 @@ use super::fast_path::FastLineReader;
 pub use super::fast_path::SkimmedClientEvent;
 use super::{BoundedLineReader, LINE_BYTES_MAX, LineTermination, ReadError, parse_event_line};
 use crate::history::event::{EventBody, EventLine, EventType, HistoryEvent, Process, process_of};
+use crate::history::notes::CallNotes;
 use crate::history::usage::CallUsage;
 use crate::history::{EventStamp, History, HistoryBuilder};
 use crate::{Nanos, Operation, OperationKind, Outcome, Scalar};
@@ -75,13 +76,13 @@ impl IndexedOperation {
     pub fn read_usage(&self, mut file: impl Read + Seek) -> CallUsage {
         let [requested, reported] =
             [self.invocation_offset, self.completion_offset].map(|offset| {
-                read_line_at(&mut file, offset).map_or_else(CallUsage::default, |it| it.1)
+                read_line_at(&mut file, offset).map_or_else(CallUsage::default, |it| it.1.usage)
             });
         reported.with_request(requested)
     }
 }
 
-fn read_line_at(file: &mut (impl Read + Seek), offset: u64) -> Option<(EventLine, CallUsage)> {
+fn read_line_at(file: &mut (impl Read + Seek), offset: u64) -> Option<(EventLine, CallNotes)> {
     file.seek(SeekFrom::Start(offset)).ok()?;
     let file = file.take(LINE_BYTES_MAX as u64);
     let mut line = Vec::new();

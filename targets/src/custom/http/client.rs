@@ -5,13 +5,15 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use serde_json::Value as Json;
+use tribunal_results::operation::doubt::Doubt;
 use tribunal_results::operation::watch::WatchOperation;
 use tribunal_results::{Answer, Operation, OperationKind, Outcome, Reason, Scalar};
 
 use super::config::RequestConfig;
 use super::events::{self, ServerEvents, receive_notices};
+use super::fill::fill_pointer;
 use super::resource::{ResourceLayout, perform_resource_call};
-use super::response::HttpReply;
+use super::response::{HttpReply, ResponseMeaning, ResponseReading};
 use super::sender::{HttpEndpoint, REDIRECTS_MAX, RequestSender, RequestTemplate};
 use crate::target::exchanges::note_response;
 use crate::target::{Client, ClientSpec, Failure, Pending, SharedLogin};
@@ -35,6 +37,8 @@ struct HttpClient {
     /// The subscription, which has a connection of its own.
     events: Option<ServerEvents>,
     learned_types: events::LearnedTypes,
+    /// The doubts about the last answer.
+    doubts: Vec<Doubt>,
 }
 
 /// Connects to a node. Sends nothing, so a paused or partitioned node is noticed only by the first
@@ -64,6 +68,7 @@ pub(crate) async fn open_endpoint(
         timeout: spec.timeout,
         events: None,
         learned_types: Arc::default(),
+        doubts: Vec::new(),
     }))
 }
 
@@ -187,8 +192,20 @@ impl HttpClient {
         if call.needs_body(operation, is_custom, status) {
             response.confirm_body()?;
         }
-        let has_value = call.ok.contains(&status) && !call.absent.contains(&status);
-        if let Some(next) = endpoint.next_page_path(operation).filter(|_| has_value) {
+        let reply = HttpReply {
+            status,
+            path: &path,
+            headers: &response.headers,
+            body: &response.body,
+        };
+        let has_value = call.ok.contains(&status) && !call.absent.has_status(status);
+        // An empty page may have a successor, so only the status can say that a list is absent.
+        if let Some(next) = endpoint.next_page_path(operation).filter(|_| has_value)
+            && matches!(
+                call.read_listed_body(operation, &reply),
+                Ok(None | Some(ResponseMeaning::Absent))
+            )
+        {
             let next = RequestTemplate {
                 path: next,
                 ..template
@@ -201,13 +218,7 @@ impl HttpClient {
                 .map_err(Failure::Unknown)?;
             return Ok(operation.read_reply(Some(list), call.selection_source()));
         }
-        let reply = HttpReply {
-            status,
-            path: &path,
-            headers: &response.headers,
-            body: &response.body,
-        };
-        let outcome = call.read_response(operation, is_custom, &reply);
+        let ResponseReading { outcome, doubts } = call.read_response(operation, is_custom, &reply);
         // A checker would report the other items as lost.
         let must_be_whole = status != response.status
             || matches!(
@@ -219,6 +230,7 @@ impl HttpClient {
                 "the response has only a part of the list; raise the page size, or set `next`",
             ));
         }
+        self.doubts = doubts;
         Ok(outcome)
     }
 
@@ -226,10 +238,13 @@ impl HttpClient {
     /// logic, and the request "has not been applied" (RFC 9110, 15.5.2).
     fn check_login(&self, call: &RequestConfig, status: u16) -> Result<(), Failure> {
         let has_expired = match status {
-            401 => [&call.ok, &call.absent, &call.refused]
-                .iter()
-                .all(|it| !it.contains(&status)),
-            302 | 303 | 403 => call.fail.contains(&status),
+            401 => {
+                !(call.ok.contains(&status)
+                    || call.absent.mentions(status)
+                    || call.refused.mentions(status)
+                    || call.info.mentions(status))
+            }
+            302 | 303 | 403 => call.fail.has_status(status),
             _ => false,
         };
         match has_expired {
@@ -275,7 +290,7 @@ impl HttpClient {
                 headers: response.headers(),
                 body: &[],
             };
-            let outcome = call.read_response(operation, true, &reply);
+            let outcome = call.read_response(operation, true, &reply).outcome;
             let reason = outcome.reason().cloned();
             return Err(Failure::Refused(
                 reason.unwrap_or_else(|| Reason::new(format!("status-{status}"), "")),
@@ -283,10 +298,11 @@ impl HttpClient {
         }
         events::check_content_type(response.headers())?;
         let pointer = call.value.as_deref().unwrap_or_default();
+        let pointer = fill_pointer(pointer, operation).map_err(Failure::bad_answer)?;
         self.events = Some(ServerEvents::new(
             connection,
             response.into_body(),
-            pointer,
+            &pointer,
             Arc::clone(&self.learned_types),
         ));
         Ok(Outcome::Ok(Answer::Custom(Json::Null)))
@@ -296,6 +312,10 @@ impl HttpClient {
 impl Client for HttpClient {
     fn invoke<'a>(&'a mut self, operation: &'a Operation) -> Pending<'a, Outcome> {
         Box::pin(self.execute_operation(operation))
+    }
+
+    fn take_doubts(&mut self) -> Vec<Doubt> {
+        std::mem::take(&mut self.doubts)
     }
 
     fn is_usable(&mut self) -> bool {

@@ -14,6 +14,7 @@ use tribunal_results::{Operation, OperationKind, Outcome, template};
 
 use super::fill::{self, TemplateScope};
 use super::resource_config::ResourceConfig;
+use super::response_list::ResponseList;
 use super::tls::HttpTls;
 
 /// The error if this build has no HTTP client.
@@ -78,19 +79,26 @@ pub(super) struct RequestConfig {
     /// Statuses that mean success.
     #[serde(default = "default_ok_statuses")]
     pub(super) ok: Vec<u16>,
-    /// Statuses that mean success without a value: the result is null. For `cas` and the
-    /// operations of locks, an error status here is a refusal.
+    /// Responses that mean success without a value: the result is null. Each is a status, or a body
+    /// such as `{ at: /value, is: "" }`. For `cas` and the operations of locks, an error status or a
+    /// body here is a refusal.
     #[serde(default)]
-    pub(super) absent: Vec<u16>,
-    /// Statuses that guarantee that the operation had no effect. Unlisted ones are indeterminate.
+    pub(super) absent: ResponseList,
+    /// Statuses and bodies that guarantee that the operation had no effect. Unlisted statuses are
+    /// indeterminate.
     #[serde(default)]
-    pub(super) fail: Vec<u16>,
-    /// Statuses that mean that the object's state did not allow the operation: a `cas` found another
-    /// value, or a lock is taken or not held. Checkers verify that of a `cas`, and of a lease.
+    pub(super) fail: ResponseList,
+    /// Statuses and bodies that mean that the object's state did not allow the operation: a `cas` found
+    /// another value, or a lock is taken or not held. Checkers verify that of a `cas`, and of a lease.
     #[serde(default)]
-    pub(super) refused: Vec<u16>,
-    /// A JSON pointer to the value in the answer's body; `""` is the whole body, which reads return
-    /// by default. For an update, `true` or `false` there says whether it took effect.
+    pub(super) refused: ResponseList,
+    /// Statuses and bodies of errors after which the operation may or may not take effect, such as
+    /// `{ contains: timed out }`.
+    #[serde(default)]
+    pub(super) info: ResponseList,
+    /// A JSON pointer to the value in the answer's body, such as `/value` or `/{{key}}`; `""` is the
+    /// whole body, which reads return by default. For an update, `true` or `false` there says whether
+    /// it took effect.
     pub(super) value: Option<String>,
     /// A fixed result to report when the operation succeeds, for results that the response body
     /// does not contain, such as the lease duration of a lock. A string in it may be a variable of the
@@ -272,14 +280,8 @@ impl HttpConfig {
                 .map_err(|reason| refuse("path", reason))?;
             fill::check(call.body.as_deref().unwrap_or_default())
                 .map_err(|reason| refuse("body", reason))?;
-            let pointer = call.value.as_deref().unwrap_or_default();
-            check_json_pointer(pointer).map_err(|reason| refuse("value", reason))?;
-            if pointer.contains("{{") {
-                return Err(refuse(
-                    "value",
-                    "this option does not support variables".into(),
-                ));
-            }
+            call.check_pointers()
+                .map_err(|(field, reason)| refuse(field, reason))?;
             call.check_answer(kind)
                 .map_err(|reason| refuse("answer", reason))?;
             call.check_statuses(kind)
@@ -295,10 +297,35 @@ fn reply_shape(name: &str) -> Option<ReplyShape> {
 }
 
 impl RequestConfig {
+    /// The lists that give responses another meaning than success, with their names.
+    pub(super) const fn response_lists(&self) -> [(&'static str, &ResponseList); 4] {
+        [
+            ("absent", &self.absent),
+            ("fail", &self.fail),
+            ("refused", &self.refused),
+            ("info", &self.info),
+        ]
+    }
+
+    /// Returns the first option with an invalid JSON pointer, and the reason.
+    fn check_pointers(&self) -> Result<(), (&'static str, String)> {
+        let check = |field: &'static str, pointer: &str| {
+            check_json_pointer(pointer)
+                .and_then(|()| fill::check_pointer_variables(pointer))
+                .map_err(|reason| (field, reason))
+        };
+        for (field, list) in self.response_lists() {
+            list.bodies()
+                .try_for_each(|rule| check(field, rule.pattern.pointer()))?;
+        }
+        check("value", self.value.as_deref().unwrap_or_default())
+    }
+
     /// Returns the first invalid list of statuses, and the reason.
     fn check_statuses(&self, kind: &str) -> Result<(), (&'static str, String)> {
-        for (field, statuses) in [("fail", &self.fail), ("refused", &self.refused)] {
-            if let Some(status) = statuses.iter().find(|it| self.ok.contains(it)) {
+        let [_, errors @ ..] = self.response_lists();
+        for (field, list) in errors {
+            if let Some(status) = list.statuses().find(|status| self.ok.contains(status)) {
                 return Err((
                     field,
                     format!("status {status} is listed in both `ok` and `{field}`"),
@@ -308,7 +335,7 @@ impl RequestConfig {
         if !self.refused.is_empty() && reply_shape(kind).is_some_and(|it| !it.is_refusable()) {
             return Err((
                 "refused",
-                format!("`{kind}` has no precondition; list these statuses in `fail`"),
+                format!("`{kind}` has no precondition; list these responses in `fail`"),
             ));
         }
         Ok(())

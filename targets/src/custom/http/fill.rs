@@ -3,6 +3,8 @@
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value as Json;
 use tribunal_results::Operation;
+#[cfg(feature = "http")]
+use tribunal_results::operation::body_pattern::escape_step;
 use tribunal_results::template::{self, TemplateError};
 
 /// The list of template variables that error messages show.
@@ -72,6 +74,28 @@ impl OperationVariables<'_> {
 /// The first unknown variable, with a list of the valid ones.
 pub fn check(text: &str) -> Result<(), String> {
     TemplateScope::Operation.check_template(text)
+}
+
+/// Fills in the variables of a JSON pointer, such as `/{{key}}`.
+#[cfg(feature = "http")]
+pub(super) fn fill_pointer(pointer: &str, operation: &Operation) -> Result<String, String> {
+    // `check_pointer_variables` refuses the number of the process.
+    let variables = OperationVariables {
+        operation,
+        process: 0,
+    };
+    render_values(pointer, |name| variables.find_value(name), escape_step)
+}
+
+/// Checks that a JSON pointer has only variables of the operation.
+pub(super) fn check_pointer_variables(pointer: &str) -> Result<(), String> {
+    let is_foreign = |name: &str| plain_name(name) == "process" || is_from_login(name);
+    match template::variables(pointer).find(|name| is_foreign(name)) {
+        Some(name) => Err(format!(
+            "a pointer can use the key and the arguments, but not `{{{{{name}}}}}`"
+        )),
+        None => check(pointer),
+    }
 }
 
 /// Where a template stands, which determines its variables.

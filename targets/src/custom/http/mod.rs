@@ -14,6 +14,7 @@
 //! | `ranges` | recognizes partial lists |
 //! | `resource`, `resource_config` | the client of the workload `resource`, and its options |
 //! | `response` | finds the outcome of an operation in a response |
+//! | `response_list` | the statuses and bodies that the suite gives a meaning |
 //! | `sender` | builds and sends requests, with cookies |
 //! | `tls` | HTTPS |
 //! | `variables` | the values of variables, including those of logins and responses |
@@ -48,6 +49,11 @@ mod resource;
 mod resource_config;
 #[cfg(feature = "http")]
 mod response;
+#[cfg_attr(
+    not(feature = "http"),
+    allow(dead_code, reason = "only the client reads some options")
+)]
+mod response_list;
 #[cfg(test)]
 #[cfg(feature = "http")]
 mod response_tests;
@@ -114,7 +120,30 @@ mod tests {
             ("path", json!("/{{kee}}"), "operations.read.path"),
             ("body", json!("{{"), "operations.read.body"),
             ("value", json!("v"), "operations.read.value"),
+            ("value", json!("/{{kee}}"), "operations.read.value"),
+            ("value", json!("/{{process}}"), "operations.read.value"),
             ("fail", json!([200]), "operations.read.fail"),
+            ("info", json!([200]), "operations.read.info"),
+            (
+                "absent",
+                json!([{ "missing": "v" }]),
+                "operations.read.absent",
+            ),
+            (
+                "absent",
+                json!([{ "at": "/v" }]),
+                "operations.read.absent[0]",
+            ),
+            (
+                "fail",
+                json!([{ "contains": "" }]),
+                "operations.read.fail[0]",
+            ),
+            (
+                "refused",
+                json!([{ "is": false }]),
+                "operations.read.refused",
+            ),
             ("method", json!("fetch"), "operations.read.method"),
         ] {
             let mut call = good.clone();

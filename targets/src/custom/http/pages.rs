@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value as Json;
+use tribunal_results::operation::body_words::find_failure;
 use tribunal_results::{Operation, Reason, template};
 
 use super::config::RequestConfig;
 use super::connection::HttpResponse;
-use super::fill::{is_from_response, plain_name};
+use super::fill::{fill_pointer, is_from_response, plain_name};
+use super::response::{HttpReply, ResponseMeaning, describe_error};
 use super::sender::{RequestSender, RequestTemplate};
 use super::variables::{ResponseVariables, select_value};
 use crate::target::Failure;
@@ -18,11 +20,37 @@ const BYTES_MAX: usize = 8 << 20;
 impl RequestConfig {
     /// Status 206 counts as 200 unless the suite lists it. The caller must check the range.
     pub(super) fn effective_status(&self, status: u16) -> u16 {
-        let mut listed = self.ok.iter().chain(&self.absent).chain(&self.fail);
-        if status == 206 && self.ok.contains(&200) && !listed.any(|it| *it == status) {
+        let mut lists = [&self.absent, &self.fail, &self.info].into_iter();
+        let is_listed = self.ok.contains(&status) || lists.any(|list| list.mentions(status));
+        if status == 206 && self.ok.contains(&200) && !is_listed {
             200
         } else {
             status
+        }
+    }
+
+    /// The items of one page, at `pointer`. A page that reports an error has none, not zero.
+    fn read_items(
+        &self,
+        operation: &Operation,
+        reply: &HttpReply<'_>,
+        body: &Json,
+        pointer: &str,
+    ) -> Result<Vec<Json>, String> {
+        match self.read_listed_body(operation, reply)? {
+            None => {}
+            Some(ResponseMeaning::Absent) => return Ok(Vec::new()),
+            Some(_) => return Err(format!("is an error: {}", reply.reason().text)),
+        }
+        let items = match select_value(body, pointer) {
+            Some(Json::Array(items)) => items,
+            // Go writes an empty list as null.
+            Some(Json::Null) => Vec::new(),
+            _ => return Err(format!("has no list at `value: \"{pointer}\"`")),
+        };
+        match find_failure(body, pointer).filter(|_| items.is_empty()) {
+            Some(error) => Err(describe_error(operation, error)),
+            None => Ok(items),
         }
     }
 }
@@ -66,7 +94,10 @@ impl RequestSender {
         (mut path, mut response): (String, HttpResponse),
     ) -> Result<Vec<Json>, Reason> {
         let bad_answer = |text: String| Reason::new("bad-answer", text);
+        let operation = next.operation;
+        let operation = operation.ok_or_else(|| bad_answer("a login has no pages".into()))?;
         let pointer = call.value.as_deref().unwrap_or_default();
+        let pointer = &fill_pointer(pointer, operation).map_err(bad_answer)?;
         let (mut items, mut visited, mut bytes) = (Vec::new(), BTreeSet::new(), 0);
         for number in 1..=PAGES_MAX {
             bytes += response.body.len();
@@ -80,19 +111,16 @@ impl RequestSender {
             }
             response.confirm_body().map_err(Failure::reason)?;
             let page = ResponseVariables::new(&path, &response);
-            let is_empty = match select_value(&page.body, pointer) {
-                Some(Json::Array(list)) => {
-                    items.extend_from_slice(&list);
-                    list.is_empty()
-                }
-                // Go writes an empty list as null.
-                Some(Json::Null) => true,
-                _ => {
-                    return Err(bad_answer(format!(
-                        "page {number} has no list at `value: \"{pointer}\"`"
-                    )));
-                }
+            let reply = HttpReply {
+                status: call.effective_status(response.status),
+                path: &path,
+                headers: &response.headers,
+                body: &response.body,
             };
+            let found = call.read_items(operation, &reply, &page.body, pointer);
+            let found = found.map_err(|error| bad_answer(format!("page {number} {error}")))?;
+            let is_empty = found.is_empty();
+            items.extend(found);
             if !has_next_page(&page, next.path, pointer, number == 1).map_err(bad_answer)? {
                 if response.has_later_items() {
                     return Err(bad_answer(format!(

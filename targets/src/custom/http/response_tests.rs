@@ -24,7 +24,8 @@ fn respond(mut options: Json, operation: &Operation, status: u16, body: &str) ->
     let is_custom = operation.kind() == OperationKind::Custom;
     let outcome = decode::<RequestConfig>(&options)
         .unwrap()
-        .read_response(operation, is_custom, &reply);
+        .read_response(operation, is_custom, &reply)
+        .outcome;
     assert_is_stored(operation, &outcome);
     outcome
 }
@@ -240,7 +241,9 @@ const EXAMPLES: &str = r#"
 
 #[test]
 fn statuses_and_bodies_mean_what_the_suite_says() {
-    for [options, operation, answer, expected] in table_rows(EXAMPLES) {
+    for [options, operation, answer, expected] in
+        [EXAMPLES, LISTED_BODIES].into_iter().flat_map(table_rows)
+    {
         let (status, body) = answer.split_once(' ').unwrap_or((answer, ""));
         let outcome = respond(
             serde_json::from_str(options).unwrap(),
@@ -252,5 +255,76 @@ fn statuses_and_bodies_mean_what_the_suite_says() {
             outcome_matches(&outcome, expected),
             "{options} {answer}: {outcome:?}"
         );
+    }
+}
+
+const LISTED_BODIES: &str = r#"
+    {"value":"/v","absent":[{"at":"/v","is":""}]} | read k1 | 200 {"v":""} | ok nothing
+    {"value":"/v","absent":[{"at":"/v","is":""}]} | read k1 | 200 {"v":5} | ok 5
+    {"value":"/v","absent":[{"at":"/v","is":""}]} | read k1 | 500 {"v":""} | fail status-500
+    {"value":"/v","absent":[{"at":"/v","is":""}]} | read k1 | 200 {"v":"","error":"busy"} | fail bad-answer
+    {"value":"/v","absent":[{"at":"/v","is":""}]} | read k1 | 200 {"v":"","error":"no such key"} | ok nothing
+    {"value":"/v","absent":[{"missing":"/v"}]} | read k1 | 200 {} | ok nothing
+    {"value":"/v","absent":[{"missing":"/v"}]} | read k1 | 200 {"ok":false} | fail bad-answer
+    {"value":"/v","absent":[{"missing":"/v"}]} | read k1 | 200 {"code":503} | fail bad-answer
+    {"value":"/v","absent":[{"missing":"/v"}]} | read k1 | 200 {"x":1, | fail bad-answer
+    {"value":"/v","absent":[{"missing":"/v"}]} | read k1 | 200 | fail bad-answer
+    {"value":"/v","absent":[{"missing":"/v"}]} | read k1 | 200 not the leader | fail bad-answer
+    {"value":"/v","absent":[{"at":"/ok","is":false}]} | read k1 | 200 {"ok":false} | ok nothing
+    {"absent":[{"contains":"not found"}]} | read k1 | 200 k1 not found | ok nothing
+    {"absent":[{"contains":"not found"}]} | read k1 | 200 leader not found | fail bad-answer
+    {"absent":[{"status":500,"contains":"no key"}]} | read k1 | 500 no key | ok nothing
+    {"absent":[{"status":500,"contains":"no key"}]} | read k1 | 500 panic | fail status-500
+    {"absent":[404],"fail":[{"status":404,"contains":"route"}]} | read k1 | 404 no route | fail status-404
+    {"value":"/{{key}}"} | read k1 | 200 {"k0":6,"k1":7} | ok 7
+    {"value":"/{{key}}"} | read a/b | 200 {"a/b":7} | ok 7
+    {"value":"/{{key}}"} | read k1 | 200 {"k0":6} | fail bad-answer
+    {"value":"/{{key}}","absent":[{"missing":"/{{key}}"}]} | read k1 | 200 {"k0":6} | ok nothing
+    {"value":"/m/0/body","absent":[{"at":"/m","is":[]}]} | dequeue k | 200 {"m":[]} | ok nothing
+    {"value":"/m/0/body","absent":[{"at":"/m","is":[]}]} | dequeue k | 200 {"m":[],"error":"busy"} | info bad-answer
+    {"absent":[{"is":""}]} | pop k | 200 "" | ok nothing
+    {"absent":[{"is":null}]} | count k | 200 null | ok 0
+    {"absent":[{"is":{}}]} | members k | 200 {} | ok []
+    {"absent":[{"is":""}]} | contains k 5 | 200 | ok no
+    {"absent":[{"is":null}]} | cas k1 [1,2] | 200 null | fail precondition-failed
+    {"refused":[{"is":false}]} | cas k1 [1,2] | 200 true | ok
+    {"refused":[{"is":false}],"answer":{"lease_ms":5}} | try-acquire a | 200 true | ok lease 5 ms
+    {"fail":[{"contains":"leader"}],"refused":[{"at":"/ok","is":false}]} | cas k1 [1,2] | 200 {"ok":false,"e":"no leader"} | fail status-200
+    {"fail":[503],"info":[{"status":503,"contains":"timed out"}]} | write k1 5 | 503 timed out | info status-503
+    {"fail":[503],"info":[{"status":503,"contains":"timed out"}]} | write k1 5 | 503 no leader | fail status-503
+    {"fail":[{"at":"/ok","is":false}],"info":[{"contains":"lost"}]} | write k1 5 | 200 {"ok":false,"e":"lost"} | info status-200"#;
+
+#[test]
+fn every_operation_obeys_the_bodies_that_the_suite_lists() {
+    let rows = table_rows::<5>(TABLE).into_iter();
+    for operation in rows.flat_map(|[operations, ..]| operations.split("; ")) {
+        let operation = example_operation(operation.trim());
+        let read = |list: &str| {
+            let bodies = json!([{ "at": "/ok", "is": false }]);
+            let options = json!({ "method": "GET", "path": "/", list: bodies });
+            let call = decode::<RequestConfig>(&options).unwrap();
+            assert!(call.needs_body(&operation, false, 200), "{operation}");
+            respond(options, &operation, 200, r#"{"ok":false}"#)
+        };
+        assert!(outcome_matches(&read("fail"), "fail status-200"));
+        let is_indeterminate = matches!(read("info"), Outcome::Info(_));
+        assert_eq!(is_indeterminate, operation.kind().mutates(), "{operation}");
+        if ReplyShape::of(operation.kind()).is_refusable() {
+            assert_eq!(symbol(&read("refused")), '-', "{operation}");
+        }
+    }
+}
+
+#[test]
+fn an_unreadable_result_suggests_the_line_that_would_explain_it() {
+    const SUGGESTIONS: &str = r#"
+        /{{key}} | read k1 | {} | `absent: [{ missing: "/{{key}}" }]` to `read`
+        /m/0 | dequeue k | {"m":[]} | `absent: [{ missing: /m/0 }]` to `dequeue`
+        /v | count k | {"v":""} | `absent: [{ at: /v, is: "" }]` to `count`
+        /v | read k1 | {"error":"busy"} | `fail: [{ at: /error, is: "busy" }]` to `read`"#;
+    for [pointer, operation, body, line] in table_rows(SUGGESTIONS) {
+        let options = json!({ "value": pointer });
+        let outcome = respond(options, &example_operation(operation), 200, body);
+        assert!(outcome.reason().unwrap().text.contains(line), "{outcome:?}");
     }
 }

@@ -1,5 +1,6 @@
 //! Records the end of a call, and returns its thread to the workload.
 
+use tribunal_results::history::notes::CallNotes;
 use tribunal_results::{EventBody, OperationKind, Outcome, Process};
 use tribunal_workloads::generator::{Completion, Generator, Proposal, skipped_outcome};
 
@@ -26,6 +27,7 @@ impl ClientDriver {
             thread,
             outcome,
             usage,
+            doubts,
             is_logged_out,
         }: WorkerReport,
         generator: &mut dyn Generator,
@@ -50,9 +52,10 @@ impl ClientDriver {
                 .record_outcome(thread, (operation, &outcome), has_had_fault);
         }
         let body = EventBody::Complete(operation.clone(), outcome.clone());
+        let notes = CallNotes { usage, doubts };
         let now =
             self.recorder
-                .record_with_usage(Process::Client(process), node.clone(), body, usage);
+                .record_with_notes(Process::Client(process), node.clone(), body, notes);
         if let Some(check) = self.setup_check.as_ref().filter(|_| is_answer) {
             check.record(node.as_ref(), (operation, &outcome), (now, has_had_fault));
         }

@@ -6,6 +6,7 @@
 //! update to one that answers, so that the successor's first one comes early.
 
 use tokio::sync::mpsc;
+use tribunal_results::history::notes::CallNotes;
 use tribunal_results::history::usage::CallUsage;
 use tribunal_results::{Answer, EventBody, LockGrant, Nanos, NodeId, Operation, Outcome, Process};
 use tribunal_workloads::generator::{Generator, Proposal};
@@ -313,7 +314,14 @@ impl ClientDriver {
         let (Ok(outcome) | Err(outcome)) = report.outcome;
         let node = calls.nodes[index % calls.nodes.len()].id.clone();
         let body = EventBody::Complete(operation.clone(), outcome.clone());
-        let now = (self.recorder).record(Process::Client(client.process), Some(node.clone()), body);
+        let notes = CallNotes {
+            doubts: report.doubts,
+            ..CallNotes::default()
+        };
+        let process = Process::Client(client.process);
+        let now = self
+            .recorder
+            .record_with_notes(process, Some(node.clone()), body, notes);
         // Otherwise the extra clients would pass a free lock around for ever.
         if index < calls.nodes.len() {
             self.follow_update(Some(&node), (&operation, &outcome), now);

@@ -494,7 +494,7 @@ impl ClientDriver {
             .destination(proposal.thread, &proposal.operation);
         let body = EventBody::Invoke(proposal.operation.clone());
         self.recorder
-            .record_with_usage(Process::Client(process), node, body, usage)
+            .record_with_notes(Process::Client(process), node, body, usage.into())
     }
 
     async fn send_to_worker(&mut self, proposal: Proposal, generator: &mut dyn Generator) {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use tokio::sync::mpsc;
 use tribunal_results::history::usage::CallUsage;
+use tribunal_results::operation::doubt::Doubt;
 use tribunal_results::{Operation, Outcome, Reason};
 use tribunal_targets::target::{ClientGroup, LoginState, Session};
 
@@ -23,6 +24,7 @@ pub(super) struct WorkerReport {
     /// `Err` holds the outcome to record if the worker task has died.
     pub(super) outcome: Result<Outcome, Outcome>,
     pub(super) usage: CallUsage,
+    pub(super) doubts: Vec<Doubt>,
     pub(super) is_logged_out: bool,
 }
 
@@ -33,6 +35,7 @@ impl WorkerReport {
             thread,
             outcome: Err(Outcome::Fail(reason)),
             usage: CallUsage::default(),
+            doubts: Vec::new(),
             is_logged_out: false,
         }
     }
@@ -103,6 +106,7 @@ pub(super) fn spawn_worker(
                 report: report.clone(),
                 outcome: None,
                 usage,
+                doubts: Vec::new(),
                 is_logged_out: false,
             };
             let deadline = steering
@@ -114,6 +118,7 @@ pub(super) fn spawn_worker(
             let call = session.perform_as(&operation, &mut reply.usage, deadline, abandoned);
             let (outcome, ()) = tokio::join!(biased; call, async { sections.sent(process) });
             (reply.outcome, reply.is_logged_out) = (Some(outcome), session.take_logout());
+            reply.doubts = session.take_doubts();
             register_credentials(&mut session);
         }
     });
@@ -148,6 +153,7 @@ struct WorkerReportGuard {
     report: mpsc::Sender<WorkerReport>,
     outcome: Option<Outcome>,
     usage: CallUsage,
+    doubts: Vec<Doubt>,
     is_logged_out: bool,
 }
 
@@ -161,6 +167,7 @@ impl Drop for WorkerReportGuard {
             thread: self.thread,
             outcome,
             usage: self.usage,
+            doubts: std::mem::take(&mut self.doubts),
             is_logged_out: self.is_logged_out,
         });
     }
