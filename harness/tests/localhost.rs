@@ -162,7 +162,7 @@ fn steps_queries_and_actions_reach_the_run_and_not_the_users_own_cluster() {
 fn a_procfile_gives_each_node_its_command_and_its_port() {
     let run = Run::new();
     let mut plan = plan_at(&run, 2, BASE_PORT);
-    let entries = "# The store.\r\none: python3 -S node.py 1 8000\r\ntwo: python3 -S node.py $((PORT - 8000)) 8000\r\n";
+    let entries = "# The store.\r\none: python3 -S node.py 1 8000 '{{ OwnTemplate }}'\r\ntwo: python3 -S node.py $((PORT - 8000)) 8000\r\n";
     fs::write(project_of(&run).join("Procfile"), entries).unwrap();
     let options = plan["target"]["options"].as_object_mut().unwrap();
     options.retain(|name, _| name.starts_with("client"));
@@ -275,7 +275,10 @@ fn what_private_ports_and_views_may_have_caused_is_no_violation() {
 threading.Timer(1.5, rotate).start()";
     for (code, expected) in [
         (alone, exit(70, &["several listen on port 7100"])),
-        (rename, exit(2, &["may have refused a call of n1"])),
+        (
+            rename,
+            exit(3, &["may have refused a call of n1"]).at_once(),
+        ),
     ] {
         let run = Run::new();
         let mut plan = plan_with(&run, 2, json!({ "ON_START": code, "PEER_PORT": "0" }));

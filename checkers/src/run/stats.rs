@@ -338,7 +338,7 @@ mod tests {
 "#;
             let journal =
                 tribunal_results::history::journal::read(text.replace("FAULT", fault).as_bytes());
-            let unexplained = describe_unparsable_answers(&journal.unwrap().history.into());
+            let unexplained = judge_unparsable_answers(&journal.unwrap().history.into());
             assert_eq!(unexplained.is_some(), delays.contains(&fault), "{fault}");
         }
     }

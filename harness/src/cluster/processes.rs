@@ -310,14 +310,7 @@ async fn create_nodes(
         spec.data = std::path::absolute(&spec.data)?;
         let node_dir = std::path::absolute(run_dir.node(&spec.id))?;
         std::fs::create_dir_all(&node_dir)?;
-        let project = context.target.project_directory(&spec.id);
-        let view = project.map(|project| NodeView::create(&project, &spec.data, run_dir.path()));
-        let view =
-            (view.transpose()).map_err(|error| std::io::Error::other(format!("{error:#}")))?;
-        if view.is_some() {
-            // Links on the way to the directory may lead through the hidden part of `/tmp`.
-            spec.data = spec.data.canonicalize()?;
-        }
+        let view = NodeView::for_node(&*context.target, &mut spec, run_dir.path())?;
         let disk = if context.shares_directory
             && let Some(first) = nodes.first()
         {
@@ -339,17 +332,7 @@ async fn create_nodes(
             // The spare may never start. Create its logs now, or they would count as lost evidence.
             logs.open_for_append()?;
         }
-        let node = ClusterNode::new(
-            spec,
-            location,
-            disk,
-            view.map(Arc::new),
-            logs,
-            Arc::clone(context),
-        );
-        if let Some(view) = node.command_view() {
-            context.target.attach_view(node.id(), view);
-        }
+        let node = ClusterNode::new(spec, location, disk, view, logs, Arc::clone(context));
         nodes.push(Arc::new(node));
     }
     Ok(nodes)

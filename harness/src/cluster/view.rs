@@ -12,7 +12,7 @@ use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use anyhow::{Context as _, anyhow};
 use nix::libc::{self, c_long};
@@ -22,6 +22,7 @@ use nix::unistd::{getegid, geteuid};
 use tokio::process::Command;
 use tribunal_nemesis::context::view::{PRIVATE_TMP, PROJECT_CHANGES, ProjectView};
 use tribunal_targets::target::short_command::CommandView;
+use tribunal_targets::{NodeSpec, System};
 use walkdir::{DirEntry, WalkDir};
 
 use super::overlay::{NONE, Overlay, enter_private_mounts};
@@ -38,8 +39,6 @@ const SEARCH_DEPTH: usize = 3;
 const SEARCHED_ENTRIES_MAX: usize = 1000;
 /// The files with code that need not be executable.
 const SCRIPT_EXTENSIONS: [&str; 8] = ["dll", "jar", "js", "mjs", "py", "rb", "sh", "ts"];
-/// File systems stamp their files with a coarse clock.
-const TIMESTAMP_LAG: Duration = Duration::from_millis(20);
 
 /// A system call that opens a file. Its flags follow the path.
 pub(super) struct OpenCall {
@@ -118,8 +117,25 @@ fn is_program(path: &Path) -> bool {
 }
 
 impl NodeView {
+    /// Creates the view of a node, if it has one, and adapts the path of its data directory to that.
+    pub(super) fn for_node(
+        system: &dyn System,
+        spec: &mut NodeSpec,
+        run_dir: &Path,
+    ) -> io::Result<Option<Arc<Self>>> {
+        let Some(project) = system.project_directory(&spec.id) else {
+            return Ok(None);
+        };
+        let view = Self::create(&project, &spec.data, run_dir);
+        let view = Arc::new(view.map_err(|error| io::Error::other(format!("{error:#}")))?);
+        // Links on the way to the directory may lead through the hidden part of `/tmp`.
+        spec.data.clone_from(&view.data);
+        system.attach_view(&spec.id, Arc::clone(&view) as Arc<dyn CommandView>);
+        Ok(Some(view))
+    }
+
     /// Mounts the overlay. `data` is the node's data directory, below `run_dir`.
-    pub(super) fn create(project: &Path, data: &Path, run_dir: &Path) -> anyhow::Result<Self> {
+    fn create(project: &Path, data: &Path, run_dir: &Path) -> anyhow::Result<Self> {
         let changes = data.join(PROJECT_CHANGES);
         fs::create_dir_all(&changes)?;
         create_foreign_directories(project, &changes)?;
@@ -145,7 +161,7 @@ impl NodeView {
             namespace,
             data,
             run_dir: run_dir.canonicalize()?,
-            created_at: SystemTime::now() - TIMESTAMP_LAG,
+            created_at: changes.metadata()?.modified()?,
             visible_in_tmp: Mutex::default(),
             outside_files: Mutex::default(),
         })

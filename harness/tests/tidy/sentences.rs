@@ -36,6 +36,7 @@ const READERS: &[(&str, usize)] = &[
     ("checkers/src/run/logged_error.rs", 8),
     ("harness/src/campaign/engine/process.rs", 1),
     ("harness/src/cluster/guard.rs", 1),
+    ("harness/src/cluster/localhost.rs", 1),
     ("harness/src/init", 7),
     ("harness/src/suite/error.rs", 6),
     ("harness/src/suite/resolve.rs", 1),

@@ -19,6 +19,9 @@ pub(crate) enum CommandLine {
     Text(String),
     /// The program and its arguments.
     Words(Vec<String>),
+    /// An entry of a Procfile. The file belongs to the project, so it has none of our variables.
+    #[serde(skip)]
+    Entry(String),
 }
 
 impl CommandLine {
@@ -29,6 +32,7 @@ impl CommandLine {
     ) -> Result<Vec<String>, E> {
         match self {
             Self::Text(text) => Ok(split_for_launch(&fill(text)?)),
+            Self::Entry(text) => Ok(split_for_launch(text)),
             Self::Words(words) => words.iter().map(|word| fill(word)).collect(),
         }
     }
@@ -40,7 +44,7 @@ impl CommandLine {
 
     pub(super) fn texts(&self) -> &[String] {
         match self {
-            Self::Text(text) => std::slice::from_ref(text),
+            Self::Text(text) | Self::Entry(text) => std::slice::from_ref(text),
             Self::Words(words) => words,
         }
     }

@@ -82,7 +82,7 @@ impl CommandOptions {
         let entries =
             entries.map_err(|reason| OptionError::new("procfile", format!("{path}: {reason}")))?;
         let commands = entries.into_iter().map(|entry| entry.command);
-        Ok(commands.map(CommandLine::Text).collect())
+        Ok(commands.map(CommandLine::Entry).collect())
     }
 
     /// The numbers in the commands, variables and files of the nodes that may be ports.
