@@ -144,7 +144,7 @@ fn message_of(value: &Json) -> Option<&str> {
 }
 
 fn is_number(value: &Json, number: i64) -> bool {
-    *value == number || *value == number.to_string()
+    *value == number || value.as_str().and_then(|text| text.parse().ok()) == Some(number)
 }
 
 /// Whether servers return such a value in place of a missing one. No workload writes words.
