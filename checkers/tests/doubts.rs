@@ -71,6 +71,10 @@ const WITHDRAWN: &str = r#"
     linearizable | 0 write 1 {}; 0 cas [2,3] {"swapped":false} | `refused: [{ at: /swapped, is: false }]`
     linearizable | 0 write 1 {}; 0 cas [1,2] 1; 0 cas [1,3] 0 | `refused: [{ is: 0 }]`
     linearizable | 0 append 1 true; 0 append 2 false; 0 elements - [1] | `fail: [{ is: false }]` to `append`
+    linearizable | 0 write 1 true; 0 write 2 true; 0 write 3 false; 0 read - 3; 0 write 4 true; 0 write 5 false; 0 read - 4 | `fail: [{ is: false }]`
+    linearizable | 0 write 1 OK; 0 write 2 {"redirect":"127.0.0.1:8001"}; 0 read - 1 | at: /redirect
+    linearizable | 0 write 1 OK; 0 read - NOTLEADER | `fail: [{ is: "NOTLEADER" }]`
+    linearizable | 0 write 1 OK; 0 read - {"value":null,"error":{"code":"busy","id":"a1"}} | at: /error/code
     linearizable | 0 enqueue 1 OK; 0 dequeue - 1; 0 dequeue - "" | `absent: [{ is: "" }]` to `dequeue`
     linearizable | 0 enqueue 1 OK; 0 enqueue 2 queue is full; 0 dequeue - 1; 0 dequeue - null | to `enqueue`
     linearizable | 0 pop - EMPTY | `absent: [{ is: "EMPTY" }]` to `pop`
@@ -98,6 +102,8 @@ const VIOLATIONS: &str = r#"
     linearizable | 0 write 1 false; 0 read - 1; 0 write 2 false; 0 read - 1; 0 write 3 true
     linearizable | 0 write 1 true; 0 write 2 false; 0 write 3 true; 0 read - 1
     linearizable | 0 write 1 OK; 0 cas [2,3] false; 0 cas [2,4] true
+    linearizable | 0 write 1 {"ok":true,"msg":"by the leader"}; 0 read - 1; 0 write 2 {"ok":true,"msg":"sent to the leader"}; 0 read - 2; 0 write 3 {"ok":true,"msg":"by the leader"}; 0 read - 2
+    linearizable | 0 write 1 OK; 0 read - {"value":null,"state":"leader"}
     linearizable | 0 enqueue 1 OK; 0 dequeue - ""
     linearizable | 0 enqueue 1 OK; 0 dequeue - 1; 0 dequeue - ""; 0 dequeue - 1
     set-full | 0 add 1 {"ok":true}; 0 add 2 {"ok":false}; 0 members - []

@@ -14,6 +14,7 @@ PROGRAM = "./client"  # a path in the project, or a name in PATH
 # The exit code and the whole output of the client.
 ABSENT = (1, "not found")
 WRITTEN = (0, "OK")
+ERRORS = re.compile("connect|closed|reset|timeout|timed out|unavailable|leader", re.IGNORECASE)  # those of a read
 
 
 def connect(node: Node) -> Node:
@@ -37,6 +38,9 @@ def invoke(node: Node, op: Invocation) -> object:
             return None
         if code == 0 and re.fullmatch(r"-?\d+", output):
             return int(output)
+        if code in (0, ABSENT[0]) and not ERRORS.search(output):
+            # An answer that is not understood may hide a lost value, so this code keeps the run from passing.
+            raise Failed("bad-answer", output)
     elif op.name == "write":
         code, output = run(node, "put", op.key, str(op.value))
         if (code, output) == WRITTEN:

@@ -50,7 +50,11 @@ func invoke(c client, op AdapterOperation) (any, error) {
 			return nil, err
 		}
 		// If a field says that the key is absent, return nil. An empty value may also come with an error.
-		return strconv.ParseInt(string(reply.Value), 10, 64)
+		value, err := strconv.ParseInt(string(reply.Value), 10, 64)
+		if err != nil {
+			return nil, AdapterFailed("bad-answer") // It may hide a lost value, so the run cannot pass.
+		}
+		return value, nil
 	case "write":
 		reply, err := c.Put(ctx, &pb.PutRequest{Key: op.Key, Value: string(op.Value)})
 		// Remove this check only if the server reports every failure as a status.

@@ -42,7 +42,10 @@ def invoke(client: Client, op: Invocation) -> object:
                 return None
             raise
         # If a field says that the key is absent, return None. An empty value may also come with an error.
-        return int(reply.value)
+        try:
+            return int(reply.value)
+        except ValueError:
+            raise Failed("bad-answer", str(reply)) from None  # It may hide a lost value, so the run cannot pass.
     if op.name != "write":
         raise Failed("not-supported")
     reply = client.stub.Put(messages.PutRequest(key=op.key, value=str(op.value)), timeout=client.timeout)

@@ -9,6 +9,7 @@ from tribunal import Failed, Invocation, Node, serve_adapter
 
 ABSENT = "NOT_FOUND"
 WRITTEN = "OK"
+ERRORS = ["NOT_LEADER"]  # the errors that a read may get
 
 
 def ask(node: Node, request: str) -> str:
@@ -33,7 +34,11 @@ def invoke(node: Node, op: Invocation) -> object:
             return None
         if re.fullmatch(r"-?\d+", answer):
             return int(answer)
-    elif op.name == "write":
+        if answer in ERRORS:
+            raise RuntimeError(answer)
+        # An answer that is not understood may hide a lost value, so this code keeps the run from passing.
+        raise Failed("bad-answer", answer)
+    if op.name == "write":
         answer = ask(node, f"SET {op.key} {op.value}")
         if answer == WRITTEN:
             return None

@@ -527,7 +527,8 @@ operations:
         200 | {"v": [], "error": "no leader"}
         200 | {"v": [1], "next": 2}
         200 | {"v": [], "e": "busy"}
-        200 | {"v": [], "e": "busy"}"#;
+        200 | {"v": [], "e": "busy"}
+        200 | {"v": [], "message": "No records"}"#;
     let (mut session, _requests) = start(http, script).await;
     for (name, expected) in [
         ("get", "null"),
@@ -537,6 +538,7 @@ operations:
         ("list", "info bad-answer"),
         ("list", "info bad-answer"),
         ("list", "fail status-200"),
+        ("list", "[]"),
     ] {
         assert_eq!(call(&mut session, name, json!({})).await, expected);
     }

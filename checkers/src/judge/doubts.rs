@@ -185,6 +185,14 @@ impl<'h> AnswerEvidence<'h> {
             // An update may take effect despite an error, as after a timeout.
             return self.has_alternative(group) || !self.has_visible_effect(group);
         }
+        // A rare "no" may be a timeout, which sometimes has an effect. A usual one may mean "not new".
+        let successes = self
+            .successes
+            .get(&group.operation)
+            .map_or(0, |counts| counts.all);
+        if is_negative(group.doubt) && 2 * group.calls.len() < successes {
+            return true;
+        }
         let is_bare_no = is_negative(group.doubt) && group.doubt.answer.pointer().is_empty();
         let is_too_early = !self.record.is_run && group.calls.len() < SAME_ANSWERS_MIN;
         (is_bare_no || is_too_early || self.has_alternative(group))

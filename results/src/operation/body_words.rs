@@ -42,8 +42,12 @@ const ABSENCE_PHRASES: [&str; 18] = [
 const SUCCESS_WORDS: [&str; 10] = [
     "true", "acquired", "granted", "released", "renewed", "swapped", "queued", "enqueued", "committed", "noerror",
 ];
-/// If one of these is not found, the request has failed.
-const CLUSTER_WORDS: [&str; 5] = ["leader", "primary", "master", "quorum", "route"];
+/// With one of these, "not found" means that the request has failed.
+#[rustfmt::skip]
+const CLUSTER_WORDS: [&str; 13] = [
+    "leader", "primary", "master", "quorum", "route", "node", "peer", "shard", "replica", "token", "timeout",
+    "timedout", "cannot",
+];
 
 /// A value in a body: the body itself, or one of its fields or items.
 pub(super) struct BodyField<'a> {
@@ -69,6 +73,21 @@ impl BodyField<'_> {
         text.filter(|_| is_status)
     }
 
+    /// Whether the field only says which role the answering node has.
+    fn is_role(&self) -> bool {
+        let is_role = |text: &str| matches!(&*to_letters(text), "leader" | "follower");
+        self.name == "state" && self.message().is_some_and(is_role)
+    }
+
+    pub(super) fn is_message(&self) -> bool {
+        self.message().is_some()
+    }
+
+    /// Whether the field is a flag such as `"ok": true`, beside which a message is only a remark.
+    pub(super) fn confirms_success(&self) -> bool {
+        *self.value == true && is_outcome_field(&self.name, ReplyShape::Data)
+    }
+
     pub(super) fn reports_error(&self) -> bool {
         if self.is_named(&ERROR_FIELDS) {
             !is_blank(self.value) && !self.value.as_str().is_some_and(is_confirmation)
@@ -76,7 +95,7 @@ impl BodyField<'_> {
             (400..600).contains(&code) && code != 404
         } else {
             let is_error = |text: &str| has_error_word(text) && !is_confirmation(text);
-            self.message().is_some_and(is_error)
+            self.message().is_some_and(is_error) && !self.is_role()
         }
     }
 
@@ -93,6 +112,11 @@ impl BodyField<'_> {
             Json::Bool(flag) => !flag,
             Json::Number(code) if self.is_code() => !matches!(code.as_u64(), Some(0 | 200..300)),
             Json::Number(number) => is_result && number.as_f64() <= Some(0.0),
+            Json::String(text)
+                if self.name.starts_with("redirect") || self.name.starts_with("leader") =>
+            {
+                !text.is_empty()
+            }
             Json::String(text) if self.message().is_some() && is_prose(text) => {
                 !is_confirmation(text)
             }
@@ -165,20 +189,38 @@ pub(super) fn has_error_word(text: &str) -> bool {
 
 pub(super) fn says_absent(value: &Json) -> bool {
     let letters = to_letters(&unquoted(value));
-    let has_any = |phrases: &[&str]| phrases.iter().any(|phrase| letters.contains(phrase));
-    has_any(&ABSENCE_PHRASES) && !has_any(&CLUSTER_WORDS)
+    ABSENCE_PHRASES
+        .iter()
+        .any(|phrase| letters.contains(phrase))
+        && !has_cluster_word(&letters)
+}
+
+pub(super) fn has_cluster_word(text: &str) -> bool {
+    let letters = to_letters(text);
+    CLUSTER_WORDS.iter().any(|word| letters.contains(word))
+}
+
+/// Whether a pattern quotes a remark on an empty list, such as "No records".
+pub fn is_about_empty_list(pattern: &BodyPattern) -> bool {
+    let quoted = pattern.describe().to_lowercase();
+    let is_in_error_field = ERROR_FIELDS.contains(&to_letters(pattern.pointer()).as_str());
+    quoted.split(' ').next() == Some("\"no") && !is_in_error_field && !is_about_cluster(pattern)
 }
 
 /// Whether a pattern quotes a message about the cluster, such as "leader not found", and not about an object.
 pub fn is_about_cluster(pattern: &BodyPattern) -> bool {
-    let letters = to_letters(&pattern.describe());
-    CLUSTER_WORDS.iter().any(|word| letters.contains(word))
+    has_cluster_word(&pattern.describe())
 }
 
 /// A pattern for this value that also fits other responses of its kind, whose numbers differ.
 pub(super) fn describe_value(pointer: &str, value: &Json) -> BodyPattern {
     let at = pointer.to_owned();
-    let inner = list_children(value).max_by_key(|(_, child)| child.is_string());
+    let inner = list_children(value).max_by_key(|(name, child)| {
+        (
+            STATUS_FIELDS.contains(&name.as_str()),
+            child.as_str().map(is_prose),
+        )
+    });
     match (value, inner) {
         (_, Some((name, child))) => describe_value(&format!("{at}/{}", escape_step(&name)), child),
         (Json::String(text), _) if text.len() > QUOTED_MAX || !is_prose(text) => {
@@ -207,7 +249,10 @@ pub(super) fn describe_value(pointer: &str, value: &Json) -> BodyPattern {
 /// The field or text with which a body reports an error, such as `{"error": "not the leader"}` or
 /// `{"ok": false}`. A false flag at `result` is the result itself, and "no such key" is no error.
 pub fn find_failure(body: &Json, result: &str) -> Option<BodyPattern> {
-    let fields = list_fields(body, 1);
+    let mut fields = list_fields(body, 2);
+    if fields.iter().any(BodyField::confirms_success) {
+        fields.retain(|field| !field.is_message());
+    }
     let errors = || fields.iter().filter(|field| field.reports_error());
     let messages = fields.iter().filter(|field| field.message().is_some());
     if errors()

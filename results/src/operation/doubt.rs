@@ -8,8 +8,8 @@ use serde_json::Value as Json;
 
 use super::body_pattern::{BodyPattern, is_blank};
 use super::body_words::{
-    BodyField, MESSAGE_MAX, describe_value, find_failure, has_error_word, is_prose, list_fields,
-    says_absent,
+    BodyField, MESSAGE_MAX, describe_value, find_failure, has_cluster_word, has_error_word,
+    is_prose, list_fields, says_absent,
 };
 use super::reply::ReplyShape;
 use super::{Operation, OperationKind};
@@ -49,7 +49,14 @@ impl Operation {
             ReplyShape::Data => {
                 Vec::from_iter(self.doubt_result(body, pointer.unwrap_or_default()))
             }
-            _ => self.doubt_update(body, pointer.is_some()),
+            _ => {
+                let is_word = |pointer| {
+                    body.pointer(pointer)
+                        .and_then(message_of)
+                        .is_some_and(is_prose)
+                };
+                self.doubt_update(body, pointer.is_some_and(|pointer| !is_word(pointer)))
+            }
         };
         let doubts = doubts.into_iter();
         doubts.map(|doubt| doubt.for_any_key(self)).collect()
@@ -85,8 +92,9 @@ impl Operation {
         let pointer = selected_part(pointer);
         let value = body.pointer(pointer)?;
         let is_error = message_of(value).is_some_and(|text| {
-            let is_sentence = is_prose(text) && text.trim().contains(' ');
-            (is_sentence || has_error_word(text)) && !says_absent(value)
+            let is_message =
+                is_prose(text) && (text.trim().contains(' ') || has_cluster_word(text));
+            (is_message || has_error_word(text)) && !says_absent(value)
         });
         if is_error || (self.kind() == Generate && *value == "") {
             return Some(DoubtKind::Failure.about(describe_value(pointer, value)));
@@ -112,10 +120,12 @@ impl Operation {
         let mut fields = list_fields(body, 2);
         let is_alone = fields.len() <= 2;
         fields.retain(|field| !own.iter().flatten().any(|echo| echo == field.value));
+        let is_confirmed = fields.iter().any(BodyField::confirms_success);
         // An error says more than the flag beside it, and the first doubt is the one that is shown.
         fields.sort_by_key(|field| !field.reports_error());
         let classify = |field: &BodyField<'_>| {
-            if field.reports_error() || field.denies_success(shape) {
+            let is_remark = is_confirmed && field.is_message();
+            if (field.reports_error() && !is_remark) || field.denies_success(shape) {
                 Some(DoubtKind::Failure)
             } else {
                 (!has_flag && field.may_refuse(is_alone)).then_some(DoubtKind::Refusal)
@@ -171,6 +181,12 @@ impl Doubt {
         let (answer, shape) = (&self.answer, ReplyShape::of(kind));
         let add = |option: &str| format!("add `{option}: [{answer}]` to `{operation}`");
         match self.kind {
+            DoubtKind::Absence if matches!(answer, BodyPattern::Missing { .. }) => {
+                format!(
+                    "correct `value`; or if that means no value, {}",
+                    add("absent")
+                )
+            }
             DoubtKind::Absence => format!("if that means no value, {}", add("absent")),
             _ if shape == ReplyShape::Data => format!(
                 "if that is an error without an effect, {}, or `absent` if it means no value",

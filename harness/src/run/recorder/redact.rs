@@ -4,7 +4,7 @@ use tribunal_results::operation::body_pattern::BodyPattern;
 use tribunal_results::operation::doubt::Doubt;
 use tribunal_results::operation::test_command::TestCommand;
 use tribunal_results::report::text::visible;
-use tribunal_results::text::{clip, join};
+use tribunal_results::text::{clip, join, unquoted};
 use tribunal_results::{Answer, EventBody, Outcome};
 
 use crate::program::secrets;
@@ -52,9 +52,24 @@ pub(in crate::run) fn mask_event(body: &mut EventBody) {
 /// Masks the part of a response that a doubt quotes.
 pub(super) fn mask_doubt(doubt: &mut Doubt) {
     *doubt.answer.pointer_mut() = secrets::mask_secrets(doubt.answer.pointer());
+    // The name of the field may show that its value is a secret.
+    let name = doubt
+        .answer
+        .pointer()
+        .rsplit('/')
+        .next()
+        .unwrap_or_default()
+        .to_owned();
+    let mask = |value: serde_json::Value| {
+        let mut field = serde_json::json!({ &name: value });
+        secrets::mask_options(&mut field);
+        field[&name].take()
+    };
     match &mut doubt.answer {
-        BodyPattern::Is { is, .. } => secrets::mask_json(is),
-        BodyPattern::Contains { contains, .. } => *contains = secrets::mask_secrets(contains),
+        BodyPattern::Is { is, .. } => *is = mask(is.take()),
+        BodyPattern::Contains { contains, .. } => {
+            *contains = unquoted(&mask(contains.as_str().into()))
+        }
         BodyPattern::Missing { .. } => {}
     }
 }

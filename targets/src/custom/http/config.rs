@@ -315,8 +315,15 @@ impl RequestConfig {
                 .map_err(|reason| (field, reason))
         };
         for (field, list) in self.response_lists() {
-            list.bodies()
-                .try_for_each(|rule| check(field, rule.pattern.pointer()))?;
+            for pointer in list.bodies().map(|rule| rule.pattern.pointer()) {
+                check(field, pointer)?;
+                if let Some((list, _)) = pointer.split_once("/*") {
+                    return Err((
+                        field,
+                        format!("`*` works only in `value`; name the list itself: \"{list}\""),
+                    ));
+                }
+            }
         }
         check("value", self.value.as_deref().unwrap_or_default())
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value as Json;
-use tribunal_results::operation::body_words::find_failure;
+use tribunal_results::operation::body_words::{find_failure, is_about_empty_list};
 use tribunal_results::{Operation, Reason, template};
 
 use super::config::RequestConfig;
@@ -48,7 +48,9 @@ impl RequestConfig {
             Some(Json::Null) => Vec::new(),
             _ => return Err(format!("has no list at `value: \"{pointer}\"`")),
         };
-        match find_failure(body, pointer).filter(|_| items.is_empty()) {
+        match find_failure(body, pointer)
+            .filter(|error| items.is_empty() && !is_about_empty_list(error))
+        {
             Some(error) => Err(describe_error(operation, error)),
             None => Ok(items),
         }

@@ -271,6 +271,9 @@ const LISTED_BODIES: &str = r#"
     {"value":"/v","absent":[{"missing":"/v"}]} | read k1 | 200 | fail bad-answer
     {"value":"/v","absent":[{"missing":"/v"}]} | read k1 | 200 not the leader | fail bad-answer
     {"value":"/v","absent":[{"at":"/ok","is":false}]} | read k1 | 200 {"ok":false} | ok nothing
+    {"value":"/r/v","absent":[{"missing":"/r/v"}]} | read k1 | 200 {"r":{"error":"not the leader"}} | fail bad-answer
+    {"value":"/v","absent":[{"missing":"/v"}]} | read k1 | 200 {"error":"peer not found"} | fail bad-answer
+    {"value":"/v","absent":[{"missing":"/v"}]} | read k1 | 200 {"state":"follower"} | ok nothing
     {"absent":[{"contains":"not found"}]} | read k1 | 200 k1 not found | ok nothing
     {"absent":[{"contains":"not found"}]} | read k1 | 200 leader not found | fail bad-answer
     {"absent":[{"status":500,"contains":"no key"}]} | read k1 | 500 no key | ok nothing
