@@ -60,6 +60,7 @@ const WITHDRAWN: &str = r#"
     linearizable | 0 read - ""; 0 write 1 OK; 0 read - 1 | `absent: [{ is: "" }]` to `read`
     linearizable | 0 read - {"value":0}; 0 write 0 OK | `absent: [{ at: /value, is: 0 }]`
     linearizable | 0 read - Key k1 not found | `absent: [{ contains: "not found" }]`
+    linearizable | 0 read - Error: no rows in result set | `absent: [
     linearizable | 0 write 1 OK; 0 read - not the leader | `fail: [{ is: "not the leader" }]` to `read`
     linearizable | 0 write 1 OK; 0 read - please hold on | `fail: [{ is: "please hold on" }]`
     linearizable | 0 write 1 OK; 0 read - {"value":null,"error":"busy"} | `fail: [{ at: /error, is: "busy" }]`

@@ -12,7 +12,7 @@ from tribunal import Failed, Invocation, Node, serve_adapter
 PROJECT = Path(__file__).resolve().parent.parent
 PROGRAM = "./client"  # a path in the project, or a name in PATH
 # The exit code and the whole output of the client.
-ABSENT = (1, "not found")
+ABSENT = (1, "not found")  # only if no error gets the same answer
 WRITTEN = (0, "OK")
 ERRORS = re.compile("connect|closed|reset|timeout|timed out|unavailable|leader", re.IGNORECASE)  # those of a read
 

@@ -7,7 +7,7 @@ import socket
 
 from tribunal import Failed, Invocation, Node, serve_adapter
 
-ABSENT = "NOT_FOUND"
+ABSENT = "NOT_FOUND"  # only if no error gets the same answer
 WRITTEN = "OK"
 ERRORS = ["NOT_LEADER"]  # the errors that a read may get
 

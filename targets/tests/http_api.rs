@@ -528,7 +528,7 @@ operations:
         200 | {"v": [1], "next": 2}
         200 | {"v": [], "e": "busy"}
         200 | {"v": [], "e": "busy"}
-        200 | {"v": [], "message": "No records"}"#;
+        200 | {"v": [], "message": "No orders"}"#;
     let (mut session, _requests) = start(http, script).await;
     for (name, expected) in [
         ("get", "null"),

@@ -33,9 +33,10 @@ const ERROR_WORDS: [&str; 35] = [
 ];
 /// Without their spaces, since servers also write `NOT_FOUND` and `ErrNoKey`.
 #[rustfmt::skip]
-const ABSENCE_PHRASES: [&str; 18] = [
+const ABSENCE_PHRASES: [&str; 20] = [
     "notfound", "nosuch", "notexist", "doesntexist", "notset", "notpresent", "nokey", "novalue", "nodata",
     "nomessage", "noitem", "noentry", "unknownkey", "missing", "absent", "empty", "noresult", "nomore",
+    "norow", "norecord",
 ];
 /// These confirm an update, like the `CONFIRMATIONS`. The others are in doubt until the history decides.
 #[rustfmt::skip]
@@ -200,7 +201,7 @@ pub(super) fn has_cluster_word(text: &str) -> bool {
     CLUSTER_WORDS.iter().any(|word| letters.contains(word))
 }
 
-/// Whether a pattern quotes a remark on an empty list, such as "No records".
+/// Whether a pattern quotes a remark on an empty list, such as "No orders".
 pub fn is_about_empty_list(pattern: &BodyPattern) -> bool {
     let quoted = pattern.describe().to_lowercase();
     let is_in_error_field = ERROR_FIELDS.contains(&to_letters(pattern.pointer()).as_str());

@@ -196,6 +196,7 @@ mod tests {
     fn mistakes_are_reported_at_their_option() {
         let table = r#"
             { "commands": ["sh"] } |  | client_ports
+            { "commands": ["sh"], "client_ports": [] } | client_ports | is empty
             { "commands": ["sh"], "command": ["sh"], "client_ports": [1] } | commands | only one
             { "commands": ["sh", "sh"], "client_ports": [1, 1] } | client_ports | of its own
             { "commands": ["sh", "sh"], "client_ports": [1] } | client_ports | 2, not 1

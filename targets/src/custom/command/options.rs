@@ -251,6 +251,10 @@ impl CommandOptions {
         if options.get("command").is_none() && read.image.is_none() && !has_commands {
             return Err(OptionError::new("", "missing field `command`"));
         }
+        if options.get("client_ports").is_some() && read.client_ports.is_empty() {
+            let message = "the list is empty; fill in the port at which each node serves clients";
+            return Err(OptionError::new("client_ports", message));
+        }
         read.check_localhost_form()?;
         Ok(read)
     }
