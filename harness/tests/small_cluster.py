@@ -23,7 +23,7 @@ if lies:
 
 def apply(key, value):
     if lies and not value:
-        return b"-1"
+        return b"987654321"
     if value:
         values[key] = value
     return values.get(key, b"null")
