@@ -234,6 +234,22 @@ async fn without_rules_bytes_and_half_closes_pass_unchanged() {
 }
 
 #[tokio::test]
+async fn a_flood_of_new_connections_does_not_hold_up_an_established_one() {
+    const FLOOD: u64 = 120;
+    let net = Net::open("a", "b").await;
+    let (mut dialling, mut accepting) = net.connect().await;
+    let proxy = net.fabric.address("a", "b").unwrap();
+    // The proxy shares this thread, so it finds all of them waiting.
+    let _flood = Vec::from_iter((0..FLOOD).map(|_| std::net::TcpStream::connect(proxy).unwrap()));
+    for _ in 0..3 {
+        dialling.write_all(b"vote").await.unwrap();
+        expect(&mut accepting, b"vote").await;
+    }
+    assert!(net.count().opened < FLOOD / 2, "{:?}", net.count());
+    until(|| net.count().opened > FLOOD).await;
+}
+
+#[tokio::test]
 async fn the_other_direction_goes_on_after_a_half_close() {
     let net = Net::open("a", "b").await;
     let (mut dialling, mut accepting) = net.connect().await;

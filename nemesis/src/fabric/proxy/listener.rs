@@ -90,6 +90,8 @@ impl ProxyListener {
                             proxy.handle_connection(client, near).await;
                             drop(permit);
                         });
+                        // A node that connects in a tight loop must not delay the other links.
+                        tokio::task::yield_now().await;
                     }
                     Err(e) => {
                         let address = listener.address;
