@@ -475,7 +475,10 @@ async fn refusing_resets_new_connections_and_leaves_existing_ones() {
     let net = Net::open("a", "b").await;
     let (mut dialling, mut accepting) = net.connect().await;
     net.fabric.set("a", "b", LinkRule::refuse());
-    let mut refused = net.dial().await;
+    // The proxy shares this thread, so it cannot reset the connection before this call returns.
+    let refused = std::net::TcpStream::connect(net.fabric.address("a", "b").unwrap()).unwrap();
+    refused.set_nonblocking(true).unwrap();
+    let mut refused = TcpStream::from_std(refused).unwrap();
     assert_eq!(read_error(&mut refused).await, ErrorKind::ConnectionReset);
     dialling.write_all(b"stays").await.unwrap();
     expect(&mut accepting, b"stays").await;
