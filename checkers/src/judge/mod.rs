@@ -4,8 +4,9 @@
 //! state ([`initial`]). Its anomalies are then derived again by independent code ([`confirmed`]),
 //! and annotated with the orders of calls that were ruled out ([`orders`]), with releases by
 //! former holders ([`late_release`]), and with writes that may have been repeated ([`repeated_write`]).
-//! An age that spans a suspension of the controller is undecided ([`suspended`]). A violation must
-//! also hold under the [`second_reading`] of answers whose meaning the suite does not state ([`doubts`]).
+//! An age that spans a suspension of the controller is undecided ([`suspended`]), and so is a deadline that
+//! nodes missed while they mostly waited for a CPU ([`starved`]). A violation must also hold under the
+//! [`second_reading`] of answers whose meaning the suite does not state ([`doubts`]).
 
 mod confirm;
 mod cycle;
@@ -16,6 +17,7 @@ mod late_release;
 mod orders;
 mod repeated_write;
 mod second_reading;
+mod starved;
 mod suspended;
 mod types;
 mod values;
@@ -27,6 +29,7 @@ pub use confirm::confirmed;
 pub use doubts::DOUBTED_CALL;
 pub(crate) use doubts::weigh_doubts;
 pub use initial::with_initial;
+pub(crate) use starved::withdraw_starved_deadlines;
 
 use self::documents::SpecialRegisters;
 use crate::checker::{Budget, Checker};
@@ -70,6 +73,7 @@ fn judge_literally(
         _ => check_and_verify(&with_initial(record)),
     };
     let verdict = suspended::withdraw_suspended_ages(&record.history, verdict);
+    let verdict = withdraw_starved_deadlines(record, verdict);
     let verdict = late_release::add_late_releases(&record.history, verdict);
     let verdict = orders::add_refuted_orders(&record.history, verdict);
     repeated_write::add_repeated_writes(&record.history, verdict)

@@ -8,6 +8,7 @@ use tribunal_checkers::consistency::convergence::UNREAD_FOLLOWERS;
 use tribunal_checkers::custom::RULES;
 use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::history::suspensions::MACHINE_STALLED;
+use tribunal_results::report::text::duration;
 use tribunal_results::run::{RunDir, RunInfo};
 use tribunal_results::text::join;
 use tribunal_results::verdict::diagnosis::Diagnosis;
@@ -22,6 +23,7 @@ use tribunal_targets::custom::command::settings::VariedSettings;
 use super::child::Judgement;
 use super::pass::PassSummary;
 use super::plan_gaps::{find_plan_gaps, is_missing_reaction, local_traffic_gap};
+use crate::program::clock::nanos;
 use crate::record;
 use crate::suite::plan::{Plan, WorkloadType};
 
@@ -402,7 +404,15 @@ fn describe_ending(
         let claim = "the run was interrupted; no violation was found up to that point".into();
         return conclusion(ResultClass::Interrupted, "interrupted", claim);
     }
-    let claim = execution.broken_setup.clone()?;
+    let mut claim = execution.broken_setup.clone()?;
+    let evidence = &judgement.evidence;
+    let stalled = evidence.stood_still.max(evidence.waited_for_processor);
+    if stalled > nanos(plan.time.0) / 10 {
+        claim += &format!(
+            "\n    this machine stalled or was too busy to run the nodes for {}, which may be the cause",
+            duration(stalled)
+        );
+    }
     conclusion(ResultClass::Insufficient, "insufficient", claim)
 }
 
@@ -543,6 +553,20 @@ mod tests {
                 "; ",
             );
             assert_eq!(gaps.contains("machine was busy"), is_gap, "{gaps}");
+        }
+    }
+
+    #[test]
+    fn a_broken_setup_names_a_busy_machine() {
+        let execution = ExecutionOutcome {
+            broken_setup: Some("the system serves no call".into()),
+            ..ExecutionOutcome::default()
+        };
+        for (waited, is_named) in [(1 << 40, true), (1_000, false)] {
+            let mut judgement = Judgement::default();
+            judgement.evidence.waited_for_processor = waited;
+            let claim = conclude(&plan("lock-manager-holds"), &judgement, &execution).claim;
+            assert_eq!(claim.contains("too busy"), is_named, "{claim}");
         }
     }
 

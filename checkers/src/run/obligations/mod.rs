@@ -66,7 +66,7 @@ mod verdict;
 
 use tribunal_results::{RunRecord, Verdict};
 
-use crate::judge::weigh_doubts;
+use crate::judge::{weigh_doubts, withdraw_starved_deadlines};
 
 pub use crate::consistency::replicas::progress::CATCH_UP_FACTOR;
 
@@ -83,9 +83,10 @@ pub use self::{
 pub fn judge_obligations(record: &RunRecord, policy: recovery::RecoveryPolicy) -> [Verdict; 3] {
     let tracker = recovery::ProgressTracker::from_record(record, &[], policy.clone());
     [recovery::judge, read_back::judge, durability::judge].map(|judge| {
-        weigh_doubts(record, judge(record, &tracker), |second| {
+        let verdict = weigh_doubts(record, judge(record, &tracker), |second| {
             let tracker = recovery::ProgressTracker::from_record(second, &[], policy.clone());
             judge(second, &tracker)
-        })
+        });
+        withdraw_starved_deadlines(record, verdict)
     })
 }
