@@ -64,15 +64,15 @@ const WITHDRAWN: &str = r#"
     linearizable | 0 write 1 OK; 0 read - not the leader | `fail: [{ is: "not the leader" }]` to `read`
     linearizable | 0 write 1 OK; 0 read - please hold on | `fail: [{ is: "please hold on" }]`
     linearizable | 0 write 1 OK; 0 read - {"value":null,"error":"busy"} | `fail: [{ at: /error, is: "busy" }]`
-    linearizable | 0 write 1 {"ok":true}; 0 write 2 {"ok":false}; 0 read - 1 | `fail: [{ at: /ok, is: false }]` to `write`
-    linearizable | 0 write 1 OK; 0 write 2 ErrWrongLeader; 0 read - 1 | `fail: [{ is: "ErrWrongLeader" }]`
-    linearizable | 0 write 1 {"code":0}; 0 write 2 {"code":503}; 0 read - 1 | `fail: [{ at: /code, is: 503 }]`
-    linearizable | 0 write 1 true; 0 write 2 null; 0 read - 1 | `fail: [{ is: null }]`
+    linearizable | 0 write 1 {"ok":true}; 0 write 2 {"ok":false}; 0 read - 1 | `info: [{ at: /ok, is: false }]` to `write`
+    linearizable | 0 write 1 OK; 0 write 2 ErrWrongLeader; 0 read - 1 | `info: [{ is: "ErrWrongLeader" }]`
+    linearizable | 0 write 1 {"code":0}; 0 write 2 {"code":503}; 0 read - 1 | `info: [{ at: /code, is: 503 }]`
+    linearizable | 0 write 1 true; 0 write 2 null; 0 read - 1 | `info: [{ is: null }]`
     linearizable | 0 write 1 null; 0 cas [2,3] false; 0 read - 1 | `refused: [{ is: false }]` to `cas`
     linearizable | 0 write 1 {}; 0 cas [2,3] {"swapped":false} | `refused: [{ at: /swapped, is: false }]`
     linearizable | 0 write 1 {}; 0 cas [1,2] 1; 0 cas [1,3] 0 | `refused: [{ is: 0 }]`
-    linearizable | 0 append 1 true; 0 append 2 false; 0 elements - [1] | `fail: [{ is: false }]` to `append`
-    linearizable | 0 write 1 true; 0 write 2 true; 0 write 3 false; 0 read - 3; 0 write 4 true; 0 write 5 false; 0 read - 4 | `fail: [{ is: false }]`
+    linearizable | 0 append 1 true; 0 append 2 false; 0 elements - [1] | `info: [{ is: false }]` to `append`
+    linearizable | 0 write 1 true; 0 write 2 true; 0 write 3 false; 0 read - 3; 0 write 4 true; 0 write 5 false; 0 read - 4 | `info: [{ is: false }]`
     linearizable | 0 write 1 OK; 0 write 2 {"redirect":"127.0.0.1:8001"}; 0 read - 1 | at: /redirect
     linearizable | 0 write 1 OK; 0 read - NOTLEADER | `fail: [{ is: "NOTLEADER" }]`
     linearizable | 0 write 1 OK; 0 read - {"value":null,"error":{"code":"busy","id":"a1"}} | at: /error/code

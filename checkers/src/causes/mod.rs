@@ -4,12 +4,14 @@
 //! |---|---|
 //! | `candidates` | selects the faults that may have caused an anomaly |
 //! | `client_use` | names the interrupted call that a kept client had before |
+//! | `declared_failure` | names the response for which an update counts as failed |
 //! | `divergence` | finds replicas that disagree to the end |
 //! | `faults` | describes the timing of a fault |
 //! | `lost_setup` | names the lost files of a first start |
 
 mod candidates;
 mod client_use;
+mod declared_failure;
 mod divergence;
 mod faults;
 mod lost_setup;
@@ -20,6 +22,7 @@ use tribunal_results::{Anomaly, History, Verdict};
 
 use self::candidates::find_candidates;
 use self::client_use::describe_client_use;
+use self::declared_failure::describe_declared_failure;
 use self::divergence::lead_with_divergence;
 use self::faults::FaultInterval;
 use self::lost_setup::describe_lost_setup;
@@ -43,13 +46,16 @@ impl<'a> FaultsAndLeaders<'a> {
     }
 
     /// Adds possible causes to each anomaly: diverged replicas, simultaneous leaders, an earlier
-    /// cancelled or indeterminate call of the same client, lost setup files, and candidate faults.
+    /// cancelled or indeterminate call of the same client, the response of a failed update, lost setup
+    /// files, and candidate faults.
     pub fn annotate(&self, verdict: &mut Verdict) {
         lead_with_divergence(self.history, verdict);
         for anomaly in &mut verdict.anomalies {
             let rivals = self.describe_rival_leaders(anomaly);
             let client_use = describe_client_use(self.history, anomaly);
-            anomaly.facts.extend(rivals.into_iter().chain(client_use));
+            let failure = describe_declared_failure(self.history, anomaly);
+            let facts = [failure, rivals, client_use];
+            anomaly.facts.extend(facts.into_iter().flatten());
             let is_node_failure = matches!(verdict.checker.as_str(), "crash-log" | "recovery");
             if is_node_failure && let Some(hint) = describe_lost_setup(self.history, anomaly) {
                 anomaly.edit_explanation(|facts| facts.insert(0, hint));

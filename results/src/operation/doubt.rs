@@ -194,14 +194,12 @@ impl Doubt {
             ),
             _ if shape.is_refusable() && (answer.is_blank() || self.kind == DoubtKind::Refusal) => {
                 format!(
-                    "if that means that its precondition failed, {}, or else `fail` or `info`",
+                    "if that means that its precondition failed, {}, or else `info`",
                     add("refused")
                 )
             }
-            _ => format!(
-                "if that guarantees no effect, {}, or else `info`",
-                add("fail")
-            ),
+            // Users paste this line, and a wrong `fail` would cause false violations.
+            _ => format!("{}, or `fail` if that guarantees no effect", add("info")),
         }
     }
 }
