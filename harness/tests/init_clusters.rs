@@ -99,6 +99,7 @@ fn commands_become_a_short_suite_and_are_not_run() {
         let output = project.init(&[&commands[..], &options].concat());
         assert_output(&output, 0, &["5 nodes"]);
         assert!(project.suite().lines().count() <= 25, "{}", project.suite());
+        assert_eq!(project.suite().matches("' &\"\n").count(), 5);
         assert_output(&project.dry_run("suite.yaml"), 0, &["nodes: 5"]);
         assert_eq!(project.read("kv.ran"), None);
     }

@@ -34,13 +34,13 @@ pub(crate) struct NodeCommands {
 }
 
 impl NodeCommands {
-    /// Takes commands as a README shows them, perhaps after a prompt or in the background.
+    /// Takes commands as a README shows them, perhaps after a prompt. A final `&` stays, since it lets the
+    /// next node start at once.
     pub(crate) fn given(typed: &[String]) -> Result<Self, String> {
         let mut commands = Vec::new();
         for text in typed {
             let text = text.replace("\\\n", "");
             let command = text.trim().trim_start_matches("$ ");
-            let command = command.strip_suffix(" &").unwrap_or(command).trim();
             if find_program_words(command).is_empty() {
                 return Err(format!(
                     "--command {text:?} names no program, or has a quote that is not closed; \
