@@ -1,346 +1,195 @@
-//! Every isolation level against its definition: all commit orders of random small histories of
-//! registers and lists are tried.
+//! Every isolation level against a brute-force oracle, on random small histories of registers and lists.
 
 use std::collections::BTreeMap;
 
-use crate::random::{Lcg, Timed, history, part, rounds, unknown};
-use tribunal_checkers::{Budget, IsolationJudge, applicable, find, level_implies, levels};
+use crate::isolation_oracle::{IsolationOracle, KEYS};
+use crate::random::{Lcg, Timed, failed, history, part, rounds, told, unknown};
+use tribunal_checkers::{Budget, IsolationJudge, applicable, find, judge, level_implies, levels};
 use tribunal_results::history::journal;
 use tribunal_results::{
     Answer, MicroOp, Operation, Outcome, ReadObservation, RunRecord, Scalar, Validity, Verdict,
 };
 
-/// The number of the initial state among the transactions.
-const INITIAL: usize = 0;
+/// A value that no transaction writes.
+const UNWRITTEN: i64 = 99;
 
-/// A transaction that took effect.
-#[derive(Clone, Debug)]
-struct Transaction {
-    process: u64,
-    call: u64,
-    /// `u64::MAX` if nobody knows when it ended.
-    ret: u64,
-    /// What it read from others: the key and the writer.
-    reads: Vec<(i64, usize)>,
-    writes: Vec<i64>,
+/// A transaction before its reads have results.
+struct DraftTransaction {
+    /// The key of each step, and its value if it is a write.
+    steps: Vec<(i64, Option<i64>)>,
+    /// An indeterminate transaction may have committed, too.
+    is_committed: bool,
+    op: Timed,
 }
 
-/// Transactions after the initial state, and who is known to have written each list in which order.
-#[derive(Clone, Debug)]
-struct World {
-    txns: Vec<Transaction>,
-    lists: BTreeMap<i64, Vec<usize>>,
+impl DraftTransaction {
+    /// What the first `count` steps write to a key.
+    fn written(&self, key: i64, count: usize) -> Vec<i64> {
+        let steps = self.steps.iter().take(count).filter(|step| step.0 == key);
+        steps.filter_map(|step| step.1).collect()
+    }
 }
 
-/// A relation between transactions.
-type Relation = Vec<Vec<bool>>;
-
-fn relation(size: usize, related: impl Fn(usize, usize) -> bool) -> Relation {
-    let row = |one| (0..size).map(|other| related(one, other)).collect();
-    (0..size).map(row).collect()
+/// Draws up to five transactions of up to four steps. Most reads see some committed version, and the rest
+/// see a dirty or impossible one.
+struct HistoryGenerator {
+    random: Lcg,
+    has_lists: bool,
+    /// The percentage of choices that are made against the rules.
+    sloppiness: u64,
 }
 
-fn closure(mut relation: Relation) -> Relation {
-    let size = relation.len();
-    for via in 0..size {
-        for from in 0..size {
-            for to in 0..size {
-                relation[from][to] |= relation[from][via] && relation[via][to];
-            }
+impl HistoryGenerator {
+    fn new(seed: u64) -> Self {
+        let mut random = Lcg::new(seed);
+        Self {
+            has_lists: random.percent(60),
+            sloppiness: [0, 0, 5, 25][random.below(4) as usize],
+            random,
         }
     }
-    relation
-}
 
-/// Every order that begins with the initial state.
-fn orders(size: usize) -> Vec<Vec<usize>> {
-    let mut orders = vec![vec![INITIAL]];
-    for _ in 1..size {
-        let longer = |order: &Vec<usize>| {
-            let left = (1..size).filter(|txn| !order.contains(txn));
-            left.map(|next| [order.clone(), vec![next]].concat())
-                .collect::<Vec<_>>()
-        };
-        orders = orders.iter().flat_map(longer).collect();
-    }
-    orders
-}
-
-impl World {
-    fn writes(&self, txn: usize, key: i64) -> bool {
-        txn == INITIAL || self.txns[txn].writes.contains(&key)
+    fn below(&mut self, bound: usize) -> usize {
+        self.random.below(bound as u64) as usize
     }
 
-    fn reads_from(&self, writer: usize, reader: usize) -> bool {
-        let mut reads = self.txns[reader].reads.iter();
-        reads.any(|(_, source)| *source == writer)
+    fn is_sloppy(&mut self) -> bool {
+        self.random.percent(self.sloppiness)
     }
 
-    fn keeps(&self, kept: &str, first: usize, second: usize) -> bool {
-        let (one, next) = (&self.txns[first], &self.txns[second]);
-        first != second
-            && (first == INITIAL
-                || match kept {
-                    "sessions" => one.process == next.process && one.call < next.call,
-                    "real time" => one.ret < next.call,
-                    _ => false,
-                })
-    }
-
-    /// Whether the level's rule holds if transactions are committed in this order.
-    fn holds(&self, rule: &str, kept: &str, order: &[usize]) -> bool {
-        let size = self.txns.len();
-        let mut place = vec![0; size];
-        order
-            .iter()
-            .enumerate()
-            .for_each(|(at, txn)| place[*txn] = at);
-        let before = |one: usize, other: usize| place[one] < place[other];
-        let keys = [0, 1];
-        let is_next_version = |one: usize, other: usize| {
-            let mut keys = keys.iter();
-            before(one, other) && keys.any(|key| self.writes(one, *key) && self.writes(other, *key))
-        };
-        let sees = relation(size, |one, other| {
-            self.reads_from(one, other) || self.keeps(kept, one, other)
-        });
-        let depends = closure(relation(size, |one, other| {
-            sees[one][other] || is_next_version(one, other)
-        }));
-        let causes = closure(sees.clone());
-        let pairs = || (0..size).flat_map(|one| (0..size).map(move |other| (one, other)));
-        let is_in_order = pairs().all(|(one, other)| {
-            // At the weakest level only writes have an order, and a write replaces what was read.
-            let replaces = || {
-                let mut reads = self.txns[other].reads.iter();
-                reads.any(|(key, source)| *source == one && self.txns[other].writes.contains(key))
+    fn draft_transactions(&mut self) -> Vec<DraftTransaction> {
+        let (clients, keys) = (1 + self.below(4), [1, 2, 2, 3][self.below(4)]);
+        let steps_max = 2 + self.below(3);
+        let mut free = vec![1; clients];
+        let mut processes = Vec::from_iter(0..clients as u64);
+        let mut drafts = Vec::new();
+        for number in 1..=[2, 3, 3, 4, 4, 5][self.below(6)] {
+            let mut steps = Vec::new();
+            for step in 0..=self.below(steps_max) {
+                let value = self.random.percent(50).then_some(10 * number + step as i64);
+                steps.push((KEYS[self.below(keys)], value));
+            }
+            let client = self.below(clients);
+            let (process, call) = (processes[client], free[client] + self.random.below(20));
+            let ret = call + 1 + self.random.below(40);
+            free[client] = ret + 1;
+            let (outcome, is_committed) = match self.below(16) {
+                0 => (failed(), false),
+                1 | 2 => {
+                    processes[client] += 10;
+                    (unknown(), self.random.percent(70))
+                }
+                _ => (Outcome::Ok(Answer::Done), true),
             };
-            let is_bound = match rule {
-                "read-uncommitted" => self.keeps(kept, one, other) || replaces(),
-                _ => sees[one][other],
+            let op = Timed {
+                process,
+                call: call * 8 + number as u64,
+                ret: ret * 8 + number as u64,
+                operation: Operation::Txn { micros: Vec::new() },
+                outcome,
             };
-            !is_bound || before(one, other)
-        });
-        let are_lists_read = self.lists.iter().all(|(key, read)| {
-            let writers = order.iter().skip(1).copied();
-            let writers = writers.filter(|txn| self.writes(*txn, *key));
-            writers.take(read.len()).eq(read.iter().copied())
-        });
-        if !is_in_order || !are_lists_read {
-            return false;
+            drafts.push(DraftTransaction {
+                steps,
+                is_committed,
+                op,
+            });
         }
-        if rule == "update-serializable" {
-            return self.are_queries_consistent(order);
-        }
-        // Whether `writer` must not have been missed by the nth read of `reader`.
-        let must_see = |writer: usize, reader: usize, nth: usize| {
-            let txn = &self.txns[reader];
-            let (key, _) = txn.reads[nth];
-            let earlier = &txn.reads[..nth];
-            let replaces = txn.writes.contains(&key) && before(writer, reader);
-            let mut all = 0..size;
-            match rule {
-                "read-uncommitted" | "read-committed" => false,
-                "cursor-stability" => replaces,
-                "monotonic-atomic-view" => earlier.iter().any(|read| read.1 == writer),
-                "monotonic-view" | "monotonic-snapshot-read" => earlier
-                    .iter()
-                    .any(|read| read.1 == writer || depends[writer][read.1]),
-                "read-atomic" => sees[writer][reader],
-                "update-atomic" => sees[writer][reader] || replaces,
-                "transactional-causal" => causes[writer][reader],
-                "parallel-snapshot-isolation" | "consistent-view" | "forward-consistent-view" => {
-                    depends[writer][reader]
-                }
-                "prefix" => {
-                    all.any(|last| sees[last][reader] && (writer == last || before(writer, last)))
-                }
-                "snapshot-isolation" => all.any(|last| {
-                    let both = |key: &&i64| self.writes(last, **key);
-                    let clash = before(last, reader) && txn.writes.iter().any(|key| both(&key));
-                    (sees[last][reader] || clash) && (writer == last || before(writer, last))
-                }),
-                "repeatable-read" | "serializable" => before(writer, reader),
-                _ => panic!("{rule} has no definition"),
-            }
-        };
-        (1..size).all(|reader| {
-            let reads = self.txns[reader].reads.iter().enumerate();
-            reads.into_iter().all(|(nth, (key, source))| {
-                let others = (1..size).filter(|txn| txn != source && *txn != reader);
-                let mut others = others.filter(|txn| self.writes(*txn, *key));
-                others.all(|other| !must_see(other, reader, nth) || before(other, *source))
-            })
-        })
+        drafts
     }
 
-    /// Whether the transactions that write, alone and with each of the others, have a serial order
-    /// with the versions of this one.
-    fn are_queries_consistent(&self, order: &[usize]) -> bool {
-        let is_update = |txn: &usize| !self.txns[*txn].writes.is_empty();
-        let queries = (1..self.txns.len()).filter(|txn| !is_update(txn));
-        let mut parts = vec![None];
-        parts.extend(queries.map(Some));
-        parts.iter().all(|query| {
-            let is_in = |txn: &usize| *txn == INITIAL || is_update(txn) || Some(*txn) == *query;
-            orders(self.txns.len()).iter().any(|serial| {
-                let serial: Vec<usize> = serial.iter().copied().filter(is_in).collect();
-                let has_same_versions = [0, 1].iter().all(|key| {
-                    let of = |order: &[usize]| -> Vec<usize> {
-                        let writers = order.iter().copied();
-                        writers.filter(|txn| self.writes(*txn, *key)).collect()
-                    };
-                    of(&serial) == of(order)
-                });
-                has_same_versions
-                    && serial.iter().enumerate().all(|(at, reader)| {
-                        self.txns[*reader].reads.iter().all(|(key, source)| {
-                            let mut before = serial[..at].iter().rev();
-                            before.find(|txn| self.writes(**txn, *key)) == Some(source)
-                        })
-                    })
-            })
-        })
-    }
-
-    fn satisfies(&self, level: &str) -> bool {
-        let (rule, kept) = match level {
-            "strict-serializable" => ("serializable", "real time"),
-            "transactional-causal" => (level, "sessions"),
-            _ => match (
-                level.strip_prefix("strong-session-"),
-                level.strip_prefix("strong-"),
-            ) {
-                (Some(rule), _) => (rule, "sessions"),
-                (_, Some(rule)) => (rule, "real time"),
-                _ => (level, "nothing"),
-            },
-        };
-        let orders = orders(self.txns.len());
-        orders.iter().any(|order| self.holds(rule, kept, order))
-    }
-}
-
-/// Up to four transactions of two steps on two keys, of registers or of lists.
-fn generate(random: &mut Lcg) -> (Vec<Timed>, World) {
-    let count = 2 + random.below(3) as usize;
-    let of_lists = random.percent(40);
-    let clients = 1 + random.below(3);
-    let initial = Transaction {
-        process: u64::MAX,
-        call: 0,
-        ret: 0,
-        reads: Vec::new(),
-        writes: Vec::new(),
-    };
-    let mut txns = vec![initial];
-    // Steps: the key, and whether it is written. No transaction writes a key twice, or reads what it
-    // wrote: that is the business of other tests.
-    let mut drafts: Vec<Vec<(i64, bool)>> = vec![Vec::new()];
-    let mut free = vec![1; clients as usize];
-    for _ in 0..count {
-        let mut steps: Vec<(i64, bool)> = Vec::new();
-        for _ in 0..1 + random.below(2) {
-            let step = (random.below(2) as i64, random.percent(50));
-            if !steps.contains(&(step.0, true)) {
-                steps.push(step);
+    /// The values that reach a key, in order. A value is ten times its writer's number, plus its step.
+    fn order_values(&mut self, drafts: &[DraftTransaction], key: i64) -> Vec<i64> {
+        let mut pending = Vec::new();
+        for draft in drafts {
+            if draft.is_committed || self.is_sloppy() {
+                pending.push(draft.written(key, usize::MAX));
             }
         }
-        let process = random.below(clients);
-        let call = free[process as usize] + random.below(20);
-        let ret = call + 1 + random.below(30);
-        free[process as usize] = ret + 1;
-        let written = steps.iter().filter(|step| step.1);
-        txns.push(Transaction {
-            process,
-            call,
-            ret,
-            reads: Vec::new(),
-            writes: written.map(|step| step.0).collect(),
-        });
-        drafts.push(steps);
-    }
-    // The versions of each list, in any order.
-    let mut versions: BTreeMap<i64, Vec<usize>> = BTreeMap::new();
-    for key in [0, 1] {
-        let mut writers: Vec<usize> = (1..txns.len())
-            .filter(|txn| txns[*txn].writes.contains(&key))
-            .collect();
-        let mut shuffled = vec![INITIAL];
-        while !writers.is_empty() {
-            shuffled.push(writers.remove(random.below(writers.len() as u64) as usize));
-        }
-        versions.insert(key, shuffled);
-    }
-    let value = |txn: usize| Scalar::Int(txn as i64);
-    let mut lists: BTreeMap<i64, Vec<usize>> = BTreeMap::new();
-    let mut ops = Vec::new();
-    for at in 1..txns.len() {
-        let mut micros = Vec::new();
-        for &(key, is_write) in &drafts[at] {
-            let name = Scalar::Int(key);
-            if is_write {
-                let (key, value) = (name, value(at));
-                micros.push(match of_lists {
-                    true => MicroOp::Append { key, value },
-                    false => MicroOp::Write { key, value },
-                });
-                continue;
-            }
-            let versions = &versions[&key];
-            let mut nth = random.below(versions.len() as u64) as usize;
-            // Nobody reads what it has yet to write.
-            if versions[..=nth].contains(&at) {
-                nth = versions.iter().position(|txn| *txn == at).unwrap() - 1;
-            }
-            let source = versions[nth];
-            txns[at].reads.push((key, source));
-            let seen = if of_lists {
-                let read = &versions[1..=nth];
-                let longest = lists.entry(key).or_default();
-                if read.len() > longest.len() {
-                    *longest = read.to_vec();
-                }
-                ReadObservation::List(read.iter().map(|txn| value(*txn)).collect())
-            } else if source == INITIAL {
-                ReadObservation::Nothing
+        let is_shuffled = self.random.percent(60);
+        let mut values = Vec::new();
+        while !pending.is_empty() {
+            let next = if is_shuffled {
+                self.below(pending.len())
             } else {
-                ReadObservation::Value(value(source))
+                0
             };
-            micros.push(MicroOp::Read { key: name, seen });
-        }
-        let txn = &txns[at];
-        ops.push(Timed {
-            process: txn.process,
-            call: txn.call * 8 + at as u64,
-            ret: txn.ret * 8 + at as u64,
-            operation: Operation::Txn {
-                micros: micros.iter().map(MicroOp::asked).collect(),
-            },
-            outcome: Outcome::Ok(Answer::Txn(micros)),
-        });
-    }
-    // What ended with an unknown result took effect if somebody saw it.
-    let lost = 1 + random.below(txns.len() as u64 - 1) as usize;
-    let is_seen = (1..txns.len()).any(|txn| txns[txn].reads.iter().any(|read| read.1 == lost));
-    if random.percent(20) && is_seen && txns[lost].reads.is_empty() {
-        txns[lost].ret = u64::MAX;
-        ops[lost - 1].outcome = unknown();
-        // Its client goes on under another number.
-        for op in &mut ops[lost..] {
-            if op.process == txns[lost].process {
-                op.process += 10;
+            if pending[next].len() > 1 && self.is_sloppy() {
+                values.push(pending[next].remove(0));
+            } else {
+                values.extend(pending.remove(next));
             }
         }
-        for txn in lost + 1..txns.len() {
-            txns[txn].process = ops[txn - 1].process;
+        values
+    }
+
+    /// The values up to the version that the read at step `at` sees.
+    fn draw_read(&mut self, draft: &DraftTransaction, at: usize, order: &[i64]) -> Vec<i64> {
+        let key = draft.steps[at].0;
+        let (own, all_own) = (draft.written(key, at), draft.written(key, usize::MAX));
+        let first_own = order.iter().position(|value| all_own.contains(value));
+        let before_own = first_own.unwrap_or(order.len());
+        let mut end = match self.below(3) {
+            _ if !own.is_empty() && !self.is_sloppy() => before_own,
+            0 => before_own,
+            1 => self.below(before_own / 2 + 1),
+            _ => self.below(before_own + 1),
+        };
+        let is_dirty = self.is_sloppy();
+        while !is_dirty && 0 < end && end < order.len() && order[end - 1] / 10 == order[end] / 10 {
+            end -= 1;
+        }
+        let mut seen = [&order[..end], &own].concat();
+        if self.is_sloppy() {
+            let place = self.below(seen.len().max(1));
+            match self.below(8) {
+                0 => seen.insert(place, UNWRITTEN),
+                1 if !seen.is_empty() => seen.insert(place, seen[place]),
+                2 if !seen.is_empty() => drop(seen.remove(place)),
+                3 if !seen.is_empty() => seen.swap(0, place),
+                _ => seen = order[..self.below(order.len() + 1)].to_vec(),
+            }
+        }
+        seen
+    }
+
+    fn generate(&mut self) -> Vec<Timed> {
+        let drafts = self.draft_transactions();
+        let orders = KEYS.map(|key| self.order_values(&drafts, key));
+        let mut ops = Vec::new();
+        for draft in &drafts {
+            let mut micros = Vec::new();
+            for (at, (number, value)) in draft.steps.iter().enumerate() {
+                let key = Scalar::Int(*number);
+                micros.push(match value.map(Scalar::Int) {
+                    Some(value) if self.has_lists => MicroOp::Append { key, value },
+                    Some(value) => MicroOp::Write { key, value },
+                    None => {
+                        let values = self.draw_read(draft, at, &orders[*number as usize]);
+                        let seen = self.to_observation(&values);
+                        MicroOp::Read { key, seen }
+                    }
+                });
+            }
+            let mut op = draft.op.clone();
+            op.operation = Operation::Txn {
+                micros: micros.iter().map(MicroOp::asked).collect(),
+            };
+            if let Outcome::Ok(answer) = &mut op.outcome {
+                *answer = Answer::Txn(micros);
+            }
+            ops.push(op);
+        }
+        ops
+    }
+
+    /// Histories show an empty list as such, or as nothing.
+    fn to_observation(&mut self, values: &[i64]) -> ReadObservation {
+        match values.last() {
+            None if !self.has_lists || self.random.percent(50) => ReadObservation::Nothing,
+            Some(last) if !self.has_lists => ReadObservation::Value(Scalar::Int(*last)),
+            _ => ReadObservation::List(values.iter().copied().map(Scalar::Int).collect()),
         }
     }
-    for (at, txn) in txns.iter_mut().enumerate().skip(1) {
-        txn.call = txn.call * 8 + at as u64;
-        txn.ret = txn.ret.saturating_mul(8).saturating_add(at as u64);
-    }
-    (ops, World { txns, lists })
 }
 
 /// A transaction of one step as the plain operation that does the same.
@@ -367,192 +216,302 @@ fn simplify(op: &mut Timed) {
     }
 }
 
-#[test]
-#[ignore = "slow"]
-fn every_level_agrees_with_its_definition_and_with_what_it_implies() {
-    let mut counts: BTreeMap<String, [u64; 2]> = BTreeMap::new();
-    for seed in 0..rounds(3_000) {
-        let (mut ops, world) = generate(&mut Lcg::new(seed));
-        if seed % 2 == 0 {
+/// What some verdicts say together: whether the level holds, or else the codes of their doubts.
+fn combine(verdicts: &[Verdict]) -> Result<bool, Vec<&str>> {
+    let has = |validity| verdicts.iter().any(|verdict| verdict.validity == validity);
+    match (has(Validity::Valid), has(Validity::Invalid)) {
+        (_, true) => Ok(false),
+        (true, false) => Ok(true),
+        (false, false) => {
+            let reasons = verdicts
+                .iter()
+                .filter_map(|verdict| verdict.unknown.as_ref());
+            Err(reasons.map(|reason| reason.code.as_str()).collect())
+        }
+    }
+}
+
+/// Compares verdicts with the oracle, and keeps the shortest history for each kind of mistake.
+#[derive(Default)]
+struct Comparison {
+    /// For each level, how often it was found violated, and how often to hold.
+    decided: BTreeMap<String, [u64; 2]>,
+    mistakes: BTreeMap<String, (u64, String)>,
+}
+
+impl Comparison {
+    fn add(&mut self, case: &Case<'_>, path: &str, verdicts: &[Verdict]) {
+        let said = combine(verdicts);
+        let is_right = match &said {
+            Ok(holds) => *holds == case.holds,
+            Err(codes) => codes.iter().all(|code| case.may_doubt(code)),
+        };
+        if let Ok(holds) = said {
+            self.decided.entry(case.level.into()).or_default()[usize::from(holds)] += 1;
+        }
+        if is_right {
+            return;
+        }
+        let summaries = Vec::from_iter(verdicts.iter().map(|verdict| &verdict.summary));
+        let example = format!("seed {}: {summaries:?}{}", case.seed, told(case.ops));
+        let kind = format!("{path}, {}: {said:?} instead of {}", case.level, case.holds);
+        let (count, shortest) = self.mistakes.entry(kind).or_insert((0, example.clone()));
+        *count += 1;
+        if example.len() < shortest.len() {
+            *shortest = example;
+        }
+    }
+
+    fn assert_agreement(&self) {
+        let mut mistakes = String::new();
+        for (kind, (count, example)) in &self.mistakes {
+            mistakes += &format!("{count} times {kind}\n{example}\n");
+        }
+        assert!(mistakes.is_empty(), "{mistakes}");
+        for level in levels() {
+            let counts = self.decided[&level];
+            assert!(
+                counts.iter().all(|count| *count > part(60)),
+                "{level}: {counts:?}"
+            );
+        }
+    }
+}
+
+/// One level of one history.
+struct Case<'a> {
+    seed: u64,
+    ops: &'a [Timed],
+    level: &'a str,
+    holds: bool,
+    has_foreign_read: bool,
+    has_repeated_values: bool,
+}
+
+impl Case<'_> {
+    fn may_doubt(&self, code: &str) -> bool {
+        match code {
+            // Without a read of another's write, a history may convict, but proves nothing.
+            "vacuous" => !self.has_foreign_read,
+            "not-unique" => self.has_repeated_values,
+            _ => false,
+        }
+    }
+}
+
+fn compare_all_levels(seeds: u64, prepare: impl Fn(&mut HistoryGenerator, &mut [Timed]) -> bool) {
+    let levels = Vec::from_iter(levels());
+    let mut comparison = Comparison::default();
+    for seed in 0..seeds {
+        let mut generator = HistoryGenerator::new(seed);
+        let mut ops = generator.generate();
+        let has_repeated_values = prepare(&mut generator, &mut ops);
+        let oracle = IsolationOracle::new(&ops, generator.has_lists);
+        let satisfied = Vec::from_iter(levels.iter().filter(|level| oracle.holds(level)));
+        if seed % 4 == 0 {
             ops.iter_mut().for_each(simplify);
         }
         let record = RunRecord::from(history(&ops));
-        let usual = applicable(&record.history).into_iter();
-        let usual: Vec<Verdict> = usual
-            .map(|checker| checker.check(&record, Budget::default()))
-            .collect();
-        if usual.iter().all(|v| v.validity != Validity::Unknown) {
-            let is_valid = usual.iter().all(|v| v.validity == Validity::Valid);
-            let is_strict = world.satisfies("strict-serializable");
-            assert_eq!(is_valid, is_strict, "seed {seed}: {world:?}\n{usual:#?}");
-        }
-        let judge = IsolationJudge::new(&record, Budget::default());
-        for level in levels() {
-            let verdicts = judge.verdicts(&level);
-            let told = || {
-                let of = |v: &Verdict| format!("{}: {:?} {}", v.checker, v.validity, v.summary);
-                let of: Vec<String> = verdicts.iter().map(of).collect();
-                format!("seed {seed}, {level}: {world:?}\n{}", of.join("\n"))
+        let (mut of_run, budget) = (RunRecord::from(history(&ops)), Budget::default());
+        let by_level = IsolationJudge::new(&record, budget);
+        let checker = find(["rw-register", "list-append"][usize::from(generator.has_lists)]);
+        for level in &levels {
+            let holds = satisfied.contains(&level);
+            let is_implied = || satisfied.iter().any(|other| level_implies(other, level));
+            assert!(holds || !is_implied(), "seed {seed}: {level}{}", told(&ops));
+            let case = Case {
+                seed,
+                ops: &ops,
+                level,
+                holds,
+                has_foreign_read: oracle.has_foreign_read,
+                has_repeated_values,
             };
-            let has = |validity| verdicts.iter().any(|v| v.validity == validity);
-            let holds = match (has(Validity::Valid), has(Validity::Invalid)) {
-                (true, true) => panic!("both: {}", told()),
-                (false, false) => {
-                    let is_vacuous = |txn: &Transaction| txn.reads.iter().all(|r| r.1 == INITIAL);
-                    assert!(world.txns.iter().all(is_vacuous), "undecided: {}", told());
-                    continue;
-                }
-                (holds, _) => holds,
-            };
-            assert_eq!(holds, world.satisfies(&level), "{}", told());
-            counts.entry(level).or_default()[usize::from(holds)] += 1;
+            comparison.add(&case, "check --isolation", &by_level.verdicts(level));
+            of_run.assume.isolation = Some(level.clone());
+            comparison.add(&case, "run", &[judge(checker.unwrap(), &of_run, budget)]);
+            if level == "strict-serializable" && seed % 4 != 0 {
+                let usual = applicable(&record.history).into_iter();
+                let usual = Vec::from_iter(usual.map(|checker| judge(checker, &record, budget)));
+                comparison.add(&case, "check", &usual);
+            }
         }
     }
-    for (level, [violated, held]) in &counts {
-        // Its violations need versions in a circle, which this generator rarely writes.
-        let is_weakest = level == "read-uncommitted";
-        assert!(
-            *held > part(1_000) && (is_weakest || *violated > part(20)),
-            "{level} {violated} {held}"
-        );
-    }
+    comparison.assert_agreement();
 }
 
 #[test]
 #[ignore = "slow"]
-fn the_checker_of_a_run_agrees_with_the_definition_of_its_level() {
-    let levels = Vec::from_iter(levels());
-    let implied =
-        Vec::from_iter(levels.iter().map(|level| {
-            Vec::from_iter(levels.iter().filter(|other| level_implies(level, other)))
-        }));
-    for seed in 0..rounds(3_000) {
-        let (ops, world) = generate(&mut Lcg::new(seed));
-        let mut record = RunRecord::from(history(&ops));
-        let has_lists = ops.iter().any(|op| op.operation.has_append());
-        let checker = find(if has_lists {
-            "list-append"
-        } else {
-            "rw-register"
-        })
-        .unwrap();
-        let satisfied = Vec::from_iter(levels.iter().filter(|level| world.satisfies(level)));
-        for (level, implied) in levels.iter().zip(&implied) {
-            let holds = satisfied.contains(&level);
-            for other in implied {
-                assert!(
-                    !holds || satisfied.contains(other),
-                    "seed {seed}: {level} without {other}"
-                );
-            }
-            record.assume.isolation = Some(level.clone());
-            let verdict = checker.check(&record, Budget::default());
-            let is_right = match verdict.validity {
-                Validity::Unknown => verdict.figures["observations"] == 0,
-                validity => (validity == Validity::Valid) == holds,
-            };
-            assert!(is_right, "seed {seed}, {level}: {world:?}\n{verdict:?}");
-        }
-    }
+fn every_level_agrees_with_its_definition_and_with_what_it_implies() {
+    compare_all_levels(rounds(10_000), |_, _| false);
 }
 
-/// Gives two writers of a register the same value, so that a read may have seen either; and every
-/// world that explains the reads.
-fn repeat_value(random: &mut Lcg, ops: &mut [Timed], world: &World) -> Option<Vec<World>> {
-    let writers = |key: i64| (1..world.txns.len()).filter(move |txn| world.writes(*txn, key));
-    let key = random.below(2) as i64;
-    let all: Vec<usize> = writers(key).collect();
-    let &[one, other, ..] = all.as_slice() else {
-        return None;
-    };
-    let (old, new) = (Scalar::Int(other as i64), Scalar::Int(one as i64));
-    let replace = |micro: &mut MicroOp| match micro {
-        MicroOp::Write { key: of, value } if *of == Scalar::Int(key) && *value == old => {
-            *value = new.clone();
-        }
-        MicroOp::Read { key: of, seen }
-            if *of == Scalar::Int(key) && *seen == ReadObservation::Value(old.clone()) =>
+/// Leaves only a few distinct values in registers, so that a read may have seen several writes.
+fn repeat_values(generator: &mut HistoryGenerator, ops: &mut [Timed]) -> bool {
+    let reduce = |micro: &mut MicroOp| {
+        if let MicroOp::Write { value, .. }
+        | MicroOp::Read {
+            seen: ReadObservation::Value(value),
+            ..
+        } = micro
+            && let Scalar::Int(number) = value
         {
-            *seen = ReadObservation::Value(new.clone());
+            *number %= 20;
         }
-        _ => {}
     };
     for op in ops {
         if let Operation::Txn { micros } = &mut op.operation {
-            micros.iter_mut().for_each(replace);
+            micros.iter_mut().for_each(reduce);
         }
         if let Outcome::Ok(Answer::Txn(micros)) = &mut op.outcome {
-            micros.iter_mut().for_each(replace);
+            micros.iter_mut().for_each(reduce);
         }
     }
-    let mut worlds = vec![world.clone()];
-    for reader in 1..world.txns.len() {
-        for (nth, read) in world.txns[reader].reads.iter().enumerate() {
-            if read.0 != key || ![one, other].contains(&read.1) {
-                continue;
-            }
-            let sources = [one, other].into_iter().filter(|source| *source != reader);
-            let sources: Vec<usize> = sources.collect();
-            let with = |world: &World| {
-                let world = world.clone();
-                sources.iter().map(move |source| {
-                    let mut world = world.clone();
-                    world.txns[reader].reads[nth].1 = *source;
-                    world
-                })
-            };
-            worlds = worlds.iter().flat_map(with).collect();
-        }
-    }
-    Some(worlds)
+    !generator.has_lists
 }
-
-/// Checkers that look for an order, whoever wrote a value.
-const EXACT: [&str; 6] = [
-    "strict-serializable",
-    "strong-session-serializable",
-    "serializable",
-    "strong-snapshot-isolation",
-    "strong-session-snapshot-isolation",
-    "snapshot-isolation",
-];
 
 #[test]
 fn values_that_are_written_twice_never_lead_to_a_wrong_verdict() {
-    let mut counts = [0; 2];
-    for seed in 0..rounds(3_000) {
-        let random = &mut Lcg::new(seed);
-        let (mut ops, world) = generate(random);
-        let is_ok = |op: &Timed| matches!(op.outcome, Outcome::Ok(_));
-        if !world.lists.is_empty() || !ops.iter().all(is_ok) {
-            continue;
+    compare_all_levels(rounds(2_000), repeat_values);
+}
+
+/// Parses transactions that all overlap, such as `info: a0=1 r1=2,3`, which appends 1 to list 0 and reads list 1.
+fn parse_overlapping(text: &str, first_event: u64) -> Vec<Timed> {
+    let parse_step = |word: &str| {
+        let (key, values) = word[1..].split_once('=').unwrap();
+        let number = |text: &str| Scalar::Int(text.parse().unwrap());
+        let key = number(key);
+        if word.starts_with('a') {
+            let value = number(values);
+            return MicroOp::Append { key, value };
         }
-        let Some(worlds) = repeat_value(random, &mut ops, &world) else {
-            continue;
-        };
-        let record = RunRecord::from(history(&ops));
-        let judge = IsolationJudge::new(&record, Budget::default());
-        for level in levels() {
-            let holds = worlds.iter().any(|world| world.satisfies(&level));
-            for verdict in judge.verdicts(&level) {
-                let wrong = match holds {
-                    true => Validity::Invalid,
-                    false => Validity::Valid,
-                };
-                assert!(
-                    verdict.validity != wrong,
-                    "seed {seed}, {level}: {worlds:?}\n{verdict:#?}"
-                );
-                let doubt = verdict.unknown.as_ref().map(|reason| reason.code.as_str());
-                assert!(
-                    doubt != Some("not-unique") || !EXACT.contains(&verdict.checker.as_str()),
-                    "seed {seed}, {level}: {verdict:#?}"
-                );
-                counts[usize::from(holds)] += u64::from(verdict.validity != Validity::Unknown);
-            }
+        let seen = ReadObservation::List(values.split_terminator(',').map(number).collect());
+        MicroOp::Read { key, seen }
+    };
+    let parse = |(number, text): (u64, &str)| {
+        let steps = text.trim_start_matches("info:").split_whitespace();
+        let micros = Vec::from_iter(steps.map(parse_step));
+        Timed {
+            process: 100 + number,
+            call: first_event + number,
+            ret: first_event + number + 100,
+            operation: Operation::Txn {
+                micros: micros.iter().map(MicroOp::asked).collect(),
+            },
+            outcome: match text.starts_with("info:") {
+                true => unknown(),
+                false => Outcome::Ok(Answer::Txn(micros)),
+            },
         }
+    };
+    (0..).zip(text.split("; ")).map(parse).collect()
+}
+
+/// Asserts that `check --isolation` and a run both say whether a level holds.
+fn assert_level(ops: &[Timed], level: &str, holds: bool) {
+    let mut record = RunRecord::from(history(ops));
+    let checked = IsolationJudge::new(&record, Budget::default()).verdicts(level);
+    record.assume.isolation = Some(level.into());
+    let of_run = judge(find("list-append").unwrap(), &record, Budget::default());
+    for verdicts in [checked, vec![of_run]] {
+        assert_eq!(combine(&verdicts), Ok(holds), "{level}: {verdicts:?}");
     }
-    assert!(counts.iter().all(|count| *count > part(500)), "{counts:?}");
+}
+
+/// Both append to list 0, which nobody reads afterwards, and neither sees the other.
+const BLIND_APPENDS: &str = "r0= a0=1 a1=2; r1= a0=3; r1=2";
+
+#[test]
+fn rare_histories_get_the_verdicts_of_their_levels() {
+    for (text, level, holds) in [
+        (BLIND_APPENDS, "snapshot-isolation", false),
+        (BLIND_APPENDS, "parallel-snapshot-isolation", false),
+        (BLIND_APPENDS, "prefix", true),
+        (
+            "r0= a0=1 a1=2; r1= a1=3 a0=4; a2=5; r2=5",
+            "cursor-stability",
+            false,
+        ),
+        ("info: a0=1 a0=2; a0=3 r0=1,3", "read-uncommitted", true),
+        ("info: a0=1 a0=2; a0=3 r0=1,3", "read-committed", false),
+        ("a0=1 a0=2; a0=3 r0=1,3", "read-uncommitted", false),
+        ("a0=1 a0=2; r0=2", "strict-serializable", false),
+        ("a0=1; r0= r0=9,1", "read-uncommitted", false),
+        ("a0=1 a0=2; r0= r0=1", "cursor-stability", false),
+        ("r0=9", "strict-serializable", false),
+    ] {
+        let ops = parse_overlapping(text, 1);
+        assert_eq!(
+            IsolationOracle::new(&ops, true).holds(level),
+            holds,
+            "{text}"
+        );
+        assert_level(&ops, level, holds);
+    }
+}
+
+/// A store with snapshot isolation, in which the first committer wins. Its lists are soon replaced by new
+/// ones, so many appends are never read. A transaction may get its snapshot long after its invocation.
+fn simulate_snapshots(count: u64) -> Vec<Timed> {
+    let mut random = Lcg::new(1);
+    let mut lists: BTreeMap<u64, Vec<(u64, Scalar)>> = BTreeMap::new();
+    let mut ops = Vec::new();
+    for number in 0..count {
+        let commit = 1_000 + 100 * number;
+        let snapshot = commit - 1 - random.below(400);
+        let (mut micros, mut appends) = (Vec::new(), Vec::<(u64, Scalar)>::new());
+        for step in 0..=random.below(4) {
+            let list = 10 + number / 4 + random.below(8);
+            let key = Scalar::Int(list as i64);
+            if random.percent(60) {
+                let value = Scalar::Int((10 * number + step) as i64);
+                appends.push((list, value.clone()));
+                micros.push(MicroOp::Append { key, value });
+                continue;
+            }
+            let stored = lists.get(&list).into_iter().flatten();
+            let visible = stored.filter(|(time, _)| *time < snapshot);
+            let own = appends.iter().filter(|(of, _)| *of == list);
+            let seen = visible.chain(own).map(|(_, value)| value.clone());
+            let seen = ReadObservation::List(seen.collect());
+            micros.push(MicroOp::Read { key, seen });
+        }
+        let last_commit = |list: &u64| Some(lists.get(list)?.last()?.0);
+        let is_aborted = appends
+            .iter()
+            .any(|(list, _)| last_commit(list) > Some(snapshot));
+        for (list, value) in appends.into_iter().filter(|_| !is_aborted) {
+            lists.entry(list).or_default().push((commit, value));
+        }
+        ops.push(Timed {
+            process: number % 20,
+            call: snapshot - random.below(500),
+            ret: commit + 1 + random.below(500),
+            operation: Operation::Txn {
+                micros: micros.iter().map(MicroOp::asked).collect(),
+            },
+            outcome: match is_aborted {
+                true => failed(),
+                false => Outcome::Ok(Answer::Txn(micros)),
+            },
+        });
+    }
+    ops
+}
+
+#[test]
+fn unread_appends_are_decided_in_a_long_history() {
+    let count = rounds(10_000);
+    let mut ops = simulate_snapshots(count);
+    assert_level(&ops, "serializable", false);
+    let levels = ["snapshot-isolation", "strong-snapshot-isolation"];
+    for level in levels.into_iter().chain(["parallel-snapshot-isolation"]) {
+        assert_level(&ops, level, true);
+    }
+    ops.extend(parse_overlapping(BLIND_APPENDS, 50 * count));
+    for level in levels {
+        assert_level(&ops, level, false);
+    }
 }
 
 #[test]

@@ -39,6 +39,7 @@ mod histories;
 mod hold_limits;
 mod interleavings;
 mod isolation;
+mod isolation_oracle;
 mod jepsen;
 mod jepsen_oracle;
 mod jobs;

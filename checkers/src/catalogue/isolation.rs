@@ -7,17 +7,20 @@
 
 use std::sync::OnceLock;
 
-use tribunal_results::{History, RunRecord, Validity, Verdict};
+use tribunal_results::{
+    Answer, Call, History, MicroOp, OperationKind, Outcome, ReadObservation, RunRecord, Validity,
+    Verdict,
+};
 
 use crate::checker::Budget;
 use crate::findings::explain;
 use crate::judge::{judge, judge_with};
 use crate::transactions::definitions;
 use crate::transactions::dependencies::{
-    LEVELS_WITH_UNORDERED_VERSIONS, LevelStance, inferred_stance, level_called,
+    LEVELS_WITH_UNORDERED_VERSIONS, LevelStance, allows_dirty_reads, inferred_stance, level_called,
 };
 use crate::transactions::exact_level::{exact_checker, next_stronger_checker};
-use crate::transactions::verdict::{anomaly_types, lists_all_anomalies};
+use crate::transactions::verdict::{anomaly_types, lists_all_anomalies, transactions_at_level};
 use crate::transactions::{list_append, phantoms, rw_register};
 
 /// The maximum history length, in calls, for which the anomalies are classified after the checker
@@ -31,12 +34,28 @@ pub struct IsolationJudge<'r> {
     budget: Budget,
     /// The anomalies in the history, regardless of level. Computed on first use.
     classified: OnceLock<Verdict>,
+    /// The same for the levels at which a read does not show that its writer has committed.
+    classified_with_dirty_reads: OnceLock<Verdict>,
 }
 
-/// Whether any operation appends to a list, in which case `list-append` classifies the anomalies.
-fn has_list_appends(history: &History) -> bool {
+/// Whether `list-append` classifies the anomalies: an operation appends to a list, or there are only
+/// reads, and one returns a list.
+pub(super) fn has_lists(history: &History) -> bool {
     let mut calls = history.calls().iter();
-    calls.any(|call| call.operation.has_append())
+    let returns_list = |call: &Call| match &call.outcome {
+        Outcome::Ok(Answer::Txn(micros)) => micros.iter().any(|micro| {
+            matches!(
+                micro,
+                MicroOp::Read {
+                    seen: ReadObservation::List(_),
+                    ..
+                }
+            )
+        }),
+        _ => call.operation.kind() == OperationKind::Elements,
+    };
+    calls.clone().any(|call| call.operation.has_append())
+        || (calls.clone().all(|call| call.operation.is_read_only()) && calls.any(returns_list))
 }
 
 impl<'r> IsolationJudge<'r> {
@@ -47,21 +66,29 @@ impl<'r> IsolationJudge<'r> {
             record,
             budget,
             classified: OnceLock::new(),
+            classified_with_dirty_reads: OnceLock::new(),
         }
     }
 
-    /// The verdict that classifies the anomalies of the history.
-    fn classified_verdict(&self) -> &Verdict {
-        self.classified.get_or_init(|| {
-            let has_lists = has_list_appends(&self.record.history);
+    /// The verdict that lists all anomalies of the history, whether `level` forbids them or not.
+    fn classified_verdict(&self, level: &str) -> &Verdict {
+        let cache = match allows_dirty_reads(level) {
+            true => &self.classified_with_dirty_reads,
+            false => &self.classified,
+        };
+        cache.get_or_init(|| {
+            let has_lists = has_lists(&self.record.history);
             let checker = if has_lists {
                 "list-append"
             } else {
                 "rw-register"
             };
-            judge_with(checker, self.record, |record| match has_lists {
-                true => list_append::judge_list_append(&record.history, None, self.budget),
-                false => rw_register::judge_rw_register(&record.history, None, self.budget),
+            judge_with(checker, self.record, |record| {
+                let txns = transactions_at_level(&record.history, Some(level));
+                match has_lists {
+                    true => list_append::judge_list_append(&txns, None, self.budget),
+                    false => rw_register::judge_rw_register(&txns, None, self.budget),
+                }
             })
         })
     }
@@ -83,9 +110,7 @@ impl<'r> IsolationJudge<'r> {
         match exact {
             // Check a history of list appends with `list-append` too. The exact checkers only look
             // at the last element of each list that was read, so they can miss anomalies.
-            Some(exact)
-                if exact.validity == Validity::Valid && has_list_appends(&self.record.history) =>
-            {
+            Some(exact) if exact.validity == Validity::Valid && has_lists(&self.record.history) => {
                 let classified = self.judge_anomalies(&level, Some(true));
                 vec![exact, classified]
             }
@@ -119,7 +144,7 @@ impl<'r> IsolationJudge<'r> {
     /// Judges an isolation level by the anomalies that `list-append` or `rw-register` classified.
     /// `holds_exactly` is the result of the level's exact checker, or `None` if it gave none.
     fn judge_anomalies(&self, level: &str, holds_exactly: Option<bool>) -> Verdict {
-        let classified = self.classified_verdict();
+        let classified = self.classified_verdict(level);
         let types = anomaly_types(classified);
         let mut allowed = types.clone();
         let mut verdict = match self.decide_level(level, &types, holds_exactly) {
@@ -148,7 +173,7 @@ impl<'r> IsolationJudge<'r> {
         types: &[String],
         holds_exactly: Option<bool>,
     ) -> LevelDecision {
-        let classified = self.classified_verdict();
+        let classified = self.classified_verdict(level);
         let types_with_stance = |stance: LevelStance| -> Vec<String> {
             let names = types
                 .iter()
@@ -166,7 +191,7 @@ impl<'r> IsolationJudge<'r> {
             None => {
                 // No exact check is needed if all anomalies are definitely allowed, and the
                 // classification cannot have missed any.
-                if possibly_forbidden.is_empty() && lists_all_anomalies(classified) {
+                if possibly_forbidden.is_empty() && lists_all_anomalies(classified, Some(level)) {
                     return LevelDecision::Holds;
                 }
                 let exact = self.decide_level_exactly(level);
@@ -188,8 +213,8 @@ impl<'r> IsolationJudge<'r> {
 
     /// Decides a level that has no exact checker, or whose checker gave no result.
     fn decide_level_exactly(&self, level: &str) -> Verdict {
-        if is_unknown_because(self.classified_verdict(), &["vacuous"]) {
-            return self.classified_verdict().clone();
+        if is_unknown_because(self.classified_verdict(level), &["vacuous"]) {
+            return self.classified_verdict(level).clone();
         }
         let judge = |checker| judge(checker, self.record, self.budget);
         let is_valid = |verdict: &Verdict| verdict.validity == Validity::Valid;
@@ -198,7 +223,7 @@ impl<'r> IsolationJudge<'r> {
         if let Some(stronger) = next_stronger_checker(level).map(judge).filter(is_valid) {
             return stronger;
         }
-        let checker = &self.classified_verdict().checker;
+        let checker = &self.classified_verdict(level).checker;
         judge_with(checker, self.record, |record| {
             definitions::judge_by_definition(checker, &record.history, level, self.budget)
         })
@@ -207,13 +232,13 @@ impl<'r> IsolationJudge<'r> {
     /// The verdict for a level that holds. `types` lists the anomalies that were found but are
     /// allowed.
     fn valid_verdict(&self, level: &str, types: &[String]) -> Verdict {
-        let checker = &self.classified_verdict().checker;
+        let checker = &self.classified_verdict(level).checker;
         if !types.is_empty() {
             let types = types.join(", ");
             let text = format!("{level} allows all anomalies that were found: {types}");
             return Verdict::valid(checker, text);
         }
-        let count = self.classified_verdict().figures.get("transactions");
+        let count = self.classified_verdict(level).figures.get("transactions");
         let count = count.and_then(serde_json::Value::as_u64).unwrap_or(0);
         let count = explain::pluralize(count as usize, "transaction");
         Verdict::valid(checker, format!("{count}: no violation of {level}"))
@@ -221,7 +246,7 @@ impl<'r> IsolationJudge<'r> {
 
     /// The verdict for a violated level. It lists only the anomalies of the `forbidden` types.
     fn invalid_verdict(&self, level: &str, forbidden: &[String]) -> Verdict {
-        let classified = self.classified_verdict();
+        let classified = self.classified_verdict(level);
         let mut anomalies = classified.anomalies.clone();
         anomalies.retain(|anomaly| forbidden.contains(&anomaly.name));
         let allowed_count = (classified.anomalies.len() - anomalies.len()) as u64;

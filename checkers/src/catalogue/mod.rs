@@ -96,7 +96,19 @@ pub fn find(name: &str) -> Option<&'static dyn Checker> {
 
 /// The default checkers for a history: those that apply to its operations.
 pub fn applicable(history: &History) -> Vec<&'static dyn Checker> {
-    checkers_for_calls(history.calls())
+    let mut checkers = checkers_for_calls(history.calls());
+    // Transactions that only read do not show which checker they need, but must be judged, too.
+    let transactions = history.calls().iter().map(|call| &call.operation);
+    let mut transactions = transactions
+        .filter(|operation| operation.kind() == OperationKind::Txn)
+        .peekable();
+    if transactions.peek().is_some() && transactions.all(Operation::is_read_only) {
+        checkers.extend(find(match isolation::has_lists(history) {
+            true => "list-append",
+            false => "rw-register",
+        }));
+    }
+    checkers
 }
 
 /// The checkers that apply to the operations of these calls.

@@ -2,7 +2,7 @@
 
 use tribunal_results::{RunRecord, Validity, Verdict};
 
-use super::dependencies::{level_called, tabled};
+use super::dependencies::{allows_dirty_reads, level_called, tabled};
 use super::{definitions, isolation};
 use crate::checker::{Budget, Checker};
 
@@ -10,8 +10,7 @@ use crate::checker::{Budget, Checker};
 pub(super) fn confirm_level(record: &RunRecord, inferred: Verdict, budget: Budget) -> Verdict {
     let level = record.assume.isolation.as_deref().and_then(level_called);
     let level = level.as_deref().unwrap_or("strict-serializable");
-    // Read uncommitted forbids only cycles of writes, which an unobserved order never forces.
-    if inferred.validity != Validity::Valid || level == "read-uncommitted" {
+    if inferred.validity != Validity::Valid {
         return inferred;
     }
     let check = |checker: &dyn Checker| checker.check(record, budget);
@@ -21,6 +20,8 @@ pub(super) fn confirm_level(record: &RunRecord, inferred: Verdict, budget: Budge
     };
     let exact = match exact_checker(level) {
         Some(checker) => Some(check(checker)).filter(is_supported),
+        // The definition of read uncommitted is quicker to check than any stronger level.
+        None if allows_dirty_reads(level) => None,
         None => next_stronger_checker(level)
             .map(check)
             .filter(|stronger| stronger.validity == Validity::Valid),

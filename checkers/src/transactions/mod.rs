@@ -26,7 +26,7 @@
 //!      | not proved; lists also come here if step 3 does not support them
 //!      v
 //! 5. search by the level's definition --------------> valid, invalid or unknown
-//!    (definitions)
+//!    (definitions; for lists, it first tries polygraph::lists)
 //! ```
 //!
 //! Strict serializability of registers has three more rules:

@@ -10,7 +10,7 @@ use crate::history::normal::{
 };
 use crate::transactions::verdict::BoundedAnomalies;
 
-/// A transaction's first read of a register, made before the transaction itself wrote the register.
+/// A read of a register, made before the transaction itself wrote the register.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RegisterRead {
     pub(crate) txn: u32,
@@ -23,8 +23,10 @@ pub(crate) struct RegisterRead {
 
 #[derive(Debug, Default)]
 pub(crate) struct RegisterReads {
-    /// The reads, sorted by transaction.
+    /// The first reads, sorted by transaction.
     pub(crate) reads: Vec<RegisterRead>,
+    /// The later reads that returned another version, which weak levels allow.
+    pub(crate) unrepeatable: Vec<RegisterRead>,
     /// The anomalies in which a read contradicts its own transaction's reads or writes.
     pub(crate) anomalies: BoundedAnomalies,
     /// The number of reads that returned a written value.
@@ -35,8 +37,8 @@ struct KnownRegister {
     key: u32,
     /// The value that the transaction's later reads must return.
     holds: Option<u32>,
-    /// The index of the transaction's first read of the register.
-    read: Option<usize>,
+    /// Whether the transaction wrote that value, or else read it.
+    is_written: bool,
 }
 
 /// Collects each committed transaction's first read of each register that it had not written (its
@@ -53,53 +55,54 @@ pub(crate) fn collect_reads(txns: &TransactionHistory<'_>) -> RegisterReads {
 impl RegisterReads {
     fn replay_transaction(&mut self, txns: &TransactionHistory<'_>, txn: u32) {
         let mut known: SmallVec<[KnownRegister; 8]> = SmallVec::new();
-        // Once a transaction contradicts itself, its later reads are ignored.
+        let starts = (self.reads.len(), self.unrepeatable.len());
+        let mut is_repeatable = true;
+        // Once a transaction has done what no level allows, its later reads are ignored.
         let mut is_consistent = true;
         for (at, step) in txns.numbered_steps(txn) {
             let key = step.key;
             let before = known.iter_mut().find(|known| known.key == key);
-            if step.did == MicroOpKind::Wrote {
-                let holds = step.value_after_write().flatten();
-                match before {
-                    Some(before) => {
-                        before.holds = holds;
-                        let read = before.read.and_then(|read| self.reads.get_mut(read));
-                        read.into_iter().for_each(|read| read.writes = true);
-                    }
-                    None => known.push(KnownRegister {
-                        key,
-                        holds,
-                        read: None,
-                    }),
-                }
-                continue;
-            }
-            let Some(seen) = step.observed_value().filter(|_| is_consistent) else {
-                continue;
+            let (holds, is_written) = match step.observed_value() {
+                _ if step.did == MicroOpKind::Wrote => (step.value_after_write().flatten(), true),
+                Some(seen) if is_consistent => (seen, false),
+                _ => continue,
             };
-            if let Some(before) = before {
-                // The transaction has accessed this register before, so the read must return the
-                // value that the transaction last read or wrote.
-                is_consistent = before.holds == seen;
-            } else {
-                self.observations += usize::from(seen.is_some());
-                let origin = txns.read_origin(txn, key, seen);
-                is_consistent = origin != ReadOrigin::Own;
-                known.push(KnownRegister {
-                    key,
-                    holds: seen,
-                    read: is_consistent.then_some(self.reads.len()),
-                });
-                self.reads.extend(is_consistent.then_some(RegisterRead {
-                    txn,
-                    key,
-                    seen,
-                    origin,
-                    writes: false,
-                }));
+            let now = KnownRegister {
+                key,
+                holds,
+                is_written,
+            };
+            let previous = match before {
+                Some(before) if !is_written && before.holds == holds => continue,
+                Some(before) => Some(std::mem::replace(before, now)),
+                None => {
+                    known.push(now);
+                    None
+                }
+            };
+            if is_written {
+                let reads = self.reads[starts.0..].iter_mut();
+                let reads = reads.chain(&mut self.unrepeatable[starts.1..]);
+                reads.for_each(|read| read.writes |= read.key == key);
+                continue;
             }
-            if !is_consistent {
+            let read = RegisterRead {
+                txn,
+                key,
+                seen: holds,
+                origin: txns.read_origin(txn, key, holds),
+                writes: false,
+            };
+            let follows_write = previous.as_ref().is_some_and(|known| known.is_written);
+            self.observations += usize::from(holds.is_some() && !follows_write);
+            is_consistent = !follows_write && read.origin != ReadOrigin::Own;
+            if !is_consistent || (previous.is_some() && std::mem::take(&mut is_repeatable)) {
                 self.anomalies.extend(classify_internal_read(txns, txn, at));
+            }
+            match previous {
+                _ if !is_consistent => {}
+                Some(_) => self.unrepeatable.push(read),
+                None => self.reads.push(read),
             }
         }
     }

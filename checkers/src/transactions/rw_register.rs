@@ -15,7 +15,7 @@
 mod exact;
 mod order;
 
-use tribunal_results::{History, RunRecord, Validity, Verdict};
+use tribunal_results::{RunRecord, Validity, Verdict};
 
 use crate::checker::{Budget, define_checker};
 use crate::findings::explain;
@@ -62,7 +62,11 @@ fn check_record(record: &RunRecord, budget: Budget) -> Verdict {
     {
         return verdict;
     }
-    let verdict = judge_rw_register(history, level, budget);
+    let verdict = judge_rw_register(
+        &verdict::transactions_at_level(history, level),
+        level,
+        budget,
+    );
     match level {
         None | Some(STRICTEST) => exact::refine_verdict(record, verdict, budget),
         Some(_) if verdict.figures.contains_key("models-satisfied") => verdict,
@@ -72,17 +76,21 @@ fn check_record(record: &RunRecord, budget: Budget) -> Verdict {
 
 /// Infers dependencies from the reads, and checks them against a level (by default, strict
 /// serializability).
-pub(crate) fn judge_rw_register(history: &History, level: Option<&str>, budget: Budget) -> Verdict {
-    let txns = TransactionHistory::from_history(history);
-    let mut collected = registers::collect_reads(&txns);
-    let registers = order::group_by_register(&txns, &collected.reads);
+pub(crate) fn judge_rw_register(
+    txns: &TransactionHistory<'_>,
+    level: Option<&str>,
+    budget: Budget,
+) -> Verdict {
+    let mut collected = registers::collect_reads(txns);
+    collected.reads.append(&mut collected.unrepeatable);
+    let registers = order::group_by_register(txns, &collected.reads);
     let mut edges = VersionDependencies::default();
     for register in &registers {
-        register.check_reads(&txns, &mut collected.anomalies);
+        register.check_reads(txns, &mut collected.anomalies);
         collected
             .anomalies
-            .extend(register.find_version_cycle(&txns));
-        register.add_dependencies(&txns, &mut edges);
+            .extend(register.find_version_cycle(txns));
+        register.add_dependencies(txns, &mut edges);
     }
     let sources: serde_json::Map<String, serde_json::Value> = SOURCES
         .into_iter()
@@ -91,7 +99,7 @@ pub(crate) fn judge_rw_register(history: &History, level: Option<&str>, budget: 
         .collect();
     let mut all = registers.iter();
     let is_complete =
-        txns.first_duplicate_write().is_none() && all.all(|r| r.has_known_version_order(&txns));
+        txns.first_duplicate_write().is_none() && all.all(|r| r.has_known_version_order(txns));
     let inferred = TransactionAnalysis {
         checker: NAME,
         anomalies: collected.anomalies,
@@ -101,7 +109,7 @@ pub(crate) fn judge_rw_register(history: &History, level: Option<&str>, budget: 
         steps: txns.step_count() as u64,
         level,
     };
-    let mut verdict = verdict::judge_dependencies(&txns, &registers, inferred, budget, &ANOMALIES);
+    let mut verdict = verdict::judge_dependencies(txns, &registers, inferred, budget, &ANOMALIES);
     // Check that no anomaly was found at all. A valid verdict is not enough, since the isolation
     // level may permit some anomalies.
     let nothing_found = !verdict.figures.contains_key("anomaly-types");

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use rustc_hash::FxHashMap;
 use tribunal_results::verdict::ANOMALIES_LISTED_MAX;
-use tribunal_results::{Anomaly, Scalar, Validity, Verdict};
+use tribunal_results::{Anomaly, History, Scalar, Validity, Verdict};
 
 use crate::checker::Budget;
 use crate::findings::contradiction::AnomalyFinding;
@@ -13,7 +13,7 @@ use crate::graph::{Edge, RealTimeInterval, add_real_time_edges};
 use crate::history::normal::{
     MicroOpKind, NumberedMicroOp, OPEN, TransactionHistory, TransactionOutcome,
 };
-use crate::transactions::dependencies::{self, Cycle, DependencySet};
+use crate::transactions::dependencies::{self, Cycle, DependencySet, LevelStance, inferred_stance};
 use crate::transactions::sentences::{self, CycleStep};
 
 /// The maximum number of edges that one key contributes for versions whose order was not observed.
@@ -58,6 +58,18 @@ fn dependency_witnesses<V: VersionOrder>(
     object.map_or_else(Vec::new, |object| object.witnesses_of(txns, edge))
 }
 
+/// The transactions of a history as a level sees them; by default, strict serializability.
+pub(crate) fn transactions_at_level<'h>(
+    history: &'h History,
+    level: Option<&str>,
+) -> TransactionHistory<'h> {
+    let txns = TransactionHistory::from_history(history);
+    match level.is_some_and(dependencies::allows_dirty_reads) {
+        true => txns.with_dirty_reads(),
+        false => txns,
+    }
+}
+
 pub(crate) struct TransactionAnalysis<'a> {
     pub(crate) checker: &'static str,
     /// Anomalies that were found without searching for dependency cycles.
@@ -75,9 +87,8 @@ pub(crate) struct TransactionAnalysis<'a> {
 impl TransactionAnalysis<'_> {
     /// Whether the level permits an anomaly. An unknown level permits nothing.
     fn permits(&self, anomaly: &str) -> bool {
-        self.level.is_some_and(|level| {
-            dependencies::inferred_stance(level, anomaly) != dependencies::LevelStance::Forbids
-        })
+        self.level
+            .is_some_and(|level| inferred_stance(level, anomaly) != LevelStance::Forbids)
     }
 }
 
@@ -112,7 +123,7 @@ pub(crate) fn judge_dependencies<V: VersionOrder>(
     // The verdict's statistics list all anomalies that were found, including those that the
     // isolation level permits.
     let types: BTreeSet<String> = anomalies.iter().map(|a| a.name.clone()).collect();
-    let left = dependencies::strongest_models_left(types.iter().map(String::as_str));
+    let left = find_models_left(txns, &types, &search.cycles);
     anomalies.retain(|anomaly| !inferred.permits(&anomaly.name));
     let transactions = committed_transactions(txns).count();
     let verdict = if anomalies.is_empty() && search.exhausted {
@@ -147,6 +158,30 @@ pub(crate) fn judge_dependencies<V: VersionOrder>(
         .figure("steps", inferred.steps + search.steps)
 }
 
+/// The strongest models that the anomalies leave possible. A cycle of writes through an indeterminate
+/// transaction leaves read uncommitted, at which that transaction may have aborted.
+fn find_models_left(
+    txns: &TransactionHistory<'_>,
+    types: &BTreeSet<String>,
+    cycles: &[Cycle],
+) -> Vec<String> {
+    let is_certain = |cycle: &Cycle| {
+        let mut steps = cycle.steps.iter();
+        steps.all(|step| txns.outcome(step.from) == TransactionOutcome::Ok)
+    };
+    let proven = types.iter().map(|name| {
+        match cycles
+            .iter()
+            .any(|cycle| cycle.name == name && is_certain(cycle))
+        {
+            true => name.clone(),
+            false => name.replace("G0", "G1c"),
+        }
+    });
+    let proven = Vec::from_iter(proven);
+    dependencies::strongest_models_left(proven.iter().map(String::as_str))
+}
+
 fn verdict_without_anomalies(inferred: &TransactionAnalysis<'_>, transactions: usize) -> Verdict {
     let checker = inferred.checker;
     if inferred.observations == 0 {
@@ -177,18 +212,29 @@ pub(crate) fn anomaly_types(verdict: &Verdict) -> Vec<String> {
     listed.map_or_else(Vec::new, |types| types.iter().filter_map(name).collect())
 }
 
-/// Whether the inference cannot have missed an anomaly. That requires a complete version order, a
-/// complete cycle search, and no anomaly of a single read, since such a read adds no dependency.
-pub(crate) fn lists_all_anomalies(inferred: &Verdict) -> bool {
+/// The figure that is set if there are anomalies, and a list has several appends that no read returned.
+pub(crate) const UNORDERED_APPENDS: &str = "unordered-appends";
+
+/// Whether the inference cannot have missed an anomaly that `level` forbids. That requires a complete
+/// version order, a complete cycle search, and no anomaly of a single read, since such a read adds no
+/// dependency.
+pub(crate) fn lists_all_anomalies(inferred: &Verdict, level: Option<&str>) -> bool {
     let is_set = |figure: &str| inferred.figures.get(figure) == Some(&true.into());
     let is_cycle = |name: &String| {
         let is_other = ["G1a", "G1b"].contains(&name.as_str());
         name == "lost-update" || (name.starts_with('G') && !is_other)
     };
+    // Unread appends can follow any topological order of the dependencies. But if a level allows some
+    // cycles with anti-dependencies, each order of these appends may close one that it forbids.
+    let allows_some_cycles = level.is_some_and(|level| {
+        inferred_stance(level, "G-single") != LevelStance::Allows
+            && inferred_stance(level, "G2-item") != LevelStance::Forbids
+    });
     inferred.validity != Validity::Unknown
         && is_set("version-order-complete")
         && is_set("search-complete")
         && anomaly_types(inferred).iter().all(is_cycle)
+        && !(allows_some_cycles && is_set(UNORDERED_APPENDS))
 }
 
 pub(crate) fn vacuous_verdict(checker: &str) -> Verdict {

@@ -39,7 +39,7 @@ pub(super) static ENTRIES: &[AnomalyEntry] = &[
     },
     AnomalyEntry {
         name: "incompatible-order",
-        what: "Two reads of a list returned its elements in different orders. Either replicas \
+        what: "Two reads of a list, or a read and a writer, disagree on the order of its elements. Either replicas \
                applied the appends in different orders, or an append was undone.",
         cause: "Writes without a common order; an append that was rolled back after another \
                 client had read it.",

@@ -46,6 +46,7 @@ pub(crate) struct TransactionHistory<'a> {
     rets: Vec<u32>,
     outcomes: Vec<TransactionOutcome>,
     happened: Vec<bool>,
+    allows_dirty_reads: bool,
     /// The index of each transaction's first step, followed by the total number of steps.
     starts: Vec<u32>,
     steps: Vec<MicroOpKind>,
@@ -107,6 +108,7 @@ impl<'a> TransactionHistory<'a> {
             rets: column(),
             outcomes: Vec::with_capacity(calls),
             happened: Vec::new(),
+            allows_dirty_reads: false,
             starts: vec![0],
             steps: Vec::with_capacity(step_count),
             step_keys: Vec::with_capacity(step_count),
@@ -177,8 +179,14 @@ impl<'a> TransactionHistory<'a> {
             let failed = self.outcome(txn) == TransactionOutcome::Failed;
             for (at, step) in self.numbered_steps(txn) {
                 if let Some(value) = step.written_value() {
-                    let step = (step.key, at);
-                    origins.record_write(value, step, (txn, failed));
+                    // A dirty read of a value that was written again may have seen the failed write.
+                    let is_ambiguous = self.allows_dirty_reads
+                        && self
+                            .unique_writer(step.key, value)
+                            .is_some_and(|(other, _)| {
+                                self.outcome(other) != TransactionOutcome::Failed
+                            });
+                    origins.record_write(value, (step.key, at), (txn, failed && !is_ambiguous));
                 }
             }
         }
@@ -188,7 +196,7 @@ impl<'a> TransactionHistory<'a> {
             .iter()
             .map(|end| *end == TransactionOutcome::Ok)
             .collect();
-        if !self.outcomes.contains(&TransactionOutcome::Unknown) {
+        if self.allows_dirty_reads || !self.outcomes.contains(&TransactionOutcome::Unknown) {
             return;
         }
         // An indeterminate transaction took effect if a committed one read a value that only it
@@ -213,6 +221,31 @@ impl<'a> TransactionHistory<'a> {
                 *happened = true;
             }
         }
+    }
+
+    /// The same history for a level at which reads may see writes that never commit. Nothing then shows
+    /// that an indeterminate transaction took effect.
+    pub(crate) fn with_dirty_reads(mut self) -> Self {
+        self.allows_dirty_reads = true;
+        self.resolve_origins();
+        self
+    }
+
+    pub(crate) const fn allows_dirty_reads(&self) -> bool {
+        self.allows_dirty_reads
+    }
+
+    /// The element that the writer of `element` appended to the list just before it, unless the
+    /// writer is unknown or has failed.
+    pub(crate) fn previous_append(&self, key: u32, element: u32) -> Option<u32> {
+        let (writer, at) = self.unique_writer(key, element)?;
+        let earlier = self
+            .numbered_steps(writer)
+            .take_while(|(step, _)| *step < at);
+        let (_, previous) = earlier
+            .filter(|(_, step)| (step.did, step.key) == (MicroOpKind::Appended, key))
+            .last()?;
+        (self.outcome(writer) != TransactionOutcome::Failed).then_some(previous.value)
     }
 
     pub(crate) const fn len(&self) -> u32 {

@@ -214,7 +214,7 @@ fn are_from_different_replicas(first: &Call, second: &Call) -> bool {
 
 /// Whether two transactions disagree on the order of a list's elements. Either they read the list
 /// in incompatible orders, or one reads the other's elements in a different order than the other
-/// appended them.
+/// appended them, or with a gap.
 fn have_conflicting_orders(
     check: &FactCheck<'_>,
     first: &Call,
@@ -232,8 +232,11 @@ fn have_conflicting_orders(
             .filter(|(other_key, value)| *other_key == key && is_unique(value));
         seen.reads_of_key(key).any(|read| {
             let place = |value: &Scalar| read.returned.iter().rposition(|seen| seen == value);
-            let places = appended.clone().filter_map(|(_, value)| place(value));
-            !places.is_sorted() && !writer.is_fail()
+            // An element that is missing can only come after all that were read.
+            let places = appended
+                .clone()
+                .map(|(_, value)| place(value).unwrap_or(usize::MAX));
+            read.is_list && !places.is_sorted() && !writer.is_fail()
         })
     };
     let mut pairs = left

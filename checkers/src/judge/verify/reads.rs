@@ -58,10 +58,10 @@ pub(super) fn prove_invalid_read(claim: &AnomalyClaim<'_>) -> Option<Proof> {
                     candidates.extend(proofs.map(|proof| (key, proof)));
                 }
                 "incompatible-order" | "G1b" | "intermediate-read" => {
-                    let others = claim
-                        .calls
-                        .iter()
-                        .filter(|other| !std::ptr::eq(**other, call));
+                    // Two reads of one transaction may disagree, too.
+                    let others = claim.calls.iter();
+                    let is_alone = others.clone().all(|other| std::ptr::eq(*other, call));
+                    let others = others.filter(|other| is_alone || !std::ptr::eq(**other, call));
                     let proofs = others.map(|other| Proof::differ([call, *other]));
                     candidates.extend(proofs.map(|proof| (key, proof)));
                 }

@@ -14,9 +14,10 @@ use tribunal_results::{Anomaly, Call, History, Verdict};
 use crate::checker::Budget;
 use crate::findings::contradiction::AnomalyFinding;
 use crate::findings::explain::{self, call_name};
-use crate::history::normal::TransactionHistory;
+use crate::history::normal::{MicroOpKind, TransactionHistory};
 use crate::transactions::dependencies::tabled;
-use crate::transactions::levels;
+use crate::transactions::levels::{self, SessionTransactions};
+use crate::transactions::polygraph::{RequiredOrder, StrongIsolation, StrongIsolationLevel};
 use crate::transactions::verdict;
 use search::{DefinitionOutcome, Search};
 
@@ -60,25 +61,16 @@ enum Rule {
     Serial,
 }
 
-/// The order between transactions (none, session order or real-time order) that an isolation level
-/// requires in addition to their data dependencies.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum KeptOrder {
-    None,
-    Sessions,
-    RealTime,
-}
-
 /// Returns which writes a level forbids transactions to miss, and which order of transactions it
 /// preserves; `None` if the level is unknown.
-fn level_definition(level: &str) -> Option<(Rule, KeptOrder)> {
+fn level_definition(level: &str) -> Option<(Rule, RequiredOrder)> {
     let level = tabled(level);
     let session = level.strip_prefix("strong-session-");
     let (base, order) = match (session, level.strip_prefix("strong-")) {
-        (Some(base), _) => (base, KeptOrder::Sessions),
-        (_, Some(base)) => (base, KeptOrder::RealTime),
-        _ if level == "strict-serializable" => ("serializable", KeptOrder::RealTime),
-        _ => (level, KeptOrder::None),
+        (Some(base), _) => (base, RequiredOrder::Session),
+        (_, Some(base)) => (base, RequiredOrder::RealTime),
+        _ if level == "strict-serializable" => ("serializable", RequiredOrder::RealTime),
+        _ => (level, RequiredOrder::Any),
     };
     let rule = match base {
         "read-uncommitted" => Rule::Writes,
@@ -113,17 +105,21 @@ pub(crate) fn judge_by_definition(
         let text = format!("the isolation level {level} is not supported");
         return Verdict::unknown(checker, "unsupported", text);
     };
-    let txns = TransactionHistory::from_history(history);
+    let txns = verdict::transactions_at_level(history, Some(level));
     let sessions = levels::group_by_session(&txns);
-    if let Some(key) = sessions.versions.disputed.and_then(|key| txns.key(key)) {
+    // A dirty read may show an order that was rolled back.
+    let disputed = sessions.versions.disputed.filter(|_| rule != Rule::Writes);
+    if let Some(key) = disputed.and_then(|key| txns.key(key)) {
         let text = format!(
             "cannot decide whether {level} holds: reads of the list {key} disagree on the order of its elements"
         );
         return Verdict::unknown(checker, "unsupported", text);
     }
-    let outcome = Search::new(&sessions, rule, order, budget).check_level();
+    let outcome = decide_lists(&sessions, rule, order, budget)
+        .unwrap_or_else(|| Search::new(&sessions, rule, order, budget).check_level());
     match (outcome, txns.first_duplicate_write()) {
-        (DefinitionOutcome::Violated(witnesses), _) if witnesses.len() <= NAMED_MAX => {
+        (DefinitionOutcome::Violated(mut witnesses), _) if witnesses.len() <= NAMED_MAX => {
+            add_list_readers(&txns, &mut witnesses);
             let calls = witnesses.iter().filter_map(|txn| txns.call(*txn)).collect();
             Verdict::invalid(checker, vec![describe_violation(level, order, calls)], 1)
         }
@@ -142,13 +138,51 @@ pub(crate) fn judge_by_definition(
     }
 }
 
+/// Decides a level for lists with the search for a strong level, which handles long histories. That search
+/// can prove any weaker level, but refute only its own. `None` means undecided.
+fn decide_lists(
+    sessions: &SessionTransactions<'_, '_>,
+    rule: Rule,
+    order: RequiredOrder,
+    budget: Budget,
+) -> Option<DefinitionOutcome> {
+    let isolation = match rule {
+        _ if sessions.txns.list_element_count() == 0 => return None,
+        // Their definitions are checked in linear time.
+        Rule::Writes | Rule::Committed => return None,
+        Rule::Serial | Rule::Updates => StrongIsolation::Serializable,
+        _ => StrongIsolation::Snapshot,
+    };
+    match (StrongIsolationLevel { isolation, order }).decide_lists(sessions, budget)? {
+        Ok(()) => Some(DefinitionOutcome::Satisfied),
+        Err(witnesses) => matches!(rule, Rule::Serial | Rule::Snapshot)
+            .then_some(DefinitionOutcome::Violated(witnesses)),
+    }
+}
+
+/// Adds a read of each element that the witnesses have appended, since it shows the order of their appends.
+fn add_list_readers(txns: &TransactionHistory<'_>, witnesses: &mut Vec<u32>) {
+    let steps = witnesses.iter().flat_map(|txn| txns.steps(*txn));
+    let appends = Vec::from_iter(steps.filter(|step| step.did == MicroOpKind::Appended));
+    for append in appends {
+        let shows_append = |txn: &u32| {
+            let mut reads = txns.steps(*txn).filter(|step| step.key == append.key);
+            reads.any(|read| txns.list_elements(read).contains(&append.value))
+        };
+        if !witnesses.iter().any(shows_append) {
+            witnesses.extend((0..txns.len()).find(shows_append));
+        }
+    }
+    witnesses.sort_unstable();
+}
+
 /// Builds the anomaly for `calls` that violate `level` under every version order. Such calls are
 /// not serializable either, so the anomaly is named `not-serializable`, with a suffix for `order`.
-fn describe_violation(level: &str, order: KeptOrder, calls: Vec<&Call>) -> Anomaly {
+fn describe_violation(level: &str, order: RequiredOrder, calls: Vec<&Call>) -> Anomaly {
     let anomaly_name = match order {
-        KeptOrder::None => "not-serializable",
-        KeptOrder::Sessions => "not-serializable-process",
-        KeptOrder::RealTime => "not-serializable-realtime",
+        RequiredOrder::Any => "not-serializable",
+        RequiredOrder::Session => "not-serializable-process",
+        RequiredOrder::RealTime => "not-serializable-realtime",
     };
     let names: Vec<String> = calls.iter().map(|call| call_name(call)).collect();
     let finding = AnomalyFinding {

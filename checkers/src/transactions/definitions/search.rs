@@ -4,7 +4,7 @@
 //! each. It abandons a partial order that violates the level, since more edges cannot resolve a
 //! violation.
 
-use super::{KeptOrder, Rule};
+use super::Rule;
 use crate::checker::Budget;
 use crate::findings::minimize::remove_chunks;
 use crate::graph::{
@@ -12,6 +12,7 @@ use crate::graph::{
 };
 use crate::history::normal::OPEN;
 use crate::transactions::levels::{NONE, SessionTransactions};
+use crate::transactions::polygraph::RequiredOrder;
 use crate::transactions::verdict::real_time_interval;
 
 /// The maximum number of transactions for which all version orders are searched. With more
@@ -45,7 +46,7 @@ type Dependencies = Vec<Edge<Dependency>>;
 pub(super) struct Search<'s, 'a> {
     sessions: &'s SessionTransactions<'s, 'a>,
     rule: Rule,
-    order: KeptOrder,
+    order: RequiredOrder,
     /// The writers of each object, in the order of invocation.
     writers: JaggedArray<u32>,
     budget: Budget,
@@ -55,7 +56,7 @@ impl<'s, 'a> Search<'s, 'a> {
     pub(super) fn new(
         sessions: &'s SessionTransactions<'s, 'a>,
         rule: Rule,
-        order: KeptOrder,
+        order: RequiredOrder,
         budget: Budget,
     ) -> Self {
         let written = (0..sessions.len()).flat_map(|txn| {
@@ -171,8 +172,8 @@ impl<'s, 'a> Search<'s, 'a> {
             }
         }
         match self.order {
-            KeptOrder::None => {}
-            KeptOrder::Sessions => {
+            RequiredOrder::Any => {}
+            RequiredOrder::Session => {
                 for session in 0..sessions.sessions.len() {
                     let row = sessions.sessions.row(session).iter();
                     let row: Vec<u32> = row.copied().filter(|txn| is_included(*txn)).collect();
@@ -183,7 +184,7 @@ impl<'s, 'a> Search<'s, 'a> {
                     known.extend(pairs);
                 }
             }
-            KeptOrder::RealTime => {
+            RequiredOrder::RealTime => {
                 let interval = |txn: &u32| real_time_interval(sessions.txns, *txn);
                 add_real_time_edges(members.iter().map(interval), nodes, Seen, &mut known);
             }
@@ -379,9 +380,9 @@ impl Subhistory<'_, '_, '_> {
     fn precedes_in_kept_order(&self, first: u32, second: u32) -> bool {
         let sessions = self.search.sessions;
         match self.search.order {
-            KeptOrder::None => false,
-            KeptOrder::Sessions => sessions.precedes_in_session(first, second),
-            KeptOrder::RealTime => {
+            RequiredOrder::Any => false,
+            RequiredOrder::Session => sessions.precedes_in_session(first, second),
+            RequiredOrder::RealTime => {
                 let (_, end) = sessions.txns.event_interval(first);
                 end != OPEN && end < sessions.txns.event_interval(second).0
             }

@@ -134,6 +134,11 @@ pub(crate) const LEVELS_WITH_UNORDERED_VERSIONS: [&str; 4] = [
     "read-atomic",
 ];
 
+/// Whether a level lets reads see writes that never commit.
+pub(crate) fn allows_dirty_reads(level: &str) -> bool {
+    stance(level, "G1a") == Some(LevelStance::Allows)
+}
+
 /// The names of all supported isolation levels.
 pub fn levels() -> impl Iterator<Item = String> {
     let between = INTERMEDIATE.iter().map(|level| level.name.to_owned());

@@ -1,6 +1,8 @@
 //! Adapts append-only lists to the checkers of registers. A list is treated as a register whose
 //! value is its last element. The reads of the list also reveal the order of its versions.
 
+use std::collections::BTreeSet;
+
 use rustc_hash::FxHashSet;
 
 use crate::graph::JaggedArray;
@@ -14,8 +16,8 @@ pub(crate) struct AppendOrder {
     pub(crate) pairs: Vec<(u32, u32)>,
     /// For each list, the transactions whose appends were read, in list order.
     pub(crate) read: JaggedArray<u32>,
-    /// The key of a list whose reads disagree on the order of elements or contain a duplicate. If
-    /// there is such a list, no order of appends is inferred.
+    /// The key of a list whose reads disagree on the order of elements, with each other or with a
+    /// writer, or contain a duplicate. No order is inferred for such a list.
     pub(crate) disputed: Option<u32>,
 }
 
@@ -51,7 +53,7 @@ pub(super) fn last_foreign_element(
 /// Infers the version order from all reads of lists.
 pub(super) fn infer_append_order(txns: &TransactionHistory<'_>) -> AppendOrder {
     let order = infer_from_reads(txns, |_, read| txns.list_elements(read));
-    if order.disputed.is_none() {
+    if order.disputed.is_none() || txns.allows_dirty_reads() {
         return order;
     }
     // A transaction sees its own appends at the end of its snapshot. At weak levels, the appends of
@@ -61,6 +63,26 @@ pub(super) fn infer_append_order(txns: &TransactionHistory<'_>) -> AppendOrder {
         let is_foreign = |it: &u32| txns.read_origin(txn, read.key, Some(*it)) != ReadOrigin::Own;
         &seen[..seen.iter().rposition(is_foreign).map_or(0, |at| at + 1)]
     })
+}
+
+/// Returns the key and value of each element in the `longest` reads. Adds a list to `disputed` if it has an
+/// element twice, or before one that the same writer appended earlier.
+fn collect_read_elements(
+    txns: &TransactionHistory<'_>,
+    longest: &[&[u32]],
+    disputed: &mut BTreeSet<u32>,
+) -> FxHashSet<(u32, u32)> {
+    let mut read = FxHashSet::default();
+    for (key, elements) in (0..).zip(longest) {
+        for element in *elements {
+            let previous = txns.previous_append(key, *element);
+            let is_in_order = previous.is_none_or(|previous| read.contains(&(key, previous)));
+            if !read.insert((key, *element)) || !is_in_order {
+                disputed.insert(key);
+            }
+        }
+    }
+    read
 }
 
 /// `committed_part` returns the part of a transaction's read that shows the version order.
@@ -87,22 +109,25 @@ fn infer_from_reads<'t>(
         }
     }
     let order = |key: u32| longest.get(key as usize).copied().unwrap_or_default();
-    let is_divergent = |(key, seen): &(u32, &[u32])| !order(*key).starts_with(seen);
     // In an append-only list, every read must be a prefix of the longest one.
-    result.disputed = reads().find(is_divergent).map(|(key, _)| key);
+    let divergent = reads().filter(|(key, seen)| !order(*key).starts_with(seen));
+    let mut disputed: BTreeSet<u32> = divergent.map(|(key, _)| key).collect();
+    let read = collect_read_elements(txns, &longest, &mut disputed);
+    result.disputed = disputed.first().copied();
     let writer = |key: u32, value: u32| {
         let writer = txns.unique_writer(key, value).map(|(txn, _)| txn);
         writer.filter(|txn| txns.took_effect(*txn))
     };
     // For each list, the transaction that appended the last element that was read.
     let mut last: Vec<Option<u32>> = Vec::with_capacity(longest.len());
-    let mut read: FxHashSet<(u32, u32)> = FxHashSet::default();
     for (key, elements) in (0..).zip(&longest) {
         let mut before = None;
-        for element in *elements {
-            if !read.insert((key, *element)) {
-                result.disputed = Some(key);
-            }
+        let elements = if disputed.contains(&key) {
+            &[]
+        } else {
+            *elements
+        };
+        for element in elements {
             let Some(next) = writer(key, *element) else {
                 continue;
             };
@@ -124,10 +149,6 @@ fn infer_from_reads<'t>(
                 result.pairs.extend(before.map(|before| (before, txn)));
             }
         }
-    }
-    if result.disputed.is_some() {
-        result.pairs.clear();
-        result.read = JaggedArray::default();
     }
     result.pairs.retain(|(one, next)| one != next);
     result.pairs.dedup();

@@ -186,6 +186,7 @@ impl<'t, 'a> SessionTransactionsBuilder<'t, 'a> {
         let from = match self.txns.read_origin(txn, key, seen) {
             ReadOrigin::Nothing => NONE,
             ReadOrigin::Final(writer) => writer,
+            ReadOrigin::Intermediate(writer) if self.txns.allows_dirty_reads() => writer,
             // Several transactions wrote this value, so ignore the read. That can hide a violation,
             // but cannot cause a false one.
             ReadOrigin::Ambiguous => return Ok(()),

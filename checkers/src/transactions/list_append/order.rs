@@ -56,7 +56,6 @@ impl<'t> ListHistory<'t> {
     ) {
         let mut seen: FxHashSet<u32> = FxHashSet::default();
         let mut aborted: Option<(u32, &Call)> = None;
-        let mut last: Option<(u32, u32)> = None;
         // Describing a finding takes time linear in the length of the list, so keep at most one
         // finding of each kind for this read.
         let mut findings: Vec<(&str, u32, Vec<&Call>)> = Vec::new();
@@ -74,12 +73,12 @@ impl<'t> ListHistory<'t> {
             }
             let writer = txns.unique_writer(self.key, element);
             let call = writer.and_then(|writer| txns.call(writer.0));
-            // The appends of one transaction must appear in the order in which it made them.
-            if writer.is_some_and(|(txn, step)| last.is_some_and(|l| l.0 == txn && l.1 > step)) {
+            // The appends of one transaction must appear in the order in which it made them, without a gap.
+            let previous = txns.previous_append(self.key, element);
+            if previous.is_some_and(|previous| !seen.contains(&previous)) {
                 self.is_unordered = true;
                 record("incompatible-order", element, call.as_slice());
             }
-            last = writer;
             match (origin, call) {
                 (ReadOrigin::Unwritten, _) => record("phantom-value", element, &[]),
                 (ReadOrigin::Failed(_), _) => {
@@ -119,7 +118,9 @@ impl<'t> ListHistory<'t> {
                 format!("{key} with elements appended after {element}, which was never committed")
             }
             "incompatible-order" => {
-                format!("{key} with {element} after an element that the same writer appended later")
+                format!(
+                    "{key} with {element}, but not after the element that its writer appended before"
+                )
             }
             "G1b" => format!("{key} only up to {element}, which is not its writer's last append"),
             _ => format!("{element} in {key}, appended by a transaction that failed"),
@@ -204,7 +205,7 @@ impl<'t> ListHistory<'t> {
 
     /// The committed transactions with an append that no read returned. Such appends come after all
     /// appends that were read.
-    fn unread_appenders(&self, txns: &TransactionHistory<'_>) -> Vec<u32> {
+    pub(super) fn unread_appenders(&self, txns: &TransactionHistory<'_>) -> Vec<u32> {
         let read: FxHashSet<u32> = self.order.iter().copied().collect();
         let unread = self
             .appends

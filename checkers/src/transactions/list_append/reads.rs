@@ -9,7 +9,7 @@ use crate::transactions::verdict::BoundedAnomalies;
 /// Marks a key that has no list.
 const NONE: u32 = u32::MAX;
 
-/// A transaction's first read of a list.
+/// A read of a list that does not follow from its transaction's earlier steps.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ListRead<'t> {
     pub(super) txn: u32,
@@ -32,8 +32,9 @@ pub(super) struct ListHistory<'t> {
 
 struct KnownList<'t> {
     key: u32,
+    /// What its last read returned before these.
     last: Option<&'t [u32]>,
-    /// The transaction's own appends since its last read, or since it began.
+    /// The transaction's own appends so far.
     own: Vec<u32>,
 }
 
@@ -100,11 +101,12 @@ impl<'t> ListHistories<'t, '_> {
         self.lists.get_mut(*at as usize)
     }
 
-    /// Records a transaction's first read of each list, and reports a read that contradicts the
+    /// Records each version that a transaction has read, and reports a read that contradicts the
     /// transaction's own earlier reads or appends.
     fn replay_transaction(&mut self, txn: u32) {
         let txns = self.txns;
         let mut known: Vec<KnownList<'t>> = Vec::new();
+        let mut is_repeatable = true;
         for (at, step) in txns.numbered_steps(txn) {
             let key = step.key;
             let index = known.iter().position(|known| known.key == key);
@@ -130,33 +132,36 @@ impl<'t> ListHistories<'t, '_> {
             // Count the read only if it saw another transaction's append. The transaction's own
             // appends say nothing about isolation.
             self.observations += usize::from(seen.len() > own.len());
-            // A read must return what the transaction's previous read of the list returned, if
-            // there was one, followed by the transaction's own appends since then.
-            let before = seen.len().checked_sub(own.len());
-            let (head, tail) = seen.split_at(before.unwrap_or(0));
-            let is_repeatable = last.is_none_or(|last| last == head);
-            let contradiction = if self.reads_future_append(txn, (at, step)) {
-                Some("future-read")
-            } else if before.is_none() || tail != own.as_slice() {
-                Some("not-own-write")
-            } else {
-                (!is_repeatable).then_some("internal")
-            };
-            if let Some(name) = contradiction {
+            // A read must end with the transaction's own appends, and begin like its previous read.
+            let head = seen.strip_suffix(own.as_slice());
+            let is_future = self.reads_future_append(txn, (at, step));
+            let Some(head) = head.filter(|_| !is_future) else {
+                let name = if is_future {
+                    "future-read"
+                } else {
+                    "not-own-write"
+                };
                 self.anomalies
                     .extend(describe_internal_anomaly(txns, (txn, at), name));
                 return;
-            }
-            // Record only the transaction's first read of the list. Its later reads follow from the
-            // first read and its own appends, so they add no dependencies.
-            if last.is_none() {
-                let before = head.len();
-                if let Some(list) = self.list_mut(key) {
-                    list.reads.push(ListRead { txn, seen, before });
+            };
+            let previous = last.replace(head);
+            if previous == Some(head) {
+                // This read may show more of the transaction's own appends, and so their place.
+                if let Some(read) = self.list_mut(key).and_then(|list| list.reads.last_mut()) {
+                    read.seen = seen;
                 }
+                continue;
             }
-            *last = Some(seen);
-            own.clear();
+            // Weak levels allow a read that is not repeatable, so it must be checked like a first one.
+            if previous.is_some() && std::mem::take(&mut is_repeatable) {
+                self.anomalies
+                    .extend(describe_internal_anomaly(txns, (txn, at), "internal"));
+            }
+            let before = head.len();
+            if let Some(list) = self.list_mut(key) {
+                list.reads.push(ListRead { txn, seen, before });
+            }
         }
     }
 

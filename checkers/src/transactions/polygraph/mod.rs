@@ -15,11 +15,14 @@
 //! 5. [`problem::verify_order`] replays the order that was found, which proves a valid verdict.
 //! 6. [`witness`] minimizes and describes a counterexample.
 //!
+//! [`lists`] reduces lists to registers, if the order of some of their appends is unknown.
+//!
 //! A general SAT solver over the remaining choices, as in Cobra, is orders of magnitude slower here.
 
 mod chains;
 mod closure;
 mod guess;
+mod lists;
 mod problem;
 mod search;
 mod sweep;

@@ -33,13 +33,16 @@ pub(super) fn find_lost_updates(
         return Vec::new();
     }
     let call = |txn: u32| problem.members[txn as usize].call;
-    let found = find_double_overwrites(problem).into_iter();
+    let found = find_double_overwrites(txns, problem).into_iter();
     let anomaly = |(key, one, other)| describe_lost_update(txns, key, (call(one), call(other)));
     found.filter_map(anomaly).collect()
 }
 
 /// Finds the lost updates. Returns the register and the two transactions of each.
-fn find_double_overwrites(problem: &Transactions) -> Vec<(u32, u32, u32)> {
+fn find_double_overwrites(
+    txns: &TransactionHistory<'_>,
+    problem: &Transactions,
+) -> Vec<(u32, u32, u32)> {
     let mut written: FxHashMap<(u32, u32), u32> = FxHashMap::default();
     for write in &problem.writes {
         *written.entry((write.key, write.value)).or_default() += 1;
@@ -53,7 +56,8 @@ fn find_double_overwrites(problem: &Transactions) -> Vec<(u32, u32, u32)> {
         let writers = written.get(&version).copied().unwrap_or(0);
         // If the value was written more than once, the two transactions may have overwritten
         // different versions, which is not a lost update.
-        let is_unique = writers + u32::from(read.value == INITIAL) == 1;
+        let is_unique = writers + u32::from(read.value == INITIAL) == 1
+            && (read.value == INITIAL || txns.unique_writer(read.key, read.value).is_some());
         if is_unique && own.any(|write| write.key == read.key) {
             match first.get(&version) {
                 Some(one) => found.push((read.key, *one, read.txn)),
@@ -89,7 +93,7 @@ impl StrongIsolationLevel {
     }
 
     /// Minimizes a counterexample by removing chunks of decreasing size.
-    fn minimize_counterexample(
+    pub(super) fn minimize_counterexample(
         self,
         problem: &Transactions,
         support: &[u32],
