@@ -599,3 +599,20 @@ fn only_a_counter_that_changes_after_the_fault_shows_a_working_system() {
         );
     }
 }
+
+#[test]
+fn a_node_that_does_not_find_what_another_has_prevents_a_pass() {
+    for (code, is_required) in [
+        ("status-404", true),
+        ("key-not-found", true),
+        ("busy", false),
+    ] {
+        let mut run = Run::new(2, |_| {});
+        run.answer(write(1, 1), &DONE);
+        run.fault();
+        run.answer(read(1), &value(Some(1)));
+        run.call("n2", read(1), &mut |_, _, _, _| fail(code));
+        let [_, read_back, _] = judge_obligations(&run.to_record(), run.policy);
+        assert_eq!(read_back.gaps[0].is_required, is_required, "{read_back:?}");
+    }
+}

@@ -409,7 +409,7 @@ fn describe_ending(
     let stalled = evidence.stood_still.max(evidence.waited_for_processor);
     if stalled > nanos(plan.time.0) / 10 {
         claim += &format!(
-            "\n    this machine stalled or was too busy to run the nodes for {}, which may be the cause",
+            "\n    this machine stalled or was too busy to run the nodes for {}",
             duration(stalled)
         );
     }

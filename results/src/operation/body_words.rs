@@ -188,7 +188,8 @@ pub(super) fn has_error_word(text: &str) -> bool {
     words.any(|word| ERROR_WORDS.contains(&word))
 }
 
-pub(super) fn says_absent(value: &Json) -> bool {
+/// Whether a text such as "no such key" says that an object has no value.
+pub fn says_absent(value: &Json) -> bool {
     let letters = to_letters(&unquoted(value));
     ABSENCE_PHRASES
         .iter()

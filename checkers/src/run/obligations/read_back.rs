@@ -1,9 +1,8 @@
 //! `read-back`: every object with an acknowledged write can be read, and every lock can be acquired.
 
-use std::collections::BTreeSet;
-
+use tribunal_results::operation::body_words::says_absent;
 use tribunal_results::verdict::gap::{Gap, GapKind};
-use tribunal_results::{NodeId, Reason, RunRecord, Verdict};
+use tribunal_results::{Reason, RunRecord, Verdict};
 
 pub use super::ledger::{ReadAttempt, ReadBackGoal, WriteId, WriteLedger, WrittenObject};
 use super::objects::{Object, Objects};
@@ -32,26 +31,47 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
     )
 }
 
-/// Describes each object whose last read at some node failed with another code than the `usual` ones.
-fn describe_failures(all: &Objects, objects: &[&Object], usual: &BTreeSet<&str>) -> Vec<String> {
-    let failures = objects
-        .iter()
-        .map(|object| describe_failure(object, all.nodes_of(object), usual));
-    failures.flatten().collect()
+/// Describes each object whose last read at some node failed with an error that `is_counted` accepts.
+fn describe_failures(
+    all: &Objects,
+    objects: &[&Object],
+    is_counted: impl Fn(&Reason) -> bool,
+) -> Vec<String> {
+    let describe = |object: &&Object| {
+        let nodes = all.nodes_of(object);
+        let views = object.views.iter();
+        let mut views = views.filter(|(node, _)| nodes.is_empty() || nodes.contains(node));
+        let (node, view) = views.find(|(_, view)| view.error.as_ref().is_some_and(&is_counted))?;
+        let error = describe_last_error(view.error.as_ref());
+        Some(format!("{} at {node}{error}", object.name()))
+    };
+    objects.iter().filter_map(describe).collect()
 }
 
-fn describe_failure(object: &Object, nodes: &[NodeId], usual: &BTreeSet<&str>) -> Option<String> {
-    let is_unusual = |reason: &Reason| !usual.contains(&*reason.code);
-    let mut views = object
-        .views
-        .iter()
-        .filter(|(node, _)| nodes.is_empty() || nodes.contains(node));
-    let (node, view) = views.find(|(_, view)| view.error.as_ref().is_some_and(is_unusual))?;
-    Some(format!(
-        "{} at {node}{}",
-        object.name(),
-        describe_last_error(view.error.as_ref())
-    ))
+fn may_mean_absence(reason: &Reason) -> bool {
+    reason.code == "status-404" || says_absent(&reason.code.as_str().into())
+}
+
+/// The gap for objects that some nodes have returned, and others not. It is required if a node may have
+/// answered that it has no such object, since that would be a loss.
+fn find_partial_reads(partly_read: &[String], not_found: &[String]) -> Option<Gap> {
+    let objects = if not_found.is_empty() {
+        partly_read
+    } else {
+        not_found
+    };
+    let text = format!(
+        "the final reads of {} failed at some nodes, for example {}",
+        pluralize(objects.len(), "object"),
+        objects.first()?
+    );
+    let gap = Gap::new(GapKind::UnprovenObligation, text);
+    if not_found.is_empty() {
+        return Some(gap);
+    }
+    let remedy =
+        "if that error means no value, write `absent: [404]`, or let the adapter return null";
+    Some(gap.with_remedy(remedy).required())
 }
 
 pub(super) fn judge(record: &RunRecord, tracker: &ProgressTracker) -> Verdict {
@@ -66,8 +86,14 @@ pub(super) fn judge(record: &RunRecord, tracker: &ProgressTracker) -> Verdict {
         .filter(|object| object.acknowledged.is_some());
     let (read, unread): (Vec<_>, Vec<_>) =
         written.partition(|object| objects.final_views(object, healed).next().is_some());
-    let partly_read = describe_failures(objects, &read, &find_follower_refusals(&record.history));
-    let failing = describe_failures(objects, &unread, &BTreeSet::new());
+    let refusals = find_follower_refusals(&record.history);
+    let is_unusual = |reason: &Reason| !refusals.contains(&*reason.code);
+    let partly_read = describe_failures(objects, &read, is_unusual);
+    // The model of a suite's own reads judges what they do not find.
+    let not_found = describe_failures(objects, &read, |reason| {
+        tracker.policy.object_reads.is_none() && is_unusual(reason) && may_mean_absence(reason)
+    });
+    let failing = describe_failures(objects, &unread, |_| true);
     let read_count = read.len()
         + locks
             .all
@@ -97,17 +123,10 @@ pub(super) fn judge(record: &RunRecord, tracker: &ProgressTracker) -> Verdict {
             Verdict::unknown(NAME, "insufficient", text)
         }
         _ => {
-            // Another node has returned these objects.
-            let partial = partly_read.first().map(|first| {
-                format!(
-                    "the final reads of {} failed at some nodes, for example {first}",
-                    pluralize(partly_read.len(), "object")
-                )
-            });
+            let shortfall = shortfall.map(|text| Gap::new(GapKind::UnprovenObligation, text));
             let gaps = shortfall
                 .into_iter()
-                .chain(partial)
-                .map(|text| Gap::new(GapKind::UnprovenObligation, text));
+                .chain(find_partial_reads(&partly_read, &not_found));
             let unreadable = tracker
                 .policy
                 .object_reads

@@ -70,7 +70,11 @@ impl ClientDiagnosis {
         quoter.explain_failures(verdict, recorded.failed_operation.as_deref());
         let first = verdict.verdicts.iter().find(|it| !it.anomalies.is_empty());
         let suspect = first.filter(|it| {
-            verdict.class == ResultClass::Violation && begins_without_fault(it, &journal.history)
+            // If no client has ever seen another's update, the suite's read may be wrong.
+            let is_blind = verdict.evidence.cross_observations == 0;
+            verdict.class == ResultClass::Violation
+                && !is_liveness_checker(&it.checker)
+                && (is_blind || begins_without_fault(it, &journal.history))
         });
         let mut is_in_claim = false;
         if let Some(found) = suspect {
@@ -211,8 +215,8 @@ fn describe_reproduction(
     lines
 }
 
-/// Whether the first anomaly is a wrong answer, with a call before the first fault. Its other calls may
-/// be final reads, which follow all faults.
+/// Whether the first anomaly has a call before the first fault. Its other calls may be
+/// final reads, which follow all faults.
 fn begins_without_fault(verdict: &Verdict, history: &History) -> bool {
     let first_fault = history
         .fault_events()
@@ -220,7 +224,7 @@ fn begins_without_fault(verdict: &Verdict, history: &History) -> bool {
         .map_or(u64::MAX, |(time, _)| time);
     let events = verdict.anomalies.iter().take(1).flat_map(|it| &it.calls);
     let mut ends = events.filter_map(|at| history.call_at(*at)?.completed);
-    !is_liveness_checker(&verdict.checker) && ends.any(|end| end.time < first_fault)
+    ends.any(|end| end.time < first_fault)
 }
 
 /// `None` if the workload needs several clients, or a second run might see the data of the first.
