@@ -129,7 +129,7 @@ impl HistoryGenerator {
         let first_own = order.iter().position(|value| all_own.contains(value));
         let before_own = first_own.unwrap_or(order.len());
         let mut end = match self.below(3) {
-            _ if !own.is_empty() && !self.is_sloppy() => before_own,
+            _ if !own.is_empty() => before_own,
             0 => before_own,
             1 => self.below(before_own / 2 + 1),
             _ => self.below(before_own + 1),
@@ -438,6 +438,16 @@ fn rare_histories_get_the_verdicts_of_their_levels() {
         ("a0=1 a0=2; r0=2", "strict-serializable", false),
         ("a0=1; r0= r0=9,1", "read-uncommitted", false),
         ("a0=1 a0=2; r0= r0=1", "cursor-stability", false),
+        (
+            "r0= a0=1 r0=1; r0= a0=2 r0=2; r0=1,2",
+            "transactional-causal",
+            true,
+        ),
+        (
+            "r0= a0=1 r0=1; r0= a0=2 r0=2; r0=1,2",
+            "snapshot-isolation",
+            false,
+        ),
         ("r0=9", "strict-serializable", false),
     ] {
         let ops = parse_overlapping(text, 1);

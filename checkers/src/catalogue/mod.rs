@@ -9,7 +9,7 @@ use tribunal_results::history::message::MessageAction;
 use tribunal_results::operation::watch::WatchOperation;
 use tribunal_results::{
     Answer, Assumptions, Call, History, LockGrant, MessageEvent, MessageJournal, MicroOp,
-    Operation, OperationKind, Outcome, RunRecord, Validity, Verdict,
+    Operation, OperationKind, Outcome, ReadObservation, RunRecord, Validity, Verdict,
 };
 
 use crate::checker::{Budget, Checker};
@@ -98,17 +98,24 @@ pub fn find(name: &str) -> Option<&'static dyn Checker> {
 pub fn applicable(history: &History) -> Vec<&'static dyn Checker> {
     let mut checkers = checkers_for_calls(history.calls());
     // Transactions that only read do not show which checker they need, but must be judged, too.
-    let transactions = history.calls().iter().map(|call| &call.operation);
-    let mut transactions = transactions
-        .filter(|operation| operation.kind() == OperationKind::Txn)
-        .peekable();
-    if transactions.peek().is_some() && transactions.all(Operation::is_read_only) {
+    let transactions = history.calls().iter();
+    let mut transactions = transactions.filter(|call| call.operation.kind() == OperationKind::Txn);
+    if transactions
+        .clone()
+        .all(|call| call.operation.is_read_only())
+        && transactions.any(has_read_value)
+    {
         checkers.extend(find(match isolation::has_lists(history) {
             true => "list-append",
             false => "rw-register",
         }));
     }
     checkers
+}
+
+fn has_read_value(transaction: &Call) -> bool {
+    let has_value = |micro: &MicroOp| matches!(micro, MicroOp::Read { seen, .. } if *seen != ReadObservation::Nothing);
+    matches!(&transaction.outcome, Outcome::Ok(Answer::Txn(micros)) if micros.iter().any(has_value))
 }
 
 /// The checkers that apply to the operations of these calls.

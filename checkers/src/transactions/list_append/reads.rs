@@ -14,6 +14,8 @@ const NONE: u32 = u32::MAX;
 pub(super) struct ListRead<'t> {
     pub(super) txn: u32,
     pub(super) seen: &'t [u32],
+    /// What the transaction last read of the same version, perhaps with more of its own appends.
+    extended: &'t [u32],
     /// The length of the list before the transaction's own appends.
     pub(super) before: usize,
 }
@@ -32,7 +34,7 @@ pub(super) struct ListHistory<'t> {
 
 struct KnownList<'t> {
     key: u32,
-    /// What its last read returned before these.
+    /// What the transaction last read, without its own appends.
     last: Option<&'t [u32]>,
     /// The transaction's own appends so far.
     own: Vec<u32>,
@@ -79,6 +81,15 @@ pub(super) fn collect_lists<'t, 'a>(txns: &'t TransactionHistory<'a>) -> ListHis
         lists.observations += lists.lists.iter().filter(is_untouched).count();
     }
     for list in &mut lists.lists {
+        // Reading back an own append shows its place, unless that contradicts another read. At weak
+        // levels, the appends of others may come before it when it commits.
+        let mut extended = list.reads.iter().map(|read| read.extended);
+        let longest = extended.clone().max_by_key(|seen| seen.len());
+        if extended.all(|seen| longest.unwrap_or_default().starts_with(seen)) {
+            for read in &mut list.reads {
+                read.seen = read.extended;
+            }
+        }
         let seen = list.reads.iter().map(|read| read.seen);
         list.order = seen.max_by_key(|seen| seen.len()).unwrap_or_default();
     }
@@ -147,9 +158,8 @@ impl<'t> ListHistories<'t, '_> {
             };
             let previous = last.replace(head);
             if previous == Some(head) {
-                // This read may show more of the transaction's own appends, and so their place.
                 if let Some(read) = self.list_mut(key).and_then(|list| list.reads.last_mut()) {
-                    read.seen = seen;
+                    read.extended = seen;
                 }
                 continue;
             }
@@ -160,7 +170,12 @@ impl<'t> ListHistories<'t, '_> {
             }
             let before = head.len();
             if let Some(list) = self.list_mut(key) {
-                list.reads.push(ListRead { txn, seen, before });
+                list.reads.push(ListRead {
+                    txn,
+                    seen,
+                    extended: seen,
+                    before,
+                });
             }
         }
     }
