@@ -165,7 +165,7 @@ impl HistoryGenerator {
                     Some(value) => MicroOp::Write { key, value },
                     None => {
                         let values = self.draw_read(draft, at, &orders[*number as usize]);
-                        let seen = self.to_observation(&values);
+                        let seen = self.draw_observation(&values);
                         MicroOp::Read { key, seen }
                     }
                 });
@@ -183,7 +183,7 @@ impl HistoryGenerator {
     }
 
     /// Histories show an empty list as such, or as nothing.
-    fn to_observation(&mut self, values: &[i64]) -> ReadObservation {
+    fn draw_observation(&mut self, values: &[i64]) -> ReadObservation {
         match values.last() {
             None if !self.has_lists || self.random.percent(50) => ReadObservation::Nothing,
             Some(last) if !self.has_lists => ReadObservation::Value(Scalar::Int(*last)),
