@@ -4,6 +4,8 @@ use crate::common::{Run, exit};
 
 const SERVER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/habits.py");
 const DECLINED: &str = r#"fail: [{ at: /error, is: "not the leader" }]"#;
+/// What Tribunal suggests for that error, since it cannot know whether the update had an effect.
+const MAYBE_DECLINED: &str = r#"info: [{ at: /error, is: "not the leader" }]"#;
 const REFUSED: &str = "refused: [{ is: false }]";
 const EMPTY_TEXT: &str = r#"absent: [{ at: "/{{key}}", is: "" }]"#;
 const EMPTY_LIST: &str = "absent: [{ missing: /messages/0/body }]";
@@ -46,7 +48,7 @@ runs:
     )
 }
 
-/// `line` is one of those that the suite lacks.
+/// `line` is the one that is suggested for the suite that states nothing.
 fn assert_verdicts(workload: &str, line: &str) {
     Run::new().assert_yaml(&suite(workload, false, "correct"), exit(3, &[line]));
     Run::new().assert_yaml(&suite(workload, true, "correct"), exit(0, &[]));
@@ -73,8 +75,8 @@ fn a_lost_update_is_a_violation_whatever_the_answers_mean() {
 #[ignore = "slow"]
 fn registers_sets_and_counters_are_judged_as_the_suite_says() {
     assert_verdicts("register", EMPTY_TEXT);
-    assert_verdicts("set", DECLINED);
-    assert_verdicts("counter", DECLINED);
+    assert_verdicts("set", MAYBE_DECLINED);
+    assert_verdicts("counter", MAYBE_DECLINED);
 }
 
 #[test]
