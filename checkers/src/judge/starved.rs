@@ -1,11 +1,12 @@
 //! Leaves a missed deadline undecided if the nodes mostly waited for a CPU meanwhile.
 //!
 //! Deadlines already exclude that waiting time. But a node's own timers keep running in it, so elections
-//! and requests may time out again and again, however long the system gets.
+//! and requests may time out again and again, however long the system gets. That takes long
+//! waits, and not only many short ones. The controller's own timer shows these, since it is then late too.
 
 use tribunal_results::history::suspensions::MACHINE_STALLED;
 use tribunal_results::verdict::proof::ProvenAnomaly;
-use tribunal_results::{Reason, RunRecord, Verdict};
+use tribunal_results::{MachineStall, Reason, RunRecord, Verdict};
 
 use crate::findings::explain::format_seconds;
 
@@ -25,7 +26,7 @@ const DEADLINE_ANOMALIES: [&str; 11] = [
 ];
 
 /// Makes a verdict unknown if all of its anomalies are missed deadlines, and nodes waited for a CPU for
-/// more than half of each. Any other verdict is returned unchanged.
+/// more than half of each, while the controller stalled at least once. Any other verdict is returned unchanged.
 pub(crate) fn withdraw_starved_deadlines(record: &RunRecord, verdict: Verdict) -> Verdict {
     let explain = |anomaly: &ProvenAnomaly| {
         if !DEADLINE_ANOMALIES.contains(&anomaly.name.as_str()) {
@@ -36,7 +37,9 @@ pub(crate) fn withdraw_starved_deadlines(record: &RunRecord, verdict: Verdict) -
         let start = start.min(end.saturating_sub(record.recovery.unwrap_or_default()));
         let history = &record.history;
         let starved = history.standstills_covered(start, end, |stall| !stall.is_of_machine());
-        (starved > (end - start) / 2).then(|| {
+        let is_late_timer = |stall: &MachineStall| stall.what == MachineStall::PROCESSOR;
+        let has_long_waits = history.standstills_covered(start, end, is_late_timer) > 0;
+        (has_long_waits && starved > (end - start) / 2).then(|| {
             format!(
                 "nodes waited for a CPU for {} of {}, which may make their own timeouts expire; run the \
                  test with more free CPUs, or with fewer nodes or clients. Symptom: {}",
@@ -62,11 +65,13 @@ mod tests {
 
     const SECOND: Nanos = 1_000_000_000;
 
-    /// Judges anomalies that last from `start` to 60 s, after a stall that ends at 60 s.
-    fn judge(names: &[&str], start: u64, resource: &str, stalled: u64) -> Validity {
+    /// Judges anomalies that last from `start` to 60 s, after a stall of `resource` for a second, and
+    /// `starved` seconds in which nodes waited for a CPU.
+    fn judge(names: &[&str], start: u64, resource: &str, starved: u64) -> Validity {
         let text = format!(
             r#"{{"format":"tribunal-history","version":2,"nodes":["n1"]}}
-{{"index":0,"time":60000000000,"process":"nemesis","type":"info","f":"machine","value":{{"what":"{resource}","lasted":{stalled}000000000}}}}
+{{"index":0,"time":59000000000,"process":"nemesis","type":"info","f":"machine","value":{{"what":"{resource}","lasted":1000000000}}}}
+{{"index":1,"time":60000000000,"process":"nemesis","type":"info","f":"machine","value":{{"what":"nodes","lasted":{starved}000000000}}}}
 "#
         );
         let record = RunRecord {
@@ -87,14 +92,14 @@ mod tests {
     fn only_a_deadline_in_which_nodes_were_mostly_starved_is_undecided() {
         for name in DEADLINE_ANOMALIES {
             assert!(crate::catalogue::glossary::find(name).is_some(), "{name}");
-            assert_eq!(judge(&[name], 10, "nodes", 36), Validity::Unknown);
-            assert_eq!(judge(&[name], 10, "nodes", 24), Validity::Invalid);
-            assert_eq!(judge(&[name], 10, "processor", 36), Validity::Invalid);
-            assert_eq!(judge(&[name], 60, "nodes", 6), Validity::Unknown);
-            assert_eq!(judge(&[name], 60, "nodes", 4), Validity::Invalid);
+            assert_eq!(judge(&[name], 10, "processor", 36), Validity::Unknown);
+            assert_eq!(judge(&[name], 10, "processor", 24), Validity::Invalid);
+            assert_eq!(judge(&[name], 10, "disk", 36), Validity::Invalid);
+            assert_eq!(judge(&[name], 60, "processor", 6), Validity::Unknown);
+            assert_eq!(judge(&[name], 60, "processor", 4), Validity::Invalid);
             let with_wrong_answer = [name, "missing-event"];
             assert_eq!(
-                judge(&with_wrong_answer, 10, "nodes", 36),
+                judge(&with_wrong_answer, 10, "processor", 36),
                 Validity::Invalid
             );
         }
