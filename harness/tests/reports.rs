@@ -240,8 +240,8 @@ const HOSTILE: &str =
 #[ignore = "slow"]
 fn whatever_nodes_and_histories_say_stays_text_in_every_format() {
     let run = Run::new();
-    let output = ran(&run, &format!("{REGISTER}    time: 1s\n"), &[]);
-    assert_eq!(output.status.code(), Some(0), "{}", text_of(&output));
+    let file = suite(&run, &format!("{REGISTER}    time: 1s\n"));
+    run.assert_run(&file, &[], exit(0, &[]));
     let latest = run.latest("ends");
     // A node that writes what is no text at all, and a line of 10 kB.
     let mut log = HOSTILE.as_bytes().to_vec();
