@@ -396,6 +396,18 @@ fn a_client_that_is_still_broken_at_the_end_prevents_a_pass() {
 }
 
 #[test]
+fn a_later_fault_does_not_hide_a_client_that_never_works_again() {
+    for has_recovered in [false, true] {
+        let mut run = break_client(LIMIT * 3 / 4, &value(None));
+        run.fault();
+        let client = u64::from(!has_recovered);
+        run.answer_as((client, of_client(client)), read(1), &value(None));
+        let (_, text) = run.judge();
+        assert_eq!(text.contains("stayed broken"), !has_recovered, "{text}");
+    }
+}
+
+#[test]
 fn a_crash_is_only_a_hazard_soon_after_an_outage() {
     for (since_fault, expected) in [
         (None, "client-crash"),

@@ -53,3 +53,24 @@ fn work_that_is_late_without_a_fault_is_a_hazard() {
         }
     }
 }
+
+#[test]
+fn the_longest_of_many_delays_is_named() {
+    let mut run = Run::new(1, |policy| policy.catch_up = Some(LIMIT));
+    let key = Scalar::from("a");
+    for element in 0..1_000 {
+        let (key, item) = (key.clone(), Scalar::Int(element));
+        run.answer(
+            Operation::Enqueue {
+                key: key.clone(),
+                value: item,
+            },
+            &DONE,
+        );
+        run.now += if element == 900 { 2 * LIMIT } else { LIMIT };
+        run.answer(Operation::Dequeue { key: key.clone() }, &value(None));
+        run.answer(Operation::Dequeue { key }, &value(Some(element)));
+    }
+    let (_, text) = run.judge();
+    assert!(text.contains("element 900 of a waited"), "{text}");
+}

@@ -1,7 +1,7 @@
 //! Decides which "empty" answers show that an element is gone, and which indeterminate dequeues
 //! plausibly took one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tribunal_results::history::timeline::{Disturbances, Periods};
 use tribunal_results::history::times::REQUEST_LINGER_TIME;
@@ -10,6 +10,7 @@ use tribunal_results::{
 };
 
 use crate::findings::explain::end_time;
+use crate::history::followers::find_follower_refusals;
 
 pub(super) struct QueueEvidence<'a> {
     record: &'a RunRecord,
@@ -18,6 +19,7 @@ pub(super) struct QueueEvidence<'a> {
     outages: Periods,
     /// Whether the run's final wait for hidden elements was cut short, or mostly a stall of the machine.
     is_wait_incomplete: bool,
+    follower_refusals: BTreeSet<&'a str>,
 }
 
 fn is_dequeue(call: &Call) -> bool {
@@ -41,8 +43,18 @@ fn find_outages(history: &History) -> Periods {
     Periods::new(outages)
 }
 
-fn is_wait_complete(history: &History) -> bool {
+/// Whether a follower refused a call, while another node gave the `empty` answer.
+fn is_at_follower(call: &Call, empty: &Call, follower_refusals: &BTreeSet<&str>) -> bool {
+    call.node != empty.node
+        && matches!(&call.outcome, Outcome::Fail(reason) if follower_refusals.contains(&*reason.code))
+}
+
+fn is_wait_complete(history: &History, follower_refusals: &BTreeSet<&str>) -> bool {
     let dequeues = history.calls().iter().rev().filter(|call| is_dequeue(call));
+    let Some(last) = dequeues.clone().find(|call| is_empty_answer(call)) else {
+        return false;
+    };
+    let dequeues = dequeues.filter(|call| !is_at_follower(call, last, follower_refusals));
     let mut empties = dequeues.take_while(|call| is_empty_answer(call));
     empties.next().is_some_and(|last| {
         let (from, to) = (empties.last().unwrap_or(last).invoked.time, end_time(last));
@@ -52,11 +64,14 @@ fn is_wait_complete(history: &History) -> bool {
 
 impl<'a> QueueEvidence<'a> {
     pub(super) fn new(record: &'a RunRecord) -> Self {
+        let follower_refusals = find_follower_refusals(&record.history);
         Self {
             record,
             disturbances: Disturbances::of(&record.history).all,
             outages: find_outages(&record.history),
-            is_wait_incomplete: record.is_run && !is_wait_complete(&record.history),
+            is_wait_incomplete: record.is_run
+                && !is_wait_complete(&record.history, &follower_refusals),
+            follower_refusals,
         }
     }
 
@@ -73,7 +88,8 @@ impl<'a> QueueEvidence<'a> {
         let mut later = calls
             .iter()
             .rev()
-            .take_while(|call| Some(call.invoked.index) > empty.returned());
+            .take_while(|call| Some(call.invoked.index) > empty.returned())
+            .filter(|call| !is_at_follower(call, empty, &self.follower_refusals));
         !is_dequeue(empty)
             || !(self.is_wait_incomplete
                 || later.any(|call| is_dequeue(call) && !is_empty_answer(call)))

@@ -1,9 +1,9 @@
-//! Recognizes the errors with which followers refuse reads, in the system's own words.
+//! Recognizes the errors with which followers refuse reads and dequeues, in the system's own words.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use tribunal_results::{History, Nanos, NodeId, Outcome, Scalar};
+use tribunal_results::{History, Nanos, NodeId, OperationKind, Outcome, Scalar};
 
 /// How often a node must refuse an object, and never return it, to be one of its followers.
 const REFUSALS_MIN: usize = 3;
@@ -51,7 +51,9 @@ impl<'a> Answers<'a> {
                 Outcome::Fail(reason) if !OUTAGE_CODES.contains(&&*reason.code) => {
                     answers.failures.insert(&reason.code);
                     let is_served = period.start > 0 || answers.servers.contains_key(&key);
-                    if call.operation.is_read_only() && is_served {
+                    let is_read = call.operation.is_read_only()
+                        || call.operation.kind() == OperationKind::Dequeue;
+                    if is_read && is_served {
                         *answers
                             .refusals
                             .entry((key, node, &reason.code))

@@ -32,6 +32,8 @@ struct Calls {
     has_succeeded: bool,
     /// The free lock that it was last denied, unless it has worked since.
     denied_lock: Option<Scalar>,
+    /// Its last outage that a fault or the end of the run has interrupted, unless it has worked since.
+    interrupted: Option<Outage>,
 }
 
 impl Calls {
@@ -77,7 +79,8 @@ impl Calls {
     }
 
     const fn is_suspect(&self) -> bool {
-        self.series.has_failed_last && self.series.answers > 0 && self.witnessed.is_some()
+        let has_failed_alone = self.witnessed.is_some() || self.interrupted.is_some();
+        self.series.has_failed_last && self.series.answers > 0 && has_failed_alone
     }
 
     fn to_outage(
@@ -106,8 +109,6 @@ pub(super) struct KeptClients {
     working: BTreeMap<(u64, String), Calls>,
     /// The others.
     failing: BTreeMap<(u64, String), Calls>,
-    /// The longest outage that was neither seen to end, nor to exceed its deadline.
-    undecided: Option<Outage>,
 }
 
 impl KeptClients {
@@ -116,7 +117,6 @@ impl KeptClients {
             policy,
             working: BTreeMap::new(),
             failing: BTreeMap::new(),
-            undecided: None,
         }
     }
 
@@ -145,28 +145,20 @@ impl KeptClients {
         suspects.map(|(key, _)| key.0).collect()
     }
 
-    /// Ends the series of failures. Returns its outage if that may exceed the deadline.
-    fn conclude(&mut self, outage: Option<Outage>, is_final: bool) -> Option<Outage> {
-        let outage = outage
-            .filter(|it| self.policy.demands_progress && it.duration() >= REPORTED_OUTAGE_MIN)?;
-        if outage.duration() >= outage.limit {
-            return Some(outage);
-        }
-        if is_final
-            && self
-                .undecided
-                .as_ref()
-                .is_none_or(|it| it.duration() < outage.duration())
-        {
-            self.undecided = Some(outage);
-        }
-        None
+    fn is_overdue(&self, outage: &Outage) -> bool {
+        self.policy.demands_progress && outage.duration() >= outage.limit.max(REPORTED_OUTAGE_MIN)
     }
 }
 
 impl Obligations for KeptClients {
     fn find_gap(&self, _: &Stalls) -> Option<Gap> {
-        let outage = self.undecided.as_ref()?;
+        let outages = self
+            .failing
+            .values()
+            .filter_map(|calls| calls.interrupted.as_ref());
+        let longest = outages.max_by_key(|outage| outage.duration());
+        let outage =
+            longest.filter(|outage| self.policy.demands_progress && !self.is_overdue(outage))?;
         let gap =
             Gap::new(GapKind::UnprovenObligation, outage.describe()).with_subject("stuck client");
         let remedy = "check that the client library or the adapter reconnects after an error";
@@ -199,7 +191,7 @@ impl Obligations for KeptClients {
             ended = call
                 .period
                 .and_then(|it| calls.to_outage(&key, self.policy.limit, it));
-            calls.witnessed = None;
+            (calls.witnessed, calls.interrupted) = (None, None);
             let others = self
                 .failing
                 .iter_mut()
@@ -217,7 +209,7 @@ impl Obligations for KeptClients {
             true => self.failing.insert(key, calls),
             false => self.working.insert(key, calls),
         };
-        let late = self.conclude(ended, false);
+        let late = ended.filter(|outage| self.is_overdue(outage));
         Vec::from_iter(late.map(|outage| Outage {
             has_recovered: true,
             ..outage
@@ -225,16 +217,19 @@ impl Obligations for KeptClients {
     }
 
     fn end_period(&mut self, period: &QuietPeriod) -> Vec<Outage> {
-        let outages = self
-            .failing
-            .iter()
-            .filter_map(|(key, it)| it.to_outage(key, self.policy.limit, period));
-        let longest = outages.max_by_key(Outage::duration);
+        let mut outages = Vec::new();
+        for (key, calls) in &mut self.failing {
+            let outage = calls.to_outage(key, self.policy.limit, period);
+            let outage = outage.filter(|outage| outage.duration() >= REPORTED_OUTAGE_MIN);
+            calls.interrupted = outage.clone().or(calls.interrupted.take());
+            outages.extend(outage);
+        }
         for calls in self.working.values_mut().chain(self.failing.values_mut()) {
             calls.series.end_period();
             calls.witnessed = None;
         }
-        Vec::from_iter(self.conclude(longest, period.end.is_none()))
+        let longest = outages.into_iter().max_by_key(Outage::duration);
+        Vec::from_iter(longest.filter(|outage| self.is_overdue(outage)))
     }
 
     fn is_awaited(&self, wait: &Wait<'_>) -> bool {

@@ -8,13 +8,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::{Answer, Nanos, Operation, Outcome, Scalar};
 
-use super::obligation::{CompletedCall, Invocation, Obligations};
+use super::obligation::{CompletedCall, Invocation, Obligations, SECOND};
 use super::outage::Outage;
 use super::periods::Stalls;
 use crate::findings::explain::format_seconds;
-
-/// The most delays that are kept. Stalls of the machine may turn out to explain some.
-const DELAYS_MAX: usize = 256;
 
 /// The jobs of one set, or the elements of one queue.
 #[derive(Debug, Default)]
@@ -85,7 +82,8 @@ pub(super) struct LateWork {
     /// By the key of their set or queue.
     backlogs: BTreeMap<Scalar, Backlog>,
     counters: BTreeMap<Scalar, Counter>,
-    delays: Vec<Delay>,
+    /// The longest delay that began in each second. Stalls of the machine may turn out to explain some.
+    delays: BTreeMap<u64, Delay>,
 }
 
 impl LateWork {
@@ -97,8 +95,10 @@ impl LateWork {
     }
 
     fn record_delay(&mut self, symptom: String, span: (Nanos, Nanos)) {
-        if self.delays.len() < DELAYS_MAX {
-            self.delays.push(Delay { symptom, span });
+        let second = span.0 / SECOND;
+        let known = self.delays.get(&second).map(|delay| delay.span);
+        if known.is_none_or(|(from, to)| to - from < span.1 - span.0) {
+            self.delays.insert(second, Delay { symptom, span });
         }
     }
 
@@ -132,7 +132,7 @@ impl Obligations for LateWork {
         let lasted = |delay: &&Delay| stalls.running_time(delay.span);
         let late = self
             .delays
-            .iter()
+            .values()
             .filter(|delay| lasted(delay) >= self.limit);
         let Delay { symptom, span } = late.max_by_key(lasted)?;
         let text = format!(

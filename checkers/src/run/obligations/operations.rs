@@ -78,6 +78,17 @@ impl Operations {
             && !self.is_violated(stalls)
     }
 
+    /// Whether a kind has never succeeded, and the others have only just recovered. An early fault may have
+    /// left it no chance.
+    fn awaits_first_success(&self, wait: &Wait<'_>) -> bool {
+        let mut series = self.kinds.values().map(|kind| &kind.overall);
+        let first_answers = series.clone().filter_map(|series| Some(series.answered?.0));
+        wait.waiter == Waiter::EndOfLoad
+            && wait.period.follows_fault()
+            && (first_answers.max()).is_some_and(|recovered| wait.now < recovered + OFFER_TIME)
+            && series.any(|series| series.answers == 0)
+    }
+
     /// Whether some kind has long been failing, with or without faults.
     pub(super) fn has_open_outage(&self) -> bool {
         let mut series = self
@@ -207,7 +218,9 @@ impl Obligations for Operations {
     }
 
     fn is_awaited(&self, wait: &Wait<'_>) -> bool {
-        self.policy.demands_progress && self.kinds.values().any(|kind| kind.is_awaited(wait))
+        self.policy.demands_progress
+            && (self.kinds.values().any(|kind| kind.is_awaited(wait))
+                || self.awaits_first_success(wait))
     }
 
     fn is_violated(&self, stalls: &Stalls) -> bool {

@@ -9,6 +9,7 @@ use tribunal_results::verdict::is_liveness_checker;
 use tribunal_results::{
     Answer, Call, History, Nanos, Operation, Outcome, ResultClass, RunVerdict, Scalar,
 };
+use tribunal_targets::target::uses::ClientUse;
 
 use super::case::{Case, Defect, Millis, Service};
 use super::world::Sighting;
@@ -236,10 +237,21 @@ impl SimulatedRun {
         defect == Defect::Forgets && self.allowed_loss() > Some(1_000)
     }
 
+    /// Whether an election took so long that two thirds of all calls found no leader.
+    fn has_met_no_leader(&self) -> bool {
+        let calls = self.history.calls();
+        let reasons = calls.iter().filter_map(|call| call.outcome.reason());
+        let unserved = reasons.filter(|reason| reason.http_status() == Some(503));
+        3 * unserved.count() > 2 * calls.len()
+    }
+
     fn expect_of_correct_model(&self) -> Expectation {
         // Faults may leave no update that had to survive, and a long lease may outlast the run.
-        let may_lack_evidence =
-            self.case.stalls.is_some() || self.allowed_loss().is_some() || self.has_long_lease();
+        let may_lack_evidence = self.case.stalls.is_some()
+            || self.allowed_loss().is_some()
+            || self.has_long_lease()
+            || self.case.options.get("readers_share") == Some(&0.into())
+            || self.has_met_no_leader();
         match self.keeps_limits() {
             // A replica that lags beyond the limit looks like one that has lost an update.
             false if self.case.service == Service::EventualSet => Expectation::Unknown,
@@ -303,6 +315,13 @@ impl SimulatedRun {
             }
             Some(Defect::ActionBreaks) if has_seen(Sighting::FailedWork) => Expectation::Warning,
             Some(Defect::Leaks) if self.has_shown_leak(recovery) => NoPass,
+            // Cancelled requests may hold every lock for most of the run, which explains the denials.
+            Some(Defect::SaysBusy)
+                if self.has_long_lease() && self.case.supports.has(ClientUse::Cancel) =>
+            {
+                self.find_client_anomaly(recovery)
+                    .map_or(Unknown, |_| NoPass)
+            }
             Some(_)
                 if self.sightings.iter().any(
                     |it| matches!(it.1, Sighting::FalseClaim(time) if time > recovery + 5),

@@ -99,6 +99,17 @@ fn a_broken_client_of_a_semaphore_is_tried_until_its_deadline() {
     assert_results(&[(1_300_615, ResultClass::Violation, "stuck-client")]);
 }
 
+/// Every client is broken, so the system would get the blame.
+#[test]
+fn a_cancellation_does_not_hide_a_client_that_says_busy() {
+    assert_results(&[(6_000_323, ResultClass::Violation, "stuck-client")]);
+}
+
+#[test]
+fn an_operation_gets_a_chance_after_an_early_fault() {
+    assert_results(&[(4_000_037, ResultClass::Pass, "nothing wrong")]);
+}
+
 #[test]
 fn a_sample_of_defects_that_need_an_operator_is_found() {
     assert_results(&[
@@ -194,7 +205,7 @@ fn a_sample_of_correct_models_passes() {
 /// Each once ended undecided, because no client tried the leader, or no follower was recognized.
 #[test]
 fn followers_that_refuse_requests_do_not_hide_the_leader() {
-    let seeds = [900_041, 2_701_940, 2_701_990];
+    let seeds = [900_041, 2_701_940, 2_701_990, 6_000_833];
     assert_results(&seeds.map(|seed| (seed, ResultClass::Pass, "nothing wrong")));
 }
 

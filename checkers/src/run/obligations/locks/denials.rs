@@ -46,12 +46,16 @@ impl Locks {
             return false;
         };
         let held = lock.claims.held_at(call.invoked, self.lease());
-        let may_have_rival =
-            lock.outstanding > 1 || self.has_tickets || lock.cancellations.suspect.is_some();
+        // With a lease, a cancelled request has a claim like any other.
+        let may_be_leaked = self.lease() == Nanos::MAX && lock.cancellations.suspect.is_some();
+        let may_have_rival = lock.outstanding > 1 || self.has_tickets || may_be_leaked;
+        // A grant shows that the holders from before the fault are gone.
+        let has_new_holder = !lock.is_semaphore && lock.granted >= Some((period.start, 0));
         is_denial(call)
             && !may_have_rival
             && held.saturating_add(permits) <= self.capacity(lock)
-            && call.invoked > lock.changed_at.max(self.grace_end(period))
+            && call.invoked > lock.changed_at
+            && (has_new_holder || call.invoked > self.grace_end(period))
     }
 
     /// Whether the operation asks for a lock whose denials nothing explains.
