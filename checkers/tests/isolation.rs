@@ -432,6 +432,11 @@ fn rare_histories_get_the_verdicts_of_their_levels() {
         (BLIND_APPENDS, "snapshot-isolation", false),
         (BLIND_APPENDS, "parallel-snapshot-isolation", false),
         (BLIND_APPENDS, "prefix", true),
+        ("a0=1; a0=2 r0=2,2", "read-uncommitted", false),
+        ("a0=1; a0=2 r0=2,2", "read-atomic", false),
+        ("a0=1 r0=1,1; r0=1", "read-committed", false),
+        (OVERTAKEN_APPEND, "monotonic-view", true),
+        ("r0=1,2; a0=1; a0=2 r0=2", "monotonic-snapshot-read", true),
         (
             "r0= a0=1 a1=2; r1= a1=3 a0=4; a2=5; r2=5",
             "cursor-stability",

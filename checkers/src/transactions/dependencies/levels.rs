@@ -137,13 +137,12 @@ pub(crate) const LEVELS_WITH_UNORDERED_VERSIONS: [&str; 4] = [
 
 /// What a read shows at a level.
 pub(crate) fn read_meaning(level: &str) -> ReadMeaning {
-    let allows = |anomaly| stance(level, anomaly) == Some(LevelStance::Allows);
-    if allows("G1a") {
+    if stance(level, "G1a") == Some(LevelStance::Allows) {
         ReadMeaning::Dirty
-    } else if allows("lost-update") {
-        ReadMeaning::Committed
-    } else {
+    } else if stance(level, "lost-update") == Some(LevelStance::Forbids) {
         ReadMeaning::Final
+    } else {
+        ReadMeaning::Committed
     }
 }
 

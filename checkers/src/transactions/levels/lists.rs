@@ -51,7 +51,7 @@ pub(super) fn last_foreign_element(
 }
 
 /// A list as `read` returned it, without the appends of its own transaction. Those show no order: at weak
-/// levels, the appends of others may come before them when it commits.
+/// levels, the appends of others may come before them when it commits. A duplicate is kept.
 fn foreign_elements<'t>(
     txns: &'t TransactionHistory<'_>,
     txn: u32,
@@ -59,7 +59,9 @@ fn foreign_elements<'t>(
 ) -> &'t [u32] {
     let seen = txns.list_elements(read);
     let is_foreign = |it: &u32| txns.read_origin(txn, read.key, Some(*it)) != ReadOrigin::Own;
-    &seen[..seen.iter().rposition(is_foreign).map_or(0, |at| at + 1)]
+    let count = seen.iter().rposition(is_foreign).map_or(0, |at| at + 1);
+    let has_duplicate = (count..seen.len()).any(|at| seen[..at].contains(&seen[at]));
+    if has_duplicate { seen } else { &seen[..count] }
 }
 
 /// Returns the key and value of each element in the `longest` reads. Adds a list to `disputed` if it has an

@@ -156,10 +156,9 @@ impl<'t> ListHistories<'t, '_> {
                     .extend(describe_internal_anomaly(txns, (txn, at), name));
                 return;
             };
-            let seen = match txns.read_meaning() {
-                ReadMeaning::Final => seen,
-                ReadMeaning::Dirty | ReadMeaning::Committed => head,
-            };
+            let has_duplicate = own.iter().any(|element| head.contains(element));
+            let shows_own = txns.read_meaning() == ReadMeaning::Final || has_duplicate;
+            let seen = if shows_own { seen } else { head };
             let previous = last.replace(head);
             if previous == Some(head) {
                 if let Some(read) = self.list_mut(key).and_then(|list| list.reads.last_mut()) {
