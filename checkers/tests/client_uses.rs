@@ -396,12 +396,21 @@ fn a_client_that_is_still_broken_at_the_end_prevents_a_pass() {
 }
 
 #[test]
-fn a_later_fault_does_not_hide_a_client_that_never_works_again() {
+fn a_later_fault_does_not_hide_a_client_that_calls_a_free_lock_busy() {
     for has_recovered in [false, true] {
-        let mut run = break_client(LIMIT * 3 / 4, &value(None));
+        let mut run = Run::new(1, |_| {});
+        run.take_turns(&[0; 20], &DONE);
+        let start = run.now;
+        while run.now < start + LIMIT * 3 / 4 {
+            run.answer_as((0, of_client(0)), acquire(), &fail("busy"));
+            run.answer_as((1, of_client(1)), acquire(), &DONE);
+            run.answer_as((1, of_client(1)), release(), &DONE);
+            run.now += 200 * MS;
+        }
         run.fault();
         let client = u64::from(!has_recovered);
-        run.answer_as((client, of_client(client)), read(1), &value(None));
+        run.answer_as((client, of_client(client)), acquire(), &DONE);
+        run.answer_as((client, of_client(client)), release(), &DONE);
         let (_, text) = run.judge();
         assert_eq!(text.contains("stayed broken"), !has_recovered, "{text}");
     }

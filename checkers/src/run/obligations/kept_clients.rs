@@ -16,13 +16,14 @@ use super::obligation::{CompletedCall, Obligations, Wait};
 use super::outage::{Outage, Subject};
 use super::periods::{QuietPeriod, Stalls};
 use super::policy::RecoveryPolicy;
-use super::roles::{is_transferable, kind_name};
+use super::roles::{is_acquisition, is_transferable, kind_name};
 use super::streak::AttemptSeries;
 
 /// The calls of one kind through one client.
 #[derive(Debug, Default)]
 struct Calls {
     node: NodeId,
+    requests_locks: bool,
     series: AttemptSeries,
     /// Whether the last failure could count towards an outage of the system.
     may_be_blamed: bool,
@@ -32,7 +33,8 @@ struct Calls {
     has_succeeded: bool,
     /// The free lock that it was last denied, unless it has worked since.
     denied_lock: Option<Scalar>,
-    /// Its last outage that a fault or the end of the run has interrupted, unless it has worked since.
+    /// Its outage in the last period. Few denials can be shown to be needless, so an outage of denials is
+    /// kept until the client works.
     interrupted: Option<Outage>,
 }
 
@@ -41,6 +43,8 @@ impl Calls {
     fn assess<'a>(&mut self, call: &CompletedCall<'a>) -> Attempt<'a> {
         let attempt = match (call.attempt, call.outcome) {
             (_, Outcome::Fail(reason)) if call.is_needless_denial && self.has_succeeded => {
+                // The answers that others have got so far may have been the same denials.
+                self.witnessed = self.witnessed.filter(|_| self.denied_lock.is_some());
                 self.denied_lock = call.operation.key().cloned();
                 return Attempt::Failed(reason);
             }
@@ -79,7 +83,8 @@ impl Calls {
     }
 
     const fn is_suspect(&self) -> bool {
-        let has_failed_alone = self.witnessed.is_some() || self.interrupted.is_some();
+        let has_failed_alone =
+            self.witnessed.is_some() || (self.interrupted.is_some() && self.denied_lock.is_some());
         self.series.has_failed_last && self.series.answers > 0 && has_failed_alone
     }
 
@@ -183,6 +188,7 @@ impl Obligations for KeptClients {
             .or_else(|| self.failing.remove(&key));
         let mut calls = known.unwrap_or_else(|| Calls {
             node: call.node.clone(),
+            requests_locks: is_acquisition(call.operation.kind()),
             ..Calls::default()
         });
         let attempt = calls.assess(call);
@@ -221,7 +227,10 @@ impl Obligations for KeptClients {
         for (key, calls) in &mut self.failing {
             let outage = calls.to_outage(key, self.policy.limit, period);
             let outage = outage.filter(|outage| outage.duration() >= REPORTED_OUTAGE_MIN);
-            calls.interrupted = outage.clone().or(calls.interrupted.take());
+            let earlier = calls.interrupted.take();
+            calls.interrupted = outage
+                .clone()
+                .or(earlier.filter(|_| calls.denied_lock.is_some()));
             outages.extend(outage);
         }
         for calls in self.working.values_mut().chain(self.failing.values_mut()) {
@@ -234,16 +243,17 @@ impl Obligations for KeptClients {
 
     fn is_awaited(&self, wait: &Wait<'_>) -> bool {
         let mut suspects = self.failing.values().filter(|it| it.is_suspect());
-        // A retry may take until its timeout.
         self.policy.demands_progress
-            && suspects.any(|it| {
-                wait.expects_attempt(
-                    it.series
+            && suspects.any(|calls| match calls.requests_locks {
+                // Its retries may keep finding the lock taken, or every thread waiting for it.
+                true => wait.is_before_deadline(calls.series.last_failure, self.policy.limit),
+                // A retry may take until its timeout.
+                false => wait.expects_attempt(
+                    calls
+                        .series
                         .last_completion
                         .saturating_add(self.policy.timeout),
-                ) && (it.denied_lock.is_none()
-                    // Its retries may keep finding the lock taken.
-                    || wait.is_before_deadline(it.series.last_failure, self.policy.limit))
+                ),
             })
     }
 

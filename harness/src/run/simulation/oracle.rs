@@ -9,7 +9,6 @@ use tribunal_results::verdict::is_liveness_checker;
 use tribunal_results::{
     Answer, Call, History, Nanos, Operation, Outcome, ResultClass, RunVerdict, Scalar,
 };
-use tribunal_targets::target::uses::ClientUse;
 
 use super::case::{Case, Defect, Millis, Service};
 use super::world::Sighting;
@@ -315,13 +314,6 @@ impl SimulatedRun {
             }
             Some(Defect::ActionBreaks) if has_seen(Sighting::FailedWork) => Expectation::Warning,
             Some(Defect::Leaks) if self.has_shown_leak(recovery) => NoPass,
-            // Cancelled requests may hold every lock for most of the run, which explains the denials.
-            Some(Defect::SaysBusy)
-                if self.has_long_lease() && self.case.supports.has(ClientUse::Cancel) =>
-            {
-                self.find_client_anomaly(recovery)
-                    .map_or(Unknown, |_| NoPass)
-            }
             Some(_)
                 if self.sightings.iter().any(
                     |it| matches!(it.1, Sighting::FalseClaim(time) if time > recovery + 5),

@@ -99,10 +99,16 @@ fn a_broken_client_of_a_semaphore_is_tried_until_its_deadline() {
     assert_results(&[(1_300_615, ResultClass::Violation, "stuck-client")]);
 }
 
-/// Every client is broken, so the system would get the blame.
+/// In the first, every client is broken, so the system would get the blame. The second has leases of 20 s.
 #[test]
 fn a_cancellation_does_not_hide_a_client_that_says_busy() {
-    assert_results(&[(6_000_323, ResultClass::Violation, "stuck-client")]);
+    let seeds = [6_000_323, 5_000_345];
+    assert_results(&seeds.map(|seed| (seed, ResultClass::Violation, "stuck-client")));
+}
+
+#[test]
+fn a_broken_client_is_awaited_while_all_threads_wait_for_the_lock() {
+    assert_results(&[(9_000_005, ResultClass::Violation, "stuck-client")]);
 }
 
 #[test]
@@ -205,7 +211,7 @@ fn a_sample_of_correct_models_passes() {
 /// Each once ended undecided, because no client tried the leader, or no follower was recognized.
 #[test]
 fn followers_that_refuse_requests_do_not_hide_the_leader() {
-    let seeds = [900_041, 2_701_940, 2_701_990, 6_000_833];
+    let seeds = [900_041, 2_701_940, 2_701_990, 6_000_833, 9_000_219];
     assert_results(&seeds.map(|seed| (seed, ResultClass::Pass, "nothing wrong")));
 }
 

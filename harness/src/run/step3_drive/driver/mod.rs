@@ -18,6 +18,7 @@
 //! If the client supports it, calls share it, wait for locks, or are cancelled (`usage`).
 
 mod asking;
+mod cancellations;
 mod completion;
 mod cross_node;
 mod paused;

@@ -17,13 +17,13 @@ use tribunal_targets::target::uses::{ClientUse, ClientUses};
 use tribunal_targets::target::{ClientGroup, KeptClients};
 use tribunal_workloads::generator::{Generator, Offer, Proposal};
 
+use super::cancellations::CancellationPlan;
 use super::{ClientDriver, Origin, PENDING_WAIT, Worker};
 use crate::program::clock::nanos;
 use crate::suite::client_uses::NEVER_CANCELLED;
 use crate::suite::plan::{Plan, client_nodes};
 use crate::suite::seed;
 
-const CANCEL_SHARE: f64 = 0.2;
 /// The range of short waits, in milliseconds.
 const SHORT_WAIT: (f64, f64) = (10.0, 1_000.0);
 /// How long after its last failure a replaced client is tried again.
@@ -41,6 +41,7 @@ pub(super) enum ClientChange {
 pub(in crate::run) struct UsagePlan {
     uses: ClientUses,
     rng: Pcg64Mcg,
+    cancellations: CancellationPlan,
     /// `None` unless the run keeps its adapters' clients.
     clients: Option<Arc<KeptClients>>,
     node_count: usize,
@@ -77,6 +78,7 @@ impl UsagePlan {
         let is_affordable = plan.nemesis.kinds().next().is_none() || limit <= DEFAULT_RECOVERY;
         Self {
             rng: Pcg64Mcg::seed_from_u64(seed::stream(plan.seed, "usage")),
+            cancellations: CancellationPlan::default(),
             clients: plan.keeps_adapters().then(Arc::default),
             node_count: client_nodes(plan).len().max(1),
             thread_count: plan.clients,
@@ -128,11 +130,18 @@ impl UsagePlan {
             }
             _ => return,
         };
+        self.cancellations.end_call(operation, outcome);
         self.grants
             .extend(operation.key().map(|lock| (thread, (lock.clone(), token))));
     }
 
-    fn draw(&mut self, thread: usize, operation: &Operation, is_inside: bool) -> CallUsage {
+    fn draw(
+        &mut self,
+        thread: usize,
+        operation: &Operation,
+        is_inside: bool,
+        now: Nanos,
+    ) -> CallUsage {
         let (kind, name) = (operation.kind(), operation.name());
         let may_cancel = match operation {
             // The release of another client's hold must fail, which its repetition would hide.
@@ -143,16 +152,13 @@ impl UsagePlan {
                     .is_some_and(|it| (&it.0, &it.1) == (lock, token));
                 is_inside && is_own && !self.has_reentry
             }
-            // Only a grant tells whether a lock has a lease, and so what such a request may leave behind.
-            Operation::TryAcquire { .. } | Operation::AcquirePermits { .. }
-                if self.grants.is_empty() =>
-            {
-                false
-            }
             _ => !is_inside && !NEVER_CANCELLED.contains(&name),
         };
-        let is_cancelled =
-            may_cancel && self.uses.cancels(name) && self.rng.random_bool(CANCEL_SHARE);
+        let share = match may_cancel && self.uses.cancels(name) {
+            true => self.cancellations.find_share(operation, now),
+            false => 0.0,
+        };
+        let is_cancelled = share > 0.0 && self.rng.random_bool(share);
         let is_request = kind == OperationKind::TryAcquire && !is_inside;
         let wait_ms = match operation {
             _ if !self.uses.has(ClientUse::Wait) => 0,
@@ -274,6 +280,7 @@ impl ClientDriver {
                 *thread,
                 operation,
                 self.sections.is_inside(self.threads.process(*thread)),
+                self.recorder.clock().now(),
             );
         }
         self.workers[*thread].usage = usage;
