@@ -13,21 +13,28 @@ const REDIRECTIONS: &[&str] = &[
     "leader", "leadership", "leaderless", "notleader", "noleader", "follower", "redirect", "not primary",
     "not the primary", "not writable primary", "not master",
 ];
+#[rustfmt::skip]
 const CONFLICTS: &[&str] = &[
-    "conflict",
-    "busy",
-    "ebusy",
-    "deadlock",
-    "could not serialize",
+    "conflict", "busy", "ebusy", "deadlock", "could not serialize", "can t serialize", "serialization failure",
+    "restart transaction", "could not obtain lock", "database is locked", "table is locked", "sqlite locked",
+    "changed since last read", "optimistic lock", "concurrent update", "watch error", "transient transaction",
 ];
-const TIMEOUTS: &[&str] = &["timeout", "time out", "timed out", "etimedout", "deadline"];
+/// The last are how JavaScript, .NET, Ruby and tokio report a time limit that a caller has set. Other words
+/// for a cancellation are no excuse: it may have been meant for another call.
+#[rustfmt::skip]
+const TIMEOUTS: &[&str] = &[
+    "timeout", "time out", "timed out", "etimedout", "deadline",
+    "abort error", "task canceled exception", "operation canceled exception", "execution expired", "elapsed",
+];
 /// Like timeouts, these mark errors that an overloaded machine or an idle connection can cause.
 #[rustfmt::skip]
 const DISRUPTIONS: &[&str] = &[
     "never returned", "no answer", "unavailable", "connect", "connectivity", "disconnect", "reconnect", "connector",
     "epipe", "refused", "closed", "broken pipe", "hang up",
-    "eof", "overload", "too many requests", "try again", "incomplete read", "cancel", "cancelled",
-    "econnrefused", "econnreset", "econnaborted", "enotconn",
+    "eof", "overload", "too many requests", "try again", "incomplete read",
+    "econnrefused", "econnreset", "econnaborted", "enotconn", "gone away", "goaway", "link failure",
+    "error occurred while sending", "end of stream", "failed to respond", "network error", "premature close",
+    "ended prematurely", "empty reply", "too many clients", "no host available", "session expired", "would block",
 ];
 /// The words within constants such as `WSAECONNRESET`, which have no separators.
 #[rustfmt::skip]
@@ -47,13 +54,13 @@ const MISTAKES: &[&str] = &[
     "NullReferenceException", "KeyNotFoundException", "AssertionError", "NotImplementedError", "RangeError",
     "LookupError", "NoSuchMethodError", "NoSuchFieldError", "NoClassDefFoundError", "AbstractMethodError",
 ];
-/// Go, Rust and JavaScript describe such mistakes in these words.
+/// Go, Rust, JavaScript and some drivers describe such mistakes in these words.
 #[rustfmt::skip]
 const MISTAKE_MESSAGES: &[&str] = &[
     "nil pointer dereference", "index out of range", "slice bounds out of range", "entry in nil map",
     "integer divide by zero", "interface conversion", "index out of bounds", "on a `None` value",
     "Cannot read properties of", " with overflow", "runtime error: ", "on closed channel", "of closed channel",
-    "concurrent map ",
+    "concurrent map ", "on a closed database", "on a closed cursor", "on closed file", "conn busy",
 ];
 /// The Fetch standard reports network errors as a `TypeError`.
 const NETWORK_TYPE_ERRORS: &[&str] = &[
@@ -127,6 +134,10 @@ impl ErrorWords {
         self.has_any(CONFLICTS)
     }
 
+    pub(super) fn is_cancellation(&self) -> bool {
+        self.has_any(&["cancel", "cancelled", "cancellation", "cancelling"])
+    }
+
     pub(super) fn is_timeout(&self) -> bool {
         self.has_any(TIMEOUTS)
     }
@@ -182,16 +193,26 @@ mod tests {
 
     #[test]
     fn only_whole_words_count_and_none_beside_a_mistake() {
-        let declines = "NotLeaderException|NOT_LEADER|lost leadership|redirected|SQLITE_BUSY|WriteConflict|DuplicateKeyError: conflict";
+        let declines = "NotLeaderException|NOT_LEADER|lost leadership|redirected|SQLITE_BUSY|WriteConflict|DuplicateKeyError: conflict|\
+            OperationalError: database is locked|database table is locked|SQLITE_LOCKED|SerializationFailure|\
+            Record has changed since last read in table|ORA-08177: can't serialize access|WatchError|\
+            restart transaction: TransactionRetryWithProtoRefreshError|OptimisticLockException";
         let transients = "read ECONNRESET|EOFError|unexpected EOF|SocketTimeoutException|RemoteDisconnected|\
             ConnectionResetError|BrokenPipeError|TypeError: fetch failed|ETIMEDOUT|Overloaded|\
             ZCONNECTIONLOSS|ESOCKETTIMEDOUT|TRYAGAIN|ClientConnectorError|TypeError: terminated|\
-            {error,econnrefused}|:etimedout|SSLEOFError|http.client.IncompleteRead|context canceled";
+            {error,econnrefused}|:etimedout|SSLEOFError|http.client.IncompleteRead|\
+            AbortError: This operation was aborted|TaskCanceledException: A task was canceled.|execution expired|\
+            Elapsed(())|canceling statement due to statement timeout|MySQL server has gone away|\
+            CommunicationsException: Communications link failure|Unexpected end of stream.|\
+            An I/O error occurred while sending to the backend.|sorry, too many clients already|\
+            MongoNetworkError|NoHostAvailable|Error: Premature close|Empty reply from server";
         let neither = "no leaderboard|x instanceof y|busybox|unclosed file|adapter.py|KeyError: 'leader'|\
             AttributeError: no attribute 'connect'|java.lang.NullPointerException: timeout|index out of range in leader.go|\
             AssertionError: two leaders|Cannot read properties of undefined (reading 'leader')|\
             panic: send on closed channel|runtime error: hash of unhashable type leader|LookupError: leader|\
-            NoSuchMethodError: Client.connect()|NoClassDefFoundError: com/x/Connection";
+            NoSuchMethodError: Client.connect()|NoClassDefFoundError: com/x/Connection|\
+            context canceled|CancelledError|canceling statement due to user request|conn busy|\
+            Cannot operate on a closed database.|I/O operation on closed file|current transaction is aborted";
         for (texts, expected) in [
             (declines, (true, false)),
             (transients, (false, true)),

@@ -73,6 +73,13 @@ fn is_at_follower(call: &Call, claims: &LeaderClaims) -> bool {
         .is_some_and(|node| times.iter().any(|it| claims.is_follower(node, *it)))
 }
 
+/// Whether the run has given the call up, or its error names a cancellation that the run has asked for.
+fn is_ended_by_run(history: &History, call: &Call, reason: &Reason) -> bool {
+    let usage = history.usage(call);
+    usage.is_given_up(&call.outcome)
+        || (usage.is_cancelled && ErrorWords::of(&reason.to_string()).is_cancellation())
+}
+
 /// The codes that the suite calls definite. Only updates show them, since a read is `fail` after any error.
 fn list_definite_codes(history: &History) -> BTreeSet<&str> {
     let calls = history.calls().iter();
@@ -201,7 +208,7 @@ fn find_errors(record: &RunRecord) -> Vec<CallError<'_>> {
 
         let class = match classify_error(call, reason, &claims, &definite_codes) {
             None => continue,
-            Some(_) if history.usage(call).is_given_up(&call.outcome) => continue,
+            Some(_) if is_ended_by_run(history, call, reason) => continue,
             Some(class)
                 if class == ErrorClass::InvalidRequest || reason.code == "not-supported" =>
             {
@@ -415,6 +422,9 @@ mod tests {
             ("cas", "info unknown KeyError", Some(Unexpected)),
             ("write", "fail failed disk is broken", Some(Unexpected)),
             ("write", "info unknown Timed out", Some(Excusable)),
+            ("write", "info unknown AbortError", Some(Excusable)),
+            ("write", "info unknown CancelledError", Some(Unexpected)),
+            ("write", "info cancelled", Some(Unexpected)),
             ("write", "fail status-429", Some(Excusable)),
             ("cas", "fail status-500", Some(Excusable)),
             ("write", "fail not-sent", Some(NotSent)),
