@@ -10,7 +10,8 @@ use crate::{LeaderEvent, Nanos, NodeId};
 pub enum Leadership {
     /// This node was the last to claim that role.
     Claimed(NodeId),
-    /// This node was the last to acknowledge a write. Before the first fault, only one node did so.
+    /// This node was the last to acknowledge a write, in a group in which only one does so at a time, and
+    /// none reports its role.
     Inferred(NodeId),
     /// Several nodes claimed to lead when the first fault began, as with shards.
     Shared,
@@ -41,8 +42,6 @@ pub struct Leaders {
     groups: BTreeMap<String, Leadership>,
     /// The groups whose claims are ignored, even if their writes show a leader.
     shared: BTreeSet<String>,
-    /// Whether an acknowledged write shows the leader.
-    follows_writes: bool,
 }
 
 impl Leaders {
@@ -77,23 +76,26 @@ impl Leaders {
         !self.claimants().is_empty() && self.find_deposed_claimant().is_none()
     }
 
-    /// Decides at the first fault how leaders are recognized.
-    pub(super) fn end_warm_up(&mut self, only_writer: Option<NodeId>) {
+    /// Finds, at the first fault, the groups that have several leaders.
+    pub(super) fn end_warm_up(&mut self) {
         while let Some(rival) = self.find_deposed_claimant() {
             let group = group_name(rival).to_owned();
             self.shared.insert(group.clone());
             self.groups.insert(group, Leadership::Shared);
         }
-        if let Some(writer) = only_writer.filter(|it| self.leadership(it).leader().is_none()) {
-            self.groups
-                .insert(group_name(&writer).to_owned(), Leadership::Inferred(writer));
-            self.follows_writes = true;
+    }
+
+    /// Lets writes show the leader of this node's group from now on, unless its leader is known.
+    pub(super) fn follow_writes(&mut self, writer: NodeId) {
+        if self.leadership(&writer).leader().is_none() {
+            let group = group_name(&writer).to_owned();
+            self.groups.insert(group, Leadership::Inferred(writer));
         }
     }
 
     /// Returns the leader that was replaced, if any.
     pub(super) fn observe_write(&mut self, time: Nanos, node: &NodeId) -> Option<NodeId> {
-        self.follows_writes
+        matches!(self.leadership(node), Leadership::Inferred(_))
             .then(|| self.replace(time, Leadership::Inferred(node.clone())))?
     }
 
@@ -105,6 +107,7 @@ impl Leaders {
             return None;
         }
         if event.leads {
+            // This also ends an inference from writes.
             return self.replace(time, Leadership::Claimed(node.clone()));
         }
         if self.leadership(node).leader() == Some(node) {

@@ -9,6 +9,7 @@
 //! | `disturbances` | when faults and restarts may explain what a client saw |
 //! | `claims` | which nodes claimed to lead at any time |
 //! | `leaders` | which node leads each group, how that is known, and the failovers |
+//! | `sole_writer` | whether writes show the leader |
 //! | `recovery` | the milestones of a recovery |
 
 mod claims;
@@ -16,6 +17,7 @@ mod disturbances;
 mod faults;
 mod leaders;
 mod recovery;
+mod sole_writer;
 
 use std::collections::BTreeMap;
 
@@ -24,6 +26,7 @@ pub use self::disturbances::{Disturbances, Periods};
 pub use self::faults::FaultLog;
 pub use self::leaders::{Failover, Leaders, Leadership};
 pub use self::recovery::{NodeRecovery, WriteOutage, is_served};
+use self::sole_writer::SoleWriter;
 use super::endpoint::group_name;
 use super::fault::covered;
 use super::fault_type::FaultEffect;
@@ -39,6 +42,7 @@ pub struct Timeline {
     pub leaders: Leaders,
     /// For each node that was sent a write, the invocation of the latest that it has acknowledged.
     writes: BTreeMap<NodeId, Option<Nanos>>,
+    sole_writer: SoleWriter,
     first_write: Option<Nanos>,
     last_served: Nanos,
     /// The invocations of the outstanding writes, by process.
@@ -150,6 +154,10 @@ impl Timeline {
         (self.depositions.iter()).map(|(at, time)| (&self.faults.spans()[*at], *time))
     }
 
+    fn is_calm(&self) -> bool {
+        (self.open.iter()).all(|at| self.faults.spans()[*at].to.is_some())
+    }
+
     fn list_writers(&self, since: Nanos) -> impl Iterator<Item = &NodeId> {
         let recent = self.writes.iter().filter(move |it| *it.1 >= Some(since));
         recent.map(|(node, _)| node)
@@ -167,6 +175,9 @@ impl Timeline {
         let acknowledged = matches!(outcome, Outcome::Ok(_)).then_some(invoked);
         self.first_write = self.first_write.or(acknowledged.and(Some(time)));
         if let Some(node) = node {
+            if self.is_calm() {
+                self.sole_writer.observe(node, invoked, time, outcome);
+            }
             let latest = self.writes.entry(node.clone()).or_default();
             *latest = acknowledged.max(*latest);
             if let Some(former) = acknowledged.and_then(|_| self.leaders.observe_write(time, node))
@@ -227,9 +238,14 @@ impl Timeline {
             return;
         }
         if self.open.is_empty() {
-            let mut writers = Vec::from_iter(self.list_writers(0).cloned());
-            let is_alone = writers.len() == 1 && self.writes.len() > 1;
-            self.leaders.end_warm_up(writers.pop_if(|_| is_alone));
+            self.leaders.end_warm_up();
+        }
+        let earlier = &self.faults.spans()[..position];
+        let was_struck = |node: &NodeId| earlier.iter().any(|fault| fault.strikes(node));
+        if self.is_calm()
+            && let Some(writer) = self.sole_writer.end_period(was_struck)
+        {
+            self.leaders.follow_writes(writer);
         }
         self.open.push(position);
         self.outages.entry(position).or_default();
@@ -270,9 +286,10 @@ mod tests {
         for (second, word) in (0..).zip(script.split(' ')) {
             let (time, (sign, node)) = (second * SECOND, word.split_at(1));
             let node = NodeId::from(node);
+            let id = timeline.faults.spans().len() + usize::from(sign == "<");
             let fault = |phase| {
                 serde_json::from_value(
-                    json!({ "id": 0, "phase": phase, "nodes": [node], "bit": true }),
+                    json!({ "id": id, "phase": phase, "nodes": [node], "bit": true }),
                 )
                 .unwrap()
             };
@@ -340,7 +357,22 @@ mod tests {
     fn leadership_says_how_it_is_known() {
         for (script, expected) in [
             ("!n1 +n1 <n1 !n2", Leadership::Claimed("n2".into())),
-            ("-n2 +n1 <n1 +n2", Leadership::Inferred("n2".into())),
+            ("+n1 -n2 -n2 +n1 <n1 +n2", Leadership::Inferred("n2".into())),
+            (
+                "+n1 <n3 > +n1 -n2 -n2 +n1 <n1",
+                Leadership::Inferred("n1".into()),
+            ),
+            // The refusals came before the election, after the last write, or not from every node.
+            ("-n2 -n2 +n1 +n1 <n1 +n2", Leadership::Unknown),
+            ("+n1 -n2 -n2 <n1 +n2", Leadership::Unknown),
+            ("-n3 +n1 -n2 -n2 +n1 <n1 +n2", Leadership::Unknown),
+            // A node that has restarted may not be ready yet.
+            ("+n1 <n2 > +n1 -n2 -n2 +n1 <n1", Leadership::Unknown),
+            ("+n2 +n1 <n3 > +n1 -n2 -n2 +n1 <n1", Leadership::Unknown),
+            (
+                "+n1 -n2 -n2 +n1 <n3 !n1 +n2",
+                Leadership::Claimed("n1".into()),
+            ),
             ("!n1 !n2 +n1 +n2 <n1 !n3", Leadership::Shared),
             ("+n1 +n2 <n1 +n2", Leadership::Unknown),
         ] {
@@ -369,7 +401,8 @@ mod tests {
             ("!n1 +n1 <n1 -n1 > -n1 !n1 +n1", (0, 4, 3)),
             ("!n1 +n1 <n1 -n1 > -n1 -n1", (0, 3, 2)),
             ("!n1 +n1 <n2 +n1 > +n1 -n1 -n1 +n1", (0, 0, 0)),
-            ("-n2 +n1 <n1 +n2 +n1 +n2 >", (1, 0, 0)),
+            ("+n1 -n2 -n2 +n1 <n1 +n2 +n1 +n2 >", (1, 0, 0)),
+            ("-n2 +n1 <n1 !n1 +n2 +n1 +n2 >", (0, 0, 0)),
             ("+n1 <n1 > -n1 -n1 +n1", (0, 2, 2)),
             ("+n1 +n2 <n1 -n2 +n2 >", (0, 1, 0)),
             ("!n1 !n2 +n1 +n2 <n1 > !n1", (0, 0, 0)),

@@ -1,0 +1,85 @@
+//! Decides whether only one node accepts writes, from the times between faults.
+//!
+//! One writer is not enough: the other nodes may forward requests, and only not have been asked since the
+//! election. They must have refused writes between two that the writer acknowledged.
+
+use std::collections::BTreeMap;
+
+use super::recovery::is_served;
+use crate::{Nanos, NodeId, Outcome};
+
+/// How many such refusals it takes, from nodes that no fault has struck.
+const REFUSALS_MIN: usize = 2;
+
+#[derive(Debug, Default)]
+pub(super) struct SoleWriter {
+    period: CalmPeriod,
+    has_seen_fault: bool,
+    has_several_writers: bool,
+}
+
+#[derive(Debug, Default)]
+struct CalmPeriod {
+    /// The latest writer, and when it acknowledged its first write.
+    writer: Option<(NodeId, Nanos)>,
+    writer_changes: usize,
+    /// For each other node that was sent a write, its refusals since then.
+    refusals: BTreeMap<NodeId, Refusals>,
+}
+
+#[derive(Debug, Default)]
+struct Refusals {
+    total: usize,
+    /// Those that a write of the writer has followed.
+    confirmed: usize,
+}
+
+impl SoleWriter {
+    /// Records the end of a write while no fault is active.
+    pub(super) fn observe(
+        &mut self,
+        node: &NodeId,
+        invoked: Nanos,
+        completed: Nanos,
+        outcome: &Outcome,
+    ) {
+        let period = &mut self.period;
+        let is_writer = (period.writer.as_ref()).is_some_and(|(writer, _)| writer == node);
+        match outcome {
+            Outcome::Ok(_) if is_writer => {
+                (period.refusals.values_mut())
+                    .for_each(|refusals| refusals.confirmed = refusals.total);
+            }
+            Outcome::Ok(_) => {
+                period.writer_changes += usize::from(period.writer.is_some());
+                period.writer = Some((node.clone(), completed));
+                period.refusals.remove(node);
+                (period.refusals.values_mut()).for_each(|refusals| *refusals = Refusals::default());
+            }
+            _ if is_writer || is_served(outcome) => {}
+            _ => {
+                let is_later = (period.writer.as_ref()).is_some_and(|(_, since)| *since <= invoked);
+                period.refusals.entry(node.clone()).or_default().total += usize::from(is_later);
+            }
+        }
+    }
+
+    /// Ends a period without faults, and returns its writer if it is proven to be the only one.
+    pub(super) fn end_period(&mut self, was_struck: impl Fn(&NodeId) -> bool) -> Option<NodeId> {
+        let period = std::mem::take(&mut self.period);
+        // A failover may be completed only after the heal.
+        let changes_max = usize::from(std::mem::replace(&mut self.has_seen_fault, true));
+        self.has_several_writers |= period.writer_changes > changes_max;
+        let sound = period.refusals.iter().filter(|(node, _)| !was_struck(node));
+        let is_proven = !self.has_several_writers
+            && period
+                .refusals
+                .values()
+                .all(|refusals| refusals.confirmed > 0)
+            && sound.map(|(_, refusals)| refusals.confirmed).sum::<usize>() >= REFUSALS_MIN;
+        period
+            .writer
+            .map(|(writer, _)| writer)
+            .filter(|_| is_proven)
+    }
+}
