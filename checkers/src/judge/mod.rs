@@ -5,7 +5,8 @@
 //! and annotated with the orders of calls that were ruled out ([`orders`]), with releases by
 //! former holders ([`late_release`]), and with writes that may have been repeated ([`repeated_write`]).
 //! An age that spans a suspension of the controller is undecided ([`suspended`]), and so is a deadline that
-//! nodes missed while they mostly waited for a CPU ([`starved`]). A violation must also hold under the
+//! nodes missed while they mostly waited for a CPU ([`starved`]), and an anomaly after a clock fault that left
+//! deadlines [`untranslated`]. A violation must also hold under the
 //! [`second_reading`] of answers whose meaning the suite does not state ([`doubts`]).
 
 mod confirm;
@@ -20,6 +21,7 @@ mod second_reading;
 mod starved;
 mod suspended;
 mod types;
+mod untranslated;
 mod values;
 pub(crate) mod verify;
 
@@ -74,6 +76,7 @@ fn judge_literally(
     };
     let verdict = suspended::withdraw_suspended_ages(&record.history, verdict);
     let verdict = withdraw_starved_deadlines(record, verdict);
+    let verdict = untranslated::withdraw_after_untranslated_deadlines(&record.history, verdict);
     let verdict = late_release::add_late_releases(&record.history, verdict);
     let verdict = orders::add_refuted_orders(&record.history, verdict);
     repeated_write::add_repeated_writes(&record.history, verdict)

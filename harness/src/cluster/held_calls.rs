@@ -12,6 +12,7 @@ use std::sync::Arc;
 use nix::errno::Errno;
 use nix::libc;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::sys::prctl::set_no_new_privs;
 use socket2::Socket;
 use tokio::process::Command;
 use tokio::runtime::Handle;
@@ -19,10 +20,11 @@ use tribunal_nemesis::context::disk::Disk;
 use tribunal_nemesis::fabric::mirror::MirroredPorts;
 use tribunal_results::NodeId;
 
+use super::clocks::{ClockControl, add_timed_calls, is_timed_call};
 use super::descriptors::{receive_descriptor, send_descriptor};
 use super::mount::{mount_disk_layer, serve_sync_call};
 use super::view::{NodeView, OPEN_CALLS};
-use crate::program::seccomp::{HeldSyscall, SyscallFilter};
+use crate::program::seccomp::{ArgumentTest, HeldSyscall, SyscallFilter};
 
 /// The parts of the controller that must see calls of a node.
 #[derive(Default)]
@@ -34,11 +36,13 @@ pub(super) struct CallHandlers {
     pub(super) mirrors: Option<Arc<MirroredPorts>>,
     /// Gets the calls that open a file for writing.
     pub(super) view: Option<Arc<NodeView>>,
+    /// Gets the calls that have a deadline.
+    pub(super) clocks: Option<ClockControl>,
 }
 
 impl CallHandlers {
-    /// Makes the calls of a command and its descendants wait for these handlers. Its earlier steps
-    /// between fork and exec must have given it the privileges of a user namespace, or of root.
+    /// Makes the calls of a command and its descendants wait for these handlers. Unless it has the
+    /// privileges of root or of a user namespace by then, its setuid programs gain none.
     #[expect(
         unsafe_code,
         reason = "`pre_exec` is needed: the child must install its own filter"
@@ -63,7 +67,13 @@ impl CallHandlers {
                     self.serve(listener, &runtime);
                 }
             })?;
-        let hand_over = move || Ok(send_descriptor(&theirs, install(&filter)?.as_fd())?);
+        let hand_over = move || {
+            let listener = match install(&filter) {
+                Err(Errno::EACCES) => set_no_new_privs().and_then(|()| install(&filter)),
+                installed => installed,
+            };
+            Ok(send_descriptor(&theirs, listener?.as_fd())?)
+        };
         // SAFETY: only system calls on data built before the fork. The one allocation, for the control
         // message, is safe if the allocator survives a fork, as those of glibc and musl do.
         unsafe { command.pre_exec(hand_over) };
@@ -79,14 +89,17 @@ impl CallHandlers {
             calls.extend([libc::SYS_bind, libc::SYS_listen]);
         }
         let mut filter = SyscallFilter::new(&calls);
-        if self.view.is_none() {
-            return (!calls.is_empty()).then_some(filter);
+        for call in OPEN_CALLS.iter().filter(|_| self.view.is_some()) {
+            let writes = ArgumentTest::HasAnyBit {
+                index: call.path + 1,
+                bits: (libc::O_WRONLY | libc::O_RDWR) as u64,
+            };
+            filter.add_call(call.number, &[writes]);
         }
-        for call in OPEN_CALLS {
-            let writes = libc::O_WRONLY | libc::O_RDWR;
-            filter.add_call_with_flags(call.number, call.path as u32 + 1, writes.cast_unsigned());
+        if self.clocks.is_some() {
+            add_timed_calls(&mut filter);
         }
-        Some(filter)
+        (!calls.is_empty() || self.view.is_some() || self.clocks.is_some()).then_some(filter)
     }
 
     /// Serves calls until all filtered processes have exited.
@@ -111,6 +124,13 @@ impl CallHandlers {
     }
 
     fn handle(&self, call: HeldSyscall, runtime: &Handle) {
+        if let Some(clocks) = self
+            .clocks
+            .as_ref()
+            .filter(|_| is_timed_call(call.number()))
+        {
+            return clocks.serve_timed_call(call);
+        }
         match (call.number(), &self.disk, &self.mirrors) {
             (libc::SYS_sync | libc::SYS_syncfs, Some(disk), _) => {
                 serve_sync_call(call, disk, runtime)

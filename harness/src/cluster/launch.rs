@@ -4,7 +4,6 @@ use std::io;
 use std::sync::Arc;
 
 use tokio::process::Command;
-use tribunal_nemesis::FaultRequirement;
 use tribunal_results::assertion::OUTPUT_VARIABLE;
 use tribunal_targets::custom::command::PID_FILE;
 use tribunal_targets::target::assertion_files;
@@ -16,14 +15,14 @@ use super::held_calls::CallHandlers;
 use super::logs::LogStart;
 use super::node::{ClusterNode, RELEASE_TIMEOUT};
 use super::ownership::{RUN_VARIABLE, node_mark};
-use super::spawn::{self, ClockSetup, SpawnedProcess};
+use super::spawn::{self, NodeProcess};
 use crate::program::lock;
 
 impl ClusterNode {
     /// Starts the process. Also returns where its output begins in the logs, and how to stop it.
     pub(super) async fn spawn_process(
         &self,
-    ) -> Result<(SpawnedProcess, LogStart, StopMethod), ClusterError> {
+    ) -> Result<(NodeProcess, LogStart, StopMethod), ClusterError> {
         let target = &self.context.target;
         let mut launch = match self.version() {
             Some((version, _)) => target.launch_as(&self.spec, version),
@@ -57,15 +56,13 @@ impl ClusterNode {
             .await
             .map_err(prepare)?;
         let node = self.id().clone();
-        let clocks = match self.context.needs.contains(&FaultRequirement::Clocks) {
-            true => ClockSetup::Movable(self.clock_skew()),
-            false => ClockSetup::System,
-        };
         let spawner = lock(&self.container)
             .clone()
             .filter(|_| launch.container.is_some());
         let spawner = spawner.unwrap_or_else(|| self.location.spawner.clone());
-        let result = spawner.spawn(command, reaper, clocks).await;
+        let result = spawner
+            .spawn(command, reaper, self.clocks.as_ref().ok())
+            .await;
         self.finish_isolation(entry.as_deref(), &result)
             .map_err(prepare)?;
         match result {
@@ -134,6 +131,7 @@ impl ClusterNode {
             disk: None,
             mirrors: self.context.mirrors().cloned(),
             view: self.view.clone(),
+            clocks: self.clocks.clone().ok(),
         };
         if let Ok(disk) = &self.disk
             && !self.context.shared_mount.join(command, disk)?
@@ -161,10 +159,10 @@ impl ClusterNode {
     fn finish_isolation(
         &self,
         entry: Option<&ContainerEntry>,
-        result: &io::Result<SpawnedProcess>,
+        result: &io::Result<NodeProcess>,
     ) -> io::Result<()> {
         if self.context.shares_directory
-            && let (Ok(disk), Ok((process, _))) = (&self.disk, result)
+            && let (Ok(disk), Ok(process)) = (&self.disk, result)
             && let Some(ancestor) = process.child.id()
         {
             disk.share_with(self.id(), ancestor);
@@ -177,12 +175,12 @@ impl ClusterNode {
     fn finish_container(
         &self,
         entry: &ContainerEntry,
-        result: &io::Result<SpawnedProcess>,
+        result: &io::Result<NodeProcess>,
     ) -> io::Result<()> {
         if let Some(reason) = entry.failure() {
             return Err(io::Error::other(reason));
         }
-        if let Ok(pid) = result.as_ref().map(|(process, _)| process.pid) {
+        if let Ok(pid) = result.as_ref().map(|process| process.pid) {
             entry.register(pid);
             std::fs::write(self.spec.data.with_file_name(PID_FILE), pid.to_string())?;
         }

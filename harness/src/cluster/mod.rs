@@ -30,8 +30,8 @@
 //! | `held_calls`, `descriptors` | hold the system calls that the disk layer, mirrors and views must see |
 //! | `localhost` | the gaps of mirrored ports and views |
 //! | `container` | runs a node in a container |
-//! | `vdso` | skews the clocks of all processes of a node |
-//! | `trace_stops` | tells paused threads from those that `vdso` holds for a moment |
+//! | `clocks` | skews the clocks of all processes of a node |
+//! | `trace_stops` | tells paused threads from those that `clocks` holds for a moment |
 //! | `logs`, `procfs`, `error` | the output of nodes, processes and sockets in `/proc`, and errors |
 //!
 //! No node outlives its run. [`Cluster::stop`] stops all nodes and kills stragglers, and dropping
@@ -42,6 +42,7 @@ pub mod addresses;
 mod bypass;
 mod channels;
 mod client_processes;
+mod clocks;
 mod container;
 mod descriptors;
 mod error;
@@ -77,7 +78,6 @@ mod starvation;
 mod trace_stops;
 mod traffic;
 mod unix_sockets;
-mod vdso;
 mod view;
 
 pub use self::addresses::{AddressBlock, AddressLayout, NODES_MAX};
@@ -85,6 +85,7 @@ pub use self::bypass::BypassMonitor;
 pub(crate) use self::bypass::explain_bypass;
 pub(crate) use self::channels::{ChannelFindings, Suspicion};
 pub(crate) use self::client_processes::{AdapterProcesses, Adapters, Impairment};
+pub(crate) use self::clocks::request_delay;
 pub use self::container::unpack_images;
 pub use self::error::{ClusterError, ProbeFault, UnreadyNode};
 pub use self::guard::CleanupGuard;
@@ -97,4 +98,3 @@ pub use self::processes::{Cluster, ClusterSetup, can_break_disks, can_move_clock
 pub(crate) use self::procfs::{ProcessStat, is_reaper, numeric_entries};
 pub(crate) use self::reaper::run_if_reaper;
 pub use self::starvation::StarvationTracker;
-pub(crate) use self::vdso::request_delay;

@@ -18,7 +18,7 @@ use nix::libc::{SIGBUS, SIGILL, SIGSEGV};
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio::time::{sleep, timeout};
 use tribunal_nemesis::FaultRequirement;
-use tribunal_nemesis::context::clocks::{ClockCoverage, ClockReading, Skew};
+use tribunal_nemesis::context::clocks::{ClockReading, Skew};
 use tribunal_nemesis::context::disk::{Disk, DiskCounters};
 use tribunal_nemesis::fabric::Fabric;
 use tribunal_nemesis::fabric::mirror::MirroredPorts;
@@ -31,12 +31,12 @@ use tribunal_targets::target::shape::Hosting;
 use tribunal_targets::target::short_command::{CommandView, ShortCommand};
 use tribunal_targets::{NodeSpec, System};
 
+use super::clocks::ClockControl;
 use super::error::ClusterError;
 use super::guard::GuardProcess;
 use super::logs::{LogStart, NodeLogFiles};
 use super::process_status::ProcessStatus;
 use super::spawn::{NodeLocation, NodeProcess, Spawner};
-use super::vdso::ClockControl;
 use super::view::NodeView;
 use crate::program::lock;
 
@@ -123,20 +123,14 @@ pub(super) struct ClusterNode {
     has_versions: bool,
     /// Whether the node's next process uses the new version, if there are two.
     pub(super) uses_new_version: AtomicBool,
-    clocks: std::sync::Mutex<NodeClocks>,
+    /// The node's clocks, or the reason why they cannot be skewed.
+    pub(super) clocks: Result<ClockControl, String>,
     /// The layer that injects disk faults into the node's files, or the reason why the node has no
     /// such layer.
     pub(super) disk: Result<Arc<Disk>, String>,
     pub(super) view: Option<Arc<NodeView>>,
     /// The thread that started its container, if it has one. The container dies with the thread.
     pub(super) container: std::sync::Mutex<Option<Spawner>>,
-}
-
-struct NodeClocks {
-    /// The clock skew of the node's current process and all later ones.
-    skew: Option<Skew>,
-    /// Controls the clocks of the latest process, or says why that is impossible.
-    control: Result<Arc<ClockControl>, String>,
 }
 
 impl ClusterNode {
@@ -155,6 +149,10 @@ impl ClusterNode {
             // The spare node joins later. Like a removed member, it stays down until a fault starts it.
             status.absence = Some(SelfExit::Removal);
         }
+        let clocks = match context.needs.contains(&FaultRequirement::Clocks) {
+            true => ClockControl::new(),
+            false => Err("the node was started without support for clock faults".into()),
+        };
         let may_start = true;
         Self {
             settings: context.target.service(&spec.id).lifecycle.clone(),
@@ -169,10 +167,7 @@ impl ClusterNode {
             lifecycle: Mutex::new(may_start),
             status: watch::Sender::new(status),
             uses_new_version: AtomicBool::new(false),
-            clocks: std::sync::Mutex::new(NodeClocks {
-                skew: None,
-                control: Err("the node was never started".into()),
-            }),
+            clocks,
             container: std::sync::Mutex::default(),
         }
     }
@@ -274,8 +269,7 @@ impl ClusterNode {
         self.await_free_address().await?;
         let disk_before = self.disk_counters();
         self.set_down(false);
-        let ((process, clocks), log_start, stop) = self.spawn_process().await?;
-        lock(&self.clocks).control = clocks.map(Arc::new);
+        let (process, log_start, stop) = self.spawn_process().await?;
         let pid = process.pid;
         self.context.guard.watch_group(pid);
         self.status.send_modify(|status| {
@@ -309,31 +303,12 @@ impl ClusterNode {
             .unwrap_or_default()
     }
 
-    /// The clock skew with which the next process starts.
-    pub(super) fn clock_skew(&self) -> Option<Skew> {
-        lock(&self.clocks).skew.clone()
-    }
-
-    pub(super) fn read_clock(&self) -> Result<ClockReading, String> {
-        let control = lock(&self.clocks).control.clone();
-        control?.read()
-    }
-
-    pub(super) fn clock_coverage(&self) -> Result<ClockCoverage, String> {
-        let control = lock(&self.clocks).control.clone();
-        control?.coverage()
-    }
-
     /// Sets the clock skew of the node's current and future processes. `None` removes the skew.
     pub(super) async fn set_clock_skew(&self, skew: Option<&Skew>) -> Result<ClockReading, String> {
         let _guard = self.lifecycle.lock().await;
-        let control = {
-            let mut clocks = lock(&self.clocks);
-            clocks.skew = skew.cloned();
-            clocks.control.clone()
-        };
+        let reading = self.clocks.clone()?.set(skew);
         self.pid()?;
-        control?.set(skew)
+        reading
     }
 
     /// Waits until nothing listens at the node's address. Reads `/proc` instead of trying to bind

@@ -25,15 +25,17 @@ use tribunal_targets::target::short_command::{ShortCommand, within};
 use tribunal_targets::{MemberChange, NodeSpec, Status, System};
 
 use super::addresses::AddressBlock;
+use super::clocks::ClockControl;
 use super::error::ClusterError;
 use super::guard::GuardProcess;
+use super::held_calls::CallHandlers;
 use super::logs::NodeLogFiles;
 use super::node::{ClusterContext, ClusterNode, ClusterPhase};
 use super::ownership::{RUN_VARIABLE, new_run_id};
 use super::pending_heals::{self, COMMAND_TIMEOUT};
 use super::process_status::TerminationCause;
 use super::procfs;
-use super::spawn::{ClockSetup, NodeLocation, Spawner};
+use super::spawn::{NodeLocation, Spawner};
 use super::view::NodeView;
 use crate::program::clock::nanos;
 use crate::program::lock;
@@ -475,11 +477,11 @@ impl Processes for Cluster {
     }
 
     fn clock(&self, node: &str) -> Result<ClockReading, String> {
-        self.require_node(node)?.read_clock()
+        self.require_node(node)?.clocks.clone()?.read()
     }
 
     fn clock_coverage(&self, node: &str) -> Result<ClockCoverage, String> {
-        self.require_node(node)?.clock_coverage()
+        self.require_node(node)?.clocks.clone()?.coverage()
     }
 
     fn skew<'a>(
@@ -569,13 +571,17 @@ pub async fn can_move_clocks(program: &Path) -> Result<(), String> {
     let spawner = Spawner::start().map_err(|e| e.to_string())?;
     let mut command = tokio::process::Command::new(program);
     command.arg("--version").stdout(std::process::Stdio::null());
-    let clocks = ClockSetup::Movable(Some(Skew::default()));
-    let (mut child, control) = spawner
-        .spawn(command, None, clocks)
-        .await
-        .map_err(|e| e.to_string())?;
+    let clocks = ClockControl::new()?;
+    let handlers = CallHandlers {
+        clocks: Some(clocks.clone()),
+        ..CallHandlers::default()
+    };
+    handlers.apply_to(&mut command).map_err(|e| e.to_string())?;
+    let started = spawner.spawn(command, None, Some(&clocks)).await;
+    let mut child =
+        started.map_err(|e| format!("cannot start a process under a seccomp filter: {e}"))?;
     let exit_status = child.wait().await.map_err(|e| e.to_string())?;
-    control?;
+    clocks.read()?;
     match exit_status.success() {
         true => Ok(()),
         false => Err(format!(

@@ -18,16 +18,15 @@ use nix::unistd::{Pid, gettid};
 use tokio::process::{Child, Command};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
-use tribunal_nemesis::context::clocks::Skew;
 use tribunal_nemesis::fabric::switch::NodeNetwork;
 use tribunal_targets::node::StandardInput;
 use tribunal_targets::target::no_proxy;
 use tribunal_targets::target::reaper::{PendingReaper, Reaper};
 use tribunal_targets::{Launch, NodeSpec};
 
+use super::clocks::{ClockControl, PendingClocks};
 use super::logs::{LogStart, NodeLogFiles};
 use super::procfs::{self, kill_group};
-use super::vdso::{ClockControl, PendingClocks};
 use crate::program::child::die_with_parent;
 
 /// The name of the threads that start nodes. A child keeps it until `exec` has closed the inherited files.
@@ -36,16 +35,6 @@ pub(super) const SPAWNER_NAME: &str = "tribunal-spawn";
 const QUEUE_MAX: usize = 16;
 /// The kernel's tables of sockets in this process's network.
 const PROC_NET_DIR: &str = "/proc/net";
-
-#[derive(Debug)]
-pub(super) enum ClockSetup {
-    /// The clocks of the machine.
-    System,
-    /// Clocks that can be skewed, with this skew from the first instruction on.
-    Movable(Option<Skew>),
-}
-
-pub(super) type SpawnedProcess = (NodeProcess, Result<ClockControl, String>);
 
 /// The first process of a node. Dropping this kills it with its descendants.
 pub(super) struct NodeProcess {
@@ -81,8 +70,8 @@ impl NodeProcess {
 struct SpawnRequest {
     command: Command,
     reaper: Option<PendingReaper>,
-    clocks: Result<PendingClocks, String>,
-    reply: oneshot::Sender<io::Result<SpawnedProcess>>,
+    clocks: Option<PendingClocks>,
+    reply: oneshot::Sender<io::Result<NodeProcess>>,
 }
 
 /// Sends commands to the thread that starts nodes.
@@ -133,16 +122,12 @@ impl Spawner {
         &self,
         mut command: Command,
         reaper: Option<PendingReaper>,
-        clocks: ClockSetup,
-    ) -> io::Result<SpawnedProcess> {
+        clocks: Option<&ClockControl>,
+    ) -> io::Result<NodeProcess> {
         // The tracer's thread is started here, since a thread that has unshared its PID namespace
         // cannot start another.
-        let clocks = match clocks {
-            ClockSetup::System => {
-                Err("the node was started without support for clock faults".into())
-            }
-            ClockSetup::Movable(skew) => PendingClocks::trace(command.as_std_mut(), skew.as_ref()),
-        };
+        let clocks = clocks.map(|clocks| PendingClocks::trace(command.as_std_mut(), clocks));
+        let clocks = clocks.transpose()?;
         let (reply, answer) = oneshot::channel();
         let thread_exited = |_| io::Error::other("the thread that starts nodes has exited");
         let request = SpawnRequest {
@@ -162,8 +147,10 @@ fn serve_spawn_requests(mut queue: mpsc::Receiver<SpawnRequest>, runtime: &Handl
             let _entered = runtime.enter();
             (request.command.spawn()).and_then(|child| NodeProcess::new(child, request.reaper))
         };
-        let started = child.map(|child| (child, request.clocks.and_then(PendingClocks::wait)));
-        let _killed_if_abandoned = request.reply.send(started);
+        if let (Ok(_), Some(clocks)) = (&child, request.clocks) {
+            clocks.wait();
+        }
+        let _killed_if_abandoned = request.reply.send(child);
     }
 }
 

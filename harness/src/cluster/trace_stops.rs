@@ -1,4 +1,4 @@
-//! Tells a paused thread from one that the clock tracer (`vdso`) holds for a moment.
+//! Tells a paused thread from one that the clock tracer (`clocks`) holds for a moment.
 //!
 //! `/proc` shows the state `t` for both. A pause that took a brief stop for its own would leave
 //! that process running, and a resume could wait forever for a node that keeps starting programs.

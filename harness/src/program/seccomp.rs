@@ -40,6 +40,8 @@ const ARGUMENTS_OFFSET: u32 = 16;
 const LOAD: u32 = libc::BPF_LD | libc::BPF_W | libc::BPF_ABS;
 const JUMP_IF_EQUAL: u32 = libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K;
 const JUMP_IF_ANY_BIT: u32 = libc::BPF_JMP | libc::BPF_JSET | libc::BPF_K;
+#[cfg(target_arch = "x86_64")]
+const AND: u32 = libc::BPF_ALU | libc::BPF_AND | libc::BPF_K;
 const RETURN: u32 = libc::BPF_RET | libc::BPF_K;
 
 const fn instruction(code: u32, argument: u32, jump_if_true: u8, jump_if_false: u8) -> sock_filter {
@@ -53,6 +55,53 @@ const fn instruction(code: u32, argument: u32, jump_if_true: u8, jump_if_false: 
 
 const ALLOW: sock_filter = instruction(RETURN, libc::SECCOMP_RET_ALLOW, 0, 0);
 const HOLD: sock_filter = instruction(RETURN, libc::SECCOMP_RET_USER_NOTIF, 0, 0);
+
+/// A condition on the argument of a system call that has this index.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ArgumentTest {
+    HasAnyBit {
+        index: usize,
+        bits: u64,
+    },
+    #[cfg(target_arch = "x86_64")]
+    Equals {
+        index: usize,
+        mask: u32,
+        value: u32,
+    },
+}
+
+impl ArgumentTest {
+    #[cfg(target_arch = "x86_64")]
+    pub(crate) const fn holds(self, arguments: &[u64; 6]) -> bool {
+        match self {
+            Self::HasAnyBit { index, bits } => arguments[index] & bits != 0,
+            Self::Equals { index, mask, value } => arguments[index] as u32 & mask == value,
+        }
+    }
+
+    /// The instructions that skip this many further ones if the test fails.
+    fn compile(self, skipped: u8) -> Vec<sock_filter> {
+        // All supported architectures store the low half of an argument first.
+        let load = |index: usize, half: u32| {
+            instruction(LOAD, ARGUMENTS_OFFSET + 8 * index as u32 + 4 * half, 0, 0)
+        };
+        match self {
+            Self::HasAnyBit { index, bits } => vec![
+                load(index, 0),
+                instruction(JUMP_IF_ANY_BIT, bits as u32, 2, 0),
+                load(index, 1),
+                instruction(JUMP_IF_ANY_BIT, (bits >> 32) as u32, 0, skipped),
+            ],
+            #[cfg(target_arch = "x86_64")]
+            Self::Equals { index, mask, value } => vec![
+                load(index, 0),
+                instruction(AND, mask, 0, 0),
+                instruction(JUMP_IF_EQUAL, value, 0, skipped),
+            ],
+        }
+    }
+}
 
 /// A BPF program that selects the calls to intercept. Its last instruction allows all other calls.
 pub(crate) struct SyscallFilter(Vec<sock_filter>);
@@ -73,18 +122,20 @@ impl SyscallFilter {
         Self(instructions)
     }
 
-    /// Also intercepts `call` if its argument with this index has any of the `flags`.
-    pub(crate) fn add_call_with_flags(&mut self, call: c_long, index: u32, flags: u32) {
+    /// Also intercepts `call` if all these tests of its arguments hold.
+    pub(crate) fn add_call(&mut self, call: c_long, tests: &[ArgumentTest]) {
+        // Built from its end, since a test that fails jumps over the rest.
+        let mut rule = vec![HOLD];
+        for test in tests.iter().rev() {
+            rule = [test.compile(rule.len() as u8), rule].concat();
+        }
         self.0.pop();
         self.0.extend([
-            instruction(JUMP_IF_EQUAL, call as u32, 0, 4),
-            // All supported architectures store the low half of an argument first.
-            instruction(LOAD, ARGUMENTS_OFFSET + 8 * index, 0, 0),
-            instruction(JUMP_IF_ANY_BIT, flags, 0, 1),
-            HOLD,
-            ALLOW,
-            ALLOW,
+            instruction(LOAD, NUMBER_OFFSET, 0, 0),
+            instruction(JUMP_IF_EQUAL, call as u32, 0, rule.len() as u8),
         ]);
+        self.0.extend(rule);
+        self.0.push(ALLOW);
     }
 
     /// Installs the filter for this thread and its descendants, and returns the listener. Does not
@@ -147,6 +198,11 @@ impl HeldSyscall {
         unsafe { requests::receive(listener.as_raw_fd(), &raw mut call) }?;
         let listener = Arc::clone(listener);
         Ok(Self { listener, call })
+    }
+
+    #[cfg(target_arch = "x86_64")]
+    pub(crate) const fn thread(&self) -> u32 {
+        self.call.pid
     }
 
     pub(crate) fn number(&self) -> c_long {

@@ -1,7 +1,7 @@
 //! Clock skews of node processes.
 //!
 //! A [`Skew`] is plain data, from which the node's process computes its offset whenever it reads a
-//! clock (see `vdso` in the harness). The controller therefore need not update a drifting clock.
+//! clock (see `cluster/clocks` in the harness). The controller therefore need not update a drifting clock.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -62,6 +62,8 @@ pub struct ClockCoverage {
     pub unpatched_processes: u64,
     /// The programs of these processes, each with the reason.
     pub unpatched_programs: BTreeMap<String, String>,
+    /// Why the kernel may have compared a deadline of the node with the machine's clock.
+    pub untranslated_deadlines: Option<String>,
 }
 
 /// A range of clock offsets with a direction: `10s..60s` is ahead, `-10s` behind, `±10s` either.

@@ -363,6 +363,9 @@ pub const INCOMPLETE: &str = "incomplete";
 /// The key in a proof that is true if the injection was given up after it may have acted. Such a fault
 /// disturbs the system, but does not count as tested.
 pub const ABANDONED: &str = "abandoned";
+/// The key in the proof of a clock fault that says why a node's timed waits may not have followed its clocks.
+pub const UNTRANSLATED_DEADLINES: &str = "untranslated_deadlines";
+
 /// How a fault fell short of its description.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Shortfall {

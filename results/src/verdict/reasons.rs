@@ -40,7 +40,7 @@ pub const LOST_EVIDENCE: &str = "lost-evidence";
 /// All reason codes, except those for insufficient evidence ([`TOO_LITTLE`]) and the names of
 /// anomalies.
 #[rustfmt::skip]
-pub static REASONS: [ReasonCode; 30] = [
+pub static REASONS: [ReasonCode; 31] = [
     reason_code("valid", ReasonScope::Run, "No checker found a violation, and there is enough evidence."),
     reason_code("expected-anomaly", ReasonScope::Run, "An expected anomaly was found."),
     reason_code("expected-anomaly-missing", ReasonScope::Run, "An expected anomaly was not found."),
@@ -67,6 +67,7 @@ pub static REASONS: [ReasonCode; 30] = [
     reason_code("malformed-journal", ReasonScope::Inconclusive, "The message journal is inconsistent."),
     reason_code("never-served", ReasonScope::Inconclusive, "A node exited before it was ever ready. It may have been started with wrong arguments."),
     reason_code("disk-full", ReasonScope::Inconclusive, "A node exited because the disk of this machine was full."),
+    reason_code("untranslated-deadlines", ReasonScope::Inconclusive, "A node under a clock fault may have waited in a way that Tribunal cannot adapt to its clocks, such as io_uring."),
     reason_code("machine-stood-still", ReasonScope::Inconclusive, "This machine stalled, or Tribunal was suspended, which may explain a late recovery, an error or an exit."),
     reason_code("not-answering", ReasonScope::Inconclusive, "At the end of the run, a node was down, or operations were no longer acknowledged. The system may not have recovered."),
     reason_code("partial", ReasonScope::Inconclusive, "Operations of an imported history were skipped, and may have changed values that other operations read."),

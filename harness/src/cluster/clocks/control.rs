@@ -6,10 +6,14 @@ use std::sync::{Arc, Mutex};
 
 use tribunal_nemesis::context::clocks::{ClockCoverage, ClockReading, Skew};
 
-use super::page::{ClockPage, PAGE_NAME, PageContents, SkewWords, encode_skew};
+use super::node_time::NodeTime;
+use super::page::{ClockPage, PageContents, lacks_page};
+use super::tracee::Tracee;
+use super::waits::TimedWaits;
 use crate::cluster::procfs::{node_members, process_name};
-use crate::cluster::trace_stops::{is_traced_by, status_field};
+use crate::cluster::trace_stops::is_traced_by;
 use crate::program::lock;
+use crate::program::seccomp::HeldSyscall;
 
 /// How many programs of a node, not counting their forks, can be patched at a time. Each takes a
 /// file descriptor of the controller.
@@ -20,16 +24,20 @@ const SWEEP_INTERVAL: usize = 16;
 const NAMES_MAX: usize = 16;
 const OTHER_PROGRAMS: &str = "(others)";
 
-/// Controls the clocks of a node's first process and all its descendants.
+/// Controls the clocks of all processes of a node, also across its restarts.
 #[derive(Clone, Debug)]
-pub(crate) struct ClockControl(Arc<Mutex<NodeClockState>>);
+pub(crate) struct ClockControl {
+    state: Arc<Mutex<NodeClockState>>,
+    pub(super) waits: TimedWaits,
+}
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct NodeClockState {
-    /// The node's first process, which leads its process group.
-    pid: u32,
-    /// The active skew. All pages get the same words, so drifts and strobes have a common origin.
-    skew: Option<(Skew, SkewWords)>,
+    /// The node's latest first process, which leads its process group, or why its clocks cannot be skewed.
+    pid: Result<u32, String>,
+    /// The active skew.
+    skew: Option<Skew>,
+    time: NodeTime,
     /// Each page with the name of its program.
     pages: Vec<(String, ClockPage)>,
     added_since_sweep: usize,
@@ -39,6 +47,8 @@ struct NodeClockState {
     unpatched: BTreeMap<u32, (String, String)>,
     /// Whether a process is no longer traced, so that programs may have started unnoticed.
     has_untraced: bool,
+    /// A program that had an io_uring when the clocks changed.
+    ring_user: Option<String>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -69,20 +79,38 @@ fn bounded_entry<'a, T: Default>(map: &'a mut BTreeMap<String, T>, program: &str
 }
 
 impl ClockControl {
-    pub(super) fn new(pid: u32, skew: Option<&Skew>) -> Result<Self, String> {
-        let control = Self(Arc::new(Mutex::new(NodeClockState {
-            pid,
-            ..NodeClockState::default()
-        })));
-        control.set(skew)?;
-        Ok(control)
+    #[expect(clippy::unnecessary_wraps, reason = "it fails on other architectures")]
+    pub(crate) fn new() -> Result<Self, String> {
+        let state = NodeClockState {
+            pid: Err("the node was never started".into()),
+            skew: None,
+            time: NodeTime::default(),
+            pages: Vec::new(),
+            added_since_sweep: 0,
+            evidence: SkewEvidence::default(),
+            unpatched: BTreeMap::new(),
+            has_untraced: false,
+            ring_user: None,
+        };
+        Ok(Self {
+            state: Arc::new(Mutex::new(state)),
+            waits: TimedWaits::default(),
+        })
+    }
+
+    pub(super) fn record_start(&self, pid: Result<u32, String>) {
+        lock(&self.state).pid = pid;
+    }
+
+    /// Handles a call that the node's filter holds for its deadline.
+    pub(crate) fn serve_timed_call(&self, call: HeldSyscall) {
+        self.waits.serve(call);
     }
 
     /// Sets the skew, or removes it if `None`. Returns the state that is read back from the pages.
     pub(crate) fn set(&self, skew: Option<&Skew>) -> Result<ClockReading, String> {
-        let state = &mut *lock(&self.0);
-        let words = skew.map(encode_skew).transpose()?;
-        state.skew = skew.cloned().zip(words);
+        let state = &mut *lock(&self.state);
+        state.skew = skew.cloned();
         if skew.is_some() {
             state.evidence = SkewEvidence::default();
             for (program, reason) in state.unpatched.values() {
@@ -95,25 +123,37 @@ impl ClockControl {
         for (_, page) in &mut state.pages {
             result = page.begin_change().and(result);
         }
+        state.time.change(skew);
+        self.waits.change_time(state.time);
         for (_, page) in &mut state.pages {
-            result = page.end_change(words.as_ref()).and(result);
+            if skew.is_some() {
+                result = page.reset_count().and(result);
+            }
+            result = page.end_change(&state.time).and(result);
+        }
+        if state.ring_user.is_none() {
+            let mut processes = state.pid.iter().flat_map(|pid| node_members(*pid));
+            state.ring_user = processes
+                .find(|process| has_io_uring(*process))
+                .map(process_name);
         }
         result.map_err(page_error)?;
         state.read()
     }
 
     pub(crate) fn read(&self) -> Result<ClockReading, String> {
-        lock(&self.0).read()
+        lock(&self.state).read()
     }
 
     /// Which programs read the last skew, and which processes it could not reach.
     pub(crate) fn coverage(&self) -> Result<ClockCoverage, String> {
         let (mut evidence, untraced_group) = {
-            let state = lock(&self.0);
-            (
-                state.sum_evidence()?,
-                state.has_untraced.then_some(state.pid),
-            )
+            let state = lock(&self.state);
+            let pid = state.pid.clone()?;
+            let mut evidence = state.sum_evidence()?;
+            let ring = (state.ring_user.as_ref()).map(|program| format!("{program} uses io_uring"));
+            evidence.coverage.untranslated_deadlines = ring.or_else(|| self.waits.failure());
+            (evidence, state.has_untraced.then_some(pid))
         };
         for process in untraced_group.into_iter().flat_map(node_members) {
             if !is_traced_by(process, std::process::id()) && lacks_page(process) {
@@ -127,7 +167,7 @@ impl ClockControl {
     /// Writes the active skew to a page that a process has just mapped, and keeps it up to date.
     pub(super) fn add_page(&self, process: u32, mut page: ClockPage) -> Result<(), String> {
         let program = process_name(process);
-        let mut state = lock(&self.0);
+        let mut state = lock(&self.state);
         state.added_since_sweep += 1;
         if state.added_since_sweep >= SWEEP_INTERVAL || state.pages.len() >= PAGES_MAX {
             state.drop_unused_pages();
@@ -135,24 +175,24 @@ impl ClockControl {
         if state.pages.len() >= PAGES_MAX {
             return Err(format!("the node runs more than {PAGES_MAX} programs"));
         }
-        let words = state.skew.as_ref().map(|(_, words)| words);
-        page.end_change(words).map_err(page_error)?;
+        page.end_change(&state.time).map_err(page_error)?;
         state.pages.push((program, page));
         Ok(())
     }
 
     /// Records that a process has the clocks of the machine.
     pub(super) fn add_unpatched(&self, process: u32, reason: String) {
-        lock(&self.0).add_unpatched(process, (process_name(process), reason));
+        self.waits.expect_exceptions();
+        lock(&self.state).add_unpatched(process, (process_name(process), reason));
     }
 
     /// Records a fork, whose child has the same clocks as the thread `parent`.
     pub(super) fn add_fork(&self, parent: u32, child: u32) {
-        let mut state = lock(&self.0);
+        let mut state = lock(&self.state);
         if state.unpatched.is_empty() {
             return;
         }
-        let parent = status_field(parent, "Tgid").and_then(|id| id.parse::<u32>().ok());
+        let parent = Tracee(parent).process();
         if let Some(cause) = parent.and_then(|id| state.unpatched.get(&id).cloned()) {
             state.add_unpatched(child, cause);
         }
@@ -160,12 +200,13 @@ impl ClockControl {
 
     /// Records that the program of a process has ended, by an exit or an exec.
     pub(super) fn remove_program(&self, process: u32) {
-        lock(&self.0).unpatched.remove(&process);
+        lock(&self.state).unpatched.remove(&process);
     }
 
     /// Records that a process continues without being traced.
     pub(super) fn add_untraced(&self, process: u32) {
-        let mut state = lock(&self.0);
+        self.waits.expect_exceptions();
+        let mut state = lock(&self.state);
         state.unpatched.remove(&process);
         state.has_untraced = true;
     }
@@ -173,20 +214,16 @@ impl ClockControl {
 
 impl NodeClockState {
     fn read(&self) -> Result<ClockReading, String> {
-        // Between two programs, the node may have no page. The next one gets the active skew.
-        let mut skew = self.skew.as_ref().map(|(skew, _)| skew.clone());
-        for (index, (program, page)) in self.pages.iter().enumerate() {
-            let stored = page.read().map_err(page_error)?.skew;
-            if index > 0 && stored != skew {
+        for (program, page) in &self.pages {
+            if page.read().map_err(page_error)?.time != self.time {
                 return Err(format!("the clock of {program} differs from the node's"));
             }
-            skew = stored;
         }
         let evidence = self.sum_evidence()?;
         let readings = evidence.coverage.readings_by_program.values();
         Ok(ClockReading {
-            pid: self.pid,
-            skew,
+            pid: self.pid.clone()?,
+            skew: self.skew.clone(),
             moved_readings: readings.fold(0, |sum, count| sum.saturating_add(*count)),
             last_moved_by_ns: evidence.last_moved_by_ns,
         })
@@ -220,12 +257,13 @@ impl NodeClockState {
     }
 }
 
-/// Whether a process has no page, or may have none. One that is exiting has no mappings at all.
-fn lacks_page(process: u32) -> bool {
-    match std::fs::read(format!("/proc/{process}/maps")) {
-        Ok(maps) => !maps.is_empty() && !String::from_utf8_lossy(&maps).contains(PAGE_NAME),
-        Err(error) => error.kind() == io::ErrorKind::PermissionDenied,
-    }
+/// Whether a process can give the kernel deadlines through shared memory, where no filter sees them.
+fn has_io_uring(process: u32) -> bool {
+    let descriptors = std::fs::read_dir(format!("/proc/{process}/fd"))
+        .into_iter()
+        .flatten();
+    let mut targets = descriptors.filter_map(|entry| std::fs::read_link(entry.ok()?.path()).ok());
+    targets.any(|target| target.as_os_str() == "anon_inode:[io_uring]")
 }
 
 fn page_error(error: io::Error) -> String {

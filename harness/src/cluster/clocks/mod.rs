@@ -18,43 +18,59 @@
 //! | `tracer` | follows the processes of a node, and passes their signals on |
 //! | `tracee` | the ptrace requests and events of one thread |
 //! | `patch` | patches the vDSO of a process that is stopped at its exec |
-//! | `setuid` | restarts a setuid program whose privileges tracing would take |
 //! | `elf` | reads the vDSO and the symbols of programs |
 //! | `stub` | the machine code |
 //! | `control` | keeps the pages of a node equal, and sums up their evidence |
 //! | `page` | reads and writes one page |
+//! | `node_time` | how each clock differs from the machine's |
+//! | `waits` | translates the deadlines that programs give the kernel |
+//! | `timed_call` | the system calls that take such a deadline |
+//! | `timers` | the timers that wait for one |
 //!
 //! Limits: x86-64 Linux. Programs that make raw system calls are not affected, which is detected,
-//! since the stub counts the readings that it skews. Kernel timers are not skewed.
+//! since the stub counts the readings that it skews. Relative timeouts are not skewed.
 
 #[cfg(target_arch = "x86_64")]
 mod control;
 #[cfg(target_arch = "x86_64")]
 mod elf;
 #[cfg(target_arch = "x86_64")]
+mod node_time;
+#[cfg(target_arch = "x86_64")]
 mod page;
 #[cfg(target_arch = "x86_64")]
 mod patch;
-#[cfg(target_arch = "x86_64")]
-mod setuid;
 #[cfg(target_arch = "x86_64")]
 mod stub;
 #[cfg(test)]
 #[cfg(target_arch = "x86_64")]
 mod tests;
 #[cfg(target_arch = "x86_64")]
+mod timed_call;
+#[cfg(target_arch = "x86_64")]
+mod timers;
+#[cfg(target_arch = "x86_64")]
 mod tracee;
 #[cfg(target_arch = "x86_64")]
 mod tracer;
+#[cfg(test)]
+#[cfg(target_arch = "x86_64")]
+mod wait_tests;
+#[cfg(target_arch = "x86_64")]
+mod waits;
 
 #[cfg(target_arch = "x86_64")]
 pub(crate) use self::tracee::request_delay;
 #[cfg(not(target_arch = "x86_64"))]
 pub(crate) use self::unsupported::request_delay;
 #[cfg(not(target_arch = "x86_64"))]
-pub(super) use self::unsupported::{ClockControl, PendingClocks};
+pub(super) use self::unsupported::{ClockControl, PendingClocks, add_timed_calls, is_timed_call};
 #[cfg(target_arch = "x86_64")]
-pub(super) use self::{control::ClockControl, tracer::PendingClocks};
+pub(super) use self::{
+    control::ClockControl,
+    timed_call::{add_timed_calls, is_timed_call},
+    tracer::PendingClocks,
+};
 
 /// On other architectures, clocks cannot be skewed.
 #[cfg(not(target_arch = "x86_64"))]
@@ -64,11 +80,21 @@ mod unsupported {
 
     use tribunal_nemesis::context::clocks::{ClockCoverage, ClockReading, Skew};
 
+    use crate::program::seccomp::{HeldSyscall, SyscallFilter};
+
     /// A placeholder for platforms without clock faults. No value of this type can exist.
-    #[derive(Debug)]
+    #[derive(Clone, Debug)]
     pub(crate) struct ClockControl(Infallible);
 
     impl ClockControl {
+        pub(crate) fn new() -> Result<Self, String> {
+            Err("clock faults require x86-64 Linux".into())
+        }
+
+        pub(crate) fn serve_timed_call(&self, _: HeldSyscall) {
+            match self.0 {}
+        }
+
         pub(crate) fn set(&self, _: Option<&Skew>) -> Result<ClockReading, String> {
             match self.0 {}
         }
@@ -86,14 +112,20 @@ mod unsupported {
         false
     }
 
+    pub(crate) fn add_timed_calls(_: &mut SyscallFilter) {}
+
+    pub(crate) fn is_timed_call(_: nix::libc::c_long) -> bool {
+        false
+    }
+
     pub(crate) struct PendingClocks(Infallible);
 
     impl PendingClocks {
-        pub(crate) fn trace(_: &mut Command, _: Option<&Skew>) -> Result<Self, String> {
-            Err("clock faults require x86-64 Linux".into())
+        pub(crate) fn trace(_: &mut Command, clocks: &ClockControl) -> std::io::Result<Self> {
+            match clocks.0 {}
         }
 
-        pub(crate) fn wait(self) -> Result<ClockControl, String> {
+        pub(crate) fn wait(self) {
             match self.0 {}
         }
     }

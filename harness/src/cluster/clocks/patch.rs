@@ -11,14 +11,14 @@ use std::io;
 use std::os::unix::fs::FileExt;
 
 use nix::errno::Errno;
-use nix::libc::{self, c_long, user_regs_struct};
+use nix::libc::{self, user_regs_struct};
 use nix::sys::ptrace;
 
 use super::control::ClockControl;
 use super::elf::VdsoImage;
 use super::page::{ClockPage, PAGE_BYTES, PAGE_NAME};
-use super::setuid::repeat_exec_arguments;
 use super::stub;
+use super::timed_call::write_arguments;
 use super::tracee::Tracee;
 
 const IMAGE_BYTES_MAX: u64 = 1 << 16;
@@ -34,12 +34,8 @@ const NAME_DISTANCE: u64 = 64;
 enum PatchStep {
     Exec,
     CreateFile,
-    MapFile {
-        descriptor: u64,
-    },
+    MapFile { descriptor: u64 },
     CloseFile,
-    /// The process must be detached, and then executes its program again.
-    RepeatExec,
 }
 
 /// A patch in progress.
@@ -105,11 +101,6 @@ impl VdsoPatch {
             return None;
         }
         let outcome = match self.start_next_call(clocks) {
-            Ok(true) if self.repeats_exec() => {
-                return Some(Err(
-                    "it is setuid or setgid, which only root can trace".into()
-                ));
-            }
             Ok(true) => return None,
             Ok(false) => self.outcome.clone(),
             Err(reason) => Err(reason),
@@ -119,11 +110,6 @@ impl VdsoPatch {
             let _ = ptrace::setregs(self.process.pid(), registers);
         }
         Some(outcome)
-    }
-
-    /// Whether the process must be detached, since it is about to repeat its exec.
-    pub(super) fn repeats_exec(&self) -> bool {
-        matches!(self.step, PatchStep::RepeatExec)
     }
 
     /// Uses the result of the last system call, and prepares the next. Returns false if none is left.
@@ -137,7 +123,11 @@ impl VdsoPatch {
         let (step, number, arguments) = match self.step {
             PatchStep::Exec => {
                 self.start_registers = Some(registers);
-                self.choose_first_call(registers.rsp)?
+                let name = registers.rsp.wrapping_sub(NAME_DISTANCE);
+                self.write(name, format!("{PAGE_NAME}\0").as_bytes())?;
+                let flags = u64::from(libc::MFD_CLOEXEC | libc::MFD_ALLOW_SEALING);
+                let arguments = [name, flags, 0, 0, 0, 0];
+                (PatchStep::CreateFile, libc::SYS_memfd_create, arguments)
             }
             PatchStep::CreateFile => {
                 let descriptor = result?;
@@ -152,28 +142,16 @@ impl VdsoPatch {
                 let arguments = [descriptor, 0, 0, 0, 0, 0];
                 (PatchStep::CloseFile, libc::SYS_close, arguments)
             }
-            PatchStep::CloseFile | PatchStep::RepeatExec => return Ok(false),
+            PatchStep::CloseFile => return Ok(false),
         };
         registers.rip = self.syscall_address;
         // Keeps the kernel from treating the registers as an interrupted system call to restart.
         registers.orig_rax = u64::MAX;
         registers.rax = number.cast_unsigned();
-        [registers.rdi, registers.rsi, registers.rdx, _, _, _] = arguments;
-        [_, _, _, registers.r10, registers.r8, registers.r9] = arguments;
+        write_arguments(&mut registers, arguments);
         ptrace::setregs(self.process.pid(), registers).map_err(failed)?;
         (self.step, self.is_before_entry) = (step, true);
         Ok(true)
-    }
-
-    fn choose_first_call(&self, stack: u64) -> Result<(PatchStep, c_long, [u64; 6]), String> {
-        if let Some(arguments) = repeat_exec_arguments(self.process, &self.memory, stack) {
-            return Ok((PatchStep::RepeatExec, libc::SYS_execve, arguments));
-        }
-        let name = stack.wrapping_sub(NAME_DISTANCE);
-        self.write(name, format!("{PAGE_NAME}\0").as_bytes())?;
-        let flags = u64::from(libc::MFD_CLOEXEC | libc::MFD_ALLOW_SEALING);
-        let arguments = [name, flags, 0, 0, 0, 0];
-        Ok((PatchStep::CreateFile, libc::SYS_memfd_create, arguments))
     }
 
     /// Hands the mapped page to `clocks`, and redirects the clock functions to the stub.

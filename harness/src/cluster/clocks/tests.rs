@@ -1,12 +1,13 @@
 //! Skews the clocks of real programs.
 
 use std::io::{BufRead, BufReader, Write};
-use std::process::{Child, ChildStdout, Command, ExitStatus, Stdio};
+use std::process::{Child, ChildStdout, ExitStatus, Stdio};
 
 use nix::time::{ClockId, clock_gettime};
 use tribunal_nemesis::context::clocks::{ClockKind, Skew};
 
 use super::*;
+use crate::cluster::held_calls::CallHandlers;
 
 /// A program that answers each line of input by the times of its clocks.
 struct ClockReader {
@@ -17,7 +18,7 @@ struct ClockReader {
 
 /// Set for the child: this test program, which then runs only the function below.
 const READER_VARIABLE: &str = "TRIBUNAL_TEST_CLOCK_READER";
-const NAME: &str = "cluster::vdso::tests::subprocess_clock_reader";
+const NAME: &str = "cluster::clocks::tests::subprocess_clock_reader";
 
 fn nanos(clock: ClockId) -> i128 {
     let now = clock_gettime(clock).unwrap();
@@ -43,15 +44,26 @@ fn subprocess_clock_reader() {
     }
 }
 
-fn spawn(program: &str, args: &[&str], skew: Option<&Skew>) -> (Child, ClockControl) {
-    let mut command = Command::new(program);
+pub(super) fn spawn(program: &str, args: &[&str], skew: Option<&Skew>) -> (Child, ClockControl) {
+    let mut command = tokio::process::Command::new(program);
     command
         .args(args)
         .env(READER_VARIABLE, "")
         .stdin(Stdio::piped())
         .stdout(Stdio::piped());
-    let clocks = PendingClocks::trace(&mut command, skew).unwrap();
-    (command.spawn().unwrap(), clocks.wait().unwrap())
+    let clocks = ClockControl::new().unwrap();
+    let _not_started = clocks.set(skew);
+    let handlers = CallHandlers {
+        clocks: Some(clocks.clone()),
+        ..CallHandlers::default()
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread().build();
+    (runtime.unwrap()).block_on(async { handlers.apply_to(&mut command).unwrap() });
+    let pending = PendingClocks::trace(command.as_std_mut(), &clocks).unwrap();
+    let child = command.as_std_mut().spawn().unwrap();
+    pending.wait();
+    clocks.read().unwrap();
+    (child, clocks)
 }
 
 impl ClockReader {
@@ -100,7 +112,7 @@ impl Drop for ClockReader {
 }
 
 /// Reaps a child that exits. `waitpid` would report its ptrace stops to this thread, too.
-fn reap(child: &mut Child) -> ExitStatus {
+pub(super) fn reap(child: &mut Child) -> ExitStatus {
     while crate::cluster::procfs::is_alive(child.id()) {
         std::thread::yield_now();
     }

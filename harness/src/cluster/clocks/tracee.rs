@@ -2,7 +2,7 @@
 //! real-time signals, which every program that uses threads may send.
 #![expect(
     unsafe_code,
-    reason = "calls `waitid` and `ptrace` with any signal number"
+    reason = "calls `waitid` and `ptrace` with any signal number, and system calls without a wrapper"
 )]
 
 use std::os::unix::process::parent_id;
@@ -92,6 +92,55 @@ impl Tracee {
         Pid::from_raw(self.0.cast_signed())
     }
 
+    pub(super) fn exists(self) -> bool {
+        std::fs::exists(format!("/proc/{}", self.0)).unwrap_or(false)
+    }
+
+    pub(super) fn process(self) -> Option<u32> {
+        status_field(self.0, "Tgid")?.parse().ok()
+    }
+
+    /// A file in the thread's directory of `/proc`.
+    pub(super) fn read_proc_file(self, name: &str) -> Option<String> {
+        std::fs::read_to_string(format!("/proc/{}/{name}", self.0)).ok()
+    }
+
+    pub(super) fn write_words(self, address: u64, words: &[i64]) -> Result<(), Errno> {
+        let mut places = (address..).step_by(size_of::<i64>()).zip(words);
+        places.try_for_each(|(place, word)| {
+            ptrace::write(
+                self.pid(),
+                std::ptr::without_provenance_mut(place as usize),
+                *word,
+            )
+        })
+    }
+
+    /// Makes a traced thread of this process stop for its tracer. Returns whether the request was sent.
+    pub(super) fn request_stop(self, process: u32) -> bool {
+        self.send_marked_stop(process, Duration::ZERO)
+    }
+
+    /// Whether the thread has yet to receive a requested stop.
+    pub(super) fn has_pending_stop(self) -> bool {
+        let pending =
+            status_field(self.0, "SigPnd").and_then(|mask| u64::from_str_radix(&mask, 16).ok());
+        pending.is_some_and(|mask| mask >> (libc::SIGSTOP - 1) & 1 == 1)
+    }
+
+    /// Sends a marked SIGSTOP, which cannot be blocked, and which the tracer does not deliver.
+    fn send_marked_stop(self, process: u32, delay: Duration) -> bool {
+        // The words of a `siginfo_t`: signal and error number, code, sender, value.
+        let mut info = [0_u64; 16];
+        info[0] = libc::SIGSTOP as u64;
+        info[1] = u64::from(libc::SI_QUEUE.cast_unsigned());
+        info[3] = DELAY_MARK << 32 | u64::from(u32::try_from(delay.as_micros()).unwrap_or(0));
+        let (call, signal) = (libc::SYS_rt_tgsigqueueinfo, c_long::from(libc::SIGSTOP));
+        let (process, thread) = (c_long::from(process), c_long::from(self.0));
+        // SAFETY: the kernel reads one `siginfo_t`, which has the size of `info`.
+        unsafe { libc::syscall(call, process, thread, signal, info.as_ptr()) == 0 }
+    }
+
     /// Consumes the current event, if there is one. An exit is consumed only if `may_reap`, which
     /// passes it on to the parent.
     pub(super) fn take_event(self, may_reap: bool) -> Option<TraceEvent> {
@@ -133,7 +182,7 @@ impl Tracee {
         is_from_kernel && !has_signal_handler(self.0, signal)
     }
 
-    /// The delay, if the signal that is being delivered comes from [`request_delay`].
+    /// The delay, if the signal that is being delivered is a marked SIGSTOP.
     pub(super) fn requested_delay(self, signal: c_int) -> Option<Duration> {
         if signal != libc::SIGSTOP {
             return None;
@@ -147,20 +196,23 @@ impl Tracee {
 }
 
 /// Asks the parent of this process to hold up a thread that it traces, since a thread can have only
-/// one tracer. The request is a marked SIGSTOP, which cannot be blocked, and which the tracer does
-/// not deliver. Returns whether it was sent.
+/// one tracer. Returns whether the request was sent.
 pub(crate) fn request_delay(thread: Pid, delay: Duration) -> bool {
-    let id = thread.as_raw().cast_unsigned();
-    let process = status_field(id, "Tgid").and_then(|id| id.parse::<c_long>().ok());
-    let Some(process) = process.filter(|_| is_traced_by(id, parent_id())) else {
-        return false;
-    };
-    // The words of a `siginfo_t`: signal and error number, code, sender, value.
-    let mut info = [0_u64; 16];
-    info[0] = libc::SIGSTOP as u64;
-    info[1] = u64::from(libc::SI_QUEUE.cast_unsigned());
-    info[3] = DELAY_MARK << 32 | u64::from(u32::try_from(delay.as_micros()).unwrap_or(0));
-    let (call, signal) = (libc::SYS_rt_tgsigqueueinfo, c_long::from(libc::SIGSTOP));
-    // SAFETY: the kernel reads one `siginfo_t`, which has the size of `info`.
-    unsafe { libc::syscall(call, process, c_long::from(id), signal, info.as_ptr()) == 0 }
+    let thread = Tracee(thread.as_raw().cast_unsigned());
+    let process = thread
+        .process()
+        .filter(|_| is_traced_by(thread.0, parent_id()));
+    process.is_some_and(|process| thread.send_marked_stop(process, delay))
+}
+
+/// Whether tokio learns of a child's exit from a pidfd (Linux 5.10). Otherwise it calls `waitpid`
+/// at every SIGCHLD, and would take a ptrace stop for an exit.
+pub(super) fn has_pidfd() -> bool {
+    let own = c_long::from(std::process::id());
+    let flags = c_long::from(libc::O_NONBLOCK);
+    // SAFETY: the call takes only integers, and nothing else owns the descriptor that it returns.
+    unsafe {
+        let descriptor = libc::syscall(libc::SYS_pidfd_open, own, flags);
+        descriptor >= 0 && libc::close(descriptor as c_int) == 0
+    }
 }

@@ -2,7 +2,7 @@
 //!
 //! The node's first process is attached before its exec, and the kernel attaches every thread and
 //! process that descends from it. So later changes of user, parent or dumpability do not matter.
-//! Tracees stop only for signals, forks and execs, not for other system calls. If the controller
+//! Tracees stop only for signals, forks and execs, and for the system calls that `waits` asks for. If the controller
 //! dies, the kernel kills them all.
 
 use std::collections::BTreeMap;
@@ -20,12 +20,11 @@ use nix::cmsg_space;
 use nix::libc::{self, c_int};
 use nix::sys::ptrace::{self, Options};
 use nix::sys::socket::{ControlMessageOwned, MsgFlags, recvmsg, setsockopt, sockopt};
-use tribunal_nemesis::context::clocks::Skew;
 
 use super::control::ClockControl;
 use super::elf::read_symbol_names;
 use super::patch::VdsoPatch;
-use super::tracee::{TraceEvent, Tracee, peek_event};
+use super::tracee::{TraceEvent, Tracee, has_pidfd, peek_event};
 use crate::cluster::procfs::parent;
 use crate::cluster::trace_stops::set_paused;
 
@@ -43,37 +42,40 @@ const START_TIMEOUT: Duration = Duration::from_secs(60);
 const REAP_INTERVAL: Duration = Duration::from_millis(1);
 const REAP_CHECKS_MAX: u32 = 5_000;
 
-type StartResult = Result<ClockControl, String>;
+/// The id of the first process, or why its clocks cannot be skewed.
+type StartResult = Result<u32, String>;
 
 /// The clocks of a process that is about to be started.
-pub(crate) struct PendingClocks(Receiver<StartResult>);
+pub(crate) struct PendingClocks {
+    clocks: ClockControl,
+    started: Receiver<StartResult>,
+}
 
 impl PendingClocks {
-    /// Starts a thread that traces the command's process, with `skew` from its first instruction.
+    /// Starts a thread that traces the command's process, with these clocks from its first instruction.
     /// The thread ends with the last process that it traces, or with an unused command.
     #[expect(
         unsafe_code,
         reason = "`pre_exec` is needed: the child must wait until it is traced"
     )]
-    pub(crate) fn trace(command: &mut Command, skew: Option<&Skew>) -> Result<Self, String> {
-        let failed = |e: io::Error| format!("cannot start to trace the node: {e}");
-        let (ours, mut theirs) = UnixStream::pair().map_err(failed)?;
+    pub(crate) fn trace(command: &mut Command, clocks: &ClockControl) -> io::Result<Self> {
+        let (ours, mut theirs) = UnixStream::pair()?;
         // The kernel then tells the child's id, which a child in a PID namespace does not know.
-        setsockopt(&ours, sockopt::PassCred, &true).map_err(|e| failed(e.into()))?;
+        setsockopt(&ours, sockopt::PassCred, &true)?;
         let (report, started) = sync_channel(1);
-        let skew = skew.cloned();
+        let traced = clocks.clone();
         let trace = move || {
-            let attached = attach(&ours, skew.as_ref());
+            let attached = attach(&ours);
             // Other children may have inherited the socket, so closing it would not wake this one.
             let _ = ours.shutdown(Shutdown::Both);
             drop(ours);
             match attached {
-                Ok((first, clocks)) => NodeTracer::new(first, clocks, report).run(),
+                Ok(first) => NodeTracer::new(first, traced, report).run(),
                 Err(reason) => drop(report.send(Err(reason))),
             }
         };
         let thread = std::thread::Builder::new().name("clocks".into());
-        thread.spawn(trace).map_err(failed)?;
+        thread.spawn(trace)?;
         // SAFETY: only system calls on a socket, and no allocation.
         unsafe {
             command.pre_exec(move || {
@@ -83,21 +85,24 @@ impl PendingClocks {
                 Ok(())
             });
         }
-        Ok(Self(started))
+        Ok(Self {
+            clocks: clocks.clone(),
+            started,
+        })
     }
 
-    /// Waits until the first program is patched. The command must have been spawned.
-    ///
-    /// # Errors
-    /// The reason why its clocks cannot be skewed. The process runs anyway.
-    pub(crate) fn wait(self) -> StartResult {
-        let started = self.0.recv_timeout(START_TIMEOUT);
-        started.map_err(|_| "the process did not reach its first instruction".to_owned())?
+    /// Waits until the first program is patched. The command must have been spawned, and runs even if
+    /// its clocks cannot be skewed.
+    pub(crate) fn wait(self) {
+        let outcome = self.started.recv_timeout(START_TIMEOUT);
+        let outcome = outcome
+            .unwrap_or_else(|_| Err("the process did not reach its first instruction".into()));
+        self.clocks.record_start(outcome);
     }
 }
 
 /// Attaches to the process that writes to the socket.
-fn attach(socket: &UnixStream, skew: Option<&Skew>) -> Result<(Tracee, ClockControl), String> {
+fn attach(socket: &UnixStream) -> Result<Tracee, String> {
     let (mut byte, mut space) = ([0], cmsg_space!(libc::ucred));
     let sender = loop {
         let mut buffers = [IoSliceMut::new(&mut byte)];
@@ -114,10 +119,9 @@ fn attach(socket: &UnixStream, skew: Option<&Skew>) -> Result<(Tracee, ClockCont
         return Err("the process exited before exec".into());
     };
     let first = Tracee(sender.pid().cast_unsigned());
-    let clocks = ClockControl::new(first.0, skew)?;
     ptrace::seize(first.pid(), OPTIONS)
         .map_err(|e| format!("the kernel or a sandbox refuses ptrace: {e}"))?;
-    Ok((first, clocks))
+    Ok(first)
 }
 
 struct NodeTracer {
@@ -175,6 +179,7 @@ impl NodeTracer {
     }
 
     fn handle_event(&mut self, tracee: Tracee, event: TraceEvent) {
+        self.clocks.waits.handle_stop(tracee, event);
         match event {
             TraceEvent::Exit => self.forget_program(tracee),
             TraceEvent::Exec => {
@@ -211,7 +216,9 @@ impl NodeTracer {
     }
 
     fn resume(&self, tracee: Tracee, signal: c_int) {
-        tracee.resume(signal, self.patches.contains_key(&tracee));
+        let stops_at_calls =
+            self.patches.contains_key(&tracee) || self.clocks.waits.stops_at_calls(tracee);
+        tracee.resume(signal, stops_at_calls);
     }
 
     fn forget_program(&mut self, process: Tracee) {
@@ -221,8 +228,7 @@ impl NodeTracer {
 
     /// Lets a new program run, after its patch has succeeded or failed.
     fn start_program(&mut self, process: Tracee, outcome: Result<(), String>) {
-        let patch = self.patches.remove(&process);
-        let repeats_exec = patch.is_some_and(|patch| patch.repeats_exec());
+        self.patches.remove(&process);
         // A process that was killed during its patch has not run with any clock.
         if let Err(reason) = &outcome
             && ptrace::getsiginfo(process.pid()).is_ok()
@@ -230,7 +236,7 @@ impl NodeTracer {
             self.clocks.add_unpatched(process.0, reason.clone());
         }
         let is_refused = self.report.is_some() && outcome.is_err();
-        if is_refused || repeats_exec || !self.can_follow || uses_ptrace(process) {
+        if is_refused || !self.can_follow || uses_ptrace(process) {
             self.clocks.add_untraced(process.0);
             process.detach(0);
         } else {
@@ -238,7 +244,7 @@ impl NodeTracer {
         }
         if let Some(report) = self.report.take() {
             let failed = |reason| format!("cannot skew process {}: {reason}", process.0);
-            let _ = report.send(outcome.map(|()| self.clocks.clone()).map_err(failed));
+            let _ = report.send(outcome.map(|()| self.first.0).map_err(failed));
         }
     }
 
@@ -266,17 +272,4 @@ fn uses_ptrace(process: Tracee) -> bool {
     let program = File::open(format!("/proc/{}/exe", process.0)).ok();
     let names = program.as_ref().and_then(read_symbol_names);
     names.is_some_and(|names| TRACER_SYMBOLS.iter().any(|symbol| names.contains(symbol)))
-}
-
-/// Whether tokio learns of a child's exit from a pidfd (Linux 5.10). Otherwise it calls `waitpid`
-/// at every SIGCHLD, and would take a ptrace stop for an exit.
-#[expect(unsafe_code, reason = "`pidfd_open(2)` has no safe wrapper")]
-fn has_pidfd() -> bool {
-    let own = libc::c_long::from(std::process::id());
-    let flags = libc::c_long::from(libc::O_NONBLOCK);
-    // SAFETY: the call takes only integers, and nothing else owns the descriptor that it returns.
-    unsafe {
-        let descriptor = libc::syscall(libc::SYS_pidfd_open, own, flags);
-        descriptor >= 0 && libc::close(descriptor as c_int) == 0
-    }
 }

@@ -1,5 +1,5 @@
-//! Makes the clocks of some nodes run fast or slow. Healing sets the clocks back to the correct
-//! time in one jump.
+//! Makes the clocks of some nodes run fast or slow. Healing sets the wall clock right in one jump,
+//! while the monotonic clock keeps its offset.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use serde_json::Value as Json;
 use tribunal_results::options::{DurationRange, OptionError};
 
 use super::ClockFault;
-use crate::context::clocks::{ClockOffsetRange, Skew, signed};
+use crate::context::clocks::{ClockKind, ClockOffsetRange, Skew, signed};
 
 /// The fault `clock-drift`.
 #[derive(Debug)]
@@ -67,7 +67,7 @@ impl ClockFault for ClockDrift {
         Ok(())
     }
 
-    fn draw(options: &Options, rng: &mut Pcg64Mcg) -> (Skew, String) {
+    fn draw(options: &Options, _: &[ClockKind], rng: &mut Pcg64Mcg) -> (Skew, String) {
         let drift_ppb = options.rate.draw_ns(rng.random(), rng.random());
         let skew = Skew {
             drift_ppb,

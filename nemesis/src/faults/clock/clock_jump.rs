@@ -1,4 +1,4 @@
-//! Moves the clocks of some nodes ahead or back; healing corrects them.
+//! Moves the clocks of some nodes ahead or back. Healing corrects them, but never turns the monotonic clock back.
 
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
@@ -7,29 +7,19 @@ use serde::Deserialize;
 use tribunal_results::options::{DurationRange, OptionError};
 
 use super::ClockFault;
-use crate::context::clocks::{ClockOffsetRange, Skew, signed};
+use crate::context::clocks::{ClockKind, ClockOffsetRange, Skew, signed};
 
 /// The fault `clock-jump`.
 #[derive(Debug)]
 pub struct ClockJump;
 
 /// Options besides `nodes` and `clocks`.
-#[derive(Debug, Deserialize, JsonSchema)]
+#[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Options {
-    /// The offset, sampled for each node.
-    by: ClockOffsetRange,
-}
-
-impl Default for Options {
-    fn default() -> Self {
-        Self {
-            by: ClockOffsetRange {
-                by: DurationRange::millis(100, 60_000),
-                ahead: None,
-            },
-        }
-    }
+    /// The offset, sampled for each node. The default is `±100ms..60s`, or `+100ms..60s` if `clocks` has
+    /// `monotonic`.
+    by: Option<ClockOffsetRange>,
 }
 
 impl ClockFault for ClockJump {
@@ -43,8 +33,13 @@ impl ClockFault for ClockJump {
         Ok(())
     }
 
-    fn draw(options: &Options, rng: &mut Pcg64Mcg) -> (Skew, String) {
-        let offset_ns = options.by.draw_ns(rng.random(), rng.random());
+    fn draw(options: &Options, clocks: &[ClockKind], rng: &mut Pcg64Mcg) -> (Skew, String) {
+        let by = options.by.unwrap_or(ClockOffsetRange {
+            by: DurationRange::millis(100, 60_000),
+            // No real machine turns that clock back.
+            ahead: clocks.contains(&ClockKind::Monotonic).then_some(true),
+        });
+        let offset_ns = by.draw_ns(rng.random(), rng.random());
         let skew = Skew {
             offset_ns,
             ..Skew::default()

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use tribunal_results::options::{DurationRange, HumanDuration, OptionError};
 
 use super::ClockFault;
-use crate::context::clocks::{ClockOffsetRange, Skew, signed};
+use crate::context::clocks::{ClockKind, ClockOffsetRange, Skew, signed};
 
 /// The fault `clock-strobe`.
 #[derive(Debug)]
@@ -55,7 +55,7 @@ impl ClockFault for ClockStrobe {
         Ok(())
     }
 
-    fn draw(options: &Options, rng: &mut Pcg64Mcg) -> (Skew, String) {
+    fn draw(options: &Options, _: &[ClockKind], rng: &mut Pcg64Mcg) -> (Skew, String) {
         let offset_ns = options.by.draw_ns(rng.random(), rng.random());
         let period = options.period.at(rng.random());
         let half_period_ns = u64::try_from(period.as_micros() / 2).unwrap_or(1).max(1) * 1_000;

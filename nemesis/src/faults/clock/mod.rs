@@ -11,13 +11,14 @@ use schemars::JsonSchema;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Value as Json, json};
+use tribunal_results::history::fault::UNTRANSLATED_DEADLINES;
 use tribunal_results::options::{OptionError, OptionsSchema};
 use tribunal_targets::Pending;
 
 use super::aim::{NodeSelector, running};
-use super::process::{injected, proof_of};
+use super::process::{add_shortfall, injected, proof_of};
 use super::split_options;
-use crate::context::clocks::{ClockKind, ClockReading, Skew};
+use crate::context::clocks::{ClockKind, Skew};
 use crate::context::{FaultContext, on_each};
 use crate::fault::{
     FaultRequirement, HealOutcome, Injection, InjectionChooser, InjectionOutcome, RegisteredFault,
@@ -43,8 +44,8 @@ pub trait ClockFault: Send + Sync {
     /// Returns the path of the first invalid option, and the problem with it.
     fn check(options: &Self::Options) -> Result<(), OptionError>;
 
-    /// Samples the skew for one node. Returns the skew and a description of it, such as `by +3s`.
-    fn draw(options: &Self::Options, rng: &mut Pcg64Mcg) -> (Skew, String);
+    /// Samples the skew of these clocks for one node. Returns the skew and a description of it, such as `by +3s`.
+    fn draw(options: &Self::Options, clocks: &[ClockKind], rng: &mut Pcg64Mcg) -> (Skew, String);
 }
 
 /// Selects the nodes, and which of their clocks to skew.
@@ -95,7 +96,7 @@ impl<F: ClockFault> RegisteredFault for ClockFaultWrapper<F> {
 
     fn profile(&self) -> FaultProfile {
         // No drift is safe: a suite does not say whether the system uses leases, and healing a drift
-        // makes the clock jump.
+        // makes the wall clock jump.
         let reason = "a correct system may rely on its clocks, as leases do";
         FaultProfile::new(
             FaultClass::Outage,
@@ -153,7 +154,7 @@ fn choose_injection<F: ClockFault>(
     let mut skews = BTreeMap::new();
     let mut descriptions = Vec::new();
     for node in &nodes {
-        let (skew, description) = F::draw(options, rng);
+        let (skew, description) = F::draw(options, &selector.clocks, rng);
         let clocks = selector.clocks.clone();
         skews.insert(node.to_string(), Skew { clocks, ..skew });
         descriptions.push(format!("{node} {description}"));
@@ -203,38 +204,43 @@ async fn skew_clocks(injection: &Injection, context: &FaultContext) -> Injection
 /// node: otherwise, the reader may have been a mere wrapper of an unaffected server. A process that
 /// reads its clocks through system calls instead of the vDSO never sees the skew.
 async fn heal_clocks(injection: &Injection, context: &FaultContext) -> HealOutcome {
-    let results = on_each(&injection.nodes, context, |processes, node| {
-        async move {
-            let during = processes.clock(&node);
-            let after = processes.skew(&node, None).await?;
-            if let Some(remaining) = &after.skew {
-                return Err(format!(
-                    "the node's clock is still skewed: {}",
-                    json!(remaining)
-                ));
-            }
-            let coverage = processes.clock_coverage(&node)?;
-            for (program, reason) in &coverage.unpatched_programs {
-                tracing::warn!("{node}: the clock fault did not reach {program}: {reason}");
-            }
-            // If the node restarted during the fault, only the counts since then are available.
-            let last: &ClockReading = during.as_ref().unwrap_or(&after);
-            Ok(json!({
-                "pid": last.pid,
-                "moved_readings": last.moved_readings,
-                "last_moved_by_ns": last.last_moved_by_ns,
-                "readings_by_program": coverage.readings_by_program,
-                "unpatched_processes": coverage.unpatched_processes,
-                "unpatched_programs": coverage.unpatched_programs,
-                "effective": last.moved_readings > 0 && coverage.unpatched_processes == 0,
-                "right_again": true,
-            }))
+    let results = on_each(&injection.nodes, context, |processes, node| async move {
+        let after = processes.skew(&node, None).await?;
+        if let Some(remaining) = &after.skew {
+            return Err(format!(
+                "the node's clock is still skewed: {}",
+                json!(remaining)
+            ));
         }
+        let coverage = processes.clock_coverage(&node)?;
+        for (program, reason) in &coverage.unpatched_programs {
+            tracing::warn!("{node}: the clock fault did not reach {program}: {reason}");
+        }
+        Ok(json!({
+            "pid": after.pid,
+            "moved_readings": after.moved_readings,
+            "last_moved_by_ns": after.last_moved_by_ns,
+            "readings_by_program": coverage.readings_by_program,
+            "unpatched_processes": coverage.unpatched_processes,
+            "unpatched_programs": coverage.unpatched_programs,
+            "effective": after.moved_readings > 0 && coverage.unpatched_processes == 0,
+            UNTRANSLATED_DEADLINES: coverage.untranslated_deadlines,
+        }))
     })
     .await;
     let was_effective = |proof: &Json| proof["effective"] == true;
-    HealOutcome {
-        bit: results.values().flatten().any(was_effective),
-        proof: proof_of(results),
+    let bit = results.values().flatten().any(was_effective);
+    let untranslated = results.iter().find_map(|(node, proof)| {
+        let cause = proof.as_ref().ok()?[UNTRANSLATED_DEADLINES].as_str()?;
+        Some(format!("on {node}, {cause}"))
+    });
+    let mut proof = proof_of(results);
+    if let Some(cause) = untranslated {
+        add_shortfall(
+            &mut proof,
+            &format!("some timed waits may not have followed the clock: {cause}"),
+        );
+        proof[UNTRANSLATED_DEADLINES] = cause.into();
     }
+    HealOutcome { bit, proof }
 }
