@@ -30,5 +30,5 @@ runs:
     nodes: 3
     nemesis:
       - auto
-      - { type: command, name: move-leader, nodes: leader, inject: ["{{suite.dir}}/ctl.sh", "{{node.addr}}", move-leader] }
-      - { type: command, name: defragment, inject: [etcdctl, --endpoints, "{{node.addr}}", defrag] }
+      - { type: command, name: move-leader, impact: routine, nodes: leader, inject: ["{{suite.dir}}/ctl.sh", "{{node.addr}}", move-leader] }
+      - { type: command, name: defragment, impact: routine, inject: [etcdctl, --endpoints, "{{node.addr}}", defrag] }

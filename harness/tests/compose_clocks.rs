@@ -9,7 +9,7 @@ use serde_json::{Value as Json, json};
 use tribunal_nemesis::{FaultRequirement, HealOutcome, Processes};
 
 use crate::broken_machines::Ground;
-use crate::common::{Run, processes_of, text_of, tribunal, wait_until};
+use crate::common::{Run, exit, processes_of, text_of, tribunal, wait_until};
 
 const HOUR: i64 = 3_600;
 
@@ -213,7 +213,7 @@ fn write_suite(folder: &Run, script: &str, is_container: bool, nemesis: &Json) -
     }
     let plan = json!({
         "target": { "type": "command", "options": options },
-        "workload": "register", "nodes": 1, "time": "3s", "nemesis": nemesis,
+        "workload": "register", "nodes": 1, "time": "3s", "recovery": "5s", "nemesis": nemesis,
         "evidence": { "ok_operations": 1, "cross_observations": 0, "concurrency": 0 },
     });
     let file = folder.folder().join("suite.yaml");
@@ -245,6 +245,28 @@ fn the_skew_reaches_a_container_whose_entry_point_changes_the_user() {
 fn the_first_process_of_a_container_dies_of_a_crash() {
     let output = run_container("exec python3 -c 'import ctypes; ctypes.string_at(1)'");
     assert!(text_of(&output).contains("SIGSEGV"), "{}", text_of(&output));
+}
+
+#[test]
+#[ignore = "needs a kernel that allows io_uring"]
+fn an_anomaly_is_undecided_if_a_skewed_node_has_an_io_uring() {
+    // The server stops for good at the fault, as it would if it waited for a deadline that is an hour off.
+    let stall = "python3 -c 'import ctypes, os, sys, time
+assert not RING or ctypes.CDLL(None).syscall(425, 1, ctypes.create_string_buffer(120)) >= 0
+start = time.time()
+while time.time() < start + 1800: time.sleep(0.01)
+os.kill(int(sys.argv[1]), 19)
+time.sleep(1000)' $$ & exec SERVER";
+    let nemesis =
+        json!({ "schedule": [{ "at": "1s", "hold": "1s", "type": "clock-jump", "by": "1h" }] });
+    for (has_ring, code, words) in [
+        ("True", 2, "python3 uses io_uring"),
+        ("False", 1, "liveness"),
+    ] {
+        let folder = Run::new();
+        let suite = write_suite(&folder, &stall.replace("RING", has_ring), false, &nemesis);
+        folder.assert_run(&suite, &[], exit(code, &[words]));
+    }
 }
 
 #[test]

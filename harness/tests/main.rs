@@ -117,4 +117,5 @@ mod temporary_files;
 mod tidy;
 mod triage;
 mod tutorial;
+mod unused_groups;
 mod watches;

@@ -24,8 +24,8 @@ pub(crate) struct AllowedLoss {
     faults: Vec<(Nanos, Nanos)>,
 }
 
-/// The periods of the faults that can cause a crash or a failover. Faults on the links of clients cannot,
-/// and neither can delays in a system of one node.
+/// The periods of the faults that can cause a crash or a failover. Routine actions and faults on the links
+/// of clients cannot, and neither can delays in a system of one node.
 fn list_losing_faults(history: &History) -> Vec<(Nanos, Nanos)> {
     let mut nodes = history.node_events().iter().map(|(_, event)| &event.node);
     let has_one_node = (nodes.next()).is_some_and(|first| nodes.all(|node| node == first));
@@ -34,7 +34,9 @@ fn list_losing_faults(history: &History) -> Vec<(Nanos, Nanos)> {
         let spares_nodes = span.fault_type().reach() == FaultReach::Links
             && !span.links.is_empty()
             && links.all(|(from, to)| **from == *CLIENTS || **to == *CLIENTS);
-        spares_nodes || (has_one_node && span.fault_type().has(FaultEffect::OnlyDelays))
+        span.is_routine()
+            || spares_nodes
+            || (has_one_node && span.fault_type().has(FaultEffect::OnlyDelays))
     };
     let log = FaultLog::of(history);
     let losing = log.injected().filter(|span| !is_harmless(span));

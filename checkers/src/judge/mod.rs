@@ -7,8 +7,10 @@
 //! An age that spans a suspension of the controller is undecided ([`suspended`]), and so is a deadline that
 //! nodes missed while they mostly waited for a CPU ([`starved`]), and an anomaly after a clock fault that left
 //! deadlines [`untranslated`]. A violation must also hold under the
-//! [`second_reading`] of answers whose meaning the suite does not state ([`doubts`]).
+//! [`second_reading`] of answers whose meaning the suite does not state ([`doubts`]), and a pass must not
+//! depend on undeclared [`actions`].
 
+mod actions;
 mod confirm;
 mod cycle;
 mod documents;
@@ -57,7 +59,8 @@ pub(crate) fn judge_with(
     check: impl Fn(&RunRecord) -> Verdict,
 ) -> Verdict {
     let judge = |record: &RunRecord| judge_literally(checker, record, &check);
-    weigh_doubts(record, judge(record), judge)
+    let verdict = weigh_doubts(record, judge(record), judge);
+    actions::question_actions(record, verdict, judge)
 }
 
 /// Judges the outcomes as the history has them.

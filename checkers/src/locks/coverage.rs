@@ -57,7 +57,7 @@ fn find_losses(record: &RunRecord) -> Option<Gap> {
         return None;
     }
     let (disturbances, grace) = (
-        Disturbances::of(&record.history),
+        Disturbances::of_sessions(&record.history),
         record.recovery.unwrap_or(Nanos::MAX),
     );
     let mut last_successes = FxHashMap::default();
@@ -130,7 +130,7 @@ fn find_repeated_takeovers(history: &History) -> Option<Gap> {
     if HeldUntil::of(history) != HeldUntil::Session {
         return None;
     }
-    let disturbances = Disturbances::of(history);
+    let disturbances = Disturbances::of_sessions(history);
     let (mut grants, mut latest, mut losses) = (
         FxHashMap::default(),
         FxHashMap::default(),

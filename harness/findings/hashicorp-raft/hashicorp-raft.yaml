@@ -24,8 +24,8 @@ runs:
   - name: general
     nemesis:
       - auto
-      - &transfer { type: command, name: transfer, nodes: leader, inject: [curl, -sm3, -XPOST, "http://{{node.addr}}/transfer"] }
-      - { type: command, name: snapshot, nodes: one, inject: [curl, -sm3, -XPOST, "http://{{node.addr}}/snapshot"] }
+      - &transfer { type: command, name: transfer, impact: routine, nodes: leader, inject: [curl, -fsSm3, -XPOST, "http://{{node.addr}}/transfer"] }
+      - { type: command, name: snapshot, impact: routine, nodes: one, inject: [curl, -fsSm3, -XPOST, "http://{{node.addr}}/snapshot"] }
 
   - name: stall
     time: 15s

@@ -64,7 +64,7 @@ defaults:
         - sh
         - -c
         - |
-          curl -s {{node.host}}:8008/cluster | sed -n 's/.*"name": "\([^"]*\)", "role": "leader".*/\1/p'
+          curl -fs {{node.host}}:8008/cluster | sed -n 's/.*"name": "\([^"]*\)", "role": "leader".*/\1/p'
       client:
         operations: [add, members]
         adapter:

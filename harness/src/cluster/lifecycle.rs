@@ -107,6 +107,10 @@ impl NodeLifecycle for Cluster {
         pid.into_iter().flat_map(procfs::node_members).collect()
     }
 
+    fn may_share_channel(&self, group: &str) -> bool {
+        self.shares_channel(group).unwrap_or(true)
+    }
+
     fn set_members(&self, members: &[NodeId]) {
         let state = self.context.target.member_state();
         state.iter().for_each(|it| it.set_members(members));

@@ -21,6 +21,7 @@
 //! | [`addresses`] | reserves loopback addresses |
 //! | `ownership` | which run and node a process belongs to; processes of killed runs |
 //! | `bypass`, `inspector`, `channels` | watch for connections and sockets that could bypass the fabric |
+//! | `group_channels` | finds the sockets and files that a group shares with the others |
 //! | `traffic`, `unix_sockets` | judge the TCP and UDP sockets of nodes, and their Unix sockets and pipes |
 //! | `socket_tables`, `socket_query` | ask the kernel for sockets, and for their other ends |
 //! | `pending_heals` | records the heal commands that a killed run would leave undone |
@@ -47,6 +48,7 @@ mod container;
 mod descriptors;
 mod error;
 mod grace;
+mod group_channels;
 pub mod guard;
 mod held_calls;
 mod idle;

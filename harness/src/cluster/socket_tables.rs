@@ -116,6 +116,12 @@ pub(super) fn read_udp(network: &Path) -> io::Result<Vec<InetSocket>> {
     read_inet(network, "udp", io::read_to_string)
 }
 
+pub(super) fn read_tcp_and_udp(network: &Path) -> io::Result<Vec<InetSocket>> {
+    let mut sockets = read_inet(network, "tcp", io::read_to_string)?;
+    sockets.extend(read_udp(network)?);
+    Ok(sockets)
+}
+
 /// Reads only the listening TCP sockets. The kernel lists them first, and is slow to list the others.
 pub(super) fn read_listeners(network: &Path) -> io::Result<Vec<InetSocket>> {
     const BUFFER_BYTES: usize = 600;

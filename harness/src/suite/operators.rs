@@ -27,7 +27,12 @@ impl Plan {
     /// Whether the nemesis may go on working after the planned time.
     pub(crate) fn has_operator_work(&self) -> bool {
         let mut faults = self.nemesis.kinds().map(FaultType::of);
-        faults.any(|it| it == FaultType::Command || it.has(FaultEffect::ChangesVoters))
+        // After any fault, a system may have dropped a member.
+        let has_join = self
+            .shape()
+            .members
+            .is_some_and(|members| members.has_join());
+        faults.any(|it| has_join || it == FaultType::Command || it.has(FaultEffect::ChangesVoters))
     }
 
     /// The labels of the commands whose nodes the run chooses.

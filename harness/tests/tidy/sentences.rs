@@ -41,6 +41,7 @@ const READERS: &[(&str, usize)] = &[
     ("harness/src/suite/error.rs", 6),
     ("harness/src/suite/resolve.rs", 1),
     ("harness/src/vm", 4),
+    ("nemesis/src/faults/elsewhere/error_output.rs", 1),
     ("nemesis/src/faults/mod.rs", 2),
     ("targets/src/custom", 3),
     ("targets/src/systems", 5),

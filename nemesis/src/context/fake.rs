@@ -47,6 +47,7 @@ pub(crate) struct FakeProcesses {
     /// The names of executables for which `run_command` fails. If the list contains `upgrade`,
     /// nodes keep reporting their old version.
     pub(crate) failing_commands: Mutex<Vec<String>>,
+    pub(crate) command_output: Mutex<String>,
 }
 
 impl FakeProcesses {
@@ -64,6 +65,7 @@ impl FakeProcesses {
             data: None,
             upgraded: Mutex::default(),
             failing_commands: Mutex::default(),
+            command_output: Mutex::default(),
         };
         for node in nodes {
             fake.set_state(node, NodeState::Ready, Some(fake.allocate_pid()));
@@ -136,7 +138,7 @@ impl Processes for FakeProcesses {
             if fails {
                 Err("the command failed".into())
             } else {
-                Ok(String::new())
+                Ok(lock_mutex(&self.command_output).clone())
             }
         })
     }

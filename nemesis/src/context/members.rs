@@ -61,6 +61,11 @@ pub trait NodeLifecycle: Send + Sync {
         Vec::new()
     }
 
+    /// Whether this group may reach the others, or the clients, through a socket or a file beside the fabric.
+    fn may_share_channel(&self, _group: &str) -> bool {
+        true
+    }
+
     /// Sets the members that the commands of nodes name.
     fn set_members(&self, _members: &[NodeId]) {}
 
@@ -133,6 +138,8 @@ pub(crate) struct Roster {
     /// When it reached them, if it did.
     pub(crate) reached_at: Option<Instant>,
     pub(crate) standings: BTreeMap<NodeId, Standing>,
+    /// For each node that the system has dropped, since when it has been ready to return.
+    pub(crate) dropped: BTreeMap<NodeId, Instant>,
     pub(crate) damage: BTreeMap<NodeId, Vec<Damage>>,
     /// Whether a node has joined and caught up, so that the suite's commands are known to work.
     pub(crate) has_joined: bool,
@@ -186,6 +193,32 @@ impl FaultContext {
 
     pub(crate) fn is_absent(&self, node: &str) -> bool {
         self.lifecycle().absence(node).is_some()
+    }
+
+    /// Whether the node runs with its own data, and no change of ours has touched it. If such a founder is
+    /// no member, the system has dropped it.
+    pub(crate) fn is_unchanged(&self, node: &NodeId) -> bool {
+        let is_founder = self
+            .founders()
+            .is_some_and(|founders| founders.contains(node));
+        is_founder && !self.is_absent(node) && self.standing(node).is_none()
+    }
+
+    /// Notes that a node is dropped, and returns whether the system has had half of `recovery` to take it back.
+    pub(crate) fn is_return_overdue(&self, node: &NodeId) -> bool {
+        let (now, is_ready) = (
+            Instant::now(),
+            self.processes.state(node) == NodeState::Ready,
+        );
+        self.with_roster(|roster| {
+            let since = roster
+                .dropped
+                .remove(node)
+                .filter(|_| is_ready)
+                .unwrap_or(now);
+            roster.dropped.insert(node.clone(), since);
+            now - since >= self.recovery / 2
+        })
     }
 
     pub(crate) fn standing(&self, node: &str) -> Option<Standing> {

@@ -245,10 +245,10 @@ impl NemesisRunner {
         let settings = self.aim_settings(fault, &source, timing, step_id);
         let id = step_id.unwrap_or_else(|| self.next_id.fetch_add(1, Ordering::Relaxed));
         let chosen = self.choose_and_admit(fault, &source, id, stop).await?;
-        let Some(strike) = self
-            .prepare_strike(fault, chosen.injection, settings, stop)
-            .await
-        else {
+        let strikes_unused = (chosen.injection.as_ref())
+            .is_ok_and(|chosen| self.context.strikes_unused_groups(chosen));
+        let preparing = self.prepare_strike(fault, chosen.injection, settings, stop);
+        let Some(strike) = preparing.await else {
             self.admission.release_claim(id);
             return None;
         };
@@ -260,8 +260,7 @@ impl NemesisRunner {
 
         let injecting = self.inject(fault, id, strike, pending);
         let (injection, outcome) = self.run_phase(fault, id, &[], injecting).await;
-        let injection = injection.as_ref();
-        let is_active = outcome.is_active();
+        let (injection, is_active) = (injection.as_ref(), outcome.is_active());
         let is_skipped = matches!(outcome, InjectionOutcome::Skipped(_));
         let base_event = event_before_inject(fault, id, injection);
         let injected_event = event_after_inject(&base_event, injection, outcome);
@@ -281,8 +280,10 @@ impl NemesisRunner {
         if let Some(description) = &unfinished_wait {
             add_shortfall(&mut healed.proof, description);
         }
-        // Release the fault's nodes and links only after healing, so that no other fault starts on
-        // a node that is still affected.
+        if strikes_unused && is_active {
+            healed.mark_if_unused(&base_event.nodes, &self.context);
+        }
+        // Only now may another fault start on the same nodes and links.
         self.admission.release_claim(id);
         drop(chosen.permit);
         let took_effect = healed.bit && is_active;

@@ -17,6 +17,7 @@
 //! | `coverage` | what a plan demands of the coverage of aimed faults |
 //! | `draw` | chooses the next fault of the mix |
 //! | `reach` | keeps faults away from idle links and empty disks |
+//! | `unused_groups` | notices that a fault struck a group that nothing uses |
 //! | `events` | the events that report an injection |
 //! | `observed` | the traffic that a fault should have prevented |
 //! | `step` | steps and their triggers, as data |
@@ -46,6 +47,7 @@ mod step_event;
 mod time_limits;
 mod timeline;
 mod triggers;
+mod unused_groups;
 mod waiters;
 
 pub use crate::faults::heal_all;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
@@ -353,6 +354,26 @@ pub struct FaultSpan {
     pub bit: Option<bool>,
     /// The evidence that was recorded when the fault was injected and when it was healed.
     pub proof: Vec<Json>,
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub action: Option<Action>,
+}
+
+/// What a suite says that an action may do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum ActionImpact {
+    /// It may interrupt the service, but must end no session and lose no update.
+    Routine,
+    /// Like a crash, it may end sessions, and lose what `may_lose_ms` allows.
+    Destructive,
+}
+
+/// A command that has no `heal`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Action {
+    pub label: String,
+    pub impact: Option<ActionImpact>,
 }
 
 /// The key in a proof for the holder of a lock that the fault has struck.
@@ -363,6 +384,8 @@ pub const INCOMPLETE: &str = "incomplete";
 /// The key in a proof that is true if the injection was given up after it may have acted. Such a fault
 /// disturbs the system, but does not count as tested.
 pub const ABANDONED: &str = "abandoned";
+/// The key in a proof that is true if the fault had no effect, because nothing uses the group of its nodes.
+pub const UNUSED_GROUP: &str = "unused_group";
 /// The key in the proof of a clock fault that says why a node's timed waits may not have followed its clocks.
 pub const UNTRANSLATED_DEADLINES: &str = "untranslated_deadlines";
 
@@ -373,6 +396,8 @@ pub enum Shortfall {
     Abandoned,
     /// See [`INCOMPLETE`].
     Incomplete,
+    /// See [`UNUSED_GROUP`].
+    WithoutEffect,
 }
 
 impl Shortfall {
@@ -380,6 +405,7 @@ impl Shortfall {
         match self {
             Self::Abandoned => ABANDONED,
             Self::Incomplete => INCOMPLETE,
+            Self::WithoutEffect => "without effect",
         }
     }
 

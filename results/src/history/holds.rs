@@ -295,7 +295,7 @@ impl SessionRisks {
             (end.saturating_sub(it.lasted), end.saturating_add(aftermath))
         });
         Self {
-            disturbances: Disturbances::of(history),
+            disturbances: Disturbances::of_sessions(history),
             stalls: Periods::new(stalls.collect()),
             grace,
         }

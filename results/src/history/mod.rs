@@ -34,7 +34,9 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::history::event::HistoryEvent;
-use crate::history::fault::{FaultEvent, FaultSpan, LeaderEvent, MachineStall, NodeEvent, covered};
+use crate::history::fault::{
+    Action, ActionImpact, FaultEvent, FaultSpan, LeaderEvent, MachineStall, NodeEvent, covered,
+};
 use crate::operation::doubt::Doubt;
 use crate::operation::{Answer, Operation, Outcome};
 use crate::{Nanos, NodeId, Scalar};
@@ -319,6 +321,18 @@ impl History {
     pub fn map_calls(&self, change: impl FnMut(&mut Call)) -> Self {
         let mut copy = self.clone();
         copy.calls.iter_mut().for_each(change);
+        copy
+    }
+
+    /// Returns a copy in which the actions that state no impact have this one.
+    #[must_use]
+    pub fn with_default_impact(&self, impact: ActionImpact) -> Self {
+        let mut copy = self.clone();
+        for event in &mut copy.faults {
+            if Action::of(event).is_some_and(|action| action.impact.is_none()) {
+                event.injection["detail"]["impact"] = serde_json::json!(impact);
+            }
+        }
         copy
     }
 

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
-use super::fault::{ABANDONED, INCOMPLETE};
+use super::fault::{ABANDONED, Action, ActionImpact, INCOMPLETE};
 use super::fault_type::FaultType;
 use crate::text::join;
 use crate::{FaultEvent, FaultPhase, FaultSpan, NodeId};
@@ -26,6 +26,31 @@ pub struct KnownMembers {
 impl KnownMembers {
     pub fn of(event: &FaultEvent) -> Option<Self> {
         (event.phase == FaultPhase::Inject).then(|| Self::deserialize(&event.proof).ok())?
+    }
+}
+
+impl Action {
+    pub(super) fn of(event: &FaultEvent) -> Option<Self> {
+        #[derive(Deserialize)]
+        struct Command {
+            heal: Option<Vec<String>>,
+            impact: Option<ActionImpact>,
+        }
+        let options = &event.injection["detail"];
+        let is_command = event.fault_type() == FaultType::Command;
+        let Command { heal, impact } = is_command.then(|| Command::deserialize(options).ok())??;
+        heal.is_none().then(|| Self {
+            label: command_label(options),
+            impact,
+        })
+    }
+}
+
+#[doc(hidden)]
+impl FaultSpan {
+    /// Whether it is an action that must end no session, and lose no update.
+    pub fn is_routine(&self) -> bool {
+        (self.action.as_ref()).is_some_and(|action| action.impact == Some(ActionImpact::Routine))
     }
 }
 

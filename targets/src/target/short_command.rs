@@ -279,13 +279,17 @@ impl ShortCommand {
         }
     }
 
-    /// Runs the command for its effect, and returns the start of its output.
+    /// Runs the command for its effect, and returns the start of its output, or else of its standard error.
     ///
     /// # Errors
     /// The command cannot be started, or exits with a non-zero code. The error quotes its output.
     pub async fn perform(self) -> io::Result<String> {
         let output = self.execute(OutputUse::Quote).await?;
-        Ok(quote_start(output.successful_stdout()?, RECORDED_MAX))
+        let text = match output.successful_stdout()? {
+            "" => output.stderr.trim(),
+            stdout => stdout,
+        };
+        Ok(quote_start(text, RECORDED_MAX))
     }
 
     /// Runs the command for its answer, and returns all of its standard output.

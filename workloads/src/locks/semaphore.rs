@@ -14,7 +14,8 @@
 mod leftovers;
 mod rounds;
 
-use rounds::{SemaphoreRounds, is_not_held};
+use leftovers::is_not_held;
+use rounds::SemaphoreRounds;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
@@ -189,6 +190,8 @@ impl TypedWorkload for SemaphoreWorkload {
         }
         let seed = Seed::new(context.seed).named("semaphore");
         let names = context.object_names().clone();
+        let leftovers = LeftoverPermits::default();
+        let held = leftovers.clone();
         let keys = PerKey::new(
             seed.named("groups"),
             context.clients,
@@ -201,15 +204,15 @@ impl TypedWorkload for SemaphoreWorkload {
                     assignment.threads,
                     name,
                     options.clone(),
+                    held.clone(),
                 ))
             },
         );
-        let leftovers = LeftoverPermits::default();
         let finale = Sequence::new(vec![
             Box::new(leftovers.clone()),
             Box::new(probe_recent_semaphores(keys.recent(), context)),
         ]);
-        context.with_rate_and_time_limits(seed, CountedLoad(keys, leftovers), finale)
+        context.with_rate_and_time_limits(seed, CountedLoad::new(keys, leftovers), finale)
     }
 }
 

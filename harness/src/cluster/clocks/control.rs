@@ -262,8 +262,8 @@ fn has_io_uring(process: u32) -> bool {
     let descriptors = std::fs::read_dir(format!("/proc/{process}/fd"))
         .into_iter()
         .flatten();
-    let mut targets = descriptors.filter_map(|entry| std::fs::read_link(entry.ok()?.path()).ok());
-    targets.any(|target| target.as_os_str() == "anon_inode:[io_uring]")
+    let mut files = descriptors.filter_map(|entry| std::fs::read_link(entry.ok()?.path()).ok());
+    files.any(|file| file.as_os_str() == "anon_inode:[io_uring]")
 }
 
 fn page_error(error: io::Error) -> String {

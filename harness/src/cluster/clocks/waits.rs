@@ -9,6 +9,7 @@
 //! A thread of such a process gets a tracer for the length of one call.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::io;
 use std::sync::mpsc::sync_channel;
 use std::sync::{Arc, Mutex};
@@ -206,15 +207,14 @@ impl WaitState {
 
     /// The record of a thread, which is created if the thread exists.
     fn find_thread(&mut self, thread: Tracee) -> Option<&mut TimedThread> {
-        if !self.threads.contains_key(&thread) {
-            let timed = TimedThread {
+        Some(match self.threads.entry(thread) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(place) => place.insert(TimedThread {
                 process: thread.process()?,
                 last_call: None,
                 step: Step::Free,
-            };
-            self.threads.insert(thread, timed);
-        }
-        self.threads.get_mut(&thread)
+            }),
+        })
     }
 
     fn drop_ended(&mut self) {

@@ -104,6 +104,8 @@ pub(super) enum Defect {
     ActionNeverWorks,
     /// After the first takeover, the action fails.
     ActionBreaks,
+    /// The action loses the last updates, and all locks.
+    ActionForgets,
 }
 
 #[derive(Clone, Debug)]
@@ -151,6 +153,8 @@ pub(crate) struct Case {
     pub(super) has_cross_node_reads: bool,
     /// If set, members can change, and the suite has an action.
     pub(super) join: Option<JoinOrder>,
+    /// If set, the leader drops a member that is down, and takes it back once it has been up for this long.
+    pub(super) rejoin_delay: Option<Millis>,
 }
 
 pub(super) fn pick<T: Clone>(rng: &mut Pcg64Mcg, choices: &[T]) -> T {
@@ -262,6 +266,7 @@ impl Case {
             // The fixed seeds below this keep their meaning.
             has_cross_node_reads: seed > 100_000 && rng.random(),
             join: None,
+            rejoin_delay: None,
         }
     }
 
@@ -329,6 +334,14 @@ impl Case {
             &[AddNode, ReplaceNode, Partition],
         ];
         case.faults = pick(rng, &listed).to_vec();
+        // The fixed seeds below this keep their meaning.
+        if seed > 10_000_000 {
+            let delays = [None, Some(1_000), Some(Millis::MAX)];
+            case.rejoin_delay =
+                pick(rng, &delays).filter(|_| case.join == Some(JoinOrder::StartFirst));
+            case.defect =
+                (case.defect).map(|defect| pick(rng, &[defect, defect, Defect::ActionForgets]));
+        }
         case
     }
 

@@ -103,6 +103,7 @@ impl Simulation {
         let sightings = world.lock().sightings.clone();
         let requests = std::mem::take(&mut world.lock().requests);
         let history = record::history(&outcome.dir.history()).unwrap().history;
+        let facts = world.lock().facts.clone();
         SimulatedRun {
             case: world.case.clone(),
             plan,
@@ -110,6 +111,7 @@ impl Simulation {
             verdict: outcome.verdict,
             history,
             sightings,
+            facts,
             requests,
             folder,
         }

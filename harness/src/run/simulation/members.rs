@@ -10,7 +10,8 @@ use tribunal_targets::MemberChange;
 use tribunal_targets::target::membership::{JoinOrder, MemberShape};
 
 use super::case::{Defect, Millis};
-use super::world::{Sighting, World};
+use super::facts::Fact;
+use super::world::{Sighting, State, World};
 
 /// For how long after a takeover a leader refuses changes.
 const CHANGE_DELAY: Millis = 2_000;
@@ -40,7 +41,8 @@ impl World {
         if state.leader != self.index(via) || state.leaderless_since.is_some() || !is_settled {
             return Err("the cluster is unhealthy".into());
         }
-        state.nodes[index].is_member = is_added;
+        (state.nodes[index].is_member, state.nodes[index].dropped_at) = (is_added, None);
+        self.record_members(&mut state);
         // A removed leader steps down, and may never answer.
         let has_left = !is_added && state.leader == index;
         state.nodes[index].claims_to_lead &= !has_left;
@@ -62,8 +64,56 @@ impl World {
         match self.case.defect {
             Some(Defect::ActionNeverWorks) => self.fail(Sighting::FailedWork),
             Some(Defect::ActionBreaks) if has_failed_over => self.fail(Sighting::FailedWork),
-            _ if node.reaches_leader => Ok(()),
-            _ => Err("there is no leader".into()),
+            _ if !node.reaches_leader => Err("there is no leader".into()),
+            defect => {
+                self.record_fact(Fact::Action);
+                if defect == Some(Defect::ActionForgets) {
+                    let mut state = self.lock();
+                    state.store.forget_since(self.now().saturating_sub(1_000));
+                    state.locks.forget();
+                }
+                Ok(())
+            }
+        }
+    }
+
+    fn record_members(&self, state: &mut State) {
+        let nodes = self.ids.iter().zip(&state.nodes);
+        let members = nodes
+            .filter(|(_, node)| node.is_member)
+            .map(|(id, _)| id.clone());
+        state
+            .facts
+            .push((self.now(), Fact::Members(members.collect())));
+    }
+
+    /// As in Consul, the leader drops a member that is down, if two others remain.
+    pub(super) fn drop_dead_members(&self) {
+        let (state, now) = (&mut *self.lock(), self.now());
+        let Some(delay) = self
+            .case
+            .rejoin_delay
+            .filter(|_| state.leaderless_since.is_none())
+        else {
+            return;
+        };
+        for index in 0..self.ids.len() {
+            let members = state.nodes.iter().filter(|node| node.is_member).count();
+            let node = &mut state.nodes[index];
+            let was_member = node.is_member;
+            match (node.state, node.dropped_at) {
+                (NodeState::Killed, None) if node.is_member && members > 2 => {
+                    (node.is_member, node.dropped_at) = (false, Some(now));
+                }
+                (NodeState::Ready, Some(since)) if now - since >= delay => {
+                    (node.is_member, node.dropped_at) = (true, None);
+                }
+                (NodeState::Ready, _) | (_, None) => {}
+                (_, Some(_)) => node.dropped_at = Some(now),
+            }
+            if node.is_member != was_member {
+                self.record_members(state);
+            }
         }
     }
 
@@ -106,6 +156,9 @@ impl NodeLifecycle for World {
     }
 
     fn prepare_join<'a>(&'a self, name: &'a str) -> Pending<'a, Result<(), String>> {
+        if self.lock().nodes[self.index(name)].dropped_at.is_some() {
+            self.record_fact(Fact::ErasedMember(self.index(name)));
+        }
         let node = &mut self.lock().nodes[self.index(name)];
         assert!(
             !node.is_member && node.pid.is_none(),

@@ -9,6 +9,7 @@
 //! | `target`, `library`, `client` | the target, its client library, and the requests that this makes |
 //! | `machine` | the environment of a run, and the stalls |
 //! | `oracle` | what the verdict must be |
+//! | `facts` | whether a run's failovers, leaders, members, faults and outages are those of the model |
 //! | `options` | the model of each workload, and a trial of each option, from which seeds draw, too |
 //! | `tests`, `option_tests`, `rule_tests` | seeds; each workload with each option, and with each rule of recovery |
 //!
@@ -16,6 +17,7 @@
 
 mod case;
 mod client;
+mod facts;
 mod library;
 mod locks;
 mod machine;

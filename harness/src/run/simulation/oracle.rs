@@ -11,6 +11,7 @@ use tribunal_results::{
 };
 
 use super::case::{Case, Defect, Millis, Service};
+use super::facts::Fact;
 use super::world::Sighting;
 use crate::suite::plan::Plan;
 
@@ -21,6 +22,7 @@ pub(crate) struct SimulatedRun {
     pub(crate) verdict: RunVerdict,
     pub(crate) history: History,
     pub(super) sightings: Vec<(Millis, Sighting)>,
+    pub(super) facts: Vec<(Millis, Fact)>,
     pub(super) requests: Vec<(Millis, usize, Operation)>,
     pub(super) folder: TempDir,
 }
@@ -278,11 +280,12 @@ impl SimulatedRun {
             Some(_) if has_seen(Sighting::SecondHolder) => {
                 Violation(&["double-hold", "over-grant"])
             }
-            Some(Defect::Forgets | Defect::StaleReads | Defect::JoinerReadsEarly)
-                if self.has_naive_proof() && self.has_missed_update() =>
-            {
-                self.expect_missed_update()
-            }
+            Some(
+                Defect::Forgets
+                | Defect::ActionForgets
+                | Defect::StaleReads
+                | Defect::JoinerReadsEarly,
+            ) if self.has_naive_proof() && self.has_missed_update() => self.expect_missed_update(),
             Some(Defect::StopsReplicating)
                 if self.longest_streak(Sighting::StaleReplica) > recovery =>
             {
@@ -354,10 +357,12 @@ impl SimulatedRun {
                 .anomalies()
                 .any(|it| names.contains(&&*it.name)),
         };
-        (!is_right).then(|| {
+        let mistake = (self.find_false_statement())
+            .or_else(|| (!is_right).then(|| format!("expected {expected:?}")));
+        mistake.map(|mistake| {
             let (RunVerdict { reason, claim, .. }, case) = (&self.verdict, &self.case);
             format!(
-                "seed {}: expected {expected:?}, found {reason}: {claim}\n  {case:?}\n  {}",
+                "seed {}: {mistake}, found {reason}: {claim}\n  {case:?}\n  {}",
                 case.seed,
                 self.folder.keep().display()
             )

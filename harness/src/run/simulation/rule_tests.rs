@@ -1,9 +1,11 @@
 //! Every workload with a defect for each rule of recovery. A workload finds it, or is exempt with a reason.
 
+use serde_json::json;
 use tribunal_results::ResultClass;
+use tribunal_results::history::holds::HeldUntil;
 use tribunal_targets::target::uses::ClientUse;
 
-use super::case::{Case, Defect};
+use super::case::{Case, Defect, Service};
 use super::machine::Simulation;
 use super::options::{WORKLOADS, add_kill, add_waits};
 
@@ -117,4 +119,127 @@ fn a_waiter_must_wake() {
     check_rule(Defect::MissesWakeups, add_waits, "waited for", |name| {
         LOCKS.contains(&name)
     });
+}
+
+/// What Tribunal does itself must not hide a defect.
+#[test]
+fn a_loss_that_shows_with_plain_calls_shows_with_each_use_of_the_client() {
+    let mut misses = Vec::new();
+    for workload in WORKLOADS.iter().filter(|workload| workload.is_correct) {
+        let mut case = Case::plain(workload);
+        add_kill(&mut case);
+        case.defect = Some(Defect::Forgets);
+        let judge = |case: Case| Simulation::new(case).run_suite().verdict;
+        if judge(case.clone()).class != ResultClass::Violation || LOCKS.contains(&workload.name) {
+            continue;
+        }
+        for word in [ClientUse::Reuse, ClientUse::Share, ClientUse::Cancel] {
+            let mut case = case.clone();
+            case.add_use(word);
+            let verdict = judge(case);
+            if verdict.class == ResultClass::Pass {
+                misses.push(format!(
+                    "{} with {word:?}: {}",
+                    workload.name, verdict.claim
+                ));
+            }
+        }
+    }
+    assert!(misses.is_empty(), "{misses:#?}");
+}
+
+#[test]
+fn an_action_excuses_a_loss_only_if_it_is_declared_destructive() {
+    use ResultClass::{Inconclusive, Insufficient, Pass, Violation};
+    for name in ["set", "counter", "mutex"] {
+        let mut case = Case::plain(
+            WORKLOADS
+                .iter()
+                .find(|workload| workload.name == name)
+                .unwrap(),
+        );
+        match name {
+            "mutex" => {
+                case.service = Service::Lock(HeldUntil::Session);
+                case.set_option("hold", json!("200ms..400ms"));
+                case.set_option("abandon_share", json!(0));
+            }
+            _ => case.set_option("may_lose_ms", json!(1_500)),
+        }
+        // The holder of the lock notices its loss, and so may have stopped in time.
+        let unexcused = if name == "mutex" {
+            Insufficient
+        } else {
+            Violation
+        };
+        for (impact, defect, expected) in [
+            (json!(null), None, Pass),
+            (json!("routine"), None, Pass),
+            (json!(null), Some(Defect::ActionForgets), Inconclusive),
+            (json!("routine"), Some(Defect::ActionForgets), unexcused),
+            (json!("destructive"), Some(Defect::ActionForgets), Pass),
+        ] {
+            let step = json!({ "at": "3s", "hold": "200ms", "type": "command", "name": "compact", "inject": ["compact"], "impact": impact });
+            case.run
+                .insert("nemesis".into(), json!({ "schedule": [step] }));
+            case.defect = defect;
+            let verdict = Simulation::new(case.clone()).run_suite().verdict;
+            assert_eq!(
+                verdict.class, expected,
+                "{name}, {impact}: {}",
+                verdict.claim
+            );
+            assert!(
+                expected != Inconclusive || verdict.claim.contains("`compact`"),
+                "{}",
+                verdict.claim
+            );
+        }
+    }
+}
+
+#[test]
+fn cancellations_leave_a_lock_with_a_long_lease_enough_grants() {
+    for name in ["mutex", "semaphore"] {
+        let mut case = Case::plain(
+            WORKLOADS
+                .iter()
+                .find(|workload| workload.name == name)
+                .unwrap(),
+        );
+        (case.lease, case.leases_permits, case.recovery) = (14_000, true, Some(5_000));
+        case.set_option("abandon_share", json!(0));
+        case.add_use(ClientUse::Cancel);
+        if name == "mutex" {
+            case.set_option("renew_share", json!(0));
+            case.set_option("locks", json!(1));
+        }
+        let run = Simulation::new(case).run_suite();
+        let claim = &run.verdict.claim;
+        assert_eq!(
+            run.verdict.class,
+            ResultClass::Pass,
+            "{claim} in {:?}",
+            run.folder.keep()
+        );
+    }
+}
+
+#[test]
+fn permits_with_a_long_lease_are_released_when_the_load_ends() {
+    let mut case = Case::plain(
+        WORKLOADS
+            .iter()
+            .find(|workload| workload.name == "semaphore")
+            .unwrap(),
+    );
+    (case.lease, case.leases_permits) = (60_000, true);
+    case.set_option("hold", json!("80ms..100ms"));
+    case.set_option("operations_per_key", json!(5_000));
+    let verdict = Simulation::new(case).run_suite().verdict;
+    let gaps = format!("{:?}", verdict.gaps());
+    assert!(
+        verdict.class == ResultClass::Pass && !gaps.contains("to the end"),
+        "{gaps}"
+    );
 }

@@ -8,6 +8,7 @@ use crate::program::clock::RunClock;
 use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::history::holds::HolderStrike;
 use tribunal_results::{ResultClass, RunVerdict};
+use tribunal_targets::target::membership::JoinOrder;
 use tribunal_targets::target::uses::ClientUse;
 
 /// Above those of the first samples, every other seed has a client that supports uses, and every fourth
@@ -132,6 +133,33 @@ fn a_sample_of_defects_that_need_an_operator_is_found() {
 #[test]
 fn a_slow_change_of_members_leaves_time_for_the_other_faults() {
     assert_results(&[(2_700_252, ResultClass::Pass, "nothing wrong")]);
+}
+
+#[test]
+fn a_member_that_the_system_drops_keeps_its_data_and_is_added_again_if_need_be() {
+    for (delay, is_added_again) in [(1_000, false), (u64::MAX, true)] {
+        for faults in [
+            vec![FaultType::Kill],
+            vec![FaultType::ReplaceNode, FaultType::Kill],
+        ] {
+            let case = Case {
+                join: Some(JoinOrder::StartFirst),
+                rejoin_delay: Some(delay),
+                recovery: Some(15_000),
+                spares_majority: true,
+                faults,
+                ..Case::draw_cluster_with_action()
+            };
+            let run = Simulation::new(case).run_suite();
+            let record = format!("{:?}", run.history.fault_spans());
+            assert_eq!(
+                record.contains("which the system has dropped"),
+                is_added_again,
+                "{record}"
+            );
+            assert_eq!(run.find_mistake(false), None);
+        }
+    }
 }
 
 /// Between them, their clients support each use.

@@ -18,6 +18,7 @@ use tribunal_targets::target::network::{Network as _, Way};
 use tribunal_targets::{MemberChange, Router as _, Status};
 
 use super::case::{Case, Defect, Millis, Service};
+use super::facts::Fact;
 use super::locks::Locks;
 use super::store::Store;
 use crate::cluster::{ClusterError, Nodes, UnreadyNode};
@@ -39,6 +40,8 @@ pub(super) struct Node {
     pub(super) synced: Millis,
     pub(super) was_away: bool,
     pub(super) is_member: bool,
+    /// If the leader has dropped it by itself, when it was last down.
+    pub(super) dropped_at: Option<Millis>,
     pub(super) absence: Option<SelfExit>,
     pub(super) allowed_exit: Option<SelfExit>,
 }
@@ -76,6 +79,7 @@ pub(super) struct State {
     pub(super) store: Store,
     pub(super) locks: Locks,
     pub(super) sightings: Vec<(Millis, Sighting)>,
+    pub(super) facts: Vec<(Millis, Fact)>,
     pub(super) jammed: Vec<Scalar>,
     /// The requests that have arrived, with their times and nodes.
     pub(super) requests: Vec<(Millis, usize, Operation)>,
@@ -134,6 +138,7 @@ impl World {
             synced: 0,
             was_away: false,
             is_member: true,
+            dropped_at: None,
             absence: None,
             allowed_exit: None,
         };
@@ -167,6 +172,10 @@ impl World {
         self.clock.now() / 1_000_000
     }
 
+    pub(super) fn record_fact(&self, fact: Fact) {
+        self.lock().facts.push((self.now(), fact));
+    }
+
     pub(super) fn index(&self, node: &str) -> usize {
         self.ids.iter().position(|it| **it == *node).unwrap()
     }
@@ -196,6 +205,7 @@ impl World {
                 }
             }
             self.exit_outsiders();
+            self.drop_dead_members();
             self.exchange_heartbeats();
         }
     }
@@ -251,6 +261,9 @@ impl World {
     }
 
     fn take_over(&self, state: &mut State, leader: usize, leaderless_since: Millis) {
+        if leader != state.leader {
+            state.facts.push((self.now(), Fact::Failover(leader)));
+        }
         (state.leader, state.leaderless_since) = (leader, None);
         state.nodes[leader].claims_to_lead = true;
         state.takeovers.push(self.now());
@@ -304,6 +317,7 @@ impl World {
         let before = self.lock().nodes[self.index(node)].clone();
         before.pid.ok_or("the node is not running")?;
         if change(&before) != before.state {
+            self.record_fact(Fact::Signal(self.index(node)));
             self.set_state(self.index(node), change(&before), None);
         }
         Ok(())

@@ -16,10 +16,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 use tokio::time::{sleep, timeout};
 use tribunal_results::NodeId;
+use tribunal_results::history::fault::ActionImpact;
 use tribunal_results::options::{OptionError, OptionsSchema, decode};
 use tribunal_targets::Pending;
 use tribunal_targets::custom::command::template::{TemplateVariables, specimen};
 
+use super::error_output::begins_with_error;
 use crate::context::{FaultContext, HealDebt};
 use crate::fault::{
     HealOutcome, Injection, InjectionChooser, InjectionOutcome, RegisteredFault, build_chooser,
@@ -55,6 +57,9 @@ struct Options {
     /// effect.
     #[serde(default)]
     shows: Option<Vec<String>>,
+    /// What an action may do. By default, a lost session or update that only the action explains is a gap.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    impact: Option<ActionImpact>,
 }
 
 const fn default_nodes() -> NodeSelector {
@@ -79,6 +84,12 @@ impl Options {
                     "must not be empty; list the executable to run, followed by its arguments",
                 ));
             }
+        }
+        if self.impact.is_some() && self.heal.is_some() {
+            return Err(OptionError::new(
+                "impact",
+                "applies only to an action, which has no `heal`",
+            ));
         }
         Ok(())
     }
@@ -224,6 +235,11 @@ impl RegisteredFault for Command {
                     has_acted = true;
                     let shown = match &commands.shows {
                         Some(command) => Some(wait_for_effect(node, command, context).await?),
+                        None if commands.heal.is_none() && begins_with_error(&output) => {
+                            return Err(format!(
+                                "it exited with code 0, but printed an error: {output}"
+                            ));
+                        }
                         None => None,
                     };
                     Ok(json!({ "said": output, "shown": shown }))
@@ -341,6 +357,19 @@ mod tests {
         let proof = expect_installed(&resolve_fault("command", &options, &context), &context).await;
         assert_eq!(proof["abandoned"], true);
         assert!(context.tasks.pending_heals().is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_action_that_prints_an_error_is_abandoned_unless_its_effect_shows() {
+        let (context, fake) = fake_context(1).await;
+        *fake.command_output.lock().unwrap() = "ERR no replica".into();
+        for (shows, is_abandoned) in [(json!(null), true), (json!(["moved"]), false)] {
+            let options = json!({ "inject": ["failover"], "shows": shows });
+            let proof =
+                expect_installed(&resolve_fault("command", &options, &context), &context).await;
+            assert_eq!(proof["abandoned"] == true, is_abandoned, "{proof}");
+            assert!(proof.to_string().contains("ERR no replica"), "{proof}");
+        }
     }
 
     #[test]

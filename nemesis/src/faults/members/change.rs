@@ -74,6 +74,7 @@ pub(crate) async fn change_to(
         tracker: CommandTracker::default(),
         starts: BTreeMap::new(),
         added: BTreeSet::new(),
+        accepted: BTreeSet::new(),
         broken: BTreeSet::new(),
         removal_positions: BTreeMap::new(),
         report: ChangeReport::default(),
@@ -126,6 +127,8 @@ struct Change<'a> {
     /// The nodes that it has tried to add, and those that have then failed to run.
     added: BTreeSet<NodeId>,
     broken: BTreeSet<NodeId>,
+    /// The emptied nodes whose addition the leader has accepted.
+    accepted: BTreeSet<NodeId>,
     /// How far the others were when each node was first seen to be removed.
     removal_positions: BTreeMap<NodeId, Option<u64>>,
     report: ChangeReport,
@@ -193,6 +196,13 @@ impl Change<'_> {
         let Some(step) = next else {
             return self.stop_spare(members).await;
         };
+        if let MemberChange::Add(node) = &step
+            && !members.contains(node)
+            && self.context.is_unchanged(node)
+        {
+            self.bring_back(leader, node).await;
+            return Ok(Progress::Waiting);
+        }
         if self.pending.is_none() {
             self.report.steps.push(describe(&step));
             self.pending = Some((step.clone(), Instant::now()));
@@ -305,6 +315,20 @@ impl Change<'_> {
         }
     }
 
+    /// Waits for the system to take back a member that it has dropped by itself, or else adds it again. It
+    /// keeps its data.
+    async fn bring_back(&mut self, leader: &NodeId, node: &NodeId) {
+        if !self.context.is_return_overdue(node) {
+            self.last_result = format!("the system has dropped {node}, and has not taken it back");
+            return;
+        }
+        let step = format!("add {node} again, which the system has dropped");
+        if !self.report.steps.contains(&step) {
+            self.report.steps.push(step);
+        }
+        self.request(leader, &MemberChange::Add(node.clone())).await;
+    }
+
     async fn add(
         &mut self,
         leader: &NodeId,
@@ -328,13 +352,17 @@ impl Change<'_> {
             context.with_roster(|it| it.damage.remove(node));
             context.set_standing(node, Standing::Emptied);
             self.starts.remove(node);
+            self.accepted.remove(node);
         }
         self.added.insert(node.clone());
         lifecycle.set_members(&[members, std::slice::from_ref(node)].concat());
-        if self.order != Some(JoinOrder::AddFirst) {
+        // A learner is not listed before it has started, and a further request has promoted it.
+        if self.order != Some(JoinOrder::AddFirst) || self.accepted.contains(node) {
             self.start(node).await?;
         }
-        self.request(leader, &MemberChange::Add(node.clone())).await;
+        if self.request(leader, &MemberChange::Add(node.clone())).await {
+            self.accepted.insert(node.clone());
+        }
         Ok(())
     }
 
@@ -370,7 +398,8 @@ impl Change<'_> {
         Ok(())
     }
 
-    async fn request(&mut self, leader: &NodeId, step: &MemberChange) {
+    /// Returns whether the leader has accepted the request.
+    async fn request(&mut self, leader: &NodeId, step: &MemberChange) -> bool {
         let (context, text) = (self.context, describe(step));
         // The time may run out while the request is pending.
         if !self.last_result.starts_with(&text) {
@@ -392,12 +421,13 @@ impl Change<'_> {
         let answer = tokio::select! {
             biased;
             answer = self.tracker.track(context.processes.change_members(leader, step)) => answer,
-            () = other_leader => Ok(()),
+            () = other_leader => return false,
         };
-        if let Err(reason) = answer {
+        if let Err(reason) = &answer {
             self.last_result = format!("{text}: {reason}");
             sleep(RETRY_PAUSE).await;
         }
+        answer.is_ok()
     }
 
     /// Whether most members no longer list the node. Until then, its vote and its data may be needed.

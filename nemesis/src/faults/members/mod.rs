@@ -8,11 +8,11 @@ use rand_pcg::Pcg64Mcg;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
-use tribunal_results::NodeId;
 use tribunal_results::history::endpoint::group_name;
 use tribunal_results::history::fault::{ABANDONED, SelfExit};
 use tribunal_results::history::operator::RESTORATION;
 use tribunal_results::options::{OptionError, OptionsSchema, decode};
+use tribunal_results::{NodeId, NodeState};
 use tribunal_targets::Pending;
 
 pub(crate) use self::change::{ChangeReport, change_to};
@@ -24,6 +24,8 @@ use crate::fault::{
     build_chooser,
 };
 use crate::profile::{FaultClass, FaultPriority, FaultProfile, FaultScope, FaultTolerance};
+
+const DROPPED_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A fault that changes the cluster's membership.
 #[derive(Clone, Copy, Debug)]
@@ -197,7 +199,9 @@ fn find_unrestored_members(context: &FaultContext) -> Option<Vec<NodeId>> {
     let initial = initial_members(context)?;
     let current = context.current_members().unwrap_or_default();
     let (is_changed, is_final) = context.with_roster(|it| (it.goal.is_some(), it.is_final));
-    let differs = initial.len() != current.len() || initial.iter().any(|it| !current.contains(it));
+    let is_missing = |node: &NodeId| !current.contains(node) && !context.is_unchanged(node);
+    let differs =
+        current.iter().any(|node| !initial.contains(node)) || initial.iter().any(is_missing);
     let is_unfinished = |node: &NodeId| match context.lifecycle().absence(node) {
         Some(SelfExit::Refusal) => context.has_join(),
         Some(_) => true,
@@ -208,8 +212,40 @@ fn find_unrestored_members(context: &FaultContext) -> Option<Vec<NodeId>> {
 
 /// An injection of [`REPLACE_NODE`] that restores the initial members, if that is needed.
 pub(crate) fn plan_restoration(context: &FaultContext) -> Option<Injection> {
-    let members = find_unrestored_members(context)?;
-    Some(Injection {
+    find_unrestored_members(context).map(build_restoration)
+}
+
+/// Waits while the system may take back the members that it has dropped by itself. If it does not, returns
+/// an injection of [`REPLACE_NODE`] that adds them again.
+pub(crate) async fn await_dropped_members(context: &FaultContext) -> Option<Injection> {
+    let founders = context.founders()?;
+    loop {
+        let members = query_roles(context).await.members?;
+        // A list with other names says nothing about the founders.
+        let is_known =
+            !members.is_empty() && members.iter().all(|node| context.nodes.contains(node));
+        let is_dropped = |node: &&NodeId| !members.contains(node) && context.is_unchanged(node);
+        let runs = |node: &&NodeId| {
+            matches!(
+                context.processes.state(node),
+                NodeState::Starting | NodeState::Ready
+            )
+        };
+        let node = founders
+            .iter()
+            .filter(is_dropped)
+            .find(runs)
+            .filter(|_| is_known)?;
+        if context.is_return_overdue(node) {
+            let goal = context.with_roster(|roster| roster.goal.clone());
+            return Some(build_restoration(goal.unwrap_or(founders)));
+        }
+        tokio::time::sleep(DROPPED_POLL_INTERVAL).await;
+    }
+}
+
+fn build_restoration(members: Vec<NodeId>) -> Injection {
+    Injection {
         fault: REPLACE_NODE.name.into(),
         nodes: Vec::new(),
         links: Vec::new(),
@@ -219,7 +255,7 @@ pub(crate) fn plan_restoration(context: &FaultContext) -> Option<Injection> {
             after: members,
             down: false
         }),
-    })
+    }
 }
 
 /// Restores the initial members, if that is needed.

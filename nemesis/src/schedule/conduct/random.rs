@@ -72,6 +72,7 @@ impl NemesisRunner {
                 turn.rng = rng;
             }
             self.run_turn(&mix, turn, recovery, &mut stop).await;
+            self.restore_dropped_members().await;
         }
     }
 

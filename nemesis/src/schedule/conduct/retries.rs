@@ -15,7 +15,7 @@ use tribunal_results::history::operator::{ADDING, Attempt, command_label};
 use super::{FaultTiming, InjectionSource, NemesisRunner};
 use crate::context::{WAIT_MIN, WaitLimits};
 use crate::fault::RegisteredFault;
-use crate::faults::members::{REPLACE_NODE, plan_restoration};
+use crate::faults::members::{REPLACE_NODE, await_dropped_members, plan_restoration};
 use crate::lock_mutex;
 use crate::rng::stream;
 use crate::schedule::plan::NemesisPlan;
@@ -68,7 +68,23 @@ impl FailedWork {
 }
 
 impl NemesisRunner {
+    /// After a fault, adds a member again that the system has dropped, and does not take back.
+    pub(super) async fn restore_dropped_members(&self) {
+        let limits = WaitLimits {
+            timeout: self.context.wait_limit().saturating_mul(2),
+            interrupt_grace: Duration::ZERO,
+        };
+        let waited = self
+            .context
+            .wait_for(limits, await_dropped_members(&self.context));
+        if let Ok(Some(injection)) = waited.await {
+            self.run_once(&REPLACE_NODE, InjectionSource::Given(injection))
+                .await;
+        }
+    }
+
     pub(super) async fn retry_failed_work(&self) {
+        self.restore_dropped_members().await;
         if let Some(injection) = plan_restoration(&self.context) {
             self.retry(&REPLACE_NODE, InjectionSource::Given(injection))
                 .await;
@@ -105,9 +121,12 @@ impl NemesisRunner {
         };
         // A timeout is ignored here, because a system that does not recover gets its own verdict.
         let _ = self.context.wait_for(limits, recovered).await;
-        if self.context.is_interrupted() {
-            return;
+        if !self.context.is_interrupted() {
+            self.run_once(fault, source).await;
         }
+    }
+
+    async fn run_once(&self, fault: &'static dyn RegisteredFault, source: InjectionSource) {
         // The sender must stay alive, because dropping it would stop the fault.
         let (_stop_sender, mut stop) = watch::channel(false);
         let timing = FaultTiming::held_for(Duration::ZERO);

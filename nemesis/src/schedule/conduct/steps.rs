@@ -126,6 +126,7 @@ impl NemesisRunner {
         self.run_fault(fault, source, timing, Some(running), &mut stop)
             .await;
         self.progress[number].send_modify(|progress| progress.has_ended = true);
+        self.restore_dropped_members().await;
         Ok(())
     }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use super::faults::FaultLog;
 use crate::history::fault::SelfExit;
-use crate::{History, Nanos, NodeState};
+use crate::{FaultSpan, History, Nanos, NodeState};
 
 #[derive(Debug, Default)]
 pub struct Disturbances {
@@ -23,6 +23,15 @@ pub struct Disturbances {
 impl Disturbances {
     /// Ignores the start-up, which ends before the first call, and the teardown.
     pub fn of(history: &History) -> Self {
+        Self::of_faults(history, |_| true)
+    }
+
+    /// Those that may end a session, which a routine action must not.
+    pub fn of_sessions(history: &History) -> Self {
+        Self::of_faults(history, |fault| !fault.is_routine())
+    }
+
+    fn of_faults(history: &History, is_counted: fn(&&FaultSpan) -> bool) -> Self {
         let first_call = history.calls().iter().find(|it| it.is_recorded());
         let events = history
             .node_events()
@@ -42,7 +51,7 @@ impl Disturbances {
             [&shared[..], &restarts].concat(),
             BTreeMap::<_, Vec<_>>::new(),
         );
-        for fault in FaultLog::of(history).injected() {
+        for fault in FaultLog::of(history).injected().filter(is_counted) {
             all.push(fault.period());
             match fault.list_struck_clients() {
                 Some(clients) => clients

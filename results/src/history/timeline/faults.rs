@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use crate::history::fault::HOLDER;
+use crate::history::fault::{Action, HOLDER};
 use crate::history::fault_type::FaultReach;
 use crate::history::operator::KnownMembers;
 use crate::{Call, FaultEvent, FaultPhase, FaultSpan, History, Nanos, NodeId};
@@ -124,6 +124,7 @@ fn merge_into_span(span: &mut FaultSpan, time: Nanos, event: &FaultEvent) {
     if !event.proof.is_null() && KnownMembers::of(event).is_none() {
         span.proof.push(event.proof.clone());
     }
+    span.action = Action::of(event).or(span.action.take());
     span.bit = event.bit.or(span.bit);
     if event.phase == FaultPhase::Healed {
         span.to = Some(time);

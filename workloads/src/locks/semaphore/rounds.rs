@@ -2,10 +2,10 @@
 //! a while, and releases them.
 
 use rand::RngExt;
-use tribunal_checkers::locks::losses::LOCK_LOST;
-use tribunal_results::{Answer, Nanos, Operation, Outcome, Reason, Scalar};
+use tribunal_results::{Answer, Nanos, Operation, Outcome, Scalar};
 
 use super::Options;
+use super::leftovers::{LeftoverPermits, is_not_held};
 use crate::generator::{Completion, Generator, GeneratorContext, Offer, Proposal, Seed, TurnRng};
 use crate::locks::stall::draw_stall_leases;
 
@@ -22,6 +22,7 @@ const RELEASES_MAX: u32 = 4;
 pub(super) struct SemaphoreRounds {
     key: Scalar,
     options: Options,
+    leftovers: LeftoverPermits,
     workers: Vec<SemaphoreWorker>,
 }
 
@@ -51,10 +52,6 @@ struct HeldPermits {
     token: Option<u64>,
     permits: u32,
     releases_left: u32,
-}
-
-pub(super) fn is_not_held(reason: &Reason) -> bool {
-    matches!(reason.code.as_str(), "precondition-failed" | LOCK_LOST)
 }
 
 impl SemaphoreRoundPlan {
@@ -116,13 +113,20 @@ impl SemaphoreWorker {
 }
 
 impl SemaphoreRounds {
-    pub(super) fn new(seed: Seed, threads: usize, key: Scalar, options: Options) -> Self {
+    pub(super) fn new(
+        seed: Seed,
+        threads: usize,
+        key: Scalar,
+        options: Options,
+        leftovers: LeftoverPermits,
+    ) -> Self {
         let worker =
             |thread| SemaphoreWorker::new(TurnRng::new(seed.numbered(thread as u64)), &options, 0);
         Self {
             workers: (0..threads).map(worker).collect(),
             key,
             options,
+            leftovers,
         }
     }
 
@@ -207,6 +211,8 @@ impl Generator for SemaphoreRounds {
             (Operation::AcquirePermits { .. }, Outcome::Ok(Answer::Grant(grant)))
                 if worker.plan.abandon && grant.lease_ms <= options.abandoned_lease_max =>
             {
+                self.leftovers
+                    .abandon(completion.process, &self.key, grant.fencing());
                 worker.end_round(options, now);
             }
             (Operation::AcquirePermits { permits, .. }, Outcome::Ok(answer)) => {

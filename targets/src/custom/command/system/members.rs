@@ -64,8 +64,13 @@ impl CommandSystem {
         command.for_option(option).perform().await.map(drop)
     }
 
-    /// Replaces addresses by names in the members that a node has reported.
-    pub(super) fn name_members(&self, members: &mut Option<Vec<NodeId>>, reporter: &NodeId) {
+    /// Replaces addresses by names in the members that a node has reported, when it was asked at `address`.
+    pub(super) fn name_members(
+        &self,
+        members: &mut Option<Vec<NodeId>>,
+        reporter: &NodeId,
+        address: SocketAddr,
+    ) {
         let Some(members) = members else { return };
         let own_addresses = |spec: &NodeSpec| {
             let addresses = spec.advertised.into_iter().chain([spec.listen]);
@@ -79,6 +84,7 @@ impl CommandSystem {
                 addresses.extend(started.spec.peers.iter().cloned());
             }
         }
+        addresses.push((reporter.clone(), address));
         name_members(members, reporter, &addresses);
     }
 }

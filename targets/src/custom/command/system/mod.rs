@@ -526,7 +526,11 @@ impl System for CommandSystem {
         Box::pin(async move {
             let output = self.fetch_status_output(node, address).await?;
             let mut report = parse_replica_report(&output).unwrap_or_default();
-            self.name_members(&mut report.members, node);
+            self.name_members(
+                &mut report.members,
+                node,
+                self.listen_address(node, address),
+            );
             Some(report)
         })
     }

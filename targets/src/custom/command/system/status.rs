@@ -61,7 +61,7 @@ impl CommandSystem {
         };
         if let Some(output) = output {
             parse_status(&output, &mut status);
-            self.name_members(&mut status.members, node);
+            self.name_members(&mut status.members, node, address);
             if parse_replica_report(&output).is_some() {
                 lock_mutex(&self.replicas).insert(node.clone());
             }
