@@ -183,6 +183,7 @@ mod requests {
 }
 
 /// An intercepted system call that waits for a reply.
+#[derive(Debug)]
 pub(crate) struct HeldSyscall {
     listener: Arc<OwnedFd>,
     call: seccomp_notif,

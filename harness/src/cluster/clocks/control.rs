@@ -99,6 +99,9 @@ impl ClockControl {
     }
 
     pub(super) fn record_start(&self, pid: Result<u32, String>) {
+        if pid.is_err() {
+            self.waits.expect_exceptions();
+        }
         lock(&self.state).pid = pid;
     }
 

@@ -24,6 +24,7 @@
 //! | `page` | reads and writes one page |
 //! | `node_time` | how each clock differs from the machine's |
 //! | `waits` | translates the deadlines that programs give the kernel |
+//! | `translation` | edits the registers of their calls |
 //! | `timed_call` | the system calls that take such a deadline |
 //! | `timers` | the timers that wait for one |
 //!
@@ -53,6 +54,8 @@ mod timers;
 mod tracee;
 #[cfg(target_arch = "x86_64")]
 mod tracer;
+#[cfg(target_arch = "x86_64")]
+mod translation;
 #[cfg(test)]
 #[cfg(target_arch = "x86_64")]
 mod wait_tests;

@@ -95,15 +95,38 @@ pub(in crate::cluster) fn add_timed_calls(filter: &mut SyscallFilter) {
     }
     // Nothing else shows that a relative time has replaced the deadline of a POSIX timer.
     filter.add_call(libc::SYS_timer_settime, &[]);
+    // A thread that is traced for the length of a wait must first be given up.
+    for request in [libc::PTRACE_ATTACH, libc::PTRACE_SEIZE] {
+        let is_request = ArgumentTest::Equals {
+            index: 0,
+            mask: u32::MAX,
+            value: request as _,
+        };
+        filter.add_call(libc::SYS_ptrace, &[is_request]);
+    }
 }
 
 /// Whether [`add_timed_calls`] intercepts calls with this number.
 pub(in crate::cluster) fn is_timed_call(number: c_long) -> bool {
-    KINDS.iter().any(|kind| kind.number == number)
+    number == libc::SYS_ptrace || KINDS.iter().any(|kind| kind.number == number)
+}
+
+/// Whether the filter may hold this call, which by itself never fails with EINTR.
+pub(super) fn is_never_interrupted(registers: &user_regs_struct) -> bool {
+    let locks = [
+        libc::FUTEX_LOCK_PI,
+        libc::FUTEX_LOCK_PI2,
+        libc::FUTEX_WAIT_REQUEUE_PI,
+    ];
+    match registers.orig_rax.cast_signed() {
+        libc::SYS_timer_settime | libc::SYS_timerfd_settime | libc::SYS_ptrace => true,
+        libc::SYS_futex => locks.contains(&(registers.rsi as i32 & libc::FUTEX_CMD_MASK)),
+        _ => false,
+    }
 }
 
 /// The time that a call passes, in nanoseconds.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Deadline {
     pub(super) time: i128,
     /// The period of a timer, as its seconds and nanoseconds.
@@ -111,6 +134,12 @@ pub(super) struct Deadline {
 }
 
 impl Deadline {
+    /// The period of a timer that repeats.
+    pub(super) fn period(&self) -> Option<i128> {
+        let [seconds, nanos] = self.interval?.map(i128::from);
+        Some(seconds * NANOS_PER_SECOND + nanos).filter(|period| *period > 0)
+    }
+
     /// The words of the `timespec` or `itimerspec` with this `time` instead.
     pub(super) fn encode(&self, time: i128) -> Vec<i64> {
         // The kernel refuses a negative time, and 0 disarms a timer.
@@ -205,6 +234,16 @@ impl TimedCall {
         usize::try_from(clock)
             .ok()
             .filter(|clock| *clock < CLOCK_COUNT)
+    }
+
+    /// Whether the call sets a timer that `/proc` does not describe.
+    pub(super) fn has_hidden_timer(&self, thread: Tracee) -> bool {
+        let file = match self.kind.clock {
+            ClockSource::TimerFile => format!("fdinfo/{}", self.arguments[0] as i32),
+            ClockSource::PosixTimer => "timers".to_owned(),
+            _ => return false,
+        };
+        thread.read_proc_file(&file).is_none() && thread.exists()
     }
 
     /// Whether the timer of this call may still be waiting for an absolute deadline.

@@ -57,6 +57,16 @@ static int wait_until(const char *call, clockid_t clock, const struct timespec *
         announce();
         return read(timer, &count, sizeof count) == sizeof count;
     }
+    if (!strcmp(call, "periodic")) {
+        /* It expires at once, and next at the deadline. */
+        const struct itimerspec hourly = {{3600, 0}, {deadline->tv_sec - 3600, deadline->tv_nsec}};
+        uint64_t count;
+        int timer = timerfd_create(clock, 0);
+        timerfd_settime(timer, TFD_TIMER_ABSTIME, &hourly, NULL);
+        if (read(timer, &count, sizeof count) != sizeof count) return 0;
+        announce();
+        return read(timer, &count, sizeof count) == sizeof count;
+    }
     if (!strcmp(call, "timer_settime")) {
         timer_t timer;
         sigset_t alarm;

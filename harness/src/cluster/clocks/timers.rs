@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use nix::libc::c_long;
 
-use super::node_time::{NodeTime, read_machine_clock};
+use super::node_time::{ClockError, NodeTime, read_machine_clock};
 use super::timed_call::{Deadline, TimedCall};
 use super::tracee::Tracee;
 
@@ -26,15 +26,33 @@ pub(super) struct Timer {
     pub(super) deadline: Deadline,
     /// The deadline by the machine's clock.
     pub(super) expiry: i128,
+    /// The error of the clock for which it was set; `None` if that is unknown.
+    pub(super) error: Option<ClockError>,
 }
 
 impl Timer {
+    /// The timer with its first expiry after `now`; `None` if it has none.
+    fn advance(mut self, now: i128) -> Option<Self> {
+        if self.expiry <= now {
+            let period = self.deadline.period()?;
+            let passed = ((now - self.expiry) / period + 1) * period;
+            self.expiry += passed;
+            self.deadline.time += passed;
+        }
+        Some(self)
+    }
+
     /// The timer as it must be set again; `None` if it is right, or has expired.
     fn adjust(&self, time: &NodeTime) -> Option<Self> {
-        let now = read_machine_clock(self.clock).filter(|now| *now < self.expiry)?;
-        let expiry = time.0[self.clock].translate(self.deadline.time, now);
-        (expiry != self.expiry && self.call.may_be_armed(self.thread))
-            .then_some(Self { expiry, ..*self })
+        let now = read_machine_clock(self.clock)?;
+        let next = self.advance(now)?;
+        let expiry = time.0[self.clock].translate(next.deadline.time, now);
+        let is_stale = self.error != Some(time.0[self.clock]) && expiry != next.expiry;
+        (is_stale && self.call.may_be_armed(self.thread)).then_some(Self {
+            expiry,
+            error: Some(time.0[self.clock]),
+            ..next
+        })
     }
 }
 
@@ -50,6 +68,17 @@ impl PendingTimers {
         self.0.insert(timer.id, timer);
     }
 
+    /// Records that a timer was set again. If another thread has set it meanwhile, that may have been
+    /// undone, and so is repeated.
+    pub(super) fn confirm(&mut self, set: &Timer) {
+        if let Some(known) = self.0.get_mut(&set.id) {
+            match known.thread == set.thread {
+                true => *known = *set,
+                false => (known.thread, known.expiry, known.error) = (set.thread, i128::MAX, None),
+            }
+        }
+    }
+
     pub(super) fn remove(&mut self, id: &TimerId) {
         self.0.remove(id);
     }
@@ -60,7 +89,7 @@ impl PendingTimers {
             if !timer.thread.exists() {
                 timer.thread = Tracee(id.process);
             }
-            read_machine_clock(timer.clock) < Some(timer.expiry)
+            read_machine_clock(timer.clock).is_some_and(|now| timer.advance(now).is_some())
                 && timer.call.find_clock(timer.thread).is_some()
         });
     }

@@ -168,6 +168,72 @@ fn a_wait_follows_a_jump_and_a_heal_in_its_course() {
 }
 
 #[test]
+fn a_periodic_timer_follows_a_jump_after_its_first_expiry() {
+    test_each_wait(|wait| {
+        if wait.call == "timerfd_settime" {
+            let waiter = Wait {
+                call: "periodic",
+                ..wait
+            }
+            .begin(HOUR_MS, None);
+            waiter.change_clock(Some(&wait.jump(HOUR_MS)));
+            assert!(waiter.finish() >= 0, "{wait:?}");
+        }
+    });
+}
+
+/// Builds a program whose threads wait while it runs `ending`, and asserts that it succeeds under a skew.
+fn assert_ends_beside_waits(flag: &str, wait_ms: u32, ending: &str) {
+    let source = format!(
+        "#include <pthread.h>\n#include <stdlib.h>\n#include <sys/ptrace.h>\n#include <time.h>\n#include <unistd.h>
+        void *volatile keeps_symbol = ptrace;
+        void *wait(void *unused) {{
+            void *volatile block = malloc(9);
+            for (struct timespec end; block; clock_nanosleep(CLOCK_REALTIME, TIMER_ABSTIME, &end, 0)) {{
+                clock_gettime(CLOCK_REALTIME, &end);
+                end.tv_sec += {wait_ms} / 1000;
+            }}
+        }}
+        int main(int count, char **words) {{
+            pthread_t thread;
+            alarm(60);
+            for (int turn = 0; turn < 6; turn++) pthread_create(&thread, 0, wait, 0);
+            usleep(20000);
+            {ending};
+        }}"
+    );
+    let folder = tempfile::tempdir().unwrap();
+    std::fs::write(folder.path().join("ends.c"), source).unwrap();
+    let mut compiler = Command::new("cc");
+    compiler
+        .args(["-w", "-pthread", flag, "ends.c"])
+        .current_dir(&folder);
+    assert!(compiler.status().unwrap().success());
+    let program = folder.path().join("a.out");
+    let skew = Wait {
+        program: &program,
+        call: "",
+        clock: ClockKind::Realtime,
+    }
+    .jump(-HOUR_MS);
+    for _ in 0..20 {
+        let (mut child, _clocks) = spawn(program.to_str().unwrap(), &[], Some(&skew));
+        assert!(reap(&mut child).success());
+    }
+}
+
+#[test]
+fn a_detached_program_can_exec_while_its_threads_begin_waits() {
+    assert_ends_beside_waits("-O0", 0, "return execlp(\"true\", \"true\", NULL)");
+}
+
+#[test]
+#[ignore = "needs a C compiler with AddressSanitizer"]
+fn a_search_for_leaks_can_attach_to_waiting_threads() {
+    assert_ends_beside_waits("-fsanitize=address", 100_000, "return 0");
+}
+
+#[test]
 fn a_paused_program_sees_the_change_when_it_goes_on() {
     test_each_wait(|wait| {
         let waiter = wait.begin(HOUR_MS, None);

@@ -199,33 +199,6 @@ fn an_action_excuses_a_loss_only_if_it_is_declared_destructive() {
 }
 
 #[test]
-fn cancellations_leave_a_lock_with_a_long_lease_enough_grants() {
-    for name in ["mutex", "semaphore"] {
-        let mut case = Case::plain(
-            WORKLOADS
-                .iter()
-                .find(|workload| workload.name == name)
-                .unwrap(),
-        );
-        (case.lease, case.leases_permits, case.recovery) = (14_000, true, Some(5_000));
-        case.set_option("abandon_share", json!(0));
-        case.add_use(ClientUse::Cancel);
-        if name == "mutex" {
-            case.set_option("renew_share", json!(0));
-            case.set_option("locks", json!(1));
-        }
-        let run = Simulation::new(case).run_suite();
-        let claim = &run.verdict.claim;
-        assert_eq!(
-            run.verdict.class,
-            ResultClass::Pass,
-            "{claim} in {:?}",
-            run.folder.keep()
-        );
-    }
-}
-
-#[test]
 fn permits_with_a_long_lease_are_released_when_the_load_ends() {
     let mut case = Case::plain(
         WORKLOADS

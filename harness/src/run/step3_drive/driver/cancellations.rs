@@ -94,3 +94,33 @@ impl CancellationPlan {
         lock.burst_end > Some(now)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use tribunal_results::LockGrant;
+
+    use super::*;
+
+    const SECOND: Nanos = 1_000_000_000;
+
+    /// For each of two locks, in how many of 10,000 requests, a hundred per second, it is open to cancellations.
+    fn count_open_requests(lease_ms: u64) -> [usize; 2] {
+        let mut plan = CancellationPlan::default();
+        let grant = Outcome::Ok(Answer::Grant(LockGrant { token: 1, lease_ms }));
+        ["a", "b"].map(|lock| {
+            let request = Operation::TryAcquire { lock: lock.into() };
+            let times = (0..10_000).map(|turn| turn * SECOND / 100);
+            let open = times.filter(|now| {
+                plan.end_call(&request, &grant);
+                plan.find_share(&request, *now) > 0.0
+            });
+            open.count()
+        })
+    }
+
+    #[test]
+    fn every_other_lock_with_a_lease_rests_for_two_leases_after_a_burst() {
+        assert_eq!(count_open_requests(14_000), [400, 10_000]);
+        assert_eq!(count_open_requests(LockGrant::UNLIMITED), [10_000; 2]);
+    }
+}
