@@ -444,7 +444,7 @@ fn rare_histories_get_the_verdicts_of_their_levels() {
         ),
         ("info: a0=1 a0=2; a0=3 r0=1,3", "read-uncommitted", true),
         ("info: a0=1 a0=2; a0=3 r0=1,3", "read-committed", false),
-        ("a0=1 a0=2; a0=3 r0=1,3", "read-uncommitted", true),
+        ("a0=1 a0=2; a0=3 r0=1,3", "read-uncommitted", false),
         ("a0=1 a0=2; a0=3; r0=1,3", "read-uncommitted", false),
         ("a0=1 a0=2; r0=2", "strict-serializable", false),
         ("a0=1; r0= r0=9,1", "read-uncommitted", false),

@@ -4,7 +4,7 @@
 //! At every level, a transaction sees its own last write, at the end of a list, and none of its later ones.
 //! Read uncommitted lets it see anything that was written, even an order of a list that was rolled back.
 //! So there, a list whose reads disagree shows no order. A reader's own appends show none at any level,
-//! since others may append before it commits.
+//! since others may append before it commits, unless they follow an unfinished writer's in place.
 
 mod world;
 
@@ -60,12 +60,17 @@ fn written(steps: &[Step], key: i64) -> Vec<i64> {
     steps.iter().filter_map(value).collect()
 }
 
-/// A transaction's reads of a list, without its own appends at their ends.
-fn list_reads(steps: &[Step], key: i64) -> Vec<Vec<i64>> {
+/// A transaction's reads of a list, without its own appends at their ends, unless those follow one of the
+/// `intermediate` elements.
+fn list_reads(steps: &[Step], key: i64, intermediate: &[i64]) -> Vec<Vec<i64>> {
     let foreign = |(at, step): (usize, &Step)| match step {
         Step::Read(of, values) if *of == key => {
             let own = written(&steps[..at], key);
-            Some(values.strip_suffix(own.as_slice())?.to_vec())
+            let foreign = values.strip_suffix(own.as_slice())?;
+            let is_in_place = foreign
+                .last()
+                .is_some_and(|last| intermediate.contains(last));
+            Some(if is_in_place { values } else { foreign }.to_vec())
         }
         _ => None,
     };
@@ -96,7 +101,15 @@ impl Fate<'_> {
 
     /// The longest read of a list, if the others are its prefixes and it has each writer's elements in their order.
     fn find_agreed_elements(&self, key: i64) -> Option<Vec<i64>> {
-        let mut reads = self.steps.iter().flat_map(|steps| list_reads(steps, key));
+        let writers = self
+            .ops
+            .iter()
+            .zip(self.steps)
+            .filter(|(op, _)| !matches!(op.outcome, Outcome::Fail(_)));
+        let intermediate = Vec::from_iter(
+            writers.flat_map(|(_, steps)| written(steps, key).into_iter().rev().skip(1)),
+        );
+        let mut reads = (self.steps.iter()).flat_map(|steps| list_reads(steps, key, &intermediate));
         let longest = reads.clone().max_by_key(Vec::len).unwrap_or_default();
         let keeps_order = |(op, steps): (&Timed, &Vec<Step>)| {
             let own = written(steps, key);

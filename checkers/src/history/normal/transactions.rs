@@ -241,6 +241,13 @@ impl<'a> TransactionHistory<'a> {
         self.read_meaning == ReadMeaning::Dirty
     }
 
+    /// Whether a list, as `txn` read it before its own appends, ends in the middle of another transaction's.
+    /// Appends are then applied in place, so its own have their final positions.
+    pub(crate) fn ends_within_writer(&self, txn: u32, key: u32, elements: &[u32]) -> bool {
+        let origin = self.read_origin(txn, key, elements.last().copied());
+        matches!(origin, ReadOrigin::Intermediate(_))
+    }
+
     /// The element that the writer of `element` appended to the list just before it, unless the
     /// writer is unknown or has failed.
     pub(crate) fn previous_append(&self, key: u32, element: u32) -> Option<u32> {

@@ -136,6 +136,12 @@ impl UpdatedObject {
             return None;
         }
         let mut changed = operation.clone();
+        if let Operation::Custom { name, value } = &mut changed
+            && name == "send"
+        {
+            value["key"] = serde_json::json!(object);
+            return Some(changed);
+        }
         let keys: Vec<&mut Scalar> = match &mut changed {
             Operation::Write { key, .. }
             | Operation::Add { key, .. }
@@ -157,7 +163,7 @@ impl UpdatedObject {
                     TableStep::Delete { .. } => None,
                 })
                 .collect(),
-            // A removal needs an element of its own set. Queues, logs and feeds stay in use anyway.
+            // A removal needs an element of its own set. Feeds stay in use anyway.
             _ => return None,
         };
         for key in keys.into_iter().filter(|key| *key == old) {

@@ -61,7 +61,8 @@ fn foreign_elements<'t>(
     let is_foreign = |it: &u32| txns.read_origin(txn, read.key, Some(*it)) != ReadOrigin::Own;
     let count = seen.iter().rposition(is_foreign).map_or(0, |at| at + 1);
     let has_duplicate = (count..seen.len()).any(|at| seen[..at].contains(&seen[at]));
-    if has_duplicate { seen } else { &seen[..count] }
+    let shows_own = has_duplicate || txns.ends_within_writer(txn, read.key, &seen[..count]);
+    if shows_own { seen } else { &seen[..count] }
 }
 
 /// Returns the key and value of each element in the `longest` reads. Adds a list to `disputed` if it has an

@@ -157,7 +157,9 @@ impl<'t> ListHistories<'t, '_> {
                 return;
             };
             let has_duplicate = own.iter().any(|element| head.contains(element));
-            let shows_own = txns.read_meaning() == ReadMeaning::Final || has_duplicate;
+            let shows_own = txns.read_meaning() == ReadMeaning::Final
+                || has_duplicate
+                || txns.ends_within_writer(txn, key, head);
             let seen = if shows_own { seen } else { head };
             let previous = last.replace(head);
             if previous == Some(head) {

@@ -113,6 +113,11 @@ fn a_broken_client_is_awaited_while_all_threads_wait_for_the_lock() {
 }
 
 #[test]
+fn a_jammed_log_is_tried_again_although_the_workload_rarely_uses_it() {
+    assert_results(&[(11_000_026, ResultClass::Violation, "stopped working")]);
+}
+
+#[test]
 fn an_operation_gets_a_chance_after_an_early_fault() {
     assert_results(&[(4_000_037, ResultClass::Pass, "nothing wrong")]);
 }
