@@ -49,7 +49,7 @@ pub(super) fn question_actions(
         let text = format!("only {} excuses this: {problem}", join(labels, " or "));
         let remedy = "give the action `impact: routine` to make this a violation, or `impact: destructive` if it \
                       may end sessions or lose updates";
-        Gap::new(GapKind::Undecided, text).with_subject("undeclared action").with_remedy(remedy).required()
+        Gap::new(GapKind::InsufficientEvidence, text).with_subject("undeclared action").with_remedy(remedy).required()
     });
     verdict.with_gaps(gap)
 }

@@ -150,7 +150,7 @@ fn a_loss_that_shows_with_plain_calls_shows_with_each_use_of_the_client() {
 
 #[test]
 fn an_action_excuses_a_loss_only_if_it_is_declared_destructive() {
-    use ResultClass::{Inconclusive, Insufficient, Pass, Violation};
+    use ResultClass::{Insufficient, Pass, Violation};
     for name in ["set", "counter", "mutex"] {
         let mut case = Case::plain(
             WORKLOADS
@@ -175,7 +175,7 @@ fn an_action_excuses_a_loss_only_if_it_is_declared_destructive() {
         for (impact, defect, expected) in [
             (json!(null), None, Pass),
             (json!("routine"), None, Pass),
-            (json!(null), Some(Defect::ActionForgets), Inconclusive),
+            (json!(null), Some(Defect::ActionForgets), Insufficient),
             (json!("routine"), Some(Defect::ActionForgets), unexcused),
             (json!("destructive"), Some(Defect::ActionForgets), Pass),
         ] {
@@ -190,7 +190,7 @@ fn an_action_excuses_a_loss_only_if_it_is_declared_destructive() {
                 verdict.claim
             );
             assert!(
-                expected != Inconclusive || verdict.claim.contains("`compact`"),
+                expected == Pass || !impact.is_null() || verdict.claim.contains("`compact`"),
                 "{}",
                 verdict.claim
             );
