@@ -1,6 +1,6 @@
 //! Which nodes are members, and which of those cannot serve although no fault is active.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::os::unix::fs::{DirEntryExt as _, FileExt as _};
 use std::path::PathBuf;
@@ -140,6 +140,8 @@ pub(crate) struct Roster {
     pub(crate) standings: BTreeMap<NodeId, Standing>,
     /// For each node that the system has dropped, since when it has been ready to return.
     pub(crate) dropped: BTreeMap<NodeId, Instant>,
+    /// The emptied nodes whose addition a leader has accepted, even if it does not list them.
+    pub(crate) accepted: BTreeSet<NodeId>,
     pub(crate) damage: BTreeMap<NodeId, Vec<Damage>>,
     /// Whether a node has joined and caught up, so that the suite's commands are known to work.
     pub(crate) has_joined: bool,

@@ -74,7 +74,6 @@ pub(crate) async fn change_to(
         tracker: CommandTracker::default(),
         starts: BTreeMap::new(),
         added: BTreeSet::new(),
-        accepted: BTreeSet::new(),
         broken: BTreeSet::new(),
         removal_positions: BTreeMap::new(),
         report: ChangeReport::default(),
@@ -127,8 +126,6 @@ struct Change<'a> {
     /// The nodes that it has tried to add, and those that have then failed to run.
     added: BTreeSet<NodeId>,
     broken: BTreeSet<NodeId>,
-    /// The emptied nodes whose addition the leader has accepted.
-    accepted: BTreeSet<NodeId>,
     /// How far the others were when each node was first seen to be removed.
     removal_positions: BTreeMap<NodeId, Option<u64>>,
     report: ChangeReport,
@@ -339,7 +336,11 @@ impl Change<'_> {
         if !context.has_join() {
             context.set_standing(node, Standing::Joining(None));
         } else if context.standing(node) != Some(Standing::Emptied) {
-            if !self.is_removal_known(node, members).await {
+            let is_founder = context
+                .founders()
+                .is_some_and(|founders| founders.contains(node));
+            let was_member = is_founder || context.standing(node).is_some();
+            if was_member && !self.is_removal_known(node, members).await {
                 self.last_result = format!("most members still list {node}");
                 return Ok(());
             }
@@ -352,16 +353,19 @@ impl Change<'_> {
             context.with_roster(|it| it.damage.remove(node));
             context.set_standing(node, Standing::Emptied);
             self.starts.remove(node);
-            self.accepted.remove(node);
+            context.with_roster(|roster| roster.accepted.remove(node));
         }
         self.added.insert(node.clone());
         lifecycle.set_members(&[members, std::slice::from_ref(node)].concat());
         // A learner is not listed before it has started, and a further request has promoted it.
-        if self.order != Some(JoinOrder::AddFirst) || self.accepted.contains(node) {
+        if self.order != Some(JoinOrder::AddFirst)
+            || context.with_roster(|roster| roster.accepted.contains(node))
+        {
             self.start(node).await?;
         }
         if self.request(leader, &MemberChange::Add(node.clone())).await {
-            self.accepted.insert(node.clone());
+            context.with_roster(|roster| roster.accepted.insert(node.clone()));
+            self.start(node).await?;
         }
         Ok(())
     }
