@@ -8,20 +8,7 @@ use tribunal_results::{FaultSpan, NodeId};
 
 use super::case::Millis;
 use super::oracle::SimulatedRun;
-
-/// What has happened in the model, whatever the clients have seen of it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Fact {
-    /// This node has replaced another as the leader.
-    Failover(usize),
-    /// These have become the members.
-    Members(Vec<NodeId>),
-    /// A node was emptied, although no request had removed it.
-    ErasedMember(usize),
-    /// A signal has stopped or ended this node.
-    Signal(usize),
-    Action,
-}
+use super::world::Fact;
 
 const fn to_millis(time: u64) -> Millis {
     time / 1_000_000

@@ -10,8 +10,7 @@ use tribunal_targets::MemberChange;
 use tribunal_targets::target::membership::{JoinOrder, MemberShape};
 
 use super::case::{Defect, Millis};
-use super::facts::Fact;
-use super::world::{Sighting, State, World};
+use super::world::{Fact, Sighting, State, World};
 
 /// For how long after a takeover a leader refuses changes.
 const CHANGE_DELAY: Millis = 2_000;

@@ -11,8 +11,7 @@ use tribunal_results::{
 };
 
 use super::case::{Case, Defect, Millis, Service};
-use super::facts::Fact;
-use super::world::Sighting;
+use super::world::{Fact, Sighting};
 use crate::suite::plan::Plan;
 
 pub(crate) struct SimulatedRun {

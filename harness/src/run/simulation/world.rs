@@ -18,7 +18,6 @@ use tribunal_targets::target::network::{Network as _, Way};
 use tribunal_targets::{MemberChange, Router as _, Status};
 
 use super::case::{Case, Defect, Millis, Service};
-use super::facts::Fact;
 use super::locks::Locks;
 use super::store::Store;
 use crate::cluster::{ClusterError, Nodes, UnreadyNode};
@@ -44,6 +43,20 @@ pub(super) struct Node {
     pub(super) dropped_at: Option<Millis>,
     pub(super) absence: Option<SelfExit>,
     pub(super) allowed_exit: Option<SelfExit>,
+}
+
+/// What has happened in the model, whatever the clients have seen of it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Fact {
+    /// This node has replaced another as the leader.
+    Failover(usize),
+    /// These have become the members.
+    Members(Vec<NodeId>),
+    /// A node was emptied, although no request had removed it.
+    ErasedMember(usize),
+    /// A signal has stopped or ended this node.
+    Signal(usize),
+    Action,
 }
 
 /// An effect of the defect that a client has seen.

@@ -287,9 +287,10 @@ mod tests {
             let (time, (sign, node)) = (second * SECOND, word.split_at(1));
             let node = NodeId::from(node);
             let id = timeline.faults.spans().len() + usize::from(sign == "<");
+            let nodes = Vec::from_iter((!node.is_empty()).then_some(&node));
             let fault = |phase| {
                 serde_json::from_value(
-                    json!({ "id": id, "phase": phase, "nodes": [node], "bit": true }),
+                    json!({ "id": id, "phase": phase, "nodes": nodes, "bit": true }),
                 )
                 .unwrap()
             };
