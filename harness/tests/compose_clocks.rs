@@ -213,7 +213,7 @@ fn write_suite(folder: &Run, script: &str, is_container: bool, nemesis: &Json) -
     }
     let plan = json!({
         "target": { "type": "command", "options": options },
-        "workload": "register", "nodes": 1, "time": "3s", "recovery": "5s", "nemesis": nemesis,
+        "workload": "register", "nodes": 1, "time": "3s", "nemesis": nemesis,
         "evidence": { "ok_operations": 1, "cross_observations": 0, "concurrency": 0 },
     });
     let file = folder.folder().join("suite.yaml");
@@ -250,21 +250,20 @@ fn the_first_process_of_a_container_dies_of_a_crash() {
 #[test]
 #[ignore = "needs a kernel that allows io_uring"]
 fn an_anomaly_is_undecided_if_a_skewed_node_has_an_io_uring() {
-    // The server stops for good at the fault, as it would if it waited for a deadline that is an hour off.
-    let stall = "python3 -c 'import ctypes, os, sys, time
-assert not RING or ctypes.CDLL(None).syscall(425, 1, ctypes.create_string_buffer(120)) >= 0
-start = time.time()
-while time.time() < start + 1800: time.sleep(0.01)
-os.kill(int(sys.argv[1]), 19)
-time.sleep(1000)' $$ & exec SERVER";
+    // The node fails at the fault, as it might if a deadline were an hour off.
+    let script = "start=$(date +%s)
+(until [ $(date +%s) -gt $((start + 1800)) ]; do sleep 0.02; done; echo 'panic: overslept' >&2) &
+exec python3 -c 'import ctypes, os, sys
+RING and os.set_inheritable(ctypes.CDLL(None).syscall(425, 1, ctypes.create_string_buffer(120)), True)
+os.execvp(sys.argv[1], sys.argv[1:])' SERVER";
     let nemesis =
-        json!({ "schedule": [{ "at": "1s", "hold": "1s", "type": "clock-jump", "by": "1h" }] });
+        json!({ "schedule": [{ "at": "1s", "hold": "1500ms", "type": "clock-jump", "by": "1h" }] });
     for (has_ring, code, words) in [
         ("True", 2, "python3 uses io_uring"),
-        ("False", 1, "liveness"),
+        ("False", 1, "overslept"),
     ] {
         let folder = Run::new();
-        let suite = write_suite(&folder, &stall.replace("RING", has_ring), false, &nemesis);
+        let suite = write_suite(&folder, &script.replace("RING", has_ring), false, &nemesis);
         folder.assert_run(&suite, &[], exit(code, &[words]));
     }
 }

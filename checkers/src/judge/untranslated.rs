@@ -11,8 +11,8 @@ fn find_cause(fault: &FaultSpan) -> Option<&str> {
     proofs.find_map(|proof| proof[UNTRANSLATED_DEADLINES].as_str())
 }
 
-/// Makes a verdict unknown if all of its anomalies end after such a fault began. Any other verdict is returned
-/// unchanged.
+/// Makes a verdict unknown if all of its anomalies end after such a fault began, or have no time, like a
+/// line in a log. Any other verdict is returned unchanged.
 pub(super) fn withdraw_after_untranslated_deadlines(
     history: &History,
     verdict: Verdict,
@@ -21,8 +21,10 @@ pub(super) fn withdraw_after_untranslated_deadlines(
         return verdict;
     };
     let faults = history.fault_spans();
-    let precedes_all =
-        |fault: &&FaultSpan| (verdict.anomalies.iter()).all(|anomaly| fault.from <= anomaly.span.1);
+    let precedes_all = |fault: &&FaultSpan| {
+        (verdict.anomalies.iter())
+            .all(|anomaly| anomaly.span.1 == 0 || fault.from <= anomaly.span.1)
+    };
     let Some(cause) = faults.iter().filter(precedes_all).find_map(find_cause) else {
         return verdict;
     };

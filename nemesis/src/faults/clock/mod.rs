@@ -224,14 +224,14 @@ async fn heal_clocks(injection: &Injection, context: &FaultContext) -> HealOutco
             "unpatched_processes": coverage.unpatched_processes,
             "unpatched_programs": coverage.unpatched_programs,
             "effective": after.moved_readings > 0 && coverage.unpatched_processes == 0,
-            UNTRANSLATED_DEADLINES: coverage.untranslated_deadlines,
         }))
     })
     .await;
     let was_effective = |proof: &Json| proof["effective"] == true;
     let bit = results.values().flatten().any(was_effective);
-    let untranslated = results.iter().find_map(|(node, proof)| {
-        let cause = proof.as_ref().ok()?[UNTRANSLATED_DEADLINES].as_str()?;
+    // This includes the nodes that have exited, perhaps because of such a deadline.
+    let untranslated = injection.nodes.iter().find_map(|node| {
+        let cause = (context.processes.clock_coverage(node).ok()?).untranslated_deadlines?;
         Some(format!("on {node}, {cause}"))
     });
     let mut proof = proof_of(results);
