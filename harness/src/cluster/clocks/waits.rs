@@ -11,10 +11,11 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::libc;
 use nix::sys::ptrace::{self, Options};
+use tokio::time::Instant;
 
 use super::node_time::NodeTime;
 use super::page::lacks_page;
