@@ -77,7 +77,7 @@ impl CancellationPlan {
     }
 
     fn is_lock_open(&mut self, key: &Scalar, now: Nanos) -> bool {
-        // Only a grant tells whether a lock has a lease, and so what a request may leave behind.
+        // Only a grant shows whether a lock has a lease, and so what a request may leave behind.
         let Some(lease) = self.lease else {
             return false;
         };
