@@ -208,6 +208,8 @@ function answerError(error, shown, isCancelled) {
   if (error instanceof Failed) return { type: "fail", error: error.message };
   if (error instanceof Refused) return { type: "refused", value: error.value };
   let text = `${String(error)}${error?.cause ? `: ${error.cause}` : ""}`;
+  // An AggregateError, as for a host with two addresses, has only its code.
+  if (error?.code && !error.message) text += `: ${error.code}`;
   // Tribunal masks the start of a secret before this mark.
   if (text.length > 1000) text = `${text.slice(0, 1000)}…`;
   // `fetch` reports network errors as a TypeError with a cause.

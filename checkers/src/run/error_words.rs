@@ -11,19 +11,20 @@ pub(super) const UNREACHED: [&str; 4] = ["no-connection", "not-sent", "refused",
 #[rustfmt::skip]
 const REDIRECTIONS: &[&str] = &[
     "leader", "leadership", "leaderless", "notleader", "noleader", "follower", "redirect", "not primary",
-    "not the primary", "not writable primary", "not master",
+    "not the primary", "not writable primary", "not master", "read only replica",
 ];
 #[rustfmt::skip]
 const CONFLICTS: &[&str] = &[
     "conflict", "busy", "ebusy", "deadlock", "could not serialize", "can t serialize", "serialization failure",
     "restart transaction", "could not obtain lock", "database is locked", "table is locked", "sqlite locked",
     "changed since last read", "optimistic lock", "concurrent update", "watch error", "transient transaction",
+    "restarting transaction", "redis transaction failed", "bad version error", "nowait is set", "locking protocol",
 ];
 /// The last are how JavaScript, .NET, Ruby and tokio report a time limit that a caller has set. Other words
 /// for a cancellation are no excuse: it may have been meant for another call.
 #[rustfmt::skip]
 const TIMEOUTS: &[&str] = &[
-    "timeout", "time out", "timed out", "etimedout", "deadline",
+    "timeout", "time out", "timed out", "etimedout", "deadline", "within the time specified",
     "abort error", "task canceled exception", "operation canceled exception", "execution expired", "elapsed",
 ];
 /// Like timeouts, these mark errors that an overloaded machine or an idle connection can cause.
@@ -35,6 +36,18 @@ const DISRUPTIONS: &[&str] = &[
     "econnrefused", "econnreset", "econnaborted", "enotconn", "gone away", "goaway", "link failure",
     "error occurred while sending", "end of stream", "failed to respond", "network error", "premature close",
     "ended prematurely", "empty reply", "too many clients", "no host available", "session expired", "would block",
+    "error sending request", "error communicating", "reading from stream", "writing to stream", "payload is not completed",
+    "resource from the pool", "max number of clients", "queue limit", "queue size exceeded", "throttled",
+    "max retries per request", "enable offline queue", "slots cache", "cluster attempts", "clusterdown", "cluster down",
+    "masterdown", "no master", "unhealthy cluster", "session moved",
+];
+/// Damaged data, or the misuse of a client. No other word in such an error excuses it. A closed database is
+/// not listed, since a server that is stopping may report one.
+#[rustfmt::skip]
+const DEFECTS: &[&str] = &[
+    "corrupt", "replaying wal", "goroutines are asleep", "child deadlocked", "busy buffer", "likely bug",
+    "tx closed", "tx is closed", "rows is closed", "cursor is closed", "cursor closed", "mdb bad dbi",
+    "connection is already acquired", "received invalid connection", "already been connected", "already in state",
 ];
 /// The words within constants such as `WSAECONNRESET`, which have no separators.
 #[rustfmt::skip]
@@ -120,10 +133,13 @@ impl ErrorWords {
             .map(|it| (*it, "connect"))
             .chain(CONSTANT_PARTS);
         let implied = join(parts.filter(|it| text.contains(it.0)).map(|it| it.1), " ");
-        Self(format!(
-            " {} {implied} ",
-            text.to_snake_case().replace('_', " ")
-        ))
+        let words = text.to_snake_case().replace('_', " ");
+        let words = Self(format!(" {words} {implied} "));
+        if words.has_any(DEFECTS) {
+            Self(String::new())
+        } else {
+            words
+        }
     }
 
     pub(super) fn is_decline(&self) -> bool {
@@ -196,7 +212,9 @@ mod tests {
         let declines = "NotLeaderException|NOT_LEADER|lost leadership|redirected|SQLITE_BUSY|WriteConflict|DuplicateKeyError: conflict|\
             OperationalError: database is locked|database table is locked|SQLITE_LOCKED|SerializationFailure|\
             Record has changed since last read in table|ORA-08177: can't serialize access|WatchError|\
-            restart transaction: TransactionRetryWithProtoRefreshError|OptimisticLockException";
+            restart transaction: TransactionRetryWithProtoRefreshError|OptimisticLockException|\
+            redis: transaction failed|BadVersionError|READONLY You can't write against a read only replica|\
+            could not be acquired immediately and NOWAIT is set.";
         let transients = "read ECONNRESET|EOFError|unexpected EOF|SocketTimeoutException|RemoteDisconnected|\
             ConnectionResetError|BrokenPipeError|TypeError: fetch failed|ETIMEDOUT|Overloaded|\
             ZCONNECTIONLOSS|ESOCKETTIMEDOUT|TRYAGAIN|ClientConnectorError|TypeError: terminated|\
@@ -205,14 +223,20 @@ mod tests {
             Elapsed(())|canceling statement due to statement timeout|MySQL server has gone away|\
             CommunicationsException: Communications link failure|Unexpected end of stream.|\
             An I/O error occurred while sending to the backend.|sorry, too many clients already|\
-            MongoNetworkError|NoHostAvailable|Error: Premature close|Empty reply from server";
+            MongoNetworkError|NoHostAvailable|Error: Premature close|Empty reply from server|\
+            error sending request for url|Exception while reading from stream|error communicating with the server|\
+            Could not get a resource from the pool|Reached the max retries per request limit|ClusterDownError|\
+            ERR max number of clients reached|Queue limit reached.|Response payload is not completed";
         let neither = "no leaderboard|x instanceof y|busybox|unclosed file|adapter.py|KeyError: 'leader'|\
             AttributeError: no attribute 'connect'|java.lang.NullPointerException: timeout|index out of range in leader.go|\
             AssertionError: two leaders|Cannot read properties of undefined (reading 'leader')|\
             panic: send on closed channel|runtime error: hash of unhashable type leader|LookupError: leader|\
             NoSuchMethodError: Client.connect()|NoClassDefFoundError: com/x/Connection|\
             context canceled|CancelledError|canceling statement due to user request|conn busy|\
-            Cannot operate on a closed database.|I/O operation on closed file|current transaction is aborted";
+            Cannot operate on a closed database.|I/O operation on closed file|current transaction is aborted|\
+            JdbcSQLNonTransientConnectionException: File corrupted while reading record|busy buffer|tx is closed|\
+            Failure while replaying WAL file: Conflict on tuple deletion!|a connection is already acquired|\
+            all goroutines are asleep - deadlock!";
         for (texts, expected) in [
             (declines, (true, false)),
             (transients, (false, true)),

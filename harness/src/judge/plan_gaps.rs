@@ -16,7 +16,7 @@ use tribunal_results::verdict::attempts::AttemptTally;
 use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::verdict::gap_tally::FAULT_LIST;
 use tribunal_results::verdict::gates::GateOutcome;
-use tribunal_results::{Evidence, Nanos, Verdict};
+use tribunal_results::{Evidence, Nanos, OperationKind, Verdict};
 
 use crate::program::clock::nanos;
 use crate::suite::operators::label_command;
@@ -98,7 +98,32 @@ pub(crate) fn find_static_gaps(plan: &Plan) -> impl Iterator<Item = Gap> {
         let text = "`cross_node_reads` has no effect with this workload and target";
         Gap::new(GapKind::Unchecked, text).with_subject("cross-node reads")
     });
-    find_fixed_members(plan).into_iter().chain(unused_reads)
+    let gaps = [
+        find_fixed_members(plan),
+        unused_reads,
+        find_uncancelled_updates(plan),
+    ];
+    gaps.into_iter().flatten()
+}
+
+/// The driver keeps one object free of cancelled updates, which could explain a loss.
+fn find_uncancelled_updates(plan: &Plan) -> Option<Gap> {
+    let settings = plan.workload.settings();
+    let (update, option, count, needed) = match plan.workload.kind() {
+        WorkloadType::Bank => (OperationKind::Transfer, "accounts", settings.accounts?, 3),
+        WorkloadType::Counter => (OperationKind::Increment, "objects", settings.objects?, 2),
+        WorkloadType::Queue => (OperationKind::Dequeue, "keys", settings.keys?, 2),
+        _ => return None,
+    };
+    (count < needed && plan.client_uses().cancels(update.name())).then(|| {
+        let text = format!(
+            "no `{}` is cancelled, since that could hide a loss",
+            update.name()
+        );
+        Gap::new(GapKind::Unchecked, text)
+            .with_subject("cancelled updates")
+            .with_remedy(format!("set `{option}` to {needed} or more"))
+    })
 }
 
 /// The commands and changes whose last try failed, and the commands that never ran.

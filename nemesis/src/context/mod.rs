@@ -496,7 +496,12 @@ async fn query_roles_within(context: &FaultContext, limit: Duration) -> (Cluster
     let is_valid =
         |it: &&Vec<NodeId>| !it.is_empty() && it.iter().all(|it| context.nodes.contains(it));
     let (reported, founders) = (roles.members.as_ref().filter(is_valid), context.founders());
-    context.with_roster(|it| it.current = reported.cloned().or(it.current.take()).or(founders));
+    context.with_roster(|roster| {
+        roster.current = reported.cloned().or(roster.current.take()).or(founders);
+        for member in reported.into_iter().flatten() {
+            roster.dropped.remove(member);
+        }
+    });
     let inside = context.clients.inside();
     roles
         .holders

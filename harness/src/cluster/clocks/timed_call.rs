@@ -7,6 +7,7 @@ use nix::libc::{self, c_long, user_regs_struct};
 
 use super::node_time::{CLOCK_COUNT, NANOS_PER_SECOND};
 use super::tracee::Tracee;
+use crate::cluster::procfs::numeric_entries;
 use crate::program::seccomp::{ArgumentTest, SyscallFilter};
 
 /// `futex_wait`, which Linux has had since 6.7.
@@ -258,6 +259,25 @@ impl TimedCall {
             flags.is_some_and(|flags| flags & libc::TFD_TIMER_ABSTIME != 0)
                 && find_field(&description, "it_value:") != Some("(0, 0)")
         })
+    }
+
+    /// If the call sets a timerfd, the same call for each descriptor of this thread.
+    pub(super) fn list_for_descriptors(self, thread: Tracee) -> impl Iterator<Item = Self> {
+        let is_file = self.kind.clock == ClockSource::TimerFile;
+        let descriptors = is_file.then(|| numeric_entries(&format!("/proc/{}/fd", thread.0)));
+        descriptors.into_iter().flatten().map(move |descriptor| {
+            let mut call = self;
+            call.arguments[0] = descriptor.into();
+            call
+        })
+    }
+
+    /// The nanoseconds until the timerfd of this call expires.
+    pub(super) fn read_remaining_time(&self, thread: Tracee) -> Option<i128> {
+        let description = thread.read_proc_file(&format!("fdinfo/{}", self.arguments[0] as i32))?;
+        let pair = find_field(&description, "it_value:")?.trim_matches(['(', ')']);
+        let (seconds, nanos) = pair.split_once(", ")?;
+        Some(seconds.parse::<i128>().ok()? * NANOS_PER_SECOND + nanos.parse::<i128>().ok()?)
     }
 
     /// Whether the thread is in this call, or may be.

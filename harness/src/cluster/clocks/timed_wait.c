@@ -10,9 +10,11 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/prctl.h>
 #include <sys/ptrace.h>
 #include <sys/syscall.h>
 #include <sys/timerfd.h>
+#include <sys/wait.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -56,6 +58,22 @@ static int wait_until(const char *call, clockid_t clock, const struct timespec *
         timerfd_settime(timer, TFD_TIMER_ABSTIME, &setting, NULL);
         announce();
         return read(timer, &count, sizeof count) == sizeof count;
+    }
+    if (!strcmp(call, "dup") || !strcmp(call, "fork")) {
+        uint64_t count;
+        int status, timer = timerfd_create(clock, 0);
+        timerfd_settime(timer, TFD_TIMER_ABSTIME, &setting, NULL);
+        int copy = dup(timer);
+        close(timer);
+        pid_t child = !strcmp(call, "fork") ? fork() : -1;
+        if (child == 0) {
+            prctl(PR_SET_PDEATHSIG, SIGKILL);
+            _exit(read(copy, &count, sizeof count) != sizeof count);
+        }
+        if (child > 0) close(copy);
+        announce();
+        if (child > 0) return waitpid(child, &status, 0) == child && status == 0;
+        return read(copy, &count, sizeof count) == sizeof count;
     }
     if (!strcmp(call, "periodic")) {
         /* It expires at once, and next at the deadline. */

@@ -1,5 +1,6 @@
 //! The timers of a node that wait for an absolute deadline. They must be set again when its clocks change.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
 use nix::libc::c_long;
@@ -7,6 +8,7 @@ use nix::libc::c_long;
 use super::node_time::{ClockError, NodeTime, read_machine_clock};
 use super::timed_call::{Deadline, TimedCall};
 use super::tracee::Tracee;
+use crate::cluster::procfs::ProcessSnapshot;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct TimerId {
@@ -40,6 +42,35 @@ impl Timer {
             self.deadline.time += passed;
         }
         Some(self)
+    }
+
+    /// Finds a timerfd whose descriptor was closed, among the copies that `dup` and `fork` have made.
+    fn find_copy(&self, processes: &ProcessSnapshot) -> Option<Self> {
+        let mut family = processes.with_descendants([self.id.process]).into_iter();
+        family.find_map(|process| {
+            let thread = Tracee(process);
+            let mut calls = self.call.list_for_descriptors(thread);
+            let call = calls.find(|call| self.expires_with(call, thread) == Some(true))?;
+            let id = TimerId {
+                process,
+                number: call.arguments[0] as i32,
+                ..self.id
+            };
+            Some(Self {
+                id,
+                thread,
+                call,
+                ..*self
+            })
+        })
+    }
+
+    /// Whether the timerfd of this call expires at the same time, which is all that `/proc` shows of it.
+    fn expires_with(&self, call: &TimedCall, thread: Tracee) -> Option<bool> {
+        let before = read_machine_clock(self.clock)?;
+        let remaining = call.read_remaining_time(thread)?;
+        let after = read_machine_clock(self.clock)?;
+        Some((before..=after).contains(&(self.advance(before)?.expiry - remaining)))
     }
 
     /// The timer as it must be set again; `None` if it is right, or has expired.
@@ -85,13 +116,23 @@ impl PendingTimers {
 
     /// Forgets the timers that have expired or were deleted.
     pub(super) fn drop_ended(&mut self) {
-        self.0.retain(|id, timer| {
+        let processes = LazyCell::new(ProcessSnapshot::capture);
+        for mut timer in std::mem::take(&mut self.0).into_values() {
             if !timer.thread.exists() {
-                timer.thread = Tracee(id.process);
+                timer.thread = Tracee(timer.id.process);
             }
-            read_machine_clock(timer.clock).is_some_and(|now| timer.advance(now).is_some())
-                && timer.call.find_clock(timer.thread).is_some()
-        });
+            if read_machine_clock(timer.clock)
+                .and_then(|now| timer.advance(now))
+                .is_none()
+            {
+                continue;
+            }
+            if timer.call.find_clock(timer.thread).is_some() {
+                self.insert(timer);
+            } else if let Some(copy) = timer.find_copy(&processes) {
+                self.0.entry(copy.id).or_insert(copy);
+            }
+        }
     }
 
     /// The threads that must set a timer again.

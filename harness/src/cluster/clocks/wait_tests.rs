@@ -168,16 +168,15 @@ fn a_wait_follows_a_jump_and_a_heal_in_its_course() {
 }
 
 #[test]
-fn a_periodic_timer_follows_a_jump_after_its_first_expiry() {
+fn a_timerfd_follows_a_jump_after_its_first_expiry_and_under_another_descriptor() {
     test_each_wait(|wait| {
-        if wait.call == "timerfd_settime" {
-            let waiter = Wait {
-                call: "periodic",
-                ..wait
-            }
-            .begin(HOUR_MS, None);
+        if wait.call != "timerfd_settime" {
+            return;
+        }
+        for call in ["periodic", "dup", "fork"] {
+            let waiter = Wait { call, ..wait }.begin(HOUR_MS, None);
             waiter.change_clock(Some(&wait.jump(HOUR_MS)));
-            assert!(waiter.finish() >= 0, "{wait:?}");
+            assert!(waiter.finish() >= 0, "{call} {wait:?}");
         }
     });
 }

@@ -149,6 +149,29 @@ fn a_loss_that_shows_with_plain_calls_shows_with_each_use_of_the_client() {
 }
 
 #[test]
+fn updates_of_too_few_objects_are_not_cancelled_and_a_gap_says_so() {
+    for (name, option, needed, update) in [
+        ("bank", "accounts", 3, "transfer"),
+        ("counter", "objects", 2, "increment"),
+        ("queue", "keys", 2, "dequeue"),
+    ] {
+        for count in [needed - 1, needed] {
+            let workload = WORKLOADS.iter().find(|workload| workload.name == name);
+            let mut case = Case::plain(workload.unwrap());
+            case.add_use(ClientUse::Cancel);
+            case.set_option(option, json!(count));
+            let run = Simulation::new(case).run_suite();
+            let is_cancelled = run.history.calls().iter().any(|call| {
+                call.operation.name() == update && run.history.usage(call).cancel.is_some()
+            });
+            let has_gap = format!("{:?}", run.verdict).contains("could hide a loss");
+            let expected = (count == needed, count < needed);
+            assert_eq!((is_cancelled, has_gap), expected, "{name} with {count}");
+        }
+    }
+}
+
+#[test]
 fn an_action_excuses_a_loss_only_if_it_is_declared_destructive() {
     use ResultClass::{Insufficient, Pass, Violation};
     for name in ["set", "counter", "mutex"] {

@@ -19,6 +19,7 @@ use crate::suite::fields::field_names;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum WorkloadType {
+    Bank,
     Cache,
     Causal,
     Convergence,
@@ -28,6 +29,7 @@ pub(crate) enum WorkloadType {
     Lock,
     Log,
     Mutex,
+    Queue,
     Register,
     Resource,
     Semaphore,
@@ -48,6 +50,7 @@ pub(crate) struct WorkloadSettings {
     pub(crate) renews_lease: bool,
     pub(crate) is_eventual: bool,
     pub(crate) has_model_or_rules: bool,
+    pub(crate) accounts: Option<u64>,
     pub(crate) keys: Option<u64>,
     pub(crate) locks: Option<u64>,
     pub(crate) objects: Option<u64>,
@@ -67,6 +70,7 @@ impl WorkloadSettings {
             renews_lease: options["renews_lease"] == true,
             is_eventual: options["eventual"] == true,
             has_model_or_rules: !options["model"].is_null() || !options["rules"].is_null(),
+            accounts: options["accounts"].as_u64(),
             keys: options["keys"].as_u64(),
             locks: options["locks"].as_u64(),
             objects: options["objects"].as_u64(),

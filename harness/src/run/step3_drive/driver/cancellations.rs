@@ -62,7 +62,7 @@ impl CancellationPlan {
         let is_open = match operation {
             Operation::Transfer { from, to, .. } => {
                 let ranks = [from, to].map(|account| self.object(account).rank);
-                let is_open = ranks.iter().all(|rank| rank % 4 < 2);
+                let is_open = ranks.iter().all(|rank| matches!(rank % 4, 1 | 2));
                 return if is_open { TRANSFER_SHARE } else { 0.0 };
             }
             Operation::Increment { key, .. } | Operation::Dequeue { key } => {
