@@ -135,6 +135,8 @@ pub(crate) struct Case {
     pub(super) latency: Millis,
     pub(super) startup: Millis,
     pub(super) election: Millis,
+    /// Until when the new cluster has no leader.
+    pub(super) first_election: Millis,
     /// For how long a new leader answers updates with status 429.
     pub(super) throttling: Millis,
     pub(super) lag: Millis,
@@ -224,7 +226,7 @@ impl Case {
             _ if nodes == 1 => &[&[Kill], &[Kill, Pause]],
             _ => &[&[Kill], &[Partition, Pause]],
         };
-        Self {
+        let mut case = Self {
             seed,
             service,
             workload: None,
@@ -243,6 +245,7 @@ impl Case {
             latency: pick(rng, &[1, 5, 40]),
             startup: pick(rng, &[100, 500, 4_000]),
             election: pick(rng, &[200, 1_500, 8_000, 30_000]),
+            first_election: 0,
             throttling: pick(rng, &[0, 0, 0, 3_000]),
             lag: pick(rng, &[100, 700, 2_500]),
             lease: pick(rng, &[500, 2_000, 6_000]),
@@ -267,7 +270,12 @@ impl Case {
             has_cross_node_reads: seed > 100_000 && rng.random(),
             join: None,
             rejoin_delay: None,
+        };
+        // Then the first fault is due before the first write. The fixed seeds below this keep their meaning.
+        if seed > 15_000_000 && nodes > 1 && rng.random() {
+            case.first_election = case.startup + pick(rng, &[1_500, 4_000]);
         }
+        case
     }
 
     /// Like [`draw`](Self::draw), with a client that supports some uses, and mostly with a defect of those or none.

@@ -238,7 +238,10 @@ impl World {
         let is_linked = |a: usize, b: usize| heard[a][b] && heard[b][a];
         let has_majority =
             |a: &usize| 2 * (0..count).filter(|b| is_linked(*a, *b)).count() > members;
-        if has_majority(&state.leader) && state.nodes[state.leader].claims_to_lead {
+        if now < case.first_election {
+            state.leaderless_since = Some(now);
+            state.nodes.iter_mut().for_each(|node| node.synced = 1);
+        } else if has_majority(&state.leader) && state.nodes[state.leader].claims_to_lead {
             state.leaderless_since = None;
         } else if state.nodes.iter().all(|it| it.synced > 0) {
             let since = *state.leaderless_since.get_or_insert(now);
@@ -348,7 +351,7 @@ impl World {
             .as_ref()
             .map(|_| members.map(|it| it.0.clone()).collect());
         let node = &state.nodes[self.index(node)];
-        let role = if node.claims_to_lead {
+        let role = if node.claims_to_lead && self.now() >= self.case.first_election {
             "leader"
         } else {
             "follower"
