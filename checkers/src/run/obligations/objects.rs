@@ -230,6 +230,11 @@ impl Objects {
         self.policy.nodes_of(&object.read)
     }
 
+    /// Whether the last reads of some object have failed in this period.
+    pub(super) fn has_unreadable_object(&self) -> bool {
+        (self.suspects.iter()).any(|index| self.all[*index].failures.is_some())
+    }
+
     /// Whether every node has shown the object's current content.
     pub(super) fn is_settled(&self, object: &Object) -> bool {
         let is_current = |node| {

@@ -30,6 +30,8 @@ pub struct Prober {
     sample_due: Option<Nanos>,
     /// Whether a fault has asked for a sample in this quiet period.
     has_sampled: bool,
+    /// Whether the system was recovering when that fault last asked.
+    was_recovering: bool,
     /// Until when writes were withheld after a crash. Only then can they show that they work again.
     withheld_until: Nanos,
     /// Who waited last, and since when.
@@ -49,6 +51,7 @@ impl Prober {
             round: ProbeRound::new(ProbeScope::Sample, 0),
             sample_due: None,
             has_sampled: false,
+            was_recovering: false,
             withheld_until: 0,
             last_wait: (Waiter::NextFault, 0),
             was_overdue: false,
@@ -304,18 +307,24 @@ impl Prober {
             .period
             .as_ref()
             .is_some_and(|period| period.follows_fault());
-        if waiter == Waiter::NextFault && is_healed && !self.has_sampled {
-            (self.sample_due, self.has_sampled) = (Some(now), true);
-            self.begin_due_sample();
+        let is_recovering = self.is_recovering(waiter, since, now);
+        if waiter == Waiter::NextFault && is_healed {
+            // During an outage, the workload may have left an object that it could not read.
+            let has_left_object = self.was_recovering
+                && !is_recovering
+                && self.tracker.owed.objects.has_unreadable_object();
+            if !self.has_sampled || has_left_object {
+                (self.sample_due, self.has_sampled) = (Some(now), true);
+                self.begin_due_sample();
+            }
+            self.was_recovering = is_recovering;
         }
         let is_patient = waiter == Waiter::NextFault
             && self.options.delays_faults
             && !self.tracker.has_violation();
         let awaits_state = is_patient
             && (self.round_progress().is_some() || self.replicas_awaited_since(now).is_some());
-        awaits_state
-            || (self.is_probing_crash() && now < self.recent.deadline())
-            || self.is_recovering(waiter, since, now)
+        awaits_state || (self.is_probing_crash() && now < self.recent.deadline()) || is_recovering
     }
 
     fn describe_wait(&self, waiter: Waiter, since: Nanos, now: Nanos) -> Option<Wait<'_>> {

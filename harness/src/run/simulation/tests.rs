@@ -123,6 +123,17 @@ fn an_operation_gets_a_chance_after_an_early_fault() {
 }
 
 #[test]
+fn an_object_that_the_workload_has_left_in_an_outage_is_read_before_the_next_fault() {
+    assert_results(&[(14_000_149, ResultClass::Pass, "nothing wrong")]);
+}
+
+/// Its first fault follows the first write, and its followers forward requests.
+#[test]
+fn a_slow_first_election_leads_to_no_invented_failover() {
+    assert_results(&[(15_000_146, ResultClass::Pass, "nothing wrong")]);
+}
+
+#[test]
 fn a_sample_of_defects_that_need_an_operator_is_found() {
     assert_results(&[
         (2_700_012, ResultClass::Insufficient, "snapshot"),
