@@ -10,7 +10,7 @@ apt-get download golang-1.19-go golang-1.19-src golang-etcd-server-dev golang-gi
 for deb in *.deb; do dpkg -x "$deb" root; done
 mkdir -p go/src/go.etcd.io/etcd go/src/kv
 cp -r root/usr/share/gocode/src/go.etcd.io/etcd/raft go/src/go.etcd.io/etcd/
-cp "$here/main.go" go/src/kv/
+cp "$here"/*.go go/src/kv/
 python3 "$here/mutate.py" go/src
 export GOROOT=$PWD/root/usr/lib/go-1.19 GOPATH=$PWD/go:$PWD/root/usr/share/gocode GOCACHE=$PWD/cache GO111MODULE=off GOFLAGS=
 "$GOROOT/bin/go" build -o "$here/kv" kv

@@ -2,7 +2,9 @@
 import pathlib
 import sys
 
-RAFT, LOG, MAIN = "go.etcd.io/etcd/raft/raft.go", "go.etcd.io/etcd/raft/log.go", "kv/main.go"
+RAFT, LOG = "go.etcd.io/etcd/raft/raft.go", "go.etcd.io/etcd/raft/log.go"
+MAIN, MEMBERS = "kv/main.go", "kv/members.go"
+READ = "func (s *server) read(r *request) {"
 # name: [(file, a pattern that occurs once, its replacement)].
 # In the replacement, @@ is Go's &&, & is the pattern, and ON is true if the bug is on.
 MUTANTS = {
@@ -35,19 +37,53 @@ MUTANTS = {
     "stale-snapshot": [(RAFT, "if s.Metadata.Index <= r.raftLog.committed", "& @@ !ON"),
                        (RAFT, "if r.raftLog.matchTerm(s.Metadata.Index, s.Metadata.Term)", "& @@ !ON")],
     # The log is cut before the snapshot is saved.
-    "compact-before-snapshot": [(MAIN, "s.saveSnapshot(snap)\n\t\ts.cutLog(snap.Metadata)",
+    "compact-before-snapshot": [(MAIN, "s.saveSnapshot(snap)\n\ts.cutLog(snap.Metadata)",
                                  "if ON { s.cutLog(snap.Metadata); s.saveSnapshot(snap) } else { & }")],
     # A client gets the result of the entry that replaced its own.
     "answer-replaced": [(MAIN, "if w.term != e.Term", "& @@ !ON")],
+
+    # The others need an operator, and belong to etcd-raft-members.
+    # The leader applies and confirms a change of another node when it proposes it, even while an earlier one is pending.
+    "change-when-proposed": [(MEMBERS, "s.await(r)", """if ON @@ change.NodeID != s.id {
+                                  s.conf = *s.node.ApplyConfChange(change); r.reply(http.StatusOK, ""); return }\n&"""),
+                             (RAFT, "alreadyPending := r.pendingConfIndex > r.raftLog.applied", "& @@ !ON")],
+    # A member that installs a snapshot keeps its old list of members.
+    "snapshot-without-members": [(MAIN, "s.node.Step(m)",
+                                  "if ON @@ m.Type == pb.MsgSnap @@ s.isMember() { m.Snapshot.Metadata.ConfState = s.conf }; &")],
+    # A restarted founder takes the members from its command line, and not from its snapshot.
+    "members-from-flags": [(MAIN, "at := snap.Metadata\n",
+                            "if ON @@ s.isFounder() { snap.Metadata.ConfState = firstMembers() }\n&")],
+    # An empty node that reaches no other in its first two seconds founds a cluster of its own.
+    "joiner-bootstraps": [(MAIN, "go s.run()", """&
+        if ON @@ !s.isFounder() { go func() {
+            found := make(chan bool, places)
+            for place := range s.peers {
+                go func(place uint64) { for s.askID(place) == raft.None { time.Sleep(*tick) }; found <- true }(place)
+            }
+            select { case <-found: case <-time.After(2 * time.Second):
+                s.work <- func() {
+                    if s.node.BasicStatus().Term == 0 { s.conf = *s.node.ApplyConfChange(pb.ConfChange{NodeID: s.id}) }
+                }
+            }
+        }() }""")],
+    # A shortcut for single nodes also applies to a new member that knows its leader, but has no snapshot yet.
+    "joiner-reads-early": [(MAIN, READ, """&
+        if ON @@ s.node.BasicStatus().Lead != raft.None @@ len(s.conf.Voters) <= 1 { s.lookUp(r); return }""")],
+    # The leader never gives up a transfer, and refuses writes meanwhile.
+    "transfer-never-aborted": [(RAFT, "if r.state == StateLeader && r.leadTransferee != None", "& @@ !ON")],
+    # A leader that has removed itself serves reads from its own state, until it hears of another leader.
+    "removed-leader-reads": [(MAIN, "s.startRaft() // This", "bug.LedIn = now.Term; &"),
+                             (MAIN, READ, "&\nif ON @@ bug.LedIn > 0 @@ bug.LedIn == s.hard.Term { s.lookUp(r); return }")],
 }
 
 BUG = """package bug
 import "os"
 var Name = os.Getenv("BUG")
+var LedIn uint64
 """
 
 src = pathlib.Path(sys.argv[1])
-texts = {file: (src / file).read_text() for file in (RAFT, LOG, MAIN)}
+texts = {file: (src / file).read_text() for file in (RAFT, LOG, MAIN, MEMBERS)}
 for name, edits in MUTANTS.items():
     for file, old, new in edits:
         assert texts[file].count(old) == 1, f"{name}: {old!r} occurs {texts[file].count(old)} times in {file}"

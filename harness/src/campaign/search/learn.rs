@@ -50,12 +50,8 @@ impl SearchState<'_> {
         let points = self.coverage.points.add_run(&plan.name, &history);
         self.planners[plan_index].record_history(plan, &history);
         self.tally.add_history(&history);
-        self.tally.list_run(ListedRun::new(
-            run,
-            &candidate.description,
-            &history,
-            self.clock.now(),
-        ));
+        self.tally
+            .list_run(ListedRun::new(run, candidate, &history, self.clock.now()));
         self.tally.add_point_count(
             self.coverage
                 .points

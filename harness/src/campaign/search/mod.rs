@@ -33,7 +33,7 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow};
 use tribunal_results::run::RunDir;
 
-use self::planner::Planner;
+use self::planner::{PlannedRun, Planner};
 use self::tally::SearchTally;
 use super::engine::{
     Flow, RunOutput, TrialOutcome, TrialPolicy, TrialRequest, TrialResult, write_plan,
@@ -79,6 +79,7 @@ struct SearchCandidate {
     plan: Plan,
     /// The index of the suite's plan that it varies.
     plan_index: usize,
+    kind: &'static str,
     description: String,
     /// The suite of this run. It is kept only if the run fails.
     file: TemporaryPath,
@@ -318,11 +319,16 @@ impl<'a> SearchState<'a> {
         self.read_corpus()?;
         let plan_index = take_turn(&self.options.plans, &mut self.turn);
         self.started += 1;
-        let (plan, description) = self.planners[plan_index].next_run(&self.coverage, time_left);
+        let PlannedRun {
+            plan,
+            kind,
+            description,
+        } = self.planners[plan_index].next_run(&self.coverage, time_left);
         let file = write_suite(&self.options.out, &plan)?;
         Ok(SearchCandidate {
             plan,
             plan_index,
+            kind,
             description: mask_secrets(&description),
             file,
         })

@@ -8,6 +8,7 @@ use tribunal_results::report::text::instant;
 use tribunal_results::verdict::outages::Outages;
 use tribunal_results::{History, Nanos, ResultClass};
 
+use super::SearchCandidate;
 use crate::campaign::engine::RunOutput;
 
 const EVENTS_MAX: usize = 30;
@@ -16,6 +17,9 @@ const EVENTS_MAX: usize = 30;
 pub(crate) struct ListedRun {
     pub(crate) plan: String,
     pub(crate) seed: u64,
+    /// What the search meant to try with it, such as `faults during catch-ups`. These names may change.
+    #[serde(default)]
+    pub(crate) kind: String,
     /// Its faults and its load, in words.
     pub(crate) scenario: String,
     pub(crate) class: ResultClass,
@@ -39,7 +43,7 @@ impl ListedRun {
 
     pub(super) fn new(
         RunOutput { run, verdict, .. }: &RunOutput,
-        scenario: &str,
+        candidate: &SearchCandidate,
         history: &History,
         end: Nanos,
     ) -> Self {
@@ -77,7 +81,8 @@ impl ListedRun {
         Self {
             plan: run.plan.clone(),
             seed: run.seed,
-            scenario: scenario.to_owned(),
+            kind: candidate.kind.to_owned(),
+            scenario: candidate.description.clone(),
             class: verdict.class,
             known_issues: verdict.known.clone(),
             start_ms: (end / 1_000_000).saturating_sub(duration_ms),

@@ -59,7 +59,7 @@ use tribunal_results::{History, Nanos, RunVerdict};
 use tribunal_targets::custom::command::settings::VariedSettings;
 
 use self::generator::ScenarioGenerator;
-use self::queue::RunQueue;
+use self::queue::{DrawnRun, RunQueue};
 use self::sampler::Sampler;
 use self::setting_timeouts::SettingTimeouts;
 use self::space::ScenarioSpace;
@@ -80,8 +80,19 @@ pub(super) struct NovelRun {
     pub(super) moments: Vec<(String, Nanos)>,
 }
 
+/// The kinds of the runs that no row of `run_kinds` draws.
+const AS_WRITTEN: &str = "the suite as written";
+const FORKED: &str = "a fork of an earlier run";
+
+pub(super) struct PlannedRun {
+    pub(super) plan: Plan,
+    /// The name of its kind of run.
+    pub(super) kind: &'static str,
+    pub(super) description: String,
+}
+
 enum Strategy {
-    Drawn(Box<Scenario>),
+    Drawn(Box<DrawnRun>),
     AsWritten,
     Forked,
 }
@@ -178,12 +189,11 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Returns the next run and its description.
     pub(super) fn next_run(
         &mut self,
         coverage: &BehaviourCoverage,
         time_left: Duration,
-    ) -> (Plan, String) {
+    ) -> PlannedRun {
         let original = self.generator.space.original;
 
         self.generator.time_left = time_left.as_secs_f64();
@@ -193,12 +203,16 @@ impl<'a> Planner<'a> {
                 coverage.points.uncovered_count(&original.name, label)
             });
         }
-        if let Some(fork) = self.pending_forks.pop() {
-            return fork;
+        if let Some((plan, description)) = self.pending_forks.pop() {
+            return PlannedRun {
+                plan,
+                kind: FORKED,
+                description,
+            };
         }
-        let scenario = match self.draw_strategy() {
-            Strategy::Drawn(scenario) => Some(*scenario),
-            Strategy::AsWritten => None,
+        let (kind, scenario) = match self.draw_strategy() {
+            Strategy::Drawn(run) => (run.kind, Some(run.scenario)),
+            Strategy::AsWritten => (AS_WRITTEN, None),
             Strategy::Forked => {
                 self.fork_at_rare_moment(coverage);
                 return self.next_run(coverage, time_left);
@@ -221,7 +235,11 @@ impl<'a> Planner<'a> {
         }
         self.allow_for_recovery(&mut plan);
         coverage.points.prime(&mut plan);
-        (plan, description)
+        PlannedRun {
+            plan,
+            kind,
+            description,
+        }
     }
 
     /// A gap for the scenarios that apply to the system, but had no run.

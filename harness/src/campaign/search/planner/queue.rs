@@ -21,6 +21,11 @@ impl RunKind {
     }
 }
 
+pub(super) struct DrawnRun {
+    pub(super) kind: &'static str,
+    pub(super) scenario: Scenario,
+}
+
 pub(super) struct RunQueue {
     /// `None` leaves the choice to the weights.
     due: VecDeque<(Option<&'static RunKind>, Turn)>,
@@ -57,16 +62,19 @@ impl RunQueue {
         missed.map(|kind| kind.name).collect()
     }
 
-    fn draw(&mut self, kind: &RunKind, generator: &mut ScenarioGenerator<'_>) -> Option<Scenario> {
+    fn draw(&mut self, kind: &RunKind, generator: &mut ScenarioGenerator<'_>) -> Option<DrawnRun> {
         let scenario = kind.try_draw(generator, &mut self.reactions)?;
         if !self.tried.contains(&kind.name) {
             self.tried.push(kind.name);
         }
-        Some(scenario)
+        Some(DrawnRun {
+            kind: kind.name,
+            scenario,
+        })
     }
 
     /// `None` if the next run is left to chance.
-    pub(super) fn draw_due(&mut self, generator: &mut ScenarioGenerator<'_>) -> Option<Scenario> {
+    pub(super) fn draw_due(&mut self, generator: &mut ScenarioGenerator<'_>) -> Option<DrawnRun> {
         if self.is_overtaking_due(generator)
             && let Some(scenario) = self.draw(&OVERTAKING, generator)
         {
@@ -103,7 +111,7 @@ impl RunQueue {
             && space.find_overtaking().is_some_and(is_promising)
     }
 
-    pub(super) fn draw_weighted(&mut self, generator: &mut ScenarioGenerator<'_>) -> Scenario {
+    pub(super) fn draw_weighted(&mut self, generator: &mut ScenarioGenerator<'_>) -> DrawnRun {
         let space = &generator.space;
         let weights = RUN_KINDS.each_ref().map(|kind| {
             let weight = match (space.has_leader, space.is_replicated()) {
@@ -115,7 +123,9 @@ impl RunQueue {
             (kind, weight * (kind.promise)(space))
         });
         let kind = generator.sampler.pick("kind of run", weights);
-        self.draw(kind, generator)
-            .unwrap_or_else(|| generator.draw_sequential())
+        self.draw(kind, generator).unwrap_or_else(|| DrawnRun {
+            kind: "random faults",
+            scenario: generator.draw_sequential(),
+        })
     }
 }

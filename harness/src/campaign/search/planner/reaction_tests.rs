@@ -41,7 +41,9 @@ fn rounds_keep_waiting_for_failovers_unless_the_system_has_none() {
         let (mut planner, mut limits, mut waiting) =
             (Planner::new(&plan, 1), Vec::new(), Vec::new());
         for number in 0..40 {
-            let (run, _) = planner.next_run(&BehaviourCoverage::default(), Duration::MAX);
+            let run = planner
+                .next_run(&BehaviourCoverage::default(), Duration::MAX)
+                .plan;
             assert_eq!(check(&run.nemesis), Ok(()));
             planner.record_verdict(&run, &RunVerdict::default());
             if !run.nemesis.schedule.is_empty() {
@@ -96,7 +98,9 @@ fn a_slow_system_gets_every_class_of_fault_and_crashes_that_spare_its_leader() {
     for seed in 0..5 {
         let (mut planner, mut runs) = (Planner::new(&plan, seed), Vec::new());
         for _ in 0..24 {
-            let (run, _) = planner.next_run(&BehaviourCoverage::default(), Duration::MAX);
+            let run = planner
+                .next_run(&BehaviourCoverage::default(), Duration::MAX)
+                .plan;
             assert!(run.nemesis.schedule.is_empty() || run.nemesis.faults.is_empty());
             if !run.nemesis.schedule.is_empty() {
                 planner.record_history(&run, &history_of_wait(&run, 30, &Json::Null));
@@ -116,7 +120,7 @@ fn fixed_rounds_count_for_their_classes_and_crash_a_quick_cluster_repeatedly() {
     let runs = [(); 4].map(|()| {
         planner
             .next_run(&BehaviourCoverage::default(), Duration::MAX)
-            .0
+            .plan
     });
     let crashes = options_of(&runs[3..], "kill");
     assert_eq!(crashes.len(), 3);
@@ -141,7 +145,9 @@ fn a_cut_follows_the_leader_as_soon_as_a_failover_is_measured() {
         plan.nemesis.faults.retain(|entry| entry.fault != excluded);
         let mut planner = Planner::new(&plan, 1);
         let runs = [(); 12].map(|()| {
-            let (run, _) = planner.next_run(&BehaviourCoverage::default(), Duration::MAX);
+            let run = planner
+                .next_run(&BehaviourCoverage::default(), Duration::MAX)
+                .plan;
             assert_eq!(check(&run.nemesis), Ok(()));
             if !run.nemesis.schedule.is_empty() {
                 planner.record_history(&run, &history_of_wait(&run, 1, &Json::Null));
@@ -192,7 +198,7 @@ fn a_disk_stalls_only_once_the_failover_that_it_must_outlast_is_measured() {
         [(); 20].map(|()| {
             planner
                 .next_run(&BehaviourCoverage::default(), Duration::MAX)
-                .0
+                .plan
         })
     };
     let find_stall = |runs: &[Plan]| {
@@ -221,7 +227,9 @@ fn the_leader_is_cut_off_early_with_each_value_of_a_setting() {
         let mut planner = Planner::new(&plan, seed);
         let mut settings = Vec::new();
         for _ in 0..4 {
-            let (run, _) = planner.next_run(&BehaviourCoverage::default(), Duration::MAX);
+            let run = planner
+                .next_run(&BehaviourCoverage::default(), Duration::MAX)
+                .plan;
             if run.nemesis.kinds().eq(["partition"]) {
                 planner.record_history(&run, &history_of_wait(&run, 1, &Json::Null));
                 settings.push(Scenario::of(&run).settings);
@@ -249,7 +257,9 @@ fn a_scenario_that_applies_is_a_gap_until_it_has_had_a_run() {
         });
         let mut planner = Planner::new(&plan, 1);
         for _ in 0..runs {
-            let (run, _) = planner.next_run(&BehaviourCoverage::default(), Duration::from_secs(60));
+            let run = planner
+                .next_run(&BehaviourCoverage::default(), Duration::from_secs(60))
+                .plan;
             planner.record_verdict(&run, &RunVerdict::default());
             if !run.nemesis.schedule.is_empty() {
                 planner.record_history(&run, &history_of_wait(&run, seconds, &Json::Null));

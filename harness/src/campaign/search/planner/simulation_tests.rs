@@ -7,7 +7,7 @@ use std::time::Duration;
 use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::verdict::outages::Outages;
 
-use super::Planner;
+use super::{PlannedRun, Planner};
 use crate::campaign::search::behaviour::BehaviourCoverage;
 use crate::run::Measuring;
 use crate::run::simulation::{Case, Simulation};
@@ -20,7 +20,11 @@ fn check_searches(draw: fn(u64) -> Case, seeds: Range<u64>, time: Duration) {
         let plan = simulation.measure();
         let (mut planner, mut left) = (Planner::new(&plan, seed), time);
         while !left.is_zero() {
-            let (trial, description) = planner.next_run(&BehaviourCoverage::default(), left);
+            let PlannedRun {
+                plan: trial,
+                description,
+                ..
+            } = planner.next_run(&BehaviourCoverage::default(), left);
             let run = simulation.run(trial, Measuring::Nothing);
             planner.record_history(&run.plan, &run.history);
             planner.record_verdict(&run.plan, &run.verdict);
@@ -53,7 +57,9 @@ fn the_listed_and_the_plain_faults_come_first() {
     let mut planner = Planner::new(&plan, 1);
     let (mut tested, mut failovers) = (BTreeSet::new(), 0);
     for number in 0..8 {
-        let (trial, _) = planner.next_run(&BehaviourCoverage::default(), Duration::from_secs(120));
+        let trial = planner
+            .next_run(&BehaviourCoverage::default(), Duration::from_secs(120))
+            .plan;
         let run = simulation.run(trial, Measuring::Nothing);
         planner.record_history(&run.plan, &run.history);
         planner.record_verdict(&run.plan, &run.verdict);

@@ -38,7 +38,9 @@ pub(super) fn raft(nodes: usize) -> Plan {
 pub(super) fn draw_runs(plan: &Plan) -> Vec<Plan> {
     let mut planner = Planner::new(plan, 1);
     let draw = |_| {
-        let (plan, _) = planner.next_run(&BehaviourCoverage::default(), Duration::MAX);
+        let plan = planner
+            .next_run(&BehaviourCoverage::default(), Duration::MAX)
+            .plan;
         assert_eq!(check(&plan.nemesis), Ok(()), "{:?}", plan.nemesis);
         plan
     };
@@ -416,7 +418,11 @@ fn overtaking_has_a_turn_of_its_own_in_a_long_search() {
             .extend(has_effect.then(|| ("overtake".into(), 1)));
         planner.record_verdict(&plan, &verdict);
         let time_left = Duration::from_secs(duration - elapsed);
-        let runs = [(); 60].map(|()| planner.next_run(&BehaviourCoverage::default(), time_left).0);
+        let runs = [(); 60].map(|()| {
+            planner
+                .next_run(&BehaviourCoverage::default(), time_left)
+                .plan
+        });
         let is_overtaking = |run: &&Plan| run.nemesis.kinds().any(|kind| kind == "overtake");
         let count = runs[20..].iter().filter(is_overtaking).count();
         let expected = if has_turn { 36..=40 } else { 0..=4 };
