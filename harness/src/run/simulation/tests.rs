@@ -134,6 +134,12 @@ fn a_slow_first_election_leads_to_no_invented_failover() {
 }
 
 #[test]
+fn the_baseline_awaits_a_cluster_that_serves_reads_but_holds_writes_until_its_first_election() {
+    let seeds = [16_000_406, 16_000_529];
+    assert_results(&seeds.map(|seed| (seed, ResultClass::Pass, "nothing wrong")));
+}
+
+#[test]
 fn a_sample_of_defects_that_need_an_operator_is_found() {
     assert_results(&[
         (2_700_012, ResultClass::Insufficient, "snapshot"),

@@ -121,7 +121,7 @@ async fn drive(
         let first_timeout = start.saturating_add(nanos(run.plan.timeout.0));
         let now = || system.recorder.clock().now().min(first_timeout);
         let answers_since =
-            setup_check.map_or(0, |check| check.first_completion().unwrap_or_else(now));
+            setup_check.map_or(0, |check| check.first_write_end().unwrap_or_else(now));
         time + Duration::from_nanos(works_since().max(answers_since).saturating_sub(start))
     };
     // The search for connections that bypass the proxies never ends, so the load decides the time.

@@ -89,7 +89,7 @@ struct SetupState {
     /// The errors of each built-in operation; `None` once it has worked.
     operations: BTreeMap<&'static str, Option<FailedCalls>>,
     last_failure: Nanos,
-    first_completion: Option<Nanos>,
+    first_write_end: Option<Nanos>,
 }
 
 impl SetupState {
@@ -172,7 +172,9 @@ impl SetupCheck {
     ) {
         let (mut state, is_write) = (lock(&self.state), !operation.is_read_only());
         state.has_had_fault = has_had_fault;
-        state.first_completion.get_or_insert(now);
+        if is_write {
+            state.first_write_end.get_or_insert(now);
+        }
         // While nothing can be written, an error says nothing about one operation.
         if !has_had_fault
             && (state.has_written || outcome.reason().is_none())
@@ -237,9 +239,10 @@ impl SetupCheck {
         lock(&self.state).last_failure
     }
 
-    /// When the first call ended. A cluster that is still forming may hold its calls until then.
-    pub(in crate::run) fn first_completion(&self) -> Option<Nanos> {
-        lock(&self.state).first_completion
+    /// When the first write ended. A cluster that is still forming may hold writes until then, even if it
+    /// serves reads.
+    pub(in crate::run) fn first_write_end(&self) -> Option<Nanos> {
+        lock(&self.state).first_write_end
     }
 
     pub(in crate::run) fn failure(&self) -> Option<SetupFailure> {
