@@ -23,6 +23,11 @@ fn the_kill_of_a_group_needs_traffic_or_a_shared_socket_or_file() {
             true,
         ),
         ("echo >> FOLDER/shared ;", "cat FOLDER/shared ;", true),
+        (
+            "echo >> FOLDER/jobs'.log' ;",
+            "cat FOLDER/jobs'.log' ;",
+            true,
+        ),
         (listen, "", true),
     ] {
         let run = Run::new();

@@ -36,7 +36,8 @@ fn has_only_held_messages(span: &FaultSpan) -> bool {
 }
 
 impl FaultInterval {
-    /// The faults of a history, except those that were skipped or had no effect.
+    /// The faults of a history, except those that are known to have had no effect. A group that looks unused
+    /// may matter through a file that nobody was seen to open.
     pub(super) fn from_history(history: &History) -> Vec<Self> {
         let mut moments: HashMap<(u64, FaultPhase), Nanos> = HashMap::new();
         for (time, event) in history.fault_events() {
@@ -44,8 +45,11 @@ impl FaultInterval {
         }
         let spans = history.fault_spans().into_iter();
         let effective = spans.filter(|span| {
-            span.skipped.is_none()
-                && (span.bit != Some(false) || span.is_abandoned() || has_only_held_messages(span))
+            let is_in_doubt = span.is_abandoned()
+                || span.action.is_some()
+                || span.has_unused_group()
+                || has_only_held_messages(span);
+            span.may_have_acted() && (span.bit != Some(false) || is_in_doubt)
         });
         let fault = |span: FaultSpan| {
             let heal = moments

@@ -39,7 +39,7 @@ fn list_losing_faults(history: &History) -> Vec<(Nanos, Nanos)> {
             || (has_one_node && span.fault_type().has(FaultEffect::OnlyDelays))
     };
     let log = FaultLog::of(history);
-    let losing = log.injected().filter(|span| !is_harmless(span));
+    let losing = (log.spans().iter()).filter(|span| span.may_have_acted() && !is_harmless(span));
     losing.map(FaultSpan::period).collect()
 }
 

@@ -32,10 +32,7 @@ pub(super) fn question_actions(
         return verdict;
     }
     let faults = record.history.fault_spans();
-    let actions = faults
-        .iter()
-        .filter(|fault| fault.skipped.is_none())
-        .filter_map(|fault| fault.action.as_ref());
+    let actions = faults.iter().filter_map(|fault| fault.action.as_ref());
     let undeclared = actions.filter(|action| action.impact.is_none());
     let labels = BTreeSet::from_iter(undeclared.map(|action| &action.label));
     if labels.is_empty() {
@@ -47,8 +44,8 @@ pub(super) fn question_actions(
     };
     let gap = find_problem(&judge(&strict)).map(|problem| {
         let text = format!("only {} excuses this: {problem}", join(labels, " or "));
-        let remedy = "give the action `impact: routine` to make this a violation, or `impact: destructive` if it \
-                      may end sessions or lose updates";
+        let remedy = "give the action `impact: routine` if it must end no session and lose no update, or else \
+                      `impact: destructive`";
         Gap::new(GapKind::InsufficientEvidence, text).with_subject("undeclared action").with_remedy(remedy).required()
     });
     verdict.with_gaps(gap)

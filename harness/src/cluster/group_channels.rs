@@ -2,6 +2,7 @@
 //! the fabric. What cannot be inspected counts as shared.
 
 use std::collections::{BTreeSet, HashMap};
+use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -113,9 +114,24 @@ impl ClusterNode {
             .map(|word| self.spec.data.join(word));
         paths
             .chain(launch.cwd)
-            .filter_map(|path| path.canonicalize().ok())
+            .flat_map(|path| resolve(&path))
             .collect()
     }
+}
+
+/// The file at this path, or else those whose names begin with it, as `jobs.log` does with `jobs`.
+fn resolve(path: &Path) -> Vec<PathBuf> {
+    if let Ok(file) = path.canonicalize() {
+        return vec![file];
+    }
+    let (Some(folder), Some(stem)) = (path.parent(), path.file_name()) else {
+        return Vec::new();
+    };
+    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+    entries
+        .filter(|entry| entry.file_name().as_bytes().starts_with(stem.as_bytes()))
+        .filter_map(|entry| entry.path().canonicalize().ok())
+        .collect()
 }
 
 /// Whether both sides name a path that has changed during the run, or one names the other's data. Programs may

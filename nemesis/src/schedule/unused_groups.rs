@@ -50,7 +50,8 @@ impl HealOutcome {
             " and ",
         );
         let text = format!(
-            "no client and no other group has talked to {groups}, or shares a socket or a file with it"
+            "no client and no other group has talked to {groups}, or was seen to share a socket or a file with it; \
+             if they do share a file, name its path in the `command` or `env` of both"
         );
         add_shortfall(&mut self.proof, &text);
         (self.bit, self.proof[UNUSED_GROUP]) = (false, true.into());

@@ -478,6 +478,11 @@ impl FaultSpan {
         (!files.is_empty()).then(|| format!(" Losses: {list}."))
     }
 
+    /// See [`UNUSED_GROUP`].
+    pub fn has_unused_group(&self) -> bool {
+        self.proof.iter().any(|proof| proof[UNUSED_GROUP] == true)
+    }
+
     /// See [`ABANDONED`].
     pub fn is_abandoned(&self) -> bool {
         self.proof.iter().any(|it| it[ABANDONED] == true)

@@ -48,6 +48,11 @@ impl Action {
 
 #[doc(hidden)]
 impl FaultSpan {
+    /// Whether it was injected, or is an action that has failed, perhaps only after its work.
+    pub const fn may_have_acted(&self) -> bool {
+        self.skipped.is_none() || self.action.is_some()
+    }
+
     /// Whether it is an action that must end no session, and lose no update.
     pub fn is_routine(&self) -> bool {
         (self.action.as_ref()).is_some_and(|action| action.impact == Some(ActionImpact::Routine))

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use tribunal_results::FaultSpan;
-use tribunal_results::history::fault::{Shortfall, UNUSED_GROUP};
+use tribunal_results::history::fault::Shortfall;
 use tribunal_results::history::holds::HolderStrike;
 use tribunal_results::history::operator::is_restoration;
 use tribunal_results::verdict::gap::{Gap, GapKind};
@@ -22,7 +22,7 @@ pub(super) fn find_gaps(spans: &[FaultSpan]) -> Vec<Gap> {
         if let Some(reason) = span.shortfall() {
             let outcome = if span.is_abandoned() {
                 Shortfall::Abandoned
-            } else if span.proof.iter().any(|proof| proof[UNUSED_GROUP] == true) {
+            } else if span.has_unused_group() {
                 Shortfall::WithoutEffect
             } else {
                 Shortfall::Incomplete

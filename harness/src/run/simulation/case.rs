@@ -106,6 +106,8 @@ pub(super) enum Defect {
     ActionBreaks,
     /// The action loses the last updates, and all locks.
     ActionForgets,
+    /// It does so once, and then reports a failure.
+    ActionForgetsAndFails,
 }
 
 #[derive(Clone, Debug)]

@@ -65,11 +65,20 @@ impl World {
             Some(Defect::ActionBreaks) if has_failed_over => self.fail(Sighting::FailedWork),
             _ if !node.reaches_leader => Err("there is no leader".into()),
             defect => {
+                let is_first = self
+                    .lock()
+                    .facts
+                    .iter()
+                    .all(|(_, fact)| *fact != Fact::Action);
+                let fails = is_first && defect == Some(Defect::ActionForgetsAndFails);
                 self.record_fact(Fact::Action);
-                if defect == Some(Defect::ActionForgets) {
+                if fails || defect == Some(Defect::ActionForgets) {
                     let mut state = self.lock();
                     state.store.forget_since(self.now().saturating_sub(1_000));
                     state.locks.forget();
+                }
+                if fails {
+                    return Err("exit code 1".into());
                 }
                 Ok(())
             }

@@ -201,6 +201,21 @@ fn an_action_excuses_a_loss_only_if_it_is_declared_destructive() {
             (json!(null), Some(Defect::ActionForgets), Insufficient),
             (json!("routine"), Some(Defect::ActionForgets), unexcused),
             (json!("destructive"), Some(Defect::ActionForgets), Pass),
+            (
+                json!(null),
+                Some(Defect::ActionForgetsAndFails),
+                Insufficient,
+            ),
+            (
+                json!("routine"),
+                Some(Defect::ActionForgetsAndFails),
+                unexcused,
+            ),
+            (
+                json!("destructive"),
+                Some(Defect::ActionForgetsAndFails),
+                Pass,
+            ),
         ] {
             let step = json!({ "at": "3s", "hold": "200ms", "type": "command", "name": "compact", "inject": ["compact"], "impact": impact });
             case.run

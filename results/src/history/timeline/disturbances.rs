@@ -23,12 +23,14 @@ pub struct Disturbances {
 impl Disturbances {
     /// Ignores the start-up, which ends before the first call, and the teardown.
     pub fn of(history: &History) -> Self {
-        Self::of_faults(history, |_| true)
+        Self::of_faults(history, |fault| fault.skipped.is_none())
     }
 
     /// Those that may end a session, which a routine action must not.
     pub fn of_sessions(history: &History) -> Self {
-        Self::of_faults(history, |fault| !fault.is_routine())
+        Self::of_faults(history, |fault| {
+            fault.may_have_acted() && !fault.is_routine()
+        })
     }
 
     fn of_faults(history: &History, is_counted: fn(&&FaultSpan) -> bool) -> Self {
@@ -51,7 +53,7 @@ impl Disturbances {
             [&shared[..], &restarts].concat(),
             BTreeMap::<_, Vec<_>>::new(),
         );
-        for fault in FaultLog::of(history).injected().filter(is_counted) {
+        for fault in FaultLog::of(history).spans().iter().filter(is_counted) {
             all.push(fault.period());
             match fault.list_struck_clients() {
                 Some(clients) => clients
