@@ -261,10 +261,10 @@ pub(super) fn list_repetitions(steps: &[ScheduleStep], trial: &History) -> Vec<R
     repetitions
 }
 
-/// The points that an aimed fault has struck, and the number of retries that it has struck there.
-fn find_points(Injection { detail, .. }: &Injection) -> Option<[&Json; 2]> {
+/// The points that an aimed fault has struck, and the retries and the login that it has struck there.
+fn find_points(Injection { detail, .. }: &Injection) -> Option<[&Json; 3]> {
     let points = detail.get("points").or(detail.get("point"))?;
-    Some([points, &detail["retries"]])
+    Some([points, &detail["retries"], &detail["login"]])
 }
 
 /// For each step whose `until` has occurred, its fault and the time until then. A step during which the

@@ -192,6 +192,11 @@ pub(crate) fn read_json<T: DeserializeOwned>(path: &Path) -> anyhow::Result<T> {
     serde_json::from_slice(&text).with_context(|| format!("cannot parse {}", path.display()))
 }
 
+/// The file with the waits and silences on the links of a run, from which a search learns timeouts.
+pub(crate) fn waits_file(dir: &RunDir) -> PathBuf {
+    dir.path().join("waits.json")
+}
+
 /// Writes `run.json`.
 pub(crate) fn write_info(dir: &RunDir, info: &RunInfo) -> anyhow::Result<()> {
     write_json(&dir.info(), info)

@@ -10,5 +10,14 @@ pub(crate) type PendingDecision = oneshot::Receiver<Closing>;
 pub(crate) struct Closing {
     /// What the client still gets.
     pub(crate) last_bytes: Vec<u8>,
-    pub(crate) is_reset: bool,
+    pub(crate) ending: Ending,
+}
+
+/// How the connection ends for its client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Ending {
+    Close,
+    Reset,
+    /// It is reset only when it sends again, be it a keepalive probe.
+    Silence,
 }

@@ -21,7 +21,7 @@
 //! | `isolation` | cuts off a single client |
 //! | `lines` | applies rules to individual messages that the caller transports |
 //! | `audit` | counts the traffic that faults should prevent |
-//! | `usage` | which links the system has used |
+//! | `usage` | which links the system has used, and how long it has waited on them |
 
 mod address;
 mod audit;
@@ -47,6 +47,7 @@ pub use links::rule::{
 };
 pub use links::spread::{DelayDistribution, DelayRule};
 pub use links::tap::{Tap, TapSetup};
+pub use links::waits::{EndedWait, LinkWaits, WaitEnd};
 pub(crate) use messages::MessagePair;
 pub use open::LinkSpec;
 pub use proxy::listener::SocketOwners;

@@ -1,13 +1,14 @@
-//! Which links the system has used, and over which ports.
+//! Which links the system has used, over which ports, and how long it has waited on them.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
-use tribunal_results::NodeId;
+use tribunal_results::{Nanos, NodeId};
 
 use super::control::Fabric;
 use super::links::link::{Port, Transport};
+use super::links::waits::LinkWaits;
 use crate::lock_mutex;
 
 /// A link on which `from` has opened a connection or sent a datagram.
@@ -28,6 +29,13 @@ impl Fabric {
             ports: lock_mutex(&link.ports).clone(),
         });
         links.filter(|link| !link.ports.is_empty()).collect()
+    }
+
+    /// The waits and silences on the links that have carried data, in the time of a clock that now shows `now`.
+    pub fn list_waits(&self, now: Nanos) -> Vec<LinkWaits> {
+        let used = (self.links.iter()).filter(|(_, link)| link.counters().bytes_forwarded > 0);
+        used.map(|(pair, link)| link.list_waits(pair, now))
+            .collect()
     }
 
     /// Records a connection on a link without sockets.

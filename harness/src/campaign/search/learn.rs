@@ -7,6 +7,7 @@ use super::behaviour::{self, Behaviours};
 use super::corpus::CorpusEntry;
 use super::planner::NovelRun;
 use super::run_list::ListedRun;
+use super::timeouts::MeasuredTimeouts;
 use super::{SearchCandidate, SearchState};
 use crate::campaign::engine::RunOutput;
 use crate::campaign::scenario::Scenario;
@@ -50,6 +51,11 @@ impl SearchState<'_> {
         let points = self.coverage.points.add_run(&plan.name, &history);
         self.planners[plan_index].record_history(plan, &history);
         self.tally.add_history(&history);
+        // A run without traffic has no such file.
+        let waits: Vec<_> = record::read_json(&record::waits_file(&dir)).unwrap_or_default();
+        let timeouts = MeasuredTimeouts::of_run(plan, &history, &waits);
+        self.planners[plan_index].record_timeouts(&timeouts);
+        self.tally.timeouts.merge(&timeouts);
         self.tally
             .list_run(ListedRun::new(run, candidate, &history, self.clock.now()));
         self.tally.add_point_count(

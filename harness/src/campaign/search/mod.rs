@@ -2,7 +2,7 @@
 //!
 //! Its progress is measured in *behaviours*: how operations ended, how the
 //! leader changed, what nodes logged, and which assertions held.
-//! The `planner` draws a scenario for each run.
+//! The `planner` draws a scenario for each run, often near one of the `timeouts` that earlier runs have shown.
 //! The `session` saves and shrinks what is found. The `summary` decides the result, and the `report` shows it, with the counts of the `tally`,
 //! the `run_list`, the `plan_gaps` and the `survival` of faults. `json`, `cases` and `shard_file` are its forms for programs.
 
@@ -26,6 +26,7 @@ mod shard_file;
 mod summary;
 mod survival;
 mod tally;
+mod timeouts;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -188,6 +188,7 @@ impl SearchReport<'_> {
         };
         let mut facts = vec![("faults", faults)];
         facts.extend(describe_outages(&tally.outages, max));
+        facts.extend(tally.timeouts.describe().map(|text| ("timeouts", text)));
         // A few writes are acknowledged while even a single server is being killed.
         if let missed @ 100.. = tally.outages.total().missed_writes {
             facts.push((

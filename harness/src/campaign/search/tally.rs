@@ -12,6 +12,7 @@ use tribunal_results::{FaultPhase, History, ResultClass, RunVerdict, Validity};
 use tribunal_targets::custom::command::groups::group_of;
 
 use super::run_list::ListedRun;
+use super::timeouts::MeasuredTimeouts;
 use crate::campaign::known::list_shown_tickets;
 use crate::suite::known::KnownIssue;
 
@@ -144,6 +145,7 @@ pub(crate) struct SearchTally {
     /// How often each fault took effect at each group.
     pub(crate) faults: BTreeMap<String, BTreeMap<String, u64>>,
     pub(crate) outages: Outages,
+    pub(super) timeouts: MeasuredTimeouts,
     /// One series for each shard.
     pub(crate) points: Vec<Vec<PointCount>>,
     /// The latest runs.
@@ -248,6 +250,7 @@ impl SearchTally {
             .iter()
             .for_each(|it| self.list_run(it.clone()));
         self.outages.merge(&other.outages);
+        self.timeouts.merge(&other.timeouts);
         add(&mut self.operations, &other.operations);
         for (fault, groups) in &other.faults {
             add(self.faults.entry(fault.clone()).or_default(), groups);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
-use tribunal_nemesis::fabric::Fabric;
+use tribunal_nemesis::fabric::{Fabric, LinkWaits};
 use tribunal_results::history::holds::{HeldUntil, SessionGrace};
 use tribunal_results::history::journal::JournalHeader;
 use tribunal_results::run::RunDir;
@@ -55,6 +55,7 @@ pub(in crate::run) struct SetupFindings {
     pub(in crate::run) hints: Vec<String>,
     pub(in crate::run) are_links_idle: bool,
     pub(in crate::run) has_connected_across_cut: bool,
+    pub(in crate::run) waits: Vec<LinkWaits>,
     /// The fabric, if it is open and logs requests.
     pub(in crate::run) logging_fabric: Option<Arc<Fabric>>,
 }
@@ -150,6 +151,9 @@ impl RunResources {
             has_connected_across_cut: fabric
                 .as_deref()
                 .is_some_and(Fabric::has_connected_across_cut),
+            waits: (fabric.as_ref().zip(self.recording.as_ref()))
+                .map(|(fabric, recording)| fabric.list_waits(recording.recorder.clock().now()))
+                .unwrap_or_default(),
             logging_fabric: fabric.filter(|_| self.logs_requests),
             abandoned,
             channels,

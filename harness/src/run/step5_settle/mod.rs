@@ -12,7 +12,9 @@ pub(super) mod finale;
 pub(super) mod replicas;
 
 use tokio::sync::watch;
+use tribunal_nemesis::fabric::LinkWaits;
 use tribunal_nemesis::{FaultContext, schedule};
+use tribunal_results::run::RunDir;
 
 use self::catch_up::repeat_finals_until_rules_hold;
 use self::finale::{continue_until_recovered, read_back, run_final_operations};
@@ -26,6 +28,7 @@ use super::step3_drive::PreparedLoad;
 use super::step4_inject::node_monitors::NodeMonitors;
 use crate::cluster::{ClusterError, ProbeFault, UnreadyNode, pending_heals};
 use crate::judge::{Diagnosis, ExecutionOutcome, FrozenRun};
+use crate::program::paths::write_atomically;
 use crate::program::secrets;
 use crate::record;
 use crate::suite::plan::Plan;
@@ -130,9 +133,21 @@ pub(super) async fn finish_recording(
 ) -> RecordedRun {
     let findings = resources.inspect_setup(run.plan).await;
     let ending = tear_down(resources, run, result, frozen).await;
+    store_waits(run.dir, &findings.waits);
     let fabric = findings.logging_fabric.as_ref();
     let requests = fabric.map(|fabric| fabric.take_request_log());
     diagnose(run, findings, ending, requests.unwrap_or_default())
+}
+
+/// A failure is only logged, since no verdict depends on the file.
+fn store_waits(dir: &RunDir, waits: &[LinkWaits]) {
+    if waits.is_empty() {
+        return;
+    }
+    let text = serde_json::json!(waits).to_string();
+    if let Err(error) = write_atomically(&record::waits_file(dir), text) {
+        tracing::warn!("cannot write the waits on the links: {error}");
+    }
 }
 
 /// Stops everything that was started, whatever the `result`. The outcome's error lists the error of

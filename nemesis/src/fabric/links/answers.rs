@@ -40,6 +40,10 @@ impl SenderOutages {
         self.answers.load(SeqCst)
     }
 
+    pub(crate) fn is_down(&self) -> bool {
+        self.current().is_some()
+    }
+
     fn current(&self) -> Option<u64> {
         Some(self.changes.load(SeqCst)).filter(|count| count % 2 == 1)
     }

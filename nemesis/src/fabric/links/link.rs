@@ -20,6 +20,7 @@ use super::rule::{Bandwidth, LinkRule};
 use super::spread::{CorrelatedNormal, DelayRule};
 use super::tap::LinkTap;
 use super::timer::Timer;
+use super::waits::WaitLog;
 use crate::lock_mutex;
 
 pub(in crate::fabric) type DirectedLink = (NodeId, NodeId);
@@ -76,6 +77,7 @@ pub(crate) struct Link {
     /// The number of chunks, packets or messages that were delivered.
     pub(crate) deliveries: AtomicU64,
     pub(crate) sender: SenderOutages,
+    pub(crate) waits: Mutex<WaitLog>,
     /// The ports at which the receiver has accepted connections or got datagrams.
     pub(crate) ports: Mutex<BTreeSet<Port>>,
 }
@@ -110,6 +112,7 @@ impl Link {
             tally: AtomicCounters::default(),
             deliveries: AtomicU64::default(),
             sender: SenderOutages::default(),
+            waits: Mutex::default(),
             ports: Mutex::default(),
             setup,
         }

@@ -9,6 +9,7 @@
 //! | `way` | applies a rule to single messages |
 //! | `tap` | observes whole messages as they cross a link |
 //! | `answers` | notices the answers of a node that should be down |
+//! | `waits` | times how long senders wait for replies, and when the link is silent |
 //! | `timer` | a timer with sub-millisecond resolution |
 
 pub(crate) mod answers;
@@ -18,4 +19,5 @@ pub(crate) mod rule;
 pub(crate) mod spread;
 pub(crate) mod tap;
 pub(crate) mod timer;
+pub(crate) mod waits;
 pub(crate) mod way;

@@ -17,9 +17,10 @@ use tribunal_targets::target::network::CLIENTS;
 
 use super::ConnectionReset;
 use super::gate::{Gate, NodeGates};
-use super::one_sided::{ProxiedSockets, wait_for_one_sided_close};
+use super::one_sided::{ProxiedSockets, wait_for_one_sided_close, wait_for_segment};
 use super::pump::{CHUNK_BYTES, Pump, SharedConnection};
 use crate::fabric::address::NetworkAddress;
+use crate::fabric::decision::Ending;
 use crate::fabric::links::answers::AnswerDetector;
 use crate::fabric::links::link::{Link, Transport, add_count};
 use crate::fabric::requests::{Conversation, RequestObserver, Speaker};
@@ -284,6 +285,8 @@ impl ProxyRoute {
             conversation: conversation.into(),
             closed_with: Default::default(),
             answers: answers.into(),
+            wait: Default::default(),
+            requests: Arc::clone(&self.forward),
             replies: Arc::clone(&self.reverse),
         };
         let (requests, replies) = ((&shared, Speaker::Client), (&shared, Speaker::Server));
@@ -313,12 +316,15 @@ impl ProxyRoute {
         drop(tribunal_targets::custom::http::InjectedClose::begin());
         // The client may be gone, which is no error.
         let _ = client.write_all(&closing.last_bytes).await;
-        if closing.is_reset {
-            sleep(RESET_DELAY).await;
-            return Err(ConnectionReset);
+        match closing.ending {
+            Ending::Close => return client.shutdown().await.or(Ok(())),
+            Ending::Reset => sleep(RESET_DELAY).await,
+            Ending::Silence => {
+                let _ = node.shutdown().await;
+                wait_for_segment(client).await;
+            }
         }
-        let _ = client.shutdown().await;
-        Ok(())
+        Err(ConnectionReset)
     }
 
     /// Waits until a rule of either direction resets this connection.

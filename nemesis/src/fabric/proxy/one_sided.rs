@@ -4,16 +4,21 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use socket2::SockRef;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::ConnectionReset;
 use super::pump::CHUNK_BYTES;
 use super::queue::{LineFramer, StreamPiece};
+use super::silence::count_drops;
 use crate::fabric::links::link::{Link, add_count};
 use crate::fabric::links::rule::LinkRule;
+
+/// How often a silent connection is checked for keepalive probes, which come a second apart at least.
+const PROBE_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Default)]
 pub(crate) struct ProxiedSockets {
@@ -162,6 +167,19 @@ impl OneSidedClose {
                 }
                 remaining.shutdown().await.map_err(|_| ConnectionReset)
             }
+        }
+    }
+}
+
+/// Waits until the peer sends anything that a restarted host would answer with a reset: data, a close, or a
+/// keepalive probe. The kernel answers a probe itself, but counts it as dropped.
+pub(super) async fn wait_for_segment(socket: &TcpStream) {
+    let count_probes = || count_drops(&SockRef::from(socket)).ok();
+    let (before, mut byte) = (count_probes(), [0]);
+    while count_probes() == before {
+        tokio::select! {
+            _ = socket.peek(&mut byte) => return,
+            () = sleep(PROBE_POLL_INTERVAL) => {}
         }
     }
 }

@@ -29,6 +29,7 @@ use crate::fabric::links::link::{Link, add_count};
 use crate::fabric::links::rule::{Bandwidth, LinkRule};
 use crate::fabric::links::tap::LinkTap;
 use crate::fabric::links::timer::Alarm;
+use crate::fabric::links::waits::ReplyWait;
 use crate::fabric::requests::{Conversation, Speaker};
 use crate::lock_mutex;
 
@@ -45,11 +46,19 @@ pub(crate) struct SharedConnection {
     /// Set if a fault has ended the connection.
     pub(super) closed_with: OnceLock<Closing>,
     pub(super) answers: Mutex<AnswerDetector>,
-    /// The link from the node that has accepted the connection.
+    pub(super) wait: Mutex<ReplyWait>,
+    /// The links to and from the node that has accepted the connection.
+    pub(super) requests: Arc<Link>,
     pub(super) replies: Arc<Link>,
 }
 
 impl SharedConnection {
+    /// The conversation must have heard these bytes of the client.
+    fn record_request(&self, bytes: &[u8]) {
+        let name = || lock_mutex(&self.conversation).name_pending_request();
+        lock_mutex(&self.wait).record_request((&self.requests, &self.replies), bytes, name);
+    }
+
     fn record_read(&self, speaker: Speaker, length: usize, reader: &ReadHalf<'_>) {
         let (mut answers, node) = (lock_mutex(&self.answers), &self.replies.sender);
         match speaker {
@@ -222,6 +231,9 @@ impl<'a> Pump<'a> {
         // A fault may end the connection, so earlier bytes must have been delivered.
         let may_hold = self.queue.is_empty();
         let held = lock_mutex(&self.shared.conversation).hear(self.speaker, bytes, may_hold);
+        if self.speaker == Speaker::Client {
+            self.shared.record_request(bytes);
+        }
         if let Some(decision) = held {
             if let Ok(replacement) = decision.await {
                 self.shared.closed_with.get_or_init(|| replacement);
@@ -249,7 +261,7 @@ impl<'a> Pump<'a> {
             Err(e) if e.kind() == ErrorKind::WouldBlock => 0,
             Err(_) => return self.reset_after_partition().await,
         };
-        self.link.record_delivery(written);
+        self.record_delivery(written);
         self.enqueue_undelayed(bytes.get(written..).unwrap_or_default().to_vec());
         Ok(())
     }
@@ -277,7 +289,7 @@ impl<'a> Pump<'a> {
                 }
                 outcome = pipe.fill_or_drain(self.reader.as_ref(), self.writer.as_ref()) => match outcome {
                     SpliceOutcome::Filled => {}
-                    SpliceOutcome::Drained(n) => self.link.record_delivery(n),
+                    SpliceOutcome::Drained(n) => self.record_delivery(n),
                     SpliceOutcome::Eof => break Some(ChunkContent::Fin),
                     SpliceOutcome::Reset => break Some(ChunkContent::Reset),
                     SpliceOutcome::ReceiverGone => return self.reset_after_partition().await,
@@ -300,6 +312,10 @@ impl<'a> Pump<'a> {
         content: ChunkContent,
     ) -> Result<(), ConnectionReset> {
         self.is_open = false;
+        match self.speaker {
+            Speaker::Client => lock_mutex(&self.shared.wait).record_close(&self.link),
+            Speaker::Server => lock_mutex(&self.shared.wait).cancel(),
+        }
         if let Some(gates) = self.sender_gates {
             gates.probe();
         }
@@ -431,9 +447,17 @@ impl<'a> Pump<'a> {
         Some(paced.unwrap_or(now) + self.link.draw_delay(&rule.delay))
     }
 
+    fn record_delivery(&self, byte_count: usize) {
+        self.link.record_delivery(byte_count);
+        lock_mutex(&self.link.waits).record_arrival();
+        if self.speaker == Speaker::Server {
+            lock_mutex(&self.shared.wait).cancel();
+        }
+    }
+
     /// Records that `n` bytes of the first chunk were delivered.
     fn record_sent(&mut self, n: usize) {
-        self.link.record_delivery(n);
+        self.record_delivery(n);
         let (delivered, has_stalled) = self.queue.record_sent(n);
         add_count(&self.link.tally.stalls, usize::from(has_stalled));
         let Some(chunk) = delivered else { return };

@@ -18,6 +18,7 @@ use tribunal_targets::target::network::CLIENTS;
 use super::held::{HeldMessage, RequestIdentity};
 use super::last_request::LastRequest;
 use super::log::RequestLog;
+use super::logins::LoginTrap;
 use super::parser::{
     ParsedRequest, PathNamer, Protocol, ReplyStart, RequestParser, SecretMask, is_client_hello,
 };
@@ -39,6 +40,8 @@ const CUT_REPLY_BYTES_MAX: usize = 1200;
 const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0";
 /// The number of reads within which a protocol shows. Many negotiate TLS or log in first.
 const HANDSHAKE_READS_MAX: usize = 8;
+/// The commands with which clients of text protocols log in.
+const LOGIN_COMMANDS: [&str; 4] = ["AUTH", "CONNECT", "HELLO", "LOGIN"];
 const TLS_LIMITATION: &str = "TLS hides the requests, except by their position in a connection; \
                               turn TLS off, as with PostgreSQL's `sslmode=disable`";
 
@@ -48,6 +51,7 @@ pub(crate) struct RequestObserver {
     pub(crate) table: PointTable<HeldMessage>,
     pub(crate) overtaker: Arc<Overtaker>,
     pub(crate) retries: RetryObserver,
+    pub(crate) logins: LoginTrap,
     pub(crate) isolation: ClientIsolation,
     offers_points: AtomicBool,
     log: OnceLock<Arc<RequestLog>>,
@@ -94,6 +98,10 @@ pub(crate) struct Conversation {
     number: u32,
     client_reads: usize,
     has_server_spoken: bool,
+    /// Whether the server has spoken first.
+    has_greeting: bool,
+    /// Whether a request other than those of a login has been answered.
+    is_logged_in: bool,
     is_http2: bool,
     parser: RequestParser,
     /// The requests without a reply, and the number of each in the log.
@@ -118,6 +126,8 @@ impl Conversation {
             server,
             client_reads: 0,
             has_server_spoken: false,
+            has_greeting: false,
+            is_logged_in: false,
             is_http2: false,
             parser: RequestParser::default(),
             pending: Vec::new(),
@@ -168,7 +178,10 @@ impl Conversation {
         match speaker {
             _ if bytes.is_empty() => return None,
             Speaker::Client => self.inspect_handshake(bytes),
-            Speaker::Server => self.has_server_spoken = true,
+            Speaker::Server => {
+                self.has_server_spoken = true;
+                self.has_greeting |= self.client_reads == 0;
+            }
         }
         let is_offered = may_hold && self.offers_points();
         let decision = match speaker {
@@ -195,6 +208,12 @@ impl Conversation {
         };
         let release = observer.offer(&message, may_hold && decision.is_none());
         decision.or(release)
+    }
+
+    /// The name of the first request without a reply, if the protocol has names.
+    pub(crate) fn name_pending_request(&self) -> Option<String> {
+        let first = self.pending.first().filter(|_| self.parser.has_names());
+        first.map(|request| request.name.clone())
     }
 
     /// Notes that the held bytes of one direction are passed on.
@@ -332,12 +351,21 @@ impl Conversation {
                 });
             }
         }
+        self.is_logged_in |= !(self.pending[..answered].iter()).all(|it| self.may_be_login(it));
         let decision = is_offered
             .then(|| self.offer(0..answered, Moment::After, bytes))
             .flatten();
         self.forget_oldest(answered);
         self.pending_bytes = None;
         decision
+    }
+
+    /// In an unknown protocol, a login is the answer to a greeting, or has a usual name.
+    fn may_be_login(&self, request: &ParsedRequest) -> bool {
+        request.kind == RequestKind::Handshake
+            || (self.parser.protocol() == Protocol::Unknown
+                && self.client_reads == 1
+                && (self.has_greeting || LOGIN_COMMANDS.contains(&&*request.name)))
     }
 
     /// Offers a range of the pending requests, until one hits a trap.
@@ -391,7 +419,11 @@ impl Conversation {
                     decision,
                 }
             };
-            if moment != Moment::After || !self.observer.retries.offer(&identity, &mut hold) {
+            let is_login = !self.is_logged_in && self.site.from.as_deref() == Some(CLIENTS);
+            let is_taken = moment == Moment::After
+                && ((is_login && self.observer.logins.offer(&mut hold))
+                    || self.observer.retries.offer(&identity, &mut hold));
+            if !is_taken {
                 self.observer.table.offer(&occurrence, hold);
             }
             pending

@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 use super::log::RequestLog;
 use super::parser::precedes_final_response;
 use crate::fabric::address::NetworkAddress;
-use crate::fabric::decision::Closing;
+use crate::fabric::decision::{Closing, Ending};
 use crate::points::Site;
 
 /// How long a repeated request may wait for its reply.
@@ -93,6 +93,14 @@ impl HeldMessage {
         }
     }
 
+    /// Discards the message, and ends its connection without the client's knowledge.
+    pub(crate) fn silence(self) {
+        let _ = self.decision.send(Closing {
+            last_bytes: Vec::new(),
+            ending: Ending::Silence,
+        });
+    }
+
     /// Discards the message, and closes its connection, unless that has ended already. Returns
     /// whether the request was sent again and answered.
     pub(crate) async fn lose(self, loss: ReplyLoss, delay: Duration) -> bool {
@@ -104,10 +112,11 @@ impl HeldMessage {
             ReplyLoss::Cut | ReplyLoss::CutAndClose => self.first_half,
             _ => Vec::new(),
         };
-        let _ = self.decision.send(Closing {
-            last_bytes,
-            is_reset: loss == ReplyLoss::Cut,
-        });
+        let ending = match loss {
+            ReplyLoss::Cut => Ending::Reset,
+            _ => Ending::Close,
+        };
+        let _ = self.decision.send(Closing { last_bytes, ending });
         let (ReplyLoss::Resend, Some((server, request))) = (loss, self.repeatable) else {
             return false;
         };

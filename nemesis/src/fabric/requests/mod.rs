@@ -10,6 +10,7 @@
 //! | `parser` | finds and names the requests in a stream of bytes |
 //! | `held` | what a fault can do with a held request or reply |
 //! | `retries` | recognises the retries of a request whose reply was lost |
+//! | `logins` | catches a reply within the login of a new connection |
 //! | `last_request` | names the messages between nodes after their requests |
 //! | `log` | keeps the latest requests, for reports |
 
@@ -17,6 +18,7 @@ mod conversation;
 mod held;
 mod last_request;
 mod log;
+mod logins;
 mod parser;
 mod retries;
 

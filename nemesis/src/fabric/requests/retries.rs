@@ -12,8 +12,8 @@ use tribunal_results::history::request::{hash_value, split_values};
 use super::held::{HeldMessage, RequestIdentity};
 use crate::lock_mutex;
 
-/// An equal request that comes later than this counts as a new one.
-pub(crate) const RETRY_DELAY_MAX: Duration = Duration::from_secs(3);
+/// An equal request that comes later than this counts as a new one. No injection could wait any longer.
+pub(crate) const RETRY_DELAY_MAX: Duration = Duration::from_secs(7);
 
 #[derive(Debug, Default)]
 pub(crate) struct RetryObserver {

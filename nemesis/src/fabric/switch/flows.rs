@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use super::packet::{Packet, TcpEndpoint, TcpSegment, build_reset, build_segment, flag};
-use crate::fabric::decision::Closing;
+use crate::fabric::decision::{Closing, Ending};
 
 /// Maximum number of tracked connections. Untracked ones cannot be reset.
 pub(super) const FLOWS_MAX: usize = 65_536;
@@ -181,15 +181,12 @@ impl FlowTable {
         .collect()
     }
 
-    /// Ends a connection as a proxy would: the client gets `last_bytes` and a FIN or an RST, and the server an RST.
+    /// Ends a connection as a proxy would: the client gets `last_bytes` and the `ending`, and the server an RST.
     pub(super) fn close_connection(
         &mut self,
         key: FlowKey,
         client: usize,
-        Closing {
-            last_bytes,
-            is_reset,
-        }: &Closing,
+        Closing { last_bytes, ending }: &Closing,
     ) -> Vec<PacketDelivery> {
         let Some(flow) = self.flows.get_mut(&key).filter(|flow| !flow.reset) else {
             return Vec::new();
@@ -198,17 +195,16 @@ impl FlowTable {
         let (FlowKey(ends), server, next) = (key, 1 - client, flow.next);
         let last = build_segment(
             (ends[server], ends[client]),
-            if *is_reset {
-                flag::ACK
-            } else {
-                flag::FIN | flag::ACK
+            match ending {
+                Ending::Close => flag::FIN | flag::ACK,
+                Ending::Reset | Ending::Silence => flag::ACK,
             },
             (next[server], next[client]),
             last_bytes,
         );
         let reset = build_reset(ends[client], ends[server], next[client], next[server]);
         let mut packets = vec![(flow.ports[client], last), (flow.ports[server], reset)];
-        if *is_reset {
+        if *ending == Ending::Reset {
             let sequence = next[server].wrapping_add(last_bytes.len() as u32);
             packets.push((
                 flow.ports[client],

@@ -14,7 +14,9 @@ use super::packet::{Packet, TcpSegment, flag};
 use crate::fabric::decision::{Closing, PendingDecision};
 use crate::fabric::links::answers::AnswerDetector;
 use crate::fabric::links::link::Link;
+use crate::fabric::links::waits::ReplyWait;
 use crate::fabric::requests::{Conversation, RequestObserver, Speaker};
+use crate::lock_mutex;
 use crate::points::Site;
 
 /// The number of packets that wait behind a held one. Further ones are dropped, and retransmitted.
@@ -76,6 +78,7 @@ struct TrackedStream {
     directions: [Reassembler; 2],
     is_accepted: bool,
     answers: AnswerDetector,
+    wait: ReplyWait,
     /// The sequence number that follows all that the server has sent, whether it arrived or not.
     server_next: u32,
 }
@@ -142,6 +145,34 @@ impl StreamTable {
                 )
             };
             stream.answers.record_reply(node, length, measure);
+        }
+    }
+
+    /// Shows a segment on the link `forward` to its connection's [`ReplyWait`], before the link's rules. If
+    /// those may drop or delay packets, the times would be those of the kernel's retransmissions, so only the
+    /// waits for a paused node are measured.
+    pub(super) fn time_wait(
+        &mut self,
+        packet: &Packet<'_>,
+        segment: &TcpSegment,
+        (forward, reverse): (&Link, &Link),
+    ) {
+        let (payload, rule) = (packet.tcp_payload(), forward.current_rule());
+        if !payload.is_empty() && !rule.cut {
+            lock_mutex(&forward.waits).record_arrival();
+        }
+        let (key, end) = FlowKey::from_segment(packet, segment);
+        let Some(stream) = self.streams.get_mut(&key) else {
+            return;
+        };
+        let is_close = segment.has_flag(flag::FIN) || segment.has_flag(flag::RST);
+        let is_impaired = !rule.is_transparent() || !reverse.current_rule().is_transparent();
+        if is_impaired || (end != stream.client_end && (is_close || !payload.is_empty())) {
+            stream.wait.cancel();
+        } else if is_close {
+            stream.wait.record_close(forward);
+        } else if !payload.is_empty() && segment.sequence == stream.directions[end].next {
+            (stream.wait).record_request((forward, reverse), payload, || None);
         }
     }
 
@@ -240,6 +271,7 @@ impl StreamTable {
             directions: Default::default(),
             is_accepted: false,
             answers: AnswerDetector::default(),
+            wait: ReplyWait::default(),
             server_next: 0,
         };
         self.streams.insert(key, stream);

@@ -1,5 +1,6 @@
 //! Loses the reply to a request that has taken effect. It prefers commits and other lasting writes.
-//! Once a kind of request was seen to be retried, it also loses the replies to some of its retries.
+//! Once a kind of request was seen to be retried, it also loses the replies to some of its retries. If
+//! the sender is a client, the login of its next connection may fail, too.
 
 use std::time::Duration;
 
@@ -13,8 +14,10 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tribunal_results::options::{DurationRange, HumanDuration, OptionError, OptionsSchema, decode};
 use tribunal_targets::Pending;
+use tribunal_targets::target::network::CLIENTS;
 
 use super::aim_and_strike;
+use super::login::LoginStrike;
 use super::requests::{
     DELAY_MAX, RequestPatterns, RequestPoints, await_request, check_delay, draw_delay, is_write,
     link_of,
@@ -57,6 +60,8 @@ struct LoseReplyOptions {
     how: Vec<ReplyLoss>,
     /// The delay of `late-close` and `resend`, at most 7s.
     delay: DurationRange,
+    /// Whether the login of a client's next connection may fail, too. It does only if `requests` is `all`.
+    logins: bool,
     /// How completely the fault must cover its points.
     coverage: CoverageOptions,
 }
@@ -73,6 +78,7 @@ impl Default for LoseReplyOptions {
                 ReplyLoss::Cut,
             ],
             delay: DurationRange::millis(50, 500),
+            logins: true,
             coverage: CoverageOptions::default(),
         }
     }
@@ -94,6 +100,9 @@ struct LoseReplyDetail {
     /// How many retries of the request lose their replies, too.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     retries: Option<u32>,
+    /// What happens to the login of the next connection.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    login: Option<LoginStrike>,
 }
 
 impl LoseReplyOptions {
@@ -125,6 +134,7 @@ impl LoseReplyOptions {
             point: None,
             exact: false,
             retries: Some(rng.random_range(1..=RETRIES_MAX)).filter(|_| rng.random()),
+            login: LoginStrike::draw(rng).filter(|_| self.logins && self.requests.is_all()),
         });
         Ok(injection)
     }
@@ -204,9 +214,9 @@ impl AimedFault for LoseReply {
     ) -> Pending<'a, Result<Strike, String>> {
         Box::pin(async move {
             let mut detail: LoseReplyDetail = injection.decode_detail()?;
-            detail.retries = detail
-                .retries
-                .filter(|_| settings.is_random || detail.point.is_some());
+            if !settings.is_random && detail.point.is_none() {
+                (detail.retries, detail.login) = (None, None);
+            }
             let recorded = detail.point.as_deref();
             let hit = match detail.legacy_pattern() {
                 Some(verb) => {
@@ -250,7 +260,7 @@ fn lose_retries(
                     true => RETRY_DELAY_MAX,
                     false => 3 * observer.retries.delay_of(&request)? + RETRY_MARGIN + late,
                 };
-                let held = timeout(limit.min(RETRY_DELAY_MAX), next).await.ok()?.ok()?;
+                let held = timeout(limit, next).await.ok()?.ok()?;
                 next = observer.retries.watch(&request);
                 held.has_connection().then_some(())?;
                 held.annotate("reply lost again".into());
@@ -268,6 +278,16 @@ fn lose_retries(
     }
 }
 
+fn describe_loss(loss: ReplyLoss, delay: HumanDuration) -> String {
+    match loss {
+        ReplyLoss::Close | ReplyLoss::Resend => "connection closed".to_owned(),
+        ReplyLoss::LateClose => format!("connection closed after {delay}"),
+        ReplyLoss::HttpError => "HTTP 504 instead".to_owned(),
+        ReplyLoss::Cut => "connection reset halfway through it".to_owned(),
+        ReplyLoss::CutAndClose => "connection closed halfway through it".to_owned(),
+    }
+}
+
 fn prepare_strike(
     mut detail: LoseReplyDetail,
     hit: Hit<HeldMessage>,
@@ -281,24 +301,22 @@ fn prepare_strike(
     let loss = detail.how.iter().copied().find(|loss| held.supports(*loss));
     let (loss, delay) = (loss.unwrap_or(ReplyLoss::Close), detail.delay);
     detail.retries = detail.retries.filter(|_| is_write(&occurrence));
+    let (client, server) = link_of(&occurrence);
+    detail.login = detail.login.filter(|_| *client == *CLIENTS);
     let planned = detail.clone();
-    (detail.how, detail.retries) = (vec![loss], None);
+    (detail.how, detail.retries, detail.login) = (vec![loss], None, None);
     detail.exact |= detail.point.is_none();
     detail.point.get_or_insert_with(|| point.clone());
-    let (client, server) = link_of(&occurrence);
-    let instead = match loss {
-        ReplyLoss::Close | ReplyLoss::Resend => "connection closed".to_owned(),
-        ReplyLoss::LateClose => format!("connection closed after {delay}"),
-        ReplyLoss::HttpError => "HTTP 504 instead".to_owned(),
-        ReplyLoss::Cut => "connection reset halfway through it".to_owned(),
-        ReplyLoss::CutAndClose => "connection closed halfway through it".to_owned(),
-    };
+    let instead = describe_loss(loss, delay);
     let link = format!("{client} → {server}");
     let describe =
         move |instead: &str| format!("lost reply to {} ({link}, {instead})", occurrence.text);
     let injection = POINTS.struck((client, server), describe(&instead), json!(detail));
     Strike::new(injection, |progress| {
         let retries = lose_retries((&planned, loss), &held, context, progress.clone());
+        // Each of its two waits may last as long as the delay.
+        let login_delay = delay.0.min(DELAY_MAX / 3);
+        let login = (planned.login).map(|login| login.arm(&context.fabric.requests, login_delay));
         async move {
             if !held.has_connection() {
                 let reason = "the connection ended before its reply was lost";
@@ -306,7 +324,9 @@ fn prepare_strike(
             }
             let annotate = held.annotator();
             annotate(format!("reply lost: {instead}"));
-            let (is_answered, retries) = tokio::join!(held.lose(loss, delay.0), retries);
+            let login = async { login?.await };
+            let (is_answered, retries, login) =
+                tokio::join!(held.lose(loss, delay.0), retries, login);
             if loss == ReplyLoss::Resend {
                 let instead = if is_answered {
                     format!("delivered again after {delay}")
@@ -319,6 +339,12 @@ fn prepare_strike(
             if retries > 0 {
                 let more = format!(", and to {retries} more with the same values");
                 progress.send_modify(|injection| injection.what += &more);
+            }
+            if let Some(login) = login {
+                progress.send_modify(|injection| {
+                    injection.detail["login"] = json!(login);
+                    injection.what += &format!("; the next connection {}", login.describe());
+                });
             }
             InjectionOutcome::Installed(json!({ "point": point }))
         }

@@ -8,6 +8,7 @@
 //! | `crash`, `crash_options`, `crash_sequence` | `crash-point` and `power-failure`, at file calls |
 //! | `crash_at_requests` | `crash-point`, at requests |
 //! | `lose_reply`, `hold_request` | `lose-reply` and `hold-request` |
+//! | `login` | the part of `lose-reply` that strikes the next connection |
 //! | `hold_file_call` | `hold-file-call` |
 //! | `tearing` | waits for an append that a power failure can tear |
 //! | `requests` | what the faults at requests share |
@@ -21,6 +22,7 @@ mod crash_sequence;
 mod first_start;
 pub(super) mod hold_file_call;
 pub(super) mod hold_request;
+mod login;
 pub(super) mod lose_reply;
 mod requests;
 mod tearing;

@@ -1,10 +1,13 @@
 //! Draws the victims and the parameters of a fault.
 
+use std::time::Duration;
+
 use serde_json::{Value as Json, json};
 use tribunal_nemesis::faults::aim::NodeSelector;
 use tribunal_nemesis::faults::network::Direction;
 use tribunal_nemesis::profile::{FaultParameter, FaultScope};
 use tribunal_nemesis::schedule::{FaultPlan, FaultSetting, Victims};
+use tribunal_results::history::fault_type::FaultType;
 
 use super::kinds::FaultChoice;
 use super::sampler::Sampler;
@@ -30,6 +33,8 @@ pub(super) enum Victim {
 pub(super) struct Intensity {
     pub(super) latency: f64,
     pub(super) timeout: f64,
+    /// A time near one of the system's timeouts, which replaces both.
+    pub(super) exact: Option<Duration>,
 }
 
 impl FaultChoice {
@@ -74,11 +79,20 @@ impl FaultChoice {
             let node = sampler.one_of(self.confinement.as_ref()?, &self.victims)?;
             self.select(&Victim::Nodes(vec![node.clone()]))
         });
-        if let Some(victims) = victims {
-            entry = entry.aimed_at(&victims);
-            if !self.profile.strikes_nodes() && !matches!(victims, Victims::Link(..)) {
-                entry.set_default(FaultSetting::Direction(direction));
-            }
+        if let Some(victims) = &victims {
+            entry = entry.aimed_at(victims);
+        }
+        let has_directions =
+            !self.profile.strikes_nodes() && !matches!(victims, Some(Victims::Link(..)));
+        let is_delay = entry.fault_type() == FaultType::Delay;
+        if has_directions && is_delay && intensity.exact.is_some() {
+            // A delay in one direction lengthens a round trip and a silence alike.
+            let one_way = sampler.one_of("delayed direction", &[Direction::In, Direction::Out]);
+            entry.set_default(FaultSetting::Direction(
+                one_way.copied().unwrap_or(direction),
+            ));
+        } else if has_directions && victims.is_some() {
+            entry.set_default(FaultSetting::Direction(direction));
         }
         for (name, parameter) in self.profile.parameters {
             // Another mode of a listed fault may be one that the system does not tolerate.
@@ -96,18 +110,28 @@ impl FaultChoice {
 fn draw_parameter(
     parameter: FaultParameter,
     topic: &str,
-    Intensity { latency, timeout }: Intensity,
+    intensity: Intensity,
     sampler: &mut Sampler,
 ) -> Json {
     let range =
         |share: f64, end: f64| json!(format!("{}..{}", duration(share * end), duration(end)));
+    let Intensity {
+        latency,
+        timeout,
+        exact,
+    } = intensity;
+    let exact = exact.map(|time| time.as_secs_f64());
     match parameter {
-        FaultParameter::Latency => json!(duration(latency)),
+        FaultParameter::Latency => json!(duration(exact.unwrap_or(latency))),
+        FaultParameter::LatencyRange if exact.is_some() => range(1.0, exact.unwrap_or(latency)),
         // A wide range reorders the messages of different connections, and a narrow one makes a node lag.
         FaultParameter::LatencyRange => {
             range(if sampler.one_in(topic, 2) { 0.0 } else { 0.5 }, latency)
         }
-        FaultParameter::TimeoutRange(limit) => range(0.5, timeout.min(limit.as_secs_f64())),
+        FaultParameter::TimeoutRange(limit) => match exact {
+            Some(time) if time <= limit.as_secs_f64() => range(1.0, time),
+            _ => range(0.5, timeout.min(limit.as_secs_f64())),
+        },
         FaultParameter::Probability => json!(sampler.one_of(topic, &[0.1, 0.3, 0.5])),
         FaultParameter::Bandwidth => {
             json!(format!("{:.0}kB/s", sampler.log_uniform(topic, BANDWIDTH)))

@@ -102,12 +102,15 @@ impl ScenarioGenerator<'_> {
         Some(scenario)
     }
 
-    /// Replies arrive just after their clients have given up. An adapter's own timeout is a fifth shorter than ours.
+    /// Replies arrive just before or after their clients give up. Until the library's timeouts are known, this run
+    /// measures them. An adapter's own timeout is a fifth shorter than ours.
     pub(super) fn draw_late_replies(&mut self) -> Option<Scenario> {
         let timeout = self.space.original.timeout.0;
         let mut at = duration(self.space.warm_up).0 + SERVICE_TIME / 2;
         let mut steps = Vec::new();
-        for by in [timeout.mul_f64(0.9), timeout.mul_f64(1.3)] {
+        for wide in [timeout.mul_f64(0.9), timeout.mul_f64(1.3)] {
+            let exact = self.space.draw_near_timeout(true, .., &mut self.sampler);
+            let by = exact.unwrap_or(wide);
             steps.push(step(self.delay_replies(by)?, at, by + BRIEF_HOLD));
             at += by + SERVICE_TIME;
         }
@@ -134,10 +137,8 @@ impl ScenarioGenerator<'_> {
     }
 
     pub(super) fn draw_client_link_outages(&mut self) -> Option<Scenario> {
-        let indices = self.draw_kinds(|kind| {
-            kind.class == FaultClass::Outage
-                && kind.choices.iter().all(|it| it.entry.is_on_client_link())
-        });
+        let indices =
+            self.draw_kinds(|kind| kind.class == FaultClass::Outage && kind.is_on_client_link());
         indices.first()?;
         let (nemesis, longest) = self.draw_random_faults(&indices);
         let time = self.draw_time(2.0 * longest);

@@ -172,7 +172,17 @@ impl<'a> ScenarioGenerator<'a> {
         let horizon = self.draw_horizon();
         let planned_time = self.draw_time(self.min_time_for(theme, horizon));
         let confined_space = self.draw_confined_space();
-        let mut schedule = self.schedule(planned_time, horizon);
+        let exact = match theme {
+            Theme::Strikes | Theme::Slowdowns => {
+                let range = ..duration(planned_time / 3.0).0;
+                (self.space).draw_near_timeout(false, range, &mut self.sampler)
+            }
+            Theme::CatchUps | Theme::Failovers | Theme::Retries => None,
+        };
+        let mut schedule = ScheduleGenerator {
+            exact,
+            ..self.schedule(planned_time, horizon)
+        };
         if let Some(space) = &confined_space {
             schedule.space = space;
         }
@@ -307,6 +317,7 @@ impl<'a> ScenarioGenerator<'a> {
             timeout: duration(failover.unwrap_or(f64::MAX))
                 .min(self.space.original.timeout)
                 .0,
+            exact: None,
             space: &self.space,
             sampler: &mut self.sampler,
             start,
@@ -418,9 +429,22 @@ impl<'a> ScenarioGenerator<'a> {
         chosen
     }
 
+    /// Draws a time near a timeout for the delays or outages of the kind at this index, or else `None`.
+    fn draw_exact_time(&mut self, index: usize) -> Option<Duration> {
+        let kind = &self.space.kinds[index];
+        matches!(kind.class, FaultClass::Slowdown | FaultClass::Outage).then_some(())?;
+        // Without peers, the only links are those of clients.
+        let is_of_clients = self.space.nodes.len() == 1 || kind.is_on_client_link();
+        let range = ..duration(self.limit_time(f64::MAX) / 6.0).0;
+        (self.space).draw_near_timeout(is_of_clients, range, &mut self.sampler)
+    }
+
     /// Draws victims, parameters and pace. Also returns how many seconds a fault may last.
     pub(super) fn draw_random_faults(&mut self, indices: &[usize]) -> (NemesisPlan, f64) {
         let (horizon, mut nemesis) = (self.draw_horizon(), self.without_random_faults());
+        let exact = indices
+            .first()
+            .and_then(|index| self.draw_exact_time(*index));
         let (space, sampler) = (&self.space, &mut self.sampler);
         let kinds = Vec::from_iter(indices.iter().map(|index| &space.kinds[*index]));
         let Some(first) = kinds.first() else {
@@ -434,6 +458,9 @@ impl<'a> ScenarioGenerator<'a> {
         let timeout = space.original.timeout.0.as_secs_f64().min(horizon);
         let longest = if space.is_pace_fixed(Setting::Hold) {
             nemesis.hold.to.0.as_secs_f64()
+        } else if let Some(exact) = exact {
+            // A delay must last for several round trips.
+            exact.as_secs_f64() * if is_outage { 1.0 } else { 3.0 }
         } else if is_long {
             horizon
         } else {
@@ -447,6 +474,7 @@ impl<'a> ScenarioGenerator<'a> {
                     Intensity {
                         latency: longest / 4.0,
                         timeout: longest,
+                        exact,
                     },
                     sampler,
                 ));
@@ -471,7 +499,11 @@ impl<'a> ScenarioGenerator<'a> {
                 },
             )
         } else {
-            (range(sampler.log_uniform("quiet", QUIET)), range(longest))
+            let mut hold = range(longest);
+            if exact.is_some() {
+                hold.from = hold.to;
+            }
+            (range(sampler.log_uniform("quiet", QUIET)), hold)
         };
         if !space.is_pace_fixed(Setting::Quiet) {
             nemesis.quiet = quiet;

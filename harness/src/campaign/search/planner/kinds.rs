@@ -256,8 +256,11 @@ impl FaultKind {
 
     /// Whether it splits the replies that a client library reads.
     pub(super) fn splits_replies(&self) -> bool {
-        self.priority == FaultPriority::High
-            && self.choices.iter().all(|it| it.entry.is_on_client_link())
+        self.priority == FaultPriority::High && self.is_on_client_link()
+    }
+
+    pub(super) fn is_on_client_link(&self) -> bool {
+        (self.choices.iter()).all(|choice| choice.entry.is_on_client_link())
     }
 
     pub(super) fn strikes_holder(&self) -> bool {

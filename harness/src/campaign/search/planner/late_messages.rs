@@ -130,7 +130,10 @@ impl ScenarioGenerator<'_> {
             LateRound::GradualDelay | LateRound::SuddenDelay => {
                 let mut delayed = find(Delay, Some(Direction::In))?;
                 let mute = find(Partition, Some(Direction::Out))?;
-                let delay = first_write.mul_f64(self.sampler.log_uniform("late messages", DELAY));
+                let wide = first_write.mul_f64(self.sampler.log_uniform("late messages", DELAY));
+                let range = election / 2..3 * first_write;
+                let exact = (self.space).draw_near_timeout(false, range, &mut self.sampler);
+                let delay = exact.unwrap_or(wide);
                 if round == LateRound::GradualDelay {
                     delayed.set_default(FaultSetting::Gradual(true));
                     lead = delay;

@@ -65,6 +65,7 @@ use self::setting_timeouts::SettingTimeouts;
 use self::space::ScenarioSpace;
 use super::behaviour::BehaviourCoverage;
 use super::settings::MORE_TIME;
+use super::timeouts::MeasuredTimeouts;
 use crate::campaign::scenario::Scenario;
 use crate::run::{find_lease, find_writing_groups};
 use crate::suite::HEADROOM;
@@ -173,6 +174,10 @@ impl<'a> Planner<'a> {
         self.queue
             .reactions
             .record_history(plan, history, &mut self.generator.space);
+    }
+
+    pub(super) fn record_timeouts(&mut self, timeouts: &MeasuredTimeouts) {
+        self.generator.space.timeouts.merge(timeouts);
     }
 
     /// Steers away from the faults of a problem that the run with this seed has repeated.

@@ -54,6 +54,8 @@ pub(super) struct ScheduleGenerator<'a> {
     pub(super) failover: Duration,
     /// How long a client or a peer waits for a node.
     pub(super) timeout: Duration,
+    /// If set, local delays and brief outages last this long, which is near one of the system's timeouts.
+    pub(super) exact: Option<Duration>,
 }
 
 /// A row of the table, with the kinds of its faults.
@@ -106,7 +108,11 @@ impl<'a> ScheduleGenerator<'a> {
             }
         };
         let kinds = self.draw_kinds(classes);
-        let length = self.draw_duration(&format!("length of {theme:?}"), lengths);
+        // A delay must last for several round trips.
+        let exact_length =
+            self.exact.unwrap_or_default() * if slowdowns.is_empty() { 1 } else { 2 };
+        let length =
+            (self.draw_duration(&format!("length of {theme:?}"), lengths)).max(exact_length);
         steps.extend(self.draw_rounds(theme, length.max(BRIEF_HOLD), &kinds, &slowdowns, end));
         steps.retain(|step| start_time(step) <= self.start + self.time);
         steps
@@ -323,6 +329,8 @@ impl<'a> ScheduleGenerator<'a> {
     fn draw_hold(&mut self, kind: &FaultKind, length: Duration) -> Duration {
         if kind.class == Crash && !self.sampler.one_in("long downtime", 3) {
             self.draw_duration("downtime", BRIEF_DOWNTIME)
+        } else if let Some(exact) = self.exact.filter(|_| kind.class == Outage) {
+            exact.min(length)
         } else {
             length
                 .saturating_sub(self.restart_time([kind]))
@@ -475,6 +483,7 @@ impl<'a> ScheduleGenerator<'a> {
             Intensity {
                 latency,
                 timeout: self.horizon.as_secs_f64(),
+                exact: self.exact.filter(|_| *victim != Victim::All),
             },
             self.sampler,
         );

@@ -1,6 +1,7 @@
 //! The limits within which the scenarios of one plan may vary.
 
 use std::collections::BTreeSet;
+use std::ops::RangeBounds;
 use std::time::Duration;
 
 use serde_json::{Map, Value as Json};
@@ -14,7 +15,9 @@ use tribunal_workloads::workload::{Variation, VariationContext, Workload};
 
 use super::failover::FailoverTimes;
 use super::kinds::{FaultChoice, FaultKind};
+use super::sampler::Sampler;
 use crate::campaign::scenario::{Load, Scenario};
+use crate::campaign::search::timeouts::MeasuredTimeouts;
 use crate::run::{program, workload_context};
 use crate::suite::plan::{
     CLIENT_USES, Plan, Setting, SettingSource, client_nodes, node_names, nodes_of_group,
@@ -31,6 +34,9 @@ const SLOW_START: f64 = 6.0;
 /// The lowest and the highest rate, in operations per second.
 const RATE_RANGE: (f64, f64) = (40.0, 4000.0);
 
+/// The factors of a timeout that are just below and just above it.
+const NEAR_TIMEOUT: [(f64, f64); 2] = [(0.9, 0.99), (1.01, 1.1)];
+
 pub(super) fn duration(seconds: f64) -> HumanDuration {
     HumanDuration::millis(((1000.0 * seconds) as u64).max(1))
 }
@@ -46,6 +52,7 @@ pub(super) struct ScenarioSpace<'a> {
     /// Whether any run has ended, and has shown what the system can serve.
     pub(super) has_finished_run: bool,
     pub(super) failovers: FailoverTimes,
+    pub(super) timeouts: MeasuredTimeouts,
     pub(super) lease: Option<Duration>,
     /// How long a node takes to start, in seconds.
     pub(super) startup: f64,
@@ -66,6 +73,7 @@ impl<'a> ScenarioSpace<'a> {
             nodes,
             has_finished_run: false,
             failovers: FailoverTimes::default(),
+            timeouts: MeasuredTimeouts::default(),
             lease: profile
                 .and_then(|profile| profile.lease)
                 .map(|lease| lease.0),
@@ -148,6 +156,29 @@ impl<'a> ScenarioSpace<'a> {
             .filter(|_| !self.reacts_slowly())
             .map(|it| duration(it).0);
         election.or_else(|| self.failovers.expect_reaction(FaultType::Partition))
+    }
+
+    /// Draws a time just below or just above one of the timeouts in this `range`, on the links of clients or on
+    /// the others. `None` for every other draw, which should be a wide one, since some timeouts show on no link.
+    pub(super) fn draw_near_timeout(
+        &self,
+        is_of_clients: bool,
+        range: impl RangeBounds<Duration>,
+        sampler: &mut Sampler,
+    ) -> Option<Duration> {
+        let timeouts = self.timeouts.list();
+        let candidates = timeouts
+            .iter()
+            .filter(|timeout| timeout.is_of_clients() == is_of_clients)
+            .map(|timeout| Vec::from_iter(timeout.times().filter(|time| range.contains(time))));
+        let candidates = Vec::from_iter(candidates.filter(|times| !times.is_empty()));
+        if candidates.is_empty() || sampler.one_in("wide draw", 2) {
+            return None;
+        }
+        let times = sampler.one_of("timeout", &candidates)?;
+        let time = *sampler.one_of("time of an election", times)?;
+        let side = *sampler.one_of(&format!("side of {}", times[0].as_millis()), &NEAR_TIMEOUT)?;
+        Some(duration(time.as_secs_f64() * sampler.log_uniform("near timeout", side)).0)
     }
 
     /// Whether the suite leaves it to the search when faults strike.
