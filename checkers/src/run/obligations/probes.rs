@@ -101,6 +101,11 @@ struct NodeQueue {
 }
 
 impl NodeQueue {
+    /// The refusals of a follower must not last so long that they look like an outage with this `limit`.
+    const fn is_worth_asking(&self, limit: Nanos) -> bool {
+        self.slow_failures < SLOW_FAILURES_MAX && self.wasted < limit / 2
+    }
+
     const fn record(&mut self, has_failed: bool, duration: Nanos) {
         (self.wasted, self.slow_failures) = match (has_failed, duration >= SLOW_FAILURE) {
             (false, _) => (0, 0),
@@ -452,7 +457,7 @@ impl ProbeRound {
                     && self
                         .queues
                         .get(node)
-                        .is_none_or(|queue| queue.slow_failures < SLOW_FAILURES_MAX)
+                        .is_none_or(|queue| queue.is_worth_asking(tracker.policy.limit))
             }
         }
     }

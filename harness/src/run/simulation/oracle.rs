@@ -196,6 +196,8 @@ impl SimulatedRun {
                 Some(&["stuck-client", "not-serving"])
             }
             Sighting::BrokenClient if stays_broken => Some(&["stuck-client"]),
+            // A client that hangs keeps its permits, so that no other may be able to succeed.
+            Sighting::HungCall if self.case.service == Service::Semaphore => None,
             // Until the load ends, other clients can show that the system works.
             Sighting::HungCall
                 if is_calm && is_alone && u128::from(*time) < self.plan.time.0.as_millis() / 2 =>
@@ -245,13 +247,25 @@ impl SimulatedRun {
         3 * unserved.count() > 2 * calls.len()
     }
 
+    /// Requests that time out in the first election may still get their locks, and no lease ends those.
+    fn may_have_lost_locks_at_first(&self) -> bool {
+        let case = &self.case;
+        case.first_election > 0
+            && case.queues
+            && matches!(
+                case.service,
+                Service::Semaphore | Service::Lock(HeldUntil::Release)
+            )
+    }
+
     fn expect_of_correct_model(&self) -> Expectation {
         // Faults may leave no update that had to survive, and a long lease may outlast the run.
         let may_lack_evidence = self.case.stalls.is_some()
             || self.allowed_loss().is_some()
             || self.has_long_lease()
             || self.case.options.get("readers_share") == Some(&0.into())
-            || self.has_met_no_leader();
+            || self.has_met_no_leader()
+            || self.may_have_lost_locks_at_first();
         match self.keeps_limits() {
             // A replica that lags beyond the limit looks like one that has lost an update.
             false if self.case.service == Service::EventualSet => Expectation::Unknown,

@@ -140,6 +140,17 @@ fn the_baseline_awaits_a_cluster_that_serves_reads_but_holds_writes_until_its_fi
 }
 
 #[test]
+fn a_lock_that_is_taken_is_no_refusal_of_a_follower() {
+    let run = Simulation::new(draw_case(16_001_031)).run_suite();
+    assert_eq!(run.find_false_statement(), None);
+}
+
+#[test]
+fn followers_are_not_asked_for_hundreds_of_objects_in_a_row() {
+    assert_results(&[(16_000_922, ResultClass::Pass, "nothing wrong")]);
+}
+
+#[test]
 fn a_sample_of_defects_that_need_an_operator_is_found() {
     assert_results(&[
         (2_700_012, ResultClass::Insufficient, "snapshot"),

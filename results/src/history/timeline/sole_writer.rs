@@ -1,11 +1,13 @@
 //! Decides whether only one node accepts writes, from the times between faults.
 //!
 //! One writer is not enough: the other nodes may forward requests, and only not have been asked since the
-//! election. They must have refused writes between two that the writer acknowledged.
+//! election. They must have refused writes between two that the writer acknowledged, and with an
+//! error that the writer does not give, as it would for a lock that is taken.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::recovery::is_served;
+use crate::history::usage::CANCELLED;
 use crate::{Nanos, NodeId, Outcome};
 
 /// How many such refusals it takes, from nodes that no fault has struck.
@@ -23,6 +25,8 @@ struct CalmPeriod {
     /// The latest writer, and when it acknowledged its first write.
     writer: Option<(NodeId, Nanos)>,
     writer_changes: usize,
+    /// The codes of the errors that it has given since.
+    writer_errors: BTreeSet<String>,
     /// For each other node that was sent a write, its refusals since then.
     refusals: BTreeMap<NodeId, Refusals>,
 }
@@ -32,6 +36,7 @@ struct Refusals {
     total: usize,
     /// Those that a write of the writer has followed.
     confirmed: usize,
+    codes: BTreeSet<String>,
 }
 
 impl SoleWriter {
@@ -53,13 +58,22 @@ impl SoleWriter {
             Outcome::Ok(_) => {
                 period.writer_changes += usize::from(period.writer.is_some());
                 period.writer = Some((node.clone(), completed));
+                period.writer_errors.clear();
                 period.refusals.remove(node);
                 (period.refusals.values_mut()).for_each(|refusals| *refusals = Refusals::default());
             }
-            _ if is_writer || is_served(outcome) => {}
-            _ => {
+            Outcome::Fail(reason) | Outcome::Info(reason) => {
                 let is_later = (period.writer.as_ref()).is_some_and(|(_, since)| *since <= invoked);
-                period.refusals.entry(node.clone()).or_default().total += usize::from(is_later);
+                let code = reason.code.to_string();
+                if is_writer {
+                    period.writer_errors.extend(is_later.then_some(code));
+                    return;
+                }
+                let refusals = period.refusals.entry(node.clone()).or_default();
+                if is_later && !is_served(outcome) && ![CANCELLED, "held"].contains(&&*code) {
+                    refusals.total += 1;
+                    refusals.codes.insert(code);
+                }
             }
         }
     }
@@ -72,10 +86,9 @@ impl SoleWriter {
         self.has_several_writers |= period.writer_changes > changes_max;
         let sound = period.refusals.iter().filter(|(node, _)| !was_struck(node));
         let is_proven = !self.has_several_writers
-            && period
-                .refusals
-                .values()
-                .all(|refusals| refusals.confirmed > 0)
+            && period.refusals.values().all(|refusals| {
+                refusals.confirmed > 0 && !refusals.codes.is_subset(&period.writer_errors)
+            })
             && sound.map(|(_, refusals)| refusals.confirmed).sum::<usize>() >= REFUSALS_MIN;
         period
             .writer
