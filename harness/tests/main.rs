@@ -72,6 +72,7 @@ mod leftovers;
 mod library;
 #[cfg(feature = "http")]
 mod localhost;
+mod logins;
 mod long_logs;
 #[cfg(target_arch = "x86_64")]
 mod machine_failures;

@@ -8,7 +8,7 @@ use tribunal_nemesis::profile::{FaultClass, FaultProfile, FaultScope};
 use tribunal_nemesis::schedule::{ScheduleStep, StepAction};
 use tribunal_results::history::fault_type::{FaultEffect, FaultType};
 use tribunal_results::run::RunDir;
-use tribunal_results::text::{join_with_and, summarize_output};
+use tribunal_results::text::{join, join_with_and, summarize_output};
 use tribunal_results::verdict::is_liveness_checker;
 use tribunal_targets::custom::command::groups::group_of;
 
@@ -16,6 +16,7 @@ use super::engine::RunOutput;
 use super::symptom::{Symptom, mismatched_operations};
 use crate::program::paths::relative_to_cwd;
 use crate::record;
+use crate::suite::plan::Plan;
 
 /// The number of runs that a problem keeps.
 const RUNS_MAX: usize = 3;
@@ -149,6 +150,9 @@ pub(crate) struct Problem {
     /// The uses of the client that are left after shrinking, in words.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) client_uses: Vec<String>,
+    /// If it needs a fault inside a ready-made server, says so, and how to exclude those.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) likely_cause: Option<String>,
     /// Whether trials have shown that it occurs with the triggers alone.
     pub(crate) is_shrunk: bool,
     pub(crate) failure_count: u64,
@@ -205,6 +209,30 @@ impl Problem {
             problems[index].symptoms.insert(symptom);
         }
         problems
+    }
+
+    /// Sets `likely_cause` from the triggers. Until shrinking has shown which it needs, all must point to the server.
+    pub(crate) fn find_likely_cause<'a>(&mut self, mut plans: impl Iterator<Item = &'a Plan>) {
+        let Some(plan) = plans.find(|plan| plan.name == self.plan) else {
+            return;
+        };
+        let servers = self.triggers.iter().filter_map(|trigger| {
+            let group = trigger.group.as_deref()?;
+            (plan
+                .list_faults_inside(group)
+                .contains(trigger.fault.as_str()))
+            .then_some(group)
+        });
+        let servers = Vec::from_iter(servers);
+        let is_needed = self.is_shrunk || servers.len() == self.triggers.len();
+        self.likely_cause = servers.first().filter(|_| is_needed).map(|group| {
+            let faults = plan.list_faults_inside(group).into_iter();
+            let entries = join(faults.map(|fault| format!("{fault} of {group}")), ", ");
+            format!(
+                "the ready-made server {group}, rather than your code, since this needs a fault of its disk; to \
+                 leave those out, write `nemesis: {{ type: auto, except: [{entries}] }}`"
+            )
+        });
     }
 
     /// Its triggers and its settings.
@@ -344,6 +372,45 @@ mod tests {
             directory: folder.path().into(),
         };
         assert_eq!(Trigger::of_run(&run), [Trigger::new("kill", None)].into());
+    }
+
+    #[test]
+    fn a_ready_made_server_is_the_likely_cause_only_if_a_fault_of_its_disk_is_needed() {
+        let mut plan = Plan::from_yaml(
+            "{ target: { type: command, options: { groups: { db: { system: mariadb }, api: { command: [api] } }, \
+               client: { group: api, adapter: [client] } } }, workload: { type: set } }",
+        );
+        let faults = ["kill", "lose-unsynced", "power-failure"];
+        plan.nemesis.faults = faults
+            .map(tribunal_nemesis::schedule::FaultPlan::from_auto)
+            .into();
+        for (faults, is_shrunk, is_server) in [
+            (&["power-failure db.n1"][..], false, true),
+            (&["power-failure db.n1", "kill api.n1"], true, true),
+            (&["power-failure db.n1", "kill api.n1"], false, false),
+            (&["power-failure api.n1"], true, false),
+            (&["kill db.n1"], true, false),
+            (&[], true, false),
+        ] {
+            let triggers = faults.iter().filter_map(|fault| fault.split_once(' '));
+            let mut problem = Problem {
+                plan: plan.name.clone(),
+                triggers: triggers
+                    .map(|(fault, node)| Trigger::new(fault, Some(node)))
+                    .collect(),
+                is_shrunk,
+                ..Problem::default()
+            };
+            problem.find_likely_cause([&plan].into_iter());
+            let advice = "except: [lose-unsynced of db, power-failure of db]";
+            assert_eq!(
+                problem
+                    .likely_cause
+                    .is_some_and(|cause| cause.contains(advice)),
+                is_server,
+                "{faults:?}"
+            );
+        }
     }
 
     #[test]

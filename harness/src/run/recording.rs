@@ -59,13 +59,14 @@ async fn start_and_run_load(
     };
     let triggers = build_triggers(run.plan);
     let progress = Arc::clone(&load.progress);
+    let faults = load.fault_context.clone();
     // Showing suspicions needs a timer. In the deterministic machine, that timer would change the
     // order of events, so stored runs would no longer replay.
     let shows_suspicions = run.plan.deterministic.is_none();
     tokio::select! {
         biased;
         result = run_load(run, &system, load, triggers, frozen) => result,
-        never = progress.show_suspicions(run.status), if shows_suspicions => match never {},
+        never = progress.show_suspicions(run.status, &faults), if shows_suspicions => match never {},
     }
 }
 

@@ -6,7 +6,7 @@ use tribunal_results::OperationKind;
 use tribunal_targets::target::shape::Hosting;
 use tribunal_targets::target::uses::{ClientUse, ClientUses};
 
-use super::plan::{Plan, WorkloadType, node_names};
+use super::plan::{Plan, WorkloadType};
 
 /// Cancelling these would end a hold or a subscription in a way that says nothing about the library.
 pub(crate) const NEVER_CANCELLED: [&str; 5] = [
@@ -86,15 +86,6 @@ impl Plan {
             ClientUse::Readers => Some("a reader".into()),
         };
         uses.words().filter_map(describe).collect()
-    }
-
-    /// Whether the user's only code is in the clients.
-    pub(crate) fn has_only_ready_made_servers(&self) -> bool {
-        let shape = self.shape();
-        shape.client.has_adapter
-            && node_names(self)
-                .iter()
-                .all(|it| shape.group_of(it).is_ready_made)
     }
 
     pub(crate) fn strikes_waiters(&self) -> bool {

@@ -36,6 +36,7 @@
 //! | [`plan`], [`topology`] | the fields of a run: as written, and resolved with their sources |
 //! | `liveness` | what a plan demands after each fault |
 //! | `client_uses` | how a run uses its clients |
+//! | `own_code` | which nodes and faults test the user's code, and which only a ready-made server |
 //! | `ignored_options` | warns of options and uses that have no effect in a run |
 //! | `fields` | the keys that a struct parses |
 //! | [`catalogue`] | the names that suites may use |
@@ -68,6 +69,7 @@ mod name;
 mod naming;
 pub(crate) mod operators;
 mod overrides;
+mod own_code;
 pub mod plan;
 pub mod profiles;
 pub(crate) mod reactions;

@@ -13,8 +13,8 @@ use tribunal_results::{NodeId, NodeState};
 use tribunal_targets::Pending;
 use tribunal_targets::target::membership::MemberShape;
 
-use super::FaultContext;
 use super::view::ProjectView;
+use super::{FaultContext, WAIT_MIN};
 use crate::lock_mutex;
 
 const POSITION_TIMEOUT: Duration = Duration::from_secs(2);
@@ -145,11 +145,25 @@ pub(crate) struct Roster {
     pub(crate) damage: BTreeMap<NodeId, Vec<Damage>>,
     /// Whether a node has joined and caught up, so that the suite's commands are known to work.
     pub(crate) has_joined: bool,
+    /// Whether a change has waited for as long as it may. Until a node has joined, later ones then wait only briefly.
+    pub(crate) has_timed_out: bool,
+    /// What the current change has been waiting for, and since when.
+    pub(crate) awaited: Option<(String, Instant)>,
     /// Whether the last try to restore the members was made.
     pub(crate) is_final: bool,
 }
 
 impl FaultContext {
+    /// Describes a change of members that has not advanced for long, while no node has ever joined.
+    #[doc(hidden)]
+    pub fn describe_stalled_change(&self) -> Option<String> {
+        let (text, since) =
+            self.with_roster(|roster| roster.awaited.clone().filter(|_| !roster.has_joined))?;
+        let seconds = since.elapsed().as_secs();
+        (since.elapsed() > 2 * WAIT_MIN)
+            .then(|| format!("a change of members has not advanced for {seconds} s: {text}"))
+    }
+
     pub(crate) fn with_roster<T>(&self, access: impl FnOnce(&mut Roster) -> T) -> T {
         access(&mut lock_mutex(&self.tasks.0).roster)
     }

@@ -34,8 +34,17 @@ impl Fabric {
     /// The waits and silences on the links that have carried data, in the time of a clock that now shows `now`.
     pub fn list_waits(&self, now: Nanos) -> Vec<LinkWaits> {
         let used = (self.links.iter()).filter(|(_, link)| link.counters().bytes_forwarded > 0);
-        used.map(|(pair, link)| link.list_waits(pair, now))
-            .collect()
+        let waits = used.map(|((from, to), link)| {
+            let log = lock_mutex(&link.waits);
+            LinkWaits {
+                from: from.clone(),
+                to: to.clone(),
+                has_requests: !lock_mutex(&link.ports).is_empty(),
+                waits: log.list_waits(now),
+                silences: log.list_silences(now),
+            }
+        });
+        waits.collect()
     }
 
     /// Records a connection on a link without sockets.

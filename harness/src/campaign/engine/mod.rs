@@ -44,6 +44,8 @@ use crate::suite::known::KnownIssue;
 
 /// How often progress is reported, and the number of jobs adapted.
 const TICK: Duration = Duration::from_millis(1500);
+/// How long after the time limit a trial may end that its policy can do without.
+pub(crate) const LATENESS_MAX: Duration = Duration::from_secs(10);
 /// A machine that stalls all the time must not keep a trial from ending.
 const REPETITIONS_MAX: u32 = 5;
 
@@ -75,6 +77,15 @@ pub(crate) trait TrialPolicy {
     fn is_wanted(&self, _tag: &Self::Tag) -> bool {
         true
     }
+
+    /// Whether a trial may go on for more than [`LATENESS_MAX`] after the time limit. One that suspects a
+    /// violation always does.
+    fn may_run_late(&self, _tag: &Self::Tag) -> bool {
+        true
+    }
+
+    /// Called instead of `record` for a trial that was cancelled for being late.
+    fn record_late_trial(&mut self) {}
 
     /// Whether the progress counts a trial as failed.
     fn is_failure(result: &TrialResult) -> bool {
@@ -152,6 +163,9 @@ struct RunningTrial<T> {
     /// Present if nothing of the trial is kept, so that it need not end in an orderly way.
     kill: Option<AbortHandle>,
     has_warned: bool,
+    /// Whether it showed a warning at the last tick.
+    is_suspicious: bool,
+    is_late: bool,
 }
 
 /// The trials that run, by the ids of their tasks.
@@ -180,6 +194,8 @@ impl<T> RunningTrials<T> {
             kill: request.is_disposable.then_some(task),
             request,
             has_warned: false,
+            is_suspicious: false,
+            is_late: false,
         };
         self.trials.insert(id, trial);
     }
@@ -252,9 +268,7 @@ impl TrialEngine<'_> {
                 (_, true) => flow.max(P::AT_TIME_LIMIT).max(Flow::Drain),
                 _ => flow,
             };
-            let unwanted = running.trials.values();
-            let unwanted = unwanted.filter(|it| flow == Flow::Cancel || !policy.is_wanted(&it.tag));
-            unwanted.for_each(RunningTrial::cancel);
+            self.cancel_unwanted(&*policy, flow, running.trials.values_mut());
             while flow == Flow::Continue
                 && running.trials.len() < jobs.count()
                 && let Some((tag, request)) = policy.next_trial(time_left)
@@ -291,6 +305,24 @@ impl TrialEngine<'_> {
         (self.on_event)(TrialEvent::Idle);
     }
 
+    fn cancel_unwanted<'t, P: TrialPolicy<Tag: 't>>(
+        &self,
+        policy: &P,
+        flow: Flow,
+        trials: impl Iterator<Item = &'t mut RunningTrial<P::Tag>>,
+    ) {
+        let lateness = self
+            .deadline
+            .map(|deadline| active_now().saturating_duration_since(deadline));
+        let is_late = flow != Flow::Cancel && lateness > Some(LATENESS_MAX);
+        for trial in trials {
+            trial.is_late |= is_late && !trial.is_suspicious && !policy.may_run_late(&trial.tag);
+            if flow == Flow::Cancel || trial.is_late || !policy.is_wanted(&trial.tag) {
+                trial.cancel();
+            }
+        }
+    }
+
     fn must_repeat<T>(&self, trial: &RunningTrial<T>, result: &TrialResult) -> bool {
         let has_anomaly = |run: &RunOutput| run.verdict.anomalies().next().is_some();
         self.executor.time_suspended() > trial.suspended_before
@@ -308,6 +340,7 @@ impl TrialEngine<'_> {
             let text = (trial.request.warning_file.as_deref())
                 .and_then(|file| std::fs::read_to_string(&**file).ok());
             let warning = text.filter(|it| !it.is_empty());
+            trial.is_suspicious = warning.is_some();
             if let Some(warning) = warning.as_ref().filter(|_| !trial.has_warned) {
                 self.report_step(warning);
                 trial.has_warned = true;
@@ -335,6 +368,9 @@ impl TrialEngine<'_> {
         let has_verdict = !matches!(class, ResultClass::Interrupted | ResultClass::HarnessError);
         if *trial.stop.borrow() && !has_verdict && !(P::KEEPS_INTERRUPTED && self.is_stopped()) {
             result.iter().for_each(RunOutput::remove);
+            if trial.is_late {
+                policy.record_late_trial();
+            }
             return Flow::Continue;
         }
         let is_known = result.iter().any(|run| !run.verdict.known.is_empty());

@@ -42,6 +42,51 @@ async fn the_policy_the_time_limit_and_the_user_each_end_the_trials() {
     assert_eq!(run(Flow::Continue, 99, 5).await, (3, 0, 5));
 }
 
+/// Runs two trials, of which only the first may end late.
+#[derive(Default)]
+struct LatePolicy {
+    started: usize,
+    recorded: Vec<usize>,
+    late_trials: usize,
+}
+
+impl TrialPolicy for LatePolicy {
+    type Tag = usize;
+
+    fn next_trial(&mut self, _: Duration) -> Option<(usize, TrialRequest)> {
+        self.started += 1;
+        (self.started <= 2).then(|| (self.started, TrialRequest::default()))
+    }
+
+    fn record(&mut self, number: usize, _: TrialResult) -> Flow {
+        self.recorded.push(number);
+        Flow::Continue
+    }
+
+    fn may_run_late(&self, number: &usize) -> bool {
+        *number == 1
+    }
+
+    fn record_late_trial(&mut self) {
+        self.late_trials += 1;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_trial_that_is_long_overdue_is_stopped_unless_its_policy_needs_it() {
+    for (seconds, recorded, late_trials) in [(14, vec![1, 2], 0), (60, vec![1], 1)] {
+        let executor = FakeExecutor::new(|_, _| (seconds, trial_with(ResultClass::Pass)));
+        let mut policy = LatePolicy::default();
+        let engine = executor.engine(2).within(Duration::from_secs(5));
+        engine.run(&mut policy).await;
+        policy.recorded.sort_unstable();
+        assert_eq!(
+            (policy.recorded, policy.late_trials),
+            (recorded, late_trials)
+        );
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_suspended_trial_is_repeated_unless_it_has_found_an_anomaly() {
     use ResultClass::{HarnessError, Inconclusive, Pass, Violation};

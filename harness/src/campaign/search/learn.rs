@@ -1,5 +1,7 @@
 //! Learns from finished runs, and from the corpus.
 
+use std::time::Duration;
+
 use tribunal_results::run::RunDir;
 use tribunal_results::{History, Nanos, NodeId, ResultClass};
 
@@ -49,7 +51,21 @@ impl SearchState<'_> {
         shown.extend(repeats.add_run(&plan.name, &dir, &history, lines));
         let new = self.coverage.add_run(&shown);
         let points = self.coverage.points.add_run(&plan.name, &history);
-        self.planners[plan_index].record_history(plan, &history);
+        let planner = &mut self.planners[plan_index];
+        let millis = run
+            .run
+            .phases
+            .iter()
+            .map(|(_, millis)| *millis as u64)
+            .sum();
+        planner.record_cost(
+            candidate.kind,
+            plan,
+            Duration::from_millis(millis),
+            !new.is_empty(),
+        );
+        planner.record_history(plan, &history);
+        planner.record_changes(plan, Some(&history));
         self.tally.add_history(&history);
         // A run without traffic has no such file.
         let waits: Vec<_> = record::read_json(&record::waits_file(&dir)).unwrap_or_default();

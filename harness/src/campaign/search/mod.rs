@@ -28,6 +28,7 @@ mod survival;
 mod tally;
 mod timeouts;
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -37,7 +38,7 @@ use tribunal_results::run::RunDir;
 use self::planner::{PlannedRun, Planner};
 use self::tally::SearchTally;
 use super::engine::{
-    Flow, RunOutput, TrialOutcome, TrialPolicy, TrialRequest, TrialResult, write_plan,
+    Flow, LATENESS_MAX, RunOutput, TrialOutcome, TrialPolicy, TrialRequest, TrialResult, write_plan,
 };
 use crate::campaign::scenario::Scenario;
 use crate::program::secrets::mask_secrets;
@@ -162,6 +163,10 @@ struct SearchState<'a> {
     consecutive_errors: u64,
     /// Whether a run has shown a known issue. Runs that ended at it would hardly reach their faults.
     has_known_issue: bool,
+    /// The indexes of the plans that have had a run which suffices for a pass.
+    decided_plans: BTreeSet<usize>,
+    /// Whether no further run fits into the time that is left.
+    is_out_of_time: bool,
     /// Why the search cannot go on.
     error: Option<anyhow::Error>,
     corpus: Option<&'a mut SearchCorpus>,
@@ -179,7 +184,8 @@ impl<F: FnMut(&SearchTrial, &BehaviourCoverage) -> TrialResponse> TrialPolicy
         let Self(search @ SearchState { error: None, .. }, _) = self else {
             return None;
         };
-        let candidate = search.next_candidate(time_left);
+        let plan_index = search.choose_plan(time_left)?;
+        let candidate = search.next_candidate(plan_index, time_left);
         let candidate = candidate.map_err(|error| search.error = Some(error)).ok()?;
         let fail_fast =
             (!search.options.keeps_going && !search.has_known_issue).then_some("--fail-fast");
@@ -191,6 +197,15 @@ impl<F: FnMut(&SearchTrial, &BehaviourCoverage) -> TrialResponse> TrialPolicy
 
     fn describe(&self, candidate: &Self::Tag) -> Option<String> {
         Some(candidate.description.clone())
+    }
+
+    fn may_run_late(&self, candidate: &Self::Tag) -> bool {
+        !self.0.decided_plans.contains(&candidate.plan_index)
+            || self.0.planners[candidate.plan_index].needs_result_of(&candidate.plan)
+    }
+
+    fn record_late_trial(&mut self) {
+        self.0.tally.stopped_runs += 1;
     }
 
     /// A run that misses a planted bug has the class of a violation, but has found nothing.
@@ -206,6 +221,11 @@ impl<F: FnMut(&SearchTrial, &BehaviourCoverage) -> TrialResponse> TrialPolicy
     fn record(&mut self, candidate: Self::Tag, result: TrialResult) -> Flow {
         let Self(search, on_trial) = self;
         let trial = search.learn_from(&candidate, result);
+        // If the run has left no history, another must try.
+        search.planners[candidate.plan_index].record_changes(&candidate.plan, None);
+        if plan_gaps::is_decisive(&trial, search.options) {
+            search.decided_plans.insert(candidate.plan_index);
+        }
         // The report of a violation names the run's temporary suite file, so that file must stay.
         let kept_suite = trial.has_violation().then(|| candidate.file.keep());
         let response = on_trial(&trial, &search.coverage);
@@ -292,6 +312,8 @@ impl<'a> SearchState<'a> {
             usual_patterns: vec![UsualPatterns::default(); options.plans.len()],
             consecutive_errors: 0,
             has_known_issue: false,
+            decided_plans: BTreeSet::new(),
+            is_out_of_time: false,
             error: None,
             corpus,
         }
@@ -315,10 +337,25 @@ impl<'a> SearchState<'a> {
         }
     }
 
-    /// There must be a plan.
-    fn next_candidate(&mut self, time_left: Duration) -> anyhow::Result<SearchCandidate> {
+    /// The index of the next plan that has no result yet, or whose run would not end long after the limit.
+    fn choose_plan(&mut self, time_left: Duration) -> Option<usize> {
+        let plans = &self.options.plans;
+        let turns = (0..plans.len()).map(|_| take_turn(plans, &mut self.turn));
+        let index = turns.into_iter().find(|index| {
+            !self.decided_plans.contains(index)
+                || self.planners[*index]
+                    .has_time_for_run(time_left.saturating_add(LATENESS_MAX / 2))
+        });
+        self.is_out_of_time = index.is_none();
+        index
+    }
+
+    fn next_candidate(
+        &mut self,
+        plan_index: usize,
+        time_left: Duration,
+    ) -> anyhow::Result<SearchCandidate> {
         self.read_corpus()?;
-        let plan_index = take_turn(&self.options.plans, &mut self.turn);
         self.started += 1;
         let PlannedRun {
             plan,

@@ -203,6 +203,13 @@ impl SearchReport<'_> {
                 format!("{runs}, which neither passed nor failed"),
             ));
         }
+        if tally.stopped_runs > 0 {
+            let runs = counted(tally.stopped_runs, "more run");
+            facts.push((
+                "unfinished",
+                format!("{runs}, which the time limit stopped"),
+            ));
+        }
         facts
     }
 

@@ -218,8 +218,8 @@ impl<'a> SearchSession<'a> {
                 self.improve_pending(context).await;
             }
             let is_decided = self.summary.has_violation() && !options.keeps_going;
-            if is_decided || search.error.is_some() || engine.is_over() || options.plans.is_empty()
-            {
+            let is_over = engine.is_over() || search.is_out_of_time;
+            if is_decided || search.error.is_some() || is_over || options.plans.is_empty() {
                 return None;
             }
             if late_port.is_some() {
@@ -287,6 +287,7 @@ impl<'a> SearchSession<'a> {
             }
             for mut problem in problems {
                 problem.settings.clone_from(&trial.settings);
+                problem.find_likely_cause(options.plans.iter());
                 if let Some(earlier) = self.summary.problems.find_explanation(&problem) {
                     let faults = earlier.triggers.iter().map(|trigger| trigger.fault.clone());
                     response.avoided_faults.extend(faults);
@@ -477,6 +478,7 @@ impl<'a> SearchSession<'a> {
             // The steps of a run that was not reduced include those without effect.
             if problem.is_shrunk {
                 problem.triggers = Trigger::of_steps(steps);
+                problem.find_likely_cause(options.plans.iter());
             }
         }
         Some(shrunk)

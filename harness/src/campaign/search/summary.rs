@@ -310,6 +310,7 @@ impl SearchSummary {
             gaps.of_runs.expect_faults(plan.nemesis.kinds());
             gaps.add_unavailable_faults(plan);
             gaps.add_operator_work(plan);
+            gaps.of_plan.extend(planner.find_failover_gap());
             gaps.of_plan.extend(planner.into_gap());
             gaps.of_plan
                 .extend(gaps.settings.find_gap(&plan.target.options));

@@ -138,6 +138,8 @@ pub(crate) struct SearchTally {
     /// By name, including the plans without a run.
     pub(crate) plans: BTreeMap<String, PlanTally>,
     pub(crate) runs: u64,
+    /// The further runs that were stopped after the time limit, and so not judged.
+    pub(super) stopped_runs: u64,
     /// The successful operations, by name.
     pub(crate) operations: BTreeMap<String, u64>,
     /// By checker.
@@ -242,6 +244,7 @@ impl SearchTally {
                 .for_each(|(name, count)| *sums.entry(name.clone()).or_default() += count);
         };
         self.runs += other.runs;
+        self.stopped_runs += other.stopped_runs;
         for (name, plan) in &other.plans {
             self.plans.entry(name.clone()).or_default().merge(plan);
         }

@@ -189,6 +189,14 @@ impl MeasuredTimeouts {
         timeouts
     }
 
+    /// The shortest time after which a node gives up on a reply.
+    pub(super) fn shortest_of_nodes(&self) -> Option<Duration> {
+        let mut timeouts = self.list();
+        timeouts
+            .retain(|timeout| timeout.reaction == Reaction::GivesUp && !timeout.is_of_clients());
+        timeouts.iter().flat_map(Timeout::times).min()
+    }
+
     /// Such as `api → db: gives up after 2s (COMMIT); clients → api: unmeasured`. `None` without links.
     pub(super) fn describe(&self) -> Option<String> {
         let mut by_link = BTreeMap::from_iter(self.links.iter().map(|link| (link, Vec::new())));
@@ -285,6 +293,8 @@ fn measure_election(
     let from_former = (links.iter()).find(|link| link.from == *former && link.to == *successor)?;
     let mut silences = from_former.silences.iter();
     let (last_heard, _) = silences.find(|(start, end)| (*start..*end).contains(&won))?;
+    // Later messages would show that the fault has not silenced it.
+    (*last_heard <= fault.from + SAME_MOMENT).then_some(())?;
     let to_peers = links.iter().filter(|link| {
         link.from == *successor && link.to != *former && group_of(&link.to) == group_of(former)
     });

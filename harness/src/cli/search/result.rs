@@ -257,6 +257,9 @@ pub(in crate::cli) fn describe_problems(summary: &SearchSummary, detail: OutputD
             visible(&triggers),
             problem.plan
         ));
+        if let Some(cause) = &problem.likely_cause {
+            block.add_field("likely cause", visible(cause));
+        }
         if detail == OutputDetail::Brief {
             continue;
         }

@@ -211,14 +211,8 @@ impl Case {
         use Service::{Counter, EventualSet, Lock, Register, Semaphore, Set};
         let rng = &mut Pcg64Mcg::seed_from_u64(seed);
         let locks = [HeldUntil::Lease, HeldUntil::Session, HeldUntil::Release].map(Lock);
-        let service = pick(
-            rng,
-            &[
-                &[Register, Register, Set, Counter, EventualSet, Semaphore],
-                &locks[..],
-            ]
-            .concat(),
-        );
+        let others = [Register, Register, Set, Counter, EventualSet, Semaphore];
+        let service = pick(rng, &[&others[..], &locks].concat());
         let nodes = pick(rng, &[1, 3, 3]);
         let listed: &[&[FaultType]] = match service {
             Lock(HeldUntil::Session) => {
@@ -228,7 +222,7 @@ impl Case {
             _ if nodes == 1 => &[&[Kill], &[Kill, Pause]],
             _ => &[&[Kill], &[Partition, Pause]],
         };
-        let mut case = Self {
+        let case = Self {
             seed,
             service,
             workload: None,
@@ -273,11 +267,16 @@ impl Case {
             join: None,
             rejoin_delay: None,
         };
-        // Then the first fault is due before the first write. The fixed seeds below this keep their meaning.
-        if seed > 15_000_000 && nodes > 1 && rng.random() {
-            case.first_election = case.startup + pick(rng, &[1_500, 4_000]);
+        case.with_first_election(rng)
+    }
+
+    /// Half of the clusters begin without a leader, so that a fault is due before their first write.
+    fn with_first_election(mut self, rng: &mut Pcg64Mcg) -> Self {
+        // The fixed seeds below this keep their meaning.
+        if self.seed > 15_000_000 && self.nodes > 1 && rng.random() {
+            self.first_election = self.startup + pick(rng, &[1_500, 4_000]);
         }
-        case
+        self
     }
 
     /// Like [`draw`](Self::draw), with a client that supports some uses, and mostly with a defect of those or none.
@@ -396,6 +395,13 @@ impl Case {
             recovery: None,
             faults: Vec::new(),
             ..Self::draw_with_operator(0)
+        }
+    }
+
+    pub(crate) fn draw_cluster_that_never_adds() -> Self {
+        Self {
+            defect: Some(Defect::NeverAdds),
+            ..Self::draw_cluster_with_action()
         }
     }
 

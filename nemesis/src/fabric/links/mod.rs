@@ -9,12 +9,13 @@
 //! | `way` | applies a rule to single messages |
 //! | `tap` | observes whole messages as they cross a link |
 //! | `answers` | notices the answers of a node that should be down |
-//! | `waits` | times how long senders wait for replies, and when the link is silent |
+//! | `waits`, `reply_wait` | time how long senders wait for replies, and when the link is silent |
 //! | `timer` | a timer with sub-millisecond resolution |
 
 pub(crate) mod answers;
 pub(crate) mod fate;
 pub(crate) mod link;
+pub(crate) mod reply_wait;
 pub(crate) mod rule;
 pub(crate) mod spread;
 pub(crate) mod tap;

@@ -26,10 +26,10 @@ use crate::fabric::decision::Closing;
 use super::splice::{SpliceOutcome, SplicePipe};
 use crate::fabric::links::answers::AnswerDetector;
 use crate::fabric::links::link::{Link, add_count};
+use crate::fabric::links::reply_wait::ReplyWait;
 use crate::fabric::links::rule::{Bandwidth, LinkRule};
 use crate::fabric::links::tap::LinkTap;
 use crate::fabric::links::timer::Alarm;
-use crate::fabric::links::waits::ReplyWait;
 use crate::fabric::requests::{Conversation, Speaker};
 use crate::lock_mutex;
 
@@ -56,7 +56,7 @@ impl SharedConnection {
     /// The conversation must have heard these bytes of the client.
     fn record_request(&self, bytes: &[u8]) {
         let name = || lock_mutex(&self.conversation).name_pending_request();
-        lock_mutex(&self.wait).record_request((&self.requests, &self.replies), bytes, name);
+        lock_mutex(&self.wait).record_request(&self.requests, &self.replies, bytes, name);
     }
 
     fn record_read(&self, speaker: Speaker, length: usize, reader: &ReadHalf<'_>) {

@@ -313,7 +313,8 @@ impl SwitchEngine {
         if let Some((segment, reverse)) = segment.zip(self.traffic[to][from].as_ref()) {
             let links = (&*traffic.link, &*reverse.link);
             self.streams.detect_answer(&packet, &segment, links);
-            self.streams.time_wait(&packet, &segment, links);
+            self.streams
+                .time_wait(&packet, &segment, &traffic.link, &reverse.link);
         }
         // Just drop the packet: the sender's kernel retransmits it after the partition is healed.
         if traffic.rule.cut {

@@ -14,7 +14,7 @@ use super::packet::{Packet, TcpSegment, flag};
 use crate::fabric::decision::{Closing, PendingDecision};
 use crate::fabric::links::answers::AnswerDetector;
 use crate::fabric::links::link::Link;
-use crate::fabric::links::waits::ReplyWait;
+use crate::fabric::links::reply_wait::ReplyWait;
 use crate::fabric::requests::{Conversation, RequestObserver, Speaker};
 use crate::lock_mutex;
 use crate::points::Site;
@@ -155,7 +155,8 @@ impl StreamTable {
         &mut self,
         packet: &Packet<'_>,
         segment: &TcpSegment,
-        (forward, reverse): (&Link, &Link),
+        forward: &Link,
+        reverse: &Link,
     ) {
         let (payload, rule) = (packet.tcp_payload(), forward.current_rule());
         if !payload.is_empty() && !rule.cut {
@@ -172,7 +173,7 @@ impl StreamTable {
         } else if is_close {
             stream.wait.record_close(forward);
         } else if !payload.is_empty() && segment.sequence == stream.directions[end].next {
-            (stream.wait).record_request((forward, reverse), payload, || None);
+            (stream.wait).record_request(forward, reverse, payload, || None);
         }
     }
 

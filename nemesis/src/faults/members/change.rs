@@ -17,7 +17,7 @@ use tribunal_targets::target::membership::JoinOrder;
 use tribunal_targets::target::short_command::CommandTracker;
 
 use crate::context::members::Standing;
-use crate::context::{FaultContext, WaitLimits, query_roles};
+use crate::context::{FaultContext, WAIT_MIN, WaitLimits, query_roles};
 
 /// How often a pending request checks that its node still leads.
 const LEADER_POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -79,11 +79,21 @@ pub(crate) async fn change_to(
         report: ChangeReport::default(),
     };
     // Each step, which adds or removes one member, gets the whole time limit.
-    let limits = WaitLimits::with_timeout(context.wait_limit());
+    let is_hopeless = context.with_roster(|roster| roster.has_timed_out && !roster.has_joined);
+    let limits = WaitLimits::with_timeout(if is_hopeless {
+        2 * WAIT_MIN
+    } else {
+        context.wait_limit()
+    });
     // This is more than enough to remove and add every node.
     let steps_max = 2 * context.nodes.len() + 2;
     for _ in 0..steps_max {
-        let error = match context.wait_for(limits, change.finish_step()).await {
+        let result = context.wait_for(limits, change.finish_step()).await;
+        context.with_roster(|roster| {
+            roster.awaited = None;
+            roster.has_timed_out |= result.is_err();
+        });
+        let error = match result {
             Ok(Ok(Progress::Done)) => {
                 context.with_roster(|roster| roster.reached_at = Some(Instant::now()));
                 return change.report;
@@ -140,7 +150,10 @@ fn describe(step: &MemberChange) -> String {
 
 impl Change<'_> {
     async fn finish_step(&mut self) -> Result<Progress, String> {
+        let start = Instant::now();
         loop {
+            let awaited = Some((self.last_result.clone(), start));
+            self.context.with_roster(|roster| roster.awaited = awaited);
             // A member that is down may be needed to elect a leader.
             self.start_absent_members().await?;
             let poll_start = Instant::now();

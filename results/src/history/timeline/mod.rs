@@ -26,14 +26,14 @@ pub use self::disturbances::{Disturbances, Periods};
 pub use self::faults::FaultLog;
 pub use self::leaders::{Failover, Leaders, Leadership};
 pub use self::recovery::{NodeRecovery, WriteOutage, is_served};
-use self::sole_writer::SoleWriter;
+use self::sole_writer::{PendingWrite, SoleWriter};
 use super::endpoint::group_name;
 use super::fault::covered;
 use super::fault_type::FaultEffect;
 use super::times::LEADER_REPORT_DELAY;
 use crate::{
     Call, EventBody, FaultEvent, FaultPhase, FaultSpan, History, HistoryEvent, LeaderEvent,
-    MachineStall, Nanos, NodeId, Outcome, Process,
+    MachineStall, Nanos, NodeId, Operation, Outcome, Process,
 };
 
 #[derive(Debug, Default)]
@@ -46,7 +46,7 @@ pub struct Timeline {
     first_write: Option<Nanos>,
     last_served: Nanos,
     /// The invocations of the outstanding writes, by process.
-    pending: BTreeMap<u64, Nanos>,
+    pending: BTreeMap<u64, PendingWrite>,
     /// Since when clients have tried to write without success, and when the last attempt ended.
     failing: Option<(Nanos, Nanos)>,
     /// The positions of the faults that are active, the latest, or part of the current outage.
@@ -83,7 +83,7 @@ impl Timeline {
         }
         for (time, event) in events {
             match event {
-                Event::Invoke(call) => timeline.begin_write(time, call.process),
+                Event::Invoke(call) => timeline.begin_write(time, call.process, &call.operation),
                 Event::Complete(call) => {
                     timeline.end_write(time, call.process, call.node.as_ref(), &call.outcome)
                 }
@@ -100,7 +100,7 @@ impl Timeline {
             (EventBody::Invoke(operation), Process::Client(process))
                 if !operation.is_read_only() =>
             {
-                self.begin_write(event.time, process);
+                self.begin_write(event.time, process, operation);
             }
             (EventBody::Complete(_, outcome), Process::Client(process)) => {
                 self.end_write(event.time, process, event.node.as_ref(), outcome);
@@ -163,20 +163,21 @@ impl Timeline {
         recent.map(|(node, _)| node)
     }
 
-    fn begin_write(&mut self, time: Nanos, process: u64) {
-        self.pending.insert(process, time);
+    fn begin_write(&mut self, time: Nanos, process: u64, operation: &Operation) {
+        (self.pending).insert(process, PendingWrite::new(time, operation));
         self.failing.get_or_insert((time, time));
     }
 
     fn end_write(&mut self, time: Nanos, process: u64, node: Option<&NodeId>, outcome: &Outcome) {
-        let Some(invoked) = self.pending.remove(&process) else {
+        let Some(write) = self.pending.remove(&process) else {
             return;
         };
+        let invoked = write.invoked;
         let acknowledged = matches!(outcome, Outcome::Ok(_)).then_some(invoked);
         self.first_write = self.first_write.or(acknowledged.and(Some(time)));
         if let Some(node) = node {
             if self.is_calm() {
-                self.sole_writer.observe(node, invoked, time, outcome);
+                self.sole_writer.observe(node, write, time, outcome);
             }
             let latest = self.writes.entry(node.clone()).or_default();
             *latest = acknowledged.max(*latest);
@@ -317,7 +318,11 @@ mod tests {
                         "+" => Outcome::Ok(Answer::Done),
                         _ => Outcome::Fail(Reason::new("no-leader", "")),
                     };
-                    timeline.begin_write(time, 0);
+                    let write = Operation::Write {
+                        key: "k".into(),
+                        value: 1.into(),
+                    };
+                    timeline.begin_write(time, 0, &write);
                     timeline.end_write(time, 0, Some(&node), &outcome);
                 }
             }

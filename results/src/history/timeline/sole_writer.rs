@@ -8,10 +8,26 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::recovery::is_served;
 use crate::history::usage::CANCELLED;
-use crate::{Nanos, NodeId, Outcome};
+use crate::{Nanos, NodeId, Operation, OperationKind, Outcome};
 
 /// How many such refusals it takes, from nodes that no fault has struck.
 const REFUSALS_MIN: usize = 2;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct PendingWrite {
+    pub(super) invoked: Nanos,
+    takes_lock: bool,
+}
+
+impl PendingWrite {
+    pub(super) const fn new(invoked: Nanos, operation: &Operation) -> Self {
+        use OperationKind::{Acquire, AcquirePermits, TryAcquire};
+        Self {
+            invoked,
+            takes_lock: matches!(operation.kind(), Acquire | AcquirePermits | TryAcquire),
+        }
+    }
+}
 
 #[derive(Debug, Default)]
 pub(super) struct SoleWriter {
@@ -25,7 +41,7 @@ struct CalmPeriod {
     /// The latest writer, and when it acknowledged its first write.
     writer: Option<(NodeId, Nanos)>,
     writer_changes: usize,
-    /// The codes of the errors that it has given since.
+    /// The errors that it has given since.
     writer_errors: BTreeSet<String>,
     /// For each other node that was sent a write, its refusals since then.
     refusals: BTreeMap<NodeId, Refusals>,
@@ -36,7 +52,9 @@ struct Refusals {
     total: usize,
     /// Those that a write of the writer has followed.
     confirmed: usize,
-    codes: BTreeSet<String>,
+    errors: BTreeSet<String>,
+    /// Whether one of them has refused something other than a lock.
+    has_plain_refusal: bool,
 }
 
 impl SoleWriter {
@@ -44,7 +62,10 @@ impl SoleWriter {
     pub(super) fn observe(
         &mut self,
         node: &NodeId,
-        invoked: Nanos,
+        PendingWrite {
+            invoked,
+            takes_lock,
+        }: PendingWrite,
         completed: Nanos,
         outcome: &Outcome,
     ) {
@@ -64,15 +85,20 @@ impl SoleWriter {
             }
             Outcome::Fail(reason) | Outcome::Info(reason) => {
                 let is_later = (period.writer.as_ref()).is_some_and(|(_, since)| *since <= invoked);
-                let code = reason.code.to_string();
+                let error = format!(
+                    "{} {}",
+                    reason.code,
+                    reason.text.replace(char::is_numeric, "")
+                );
                 if is_writer {
-                    period.writer_errors.extend(is_later.then_some(code));
+                    period.writer_errors.extend(is_later.then_some(error));
                     return;
                 }
                 let refusals = period.refusals.entry(node.clone()).or_default();
-                if is_later && !is_served(outcome) && ![CANCELLED, "held"].contains(&&*code) {
+                if is_later && !is_served(outcome) && reason.code != CANCELLED {
                     refusals.total += 1;
-                    refusals.codes.insert(code);
+                    refusals.errors.insert(error);
+                    refusals.has_plain_refusal |= !takes_lock;
                 }
             }
         }
@@ -87,7 +113,10 @@ impl SoleWriter {
         let sound = period.refusals.iter().filter(|(node, _)| !was_struck(node));
         let is_proven = !self.has_several_writers
             && period.refusals.values().all(|refusals| {
-                refusals.confirmed > 0 && !refusals.codes.is_subset(&period.writer_errors)
+                // Until the writer has refused a lock, any error may mean that one is taken.
+                refusals.confirmed > 0
+                    && !refusals.errors.is_subset(&period.writer_errors)
+                    && (refusals.has_plain_refusal || !period.writer_errors.is_empty())
             })
             && sound.map(|(_, refusals)| refusals.confirmed).sum::<usize>() >= REFUSALS_MIN;
         period

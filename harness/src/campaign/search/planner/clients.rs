@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use serde_json::{Map, Value as Json, json};
 use tribunal_nemesis::faults::network::{CLIENTS, Direction};
-use tribunal_nemesis::profile::FaultClass;
 use tribunal_nemesis::schedule::{FaultPlan, FaultSetting, NemesisPlan, Victims};
 use tribunal_results::history::endpoint::group_of;
 use tribunal_results::history::fault_type::FaultType;
@@ -50,7 +49,23 @@ impl ScenarioGenerator<'_> {
         }
     }
 
-    pub(super) fn draw_calm_uses(&mut self) -> Scenario {
+    /// The replies to the calls are prompt, slow or late, in turn.
+    pub(super) fn draw_uses_of_client(&mut self) -> Scenario {
+        let uses = self.space.original.client_uses();
+        let may_delay = |word| self.space.may_schedule() && uses.has(word);
+        let mut draws: Vec<fn(&mut Self) -> Option<Scenario>> = vec![|_| None];
+        if may_delay(ClientUse::Cancel) {
+            draws.push(Self::draw_slow_replies);
+        }
+        if may_delay(ClientUse::Reuse) {
+            draws.push(Self::draw_late_replies);
+        }
+        let delayed = draws[self.client_runs % draws.len()](self);
+        self.client_runs += 1;
+        delayed.unwrap_or_else(|| self.draw_calm_uses())
+    }
+
+    fn draw_calm_uses(&mut self) -> Scenario {
         let time = self.limit_time(TIME.0 + self.space.warm_up);
         let mut scenario = self.with_suite_workload(Vec::new(), self.space.original.rate, time);
         let words = Vec::from_iter(self.space.original.client_uses().words());
@@ -83,8 +98,8 @@ impl ScenarioGenerator<'_> {
         Some(fault)
     }
 
-    pub(super) fn draw_slow_replies(&mut self) -> Option<Scenario> {
-        let by = duration(self.sampler.log_uniform("slow reply", SLOW_REPLY)).0;
+    fn draw_slow_replies(&mut self) -> Option<Scenario> {
+        let by = duration(self.sampler.draw_seconds("slow reply", SLOW_REPLY)).0;
         let (start, time) = (
             duration(self.space.warm_up).0 + SERVICE_TIME / 4,
             self.limit_time(TIME.0 + self.space.warm_up),
@@ -104,7 +119,7 @@ impl ScenarioGenerator<'_> {
 
     /// Replies arrive just before or after their clients give up. Until the library's timeouts are known, this run
     /// measures them. An adapter's own timeout is a fifth shorter than ours.
-    pub(super) fn draw_late_replies(&mut self) -> Option<Scenario> {
+    fn draw_late_replies(&mut self) -> Option<Scenario> {
         let timeout = self.space.original.timeout.0;
         let mut at = duration(self.space.warm_up).0 + SERVICE_TIME / 2;
         let mut steps = Vec::new();
@@ -134,15 +149,6 @@ impl ScenarioGenerator<'_> {
         }));
         let time = (SERVICE_TIME / 2 * (1 + steps.len() as u32)).as_secs_f64();
         (!steps.is_empty()).then(|| self.with_suite_workload(steps, self.moderate_rate(), time))
-    }
-
-    pub(super) fn draw_client_link_outages(&mut self) -> Option<Scenario> {
-        let indices =
-            self.draw_kinds(|kind| kind.class == FaultClass::Outage && kind.is_on_client_link());
-        indices.first()?;
-        let (nemesis, longest) = self.draw_random_faults(&indices);
-        let time = self.draw_time(2.0 * longest);
-        Some(self.draw_workload(nemesis, time))
     }
 
     /// Connections break while nothing is written, and the next write comes much later.

@@ -50,6 +50,8 @@ pub(super) struct ScenarioGenerator<'a> {
     pub(super) time_left: f64,
     /// The most operations per second that any run has completed.
     pub(super) throughput: f64,
+    /// How many runs have tested the uses of the client.
+    pub(super) client_runs: usize,
 }
 
 impl<'a> ScenarioGenerator<'a> {
@@ -289,9 +291,11 @@ impl<'a> ScenarioGenerator<'a> {
         self.draw_workload(nemesis, time)
     }
 
-    /// Draws a long run with only the kind at `index`, which lets messages overtake each other. It learns
-    /// their kinds as it goes, and a light load leaves the processors to several such runs.
-    pub(super) fn draw_overtaking(&mut self, index: usize) -> Scenario {
+    /// Draws a long run in which messages overtake each other. It learns their kinds as it goes, and a light
+    /// load leaves the processors to several such runs.
+    pub(super) fn draw_overtaking(&mut self) -> Option<Scenario> {
+        // A shorter run would end before it has learned the kinds of messages.
+        let index = (self.space.find_overtaking()).filter(|_| self.time_left >= TIME.1)?;
         let failover = self.space.failovers.lower_quartile().unwrap_or_default();
         let length = (4.0 * failover).max(TIME.0 / 2.0);
         let time = self.draw_time(OVERTAKING_STEPS * length);
@@ -301,7 +305,7 @@ impl<'a> ScenarioGenerator<'a> {
         let entries = Vec::from_iter(kind.choices.iter().map(|choice| choice.entry.clone()));
         let schedule = self.schedule(time, horizon);
         let steps = schedule.repeat_without_pause(&entries, duration(length).0);
-        self.with_suite_workload(steps, self.moderate_rate() / 4.0, time)
+        Some(self.with_suite_workload(steps, self.moderate_rate() / 4.0, time))
     }
 
     fn schedule(&mut self, time: f64, horizon: f64) -> ScheduleGenerator<'_> {
@@ -316,7 +320,13 @@ impl<'a> ScenarioGenerator<'a> {
             failover: duration(failover.unwrap_or(horizon / 4.0)).0,
             timeout: duration(failover.unwrap_or(f64::MAX))
                 .min(self.space.original.timeout)
-                .0,
+                .0
+                .min(
+                    self.space
+                        .timeouts
+                        .shortest_of_nodes()
+                        .unwrap_or(Duration::MAX),
+                ),
             exact: None,
             space: &self.space,
             sampler: &mut self.sampler,
@@ -327,10 +337,8 @@ impl<'a> ScenarioGenerator<'a> {
     }
 
     /// Draws random faults, after each of which the system must recover.
-    pub(super) fn draw_sequential(&mut self) -> Scenario {
-        let overdue = self.space.list_overdue_kinds();
-        let indices =
-            self.draw_kinds(|kind| overdue.is_empty() || overdue.contains(&kind.identity()));
+    pub(super) fn draw_sequential(&mut self, is_allowed: impl Fn(&FaultKind) -> bool) -> Scenario {
+        let indices = self.draw_kinds(is_allowed);
         let (mut nemesis, longest) = self.draw_random_faults(&indices);
         let kinds = Vec::from_iter(indices.iter().map(|index| &self.space.kinds[*index]));
         let has_many_places = kinds
@@ -392,6 +400,7 @@ impl<'a> ScenarioGenerator<'a> {
                 // An aimed fault would try far fewer points in a mix. A listed one must prove to work alone.
                 let is_solitary = kind.is_aimed()
                     || kind.strikes_holder()
+                    || (kind.splits_replies() && kind.run_count == 0)
                     || (kind.is_listed && kind.run_count == 0);
                 let weight = match (chosen.is_empty(), kind.class) {
                     (false, _) if is_solitary || chosen.contains(&index) => 0.0,
@@ -417,7 +426,8 @@ impl<'a> ScenarioGenerator<'a> {
                 break;
             };
             if chosen.is_empty() && !solitary[index] {
-                count = if kinds[index].priority < FaultPriority::High {
+                count = if kinds[index].priority < FaultPriority::High || kinds[index].needs_turn()
+                {
                     KINDS_MAX
                 } else {
                     1 + usize::from(kinds[index].run_count > 0)
@@ -464,7 +474,7 @@ impl<'a> ScenarioGenerator<'a> {
         } else if is_long {
             horizon
         } else {
-            sampler.log_uniform("hold", (timeout / 8.0, timeout / 2.0))
+            sampler.draw_seconds("hold", (timeout / 8.0, timeout / 2.0))
         };
         for choice in kinds.iter().flat_map(|kind| &kind.choices) {
             for victim in &draw_victims(choice, first, space, sampler) {
@@ -481,29 +491,14 @@ impl<'a> ScenarioGenerator<'a> {
             }
         }
         nemesis.faults.dedup();
-        let range = |end: f64| DurationRange {
-            from: duration(end / 3.0),
-            to: duration(end),
-        };
+        let mut hold = build_range(longest);
+        if exact.is_some() {
+            hold.from = hold.to;
+        }
         let (quiet, hold) = if first.is_aimed() {
-            // Peers take over a node's unfinished work only if it stays away.
-            let stays_down = first.class == FaultClass::Crash
-                && space.is_replicated()
-                && sampler.one_in("failover", 3);
-            (
-                AIMED_QUIET,
-                if stays_down {
-                    range(horizon)
-                } else {
-                    AIMED_HOLD
-                },
-            )
+            (AIMED_QUIET, draw_aimed_hold(first, horizon, space, sampler))
         } else {
-            let mut hold = range(longest);
-            if exact.is_some() {
-                hold.from = hold.to;
-            }
-            (range(sampler.log_uniform("quiet", QUIET)), hold)
+            (build_range(sampler.draw_seconds("quiet", QUIET)), hold)
         };
         if !space.is_pace_fixed(Setting::Quiet) {
             nemesis.quiet = quiet;
@@ -515,6 +510,29 @@ impl<'a> ScenarioGenerator<'a> {
             (nemesis.interval, nemesis.probability) = (None, 1.0);
         }
         (nemesis, longest)
+    }
+}
+
+fn build_range(longest_seconds: f64) -> DurationRange {
+    DurationRange {
+        from: duration(longest_seconds / 3.0),
+        to: duration(longest_seconds),
+    }
+}
+
+fn draw_aimed_hold(
+    kind: &FaultKind,
+    horizon: f64,
+    space: &ScenarioSpace<'_>,
+    sampler: &mut Sampler,
+) -> DurationRange {
+    // Peers take over a node's unfinished work only if it stays away.
+    let stays_down =
+        kind.class == FaultClass::Crash && space.is_replicated() && sampler.one_in("failover", 3);
+    if stays_down {
+        build_range(horizon)
+    } else {
+        AIMED_HOLD
     }
 }
 

@@ -6,7 +6,7 @@ use tribunal_nemesis::profile::{FaultClass, FaultPriority, FaultProfile, FaultSc
 use tribunal_nemesis::schedule::{FaultPlan, Victims};
 use tribunal_nemesis::{FaultRequirement, RegisteredFault};
 use tribunal_results::history::endpoint::group_name;
-use tribunal_results::history::fault_type::FaultType;
+use tribunal_results::history::fault_type::{FaultEffect, FaultType};
 use tribunal_results::history::holds::HeldUntil;
 use tribunal_results::history::times::REACTION_MAX;
 use tribunal_results::{ResultClass, RunVerdict};
@@ -52,8 +52,8 @@ pub(super) struct FaultKind {
     pub(super) run_count: u32,
     /// Whether any run has had it.
     pub(super) is_planned: bool,
-    /// Whether a fixed round has stood in for its first run.
-    pub(super) has_had_round: bool,
+    /// Whether a run that was its first turn has ended before the fault came up.
+    has_lost_turn: bool,
     /// The number of runs in a row in which it had no effect.
     misses: i32,
     /// Whether any run in which it took effect was decided. Until one is, the search cannot pass.
@@ -156,13 +156,11 @@ impl<'a> FaultReach<'a> {
         profile: FaultProfile,
         plan: &Plan,
     ) -> FaultPriority {
-        // The disks and clocks of ready-made servers are out of reach of the user's code.
-        let misses_user_code = self.requirement.is_some() && plan.has_only_ready_made_servers();
         if !entry.is_from_auto() || self.shares_files {
             FaultPriority::High
         } else if entry.is_on_client_link() {
             rank_on_client_link(entry, plan)
-        } else if self.lacks_traffic || misses_user_code {
+        } else if self.lacks_traffic || plan.tests_only_servers(entry) {
             FaultPriority::Low
         } else {
             profile.priority
@@ -171,9 +169,13 @@ impl<'a> FaultReach<'a> {
 }
 
 impl FaultKind {
-    /// Groups the plan's faults by kind, and leaves out the kinds that cannot affect this system.
-    pub(super) fn list(plan: &Plan, system: Option<&SystemProfile>) -> Vec<Self> {
-        let entries_by_kind = plan.nemesis.faults.chunk_by(FaultPlan::is_same_kind);
+    /// Groups these faults of the plan by kind, and leaves out the kinds that cannot affect this system.
+    pub(super) fn list(
+        entries: &[FaultPlan],
+        plan: &Plan,
+        system: Option<&SystemProfile>,
+    ) -> Vec<Self> {
+        let entries_by_kind = entries.chunk_by(FaultPlan::is_same_kind);
         let mut kinds: Vec<Self> = entries_by_kind
             .filter_map(|entries| Self::new(entries, plan, system))
             .collect();
@@ -216,7 +218,7 @@ impl FaultKind {
             is_action: first.is_action(),
             run_count: 0,
             is_planned: false,
-            has_had_round: false,
+            has_lost_turn: false,
             misses: 0,
             is_decided: None,
             repeats: 0,
@@ -279,23 +281,33 @@ impl FaultKind {
         self.is_aimed() && self.class == FaultClass::Crash && self.requirement.is_some()
     }
 
-    pub(super) fn has_unfinished_sweep(&self) -> bool {
+    fn has_unfinished_sweep(&self) -> bool {
         self.crashes_at_file_calls()
             && self.priority > FaultPriority::Low
             && self.uncovered_points > 0
             && self.run_count < SWEEP_RUNS
     }
 
-    /// Whether no run has tried a fault of its class: one that does the same to the same part of the system.
-    pub(super) fn is_overdue(&self, kinds: &[Self]) -> bool {
-        let class = |kind: &Self| (kind.class, kind.scope, kind.is_aimed(), kind.requirement);
-        let is_tried = |other: &Self| {
-            class(other) == class(self) && (other.run_count > 0 || other.has_had_round)
-        };
-        if self.splits_replies() {
-            return self.run_count == 0;
+    /// An aimed fault needs a run of its own.
+    pub(super) const fn needs_turn(&self) -> bool {
+        if self.is_aimed() {
+            self.run_count == 0
+        } else {
+            !self.is_planned
         }
-        self.priority > FaultPriority::Low && !kinds.iter().any(is_tried)
+    }
+
+    pub(super) fn is_overdue(&self, is_replicated: bool) -> bool {
+        self.needs_turn() || (is_replicated && self.has_unfinished_sweep())
+    }
+
+    pub(super) fn changes_members(&self) -> bool {
+        FaultType::of(&self.name).has(FaultEffect::ChangesVoters)
+    }
+
+    /// Whether no finished run has injected it, or has tried to.
+    pub(super) const fn is_untried(&self) -> bool {
+        self.is_decided.is_none() && self.misses == 0
     }
 
     /// Whether a schedule can say when the fault strikes, regardless of other faults. Aimed faults and
@@ -355,7 +367,7 @@ impl FaultKind {
         self.is_decided.is_some() && self.misses < 3
     }
 
-    pub(super) fn record_effect(&mut self, verdict: &RunVerdict) {
+    pub(super) fn record_effect(&mut self, plan: &Plan, verdict: &RunVerdict) {
         let evidence = &verdict.evidence;
         if evidence.faults_bitten.contains_key(&self.name) {
             self.misses = 0;
@@ -366,6 +378,15 @@ impl FaultKind {
             || evidence.skip_reasons.contains_key(&self.name)
         {
             self.misses += 1;
+        } else if self.is_untried()
+            && !self.has_lost_turn
+            && plan
+                .nemesis
+                .faults
+                .iter()
+                .any(|entry| entry.label() == self.name)
+        {
+            (self.is_planned, self.has_lost_turn) = (false, true);
         }
     }
 }

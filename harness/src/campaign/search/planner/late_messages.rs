@@ -107,7 +107,7 @@ impl ScenarioGenerator<'_> {
             election,
             first_write,
         } = failover;
-        let mut lead = election.mul_f64(self.sampler.log_uniform("lead of late messages", LEAD));
+        let mut lead = election.mul_f64(self.sampler.draw_seconds("lead of late messages", LEAD));
         let within = in_millis((4 * election + 2 * first_write + SERVICE_TIME).min(REACTION_MAX));
         let find = |fault: FaultType, direction: Option<Direction>| {
             let mut fault = self.space.find_fault(fault, replica)?.entry.clone();
@@ -130,7 +130,7 @@ impl ScenarioGenerator<'_> {
             LateRound::GradualDelay | LateRound::SuddenDelay => {
                 let mut delayed = find(Delay, Some(Direction::In))?;
                 let mute = find(Partition, Some(Direction::Out))?;
-                let wide = first_write.mul_f64(self.sampler.log_uniform("late messages", DELAY));
+                let wide = first_write.mul_f64(self.sampler.draw_seconds("late messages", DELAY));
                 let range = election / 2..3 * first_write;
                 let exact = (self.space).draw_near_timeout(false, range, &mut self.sampler);
                 let delay = exact.unwrap_or(wide);

@@ -7,24 +7,29 @@
 //! | `run_kinds`, `queue` | the kinds of runs; which is due |
 //! | `generator` | draws scenarios |
 //! | `relay`, `single_faults` | a cut that follows the leader; runs with one unusual fault |
-//! | `plain_faults`, `late_messages` | the first round of each fault; old confirmations at a deposed leader |
+//! | `first_turns`, `late_messages` | the first turn of each fault; old confirmations at a deposed leader |
 //! | `setting_timeouts` | the timeouts for values of `vary` |
 //! | `clients` | runs that test a client library |
-//! | `operators` | runs that change members, and perform actions |
+//! | `catch_ups` | crashes of a replica that catches up, while others are down |
+//! | `operators`, `changes` | runs that change members, and perform actions; whether changes work at all |
 //! | `rounds`, `trigger` | the tables of rounds; the events at which their faults strike |
 //! | `reactions` | runs the fixed rounds, which measure the system's timers |
 //! | `schedule`, `aim` | draws the other rounds; the victims and parameters of their faults |
 //! | `fork` | continues a deterministic run in other ways |
 
 mod aim;
+mod catch_ups;
+mod changes;
 mod clients;
 mod failover;
+mod first_turns;
 mod fork;
 mod generator;
 mod kinds;
 mod late_messages;
 mod operators;
-mod plain_faults;
+#[cfg(test)]
+mod order_tests;
 mod queue;
 #[cfg(test)]
 mod reaction_tests;
@@ -50,6 +55,7 @@ use std::time::Duration;
 
 use rand::RngExt as _;
 use rand::seq::IteratorRandom as _;
+use tribunal_nemesis::schedule::ScheduleStep;
 use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::history::times::REACTION_MAX;
 use tribunal_results::run::RunDir;
@@ -58,7 +64,9 @@ use tribunal_results::verdict::outages::Outages;
 use tribunal_results::{History, Nanos, RunVerdict};
 use tribunal_targets::custom::command::settings::VariedSettings;
 
+use self::changes::ChangeTrial;
 use self::generator::ScenarioGenerator;
+use self::kinds::FaultKind;
 use self::queue::{DrawnRun, RunQueue};
 use self::sampler::Sampler;
 use self::setting_timeouts::SettingTimeouts;
@@ -107,6 +115,10 @@ pub(super) struct Planner<'a> {
     has_begun: bool,
     longest_recovery: Duration,
     timeouts: SettingTimeouts,
+    changes: ChangeTrial,
+    has_failed_over: bool,
+    /// Of the finished runs, with their starts and checks.
+    shortest_run: Option<Duration>,
 }
 
 impl<'a> Planner<'a> {
@@ -115,6 +127,7 @@ impl<'a> Planner<'a> {
             space: ScenarioSpace::new(original),
             sampler: Sampler::new(seed),
             time_left: f64::MAX,
+            client_runs: 0,
             throughput: original
                 .origin
                 .profile
@@ -129,6 +142,9 @@ impl<'a> Planner<'a> {
             has_begun: false,
             longest_recovery: Duration::ZERO,
             timeouts: SettingTimeouts::default(),
+            changes: ChangeTrial::default(),
+            has_failed_over: false,
+            shortest_run: None,
         }
     }
 
@@ -146,6 +162,7 @@ impl<'a> Planner<'a> {
     /// Learns what the system can serve, and which faults have no effect.
     pub(super) fn record_verdict(&mut self, plan: &Plan, verdict: &RunVerdict) {
         self.generator.space.has_finished_run = true;
+        self.has_failed_over |= Outages::of(verdict).total().failovers > 0;
         if verdict.headline().is_none() {
             let recovery = Duration::from_nanos(Outages::of(verdict).total().recovery_ns);
             self.longest_recovery = self.longest_recovery.max(recovery);
@@ -156,8 +173,40 @@ impl<'a> Planner<'a> {
             self.generator.throughput = self.generator.throughput.max(rate);
         }
         for kind in &mut self.generator.space.kinds {
-            kind.record_effect(verdict);
+            kind.record_effect(plan, verdict);
         }
+    }
+
+    /// Learns how long a run of this kind has taken, and whether it has shown a new behaviour.
+    pub(super) fn record_cost(&mut self, kind: &str, plan: &Plan, time: Duration, is_novel: bool) {
+        self.shortest_run = Some(
+            self.shortest_run
+                .map_or(time, |shortest| shortest.min(time)),
+        );
+        (self.queue).record_run(kind, time.saturating_sub(plan.time.0), is_novel);
+    }
+
+    /// Ends the trial of a change of members, if this run was one. `history` is `None` if it has left none.
+    pub(super) fn record_changes(&mut self, plan: &Plan, history: Option<&History>) {
+        (self.changes).record(plan, history, &mut self.generator.space);
+    }
+
+    /// Whether another run can be expected to end within this time.
+    pub(super) fn has_time_for_run(&self, time: Duration) -> bool {
+        self.shortest_run.is_none_or(|shortest| shortest <= time)
+    }
+
+    /// Whether the result of the search must wait for this run, since it is the first with a failover, with
+    /// a change of members, or with a fault that the suite lists.
+    pub(super) fn needs_result_of(&self, plan: &Plan) -> bool {
+        let is_first_try = |kind: &FaultKind| {
+            (kind.is_listed || kind.changes_members())
+                && kind.is_untried()
+                && plan.nemesis.kinds().any(|name| name == kind.name)
+        };
+        self.generator.space.kinds.iter().any(is_first_try)
+            || self.changes.is_trial(plan)
+            || (!self.has_failed_over && plan.nemesis.schedule.iter().any(ScheduleStep::has_until))
     }
 
     /// Learns which nodes write files.
@@ -240,11 +289,25 @@ impl<'a> Planner<'a> {
         }
         self.allow_for_recovery(&mut plan);
         coverage.points.prime(&mut plan);
+        self.changes.begin(&plan, &mut self.generator.space);
         PlannedRun {
             plan,
             kind,
             description,
         }
+    }
+
+    /// A required gap if a slow cluster has not had the time for a single failover.
+    pub(super) fn find_failover_gap(&self) -> Option<Gap> {
+        let space = &self.generator.space;
+        let is_missed = space.is_slow()
+            && !self.has_failed_over
+            && self.queue.reactions.lacks_first_failover(space);
+        is_missed.then(|| {
+            Gap::new(GapKind::NoFailover, "no run has waited for a failover")
+                .with_remedy(MORE_TIME)
+                .required()
+        })
     }
 
     /// A gap for the scenarios that apply to the system, but had no run.
@@ -279,9 +342,6 @@ impl<'a> Planner<'a> {
         if !is_auto && !self.has_begun {
             return Strategy::AsWritten;
         }
-        if let Some(scenario) = self.queue.draw_due(&mut self.generator) {
-            return Strategy::Drawn(scenario.into());
-        }
         let sampler = &mut self.generator.sampler;
         // One fork yields `RUNS_PER_FORK` runs, so these odds make about half of all runs forks. More would
         // add little, since each repeats the beginning of an earlier run.
@@ -292,7 +352,7 @@ impl<'a> Planner<'a> {
             // If the suite lists its own faults, one in four of these runs keeps them and its load.
             Strategy::AsWritten
         } else {
-            Strategy::Drawn(self.queue.draw_weighted(&mut self.generator).into())
+            Strategy::Drawn(self.queue.draw(&mut self.generator).into())
         }
     }
 

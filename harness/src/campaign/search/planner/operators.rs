@@ -7,6 +7,7 @@ use tribunal_nemesis::schedule::{
     DisruptionBudget, EventRole, EventSource, FaultPlan, FaultSetting, ScheduleStep, StepEvent,
     Victims,
 };
+use tribunal_results::history::fault_type::FaultEffect;
 use tribunal_results::history::fault_type::FaultType::{
     self, AddNode, Delay, Kill, Partition, RemoveNode, ReplaceNode,
 };
@@ -71,16 +72,6 @@ impl ScenarioSpace<'_> {
             .iter()
             .any(|it| self.find_entry(*it).is_some());
         self.may_combine_faults() && (has_change || self.list_actions().next().is_some())
-    }
-
-    /// Notes that the kinds of faults in these steps have had a round, which stands in for their first run.
-    fn mark_kinds_in_rounds(&mut self, steps: &[ScheduleStep]) {
-        for kind in &mut self.kinds {
-            let mut faults = steps.iter().filter_map(ScheduleStep::drawn_fault);
-            if faults.any(|fault| fault.label() == kind.name) {
-                kind.has_had_round = true;
-            }
-        }
     }
 
     /// An entry with this fault that may strike any member.
@@ -158,14 +149,18 @@ impl ScenarioGenerator<'_> {
                 }
                 next_start += length + PAUSE;
             }
-            if next_start >= end {
+            // If changes cannot work, each one holds up the run.
+            let has_change = |step: &ScheduleStep| {
+                FaultType::of(step.act.fault()).has(FaultEffect::ChangesVoters)
+            };
+            let is_trial = !self.space.can_change_members && steps.iter().any(has_change);
+            if next_start >= end || is_trial {
                 break;
             }
         }
         if steps.is_empty() {
             return None;
         }
-        self.space.mark_kinds_in_rounds(&steps);
         let time = self.limit_time((next_start + FINAL_LOAD_TIME).as_secs_f64());
         let rate = self.moderate_rate().min(RATE_MAX);
         let mut scenario = self.with_suite_workload(steps, rate, time);
@@ -192,7 +187,7 @@ impl ScenarioGenerator<'_> {
     fn draw_delay(&mut self, victims: &Victims) -> Option<FaultPlan> {
         let mut delay = self.space.find_entry(Delay)?.aimed_at(victims);
         delay.set_default(FaultSetting::By(duration(
-            self.sampler.log_uniform("member's delay", DELAY),
+            self.sampler.draw_seconds("member's delay", DELAY),
         )));
         Some(delay)
     }
@@ -267,7 +262,7 @@ impl ScenarioGenerator<'_> {
         let change = self.draw_change(&[AddNode, RemoveNode, ReplaceNode], true)?;
         let change = once_struck(&delay, change);
         let range = (DELAY.0, 4.0 * DELAY.1);
-        let moment = duration(self.sampler.log_uniform("moment in a change", range)).0;
+        let moment = duration(self.sampler.draw_seconds("moment in a change", range)).0;
         let partition = partition.aimed_at(&side(&[LEADER]));
         let partition = after(EventSource::Struck, &delay, moment, partition);
         Some((

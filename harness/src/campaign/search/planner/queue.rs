@@ -1,15 +1,20 @@
 //! The order in which the kinds of runs are due.
+//!
+//! The next run is of the kind that is furthest behind its share of the time. While the runs of a kind show
+//! nothing new, their time counts several times, and their parameters are drawn from wider ranges.
 
-use std::collections::VecDeque;
+use std::time::Duration;
 
-use super::generator::ScenarioGenerator;
+use super::generator::{ScenarioGenerator, TIME};
 use super::reactions::ReactionPlanner;
-use super::run_kinds::{CHANCE_TURNS, OVERTAKING, RUN_KINDS, RunKind, Turn};
+use super::run_kinds::{OVERTAKING, RANDOM_FAULTS, RUN_KINDS, RunKind};
 use crate::campaign::scenario::Scenario;
 
 /// Overtaking needs hundreds of tries in many light runs at once, whose timing a heavy run beside them
 /// would spoil. So it gets turns of this length to itself, in seconds, with four times as long between them.
 const OVERTAKING_TURN: f64 = 120.0;
+/// After this many runs without anything new, a kind loses no more time. A rare race needs many equal runs.
+const STALE_RUNS_MAX: u32 = 3;
 
 impl RunKind {
     fn try_draw(
@@ -26,68 +31,83 @@ pub(super) struct DrawnRun {
     pub(super) scenario: Scenario,
 }
 
+/// What a kind of run has had so far.
+struct Account {
+    kind: &'static RunKind,
+    runs: u32,
+    /// The seconds of its runs, each multiplied by one more than `stale_runs` was at its start.
+    charged: f64,
+    /// The number of its last runs that have shown no new behaviour.
+    stale_runs: u32,
+}
+
 pub(super) struct RunQueue {
-    /// `None` leaves the choice to the weights.
-    due: VecDeque<(Option<&'static RunKind>, Turn)>,
+    accounts: Vec<Account>,
     pub(super) reactions: ReactionPlanner,
     /// The time that will be left when the next turn of overtaking begins.
     next_turn: Option<f64>,
-    /// The names of the kinds that have had a run, in the order of their first ones.
-    pub(super) tried: Vec<&'static str>,
 }
 
 impl RunQueue {
     pub(super) fn new() -> Self {
-        let turns = RUN_KINDS
-            .iter()
-            .flat_map(|kind| kind.turns.iter().map(move |turn| (Some(kind), *turn)));
-        let mut due = Vec::from_iter(turns.chain(CHANCE_TURNS.map(|turn| (None, turn))));
-        due.sort_by_key(|(_, Turn::Once(stage) | Turn::Recurring(stage))| *stage);
+        let accounts = RUN_KINDS.iter().map(|kind| Account {
+            kind,
+            runs: 0,
+            charged: 0.0,
+            stale_runs: 0,
+        });
         Self {
-            due: due.into(),
+            accounts: accounts.collect(),
             reactions: ReactionPlanner::default(),
             next_turn: None,
-            tried: Vec::new(),
         }
     }
 
     /// Names the reported kinds that could have a run now, but have had none.
     pub(super) fn list_missed(&self, generator: &mut ScenarioGenerator<'_>) -> Vec<&'static str> {
         let mut reactions = ReactionPlanner::default();
-        let missed = RUN_KINDS.iter().filter(|kind| {
-            kind.is_reported
-                && !self.tried.contains(&kind.name)
-                && kind.try_draw(generator, &mut reactions).is_some()
+        let missed = self.accounts.iter().filter(|Account { kind, runs, .. }| {
+            kind.is_reported && *runs == 0 && kind.try_draw(generator, &mut reactions).is_some()
         });
-        missed.map(|kind| kind.name).collect()
+        missed.map(|account| account.kind.name).collect()
     }
 
-    fn draw(&mut self, kind: &RunKind, generator: &mut ScenarioGenerator<'_>) -> Option<DrawnRun> {
-        let scenario = kind.try_draw(generator, &mut self.reactions)?;
-        if !self.tried.contains(&kind.name) {
-            self.tried.push(kind.name);
+    /// Learns from a finished run, which has lasted `overtime` longer than its planned load.
+    pub(super) fn record_run(&mut self, kind: &str, overtime: Duration, is_novel: bool) {
+        let mut accounts = self.accounts.iter_mut();
+        if let Some(account) = accounts.find(|account| account.kind.name == kind) {
+            account.charged += overtime.as_secs_f64();
+            account.stale_runs = match is_novel {
+                true => 0,
+                false => STALE_RUNS_MAX.min(account.stale_runs + 1),
+            };
         }
-        Some(DrawnRun {
-            kind: kind.name,
-            scenario,
-        })
     }
 
-    /// `None` if the next run is left to chance.
-    pub(super) fn draw_due(&mut self, generator: &mut ScenarioGenerator<'_>) -> Option<DrawnRun> {
-        if self.is_overtaking_due(generator)
-            && let Some(scenario) = self.draw(&OVERTAKING, generator)
-        {
-            return Some(scenario);
+    pub(super) fn draw(&mut self, generator: &mut ScenarioGenerator<'_>) -> DrawnRun {
+        let has_turn = self.is_overtaking_due(generator);
+        // Half a run in advance makes the kinds with large shares begin.
+        let find_backlog = |account: &Account| match account.kind.name {
+            OVERTAKING if has_turn => 0.0,
+            _ => (account.charged + TIME.1 / 2.0) / (account.kind.share)(&generator.space),
+        };
+        let is_open = |account: &&mut Account| account.runs == 0 || !account.kind.is_once;
+        let mut due = Vec::from_iter(self.accounts.iter_mut().filter(is_open));
+        due.sort_by(|first, second| find_backlog(first).total_cmp(&find_backlog(second)));
+        for account in due {
+            generator.sampler.widening = 1.0 + f64::from(account.stale_runs) / 3.0;
+            if let Some(scenario) = account.kind.try_draw(generator, &mut self.reactions) {
+                let seconds = scenario.load.map_or(0.0, |load| load.time.0.as_secs_f64());
+                account.runs += 1;
+                account.charged += seconds * f64::from(1 + account.stale_runs);
+                let kind = account.kind.name;
+                return DrawnRun { kind, scenario };
+            }
         }
-        let (index, scenario) = (0..self.due.len()).find_map(|index| match self.due[index].0 {
-            Some(kind) => Some((index, Some(self.draw(kind, generator)?))),
-            None => Some((index, None)),
-        })?;
-        let entry = self.due.remove(index);
-        self.due
-            .extend(entry.filter(|(_, turn)| matches!(turn, Turn::Recurring(_))));
-        scenario
+        DrawnRun {
+            kind: RANDOM_FAULTS,
+            scenario: generator.draw_sequential(|_| true),
+        }
     }
 
     fn is_overtaking_due(
@@ -109,23 +129,5 @@ impl RunQueue {
             && space.has_leader
             && !space.reacts_slowly()
             && space.find_overtaking().is_some_and(is_promising)
-    }
-
-    pub(super) fn draw_weighted(&mut self, generator: &mut ScenarioGenerator<'_>) -> DrawnRun {
-        let space = &generator.space;
-        let weights = RUN_KINDS.each_ref().map(|kind| {
-            let weight = match (space.has_leader, space.is_replicated()) {
-                _ if !(kind.applies_to)(space) => 0.0,
-                (true, _) => kind.weights.with_leader,
-                (false, true) => kind.weights.without_leader,
-                (false, false) => kind.weights.one_server,
-            };
-            (kind, weight * (kind.promise)(space))
-        });
-        let kind = generator.sampler.pick("kind of run", weights);
-        self.draw(kind, generator).unwrap_or_else(|| DrawnRun {
-            kind: "random faults",
-            scenario: generator.draw_sequential(),
-        })
     }
 }

@@ -34,7 +34,7 @@ fn rounds_keep_waiting_for_failovers_unless_the_system_has_none() {
     let mut plan = raft(3);
     plan.origin.profile = Some(SystemProfile::default());
     for (seconds, proof, waiting_runs, recovery) in [
-        (1, Json::Null, 12..27, 75),
+        (1, Json::Null, 10..27, 75),
         (30, Json::Null, 12..27, 120),
         (75, json!({ "incomplete": "" }), 2..3, 75),
     ] {
@@ -107,33 +107,35 @@ fn a_slow_system_gets_every_class_of_fault_and_crashes_that_spare_its_leader() {
             }
             runs.push(run);
         }
-        assert_eq!(planner.generator.space.list_overdue_kinds(), []);
+        assert!(
+            !planner
+                .generator
+                .space
+                .kinds
+                .iter()
+                .any(FaultKind::needs_turn)
+        );
         assert_eq!(options_of(&runs, "power-failure")[0]["nodes"], "followers");
     }
 }
 
 #[test]
-fn fixed_rounds_count_for_their_classes_and_crash_a_quick_cluster_repeatedly() {
+fn fixed_rounds_crash_a_quick_cluster_repeatedly() {
     let mut plan = raft(3);
     plan.origin.profile = Some(SystemProfile::default());
     let mut planner = Planner::new(&plan, 1);
-    let runs = [(); 4].map(|()| {
+    let runs = [(); 5].map(|()| {
         planner
             .next_run(&BehaviourCoverage::default(), Duration::MAX)
             .plan
     });
-    let crashes = options_of(&runs[3..], "kill");
+    let mut crashes = options_of(&runs, "kill");
+    crashes.retain(|crash| !crash["nodes"].is_null());
     assert_eq!(crashes.len(), 3);
     for crash in crashes {
         assert_eq!(crash["nodes"], json!(["n1", "n2", "n3"]));
         assert_eq!(crash["await"]["system"], "serves");
     }
-    let overdue = planner.generator.space.list_overdue_kinds();
-    let is_overdue = |fault| overdue.iter().any(|kind| kind.0 == fault);
-    assert_eq!(
-        ["partition", "kill", "pause"].map(is_overdue),
-        [false, false, true]
-    );
 }
 
 #[test]
@@ -226,7 +228,7 @@ fn the_leader_is_cut_off_early_with_each_value_of_a_setting() {
     for seed in 0..10 {
         let mut planner = Planner::new(&plan, seed);
         let mut settings = Vec::new();
-        for _ in 0..4 {
+        for _ in 0..5 {
             let run = planner
                 .next_run(&BehaviourCoverage::default(), Duration::MAX)
                 .plan;

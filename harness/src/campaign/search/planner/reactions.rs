@@ -29,8 +29,6 @@ use crate::suite::reactions::{BRIEF_HOLD, SERVICE_TIME, aim_at_server, step};
 
 /// A failure must be repeated many times to prove its fix, so a run should stay short.
 const ROUNDS_MAX: u32 = 3;
-/// After this many, each further failover is less likely to find a bug than a fault that was never tried.
-const URGENT_FAILOVERS: usize = 15;
 
 /// A fixed round at one group.
 struct RoundAtGroup<'a> {
@@ -52,9 +50,7 @@ struct RoundKey {
 impl ScenarioGenerator<'_> {
     pub(super) fn draw_fixed_round(&mut self, reactions: &mut ReactionPlanner) -> Option<Scenario> {
         let time_left = Duration::try_from_secs_f64(self.time_left).unwrap_or(Duration::MAX);
-        let scenario = reactions.draw(&self.space, &mut self.sampler, time_left)?;
-        self.space.count_fixed_round(&scenario);
-        Some(scenario)
+        reactions.draw(&self.space, &mut self.sampler, time_left)
     }
 }
 
@@ -63,13 +59,19 @@ pub(super) struct ReactionPlanner {
     run_counts: BTreeMap<RoundKey, usize>,
     /// The rounds whose runs have not ended yet.
     running: Vec<(RoundKey, Vec<ScheduleStep>)>,
-
-    planned_failovers: usize,
 }
 
 impl ReactionPlanner {
-    pub(super) const fn needs_failovers(&self) -> bool {
-        self.planned_failovers < URGENT_FAILOVERS
+    /// Whether the system has a leader that a round could strike, but none has begun.
+    pub(super) fn lacks_first_failover(&self, space: &ScenarioSpace<'_>) -> bool {
+        let mut rounds = list_rounds(space);
+        rounds.retain(|it| it.round.aim == Aim::Leader);
+        (space.has_leader || space.has_primary())
+            && space.may_await_reactions()
+            && !rounds.is_empty()
+            && rounds
+                .iter()
+                .all(|round| !self.run_counts.contains_key(&round.key))
     }
 
     /// Whether a current run is about to show for the first time how long a silent leader lasts.
@@ -153,10 +155,17 @@ impl ReactionPlanner {
                 _ => vec![step(fault, SERVICE_TIME, BRIEF_HOLD)],
             };
             *self.run_counts.entry(it.key.clone()).or_default() += 1;
-            self.planned_failovers += schedule.iter().filter(|it| it.has_until()).count();
             self.running.push((it.key, schedule.clone()));
             build_scenario(it.round, schedule, space)
         })
+    }
+
+    /// How long a round may wait for a failover. The first is worth more time than the search has.
+    fn limit_wait(&self, space: &ScenarioSpace<'_>, available: Duration) -> Duration {
+        if self.lacks_first_failover(space) {
+            return REACTION_MAX;
+        }
+        available.clamp(SERVICE_TIME, REACTION_MAX)
     }
 
     /// How many runs of a round have begun, and how many of them still run.
@@ -200,9 +209,7 @@ impl ReactionPlanner {
             None => nodes.len() as u32,
         };
         let count = count.min(count_affordable_rounds(space, time_left));
-        let within = time_left
-            .checked_div(count)?
-            .clamp(SERVICE_TIME, REACTION_MAX);
+        let within = self.limit_wait(space, time_left.checked_div(count)?);
         let mut kills = find_victims(&[FaultType::Kill], Aim::Leader, space).into_iter();
         let kill = kills.find(|it| !it.0.is_exclusive && it.1 == *nodes);
         // A system that is slow to start may serve before any standby can take over.

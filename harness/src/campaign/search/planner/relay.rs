@@ -17,10 +17,11 @@ use tribunal_nemesis::schedule::{
 };
 use tribunal_results::history::endpoint::{group_name, group_of};
 use tribunal_results::history::fault_type::FaultType;
+use tribunal_results::options::HumanDuration;
 
 use super::generator::{ScenarioGenerator, TIME};
 use super::sampler::Sampler;
-use super::space::duration;
+use super::space::{ScenarioSpace, duration};
 use crate::campaign::scenario::Scenario;
 use crate::suite::reactions::{aim_at_server, in_millis, step};
 
@@ -118,6 +119,14 @@ impl Relay {
     }
 }
 
+/// The delay of each link. A round trip must stay well within the timeouts of the nodes.
+fn draw_lag(failover: Duration, space: &ScenarioSpace<'_>, sampler: &mut Sampler) -> HumanDuration {
+    let seconds = failover.as_secs_f64();
+    let lag = sampler.draw_seconds("relay lag", (seconds / 12.0, seconds / 7.0));
+    let timeout = space.timeouts.shortest_of_nodes().unwrap_or(Duration::MAX);
+    duration(lag.clamp(LAG.0, LAG.1).min(timeout.as_secs_f64() / 4.0))
+}
+
 impl ScenarioGenerator<'_> {
     pub(super) fn draw_relay(&mut self) -> Option<Scenario> {
         let (space, replicas) = (&self.space, self.space.main_replicas());
@@ -133,12 +142,7 @@ impl ScenarioGenerator<'_> {
         let kill = space
             .find_fault(FaultType::Kill, &replica)
             .filter(|_| space.may_strike_anywhere());
-        let seconds = failover.as_secs_f64();
-        let lag = duration(
-            self.sampler
-                .log_uniform("relay lag", (seconds / 12.0, seconds / 7.0))
-                .clamp(LAG.0, LAG.1),
-        );
+        let lag = draw_lag(failover, space, &mut self.sampler);
         let delay = space.find_fault(FaultType::Delay, &replica).map(|it| {
             let mut delay = it
                 .entry

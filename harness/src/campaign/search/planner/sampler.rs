@@ -10,6 +10,8 @@ use rand_pcg::Pcg64Mcg;
 
 pub(super) struct Sampler {
     pub(super) rng: Pcg64Mcg,
+    /// The factor by which [`draw_seconds`](Self::draw_seconds) extends a range at both ends.
+    pub(super) widening: f64,
     /// For each topic and option: how often it should have been chosen, minus how often it was.
     deficits: BTreeMap<String, Vec<f64>>,
 }
@@ -18,6 +20,7 @@ impl Sampler {
     pub(super) fn new(seed: u64) -> Self {
         Self {
             rng: Pcg64Mcg::seed_from_u64(seed),
+            widening: 1.0,
             deficits: BTreeMap::new(),
         }
     }
@@ -55,6 +58,12 @@ impl Sampler {
 
     pub(super) fn one_in(&mut self, topic: &str, count: u32) -> bool {
         self.pick(topic, [(true, 1.0), (false, f64::from(count - 1))])
+    }
+
+    /// Draws a time of a fault. The range is only a guess, which is widened while it shows nothing new.
+    pub(super) fn draw_seconds(&mut self, topic: &str, range: (f64, f64)) -> f64 {
+        let (low, high) = range;
+        self.log_uniform(topic, (low / self.widening, high * self.widening))
     }
 
     /// Draws a number between the bounds, such that each order of magnitude is equally likely.

@@ -120,7 +120,7 @@ impl<'a> ScheduleGenerator<'a> {
 
     fn draw_duration(&mut self, topic: &str, range: [Duration; 2]) -> Duration {
         let range = range.map(|it| in_millis(it).0.as_secs_f64());
-        Duration::from_secs_f64(self.sampler.log_uniform(topic, range.into()))
+        Duration::from_secs_f64(self.sampler.draw_seconds(topic, range.into()))
     }
 
     /// Slows all links throughout.

@@ -27,6 +27,7 @@ fn check_searches(draw: fn(u64) -> Case, seeds: Range<u64>, time: Duration) {
             } = planner.next_run(&BehaviourCoverage::default(), left);
             let run = simulation.run(trial, Measuring::Nothing);
             planner.record_history(&run.plan, &run.history);
+            planner.record_changes(&run.plan, Some(&run.history));
             planner.record_verdict(&run.plan, &run.verdict);
             let spent = Duration::from_nanos(run.history.end().unwrap().time);
             left = left.saturating_sub(if run.verdict.headline().is_some() {
@@ -55,13 +56,14 @@ fn the_listed_and_the_plain_faults_come_first() {
     let simulation = Simulation::new(Case::draw_cluster_with_action());
     let plan = simulation.measure();
     let mut planner = Planner::new(&plan, 1);
-    let (mut tested, mut failovers) = (BTreeSet::new(), 0);
-    for number in 0..8 {
-        let trial = planner
-            .next_run(&BehaviourCoverage::default(), Duration::from_secs(120))
-            .plan;
+    let (mut tested, mut kinds, mut failovers) = (BTreeSet::new(), BTreeSet::new(), 0);
+    for number in 0..10 {
+        let trial = planner.next_run(&BehaviourCoverage::default(), Duration::from_secs(120));
+        kinds.insert(trial.kind);
+        let trial = trial.plan;
         let run = simulation.run(trial, Measuring::Nothing);
         planner.record_history(&run.plan, &run.history);
+        planner.record_changes(&run.plan, Some(&run.history));
         planner.record_verdict(&run.plan, &run.verdict);
         let faults = run.verdict.evidence.faults_bitten.keys();
         tested.extend(
@@ -76,11 +78,30 @@ fn the_listed_and_the_plain_faults_come_first() {
         "{tested:?}"
     );
     assert!(
-        failovers > 3
-            && planner
-                .queue
-                .tried
-                .contains(&"late messages to a deposed leader")
+        failovers > 3 && kinds.contains("late messages to a deposed leader"),
+        "{kinds:?}"
+    );
+}
+
+#[test]
+fn a_change_of_members_that_never_works_is_given_up_after_two_runs() {
+    let simulation = Simulation::new(Case::draw_cluster_that_never_adds());
+    let plan = simulation.measure();
+    let mut planner = Planner::new(&plan, 1);
+    let (mut failed_runs, mut longest) = (0, 0);
+    for _ in 0..15 {
+        let trial = planner.next_run(&BehaviourCoverage::default(), Duration::from_secs(120));
+        let run = simulation.run(trial.plan, Measuring::Nothing);
+        planner.record_changes(&run.plan, Some(&run.history));
+        planner.record_verdict(&run.plan, &run.verdict);
+        if format!("{:?}", run.verdict.gaps()).contains("internal error") {
+            failed_runs += 1;
+            longest = longest.max(run.history.end().unwrap().time / 1_000_000_000);
+        }
+    }
+    assert!(
+        failed_runs == 2 && longest < 200,
+        "{failed_runs} runs of up to {longest} s"
     );
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde_json::{Map, Value as Json};
 use tribunal_nemesis::Requirement;
 use tribunal_nemesis::profile::{FaultClass, FaultPriority, FaultScope};
-use tribunal_nemesis::schedule::{DisruptionBudget, STEPS_MAX};
+use tribunal_nemesis::schedule::{DisruptionBudget, FaultPlan, STEPS_MAX};
 use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::options::HumanDuration;
 use tribunal_targets::custom::command::groups::group_of;
@@ -47,10 +47,14 @@ pub(super) struct ScenarioSpace<'a> {
     /// That of the baseline, which grows with what later runs show.
     profile: Option<SystemProfile>,
     pub(super) kinds: Vec<FaultKind>,
+    /// The plan's faults that runs may have. Those inside ready-made servers come last.
+    admitted: Vec<FaultPlan>,
     pub(super) nodes: Vec<String>,
     pub(super) has_leader: bool,
     /// Whether any run has ended, and has shown what the system can serve.
     pub(super) has_finished_run: bool,
+    /// Whether a run has shown that changes of members work.
+    pub(super) can_change_members: bool,
     pub(super) failovers: FailoverTimes,
     pub(super) timeouts: MeasuredTimeouts,
     pub(super) lease: Option<Duration>,
@@ -64,14 +68,17 @@ impl<'a> ScenarioSpace<'a> {
     pub(super) fn new(original: &'a Plan) -> Self {
         let profile = original.origin.profile.as_ref();
         let nodes = node_names(original);
+        let admitted = original.list_faults_of_own_code();
         Self {
             original,
             profile: profile.cloned(),
-            kinds: FaultKind::list(original, profile),
+            kinds: FaultKind::list(&admitted, original, profile),
+            admitted,
             has_leader: nodes.len() > 1
                 && !original.unmet_requirements().contains(&Requirement::Leader),
             nodes,
             has_finished_run: false,
+            can_change_members: false,
             failovers: FailoverTimes::default(),
             timeouts: MeasuredTimeouts::default(),
             lease: profile
@@ -117,8 +124,19 @@ impl<'a> ScenarioSpace<'a> {
             return;
         }
         profile.writing_groups.extend(groups);
+        self.rebuild_disk_kinds();
+    }
+
+    pub(super) fn admit_faults_inside_servers(&mut self) {
+        if self.admitted != self.original.nemesis.faults {
+            self.admitted.clone_from(&self.original.nemesis.faults);
+            self.rebuild_disk_kinds();
+        }
+    }
+
+    fn rebuild_disk_kinds(&mut self) {
         self.kinds.retain(|kind| !kind.is_of_disks());
-        let kinds = FaultKind::list(self.original, self.profile.as_ref());
+        let kinds = FaultKind::list(&self.admitted, self.original, self.profile.as_ref());
         self.kinds
             .extend(kinds.into_iter().filter(FaultKind::is_of_disks));
     }
@@ -281,40 +299,6 @@ impl<'a> ScenarioSpace<'a> {
             kind.scope == FaultScope::Links && FaultType::of(&kind.name) == FaultType::Reset
         };
         self.kinds.iter().find(is_reset)
-    }
-
-    /// The identities of the kinds that the next run with random faults must choose from. No other fault
-    /// stands in for a listed one, a pause of lock holders, or split replies, so these come first.
-    pub(super) fn list_overdue_kinds(&self) -> Vec<(String, Option<String>)> {
-        let mut overdue = Vec::from_iter(self.kinds.iter().filter(|kind| {
-            // With `auto`, `overtake` has runs of its own.
-            kind.needs_own_run()
-                || (kind.is_overdue(&self.kinds)
-                    && (kind.is_listed || kind.scope != FaultScope::Messages))
-                || (kind.has_unfinished_sweep() && self.is_replicated())
-        }));
-        if let Some(first) = overdue
-            .iter()
-            .find(|kind| kind.needs_own_run())
-            .or_else(|| {
-                overdue
-                    .iter()
-                    .find(|kind| kind.class == FaultClass::ClientPause)
-            })
-            .or_else(|| overdue.iter().find(|kind| kind.splits_replies()))
-        {
-            overdue = vec![first];
-        }
-        overdue.into_iter().map(FaultKind::identity).collect()
-    }
-
-    /// Most drawn rounds of a system with a leader repeat these faults, so their classes are not overdue.
-    pub(super) fn count_fixed_round(&mut self, scenario: &Scenario) {
-        for kind in self.kinds.iter_mut().filter(|it| !it.is_listed) {
-            kind.has_had_round |= self.has_leader
-                && kind.is_combinable()
-                && scenario.nemesis.kinds().any(|it| it == kind.name);
-        }
     }
 
     pub(super) fn count_planned_faults(&mut self, plan: &Plan) {

@@ -347,33 +347,14 @@ fn a_coarse_fault_recurs_and_any_other_strikes_at_each_kind_of_event() {
     }
     for fault in ["kill", "partition", "pause"] {
         let options = options_of(&runs, fault);
-        let mut triggered = options.iter().filter(|it| !it["await"].is_null());
+        // A fault that follows another may name its victims.
+        let mut triggered = options
+            .iter()
+            .filter(|it| !it["await"].is_null() && it["await"]["struck"].is_null());
         assert!(
             triggered.clone().count() > 0 && triggered.all(|it| it["nodes"].is_null()),
             "{fault}"
         );
-    }
-}
-
-#[test]
-fn every_class_of_fault_is_tried_before_any_is_repeated() {
-    let mut plan = raft(3);
-    let aimed = ["lose-reply", "hold-request", "crash-point"];
-    plan.nemesis.faults.extend(aimed.map(FaultPlan::from_auto));
-    for seed in 0..20 {
-        let mut generator = Planner::new(&plan, seed).generator;
-        let mut tried = BTreeSet::new();
-        while !generator.space.list_overdue_kinds().is_empty() {
-            let faults = generator.draw_sequential().nemesis.faults;
-            for name in faults
-                .into_iter()
-                .map(|entry| entry.fault)
-                .collect::<BTreeSet<_>>()
-            {
-                assert!(tried.insert(name.clone()), "{name}");
-            }
-        }
-        assert!(aimed.iter().all(|name| tried.contains(*name)), "{tried:?}");
     }
 }
 

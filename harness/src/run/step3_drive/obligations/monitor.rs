@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use tribunal_checkers::run::recovery::Waiter;
+use tribunal_nemesis::FaultContext;
 use tribunal_nemesis::schedule::{CoverageGoal, ProgressSource, SystemState};
 use tribunal_results::history::points::CoverageTracker;
 use tribunal_results::history::timeline::Timeline;
@@ -159,8 +160,13 @@ impl ObligationMonitor {
             || self.steering.prober().needs_load(self.clock.now())
     }
 
-    /// Shows the outage whose deadline the run is waiting for, with a countdown.
-    pub(in crate::run) async fn show_suspicions(&self, status: &StatusDisplay) -> Infallible {
+    /// Shows the outage whose deadline the run is waiting for, with a countdown, or else a change of members
+    /// that does not advance.
+    pub(in crate::run) async fn show_suspicions(
+        &self,
+        status: &StatusDisplay,
+        faults: &FaultContext,
+    ) -> Infallible {
         let mut is_shown = false;
         loop {
             sleep(Duration::from_secs(1)).await;
@@ -169,6 +175,7 @@ impl ObligationMonitor {
                 let [lasted, left] = [it.lasted, it.left].map(|it| Duration::from_nanos(it).as_secs());
                 format!("{} for {lasted} s without a fault; a violation in {left} s unless it recovers", it.symptom)
             });
+            let line = line.or_else(|| faults.describe_stalled_change());
             match (&line, is_shown) {
                 (None, false) => {}
                 (Some(line), false) => status.warn(line),

@@ -1,0 +1,111 @@
+//! Which runs come first, and how they share the time.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value as Json, json};
+use tribunal_nemesis::schedule::FaultPlan;
+use tribunal_results::options::DurationRange;
+
+use super::tests::{auto_plan, draw_runs, options_of, raft};
+use super::*;
+
+#[test]
+fn every_fault_has_its_turn_among_the_first_runs() {
+    let mut plan = raft(3);
+    let others = "kill-starting terminate restart slow-cpu crash-point lose-unsynced hold-file-call hold-request \
+                  lose-reply overtake reset refuse half-open slow-close stall throttle";
+    (plan.nemesis.faults).extend(others.split(' ').map(FaultPlan::from_auto));
+    let mut planner = Planner::new(&plan, 1);
+    let mut missing = BTreeSet::from_iter(
+        planner
+            .generator
+            .space
+            .kinds
+            .iter()
+            .map(|kind| kind.name.clone()),
+    );
+    for _ in 0..missing.len() {
+        let run = planner
+            .next_run(&BehaviourCoverage::default(), Duration::MAX)
+            .plan;
+        missing.retain(|name| run.nemesis.kinds().all(|kind| kind != name));
+    }
+    assert_eq!(missing, BTreeSet::new());
+}
+
+#[test]
+fn a_kind_of_run_that_shows_nothing_new_gets_less_time() {
+    let plan = raft(3);
+    let mut planner = Planner::new(&plan, 1);
+    let mut seconds = BTreeMap::<_, f64>::new();
+    for _ in 0..300 {
+        let run = planner.next_run(&BehaviourCoverage::default(), Duration::MAX);
+        planner.record_cost(
+            run.kind,
+            &run.plan,
+            run.plan.time.0,
+            run.kind != "faults that meet",
+        );
+        *seconds.entry(run.kind).or_default() += run.plan.time.0.as_secs_f64();
+    }
+    let ratio = seconds["random faults"] / seconds["faults that meet"];
+    assert!((3.0..5.0).contains(&ratio), "{seconds:?}");
+}
+
+#[test]
+fn faults_inside_a_ready_made_server_come_last_despite_a_step_of_the_set_up() {
+    for (api, struck_first) in [("", None), (", api: { command: [api] }", Some("api"))] {
+        let target = format!(
+            "{{ type: command, options: {{ groups: {{ db: {{ system: postgres }}, \
+             schema: {{ command: [migrate], once: true }}{api} }}, client: {{ group: db, adapter: [client] }} }} }}"
+        );
+        let runs = draw_runs(&auto_plan(&target, 3));
+        let find_power_failures = |runs: &[Plan]| options_of(runs, "power-failure");
+        let has_all_others = |count: &usize| {
+            let others = ["delay", "kill", "partition", "pause"].iter();
+            others
+                .clone()
+                .all(|fault| !options_of(&runs[..*count], fault).is_empty())
+        };
+        let early = &runs[..(0..runs.len()).find(has_all_others).unwrap()];
+        for options in find_power_failures(early) {
+            assert!(
+                options["nodes"].to_string().contains(struck_first.unwrap()),
+                "{options}"
+            );
+        }
+        let may_strike_server = |options: &Json| !options["nodes"].to_string().contains("api");
+        assert!(find_power_failures(&runs).iter().any(may_strike_server));
+    }
+}
+
+#[test]
+fn delays_are_just_below_or_above_a_measured_timeout_or_wide() {
+    let plan = raft(3);
+    let mut planner = Planner::new(&plan, 1);
+    let link = json!({ "from": "nodes", "to": "nodes" });
+    let series = json!({ "link": link, "reaction": "gives-up", "times": [700, 701, 702] });
+    planner.record_timeouts(
+        &serde_json::from_value(json!({ "links": [], "series": [series] })).unwrap(),
+    );
+    let runs = (0..300).map(|_| planner.next_run(&BehaviourCoverage::default(), Duration::MAX));
+    let runs = Vec::from_iter(
+        runs.filter(|run| run.kind == "slowdowns")
+            .map(|run| run.plan),
+    );
+    let mut sides = BTreeMap::<_, usize>::new();
+    for options in options_of(&runs, "delay") {
+        let by: DurationRange = serde_json::from_value(options["by"].clone()).unwrap();
+        let side = match (by.from.0.as_millis(), by.to.0.as_millis()) {
+            (630..700, 630..700) => "below",
+            (703..=772, 703..=772) => "above",
+            _ => "wide",
+        };
+        assert!(
+            side == "wide" || options["direction"] != "both",
+            "{options}"
+        );
+        *sides.entry(side).or_default() += 1;
+    }
+    assert_eq!(sides.len(), 3, "{sides:?}");
+}
