@@ -346,8 +346,11 @@ impl RecoveringNodes {
                 .first_key_value()
                 .map(|(n, at)| (n.clone(), *at));
             let Some((node, until)) = next else { return };
-            // Ignore the result: the harness checks the readiness of all nodes at the end of the run.
-            let _ = timeout_at(until, context.processes.ready(&node)).await;
+            // Only a change of members starts an absent node.
+            if !context.is_absent(&node) {
+                // Ignore the result: the harness checks the readiness of all nodes at the end of the run.
+                let _ = timeout_at(until, context.processes.ready(&node)).await;
+            }
             let mut nodes = lock_mutex(&self.0);
             // Keep the entry if another heal has extended its deadline meanwhile.
             if nodes.get(&node) == Some(&until) {

@@ -100,7 +100,7 @@ fn a_change_of_members_that_never_works_is_given_up_after_two_runs() {
         }
     }
     assert!(
-        failed_runs == 2 && longest < 200,
+        failed_runs == 2 && longest < 120,
         "{failed_runs} runs of up to {longest} s"
     );
 }
