@@ -254,7 +254,8 @@ def main() -> int:
     parser.add_argument("cases", nargs="*", type=selection, metavar="SYSTEM[:BUG,...]")
     parser.add_argument("--tribunal", default=str(ROOT / "target/release/tribunal"), metavar="PATH",
                         help="Measure this program (default: target/release/tribunal)")
-    parser.add_argument("--for", dest="limit", type=duration, default="2m", metavar="TIME", help="Limit each search (default: 2m)")
+    parser.add_argument("--for", dest="limit", type=duration, default="2m", metavar="TIME",
+                        help="Limit each search (default: 2m)")
     parser.add_argument("--seeds", type=seeds, default=[1], metavar="N,...", help="Search once with each seed (default: 1)")
     parser.add_argument("--results", type=Path, metavar="FILE", help="Add each search to FILE, and skip those that it has")
     parser.add_argument("--keep", type=Path, metavar="DIR", help="Keep output and failing runs in DIR/SYSTEM-BUG-SEED")
