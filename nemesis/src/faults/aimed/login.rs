@@ -36,7 +36,8 @@ impl LoginStrike {
     pub(super) fn draw(rng: &mut Pcg64Mcg) -> Option<Self> {
         use LoginFailure::{Close, Cut, Late, Silence};
         Some(Self {
-            how: *[Close, Cut, Late, Silence].choose(rng)?,
+            // A run has few strikes, and only one may be a silence, which finds most.
+            how: *[Close, Cut, Late, Silence, Silence, Silence].choose(rng)?,
             // Most logins take a single round trip, and few more than three.
             skipped: *[0, 0, 1, 2].choose(rng)?,
         })

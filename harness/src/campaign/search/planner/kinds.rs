@@ -288,9 +288,10 @@ impl FaultKind {
             && self.run_count < SWEEP_RUNS
     }
 
-    /// An aimed fault needs a run of its own.
+    /// An aimed fault needs a run of its own, and so does a listed one that has had no effect beside others.
     pub(super) const fn needs_turn(&self) -> bool {
-        if self.is_aimed() {
+        let is_in_doubt = self.is_listed && self.is_decided.is_none() && self.misses > 0;
+        if self.is_aimed() || is_in_doubt {
             self.run_count == 0
         } else {
             !self.is_planned

@@ -34,6 +34,24 @@ fn every_fault_has_its_turn_among_the_first_runs() {
 }
 
 #[test]
+fn a_listed_fault_without_effect_in_its_round_is_tried_alone() {
+    let mut plan = raft(3);
+    let listed = serde_json::from_value(json!({ "type": "throttle" })).unwrap();
+    plan.nemesis.faults.push(listed);
+    let mut planner = Planner::new(&plan, 1);
+    let mut verdict = RunVerdict::default();
+    verdict.evidence.faults_idle.insert("throttle".into(), 1);
+    let has_own_run = (0..8).any(|_| {
+        let run = planner.next_run(&BehaviourCoverage::default(), Duration::MAX);
+        if run.plan.nemesis.kinds().any(|name| name == "throttle") {
+            planner.record_verdict(&run.plan, &verdict);
+        }
+        run.plan.nemesis.schedule.is_empty() && run.plan.nemesis.kinds().eq(["throttle"])
+    });
+    assert!(has_own_run);
+}
+
+#[test]
 fn a_kind_of_run_that_shows_nothing_new_gets_less_time() {
     let plan = raft(3);
     let mut planner = Planner::new(&plan, 1);
