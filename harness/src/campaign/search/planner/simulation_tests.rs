@@ -96,12 +96,14 @@ fn a_change_of_members_that_never_works_is_given_up_after_two_runs() {
         planner.record_verdict(&run.plan, &run.verdict);
         if format!("{:?}", run.verdict.gaps()).contains("internal error") {
             failed_runs += 1;
-            longest = longest.max(run.history.end().unwrap().time / 1_000_000_000);
+            // Only the first try may take the whole of `recovery`. The final reads follow the last one.
+            let (last_time, _) = run.history.fault_events().last().unwrap();
+            longest = longest.max(last_time / 1_000_000_000);
         }
     }
     assert!(
         failed_runs == 2 && longest < 120,
-        "{failed_runs} runs of up to {longest} s"
+        "{failed_runs} runs with faults for up to {longest} s"
     );
 }
 

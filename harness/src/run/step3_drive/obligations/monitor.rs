@@ -217,7 +217,8 @@ impl HistoryObserver for ObligationMonitor {
 
 impl ProgressSource for ObligationMonitor {
     fn delays_next_fault(&self, waited: Duration) -> bool {
-        if lock(&self.evidence).needs_calm() {
+        // After the main phase, no overtime is left that a fault could take.
+        if self.is_main_phase.load(Ordering::Relaxed) && lock(&self.evidence).needs_calm() {
             return true;
         }
         lock(&self.evidence).observe_wait(waited);
