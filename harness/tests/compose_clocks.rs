@@ -248,22 +248,33 @@ fn the_first_process_of_a_container_dies_of_a_crash() {
 }
 
 #[test]
-#[ignore = "needs a kernel that allows io_uring"]
-fn an_anomaly_is_undecided_if_a_skewed_node_has_an_io_uring() {
+#[ignore = "needs Node.js, and a kernel that allows io_uring"]
+fn an_anomaly_is_undecided_only_if_a_skewed_node_may_wait_in_an_io_uring() {
     // The node fails at the fault, as it might if a deadline were an hour off.
     let script = "start=$(date +%s)
 (until [ $(date +%s) -gt $((start + 1800)) ]; do sleep 0.02; done; echo 'panic: overslept' >&2) &
-exec python3 -c 'import ctypes, os, sys
-RING and os.set_inheritable(ctypes.CDLL(None).syscall(425, 1, ctypes.create_string_buffer(120)), True)
-os.execvp(sys.argv[1], sys.argv[1:])' SERVER";
+HELPER &
+exec SERVER";
+    let unmapped_ring = "python3 -c 'import ctypes, time
+ctypes.CDLL(None).syscall(425, 1, ctypes.create_string_buffer(120)); time.sleep(60)'";
+    // The first request has the operation `IORING_OP_TIMEOUT`, and the second `IORING_OP_EPOLL_CTL`.
+    let ring_with_timeout = "python3 -c 'import ctypes, mmap, os, time
+ring = ctypes.CDLL(None).syscall(425, 2, ctypes.create_string_buffer(120))
+requests = mmap.mmap(ring, 128, offset=0x10000000); os.close(ring)
+requests[0], requests[64] = 11, 29; time.sleep(60)'";
     let nemesis =
         json!({ "schedule": [{ "at": "1s", "hold": "1500ms", "type": "clock-jump", "by": "1h" }] });
-    for (has_ring, code, words) in [
-        ("True", 2, "python3 uses io_uring"),
-        ("False", 1, "overslept"),
+    for (helper, code, words) in [
+        (unmapped_ring, 2, "python3 uses io_uring"),
+        (ring_with_timeout, 2, "python3 uses io_uring"),
+        (
+            "node -e 'process.on(`SIGHUP`, () => {}); setInterval(() => {}, 50)'",
+            1,
+            "overslept",
+        ),
     ] {
         let folder = Run::new();
-        let suite = write_suite(&folder, &script.replace("RING", has_ring), false, &nemesis);
+        let suite = write_suite(&folder, &script.replace("HELPER", helper), false, &nemesis);
         folder.assert_run(&suite, &[], exit(code, &[words]));
     }
 }

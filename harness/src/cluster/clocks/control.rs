@@ -8,6 +8,7 @@ use tribunal_nemesis::context::clocks::{ClockCoverage, ClockReading, Skew};
 
 use super::node_time::NodeTime;
 use super::page::{ClockPage, PageContents, lacks_page};
+use super::rings::may_wait_in_ring;
 use super::tracee::Tracee;
 use super::waits::TimedWaits;
 use crate::cluster::procfs::{node_members, process_name};
@@ -47,7 +48,7 @@ struct NodeClockState {
     unpatched: BTreeMap<u32, (String, String)>,
     /// Whether a process is no longer traced, so that programs may have started unnoticed.
     has_untraced: bool,
-    /// A program that had an io_uring when the clocks changed.
+    /// A program that may have waited in an io_uring when the clocks changed.
     ring_user: Option<String>,
 }
 
@@ -137,7 +138,7 @@ impl ClockControl {
         if state.ring_user.is_none() {
             let mut processes = state.pid.iter().flat_map(|pid| node_members(*pid));
             state.ring_user = processes
-                .find(|process| has_io_uring(*process))
+                .find(|process| may_wait_in_ring(*process))
                 .map(process_name);
         }
         result.map_err(page_error)?;
@@ -258,15 +259,6 @@ impl NodeClockState {
         }
         self.unpatched.insert(process, (program, reason));
     }
-}
-
-/// Whether a process can give the kernel deadlines through shared memory, where no filter sees them.
-fn has_io_uring(process: u32) -> bool {
-    let descriptors = std::fs::read_dir(format!("/proc/{process}/fd"))
-        .into_iter()
-        .flatten();
-    let mut files = descriptors.filter_map(|entry| std::fs::read_link(entry.ok()?.path()).ok());
-    files.any(|file| file.as_os_str() == "anon_inode:[io_uring]")
 }
 
 fn page_error(error: io::Error) -> String {

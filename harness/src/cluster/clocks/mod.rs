@@ -27,6 +27,7 @@
 //! | `translation` | edits the registers of their calls |
 //! | `timed_call` | the system calls that take such a deadline |
 //! | `timers` | the timers that wait for one |
+//! | `rings` | the io_urings, whose deadlines cannot be translated |
 //!
 //! Limits: x86-64 Linux. Programs that make raw system calls are not affected, which is detected,
 //! since the stub counts the readings that it skews. Relative timeouts are not skewed.
@@ -41,6 +42,8 @@ mod node_time;
 mod page;
 #[cfg(target_arch = "x86_64")]
 mod patch;
+#[cfg(target_arch = "x86_64")]
+mod rings;
 #[cfg(target_arch = "x86_64")]
 mod stub;
 #[cfg(test)]
