@@ -117,7 +117,9 @@ static int wait_until(const char *call, clockid_t clock, const struct timespec *
 int main(int count, char **arguments) {
     clockid_t clock = atoi(arguments[2]);
     long long end = read_clock(clock) + atoll(arguments[3]) * 1000000;
-    struct timespec deadline = {end / 1000000000, end % 1000000000};
+    /* On a machine that has just started, a jump back makes the monotonic clock negative. */
+    long long seconds = end / 1000000000 - (end % 1000000000 < 0);
+    struct timespec deadline = {seconds, end - seconds * 1000000000};
     /* A wait that is not translated must not keep the test from ending. */
     if (fork() == 0) {
         pid_t waiter = getppid();
@@ -132,5 +134,5 @@ int main(int count, char **arguments) {
     }
     /* This also shows whether the deadline is unchanged. */
     printf("%lld\n", read_clock(clock) - (deadline.tv_sec * 1000000000LL + deadline.tv_nsec));
-    return deadline.tv_sec != end / 1000000000;
+    return deadline.tv_sec != seconds;
 }
