@@ -39,12 +39,12 @@ fn ours(version: Version) -> Test {
         .program(env!("CARGO_BIN_EXE_tribunal"))
 }
 
+/// Names no program, so the test has to find the one that Cargo has built.
 fn of_the_catalogue(workload: &str) -> Test {
     Test::new("quorum-register", workload)
         .nodes(3)
         .clients(6)
         .time(Duration::from_secs(2))
-        .program(env!("CARGO_BIN_EXE_tribunal"))
 }
 
 fn panic_of(fails: impl FnOnce()) -> String {

@@ -6,8 +6,6 @@
 //! A variable with a colon may have a JSON object as its form, as in `{{cluster:{"ip": "$host"}}}`. It
 //! ends only once the braces of that form are closed.
 
-use std::convert::Infallible;
-
 /// The reason why [`render`] failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TemplateError {
@@ -40,7 +38,7 @@ pub fn render(
 ///
 /// Other variables may belong to a later stage, or to the template language of another program.
 pub fn substitute(template: &str, mut lookup: impl FnMut(&str) -> Option<String>) -> String {
-    let Ok(text) = expand_variables::<Infallible>(template, |name| Ok(name.and_then(&mut lookup)));
+    let Ok(text) = expand_variables::<!>(template, |name| Ok(name.and_then(&mut lookup)));
     text
 }
 

@@ -66,7 +66,7 @@ struct QueuedValue<'a> {
     attempts: usize,
     /// The first of these enqueues.
     first: Option<&'a Call>,
-    acknowledged: SmallVec<[&'a Call; 1]>,
+    acknowledged: SmallVec<&'a Call, 1>,
     refused: Option<&'a Call>,
     /// How often the value was dequeued.
     dequeues: usize,
@@ -257,7 +257,7 @@ impl<'a> TotalQueueTally<'a> {
             if entry.acknowledged.len() <= entry.dequeues {
                 continue;
             }
-            let mut copies: SmallVec<[_; 1]> = entry
+            let mut copies: SmallVec<_, 1> = entry
                 .acknowledged
                 .iter()
                 .map(|enqueue| (seen_empty(enqueue), *enqueue))

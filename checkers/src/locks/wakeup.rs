@@ -188,7 +188,7 @@ impl FenwickTree {
         let mut at = rank + 1;
         while let Some(sum) = self.0.get_mut(at) {
             *sum += permits;
-            at += at & at.wrapping_neg();
+            at += at.isolate_lowest_one();
         }
     }
 

@@ -370,7 +370,7 @@ fn describe_wrong_total<'a>(
     calls: &[&'a Call],
 ) -> ProvenFinding<'a> {
     let (total, expected_total) = (read.total(), expected.total);
-    let first = Some(expected.first.call).filter(|_| !expected.assumed);
+    let first = (!expected.assumed).then_some(expected.first.call);
     let mut involved = vec![read.call];
     involved.extend(first);
     let mut remarks = Vec::new();

@@ -70,10 +70,10 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
 
 /// Groups reads by their set of keys, in the order of each group's first read.
 fn group_by_keys<'r, 'a>(reads: &'r [GroupRead<'a>]) -> Vec<Vec<&'r GroupRead<'a>>> {
-    let mut indices: FxHashMap<SmallVec<[u32; 8]>, usize> = FxHashMap::default();
+    let mut indices: FxHashMap<SmallVec<u32, 8>, usize> = FxHashMap::default();
     let mut groups: Vec<Vec<&GroupRead<'a>>> = Vec::new();
     for read in reads {
-        let keys: SmallVec<[u32; 8]> = read.keys.iter().map(|(number, _)| *number).collect();
+        let keys: SmallVec<u32, 8> = read.keys.iter().map(|(number, _)| *number).collect();
         let index = *indices.entry(keys).or_insert_with(|| {
             groups.push(Vec::new());
             groups.len() - 1

@@ -54,7 +54,7 @@ pub(crate) fn collect_reads(txns: &TransactionHistory<'_>) -> RegisterReads {
 
 impl RegisterReads {
     fn replay_transaction(&mut self, txns: &TransactionHistory<'_>, txn: u32) {
-        let mut known: SmallVec<[KnownRegister; 8]> = SmallVec::new();
+        let mut known: SmallVec<KnownRegister, 8> = SmallVec::new();
         let starts = (self.reads.len(), self.unrepeatable.len());
         let mut is_repeatable = true;
         // Once a transaction has done what no level allows, its later reads are ignored.

@@ -291,7 +291,7 @@ impl Problem {
     /// Entries for the list `issues`. They are invalid until somebody fills them in.
     pub(crate) fn known_issue_entries(&self) -> String {
         let today = jiff::Timestamp::now()
-            .to_zoned(jiff::tz::TimeZone::UTC)
+            .to_zoned_datetime(jiff::tz::TimeZone::UTC)
             .date();
         let expires = today.saturating_add(jiff::Span::new().months(1));
         let entry = |signature: &String| {

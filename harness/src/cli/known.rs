@@ -35,7 +35,7 @@ impl KnownIssuesArgs {
 }
 
 fn today() -> jiff::civil::Date {
-    let now = jiff::Timestamp::now().to_zoned(jiff::tz::TimeZone::UTC);
+    let now = jiff::Timestamp::now().to_zoned_datetime(jiff::tz::TimeZone::UTC);
     now.date()
 }
 

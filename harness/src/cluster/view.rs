@@ -23,6 +23,7 @@ use tokio::process::Command;
 use tribunal_nemesis::context::view::{PRIVATE_TMP, PROJECT_CHANGES, ProjectView};
 use tribunal_targets::target::short_command::CommandView;
 use tribunal_targets::{NodeSpec, System};
+use walkdir::os::unix::MetadataExt as _;
 use walkdir::{DirEntry, WalkDir};
 
 use super::overlay::{NONE, Overlay, enter_private_mounts};

@@ -250,7 +250,7 @@ async fn play_case(
         anomaly: case.anomaly,
         title: case.title,
         kind: case.kind,
-        occurred: Some(occurred).filter(|_| unclear.is_none()),
+        occurred: unclear.is_none().then_some(occurred),
         unclear,
         trace,
     })

@@ -1,7 +1,6 @@
 //! Shows a run in progress, by server-sent events from its history.
 
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::fs::File;
 use std::io::{BufReader, Seek as _, SeekFrom};
 use std::pin::Pin;
@@ -296,7 +295,7 @@ async fn wait_for_growth(growth: Option<&mut FileGrowthWatcher>) {
 struct EventStream(mpsc::Receiver<SseEvent>);
 
 impl Stream for EventStream {
-    type Item = Result<SseEvent, Infallible>;
+    type Item = Result<SseEvent, !>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         self.0.poll_recv(cx).map(|event| event.map(Ok))

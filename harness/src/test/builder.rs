@@ -450,12 +450,12 @@ fn find_program(given: Option<&Path>) -> anyhow::Result<PathBuf> {
     Ok(program)
 }
 
-/// Looks for the `tribunal` executable in Cargo's output directory. Test executables are in its
-/// subdirectory `deps`, and examples in `examples`.
+/// Looks for the `tribunal` executable in Cargo's output directory, such as `target/debug`. Cargo
+/// keeps its lock there, and test executables at some depth below.
 fn find_beside_test() -> Option<PathBuf> {
     let own = std::env::current_exe().ok()?;
-    let folders = own.ancestors().skip(1).take(2);
-    folders
+    own.ancestors()
+        .find(|folder| folder.join(".cargo-lock").exists())
         .map(|folder| folder.join(PROGRAM_NAME))
-        .find(|file| file.is_file())
+        .filter(|file| file.is_file())
 }

@@ -189,8 +189,7 @@ fn serve_shell() -> anyhow::Result<()> {
     while shell.try_wait()?.is_none() {
         wait_one_time_step()?;
     }
-    reboot(RebootMode::RB_POWER_OFF)?;
-    Ok(())
+    reboot(RebootMode::RB_POWER_OFF)?
 }
 
 /// Opens a device as soon as the kernel has found it.

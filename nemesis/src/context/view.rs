@@ -6,11 +6,11 @@
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::AsRawFd as _;
-use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use walkdir::WalkDir;
+use walkdir::os::unix::FileTypeExt as _;
+use walkdir::{FileType, WalkDir};
 
 /// The directory, in a node's data directory, with its changes of the project.
 pub const PROJECT_CHANGES: &str = "project";
@@ -61,7 +61,7 @@ impl ProjectView {
     }
 
     /// The node's changes, relative to the project, with the content of a directory before the directory.
-    fn list_changes(&self) -> io::Result<Vec<(PathBuf, fs::FileType)>> {
+    fn list_changes(&self) -> io::Result<Vec<(PathBuf, FileType)>> {
         let root = self.data.join(PROJECT_CHANGES);
         let mut changes = Vec::new();
         let entries = WalkDir::new(&root).min_depth(1).contents_first(true);

@@ -450,7 +450,7 @@ mod tests {
         let table = Arc::new(PointTable::default());
         let program = Arc::clone(&table);
         tokio::spawn(async move {
-            for i in 1.. {
+            for i in 1..=u64::MAX {
                 tokio::time::sleep(Duration::from_millis(1)).await;
                 calls
                     .iter()

@@ -25,7 +25,7 @@ const TEXT_BYTES_MAX: u64 = 1 << 20;
 const PARAMETERS: usize = 5;
 
 fn detect_dbcop(head: &FileHead<'_>) -> bool {
-    let numbers = head.bytes.chunks_exact(8).take(PARAMETERS);
+    let numbers = head.bytes.as_chunks::<8>().0.iter().take(PARAMETERS);
     // The numbers in dbcop's header are small, so their high bytes are zero. A text file never
     // contains zero bytes.
     let small = numbers

@@ -55,7 +55,7 @@ use tribunal_results::{Nanos, Operation, Outcome, Reason};
 /// Identifies the generator that made a proposal, within a tree of combinators. It lists the index
 /// of the child at each combinator, innermost first. A combinator appends its child's index in
 /// `offer`, and removes it again in `taken` and `completed`.
-pub type GeneratorPath = SmallVec<[u32; 6]>;
+pub type GeneratorPath = SmallVec<u32, 6>;
 
 /// The scheduler's view of the client threads. A thread runs one process at a time, and continues
 /// as a new process after an indeterminate outcome.

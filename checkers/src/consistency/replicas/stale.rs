@@ -242,7 +242,7 @@ fn count_missed_versions(
             let mut index = at + 1;
             while let Some(sum) = tree.get_mut(index) {
                 *sum += 1;
-                index += index & index.wrapping_neg();
+                index += index.isolate_lowest_one();
             }
         }
         // The versions before index `since` are not newer than the returned one. Count those that

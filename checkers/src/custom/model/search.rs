@@ -5,7 +5,7 @@
 
 use std::cell::RefCell;
 
-use smallvec::smallvec;
+use smallvec::SmallVec;
 
 use super::guess::ResultSamples;
 use super::objects::ModelObject;
@@ -175,7 +175,7 @@ impl Model for ObjectModel<'_, '_, '_> {
     type Step = u32;
 
     fn initial(&self) -> StateSet {
-        smallvec![self.initial]
+        SmallVec::from([self.initial])
     }
 
     fn apply(&self, states: &StateSet, step: &u32) -> Option<StateSet> {

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use rustc_hash::FxHashMap;
 use serde_json::Value as Json;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use tribunal_results::Call;
 
 use super::guess::{ResultSamples, RevealedValues, guess_predictions};
@@ -31,7 +31,7 @@ const PROBES_MAX: usize = 32;
 /// The maximum length of a state or an expected result in a sentence, in characters.
 const QUOTED_MAX: usize = 200;
 
-pub(super) type StateSet = SmallVec<[TextId; 2]>;
+pub(super) type StateSet = SmallVec<TextId, 2>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SearchMode {
@@ -449,14 +449,14 @@ impl<'a, 'o, 'p> Transitions<'a, 'o, 'p> {
         let mut all = StateSet::new();
         for &state in states {
             if state == ANYTHING {
-                return Ok(smallvec![ANYTHING]);
+                return Ok(SmallVec::from([ANYTHING]));
             }
             if self.oracle.is_exhausted() {
                 break;
             }
             let next = self.find_successors(state, step)?;
             if mode != SearchMode::Strict && self.may_depend_on_guess(state, step, &next)? {
-                return Ok(smallvec![ANYTHING]);
+                return Ok(SmallVec::from([ANYTHING]));
             }
             match &next.error {
                 // A state with guessed values may be one that the model does not expect.

@@ -19,7 +19,7 @@ pub(crate) struct FirstWrites<'a> {
 pub(crate) struct GroupRead<'a> {
     pub(crate) call: &'a Call,
     /// Pairs the numeric id of each key that was read with whether the key had a value. Sorted by id.
-    pub(crate) keys: SmallVec<[(u32, bool); 8]>,
+    pub(crate) keys: SmallVec<(u32, bool), 8>,
 }
 
 #[derive(Default)]
@@ -44,8 +44,8 @@ impl<'a> GroupReads<'a> {
             let Some(call) = txns.call(txn) else {
                 continue;
             };
-            let mut keys: SmallVec<[(u32, bool); 8]> = SmallVec::new();
-            let mut written: SmallVec<[u32; 4]> = SmallVec::new();
+            let mut keys: SmallVec<(u32, bool), 8> = SmallVec::new();
+            let mut written: SmallVec<u32, 4> = SmallVec::new();
             for step in txns.steps(txn) {
                 let has_value = match step.did {
                     MicroOpKind::UnknownRead => continue,
@@ -104,7 +104,7 @@ pub(crate) fn first_accessed_value<'a>(
     let steps = match (&call.operation, &call.outcome) {
         (_, Outcome::Ok(Answer::Txn(steps))) | (Operation::Txn { micros: steps }, _) => steps,
         (Operation::Write { value, .. } | Operation::Append { value, .. }, _) => {
-            return Some(value).filter(|_| !is_read);
+            return (!is_read).then_some(value);
         }
         _ => return None,
     };

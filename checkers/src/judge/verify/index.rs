@@ -132,7 +132,7 @@ impl<'a> ObjectIndex<'a> {
     }
 }
 
-pub(super) fn touched_keys(call: &Call) -> SmallVec<[&Scalar; 2]> {
+pub(super) fn touched_keys(call: &Call) -> SmallVec<&Scalar, 2> {
     match &call.operation {
         Operation::Txn { micros } => micros.iter().map(MicroOp::key).collect(),
         operation => operation.key().into_iter().collect(),

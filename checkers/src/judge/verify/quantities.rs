@@ -97,7 +97,7 @@ impl FactCheck<'_> {
                 let rate = 1_000_000 - u128::from(assume.clock_drift_ppm.min(1_000_000));
                 let allowed = assume.staleness_ms?;
                 let is_over = u128::from(age) * rate > u128::from(allowed) * 1_000_000_000_000;
-                let most = Some(i128::from(allowed)).filter(|_| is_over);
+                let most = is_over.then_some(i128::from(allowed));
                 Some((age.div_ceil(1_000_000).into(), (None, most)))
             }
             Quantity::Staleness => {
@@ -149,13 +149,13 @@ impl FactCheck<'_> {
         }
         let from = match (is_register, seen) {
             // The missed write must be provably newer than the returned value.
-            (true, []) => Some(read.invoked).filter(|_| is_shown),
+            (true, []) => is_shown.then_some(read.invoked),
             (true, [value, ..]) => {
                 let old = old.first().filter(|old| !std::ptr::eq(**old, read))?;
                 let is_before = has(old, value) && old.completed? < missed.invoked;
                 let is_known =
                     is_shown && is_before && self.possible_writers(key, value).len() == 1;
-                Some(read.invoked).filter(|_| is_known)
+                is_known.then_some(read.invoked)
             }
             // A read of a set or list took effect after the invocation of every add that it returns.
             (false, seen) => {
@@ -163,8 +163,7 @@ impl FactCheck<'_> {
                 let shown = shown.into_iter().filter(|value| !may_be_removed(value));
                 let invocations = shown
                     .filter_map(|value| Some(self.possible_writers(key, value).first()?.invoked));
-                Some(invocations.fold(read.invoked, EventStamp::max))
-                    .filter(|_| !may_be_removed(wrote))
+                (!may_be_removed(wrote)).then(|| invocations.fold(read.invoked, EventStamp::max))
             }
         }?;
         from.time.checked_sub(effect.completed?.time)

@@ -30,20 +30,10 @@ const STRONGEST: u32 = 0;
 
 /// How many indeterminate operations of each class a configuration used. Sorted by [`sort_key`],
 /// without zero counts.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct IndeterminateUse {
-    classes: SmallVec<[StepClassUse; 4]>,
+    classes: SmallVec<StepClassUse, 4>,
     total: u32,
-}
-
-impl Clone for IndeterminateUse {
-    /// Copies all classes at once, which is faster than the derived function.
-    fn clone(&self) -> Self {
-        Self {
-            classes: SmallVec::from_slice(&self.classes),
-            total: self.total,
-        }
-    }
 }
 
 impl IndeterminateUse {
@@ -214,7 +204,7 @@ const RETAINED_CAPACITY_MAX: usize = 64;
 #[derive(Debug, Default)]
 pub(super) struct Antichain {
     configs: Vec<Option<Configuration>>,
-    groups: FxHashMap<(u32, bool, u128), SmallVec<[usize; 2]>>,
+    groups: FxHashMap<(u32, bool, u128), SmallVec<usize, 2>>,
     live: usize,
     comparisons: u64,
 }
@@ -274,7 +264,7 @@ impl Antichain {
 
     pub(super) fn memory_bytes(&self) -> u64 {
         let entry = size_of::<Option<Configuration>>()
-            + size_of::<((u32, bool, u128), SmallVec<[usize; 2]>)>();
+            + size_of::<((u32, bool, u128), SmallVec<usize, 2>)>();
         (self.configs.len() * entry) as u64
     }
 

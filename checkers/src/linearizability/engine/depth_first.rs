@@ -40,7 +40,7 @@ pub(super) struct DepthFirstStrategy<'o> {
     stack: Vec<(usize, Configuration)>,
     /// The configurations at which the search has already branched. It branches whenever an
     /// operation returns that has not taken effect yet.
-    seen: FxHashMap<DominanceKey, SmallVec<[Configuration; 1]>>,
+    seen: FxHashMap<DominanceKey, SmallVec<Configuration, 1>>,
     /// Number of configurations in `seen`.
     seen_count: usize,
     steps: u64,

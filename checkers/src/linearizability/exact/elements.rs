@@ -87,7 +87,7 @@ struct PendingElementOperation {
 #[derive(Clone, Debug, Default)]
 struct ElementState {
     present: bool,
-    pending: SmallVec<[PendingElementOperation; 2]>,
+    pending: SmallVec<PendingElementOperation, 2>,
     /// Indeterminate adds and removes that have not taken effect.
     indeterminate_adds: u32,
     indeterminate_removes: u32,

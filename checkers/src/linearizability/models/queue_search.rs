@@ -79,7 +79,7 @@ struct ElementSearch<'o> {
     /// numbers of elements that its dead ends depend on, in ascending order. A number that exceeds
     /// the queue's length by one means that the dead end also depends on the queue having no
     /// further element.
-    examined: FxHashMap<u64, SmallVec<[usize; 2]>>,
+    examined: FxHashMap<u64, SmallVec<usize, 2>>,
     budget: Budget,
     steps: u64,
 }

@@ -26,7 +26,7 @@ struct ElfSection {
 }
 
 impl ElfSection {
-    fn parse(header: &[u8]) -> Self {
+    fn parse(header: &[u8; SECTION_BYTES]) -> Self {
         let field = |offset, bytes| read_le_integer(header, offset, bytes).unwrap_or(0) as usize;
         Self {
             kind: field(4, 4) as u32,
@@ -47,7 +47,7 @@ pub(super) fn read_symbol_names(program: &File) -> Option<String> {
     let header = read(0, HEADER_BYTES).filter(|header| header.starts_with(MAGIC))?;
     let count = read_le_integer(&header, 0x3c, 2)? as usize;
     let headers = read(read_le_integer(&header, 0x28, 8)?, count * SECTION_BYTES)?;
-    let sections = || headers.chunks_exact(SECTION_BYTES).map(ElfSection::parse);
+    let sections = || headers.as_chunks().0.iter().map(ElfSection::parse);
     let symbols = sections().find(|section| section.kind == SHT_DYNSYM)?;
     let names = sections().nth(symbols.link)?;
     let names = read(names.offset as u64, names.size)?;
@@ -66,13 +66,17 @@ impl VdsoImage<'_> {
         let symbols = self
             .0
             .get(symbols.offset..symbols.offset.checked_add(symbols.size)?)?;
-        let symbol = symbols.chunks_exact(SYMBOL_BYTES).find(|symbol| {
-            let offset = read_le_integer(symbol, 0, 4).unwrap_or(0) as usize;
-            names
-                .get(offset..)
-                .and_then(|rest| rest.split(|byte| *byte == 0).next())
-                == Some(name.as_bytes())
-        })?;
+        let symbol = symbols
+            .as_chunks::<SYMBOL_BYTES>()
+            .0
+            .iter()
+            .find(|&symbol| {
+                let offset = read_le_integer(symbol, 0, 4).unwrap_or(0) as usize;
+                names
+                    .get(offset..)
+                    .and_then(|rest| rest.split(|byte| *byte == 0).next())
+                    == Some(name.as_bytes())
+            })?;
         let (value, size) = (
             read_le_integer(symbol, 8, 8)?,
             read_le_integer(symbol, 16, 8)?,
@@ -96,7 +100,7 @@ impl VdsoImage<'_> {
         let headers = self.0.get(from..from.checked_add(count * SECTION_BYTES)?)?;
         self.0
             .starts_with(MAGIC)
-            .then(|| headers.chunks_exact(SECTION_BYTES).map(ElfSection::parse))
+            .then(|| headers.as_chunks().0.iter().map(ElfSection::parse))
     }
 
     /// The address to which symbols are relative: that of the first program header.

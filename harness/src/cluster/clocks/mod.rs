@@ -81,7 +81,6 @@ pub(super) use self::{
 /// On other architectures, clocks cannot be skewed.
 #[cfg(not(target_arch = "x86_64"))]
 mod unsupported {
-    use std::convert::Infallible;
     use std::process::Command;
 
     use tribunal_nemesis::context::clocks::{ClockCoverage, ClockReading, Skew};
@@ -90,7 +89,7 @@ mod unsupported {
 
     /// A placeholder for platforms without clock faults. No value of this type can exist.
     #[derive(Clone, Debug)]
-    pub(crate) struct ClockControl(Infallible);
+    pub(crate) struct ClockControl(!);
 
     impl ClockControl {
         pub(crate) fn new() -> Result<Self, String> {
@@ -124,7 +123,7 @@ mod unsupported {
         false
     }
 
-    pub(crate) struct PendingClocks(Infallible);
+    pub(crate) struct PendingClocks(!);
 
     impl PendingClocks {
         pub(crate) fn trace(_: &mut Command, clocks: &ClockControl) -> std::io::Result<Self> {

@@ -58,7 +58,10 @@ pub(super) fn canonical(path: &Path) -> io::Result<PathBuf> {
 
 /// Walks a tree without the directories of runs. These may hold copies of the tree, so each copy
 /// would be larger than the one before.
-fn walk_without_runs(source: &Path, run: &Path) -> impl Iterator<Item = walkdir::Result<DirEntry>> {
+fn walk_without_runs(
+    source: &Path,
+    run: &Path,
+) -> impl Iterator<Item = Result<DirEntry, walkdir::Error>> {
     let is_run = move |path: &Path| {
         path == run || (path.join("nodes").is_dir() && path.join("history.jsonl").is_file())
     };
@@ -99,7 +102,7 @@ pub(super) fn copy_from_host(source: &Path, copy: &Path, run: &Path) -> anyhow::
     let mut directories = Vec::new();
     for entry in walk_without_runs(source, run) {
         let entry = entry?;
-        let (from, metadata) = (entry.path(), entry.metadata()?);
+        let (from, metadata) = (entry.path(), entry.path().symlink_metadata()?);
         let mut to = copy.to_owned();
         to.extend(from.strip_prefix(source)?.components());
         if metadata.is_dir() {

@@ -72,7 +72,7 @@ impl ReaperSetup {
         Ok(mask.thread_set_mask()?)
     }
 
-    fn exec_reaper(&self, first: Pid) -> io::Result<std::convert::Infallible> {
+    fn exec_reaper(&self, first: Pid) -> io::Result<!> {
         // The program's pipes must close when it exits.
         unistd::dup2_stdin(&self.channel)?;
         unistd::dup2_stdout(&self.null)?;
@@ -83,10 +83,6 @@ impl ReaperSetup {
             REAPER_ARGUMENTS[1],
             &CString::new(first.to_string())?,
         ];
-        Ok(unistd::execve(
-            &self.program,
-            &arguments,
-            &self.environment,
-        )?)
+        unistd::execve(&self.program, &arguments, &self.environment)?
     }
 }

@@ -202,7 +202,7 @@ impl LogLimiter {
         while length > limits.uncut_size() && length - self.settled > limits.tail + slack {
             let is_overwhelmed = length - self.settled > limits.backlog;
             let goal = (self.settled + limits.batch).min(length - limits.tail);
-            self.settle_until(goal, Some(matcher).filter(|_| !is_overwhelmed))?;
+            self.settle_until(goal, (!is_overwhelmed).then_some(matcher))?;
         }
         Ok(())
     }

@@ -1,6 +1,5 @@
 //! Runs the nodes as processes on this machine, and the checkers in a child process.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use anyhow::Context as _;
@@ -224,7 +223,7 @@ async fn start_nodes(
 }
 
 /// Warns once if a node listens at another address than its own. Never returns.
-async fn warn_of_wrong_address(run: ActiveRun<'_>, cluster: &Cluster) -> Infallible {
+async fn warn_of_wrong_address(run: ActiveRun<'_>, cluster: &Cluster) -> ! {
     let plan = run.plan;
     // The check needs a timer. In the deterministic machine, that timer would change the order of
     // events, so stored runs would no longer replay.

@@ -69,7 +69,7 @@ impl PassThrough {
         }
         let path = proc_fd_path(&file);
         if let Some(mode) = changes.mode {
-            std::fs::set_permissions(&path, Permissions::from_mode(mode & 0o7777))?;
+            std::fs::set_permissions(&path, Permissions::from_mode(mode))?;
         }
         if changes.accessed.is_some() || changes.modified.is_some() {
             let times = Timestamps {

@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use fuser::{FileHandle, INodeNo, OpenAccMode, OpenFlags, WriteFlags};
+use fuser::{FileHandle, INodeNo, OpenAccMode, OpenFlags, Whence, WriteFlags};
 use rangemap::RangeSet;
 use rustix::fs::{FallocateFlags, SeekFrom};
 use rustix::io::Errno;
@@ -281,14 +281,12 @@ impl PassThrough {
     pub(super) fn seek_data_or_hole(
         &self,
         handle: FileHandle,
-        offset: i64,
-        whence: i32,
+        offset: u64,
+        whence: Whence,
     ) -> io::Result<u64> {
-        let offset = u64::try_from(offset).map_err(|_| Errno::NXIO)?;
         let to = match whence {
-            nix::libc::SEEK_DATA => SeekFrom::Data(offset),
-            nix::libc::SEEK_HOLE => SeekFrom::Hole(offset),
-            _ => return Err(Errno::INVAL.into()),
+            Whence::Data => SeekFrom::Data(offset),
+            Whence::Hole => SeekFrom::Hole(offset),
         };
         Ok(rustix::fs::seek(&self.file_for_handle(handle)?.file, to)?)
     }

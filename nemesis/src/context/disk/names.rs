@@ -330,5 +330,5 @@ fn create_file(
     configure: impl FnOnce(&mut std::fs::OpenOptions) -> &mut std::fs::OpenOptions,
 ) -> io::Result<File> {
     let mut options = std::fs::OpenOptions::new();
-    configure(options.read(true).write(true).mode(mode & 0o7777)).open(path)
+    configure(options.read(true).write(true).mode(mode)).open(path)
 }

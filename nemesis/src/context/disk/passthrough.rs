@@ -8,15 +8,15 @@ use std::ffi::OsStr;
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
-use std::time::SystemTime;
 
 use fuser::{
-    BsdFileFlags, Errno, FileAttr, FileHandle, Filesystem, FopenFlags, Generation, INodeNo,
-    InitFlags, KernelConfig, LockOwner, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate,
-    ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyLseek, ReplyOpen, ReplyStatfs,
-    ReplyWrite, ReplyXattr, Request, TimeOrNow, WriteFlags,
+    Errno, FallocateFlags, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation,
+    INodeNo, InitFlags, KernelConfig, LockOwner, Mode, OpenFlags, Owner, RenameFlags, ReplyAttr,
+    ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyLseek, ReplyOpen,
+    ReplyStatfs, ReplyWrite, ReplyXattr, Request, SecurityContext, SetAttr, Whence, WriteFlags,
+    XattrFlags,
 };
-use rustix::fs::{CWD, FileType, Mode};
+use rustix::fs::CWD;
 
 use super::attributes::{AttributeChanges, file_attributes};
 use super::directory_log::SyncScope;
@@ -27,6 +27,23 @@ use super::system_calls::FileAccess;
 use crate::lock_mutex;
 
 const GENERATION: Generation = Generation(0);
+
+fn permission_bits(mode: Mode) -> u32 {
+    mode.bits().into()
+}
+
+const fn system_file_type(kind: FileType) -> rustix::fs::FileType {
+    use rustix::fs::FileType as System;
+    match kind {
+        FileType::NamedPipe => System::Fifo,
+        FileType::CharDevice => System::CharacterDevice,
+        FileType::BlockDevice => System::BlockDevice,
+        FileType::Directory => System::Directory,
+        FileType::RegularFile => System::RegularFile,
+        FileType::Symlink => System::Symlink,
+        FileType::Socket => System::Socket,
+    }
+}
 
 fn reply_empty(result: io::Result<()>, reply: ReplyEmpty) {
     match result {
@@ -105,6 +122,8 @@ impl Filesystem for PassThrough {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
         // Older kernels lack this capability, and keep sending the extra request.
         let _ = config.add_capabilities(InitFlags::FUSE_HANDLE_KILLPRIV_V2);
+        // With this capability, a short direct write fails with `EIO`, and its parts lose their order.
+        config.remove_capabilities(InitFlags::FUSE_ASYNC_DIO);
         Ok(())
     }
 
@@ -135,33 +154,23 @@ impl Filesystem for PassThrough {
         &self,
         request: &Request,
         ino: INodeNo,
-        mode: Option<u32>,
-        uid: Option<u32>,
-        gid: Option<u32>,
-        size: Option<u64>,
-        atime: Option<TimeOrNow>,
-        mtime: Option<TimeOrNow>,
-        _ctime: Option<SystemTime>,
+        attributes: SetAttr,
         fh: Option<FileHandle>,
-        _crtime: Option<SystemTime>,
-        _chgtime: Option<SystemTime>,
-        _bkuptime: Option<SystemTime>,
-        _flags: Option<BsdFileFlags>,
         kill_suid_gid: bool,
         reply: ReplyAttr,
     ) {
         self.report_access(request.pid(), ino, FileAccess::Use);
         let changes = AttributeChanges {
-            mode,
-            uid,
-            gid,
-            length: size,
-            accessed: atime,
-            modified: mtime,
+            mode: attributes.mode.map(permission_bits),
+            uid: attributes.uid,
+            gid: attributes.gid,
+            length: attributes.size,
+            accessed: attributes.atime,
+            modified: attributes.mtime,
             clears_set_id: kill_suid_gid,
         };
         let change = || self.set_attributes(ino, fh, &changes);
-        let changed = match size {
+        let changed = match changes.length {
             Some(_) => self.perform(request.pid(), (FileCall::Truncate, &[(ino, None)]), change),
             None => change(),
         };
@@ -183,15 +192,17 @@ impl Filesystem for PassThrough {
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _umask: u32,
+        kind: FileType,
+        mode: Mode,
+        _umask: Mode,
         rdev: u32,
         owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
-        let kind = FileType::from_raw_mode(mode);
+        let (kind, mode) = (system_file_type(kind), permission_bits(mode));
         let make = |path: &Path| {
-            let mode = Mode::from_raw_mode(mode);
+            let mode = rustix::fs::Mode::from_raw_mode(mode);
             Ok(rustix::fs::mknodat(CWD, path, kind, mode, rdev.into())?)
         };
         let call = (FileCall::Create, &[(parent, Some(name))][..]);
@@ -204,11 +215,13 @@ impl Filesystem for PassThrough {
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _umask: u32,
+        mode: Mode,
+        _umask: Mode,
         owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
+        let mode = permission_bits(mode);
         let make = |path: &Path| std::fs::DirBuilder::new().mode(mode).create(path);
         let call = (FileCall::Mkdir, &[(parent, Some(name))][..]);
         let create = || self.create_entry((parent, name), (owner, mode), make);
@@ -234,6 +247,7 @@ impl Filesystem for PassThrough {
         name: &OsStr,
         target: &Path,
         owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         let make = |path: &Path| std::os::unix::fs::symlink(target, path);
@@ -298,32 +312,34 @@ impl Filesystem for PassThrough {
         request: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _umask: u32,
-        flags: i32,
+        mode: Mode,
+        _umask: Mode,
+        flags: OpenFlags,
         _kill_suid_gid: bool,
         owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
         let call = (FileCall::Create, &[(parent, Some(name))][..]);
-        let create = || self.create_and_open((parent, name), (owner, mode));
+        let create = || self.create_and_open((parent, name), (owner, permission_bits(mode)));
         let created = self.perform(request.pid(), call, create);
-        self.reply_created((request.pid(), flags), created, reply);
+        self.reply_created((request.pid(), flags.0), created, reply);
     }
 
     fn tmpfile(
         &self,
         request: &Request,
         parent: INodeNo,
-        mode: u32,
-        _umask: u32,
-        flags: i32,
+        mode: Mode,
+        _umask: Mode,
+        flags: OpenFlags,
         _kill_suid_gid: bool,
         owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
-        let created = self.create_tmpfile(parent, (owner, mode));
-        self.reply_created((request.pid(), flags), created, reply);
+        let created = self.create_tmpfile(parent, (owner, permission_bits(mode)));
+        self.reply_created((request.pid(), flags.0), created, reply);
     }
 
     fn read(
@@ -497,11 +513,12 @@ impl Filesystem for PassThrough {
         ino: INodeNo,
         name: &OsStr,
         value: &[u8],
-        flags: i32,
+        flags: XattrFlags,
         _position: u32,
+        _kill_sgid: bool,
         reply: ReplyEmpty,
     ) {
-        reply_empty(self.set_xattr(ino, name, value, flags), reply);
+        reply_empty(self.set_xattr(ino, name, value, flags.bits()), reply);
     }
 
     fn getxattr(&self, _: &Request, ino: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
@@ -523,12 +540,12 @@ impl Filesystem for PassThrough {
         fh: FileHandle,
         offset: u64,
         length: u64,
-        mode: i32,
+        mode: FallocateFlags,
         reply: ReplyEmpty,
     ) {
         self.report_access(request.pid(), ino, FileAccess::Use);
         let call = (FileCall::Fallocate, &[(ino, None)][..]);
-        let allocate = || self.allocate_range(fh, offset, length, mode);
+        let allocate = || self.allocate_range(fh, offset, length, mode.bits());
         reply_empty(self.perform(request.pid(), call, allocate), reply);
     }
 
@@ -537,12 +554,12 @@ impl Filesystem for PassThrough {
         _: &Request,
         _ino: INodeNo,
         fh: FileHandle,
-        offset: i64,
-        whence: i32,
+        offset: u64,
+        whence: Whence,
         reply: ReplyLseek,
     ) {
         match self.seek_data_or_hole(fh, offset, whence) {
-            Ok(position) => reply.offset(position.cast_signed()),
+            Ok(position) => reply.offset(position),
             Err(e) => reply.error(Errno::from(e)),
         }
     }

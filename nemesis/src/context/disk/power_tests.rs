@@ -61,6 +61,7 @@ impl Machine {
         let owner = Owner {
             uid: nix::unistd::geteuid().as_raw(),
             gid: nix::unistd::getegid().as_raw(),
+            supplementary_gid: None,
         };
         let (parent, name) = self.entry(path)?;
         match words[0] {
@@ -182,7 +183,7 @@ impl Machine {
 
     fn snapshot(&self) -> Snapshot {
         let entries = walkdir::WalkDir::new(&self.root).min_depth(1).into_iter();
-        let read = |entry: walkdir::Result<walkdir::DirEntry>| {
+        let read = |entry: Result<walkdir::DirEntry, walkdir::Error>| {
             let path = entry.unwrap().into_path();
             (
                 path.strip_prefix(&self.root).unwrap().display().to_string(),

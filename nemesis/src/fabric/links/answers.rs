@@ -33,7 +33,7 @@ impl SenderOutages {
     pub(crate) fn set_down(&self, is_down: bool, tables: &Path) {
         self.tables.get_or_init(|| tables.to_owned());
         let change = |count: u64| ((count % 2 == 1) != is_down).then_some(count + 1);
-        let _unchanged = self.changes.fetch_update(SeqCst, SeqCst, change);
+        let _unchanged = self.changes.try_update(SeqCst, SeqCst, change);
     }
 
     pub(crate) fn answers(&self) -> u64 {

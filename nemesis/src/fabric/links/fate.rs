@@ -146,11 +146,7 @@ fn corrupt_random_field(
     let mut fields = Vec::new();
     collect_scalar_fields(&mut body, None, &mut fields);
     let index = rng.next_u64() as usize % fields.len().max(1);
-    if let Some(field) = fields.into_iter().nth(index) {
-        corrupt_value(field, nodes, variant);
-    } else {
-        return None;
-    }
+    corrupt_value(fields.into_iter().nth(index)?, nodes, variant);
     message.body = serde_json::from_value(body).ok()?;
     if let Some(clocks) = clocks {
         message.body = message.body.with(CLOCKS, clocks);

@@ -35,13 +35,13 @@ pub(super) struct LoginStrike {
 impl LoginStrike {
     pub(super) fn draw(rng: &mut Pcg64Mcg) -> Option<Self> {
         use LoginFailure::{Close, Cut, Late, Silence};
-        Some(Self {
+        let strike = Self {
             // A run has few strikes, and only one may be a silence, which finds most.
             how: *[Close, Cut, Late, Silence, Silence, Silence].choose(rng)?,
             // Most logins take a single round trip, and few more than three.
             skipped: *[0, 0, 1, 2].choose(rng)?,
-        })
-        .filter(|_| rng.random())
+        };
+        rng.random::<bool>().then_some(strike)
     }
 
     /// Sets the trap now. The result carries out the strike, and returns what it has done, if a login came.

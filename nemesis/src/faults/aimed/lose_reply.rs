@@ -133,7 +133,10 @@ impl LoseReplyOptions {
             delay,
             point: None,
             exact: false,
-            retries: Some(rng.random_range(1..=RETRIES_MAX)).filter(|_| rng.random()),
+            retries: {
+                let retries = rng.random_range(1..=RETRIES_MAX);
+                rng.random::<bool>().then_some(retries)
+            },
             login: LoginStrike::draw(rng).filter(|_| self.logins && self.requests.is_all()),
         });
         Ok(injection)

@@ -12,7 +12,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json, json};
 use tribunal_results::options::OptionError;
-use walkdir::WalkDir;
+use walkdir::{Metadata, WalkDir};
 
 use crate::context::view::PRIVATE_TMP;
 
@@ -234,7 +234,7 @@ fn change_file_length(
 /// Whether a file is a copy from the host that the node has not written. It may be the node's code
 /// or configuration, whose damage no system is expected to survive. Copies keep their modification
 /// time, so they are older than the directory that was made for them.
-pub(super) fn is_unchanged_copy(dir: &Path, file: &Path, metadata: &fs::Metadata) -> bool {
+pub(super) fn is_unchanged_copy(dir: &Path, file: &Path, metadata: &Metadata) -> bool {
     let copies = dir.join(HOST_COPIES);
     let copied = || copies.symlink_metadata().and_then(|it| it.modified()).ok();
     file.starts_with(&copies) && metadata.modified().ok() < copied()

@@ -199,7 +199,7 @@ impl LockRounds {
     }
 
     fn overtime_start(&self) -> Option<Nanos> {
-        Some(self.started_at?.saturating_add(self.overtime_after?)).filter(|_| !self.is_over)
+        (!self.is_over).then_some(self.started_at?.saturating_add(self.overtime_after?))
     }
 
     /// Whether the time for new rounds is over, so that threads only finish their current one.

@@ -3,15 +3,15 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use tribunal_results::{
     Answer, Assumptions, Call, MicroOp, Operation, Outcome, ReadObservation, Scalar,
 };
 
 /// The effects of one call, in order. Nearly every call has exactly one.
-pub(super) type CallEffects<'a> = SmallVec<[CallEffect<'a>; 1]>;
+pub(super) type CallEffects<'a> = SmallVec<CallEffect<'a>, 1>;
 
-type MicroOpEffects<'a> = SmallVec<[MicroOpEffect<'a>; 2]>;
+type MicroOpEffects<'a> = SmallVec<MicroOpEffect<'a>, 2>;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum CallEffect<'a> {
@@ -181,7 +181,7 @@ pub(super) fn call_effects<'a>(call: &'a Call, assume: &Assumptions) -> CallEffe
         (Operation::Cas { key, from, .. }, Outcome::Fail(reason))
             if reason.code == "precondition-failed" =>
         {
-            CallEffect::Atomic(smallvec![MicroOpEffect::Mismatch(key, from)])
+            CallEffect::Atomic(SmallVec::from([MicroOpEffect::Mismatch(key, from)]))
         }
         (_, Outcome::Fail(_)) => return CallEffects::new(),
         (Operation::Enqueue { value, .. } | Operation::Push { value, .. }, _) => {
@@ -229,24 +229,24 @@ pub(super) fn call_effects<'a>(call: &'a Call, assume: &Assumptions) -> CallEffe
             parts => CallEffect::Atomic(parts),
         },
     };
-    smallvec![effect]
+    SmallVec::from([effect])
 }
 
 fn register_effects(call: &Call) -> MicroOpEffects<'_> {
     match (&call.operation, &call.outcome) {
         (Operation::Read { key }, Outcome::Ok(Answer::Value(seen))) => {
-            smallvec![MicroOpEffect::Value(key, seen.as_ref())]
+            SmallVec::from([MicroOpEffect::Value(key, seen.as_ref())])
         }
-        (Operation::Write { key, value }, _) => smallvec![MicroOpEffect::Set(key, value)],
-        (Operation::Cas { key, from, to }, _) => {
-            smallvec![
-                MicroOpEffect::Value(key, Some(from)),
-                MicroOpEffect::Set(key, to)
-            ]
+        (Operation::Write { key, value }, _) => SmallVec::from([MicroOpEffect::Set(key, value)]),
+        (Operation::Cas { key, from, to }, _) => SmallVec::from([
+            MicroOpEffect::Value(key, Some(from)),
+            MicroOpEffect::Set(key, to),
+        ]),
+        (Operation::Append { key, value }, _) => {
+            SmallVec::from([MicroOpEffect::Append(key, value)])
         }
-        (Operation::Append { key, value }, _) => smallvec![MicroOpEffect::Append(key, value)],
         (Operation::Elements { key }, Outcome::Ok(Answer::Values(seen))) => {
-            smallvec![MicroOpEffect::List(key, seen.iter().collect())]
+            SmallVec::from([MicroOpEffect::List(key, seen.iter().collect())])
         }
         (Operation::Txn { .. }, Outcome::Ok(Answer::Txn(micros))) => micros
             .iter()
@@ -264,17 +264,19 @@ fn register_effects(call: &Call) -> MicroOpEffects<'_> {
 /// that the key holds no register value, and that it holds no list elements.
 fn micro_op_effects(micro: &MicroOp, has_result: bool) -> MicroOpEffects<'_> {
     match micro {
-        MicroOp::Write { key, value } => smallvec![MicroOpEffect::Set(key, value)],
-        MicroOp::Append { key, value } => smallvec![MicroOpEffect::Append(key, value)],
+        MicroOp::Write { key, value } => SmallVec::from([MicroOpEffect::Set(key, value)]),
+        MicroOp::Append { key, value } => SmallVec::from([MicroOpEffect::Append(key, value)]),
         MicroOp::Read { .. } if !has_result => MicroOpEffects::new(),
         MicroOp::Read { key, seen } => match seen {
-            ReadObservation::Nothing => smallvec![
+            ReadObservation::Nothing => SmallVec::from([
                 MicroOpEffect::Value(key, None),
-                MicroOpEffect::List(key, Vec::new())
-            ],
-            ReadObservation::Value(value) => smallvec![MicroOpEffect::Value(key, Some(value))],
+                MicroOpEffect::List(key, Vec::new()),
+            ]),
+            ReadObservation::Value(value) => {
+                SmallVec::from([MicroOpEffect::Value(key, Some(value))])
+            }
             ReadObservation::List(values) => {
-                smallvec![MicroOpEffect::List(key, values.iter().collect())]
+                SmallVec::from([MicroOpEffect::List(key, values.iter().collect())])
             }
         },
     }

@@ -4,7 +4,6 @@
 //! A key whose write failed gets further writes. A fault also waits up to `timeout` for an
 //! outstanding operation whose kind has never succeeded.
 
-use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::task::Poll;
@@ -166,7 +165,7 @@ impl ObligationMonitor {
         &self,
         status: &StatusDisplay,
         faults: &FaultContext,
-    ) -> Infallible {
+    ) -> ! {
         let mut is_shown = false;
         loop {
             sleep(Duration::from_secs(1)).await;

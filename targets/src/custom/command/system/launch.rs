@@ -1,6 +1,5 @@
 //! Builds the program, arguments and files with which a node starts.
 
-use std::convert::Infallible;
 use std::path::PathBuf;
 
 use super::container::containerize;
@@ -60,7 +59,7 @@ impl CommandSystem {
         let commands = options.node_commands().map_err(|error| error.message)?;
         let own_command = CommandGroup::ordinal_of(&spec.id).and_then(|index| commands.get(index));
         let Ok(words) = match own_command {
-            Some(command) => command.to_words(|text| Ok::<_, Infallible>(fill(text))),
+            Some(command) => command.to_words(|text| Ok::<_, !>(fill(text))),
             None => Ok(fill_all(join.unwrap_or(&options.command))),
         };
         let mut words = options.locate_program(words).into_iter();
