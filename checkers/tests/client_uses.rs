@@ -379,6 +379,8 @@ fn a_client_is_stuck_only_while_another_one_works() {
         assert!(run.prober.is_client_broken(0));
         let retried = run.prober.list_broken_clients(&"n1".into(), &read(1));
         assert_eq!(retried.contains(&0), other == value(None));
+        // A search must not stop such a run at its time limit.
+        assert!(time > LIMIT || run.prober.find_suspicion(run.now).is_some());
         run.answer_as((0, of_client(0)), read(1), &value(None));
         assert!(!run.prober.is_client_broken(0));
         let (_, text) = run.judge();
@@ -498,6 +500,7 @@ fn a_hanging_call_is_blamed_only_while_others_work_and_no_fault_explains_it() {
             run.now += LIMIT / 8;
             run.answer_as((process, of_client(process)), read(1), &other);
             assert!(process > 1 || !is_stuck || run.prober.tracker().is_call_watched(0, run.now));
+            assert!(process != 4 || !is_stuck || run.prober.find_suspicion(run.now).is_some());
         }
         (run.process, run.usage) = (0, closed());
         run.record(Some("n1"), EventBody::Complete(read(1), timeout()));

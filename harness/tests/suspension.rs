@@ -74,11 +74,14 @@ fn a_stop_does_not_use_up_the_time_of_a_search() {
         // However slow the machine is, the search has had its time besides the stop, and counts no more.
         let active = started_at.elapsed() - LIMIT;
         let report: Json = serde_json::from_slice(&output.stdout).unwrap();
-        let counted = Duration::from_millis(report["duration_ms"].as_u64().unwrap());
-        assert!(
-            LIMIT <= counted && counted <= active,
-            "{counted:?} of {active:?}"
-        );
+        let duration_of =
+            |json: &Json| Duration::from_millis(json["duration_ms"].as_u64().unwrap());
+        let counted = duration_of(&report);
+        // It ends early only if another run would end more than 5 s late.
+        let runs = report["run_list"].as_array().unwrap();
+        let next_end = counted + runs.iter().map(duration_of).max().unwrap();
+        let is_used_up = LIMIT <= counted || LIMIT + Duration::from_secs(5) <= next_end;
+        assert!(is_used_up && counted <= active, "{counted:?} of {active:?}");
     }
 }
 

@@ -214,6 +214,17 @@ impl Obligations for Calls {
         Some(gap.with_subject("hanging client").with_remedy(remedy))
     }
 
+    fn list_open_outages(&self, _: &QuietPeriod) -> Vec<(Nanos, String)> {
+        let hanging = self.due.iter().filter_map(|(process, call)| {
+            let (since, _) = call.witnessed?;
+            Some((
+                since,
+                format!("p{process}'s `{}` has hung", call.class.kind),
+            ))
+        });
+        hanging.collect()
+    }
+
     fn observe_fault(&mut self, event: &FaultEvent, _: Nanos) {
         if event.phase == FaultPhase::Inject {
             self.due.clear();

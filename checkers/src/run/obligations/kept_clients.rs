@@ -170,6 +170,14 @@ impl Obligations for KeptClients {
         Some(gap.with_remedy(remedy).required())
     }
 
+    fn list_open_outages(&self, _: &QuietPeriod) -> Vec<(Nanos, String)> {
+        let broken = self.failing.iter().filter_map(|((client, kind), calls)| {
+            let (since, _) = calls.proven_span()?;
+            Some((since, format!("`{kind}` has failed for client {client}")))
+        });
+        broken.collect()
+    }
+
     fn end_call(&mut self, call: &CompletedCall<'_>) -> Vec<Outage> {
         let Some(client) = call.usage.client else {
             return Vec::new();

@@ -84,8 +84,8 @@ pub(crate) trait TrialPolicy {
         true
     }
 
-    /// Called instead of `record` for a trial that was cancelled for being late.
-    fn record_late_trial(&mut self) {}
+    /// Called instead of `record` for a trial that was cancelled, be it for being late.
+    fn record_cancelled(&mut self, _tag: Self::Tag, _is_late: bool) {}
 
     /// Whether the progress counts a trial as failed.
     fn is_failure(result: &TrialResult) -> bool {
@@ -163,7 +163,8 @@ struct RunningTrial<T> {
     /// Present if nothing of the trial is kept, so that it need not end in an orderly way.
     kill: Option<AbortHandle>,
     has_warned: bool,
-    /// Whether it showed a warning at the last tick.
+    /// Whether it showed a warning at the last tick, or at any tick since the time limit. A warning ends
+    /// when its deadline has passed, which is before the verdict.
     is_suspicious: bool,
     is_late: bool,
 }
@@ -340,7 +341,7 @@ impl TrialEngine<'_> {
             let text = (trial.request.warning_file.as_deref())
                 .and_then(|file| std::fs::read_to_string(&**file).ok());
             let warning = text.filter(|it| !it.is_empty());
-            trial.is_suspicious = warning.is_some();
+            trial.is_suspicious = warning.is_some() || (trial.is_suspicious && self.is_over());
             if let Some(warning) = warning.as_ref().filter(|_| !trial.has_warned) {
                 self.report_step(warning);
                 trial.has_warned = true;
@@ -368,9 +369,7 @@ impl TrialEngine<'_> {
         let has_verdict = !matches!(class, ResultClass::Interrupted | ResultClass::HarnessError);
         if *trial.stop.borrow() && !has_verdict && !(P::KEEPS_INTERRUPTED && self.is_stopped()) {
             result.iter().for_each(RunOutput::remove);
-            if trial.is_late {
-                policy.record_late_trial();
-            }
+            policy.record_cancelled(trial.tag, trial.is_late);
             return Flow::Continue;
         }
         let is_known = result.iter().any(|run| !run.verdict.known.is_empty());

@@ -67,8 +67,8 @@ impl TrialPolicy for LatePolicy {
         *number == 1
     }
 
-    fn record_late_trial(&mut self) {
-        self.late_trials += 1;
+    fn record_cancelled(&mut self, _: usize, is_late: bool) {
+        self.late_trials += usize::from(is_late);
     }
 }
 

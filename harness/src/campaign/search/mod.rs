@@ -200,12 +200,15 @@ impl<F: FnMut(&SearchTrial, &BehaviourCoverage) -> TrialResponse> TrialPolicy
     }
 
     fn may_run_late(&self, candidate: &Self::Tag) -> bool {
-        !self.0.decided_plans.contains(&candidate.plan_index)
+        // The deterministic machine shows no suspicions.
+        candidate.plan.deterministic.is_some()
+            || !self.0.decided_plans.contains(&candidate.plan_index)
             || self.0.planners[candidate.plan_index].needs_result_of(&candidate.plan)
     }
 
-    fn record_late_trial(&mut self) {
-        self.0.tally.stopped_runs += 1;
+    fn record_cancelled(&mut self, candidate: Self::Tag, is_late: bool) {
+        self.0.tally.stopped_runs += u64::from(is_late);
+        self.0.planners[candidate.plan_index].record_changes(&candidate.plan, None);
     }
 
     /// A run that misses a planted bug has the class of a violation, but has found nothing.

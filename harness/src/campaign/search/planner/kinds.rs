@@ -306,8 +306,14 @@ impl FaultKind {
         FaultType::of(&self.name).has(FaultEffect::ChangesVoters)
     }
 
+    /// Whether the suite lists it and it has had no effect yet, or it is an untried change of members.
+    pub(super) fn lacks_result(&self) -> bool {
+        (self.is_listed && self.is_decided.is_none())
+            || (self.changes_members() && self.is_untried())
+    }
+
     /// Whether no finished run has injected it, or has tried to.
-    pub(super) const fn is_untried(&self) -> bool {
+    const fn is_untried(&self) -> bool {
         self.is_decided.is_none() && self.misses == 0
     }
 

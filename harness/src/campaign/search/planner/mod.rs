@@ -68,6 +68,7 @@ use self::changes::ChangeTrial;
 use self::generator::ScenarioGenerator;
 use self::kinds::FaultKind;
 use self::queue::{DrawnRun, RunQueue};
+use self::reactions::can_await_failover;
 use self::sampler::Sampler;
 use self::setting_timeouts::SettingTimeouts;
 use self::space::ScenarioSpace;
@@ -116,7 +117,8 @@ pub(super) struct Planner<'a> {
     longest_recovery: Duration,
     timeouts: SettingTimeouts,
     changes: ChangeTrial,
-    has_failed_over: bool,
+    /// Whether a finished run has had a failover, or has waited for one.
+    has_awaited_failover: bool,
     /// Of the finished runs, with their starts and checks.
     shortest_run: Option<Duration>,
 }
@@ -143,7 +145,7 @@ impl<'a> Planner<'a> {
             longest_recovery: Duration::ZERO,
             timeouts: SettingTimeouts::default(),
             changes: ChangeTrial::default(),
-            has_failed_over: false,
+            has_awaited_failover: false,
             shortest_run: None,
         }
     }
@@ -162,7 +164,7 @@ impl<'a> Planner<'a> {
     /// Learns what the system can serve, and which faults have no effect.
     pub(super) fn record_verdict(&mut self, plan: &Plan, verdict: &RunVerdict) {
         self.generator.space.has_finished_run = true;
-        self.has_failed_over |= Outages::of(verdict).total().failovers > 0;
+        self.has_awaited_failover |= Outages::of(verdict).total().failovers > 0;
         if verdict.headline().is_none() {
             let recovery = Duration::from_nanos(Outages::of(verdict).total().recovery_ns);
             self.longest_recovery = self.longest_recovery.max(recovery);
@@ -200,13 +202,12 @@ impl<'a> Planner<'a> {
     /// a change of members, or with a fault that the suite lists.
     pub(super) fn needs_result_of(&self, plan: &Plan) -> bool {
         let is_first_try = |kind: &FaultKind| {
-            (kind.is_listed || kind.changes_members())
-                && kind.is_untried()
-                && plan.nemesis.kinds().any(|name| name == kind.name)
+            kind.lacks_result() && plan.nemesis.kinds().any(|name| name == kind.name)
         };
         self.generator.space.kinds.iter().any(is_first_try)
             || self.changes.is_trial(plan)
-            || (!self.has_failed_over && plan.nemesis.schedule.iter().any(ScheduleStep::has_until))
+            || (!self.has_awaited_failover
+                && plan.nemesis.schedule.iter().any(ScheduleStep::has_until))
     }
 
     /// Learns which nodes write files.
@@ -220,6 +221,10 @@ impl<'a> Planner<'a> {
         let space = &mut self.generator.space;
         space.lease = space.lease.or_else(|| find_lease(history));
         self.timeouts.record(plan, history);
+        self.has_awaited_failover |= history.fault_spans().iter().any(|span| {
+            let step = plan.nemesis.schedule.get(span.id as usize);
+            span.skipped.is_none() && step.is_some_and(ScheduleStep::has_until)
+        });
         self.queue
             .reactions
             .record_history(plan, history, &mut self.generator.space);
@@ -300,9 +305,7 @@ impl<'a> Planner<'a> {
     /// A required gap if a slow cluster has not had the time for a single failover.
     pub(super) fn find_failover_gap(&self) -> Option<Gap> {
         let space = &self.generator.space;
-        let is_missed = space.is_slow()
-            && !self.has_failed_over
-            && self.queue.reactions.lacks_first_failover(space);
+        let is_missed = space.is_slow() && !self.has_awaited_failover && can_await_failover(space);
         is_missed.then(|| {
             Gap::new(GapKind::NoFailover, "no run has waited for a failover")
                 .with_remedy(MORE_TIME)

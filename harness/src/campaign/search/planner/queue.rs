@@ -34,7 +34,8 @@ pub(super) struct DrawnRun {
 /// What a kind of run has had so far.
 struct Account {
     kind: &'static RunKind,
-    runs: u32,
+    has_begun: bool,
+    has_finished_run: bool,
     /// The seconds of its runs, each multiplied by one more than `stale_runs` was at its start.
     charged: f64,
     /// The number of its last runs that have shown no new behaviour.
@@ -52,7 +53,8 @@ impl RunQueue {
     pub(super) fn new() -> Self {
         let accounts = RUN_KINDS.iter().map(|kind| Account {
             kind,
-            runs: 0,
+            has_begun: false,
+            has_finished_run: false,
             charged: 0.0,
             stale_runs: 0,
         });
@@ -63,11 +65,13 @@ impl RunQueue {
         }
     }
 
-    /// Names the reported kinds that could have a run now, but have had none.
+    /// Names the reported kinds that could have a run now, but have finished none.
     pub(super) fn list_missed(&self, generator: &mut ScenarioGenerator<'_>) -> Vec<&'static str> {
         let mut reactions = ReactionPlanner::default();
-        let missed = self.accounts.iter().filter(|Account { kind, runs, .. }| {
-            kind.is_reported && *runs == 0 && kind.try_draw(generator, &mut reactions).is_some()
+        let missed = self.accounts.iter().filter(|account| {
+            account.kind.is_reported
+                && !account.has_finished_run
+                && account.kind.try_draw(generator, &mut reactions).is_some()
         });
         missed.map(|account| account.kind.name).collect()
     }
@@ -76,6 +80,7 @@ impl RunQueue {
     pub(super) fn record_run(&mut self, kind: &str, overtime: Duration, is_novel: bool) {
         let mut accounts = self.accounts.iter_mut();
         if let Some(account) = accounts.find(|account| account.kind.name == kind) {
+            account.has_finished_run = true;
             account.charged += overtime.as_secs_f64();
             account.stale_runs = match is_novel {
                 true => 0,
@@ -91,14 +96,14 @@ impl RunQueue {
             OVERTAKING if has_turn => 0.0,
             _ => (account.charged + TIME.1 / 2.0) / (account.kind.share)(&generator.space),
         };
-        let is_open = |account: &&mut Account| account.runs == 0 || !account.kind.is_once;
+        let is_open = |account: &&mut Account| !account.has_begun || !account.kind.is_once;
         let mut due = Vec::from_iter(self.accounts.iter_mut().filter(is_open));
         due.sort_by(|first, second| find_backlog(first).total_cmp(&find_backlog(second)));
         for account in due {
             generator.sampler.widening = 1.0 + f64::from(account.stale_runs) / 3.0;
             if let Some(scenario) = account.kind.try_draw(generator, &mut self.reactions) {
                 let seconds = scenario.load.map_or(0.0, |load| load.time.0.as_secs_f64());
-                account.runs += 1;
+                account.has_begun = true;
                 account.charged += seconds * f64::from(1 + account.stale_runs);
                 let kind = account.kind.name;
                 return DrawnRun { kind, scenario };

@@ -242,8 +242,23 @@ fn the_leader_is_cut_off_early_with_each_value_of_a_setting() {
 }
 
 #[test]
+fn a_slow_cluster_does_not_pass_until_a_run_has_waited_for_its_failover() {
+    let target = "{ type: command, options: { command: [db], status: [role], client: { adapter: [client] } } }";
+    let mut plan = auto_plan(target, 3);
+    plan.origin.profile = Some(SystemProfile::default());
+    let mut planner = Planner::new(&plan, 1);
+    planner.generator.space.startup = 60.0;
+    let run = planner
+        .next_run(&BehaviourCoverage::default(), Duration::from_secs(60))
+        .plan;
+    assert!(planner.needs_result_of(&run) && planner.find_failover_gap().is_some());
+    planner.record_history(&run, &history_of_wait(&run, 30, &Json::Null));
+    assert!(!planner.needs_result_of(&run) && planner.find_failover_gap().is_none());
+}
+
+#[test]
 fn a_scenario_that_applies_is_a_gap_until_it_has_had_a_run() {
-    let find_gap = |has_files: bool, runs: usize, seconds: u64| {
+    let find_gap = |has_files: bool, runs: usize, seconds: u64, stopped_kind: &str| {
         let target = "{ type: command, options: { command: [db], status: [role],
             client: { adapter: [client] } } }";
         let mut plan = auto_plan(target, 3);
@@ -259,10 +274,13 @@ fn a_scenario_that_applies_is_a_gap_until_it_has_had_a_run() {
         });
         let mut planner = Planner::new(&plan, 1);
         for _ in 0..runs {
-            let run = planner
-                .next_run(&BehaviourCoverage::default(), Duration::from_secs(60))
-                .plan;
+            let PlannedRun {
+                plan: run, kind, ..
+            } = planner.next_run(&BehaviourCoverage::default(), Duration::from_secs(60));
             planner.record_verdict(&run, &RunVerdict::default());
+            if kind != stopped_kind {
+                planner.record_cost(kind, &run, Duration::ZERO, true);
+            }
             if !run.nemesis.schedule.is_empty() {
                 planner.record_history(&run, &history_of_wait(&run, seconds, &Json::Null));
             }
@@ -272,16 +290,20 @@ fn a_scenario_that_applies_is_a_gap_until_it_has_had_a_run() {
     let prefix = "scenarios that were not tested: late messages to a deposed leader, \
         a partition that follows the leader";
     assert_eq!(
-        find_gap(true, 2, 1),
+        find_gap(true, 2, 1, ""),
         format!("{prefix}, truncated replies, brief power failures, a stalled disk")
     );
     assert_eq!(
-        find_gap(false, 2, 1),
+        find_gap(false, 2, 1, ""),
         format!("{prefix}, truncated replies")
     );
-    assert_eq!(find_gap(true, 30, 1), "");
+    assert_eq!(find_gap(true, 30, 1, ""), "");
+    assert_eq!(
+        find_gap(true, 30, 1, "a stalled disk"),
+        "scenarios that were not tested: a stalled disk"
+    );
     // Not even one move fits into the time.
-    assert_eq!(find_gap(true, 30, 30), prefix);
+    assert_eq!(find_gap(true, 30, 30, ""), prefix);
 }
 
 /// A run in which n2 is elected after 0.5 s, but acknowledges its first write only after 3 s.

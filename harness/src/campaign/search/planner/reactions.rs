@@ -54,6 +54,13 @@ impl ScenarioGenerator<'_> {
     }
 }
 
+/// Whether the system has a leader that a round could strike.
+pub(super) fn can_await_failover(space: &ScenarioSpace<'_>) -> bool {
+    (space.has_leader || space.has_primary())
+        && space.may_await_reactions()
+        && (list_rounds(space).iter()).any(|fixed| fixed.round.aim == Aim::Leader)
+}
+
 #[derive(Default)]
 pub(super) struct ReactionPlanner {
     run_counts: BTreeMap<RoundKey, usize>,
@@ -62,18 +69,6 @@ pub(super) struct ReactionPlanner {
 }
 
 impl ReactionPlanner {
-    /// Whether the system has a leader that a round could strike, but none has begun.
-    pub(super) fn lacks_first_failover(&self, space: &ScenarioSpace<'_>) -> bool {
-        let mut rounds = list_rounds(space);
-        rounds.retain(|it| it.round.aim == Aim::Leader);
-        (space.has_leader || space.has_primary())
-            && space.may_await_reactions()
-            && !rounds.is_empty()
-            && rounds
-                .iter()
-                .all(|round| !self.run_counts.contains_key(&round.key))
-    }
-
     /// Whether a current run is about to show for the first time how long a silent leader lasts.
     pub(super) fn is_measuring_failover(&self, space: &ScenarioSpace<'_>) -> bool {
         space.expect_failover().is_none()
@@ -162,7 +157,8 @@ impl ReactionPlanner {
 
     /// How long a round may wait for a failover. The first is worth more time than the search has.
     fn limit_wait(&self, space: &ScenarioSpace<'_>, available: Duration) -> Duration {
-        if self.lacks_first_failover(space) {
+        let is_failover = |key: &RoundKey| FIXED_ROUNDS[key.index].aim == Aim::Leader;
+        if can_await_failover(space) && !self.run_counts.keys().any(is_failover) {
             return REACTION_MAX;
         }
         available.clamp(SERVICE_TIME, REACTION_MAX)
