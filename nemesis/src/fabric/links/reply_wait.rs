@@ -9,9 +9,12 @@ use super::link::Link;
 use super::waits::{UnansweredRequest, WaitEnd};
 use crate::lock_mutex;
 
-/// The first and the latest request that have no reply.
 #[derive(Debug, Default)]
-pub(crate) struct ReplyWait(Option<[Arc<UnansweredRequest>; 2]>);
+pub(crate) struct ReplyWait {
+    /// The first and the latest request that have no reply.
+    unanswered: Option<[Arc<UnansweredRequest>; 2]>,
+    has_had_reply: bool,
+}
 
 impl ReplyWait {
     /// Notes bytes from the side that has opened the connection. A wait begins only while a fault may keep
@@ -26,27 +29,35 @@ impl ReplyWait {
         let is_impaired = |link: &Link| !link.current_rule().is_transparent();
         let is_obstructed =
             is_impaired(requests) || is_impaired(replies) || replies.sender.is_down();
-        if self.0.is_none() && !is_obstructed {
+        if self.unanswered.is_none() && !is_obstructed {
             return;
         }
         let latest = Arc::new(UnansweredRequest {
             name: name(),
             sent: Instant::now(),
         });
-        lock_mutex(&requests.waits).record_request(bytes, &latest);
-        let first = self.0.take().map(|[first, _]| first);
-        self.0 = Some([first.unwrap_or_else(|| Arc::clone(&latest)), latest]);
+        // Equal messages on a one-way stream are heartbeats.
+        if self.has_had_reply || self.unanswered.is_none() {
+            lock_mutex(&requests.waits).record_request(bytes, &latest);
+        }
+        let first = self.unanswered.take().map(|[first, _]| first);
+        self.unanswered = Some([first.unwrap_or_else(|| Arc::clone(&latest)), latest]);
     }
 
-    /// Ends the wait without a measurement, as when the server has answered or has closed the connection.
+    pub(crate) fn record_reply(&mut self) {
+        self.has_had_reply = true;
+        self.cancel();
+    }
+
+    /// Ends the wait without a measurement, as when the server has closed the connection.
     pub(crate) fn cancel(&mut self) {
-        self.0 = None;
+        self.unanswered = None;
     }
 
     /// Notes that the side that has opened the connection closes it.
     pub(crate) fn record_close(&mut self, requests: &Link) {
         // A sender that has gone on writing was not waiting, as on a one-way stream.
-        if let Some([first, latest]) = self.0.take()
+        if let Some([first, latest]) = self.unanswered.take()
             && latest.sent - first.sent <= first.sent.elapsed() / 10
         {
             lock_mutex(&requests.waits).record_end(&first, WaitEnd::Closed);
@@ -75,7 +86,7 @@ mod tests {
         for step in script.bytes() {
             match step {
                 b'|' => replies.set_rule("partition", LinkRule::cut()),
-                b'!' => connections[0].cancel(),
+                b'!' => connections[0].record_reply(),
                 b'#' => connections[0].record_close(&requests),
                 b'+' => connections.reverse(),
                 b'.' => {}
@@ -101,7 +112,8 @@ mod tests {
             ("a..#", vec![]),
             ("|a!.#", vec![]),
             ("|abc#", vec![]),
-            ("|a.a.a", vec![(Repeated, 200), (Repeated, 200)]),
+            ("!|a.a.a", vec![(Repeated, 200), (Repeated, 200)]),
+            ("|a.a.a", vec![]),
             ("|a+.a", vec![(Repeated, 300)]),
             ("|a#+a", vec![(Closed, 100)]),
             ("|a!+a", vec![]),

@@ -451,7 +451,7 @@ impl<'a> Pump<'a> {
         self.link.record_delivery(byte_count);
         lock_mutex(&self.link.waits).record_arrival();
         if self.speaker == Speaker::Server {
-            lock_mutex(&self.shared.wait).cancel();
+            lock_mutex(&self.shared.wait).record_reply();
         }
     }
 

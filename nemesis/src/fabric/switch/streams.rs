@@ -168,7 +168,9 @@ impl StreamTable {
         };
         let is_close = segment.has_flag(flag::FIN) || segment.has_flag(flag::RST);
         let is_impaired = !rule.is_transparent() || !reverse.current_rule().is_transparent();
-        if is_impaired || (end != stream.client_end && (is_close || !payload.is_empty())) {
+        if end != stream.client_end && !payload.is_empty() {
+            stream.wait.record_reply();
+        } else if is_impaired || (end != stream.client_end && is_close) {
             stream.wait.cancel();
         } else if is_close {
             stream.wait.record_close(forward);
