@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tribunal_nemesis::schedule::FaultSetting;
 use tribunal_results::OperationKind;
+use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::history::holds::HeldUntil;
 use tribunal_results::history::times::REACTION_MAX;
 use tribunal_results::options::HumanDuration;
@@ -239,10 +240,25 @@ impl Plan {
         }
     }
 
+    /// A library may rightly wait longer for a silent login than the short default of `recovery`.
+    fn spare_logins_if_impatient(&mut self) {
+        let is_patient = self.origin.is_stated(Setting::Recovery) || self.may_raise_recovery();
+        if is_patient || !self.shape().client.has_adapter {
+            return;
+        }
+        let entries = self.nemesis.entries_mut();
+        for entry in entries.filter(|entry| entry.fault_type() == FaultType::LoseReply) {
+            if let Some(options) = entry.options.as_object_mut() {
+                options.entry("logins").or_insert(false.into());
+            }
+        }
+    }
+
     /// Chooses the settings that the suite leaves open, and drops faults that the workload's locks need not
     /// survive. Returns a message that lists the values which the baseline has changed, if there are any.
     pub(crate) fn derive_settings(&mut self) -> Option<String> {
         self.adapt_to_locks();
+        self.spare_logins_if_impatient();
         self.derive_cross_node_reads();
         let before = describe_measurable_settings(self);
         if let Some(profile) = self.origin.profile.clone() {
@@ -307,6 +323,24 @@ mod tests {
                 2 * queue_time <= plan.timeout.0 && 3 * plan.timeout.0 <= plan.recovery.0,
                 "{plan:?}"
             );
+        }
+    }
+
+    #[test]
+    fn logins_fail_only_if_the_deadline_is_long_or_stated() {
+        for (has_baseline, stated, is_spared) in [
+            (true, None, false),
+            (false, Some(Setting::Recovery), false),
+            (false, None, true),
+        ] {
+            let mut plan = Plan::from_yaml(
+                "{ target: { type: command, options: { command: [db], client: { adapter: [client] } } },
+                   workload: { type: register }, nemesis: { faults: [{ type: lose-reply }] } }",
+            );
+            plan.origin.profile = has_baseline.then(SystemProfile::default);
+            plan.origin.stated = stated.into_iter().collect();
+            plan.derive_settings();
+            assert_eq!(plan.nemesis.faults[0].options["logins"] == false, is_spared);
         }
     }
 

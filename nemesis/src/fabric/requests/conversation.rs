@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 use tribunal_results::NodeId;
 use tribunal_results::history::request::{ObservedRequest, RequestKind};
 use tribunal_targets::target::clock::RunClock;
@@ -18,7 +19,7 @@ use tribunal_targets::target::network::CLIENTS;
 use super::held::{HeldMessage, RequestIdentity};
 use super::last_request::LastRequest;
 use super::log::RequestLog;
-use super::logins::LoginTrap;
+use super::logins::{LoginReply, LoginTrap};
 use super::parser::{
     ParsedRequest, PathNamer, Protocol, ReplyStart, RequestParser, SecretMask, is_client_hello,
 };
@@ -96,6 +97,7 @@ pub(crate) struct Conversation {
     site: Site,
     server: NetworkAddress,
     number: u32,
+    opened: Instant,
     client_reads: usize,
     has_server_spoken: bool,
     /// Whether the server has spoken first.
@@ -124,6 +126,7 @@ impl Conversation {
             observer: Arc::clone(observer),
             site,
             server,
+            opened: Instant::now(),
             client_reads: 0,
             has_server_spoken: false,
             has_greeting: false,
@@ -368,6 +371,12 @@ impl Conversation {
                 && (self.has_greeting || LOGIN_COMMANDS.contains(&&*request.name)))
     }
 
+    /// Tells a login apart from the settings that follow it. An unknown protocol shows no settings.
+    fn is_authentication(&self, request: &ParsedRequest) -> bool {
+        let is_named = |command: &&str| command.eq_ignore_ascii_case(&request.name);
+        self.parser.protocol() == Protocol::Unknown || LOGIN_COMMANDS.iter().any(is_named)
+    }
+
     /// Offers a range of the pending requests, until one hits a trap.
     fn offer(&self, range: Range<usize>, moment: Moment, reply: &[u8]) -> Option<PendingDecision> {
         // Anywhere else, a forged response would become part of a real one.
@@ -420,8 +429,16 @@ impl Conversation {
                 }
             };
             let is_login = !self.is_logged_in && self.site.from.as_deref() == Some(CLIENTS);
+            let hold_login = || LoginReply {
+                held: hold(),
+                is_authentication: self.is_authentication(request),
+            };
             let is_taken = moment == Moment::After
-                && ((is_login && self.observer.logins.offer(&mut hold))
+                && ((is_login
+                    && self
+                        .observer
+                        .logins
+                        .offer(&self.site, self.opened, hold_login))
                     || self.observer.retries.offer(&identity, &mut hold));
             if !is_taken {
                 self.observer.table.offer(&occurrence, hold);
@@ -513,6 +530,39 @@ mod tests {
             Vec::from_iter(entries),
             [("INCR n:*", true, true), ("GET n:*", false, false)]
         );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_the_login_of_a_new_connection_on_the_struck_link_may_fall_silent() {
+        let observer = Arc::<RequestObserver>::default();
+        let connect = |node: &str| {
+            let site = Site {
+                from: Some(CLIENTS.into()),
+                node: node.into(),
+            };
+            Conversation::new(&observer, site, logged_conversation().server)
+        };
+        let exchange = |conversation: &mut Conversation, command: &str| {
+            let request = format!("*2\r\n$4\r\n{command}\r\n$1\r\nx\r\n");
+            conversation.hear(Speaker::Client, request.as_bytes(), true);
+            conversation.hear(Speaker::Server, b"+OK\r\n", true)
+        };
+        observer.observe();
+        let mut old = connect("db");
+        exchange(&mut old, "AUTH");
+        let request = "*2\r\n$4\r\nINCR\r\n$1\r\nx\r\n";
+        let lost = hear_in_trap(&mut connect("db"), Speaker::Client, request, "INCR").await;
+        tokio::time::advance(std::time::Duration::from_secs(1)).await;
+        for (command, is_authentication) in [("AUTH", true), ("PING", false)] {
+            let mut trap = observer.logins.arm(&lost.held, 0).unwrap();
+            assert!(exchange(&mut old, "PING").is_none());
+            assert!(exchange(&mut connect("cache"), command).is_none());
+            assert!(exchange(&mut connect("db"), command).is_some());
+            assert_eq!(
+                trap.try_recv().unwrap().is_authentication,
+                is_authentication
+            );
+        }
     }
 
     /// Passes bytes while a trap is set for `pattern`, and returns what it caught.

@@ -9,7 +9,7 @@ use rand_pcg::Pcg64Mcg;
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
-use crate::fabric::{ReplyLoss, RequestObserver};
+use crate::fabric::{HeldMessage, ReplyLoss, RequestObserver};
 
 /// A client under load connects again within this time.
 const RECONNECT_WAIT: Duration = Duration::from_secs(1);
@@ -49,14 +49,23 @@ impl LoginStrike {
     pub(super) fn arm(
         self,
         observer: &Arc<RequestObserver>,
+        lost: &HeldMessage,
         delay: Duration,
     ) -> impl Future<Output = Option<Self>> + use<> {
-        let (login, observer) = (observer.logins.arm(self.skipped), Arc::clone(observer));
+        let (login, observer) = (
+            observer.logins.arm(lost, self.skipped),
+            Arc::clone(observer),
+        );
         async move {
-            let held = timeout(RECONNECT_WAIT + delay, login?).await.ok()?.ok()?;
+            let reply = timeout(RECONNECT_WAIT + delay, login?).await.ok()?.ok()?;
+            let held = reply.held;
             held.has_connection().then_some(())?;
             let how = match self.how {
-                LoginFailure::Silence if !observer.logins.take_silence() => LoginFailure::Close,
+                LoginFailure::Silence
+                    if !(reply.is_authentication && observer.logins.take_silence()) =>
+                {
+                    LoginFailure::Close
+                }
                 how => how,
             };
             match how {

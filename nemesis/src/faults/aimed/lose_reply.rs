@@ -319,7 +319,8 @@ fn prepare_strike(
         let retries = lose_retries((&planned, loss), &held, context, progress.clone());
         // Each of its two waits may last as long as the delay.
         let login_delay = delay.0.min(DELAY_MAX / 3);
-        let login = (planned.login).map(|login| login.arm(&context.fabric.requests, login_delay));
+        let login =
+            (planned.login).map(|login| login.arm(&context.fabric.requests, &held, login_delay));
         async move {
             if !held.has_connection() {
                 let reason = "the connection ended before its reply was lost";
