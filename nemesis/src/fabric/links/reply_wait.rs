@@ -76,7 +76,7 @@ mod tests {
     use crate::fabric::{EndedWait, LinkRule};
 
     /// Plays a script in steps of 100 ms. `|` cuts the replies, a letter is a request, `!` a reply, `#` a
-    /// close, and `+` turns to the other connection. Returns the waits and the silences.
+    /// close, and `+` turns to the other connection. `=` sends `a` on both. Returns the waits and the silences.
     async fn play(script: &str) -> (Vec<EndedWait>, Vec<(Nanos, Nanos)>) {
         let pair = ("a".into(), "b".into());
         let factory = LinkFactory::new(Default::default(), Vec::new(), 1).unwrap();
@@ -89,6 +89,8 @@ mod tests {
                 b'!' => connections[0].record_reply(),
                 b'#' => connections[0].record_close(&requests),
                 b'+' => connections.reverse(),
+                b'=' => (connections.iter_mut())
+                    .for_each(|wait| wait.record_request(&requests, &replies, b"a", || None)),
                 b'.' => {}
                 _ => {
                     connections[0].record_request(&requests, &replies, &[step], || None);
@@ -114,6 +116,7 @@ mod tests {
             ("|abc#", vec![]),
             ("!|a.a.a", vec![(Repeated, 200), (Repeated, 200)]),
             ("|a.a.a", vec![]),
+            ("!|=.a.a", vec![]),
             ("|a+.a", vec![(Repeated, 300)]),
             ("|a#+a", vec![(Closed, 100)]),
             ("|a!+a", vec![]),

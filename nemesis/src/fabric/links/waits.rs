@@ -1,7 +1,7 @@
 //! Times what shows the timeouts of a system: how long a sender waits for a reply that a fault keeps from it,
 //! and when a link is silent.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -57,6 +57,8 @@ pub(super) struct UnansweredRequest {
 pub(crate) struct WaitLog {
     /// By the hashes of their bytes. A request is dropped when it is answered or its connection ends.
     unanswered: HashMap<u64, Weak<UnansweredRequest>>,
+    /// The hashes that came twice at once. Several callers send those requests, so none is a retry.
+    common: HashSet<u64>,
     waits: Vec<EndedWait<Instant>>,
     first_arrival: Option<Instant>,
     last_arrival: Option<Instant>,
@@ -96,7 +98,13 @@ impl WaitLog {
         }
         let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(bytes);
         let earlier = self.unanswered.insert(hash, Arc::downgrade(request));
-        if let Some(earlier) = earlier.and_then(|request| request.upgrade()) {
+        let Some(earlier) = earlier.and_then(|request| request.upgrade()) else {
+            return;
+        };
+        if earlier.sent.elapsed() < DURATION_MIN && self.common.len() < ENTRIES_MAX {
+            self.common.insert(hash);
+        }
+        if !self.common.contains(&hash) {
             self.record_end(&earlier, WaitEnd::Repeated);
         }
     }
