@@ -371,7 +371,7 @@ impl Conversation {
                 && (self.has_greeting || LOGIN_COMMANDS.contains(&&*request.name)))
     }
 
-    /// Tells a login apart from the settings that follow it. An unknown protocol shows no settings.
+    /// Whether this is the login itself, and no setting that follows it. An unknown protocol shows no settings.
     fn is_authentication(&self, request: &ParsedRequest) -> bool {
         let is_named = |command: &&str| command.eq_ignore_ascii_case(&request.name);
         self.parser.protocol() == Protocol::Unknown || LOGIN_COMMANDS.iter().any(is_named)

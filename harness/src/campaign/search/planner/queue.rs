@@ -34,7 +34,7 @@ pub(super) struct DrawnRun {
 /// What a kind of run has had so far.
 struct Account {
     kind: &'static RunKind,
-    has_begun: bool,
+    has_started: bool,
     has_finished_run: bool,
     /// The seconds of its runs, each multiplied by one more than `stale_runs` was at its start.
     charged: f64,
@@ -53,7 +53,7 @@ impl RunQueue {
     pub(super) fn new() -> Self {
         let accounts = RUN_KINDS.iter().map(|kind| Account {
             kind,
-            has_begun: false,
+            has_started: false,
             has_finished_run: false,
             charged: 0.0,
             stale_runs: 0,
@@ -96,14 +96,14 @@ impl RunQueue {
             OVERTAKING if has_turn => 0.0,
             _ => (account.charged + TIME.1 / 2.0) / (account.kind.share)(&generator.space),
         };
-        let is_open = |account: &&mut Account| !account.has_begun || !account.kind.is_once;
+        let is_open = |account: &&mut Account| !account.has_started || !account.kind.is_once;
         let mut due = Vec::from_iter(self.accounts.iter_mut().filter(is_open));
         due.sort_by(|first, second| find_backlog(first).total_cmp(&find_backlog(second)));
         for account in due {
             generator.sampler.widening = 1.0 + f64::from(account.stale_runs) / 3.0;
             if let Some(scenario) = account.kind.try_draw(generator, &mut self.reactions) {
                 let seconds = scenario.load.map_or(0.0, |load| load.time.0.as_secs_f64());
-                account.has_begun = true;
+                account.has_started = true;
                 account.charged += seconds * f64::from(1 + account.stale_runs);
                 let kind = account.kind.name;
                 return DrawnRun { kind, scenario };
