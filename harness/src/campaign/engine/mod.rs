@@ -84,7 +84,7 @@ pub(crate) trait TrialPolicy {
         true
     }
 
-    /// Called instead of `record` for a trial that was cancelled, be it for being late.
+    /// Called instead of `record` for a trial that was cancelled before it had a verdict.
     fn record_cancelled(&mut self, _tag: Self::Tag, _is_late: bool) {}
 
     /// Whether the progress counts a trial as failed.
