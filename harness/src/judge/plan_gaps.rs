@@ -102,8 +102,23 @@ pub(crate) fn find_static_gaps(plan: &Plan) -> impl Iterator<Item = Gap> {
         find_fixed_members(plan),
         unused_reads,
         find_uncancelled_updates(plan),
+        find_spared_logins(plan),
     ];
     gaps.into_iter().flatten()
+}
+
+fn find_spared_logins(plan: &Plan) -> Option<Gap> {
+    let steps = plan.nemesis.schedule.iter();
+    let mut scheduled = steps.filter_map(ScheduleStep::drawn_fault);
+    let are_spared = plan.nemesis.faults.iter().any(FaultPlan::spares_logins)
+        || scheduled.any(|fault| fault.spares_logins());
+    (are_spared && plan.shape().client.has_adapter).then(|| {
+        let text = "`lose-reply` spares logins, so a client that hangs in one goes unnoticed";
+        // Saved failures compare the gaps of the more specific kinds, and older ones have struck no login.
+        Gap::new(GapKind::Other, text)
+            .with_subject("spared logins")
+            .with_remedy("set `recovery` above the client's login timeout, and leave `logins` on")
+    })
 }
 
 /// The driver keeps one object free of cancelled updates, which could explain a loss.
@@ -417,4 +432,28 @@ pub(crate) fn shared_listener_gap() -> Gap {
     Gap::new(GapKind::UnusedFault, "a `connect` across a partition succeeded at the node's shared proxy, so a missing connect timeout was not tested")
         .with_subject("hanging connect")
         .with_remedy("with `fabric: switch`, it hangs")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_spared_logins_of_an_adapter_are_a_gap() {
+        for (nemesis, has_gap) in [
+            ("faults: [{ type: lose-reply }]", false),
+            ("faults: [{ type: lose-reply, logins: false }]", true),
+            (
+                "schedule: [{ at: 1s, type: lose-reply, logins: false }]",
+                true,
+            ),
+        ] {
+            let plan = Plan::from_yaml(&format!(
+                "{{ target: {{ type: command, options: {{ command: [db], client: {{ adapter: [client] }} }} }},
+                    workload: {{ type: register }}, nemesis: {{ {nemesis} }} }}"
+            ));
+            let is_reported = find_static_gaps(&plan).any(|gap| gap.text.contains("login"));
+            assert_eq!(is_reported, has_gap, "{nemesis}");
+        }
+    }
 }

@@ -248,9 +248,7 @@ impl Plan {
         }
         let entries = self.nemesis.entries_mut();
         for entry in entries.filter(|entry| entry.fault_type() == FaultType::LoseReply) {
-            if let Some(options) = entry.options.as_object_mut() {
-                options.entry("logins").or_insert(false.into());
-            }
+            entry.set_default(FaultSetting::Logins(false));
         }
     }
 
@@ -340,7 +338,7 @@ mod tests {
             plan.origin.profile = has_baseline.then(SystemProfile::default);
             plan.origin.stated = stated.into_iter().collect();
             plan.derive_settings();
-            assert_eq!(plan.nemesis.faults[0].options["logins"] == false, is_spared);
+            assert_eq!(plan.nemesis.faults[0].spares_logins(), is_spared);
         }
     }
 

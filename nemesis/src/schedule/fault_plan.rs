@@ -127,6 +127,7 @@ pub enum FaultSetting {
     Requests(&'static str),
     Waiter(bool),
     Down(bool),
+    Logins(bool),
 }
 
 impl FaultPlan {
@@ -257,6 +258,10 @@ impl FaultPlan {
 
     pub fn strikes_waiter(&self) -> bool {
         self.options["waiter"] == true
+    }
+
+    pub fn spares_logins(&self) -> bool {
+        self.fault_type() == FaultType::LoseReply && self.options["logins"] == false
     }
 
     /// Whether it is a command that leaves nothing to heal, such as a leadership transfer.
