@@ -45,6 +45,7 @@ async fn the_policy_the_time_limit_and_the_user_each_end_the_trials() {
 /// Runs two trials, of which only the first may end late.
 #[derive(Default)]
 struct LatePolicy {
+    request: TrialRequest,
     started: usize,
     recorded: Vec<usize>,
     late_trials: usize,
@@ -55,7 +56,7 @@ impl TrialPolicy for LatePolicy {
 
     fn next_trial(&mut self, _: Duration) -> Option<(usize, TrialRequest)> {
         self.started += 1;
-        (self.started <= 2).then(|| (self.started, TrialRequest::default()))
+        (self.started <= 2).then(|| (self.started, self.request.clone()))
     }
 
     fn record(&mut self, number: usize, _: TrialResult) -> Flow {
@@ -84,6 +85,32 @@ async fn a_trial_that_is_long_overdue_is_stopped_unless_its_policy_needs_it() {
             (policy.recorded, policy.late_trials),
             (recorded, late_trials)
         );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_trial_that_has_shown_a_warning_since_the_limit_may_finish() {
+    // The limit is at 5 s, and overdue trials are stopped at 15 s.
+    for (warning_seconds, late_trials) in [(0..3, 1), (0..8, 0), (8..12, 0), (8..60, 0)] {
+        let folder = tempfile::tempdir().unwrap();
+        let request = TrialRequest::default().showing_warnings(folder.path());
+        let mut policy = LatePolicy {
+            request: request.unwrap(),
+            ..LatePolicy::default()
+        };
+        let file = policy.request.warning_file.clone().unwrap();
+        let start = Instant::now();
+        let warn = |_| {
+            let is_shown = warning_seconds.contains(&start.elapsed().as_secs());
+            std::fs::write(&**file, if is_shown { "n1 is silent" } else { "" }).unwrap();
+        };
+        let executor = FakeExecutor::new(|_, _| (60, trial_with(ResultClass::Pass)));
+        let engine = TrialEngine {
+            on_event: &warn,
+            ..executor.engine(2)
+        };
+        engine.within(Duration::from_secs(5)).run(&mut policy).await;
+        assert_eq!(policy.late_trials, late_trials, "{warning_seconds:?}");
     }
 }
 

@@ -14,6 +14,8 @@ mod corpus;
 mod json;
 #[cfg(test)]
 mod known_issue_tests;
+#[cfg(test)]
+mod lateness_tests;
 mod learn;
 mod plan_gaps;
 mod planner;
