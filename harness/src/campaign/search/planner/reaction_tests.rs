@@ -291,7 +291,7 @@ fn a_scenario_that_applies_is_a_gap_until_it_has_had_a_run() {
         a partition that follows the leader";
     assert_eq!(
         find_gap(true, 2, 1, ""),
-        format!("{prefix}, truncated replies, brief power failures, a stalled disk")
+        format!("{prefix}, truncated replies, a stalled disk")
     );
     assert_eq!(
         find_gap(false, 2, 1, ""),

@@ -46,7 +46,7 @@ const AT_FIRST: RunKind = RunKind {
     ..DEFAULT
 };
 
-pub(super) static RUN_KINDS: [RunKind; 21] = [
+pub(super) static RUN_KINDS: [RunKind; 20] = [
     // shop: `cache_fill`.
     RunKind {
         name: "a high load",
@@ -192,15 +192,6 @@ pub(super) static RUN_KINDS: [RunKind; 21] = [
         draw: |generator, _| Some(generator.draw_catch_ups()),
         ..DEFAULT
     },
-    // etcd-raft: `vote-forgotten`.
-    RunKind {
-        name: "brief power failures",
-        is_reported: true,
-        applies_to: |space| space.may_strike_anywhere() && space.has_files() && !space.is_slow(),
-        draw: |generator, _| generator.draw_brief_power_failures(),
-        share: |_| MINOR,
-        ..DEFAULT
-    },
     // etcd 3.4.23, which revoked leases after such a stall.
     RunKind {
         name: "a stalled disk",
@@ -230,15 +221,13 @@ pub(super) static RUN_KINDS: [RunKind; 21] = [
         share: |_| MINOR,
         ..DEFAULT
     },
-    // HashiCorp Raft, whose logs diverged. This kind also has turns of its own, by the clock.
+    // HashiCorp Raft, whose logs diverged. After the first turn of its fault, this kind gets turns by the
+    // clock instead of a share.
     RunKind {
         name: OVERTAKING,
         applies_to: |space| space.may_strike_anywhere() && space.find_overtaking().is_some(),
         draw: |generator, _| generator.draw_overtaking(),
-        share: |space| {
-            let kind = space.find_overtaking().map(|index| &space.kinds[index]);
-            MINOR * kind.map_or(0.0, FaultKind::success)
-        },
+        share: |_| 0.0,
         ..DEFAULT
     },
     // etcd 3.4.7, whose member could not start after a crash during a snapshot.

@@ -62,36 +62,6 @@ pub(in crate::campaign::search) fn find_lag_gap(plan: &Plan, missed_writes: u64)
 }
 
 impl ScenarioGenerator<'_> {
-    /// One replica after another loses power at a file call, and is back before anyone takes over.
-    pub(super) fn draw_brief_power_failures(&mut self) -> Option<Scenario> {
-        let (replicas, time) = (self.space.main_replicas(), self.draw_time(TIME.1 / 2.0));
-        let fault = self
-            .space
-            .find_fault(FaultType::LoseUnsynced, replicas.first()?)?
-            .entry
-            .aimed_at(&Victims::Any);
-        let period = duration(0.5 + 2.0 * self.space.startup);
-        let starts = (2..).map(|number| duration(self.space.warm_up).0 + period.0 * number);
-        let steps = starts
-            .take_while(|it| *it + period.0 < duration(time).0)
-            .map(|at| {
-                let (mut fault, mut call) = (
-                    fault.clone(),
-                    StepEvent::matching(EventSource::FileCall, "*"),
-                );
-                (call.node, call.within) = (
-                    self.sampler.one_of("blip", &replicas).cloned(),
-                    Some(period),
-                );
-                call.count =
-                    NonZeroU64::new(self.sampler.log_uniform("blip call", (1.0, 24.0)) as u64);
-                fault.set_event(EventRole::Await, &call);
-                step(fault, at, Duration::ZERO)
-            });
-        let steps = Vec::from_iter(steps);
-        (!steps.is_empty()).then(|| self.with_suite_workload(steps, self.moderate_rate(), time))
-    }
-
     /// The disk of the node that serves stalls for longer than an election and a lease.
     pub(super) fn draw_stuck_disk(&mut self) -> Option<Scenario> {
         let space = &self.space;
