@@ -273,12 +273,16 @@ fn what_private_ports_and_views_may_have_caused_is_no_violation() {
     try: os.rename('a', 'b')
     except OSError as error: print(error, flush=True); os.abort()
 threading.Timer(1.5, rotate).start()";
+    let rename_at_end = "import signal
+def rotate(*_):
+    try: os.rename('a', 'b')
+    except OSError as error: print('panic:', error, flush=True); os._exit(0)
+signal.signal(signal.SIGTERM, rotate)";
+    let refused = exit(3, &["may have refused a call of n1"]).at_once();
     for (code, expected) in [
         (alone, exit(70, &["several listen on port 7100"])),
-        (
-            rename,
-            exit(3, &["may have refused a call of n1"]).at_once(),
-        ),
+        (rename, refused),
+        (rename_at_end, refused),
     ] {
         let run = Run::new();
         let mut plan = plan_with(&run, 2, json!({ "ON_START": code, "PEER_PORT": "0" }));

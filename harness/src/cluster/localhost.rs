@@ -51,18 +51,31 @@ impl ClusterNode {
 }
 
 impl Cluster {
-    /// The gaps that follow from how the nodes have used their ports and files so far.
-    pub(crate) fn find_localhost_gaps(&self) -> Vec<Gap> {
-        let mut gaps = Vec::new();
+    /// Tells the mirrors of the problems that only running nodes show.
+    pub(crate) fn check_mirrors(&self) {
         if let Some(mirrors) = self.context.mirrors() {
             self.report_unseen_listeners(mirrors);
             self.report_separated_nodes(mirrors);
+        }
+    }
+
+    /// How mirrored ports and views may have made the nodes fail so far.
+    pub(crate) fn find_isolation_gaps(&self) -> Vec<Gap> {
+        let mut gaps = Vec::new();
+        if let Some(mirrors) = self.context.mirrors() {
             let problems = mirrors.problems();
             if !problems.is_empty() {
                 let gap = Gap::new(GapKind::NoVerdict, problems.join("; "));
                 gaps.push(gap.with_subject(BROKEN_MIRRORS).required());
             }
         }
+        gaps.extend(self.nodes.iter().find_map(|node| node.find_distortion()));
+        gaps
+    }
+
+    /// The gaps that follow from the files that the nodes have written so far.
+    pub(crate) fn find_file_gaps(&self) -> Vec<Gap> {
+        let mut gaps = Vec::new();
         if let Some(files) =
             self.describe_files(|view| view.files.list_old_data().unwrap_or_default())
         {
@@ -81,7 +94,6 @@ impl Cluster {
             let gap = Gap::new(GapKind::Unchecked, text).with_subject("outside files");
             gaps.push(gap.with_remedy("if they hold the node's state, move them into the project"));
         }
-        gaps.extend(self.nodes.iter().find_map(|node| node.find_distortion()));
         gaps
     }
 
@@ -133,7 +145,8 @@ impl Cluster {
 
     /// What may explain that the nodes have not formed a cluster.
     pub(crate) fn list_startup_hints(&self) -> Vec<String> {
-        let mut hints = Vec::from_iter(self.find_localhost_gaps().iter().map(Gap::to_string));
+        let gaps = [self.find_isolation_gaps(), self.find_file_gaps()].concat();
+        let mut hints = Vec::from_iter(gaps.iter().map(Gap::to_string));
         let private = self
             .context
             .mirrors()

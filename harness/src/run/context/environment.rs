@@ -40,8 +40,8 @@ pub(crate) trait Deployment: Send + Sync {
 
     fn inspect(&self) -> Pending<'_, DeploymentFindings>;
 
-    /// Releases whatever was set up, and returns the errors.
-    fn stop(self: Box<Self>, dir: &RunDir) -> Pending<'_, Vec<String>>;
+    /// Releases whatever was set up.
+    fn stop(self: Box<Self>, dir: &RunDir) -> Pending<'_, Teardown>;
 }
 
 /// Finds a reason to abandon a start-up, so that the recording is repeated on another network.
@@ -88,10 +88,18 @@ pub(crate) struct DeploymentFindings {
     /// Why the start-up was given up in favour of the switch.
     pub(crate) abandoned: Option<String>,
     pub(crate) channels: ChannelFindings,
-    /// The gaps of mirrored ports and of views of the project.
+    /// The gaps that follow from the files that nodes have written.
     pub(crate) gaps: Vec<Gap>,
     /// What may explain it if the system has not worked.
     pub(crate) hints: Vec<String>,
+}
+
+/// What is known only once everything has stopped.
+#[derive(Default)]
+pub(crate) struct Teardown {
+    pub(crate) errors: Vec<String>,
+    /// How mirrored ports and views may have made nodes fail, which they can until they have stopped.
+    pub(crate) gaps: Vec<Gap>,
 }
 
 /// What one recording sees of its run. Steps 2 to 5 pass it on, and cannot change the run.

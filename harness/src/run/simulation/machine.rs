@@ -20,7 +20,7 @@ use crate::judge::child::judge_in_place;
 use crate::program::lock;
 use crate::record;
 use crate::run::context::environment::{
-    ActiveRun, Deployed, Deployment, DeploymentFindings, Environment, Startup,
+    ActiveRun, Deployed, Deployment, DeploymentFindings, Environment, Startup, Teardown,
 };
 use crate::run::context::status::StatusDisplay;
 use crate::run::{Measuring, RunContext, RunOutcome, execute_with, profile_file};
@@ -246,8 +246,8 @@ impl Deployment for ModelDeployment {
         })
     }
 
-    fn stop(self: Box<Self>, _: &RunDir) -> Pending<'_, Vec<String>> {
+    fn stop(self: Box<Self>, _: &RunDir) -> Pending<'_, Teardown> {
         self.world.iter().for_each(|it| it.stop());
-        Box::pin(async { Vec::new() })
+        Box::pin(async { Teardown::default() })
     }
 }

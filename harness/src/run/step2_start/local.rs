@@ -17,7 +17,7 @@ use crate::program::clock::RunClock;
 use crate::program::secrets::mask_secrets;
 use crate::record::logs::{LogFollower, NodeLogs};
 use crate::run::context::environment::{
-    ActiveRun, Deployed, Deployment, DeploymentFindings, Environment, Startup,
+    ActiveRun, Deployed, Deployment, DeploymentFindings, Environment, Startup, Teardown,
 };
 use crate::run::context::unless_stopped;
 use crate::run::recorder::stalls::StallMonitor;
@@ -122,10 +122,11 @@ impl Deployment for LocalDeployment {
     fn inspect(&self) -> Pending<'_, DeploymentFindings> {
         Box::pin(async {
             let cluster = self.nodes.as_ref().map(|nodes| &*nodes.0);
+            if let Some(cluster) = cluster {
+                cluster.check_mirrors();
+            }
             DeploymentFindings {
-                gaps: cluster
-                    .map(Cluster::find_localhost_gaps)
-                    .unwrap_or_default(),
+                gaps: cluster.map(Cluster::find_file_gaps).unwrap_or_default(),
                 hints: cluster.map(Cluster::list_startup_hints).unwrap_or_default(),
                 fabric: self.network.as_ref().map(|it| Arc::clone(&it.fabric)),
                 abandoned: self.abandoned.clone(),
@@ -137,23 +138,24 @@ impl Deployment for LocalDeployment {
         })
     }
 
-    fn stop(self: Box<Self>, dir: &RunDir) -> Pending<'_, Vec<String>> {
+    fn stop(self: Box<Self>, dir: &RunDir) -> Pending<'_, Teardown> {
         Box::pin(async move {
-            let mut problems = Vec::new();
+            let mut teardown = Teardown::default();
             if let Some((cluster, bypass)) = self.nodes {
-                problems.extend(bypass.end().await);
-                problems.extend(cluster.stop().await);
+                teardown.errors.extend(bypass.end().await);
+                teardown.errors.extend(cluster.stop().await);
+                teardown.gaps = cluster.find_isolation_gaps();
                 if let Some(logs) = self.logs {
                     logs.finish();
                 }
             }
             if let Some(assertions) = self.assertions {
-                problems.extend(assertions.finish());
+                teardown.errors.extend(assertions.finish());
             }
             if let Some(network) = self.network {
-                problems.extend(network.close(dir).await);
+                teardown.errors.extend(network.close(dir).await);
             }
-            problems
+            teardown
         })
     }
 }

@@ -19,7 +19,9 @@ use tribunal_targets::node::service::lifecycle::StartCondition;
 use super::setup_check::{SetupCheck, SetupFailure};
 use crate::cluster::{Adapters, BypassMonitor, ChannelFindings, ClusterError, Nodes};
 use crate::program::clock::{RunClock, nanos};
-use crate::run::context::environment::{ActiveRun, Deployment, DeploymentFindings, Startup};
+use crate::run::context::environment::{
+    ActiveRun, Deployment, DeploymentFindings, Startup, Teardown,
+};
 use crate::run::node_names;
 use crate::run::recorder::Recorder;
 use crate::run::recorder::stalls::StallMonitor;
@@ -162,17 +164,17 @@ impl RunResources {
         }
     }
 
-    /// Releases everything in reverse order, and returns the errors.
-    pub(in crate::run) async fn release(self, dir: &RunDir) -> Vec<String> {
-        let mut problems = Vec::new();
+    /// Releases everything in reverse order.
+    pub(in crate::run) async fn release(self, dir: &RunDir) -> Teardown {
         drop(self.stalls);
-        if let Some(deployment) = self.deployment {
-            problems.extend(deployment.stop(dir).await);
-        }
+        let mut teardown = match self.deployment {
+            Some(deployment) => deployment.stop(dir).await,
+            None => Teardown::default(),
+        };
         if let Some(recording) = self.recording {
-            problems.extend(recording.finish().await);
+            teardown.errors.extend(recording.finish().await);
         }
-        problems
+        teardown
     }
 }
 

@@ -15,11 +15,12 @@ use tokio::sync::watch;
 use tribunal_nemesis::fabric::LinkWaits;
 use tribunal_nemesis::{FaultContext, schedule};
 use tribunal_results::run::RunDir;
+use tribunal_results::verdict::gap::Gap;
 
 use self::catch_up::repeat_finals_until_rules_hold;
 use self::finale::{continue_until_recovered, read_back, run_final_operations};
 use self::replicas::ReplicaMonitor;
-use super::context::environment::ActiveRun;
+use super::context::environment::{ActiveRun, Teardown};
 use super::context::recorded::RecordedRun;
 use super::context::unless_stopped;
 use super::step2_start::diagnosis::diagnose;
@@ -131,8 +132,9 @@ pub(super) async fn finish_recording(
     result: anyhow::Result<()>,
     frozen: Option<FrozenRun>,
 ) -> RecordedRun {
-    let findings = resources.inspect_setup(run.plan).await;
-    let ending = tear_down(resources, run, result, frozen).await;
+    let mut findings = resources.inspect_setup(run.plan).await;
+    let (ending, late_gaps) = tear_down(resources, run, result, frozen).await;
+    findings.gaps.extend(late_gaps);
     store_waits(run.dir, &findings.waits);
     let fabric = findings.logging_fabric.as_ref();
     let requests = fabric.map(|fabric| fabric.take_request_log());
@@ -151,13 +153,13 @@ fn store_waits(dir: &RunDir, waits: &[LinkWaits]) {
 }
 
 /// Stops everything that was started, whatever the `result`. The outcome's error lists the error of
-/// `result` first, then any from the teardown.
+/// `result` first, then any from the teardown. Also returns the gaps of the teardown.
 async fn tear_down(
     resources: RunResources,
     run: ActiveRun<'_>,
     result: anyhow::Result<()>,
     frozen: Option<FrozenRun>,
-) -> ExecutionOutcome {
+) -> (ExecutionOutcome, Vec<Gap>) {
     // Read the stop signal before the teardown. A stop during the teardown does not shorten the
     // run, so it does not count as an interruption.
     let interrupted = *run.context.stop.borrow();
@@ -173,24 +175,25 @@ async fn tear_down(
     } else {
         None
     };
-    let mut problems = run
+    let Teardown { mut errors, gaps } = run
         .phases
         .measure("teardown", resources.release(run.dir))
         .await;
-    problems.extend(pending_heals::heal_own_faults());
+    errors.extend(pending_heals::heal_own_faults());
     let run_error = result.err().map(|e| format!("{e:#}"));
-    let causes: Vec<String> = run_error.into_iter().chain(problems).collect();
+    let causes: Vec<String> = run_error.into_iter().chain(errors).collect();
     record::seal::seal_output(run.dir);
     record::data::free_preallocated_space(run.dir);
     let error = (!causes.is_empty()).then(|| secrets::mask_secrets(&causes.join("; ")));
     if let Some(error) = &error {
         tracing::error!("{error}");
     }
-    ExecutionOutcome {
+    let outcome = ExecutionOutcome {
         error,
         diagnosis,
         interrupted,
         frozen,
         ..ExecutionOutcome::default()
-    }
+    };
+    (outcome, gaps)
 }
