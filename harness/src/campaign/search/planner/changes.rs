@@ -1,10 +1,13 @@
 //! Finds out whether changes of members work at all. A change that cannot work holds up its run for minutes, so
 //! only one run at a time has changes until one has worked.
 
+use std::time::Duration;
+
 use tribunal_results::History;
 use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::history::operator::Attempt;
 
+use super::generator::ScenarioGenerator;
 use super::kinds::FaultKind;
 use super::space::ScenarioSpace;
 use crate::suite::plan::Plan;
@@ -44,7 +47,7 @@ impl ChangeTrial {
         &mut self,
         plan: &Plan,
         history: Option<&History>,
-        space: &mut ScenarioSpace<'_>,
+        generator: &mut ScenarioGenerator<'_>,
     ) {
         if self.seed.take_if(|seed| *seed == plan.seed).is_none() {
             return;
@@ -57,12 +60,16 @@ impl ChangeTrial {
             others.any(|other| other.label == attempt.label && other.error.is_none())
         };
         if attempts.iter().all(has_worked) {
-            space.can_change_members = !attempts.is_empty();
+            generator.space.can_change_members = !attempts.is_empty();
         } else {
             self.failed_runs += 1;
+            // The next run with a change is likely to take as long.
+            let length = history.and_then(History::end).map_or(0, |end| end.time);
+            let fits_again = Duration::from_nanos(length).as_secs_f64() <= generator.time_left;
+            if self.failed_runs == FAILED_RUNS_MAX || !fits_again {
+                return;
+            }
         }
-        if self.failed_runs < FAILED_RUNS_MAX {
-            space.kinds.append(&mut self.withheld);
-        }
+        generator.space.kinds.append(&mut self.withheld);
     }
 }

@@ -190,7 +190,7 @@ impl<'a> Planner<'a> {
 
     /// Ends the trial of a change of members, if this run was one. `history` is `None` if it has left none.
     pub(super) fn record_changes(&mut self, plan: &Plan, history: Option<&History>) {
-        (self.changes).record(plan, history, &mut self.generator.space);
+        self.changes.record(plan, history, &mut self.generator);
     }
 
     /// Whether another run can be expected to end within this time.

@@ -83,14 +83,13 @@ fn the_listed_and_the_plain_faults_come_first() {
     );
 }
 
-#[test]
-fn a_change_of_members_that_never_works_is_given_up_after_two_runs() {
+fn check_hopeless_change(time_left: Duration, expected_runs: u32) {
     let simulation = Simulation::new(Case::draw_cluster_that_never_adds());
     let plan = simulation.measure();
     let mut planner = Planner::new(&plan, 1);
     let (mut failed_runs, mut longest) = (0, 0);
     for _ in 0..15 {
-        let trial = planner.next_run(&BehaviourCoverage::default(), Duration::from_secs(120));
+        let trial = planner.next_run(&BehaviourCoverage::default(), time_left);
         let run = simulation.run(trial.plan, Measuring::Nothing);
         planner.record_changes(&run.plan, Some(&run.history));
         planner.record_verdict(&run.plan, &run.verdict);
@@ -102,9 +101,19 @@ fn a_change_of_members_that_never_works_is_given_up_after_two_runs() {
         }
     }
     assert!(
-        failed_runs == 2 && longest < 120,
+        failed_runs == expected_runs && longest < 120,
         "{failed_runs} runs with faults for up to {longest} s"
     );
+}
+
+#[test]
+fn a_change_of_members_that_never_works_is_given_up_after_two_runs() {
+    check_hopeless_change(Duration::from_secs(180), 2);
+}
+
+#[test]
+fn a_change_of_members_that_has_failed_is_not_repeated_beyond_the_time_limit() {
+    check_hopeless_change(Duration::from_secs(60), 1);
 }
 
 #[test]
