@@ -51,7 +51,7 @@ impl ClusterNode {
 }
 
 impl Cluster {
-    /// Tells the mirrors of the problems that only running nodes show.
+    /// Records the problems of mirrored ports that only running nodes show.
     pub(crate) fn check_mirrors(&self) {
         if let Some(mirrors) = self.context.mirrors() {
             self.report_unseen_listeners(mirrors);
