@@ -8,6 +8,7 @@
 // | `choice` | which workload fits a system |
 // | `generator` | generators of operations, and their combinators |
 // | `shape` | hot keys, idle keys and deletes |
+// | `option_checks` | checks of options that several workloads share |
 // | the others | workloads, grouped like their checkers |
 //
 // To add a workload, put a file in the folder of its kind, declare its `mod` there, and add a row to
@@ -27,6 +28,7 @@ pub mod echo;
 pub mod generator;
 #[doc(hidden)]
 pub mod locks;
+mod option_checks;
 #[doc(hidden)]
 pub mod register;
 mod resource;

@@ -23,11 +23,11 @@ use crate::generator::{
     Completion, EachThread, FromFn, Generator, GeneratorContext, KeyAssignment, LazyGenerator,
     Offer, PerKey, Proposal, RecentKeys, Reserve, Seed, Sequence, TurnRng, divide_evenly,
 };
+use crate::option_checks::{check_fraction, check_in_range, check_value_bytes};
 use crate::shape::KeySkew;
 use crate::workload::{
     LoadContext, TypedWorkload, Variation, VariationContext, WorkloadContext, WorkloadGenerators,
-    WorkloadOptions, check_fraction, check_in_range, check_value_bytes, count_readers,
-    retry_until_ok,
+    WorkloadOptions, count_readers, retry_until_ok,
 };
 
 /// The fraction of the threads on each key that only read.
@@ -176,6 +176,10 @@ impl TypedWorkload for RegisterWorkload {
     const NEEDS: &'static [OperationKind] = &[OperationKind::Read, OperationKind::Write];
     const USES: &'static [OperationKind] = &[OperationKind::Cas];
     const CHECKERS: &'static [&'static str] = &["linearizable"];
+
+    fn update_options() -> Option<Json> {
+        Some(json!({ "read_share": 0.0, "cas_share": 0.0 }))
+    }
 
     fn program(options: Options, context: &LoadContext<'_>) -> WorkloadGenerators {
         let seed = Seed::new(context.seed).named("register");

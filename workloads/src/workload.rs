@@ -1,7 +1,6 @@
 //! The [`Workload`] trait: the operations to invoke, and the checkers that judge the results.
 
 use std::fmt::Display;
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use schemars::JsonSchema;
@@ -347,6 +346,13 @@ pub trait Workload: Send + Sync {
         None
     }
 
+    /// The options with which about half of all operations are successful updates, if the default mix has far
+    /// fewer.
+    #[doc(hidden)]
+    fn update_options(&self) -> Option<Json> {
+        None
+    }
+
     /// Operations that run before all others and before the first fault; none by default.
     #[doc(hidden)]
     fn preparation(
@@ -421,6 +427,10 @@ pub(crate) trait TypedWorkload: Send + Sync {
 
     fn judges(_options: &Self::Options) -> &'static [&'static str] {
         Self::CHECKERS
+    }
+
+    fn update_options() -> Option<Json> {
+        None
     }
 
     fn moves_after(_options: &Self::Options) -> Option<u64> {
@@ -506,6 +516,10 @@ impl<L: TypedWorkload> Workload for L {
             .unwrap_or_default()
     }
 
+    fn update_options(&self) -> Option<Json> {
+        L::update_options()
+    }
+
     fn moves_after(&self, options: &Json) -> Option<u64> {
         L::moves_after(&decode(options).ok()?)
     }
@@ -546,34 +560,6 @@ impl<L: TypedWorkload> Workload for L {
             },
         ))
     }
-}
-
-pub(crate) fn check_fraction(path: &str, fraction: f64) -> Result<(), OptionError> {
-    if (0.0..=1.0).contains(&fraction) {
-        Ok(())
-    } else {
-        Err(OptionError::new(path, "must be between 0 and 1"))
-    }
-}
-
-/// Checks the option `value_bytes`, which the harness applies. Both values of a compare-and-set must
-/// fit into a message of 1 MiB.
-pub(crate) fn check_value_bytes(bytes: Option<usize>) -> Result<(), OptionError> {
-    bytes.map_or(Ok(()), |bytes| {
-        check_in_range("value_bytes", bytes, 32..=500_000)
-    })
-}
-
-pub(crate) fn check_in_range<T: PartialOrd + Display>(
-    path: &str,
-    value: T,
-    range: RangeInclusive<T>,
-) -> Result<(), OptionError> {
-    if range.contains(&value) {
-        return Ok(());
-    }
-    let text = format!("must be between {} and {}", range.start(), range.end());
-    Err(OptionError::new(path, text))
 }
 
 /// Returns how many of `threads` threads only read: the given `fraction` of them, rounded up. Two

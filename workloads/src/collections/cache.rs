@@ -13,10 +13,11 @@ use tribunal_results::options::OptionError;
 use tribunal_results::{Operation, OperationKind, Scalar};
 
 use crate::generator::{EachThread, FromFn, Seed, Sequence, Stagger};
+use crate::option_checks::check_in_range;
 use crate::shape::KeySkew;
 use crate::workload::{
     LoadContext, ObjectNames, TypedWorkload, Variation, VariationContext, WorkloadContext,
-    WorkloadGenerators, WorkloadOptions, check_in_range, retry_until_ok,
+    WorkloadGenerators, WorkloadOptions, retry_until_ok,
 };
 
 /// The number of distinct keys whose owner is queried. Many keys are needed, because ownership bugs

@@ -16,10 +16,11 @@ use crate::ReadBackGoal;
 use crate::generator::{
     Completion, EachThread, Generator, GeneratorContext, Offer, Proposal, Seed, StartDelay, TurnRng,
 };
+use crate::option_checks::{check_fraction, check_in_range};
 use crate::shape::KeySkew;
 use crate::workload::{
     LoadContext, TypedWorkload, Variation, VariationContext, WorkloadContext, WorkloadGenerators,
-    WorkloadOptions, check_fraction, check_in_range,
+    WorkloadOptions,
 };
 
 /// The pause before the final polls, in nanoseconds.

@@ -14,11 +14,11 @@ use super::catch_up::{RereadLagging, UntilCaughtUp, UpdateLedger, WithLedger};
 use crate::generator::{
     Any, EachThread, FromFn, Generator, Reserve, Seed, Sequence, Stagger, StartDelay, TimeLimit,
 };
+use crate::option_checks::{check_fraction, check_in_range, check_value_bytes};
 use crate::shape::KeySkew;
 use crate::workload::{
     FINALE_MAX, LoadContext, ObjectNames, Variation, VariationContext, WorkloadContext,
-    WorkloadGenerators, WorkloadOptions, check_fraction, check_in_range, check_value_bytes,
-    count_readers, retry_until_ok,
+    WorkloadGenerators, WorkloadOptions, count_readers, retry_until_ok,
 };
 
 /// Maximum number of objects, so that all can be read at every node at the end.

@@ -18,10 +18,11 @@ use crate::ReadBackGoal;
 use crate::generator::{
     Completion, Generator, GeneratorContext, Offer, Proposal, Seed, Stagger, StartDelay, TurnRng,
 };
+use crate::option_checks::{check_fraction, check_in_range};
 use crate::shape::KeySkew;
 use crate::workload::{
     FINALE_MAX, IDLE_TIME, LoadContext, TypedWorkload, Variation, VariationContext,
-    WorkloadContext, WorkloadGenerators, WorkloadOptions, check_fraction, check_in_range,
+    WorkloadContext, WorkloadGenerators, WorkloadOptions,
 };
 
 /// The pause between final dequeues while the queues are empty.

@@ -19,11 +19,11 @@ use crate::ReadBackGoal;
 use crate::generator::{
     Completion, EachThread, FromFn, Generator, GeneratorContext, Offer, Proposal, Seed, Sequence,
 };
+use crate::option_checks::{check_fraction, check_in_range, check_value_bytes};
 use crate::shape::KeySkew;
 use crate::workload::{
     LoadContext, ObjectNames, TypedWorkload, Variation, VariationContext, WorkloadContext,
-    WorkloadGenerators, WorkloadOptions, check_fraction, check_in_range, check_value_bytes,
-    retry_until_ok,
+    WorkloadGenerators, WorkloadOptions, retry_until_ok,
 };
 
 /// The number of most recent keys that are read at the end.

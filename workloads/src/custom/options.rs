@@ -20,9 +20,8 @@ use super::finals::{self, FinalGenerator, FinalOperations};
 use super::operation::OperationSpec;
 use super::reads::CustomReads;
 use crate::generator::{Generator, Seed};
-use crate::workload::{
-    Variation, VariationContext, WorkloadContext, WorkloadOptions, check_in_range,
-};
+use crate::option_checks::check_in_range;
+use crate::workload::{Variation, VariationContext, WorkloadContext, WorkloadOptions};
 
 /// The default of `catch_up_ms`.
 const CATCH_UP_MS: u64 = 30_000;

@@ -27,10 +27,11 @@ use super::latency::{DEFAULT_HOLD, GrantLatency};
 use super::stall::can_vary_stalls;
 use crate::ReadBackGoal;
 use crate::generator::{Seed, Sequence};
+use crate::option_checks::{check_fraction, check_in_range};
 use crate::shape::KeySkew;
 use crate::workload::{
     LoadContext, ObjectNames, SystemFacts, Variation, VariationContext, Workload, WorkloadContext,
-    WorkloadGenerators, check_fraction, check_in_range,
+    WorkloadGenerators,
 };
 
 const LOCKS_MAX: usize = 10_000;

@@ -30,9 +30,10 @@ use crate::generator::{
     Completion, EachThread, Generator, GeneratorContext, LazyGenerator, Offer, PerKey, Proposal,
     RecentKeys, Seed, Sequence,
 };
+use crate::option_checks::{check_fraction, check_in_range};
 use crate::workload::{
     LoadContext, ObjectNames, TypedWorkload, Variation, VariationContext, WorkloadContext,
-    WorkloadGenerators, WorkloadOptions, check_fraction, check_in_range,
+    WorkloadGenerators, WorkloadOptions,
 };
 
 /// Maximum number of permits in one acquire.

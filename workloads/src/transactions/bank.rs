@@ -21,11 +21,11 @@ use crate::generator::{
     Completion, EachThread, FromFn, Generator, GeneratorContext, Offer, Proposal, Reserve, Seed,
     Sequence, Stagger, StartDelay,
 };
+use crate::option_checks::{check_fraction, check_in_range};
 use crate::shape::KeySkew;
 use crate::workload::{
     IDLE_TIME, LoadContext, TypedWorkload, Variation, VariationContext, WorkloadContext,
-    WorkloadGenerators, WorkloadOptions, check_fraction, check_in_range, count_readers,
-    retry_until_ok,
+    WorkloadGenerators, WorkloadOptions, count_readers, retry_until_ok,
 };
 
 const BANK: &str = "bank";

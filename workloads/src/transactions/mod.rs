@@ -26,10 +26,11 @@ use crate::generator::{
     Completion, EachThread, Generator, GeneratorContext, LazyGenerator, Offer, Proposal,
     RecentKeys, Seed, Sequence, TurnRng,
 };
+use crate::option_checks::{check_fraction, check_in_range};
 use crate::shape::KeySkew;
 use crate::workload::{
     LoadContext, ObjectNames, Variation, VariationContext, WorkloadContext, WorkloadGenerators,
-    WorkloadOptions, check_fraction, check_in_range, count_readers, retry_until_ok,
+    WorkloadOptions, count_readers, retry_until_ok,
 };
 
 /// The number of keys that each read-only transaction reads at the end of the run.

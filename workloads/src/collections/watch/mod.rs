@@ -35,11 +35,11 @@ use crate::generator::{
     EachThread, Generator, LazyGenerator, Reserve, Seed, Sequence, Stagger, StartDelay, TimeLimit,
     UntilOk,
 };
+use crate::option_checks::{check_fraction, check_in_range};
 use crate::shape::KeySkew;
 use crate::workload::{
     FINALE_MAX, IDLE_TIME, LoadContext, TypedWorkload, Variation, VariationContext,
-    WorkloadContext, WorkloadGenerators, WorkloadOptions, check_fraction, check_in_range,
-    count_readers,
+    WorkloadContext, WorkloadGenerators, WorkloadOptions, count_readers,
 };
 
 const SUBSCRIBERS_SHARE: f64 = 0.5;

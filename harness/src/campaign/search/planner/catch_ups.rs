@@ -21,6 +21,7 @@ use tribunal_results::history::fault_type::FaultType::{Kill, LoseUnsynced};
 use super::generator::ScenarioGenerator;
 use super::rounds::Theme;
 use super::space::duration;
+use super::trigger::COMMON_COUNT_MAX;
 use crate::campaign::scenario::Scenario;
 use crate::suite::reactions::{BRIEF_HOLD, SERVICE_TIME, in_millis, step};
 
@@ -42,11 +43,11 @@ impl ScenarioGenerator<'_> {
     fn draw_handovers(&mut self) -> Option<Scenario> {
         let mut replicas = self.space.main_replicas();
         (replicas.len() > 2 && self.space.has_files()).then_some(())?;
-        let failover = self.space.expect_failover().unwrap_or(SERVICE_TIME / 2);
+        let failover = self.space.assume_failover();
         // A node that returns may first have to elect a leader.
         let wait = duration(self.space.startup).0 + 2 * failover;
         let length = 4 * wait + SERVICE_TIME / 2;
-        let mut at = duration(self.space.warm_up).0 + SERVICE_TIME / 4;
+        let mut at = self.space.first_round_time();
         let end = duration(self.limit_time(f64::MAX).min(self.time_left.max(0.0))).0;
         let mut steps = Vec::new();
         for _ in RENAMES {
@@ -84,7 +85,7 @@ impl ScenarioGenerator<'_> {
         let mut events = if self.sampler.one_in("any call in a catch-up", 4) {
             vec![call(
                 "*",
-                self.sampler.log_uniform("call", (1.0, 24.0)) as u64,
+                self.sampler.log_uniform("call", (1.0, COMMON_COUNT_MAX)) as u64,
             )]
         } else {
             vec![

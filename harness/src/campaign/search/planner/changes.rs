@@ -9,7 +9,7 @@ use tribunal_results::history::operator::Attempt;
 
 use super::generator::ScenarioGenerator;
 use super::kinds::FaultKind;
-use super::space::ScenarioSpace;
+use super::space::{ChangeStatus, ScenarioSpace};
 use crate::suite::plan::Plan;
 
 /// After this many runs in which a change has failed to the end, no further run has one.
@@ -30,7 +30,8 @@ impl ChangeTrial {
         let is_planned = |kind: &FaultKind| {
             kind.changes_members() && plan.nemesis.kinds().any(|name| name == kind.name)
         };
-        if !space.can_change_members && space.kinds.iter().any(is_planned) {
+        if space.changes == ChangeStatus::Unproven && space.kinds.iter().any(is_planned) {
+            space.changes = ChangeStatus::OnTrial;
             self.seed = Some(plan.seed);
             self.withheld = space
                 .kinds
@@ -59,8 +60,11 @@ impl ChangeTrial {
             let mut others = attempts.iter();
             others.any(|other| other.label == attempt.label && other.error.is_none())
         };
+        generator.space.changes = ChangeStatus::Unproven;
         if attempts.iter().all(has_worked) {
-            generator.space.can_change_members = !attempts.is_empty();
+            if !attempts.is_empty() {
+                generator.space.changes = ChangeStatus::Working;
+            }
         } else {
             self.failed_runs += 1;
             // The next run with a change is likely to take as long.

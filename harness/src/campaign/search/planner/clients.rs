@@ -101,7 +101,7 @@ impl ScenarioGenerator<'_> {
     fn draw_slow_replies(&mut self) -> Option<Scenario> {
         let by = duration(self.sampler.draw_seconds("slow reply", SLOW_REPLY)).0;
         let (start, time) = (
-            duration(self.space.warm_up).0 + SERVICE_TIME / 4,
+            self.space.first_round_time(),
             self.limit_time(TIME.0 + self.space.warm_up),
         );
         let steps = vec![step(

@@ -12,9 +12,9 @@ use tribunal_results::history::fault_type::FaultType::{
     self, Kill, LoseUnsynced, Partition, Pause, Reset,
 };
 
-use super::generator::ScenarioGenerator;
+use super::generator::{KINDS_MAX, ScenarioGenerator};
 use super::kinds::FaultKind;
-use super::space::{ScenarioSpace, duration};
+use super::space::{CALM_TIME, ScenarioSpace};
 use crate::campaign::scenario::Scenario;
 use crate::suite::reactions::{
     BRIEF_HOLD, SERVICE_TIME, aim_at_server, in_millis, step, when_serving,
@@ -22,7 +22,6 @@ use crate::suite::reactions::{
 
 /// A crash comes before a reset, whose damage it might cure.
 const PLAIN_FAULTS: [FaultType; 5] = [Pause, Partition, Kill, LoseUnsynced, Reset];
-const ROUNDS_MAX: usize = 5;
 
 /// The order of first turns.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -92,7 +91,7 @@ impl ScenarioGenerator<'_> {
 
     /// `None` unless a listed fault, a plain one, or another of this `urgency` still needs its round.
     fn draw_first_rounds(&mut self, urgency: Urgency) -> Option<Scenario> {
-        let mut at = duration(self.space.warm_up).0 + SERVICE_TIME / 4;
+        let mut at = self.space.first_round_time();
         let mut steps = Vec::new();
         let mut rounds = Vec::from_iter(self.list_listed_rounds().chain(self.list_plain_rounds()));
         let mut others = self.list_other_rounds();
@@ -105,16 +104,14 @@ impl ScenarioGenerator<'_> {
             );
         }
         let end = self.space.fixed_time().map_or(Duration::MAX, |it| it.0);
-        for (fault, hold) in rounds.into_iter().take(ROUNDS_MAX) {
+        for (fault, hold) in rounds.into_iter().take(KINDS_MAX) {
             if at + hold > end && !steps.is_empty() {
                 break;
             }
             steps.push(step(fault, at, hold));
-            at += hold + SERVICE_TIME / 4;
+            at += hold + CALM_TIME;
         }
-        steps.first()?;
-        let time = self.limit_time((at + SERVICE_TIME / 2).as_secs_f64());
-        Some(self.with_suite_workload(steps, self.moderate_rate(), time))
+        self.complete_rounds(steps, at, self.moderate_rate())
     }
 
     fn list_listed_rounds(&self) -> impl Iterator<Item = (FaultPlan, Duration)> {

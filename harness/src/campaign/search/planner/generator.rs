@@ -21,14 +21,19 @@ use super::space::{ScenarioSpace, duration};
 use crate::campaign::scenario::{Load, Scenario};
 use crate::campaign::shrink::start_time;
 use crate::suite::plan::Setting;
+use crate::suite::reactions::SERVICE_TIME;
 use crate::suite::{AIMED_HOLD, AIMED_QUIET};
 
 /// The usual durations of runs, in seconds. Many short runs try more combinations than a few long ones.
 pub(super) const TIME: (f64, f64) = (4.0, 12.0);
 /// The time between random faults, in seconds.
 const QUIET: (f64, f64) = (0.05, 1.0);
-/// The most kinds of random faults in a run.
-const KINDS_MAX: usize = 4;
+/// The duration of a run whose faults have many places or moments to try, in seconds.
+pub(super) const LONG_TIME: f64 = 9.0;
+/// The most kinds of faults that strike one after another in a run.
+pub(super) const KINDS_MAX: usize = 5;
+/// The highest rate of a run whose events must be prompt, in operations per second.
+const LIGHT_RATE: f64 = 200.0;
 /// The length of a run with overtaking, in injections. The first three only learn.
 const OVERTAKING_STEPS: f64 = 12.0;
 /// How many horizons a run of rounds lasts at least. A fault holds for up to one horizon, so it then takes
@@ -36,12 +41,10 @@ const OVERTAKING_STEPS: f64 = 12.0;
 const HORIZONS_PER_RUN: f64 = 2.0;
 /// The same for catch-ups, in each of which a node is absent for at least half a horizon, and then struck again.
 const HORIZONS_PER_CATCH_UP_RUN: f64 = 4.0;
-/// A run that may depose the leader has time for this many leaders in turn.
-const TERMS_PER_RUN: f64 = 3.0;
+/// How many failovers a run should have. It must stay short, since a failure is repeated many times to prove its fix.
+pub(super) const FAILOVERS_PER_RUN: u32 = 3;
 /// Each failover lets a lease run out, so a run of failovers lasts at least this many leases.
 const LEASES_PER_RUN: f64 = 6.0;
-/// A run of strikes is one of the longer usual ones, even if the system's timers are short.
-const STRIKES_SECONDS_MIN: f64 = 9.0;
 
 pub(super) struct ScenarioGenerator<'a> {
     pub(super) space: ScenarioSpace<'a>,
@@ -99,6 +102,22 @@ impl<'a> ScenarioGenerator<'a> {
         (self.throughput / 3.0)
             .min(self.space.original.rate)
             .max(min)
+    }
+
+    pub(super) fn light_rate(&self) -> f64 {
+        self.moderate_rate().min(LIGHT_RATE)
+    }
+
+    /// Completes rounds that end at `end` to a scenario, whose clients then have time to observe their effects.
+    /// `None` if there are no steps.
+    pub(super) fn complete_rounds(
+        &self,
+        steps: Vec<ScheduleStep>,
+        end: Duration,
+        rate: f64,
+    ) -> Option<Scenario> {
+        let time = self.limit_time((end + SERVICE_TIME / 2).as_secs_f64());
+        (!steps.is_empty()).then(|| self.with_suite_workload(steps, rate, time))
     }
 
     /// Completes a scenario with a load and a shape.
@@ -212,13 +231,13 @@ impl<'a> ScenarioGenerator<'a> {
     fn min_time_for(&self, theme: Theme, horizon: f64) -> f64 {
         let may_depose_leader = self.space.has_leader && self.space.may_strike_anywhere();
         let time_for_terms = match self.space.failovers.slowest_reaction() {
-            Some(failover) if may_depose_leader => TERMS_PER_RUN * failover.as_secs_f64(),
+            Some(failover) if may_depose_leader => (FAILOVERS_PER_RUN * failover).as_secs_f64(),
             _ => 0.0,
         };
         let lease = self.space.lease.unwrap_or_default().as_secs_f64();
         match theme {
             Theme::Strikes => (HORIZONS_PER_RUN * horizon)
-                .max(STRIKES_SECONDS_MIN)
+                .max(LONG_TIME)
                 .max(time_for_terms),
             Theme::Failovers => time_for_terms.max(LEASES_PER_RUN * lease),
             Theme::CatchUps => HORIZONS_PER_CATCH_UP_RUN * horizon,
@@ -370,7 +389,7 @@ impl<'a> ScenarioGenerator<'a> {
         } else {
             self.draw_time(
                 ((2.0 + 2.0 * f64::from(holds_calls)) * longest)
-                    .max(f64::from(has_many_places) * 0.75 * TIME.1),
+                    .max(f64::from(has_many_places) * LONG_TIME),
             )
         };
         if may_lag && self.sampler.one_in("lag", 2) {

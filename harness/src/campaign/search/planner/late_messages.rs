@@ -18,7 +18,7 @@ use tribunal_results::history::fault_type::FaultType::{self, Delay, Partition, P
 use tribunal_results::history::times::REACTION_MAX;
 
 use super::generator::{ScenarioGenerator, TIME};
-use super::space::duration;
+use super::space::CALM_TIME;
 use crate::campaign::scenario::Scenario;
 use crate::suite::reactions::{SERVICE_TIME, aim_at_event, aim_at_server, in_millis, step};
 
@@ -47,8 +47,6 @@ const LEAD: (f64, f64) = (0.35, 0.65);
 const QUEUE_TIME: Duration = Duration::from_millis(400);
 /// How long it then has to accept those reads, before the held messages arrive.
 const WAKE_TIME: Duration = Duration::from_millis(40);
-/// Events must be prompt, so the load stays light. In operations per second.
-const RATE_MAX: f64 = 200.0;
 
 /// The times from the loss of a leader until another one is elected, and until that acknowledges a write.
 #[derive(Clone, Copy)]
@@ -73,10 +71,7 @@ impl ScenarioGenerator<'_> {
     pub(super) fn draw_late_messages(&mut self) -> Option<Scenario> {
         let replica = self.space.main_replicas().into_iter().next()?;
         let failover = self.estimate_failover()?;
-        let (mut steps, mut at) = (
-            Vec::new(),
-            duration(self.space.warm_up).0 + SERVICE_TIME / 4,
-        );
+        let (mut steps, mut at) = (Vec::new(), self.space.first_round_time());
         // The waits for failovers do not count towards the time of a run.
         let length =
             (3 * failover.election + failover.first_write + SERVICE_TIME / 2).as_secs_f64();
@@ -89,11 +84,9 @@ impl ScenarioGenerator<'_> {
             let longest = round[0].1.max(round[1].1);
             steps.extend(round.map(|(fault, hold)| step(fault, at, hold)));
             // The deposed leader may need as long to rejoin.
-            at += longest + failover.election + SERVICE_TIME / 4;
+            at += longest + failover.election + CALM_TIME;
         }
-        steps.first()?;
-        let time = self.limit_time((at + SERVICE_TIME / 2).as_secs_f64());
-        Some(self.with_suite_workload(steps, self.moderate_rate().min(RATE_MAX), time))
+        self.complete_rounds(steps, at, self.light_rate())
     }
 
     /// The two faults of a round, each with its hold after the failover. `None` if the suite excludes one.

@@ -11,25 +11,12 @@ use tribunal_results::history::fault_type::FaultEffect;
 use tribunal_results::history::fault_type::FaultType::{
     self, AddNode, Delay, Kill, Partition, RemoveNode, ReplaceNode,
 };
-use tribunal_results::options::HumanDuration;
 
-use super::generator::ScenarioGenerator;
-use super::space::{ScenarioSpace, duration};
+use super::generator::{LONG_TIME, ScenarioGenerator};
+use super::relay::{LAG, draw_lag};
+use super::space::{CALM_TIME, ChangeStatus, ScenarioSpace, duration};
 use crate::campaign::scenario::Scenario;
 use crate::suite::reactions::{BRIEF_HOLD, SERVICE_TIME, in_millis, step, when_serving};
-
-/// A run gets rounds until they take this long. The changes themselves stop its clock.
-const RUN_LENGTH: Duration = Duration::from_secs(9);
-/// Operations per second. Clients must be free to ask a node that has just started.
-const RATE_MAX: f64 = 200.0;
-/// The delay of a joiner's or a leader's messages, in seconds.
-const DELAY: (f64, f64) = (0.03, 0.2);
-/// How long clients use the undisturbed system after the warm-up, and after each round.
-const PAUSE: Duration = Duration::from_millis(500);
-/// The time between the first tries of two actions.
-const ACTION_SPACING: Duration = Duration::from_millis(250);
-/// How long the run goes on after the last pause, so that clients can observe what the rounds have done.
-const FINAL_LOAD_TIME: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum OperatorRound {
@@ -131,14 +118,14 @@ impl ScenarioGenerator<'_> {
     /// Draws a run that tries each operator's action (such as a leadership transfer) once, and then fills its
     /// time with random entries of `ROUNDS`. `None` if it would have no steps.
     pub(super) fn draw_operator_rounds(&mut self) -> Option<Scenario> {
-        let HumanDuration(warm_up) = duration(self.space.warm_up);
-        let mut next_start = warm_up + PAUSE;
-        let end = next_start + RUN_LENGTH;
+        let mut next_start = self.space.first_round_time();
+        // The changes themselves stop the clock of the run.
+        let end = next_start + duration(LONG_TIME).0;
         let mut steps: Vec<ScheduleStep> = Vec::new();
         // Each action is first tried on a healthy system, to show that it can work.
         for action in self.space.list_actions() {
             steps.push(step(when_serving(action.clone()), next_start, BRIEF_HOLD));
-            next_start += ACTION_SPACING;
+            next_start += CALM_TIME;
         }
         // A round whose faults the plan lacks takes no time, so the number of draws needs a limit, too.
         for _ in 0..ROUNDS.len() {
@@ -147,23 +134,20 @@ impl ScenarioGenerator<'_> {
                 for (fault, hold) in faults {
                     steps.push(step(fault, next_start, hold));
                 }
-                next_start += length + PAUSE;
+                next_start += length + CALM_TIME;
             }
             // If changes cannot work, each one holds up the run.
             let has_change = |step: &ScheduleStep| {
                 FaultType::of(step.act.fault()).has(FaultEffect::ChangesVoters)
             };
-            let is_trial = !self.space.can_change_members && steps.iter().any(has_change);
+            let is_trial =
+                self.space.changes != ChangeStatus::Working && steps.iter().any(has_change);
             if next_start >= end || is_trial {
                 break;
             }
         }
-        if steps.is_empty() {
-            return None;
-        }
-        let time = self.limit_time((next_start + FINAL_LOAD_TIME).as_secs_f64());
-        let rate = self.moderate_rate().min(RATE_MAX);
-        let mut scenario = self.with_suite_workload(steps, rate, time);
+        // Clients must be free to ask a node that has just started.
+        let mut scenario = self.complete_rounds(steps, next_start, self.light_rate())?;
         if !self.space.original.origin.is_auto {
             // A suite that lists its own faults does not claim to survive the loss of a quorum.
             scenario.nemesis.budget = DisruptionBudget::Minority;
@@ -186,15 +170,14 @@ impl ScenarioGenerator<'_> {
 
     fn draw_delay(&mut self, victims: &Victims) -> Option<FaultPlan> {
         let mut delay = self.space.find_entry(Delay)?.aimed_at(victims);
-        delay.set_default(FaultSetting::By(duration(
-            self.sampler.draw_seconds("member's delay", DELAY),
-        )));
+        let lag = draw_lag(self.space.assume_failover(), &self.space, &mut self.sampler);
+        delay.set_default(FaultSetting::By(lag));
         Some(delay)
     }
 
     fn draw_operator_round(&mut self, round: OperatorRound) -> Option<RoundSteps> {
         // A side that is cut off needs this long to elect a leader, and to serve clients.
-        let cut = SERVICE_TIME + 2 * self.space.expect_failover().unwrap_or(SERVICE_TIME / 2);
+        let cut = SERVICE_TIME + 2 * self.space.assume_failover();
         let partition = self.space.find_entry(Partition).cloned();
         let brief = SERVICE_TIME / 4;
         let (companion, hold, change) = match round {
@@ -261,7 +244,7 @@ impl ScenarioGenerator<'_> {
         let delay = when_serving(self.draw_delay(&nodes(&[LEADER]))?);
         let change = self.draw_change(&[AddNode, RemoveNode, ReplaceNode], true)?;
         let change = once_struck(&delay, change);
-        let range = (DELAY.0, 4.0 * DELAY.1);
+        let range = (LAG.0, 4.0 * LAG.1);
         let moment = duration(self.sampler.draw_seconds("moment in a change", range)).0;
         let partition = partition.aimed_at(&side(&[LEADER]));
         let partition = after(EventSource::Struck, &delay, moment, partition);

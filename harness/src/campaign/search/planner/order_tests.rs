@@ -127,3 +127,20 @@ fn delays_are_just_below_or_above_a_measured_timeout_or_wide() {
     }
     assert_eq!(sides.len(), 3, "{sides:?}");
 }
+
+#[test]
+fn a_long_absence_has_a_moderate_rate_unless_the_suite_states_the_mix() {
+    for (workload, read_share, rates) in [
+        ("{ type: register }", 0.0, 400.0..=1000.0),
+        ("{ type: register, read_share: 0.9 }", 0.9, 4000.0..=4000.0),
+    ] {
+        let mut plan = raft(3);
+        plan.workload = Plan::from_yaml(&format!("{{ workload: {workload} }}")).workload;
+        let mut generator = Planner::new(&plan, 1).generator;
+        (generator.throughput, generator.time_left) = (3000.0, 100.0);
+        let scenario = generator.draw_long_absence().unwrap();
+        let run = generator.space.build_plan(scenario);
+        assert_eq!(run.workload.own_options()["read_share"], read_share);
+        assert!(rates.contains(&run.rate), "{}", run.rate);
+    }
+}

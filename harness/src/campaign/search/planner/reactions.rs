@@ -15,7 +15,7 @@ use tribunal_targets::custom::command::settings::VariedSettings;
 
 use super::aim::Victim;
 use super::failover::FaultAtGroup;
-use super::generator::ScenarioGenerator;
+use super::generator::{FAILOVERS_PER_RUN, ScenarioGenerator};
 use super::kinds::FaultChoice;
 use super::rounds::{Aim, FIXED_ROUNDS, FixedRound, Round, Turn};
 use super::sampler::Sampler;
@@ -26,9 +26,6 @@ use crate::campaign::scenario::{Load, Scenario};
 use crate::campaign::shrink::start_time;
 use crate::suite::plan::Plan;
 use crate::suite::reactions::{BRIEF_HOLD, SERVICE_TIME, aim_at_server, step};
-
-/// A failure must be repeated many times to prove its fix, so a run should stay short.
-const ROUNDS_MAX: u32 = 3;
 
 /// A fixed round at one group.
 struct RoundAtGroup<'a> {
@@ -195,7 +192,8 @@ impl ReactionPlanner {
         let count = match reaction {
             Some(reaction) => {
                 let length = 2 * (reaction + SERVICE_TIME);
-                (time_left.saturating_sub(startup).div_duration_f64(length) as u32).min(ROUNDS_MAX)
+                (time_left.saturating_sub(startup).div_duration_f64(length) as u32)
+                    .min(FAILOVERS_PER_RUN)
             }
             // A system may never fail over by design. It gets a second try only if another fault took long.
             None if !round.is_plain_failover() || !matches!(self.count_runs(key), (0 | 1, 0)) => {
@@ -251,7 +249,7 @@ fn count_crashes(space: &ScenarioSpace<'_>, time_left: Duration) -> u32 {
     let count = time_left.div_duration_f64(length) as u32;
     count
         .min(count_affordable_rounds(space, time_left))
-        .clamp(1, ROUNDS_MAX)
+        .clamp(1, FAILOVERS_PER_RUN)
 }
 
 /// After each round, the locks of the clients that timed out stay taken until their sessions end.

@@ -23,15 +23,12 @@ use super::generator::{ScenarioGenerator, TIME};
 use super::sampler::Sampler;
 use super::space::{ScenarioSpace, duration};
 use crate::campaign::scenario::Scenario;
-use crate::suite::reactions::{aim_at_server, in_millis, step};
+use crate::suite::reactions::{aim_at_server, in_millis, step, when_serving};
 
 /// Steps that await the same event get it in the order of their starts.
 const STEP_SPACING: Duration = Duration::from_millis(5);
 /// Long enough for a leader to be cut off before its first message arrives, and short enough for any election.
-const LAG: (f64, f64) = (0.02, 0.25);
-
-/// Events must be prompt, so the load stays light. In operations per second.
-const RATE_MAX: f64 = 200.0;
+pub(super) const LAG: (f64, f64) = (0.02, 0.25);
 
 /// When the cut reaches a new leader.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -119,10 +116,14 @@ impl Relay {
     }
 }
 
-/// The delay of each link. A round trip must stay well within the timeouts of the nodes.
-fn draw_lag(failover: Duration, space: &ScenarioSpace<'_>, sampler: &mut Sampler) -> HumanDuration {
+/// A delay of links that keeps work in flight. A round trip must stay well within the timeouts of the nodes.
+pub(super) fn draw_lag(
+    failover: Duration,
+    space: &ScenarioSpace<'_>,
+    sampler: &mut Sampler,
+) -> HumanDuration {
     let seconds = failover.as_secs_f64();
-    let lag = sampler.draw_seconds("relay lag", (seconds / 12.0, seconds / 7.0));
+    let lag = sampler.draw_seconds("lag of links", (seconds / 12.0, seconds / 7.0));
     let timeout = space.timeouts.shortest_of_nodes().unwrap_or(Duration::MAX);
     duration(lag.clamp(LAG.0, LAG.1).min(timeout.as_secs_f64() / 4.0))
 }
@@ -172,18 +173,17 @@ impl ScenarioGenerator<'_> {
         if !has_room(at) {
             return None;
         }
-        steps.extend(delay.map(|it| step(it, at / 2, time * 2)));
         while has_room(at) {
             let moves = self.sampler.one_of("moves", &ROUNDS)?;
+            let length = failover * (2 + moves.len() as u32);
+            // Each round renews the delay. If the system gets stuck, it soon ends, and the deadline begins.
+            let delay = delay.clone().map(when_serving);
+            steps.extend(delay.map(|delay| step(delay, at - STEP_SPACING, 2 * length)));
             steps.extend(relay.draw_round(moves, at, &mut self.sampler));
-            at += failover * (2 + moves.len() as u32);
+            at += length;
         }
         // Each waiting client leaves an entry at a leader that is cut off, and hears if that is committed later.
-        let mut scenario = self.with_suite_workload(
-            steps,
-            self.moderate_rate().min(RATE_MAX),
-            time.as_secs_f64(),
-        );
+        let mut scenario = self.with_suite_workload(steps, self.light_rate(), time.as_secs_f64());
         let load = scenario.load.as_mut()?;
         load.clients = self.sampler.log_uniform(
             "relay clients",

@@ -6,7 +6,7 @@ use super::generator::ScenarioGenerator;
 use super::kinds::FaultKind;
 use super::reactions::ReactionPlanner;
 use super::rounds::Theme;
-use super::space::ScenarioSpace;
+use super::space::{ChangeStatus, ScenarioSpace};
 use crate::campaign::scenario::Scenario;
 use crate::suite::plan::WorkloadType;
 
@@ -97,7 +97,7 @@ pub(super) static RUN_KINDS: [RunKind; 20] = [
         share: |_| URGENT,
         ..DEFAULT
     },
-    // minikv: `reply-not-json`.
+    // minikv: `torn-wal`.
     RunKind {
         name: "faults that have had no turn",
         applies_to: |space| space.original.origin.is_auto,
@@ -109,7 +109,8 @@ pub(super) static RUN_KINDS: [RunKind; 20] = [
     RunKind {
         name: "an operator's work during faults",
         is_reported: true,
-        applies_to: |space| space.has_operator_rounds(),
+        // During a trial, these runs would have no changes.
+        applies_to: |space| space.has_operator_rounds() && space.changes != ChangeStatus::OnTrial,
         draw: |generator, _| generator.draw_operator_rounds(),
         share: |space| if space.is_replicated() { URGENT } else { MAJOR },
         ..DEFAULT
@@ -121,7 +122,7 @@ pub(super) static RUN_KINDS: [RunKind; 20] = [
         draw: |generator, _| generator.draw_restarts_under_locks(),
         ..AT_FIRST
     },
-    // etcd-raft: `read-without-quorum`.
+    // omnipaxos: `lease-from-ack`.
     RunKind {
         name: "late messages to a deposed leader",
         is_reported: true,
@@ -141,6 +142,8 @@ pub(super) static RUN_KINDS: [RunKind; 20] = [
             space.has_leader && space.may_schedule() && space.expect_failover().is_some()
         },
         draw: |generator, _| generator.draw_relay(),
+        // In the benchmark, it finds the most bugs that a first run has missed.
+        share: |_| URGENT,
         ..DEFAULT
     },
     // chubby: `stale-leader-renews`.
@@ -185,7 +188,7 @@ pub(super) static RUN_KINDS: [RunKind; 20] = [
         share: |space| if space.is_replicated() { MAJOR } else { MINOR },
         ..DEFAULT
     },
-    // chubby: `epoch-before-history`.
+    // chubby: `snap-sync-not-saved`.
     RunKind {
         name: "faults during catch-ups",
         applies_to: |space| space.may_strike_anywhere() && space.can_combine(false),
@@ -239,9 +242,9 @@ pub(super) static RUN_KINDS: [RunKind; 20] = [
                 && !space.original.takes_locks()
                 && space.has_finished_run
         },
-        // Its load leaves no processor to other runs, so the cheaper ones go first.
         draw: |generator, _| generator.draw_long_absence(),
-        share: |_| MINOR,
+        // With more time left, a lower rate will do. The highest one leaves no processor to other runs.
+        share: |space| space.update_options().map_or(MINOR, |_| MAJOR),
         ..DEFAULT
     },
 ];

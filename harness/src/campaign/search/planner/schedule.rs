@@ -27,14 +27,12 @@ use super::aim::{Intensity, Victim};
 use super::kinds::{FaultChoice, FaultKind};
 use super::rounds::{Aim, DRAWN_ROUNDS, Round, Theme};
 use super::sampler::Sampler;
-use super::space::ScenarioSpace;
+use super::space::{CALM_TIME, ScenarioSpace};
 use super::trigger::Trigger;
 use crate::campaign::shrink::start_time;
 use crate::suite::HEADROOM;
 use crate::suite::reactions::{BRIEF_HOLD, in_millis, step};
 
-/// The load runs for this long first, so that the checkers learn what works without faults.
-const WARM_UP: Duration = Duration::from_millis(500);
 /// A node that is back this soon still gets the messages that were meant for its former self.
 const BRIEF_DOWNTIME: [Duration; 2] = [Duration::from_millis(1), Duration::from_millis(80)];
 /// The mean time between two occurrences of an action. Several must fit into one term.
@@ -128,7 +126,7 @@ impl<'a> ScheduleGenerator<'a> {
         let kinds = self.space.kinds.iter();
         let kinds = kinds.filter(|kind| (kind.class, kind.scope) == (Slowdown, FaultScope::Links));
         let kind = kinds.max_by_key(|kind| kind.priority)?;
-        self.draw_step(kind, &Victim::All, Both, (WARM_UP, self.time))
+        self.draw_step(kind, &Victim::All, Both, (CALM_TIME, self.time))
     }
 
     /// Schedules faults that provoke their own events one after another, each for `length`.
@@ -138,7 +136,7 @@ impl<'a> ScheduleGenerator<'a> {
         entries: &[FaultPlan],
         length: Duration,
     ) -> Vec<ScheduleStep> {
-        let first = (length * 3 / 2).min(self.time / 4).max(3 * WARM_UP);
+        let first = (length * 3 / 2).min(self.time / 4).max(3 * CALM_TIME);
         let starts = (0..).map(|number| first + length * number);
         let turns = starts
             .take_while(|start| *start < self.time)
@@ -246,7 +244,7 @@ impl<'a> ScheduleGenerator<'a> {
         slowdowns: &[&'a FaultKind],
         mut end: Duration,
     ) -> Vec<ScheduleStep> {
-        let (mut steps, mut at, mut has_rested) = (Vec::new(), 2 * WARM_UP, true);
+        let (mut steps, mut at, mut has_rested) = (Vec::new(), 2 * CALM_TIME, true);
         while at + BRIEF_HOLD < end {
             let row = self.draw_row(theme, kinds);
             let focus = self.draw_focus(row.aim);
@@ -273,7 +271,7 @@ impl<'a> ScheduleGenerator<'a> {
             if let Some((fault, limit)) = round.coarse.as_mut().zip(round.patience)
                 && (has_rested || self.space.reacts_slowly())
             {
-                let within = Some(in_millis(limit + 2 * WARM_UP));
+                let within = Some(in_millis(limit + 2 * CALM_TIME));
                 fault.set_event(
                     EventRole::Await,
                     &StepEvent::reaching(SystemState::Serves, within),
@@ -281,7 +279,7 @@ impl<'a> ScheduleGenerator<'a> {
             }
             steps.extend(round.into_steps(self.start + at));
             // Queues build up before the faults strike.
-            let slow_from = at.saturating_sub(usual / 2).max(WARM_UP);
+            let slow_from = at.saturating_sub(usual / 2).max(CALM_TIME);
             for kind in slowdowns {
                 steps.extend(self.draw_local_slowdown(
                     kind,
@@ -382,7 +380,7 @@ impl<'a> ScheduleGenerator<'a> {
         // A fault ends an earlier one of its type.
         kinds.dedup_by(|a, b| a.name == b.name);
         if let Some(kind) = kinds.pop_if(|_| self.sampler.one_in("background", 2)) {
-            steps.extend(self.draw_step(kind, &Victim::All, Both, (WARM_UP, end)));
+            steps.extend(self.draw_step(kind, &Victim::All, Both, (CALM_TIME, end)));
         }
         kinds
     }
@@ -512,7 +510,7 @@ impl<'a> ScheduleGenerator<'a> {
 
     fn repeat_briefly(&mut self, fault: &FaultPlan) -> Vec<ScheduleStep> {
         let period = self.draw_duration("period", ACTION_PERIOD);
-        let (mut steps, mut start) = (Vec::new(), WARM_UP);
+        let (mut steps, mut start) = (Vec::new(), CALM_TIME);
         while start < self.time {
             steps.push(self.step(fault.clone(), (start, start + BRIEF_HOLD)));
             start += period.mul_f64(self.sampler.rng.random_range(0.5..1.5));

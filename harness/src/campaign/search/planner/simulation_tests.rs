@@ -122,3 +122,12 @@ fn the_runs_of_many_searches_are_judged_correctly() {
     check_searches(Case::draw, 3..73, Duration::from_secs(120));
     check_searches(Case::draw_with_operator, 2..32, Duration::from_secs(120));
 }
+
+#[test]
+fn no_run_of_an_operator_begins_while_another_tries_the_first_change() {
+    let plan = Simulation::new(Case::draw_cluster_that_never_adds()).measure();
+    let mut planner = Planner::new(&plan, 1);
+    let runs = (0..20).map(|_| planner.next_run(&BehaviourCoverage::default(), Duration::MAX));
+    let of_operator = runs.filter(|run| run.kind == "an operator's work during faults");
+    assert_eq!(of_operator.count(), 1);
+}

@@ -137,7 +137,7 @@ impl ScenarioGenerator<'_> {
         Some(scenario)
     }
 
-    /// A replica stays away under full load, until it has missed more writes than its peers keep for it.
+    /// A replica stays away until it has missed more writes than its peers keep for it.
     pub(super) fn draw_long_absence(&mut self) -> Option<Scenario> {
         let (space, plan) = (&self.space, self.space.original);
         let update = plan
@@ -174,7 +174,14 @@ impl ScenarioGenerator<'_> {
         let crashes = (steps.len() / 2) as u32;
         let time = TIME.0 - 1.0 + ((restart + SERVICE_TIME) * crashes).as_secs_f64();
         let mut scenario = self.with_suite_workload(steps, rate, self.limit_time(time));
-        scenario.load.as_mut()?.clients *= 3;
+        let load = scenario.load.as_mut()?;
+        load.clients *= 3;
+        if let Some(Json::Object(options)) = space.update_options() {
+            // The highest rate would take the processors of all other runs. This one should need a third of
+            // the limit, which leaves room for writes that followers refuse.
+            load.rate = rate.min(2.0 * count as f64 / (limit / 3).as_secs_f64());
+            scenario.shape = options;
+        }
         Some(scenario)
     }
 }

@@ -22,6 +22,7 @@ use crate::run::{program, workload_context};
 use crate::suite::plan::{
     CLIENT_USES, Plan, Setting, SettingSource, client_nodes, node_names, nodes_of_group,
 };
+use crate::suite::reactions::SERVICE_TIME;
 use crate::suite::system_profile::SystemProfile;
 
 /// It takes two clients to race, and a third to see the result.
@@ -34,11 +35,23 @@ const SLOW_START: f64 = 6.0;
 /// The lowest and the highest rate, in operations per second.
 const RATE_RANGE: (f64, f64) = (40.0, 4000.0);
 
+/// How long clients use the undisturbed system before a round, so that the checkers learn what works.
+pub(super) const CALM_TIME: Duration = Duration::from_millis(500);
+
 /// The factors of a timeout that are just below and just above it.
 const NEAR_TIMEOUT: [(f64, f64); 2] = [(0.9, 0.99), (1.01, 1.1)];
 
 pub(super) fn duration(seconds: f64) -> HumanDuration {
     HumanDuration::millis(((1000.0 * seconds) as u64).max(1))
+}
+
+/// What a search knows of the changes of members.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum ChangeStatus {
+    Unproven,
+    /// A run is trying them.
+    OnTrial,
+    Working,
 }
 
 #[derive(Clone)]
@@ -53,8 +66,7 @@ pub(super) struct ScenarioSpace<'a> {
     pub(super) has_leader: bool,
     /// Whether any run has ended, and has shown what the system can serve.
     pub(super) has_finished_run: bool,
-    /// Whether a run has shown that changes of members work.
-    pub(super) can_change_members: bool,
+    pub(super) changes: ChangeStatus,
     pub(super) failovers: FailoverTimes,
     pub(super) timeouts: MeasuredTimeouts,
     pub(super) lease: Option<Duration>,
@@ -78,7 +90,7 @@ impl<'a> ScenarioSpace<'a> {
                 && !original.unmet_requirements().contains(&Requirement::Leader),
             nodes,
             has_finished_run: false,
-            can_change_members: false,
+            changes: ChangeStatus::Unproven,
             failovers: FailoverTimes::default(),
             timeouts: MeasuredTimeouts::default(),
             lease: profile
@@ -87,6 +99,11 @@ impl<'a> ScenarioSpace<'a> {
             warm_up: profile.map_or(0.0, |profile| profile.warm_up.0.as_secs_f64()),
             startup: profile.map_or(0.0, |profile| profile.startup_of(None).as_secs_f64()),
         }
+    }
+
+    /// When the first round of a run begins.
+    pub(super) fn first_round_time(&self) -> Duration {
+        duration(self.warm_up).0 + CALM_TIME
     }
 
     /// The other nodes of a node's group.
@@ -174,6 +191,11 @@ impl<'a> ScenarioSpace<'a> {
             .filter(|_| !self.reacts_slowly())
             .map(|it| duration(it).0);
         election.or_else(|| self.failovers.expect_reaction(FaultType::Partition))
+    }
+
+    /// The expected failover, or a usual one until that is known.
+    pub(super) fn assume_failover(&self) -> Duration {
+        self.expect_failover().unwrap_or(SERVICE_TIME / 2)
     }
 
     /// Draws a time just below or just above one of the timeouts in this `range`, on the links of clients or on
@@ -429,6 +451,17 @@ impl<'a> ScenarioSpace<'a> {
         options.flatten().filter(|options| self.are_open(options))
     }
 
+    /// See [`Workload::update_options`].
+    pub(super) fn update_options(&self) -> Option<Json> {
+        let workload = self
+            .original
+            .parts
+            .workload(&self.original.workload.workload)?;
+        workload
+            .update_options()
+            .filter(|options| self.are_open(options))
+    }
+
     pub(super) fn limit_load(&self, load: Load) -> Load {
         let (clients, rate) = (self.client_range(), self.rate_range());
         Load {
@@ -476,6 +509,7 @@ impl<'a> ScenarioSpace<'a> {
     fn limit_shape(&self, shape: &mut Map<String, Json>, load: Load) {
         let mut variations = self.variations(load).concat();
         variations.extend(self.failover_options(load));
+        variations.extend(self.update_options());
         variations.retain(|options| {
             option_names(options).all(|name| shape.get(name) == options.get(name))
         });

@@ -18,7 +18,7 @@ use crate::suite::reactions::{aim_at_event, aim_at_server};
 const LEAD: Duration = Duration::from_millis(80);
 /// The last occurrence of an event that is awaited, if it is rare, and if it is not.
 const RARE_COUNT_MAX: f64 = 5.0;
-const COMMON_COUNT_MAX: f64 = 24.0;
+pub(super) const COMMON_COUNT_MAX: f64 = 24.0;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Trigger {
