@@ -5,7 +5,7 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use crate::common::{Run, processes_of, text_of, tribunal};
+use crate::common::{Run, assert_output, exit, processes_of, text_of, tribunal};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
@@ -140,4 +140,85 @@ fn a_checker_of_whole_histories_freezes_a_run_too() {
         &run.out(),
     ]));
     assert!(text.contains("frozen at the first anomaly"), "{text}");
+}
+
+/// A set that shows no element. Until the final reads, that may be the lag of a replica.
+const LAGGING_SET: &str = r#"
+import json, sys
+for line in sys.stdin:
+    request = json.loads(line)
+    value = [] if request.get("f") == "members" else None
+    print(json.dumps({"id": request["id"], "type": "ok", "value": value}), flush=True)
+"#;
+const IDLE_NODE: &str = r#"command: [sleep, "1000"]"#;
+
+/// Two nodes with these options, for far longer than any test may take.
+fn write_lagging_suite(run: &Run, node_options: &str) -> String {
+    let script = run.folder().join("lagging_set.py");
+    std::fs::write(&script, LAGGING_SET).unwrap();
+    run.write_suite(&format!(
+        r#"
+suite: lagging
+runs:
+  - target:
+      type: command
+      options:
+        {node_options}
+        ready: started
+        client: {{ adapter: [python3, {}], operations: [add, members] }}
+    workload: set
+    nodes: 2
+    clients: 2
+    time: 10m
+    timeout: 30s
+    recovery: 2s
+    nemesis: none
+"#,
+        script.display()
+    ))
+}
+
+fn assert_frozen_by(node_options: &str, finding: &str) -> String {
+    let run = Run::new();
+    let suite = write_lagging_suite(&run, node_options);
+    let parts = ["frozen at the first anomaly", finding];
+    let text = text_of(&run.assert_run(&suite, &["--fail-fast"], exit(1, &parts)));
+    assert!(!text.contains("lost-element"), "{text}");
+    text
+}
+
+#[test]
+fn only_a_run_with_final_reads_can_show_that_an_element_is_lost() {
+    for signal in [Signal::SIGINT, Signal::SIGKILL] {
+        let run = Run::new();
+        let suite = write_lagging_suite(&run, IDLE_NODE);
+        let mut controller = run.start(&["run", &suite, "--out", &run.out()]);
+        run.wait_for_events("lagging", r#""type":"ok","f":"members""#, 200);
+        kill(Pid::from_raw(controller.id() as i32), signal).unwrap();
+        assert_ne!(controller.wait().unwrap().code(), Some(1));
+        let check = tribunal(&["check", &run.only_run("lagging").display().to_string()]);
+        assert_output(&check, 130, &["ended before its final reads"]);
+    }
+    let run = Run::new();
+    let suite = write_lagging_suite(&run, IDLE_NODE);
+    run.assert_run(&suite, &["--time", "3s"], exit(1, &["lost-element"]));
+}
+
+#[test]
+fn the_exit_of_a_node_freezes_the_others() {
+    let node = r#"command: [sh, -c, "[ {{node.id}} = n1 ] && exec sleep 1000; sleep 3; exit 7"]"#;
+    let text = assert_frozen_by(node, "n2 exited unexpectedly");
+    assert!(
+        text.contains("n1 (pid") && !text.contains("n2 (pid"),
+        "{text}"
+    );
+}
+
+#[test]
+fn replicas_that_have_diverged_are_frozen() {
+    let status = r#"status: [echo, '{"applied": 7, "hash": "{{node.id}}"}']"#;
+    assert_frozen_by(
+        &format!("{IDLE_NODE}\n        {status}"),
+        "n1 and n2 reported different states",
+    );
 }

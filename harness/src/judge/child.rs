@@ -163,9 +163,7 @@ pub(crate) fn judge_in_place(dir: &RunDir, plan: &Plan) -> Judgement {
 fn finish_judgement(mut judgement: Judgement, dir: &RunDir, plan: &Plan) -> Judgement {
     omit_unused_lock_features(&mut judgement, plan);
     if super::unsettled::marker_file(dir).exists() {
-        judgement
-            .verdicts
-            .retain_mut(super::unsettled::retain_certain);
+        (judgement.verdicts.iter_mut()).for_each(super::unsettled::retain_certain);
     }
     judgement
 }
@@ -564,7 +562,7 @@ pub(crate) fn add_budget_hint(mut verdict: Verdict, options: &str) -> Verdict {
 }
 
 /// Reads the record of a run. Also returns whether the last line of its history is incomplete.
-fn read_record(dir: &RunDir, plan: &Plan) -> anyhow::Result<(RunRecord, bool)> {
+pub(super) fn read_record(dir: &RunDir, plan: &Plan) -> anyhow::Result<(RunRecord, bool)> {
     let journal = record::history(&dir.history())?;
     let is_torn = journal.truncated;
     let nodes = journal.header.nodes.iter();

@@ -8,6 +8,7 @@
 //! |---|---|
 //! | [`child`] | the judging process, and the controller's side of it |
 //! | `conclude` | derives the result of the run from the verdicts |
+//! | `file_checks` | checks assertions, replicas and exits during a run |
 //! | `file_growth` | waits until a history grows |
 //! | `logs` | reads the logs of nodes for the checkers |
 //! | `pass` | says what a pass has shown |
@@ -15,10 +16,11 @@
 //! | `programs` | runs a user's model and rules |
 //! | `replicas` | selects the checkers of replicas, and reads their input |
 //! | [`streaming`] | checks a history while it is written |
-//! | `unsettled` | limits the verdicts on a baseline |
+//! | `unsettled` | limits the verdicts on a run without final reads |
 
 pub mod child;
 mod conclude;
+mod file_checks;
 mod file_growth;
 mod logs;
 pub(crate) mod pass;

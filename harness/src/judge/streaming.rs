@@ -6,7 +6,7 @@
 //! report of an anomaly. A few other checkers are run again whenever the history has grown.
 //!
 //! `run --fail-fast` does this in a child process: [`LiveCheckProcess`] is the controller's side,
-//! [`follow`] the child's.
+//! [`follow`] the child's. That also notices violated assertions, diverged replicas and exits of nodes.
 //!
 //! The follower may need a second to notice a linearizability violation, and longer if
 //! all clients use one object for minutes. A register whose values are each written only once is
@@ -29,8 +29,8 @@ use tribunal_results::history::journal::{Journal, JournalReader};
 use tribunal_results::run::RunDir;
 use tribunal_results::{Assumptions, History, RunRecord, Validity, Verdict};
 
-use super::child::{self, ASSERTIONS_CHECKER, JudgeMessage, checkers_of};
-use crate::record;
+use super::child::{self, JudgeMessage, checkers_of};
+use super::file_checks::FileCheck;
 use crate::suite::plan::Plan;
 
 pub use super::file_growth::FileGrowthWatcher;
@@ -240,42 +240,6 @@ impl HistoryFollower {
     }
 }
 
-/// Checks the system's own assertions while it runs.
-struct AssertionFollower {
-    checker: &'static dyn Checker,
-    budget: Budget,
-    /// The total size of the assertion files at the last check.
-    checked_bytes: u64,
-}
-
-impl AssertionFollower {
-    fn new(plan: &Plan) -> Option<Self> {
-        let checker = plan.parts.checker(ASSERTIONS_CHECKER)?;
-        plan.assertions.then(|| Self {
-            checker,
-            budget: child::search_budget(&plan.judge),
-            checked_bytes: 0,
-        })
-    }
-
-    /// The verdict, if an assertion was violated since the last call.
-    fn poll_violation(&mut self, dir: &RunDir) -> Option<Verdict> {
-        let files = record::assertion_files(dir).into_iter();
-        let bytes = files
-            .filter_map(|(_, file)| Some(file.metadata().ok()?.len()))
-            .sum();
-        if std::mem::replace(&mut self.checked_bytes, bytes) == bytes {
-            return None;
-        }
-        let record = RunRecord {
-            logs: record::assertion_logs(dir),
-            ..RunRecord::default()
-        };
-        let verdict = self.checker.check(&record, self.budget);
-        Some(verdict).filter(|it| it.validity == Validity::Invalid)
-    }
-}
-
 /// Checks the history of a run as it is written, and prints the first anomaly. Returns after that
 /// anomaly, or when the run ends.
 pub async fn follow(dir: &RunDir, plan: &Plan, output: &mut impl Write) -> anyhow::Result<()> {
@@ -293,14 +257,17 @@ pub async fn follow(dir: &RunDir, plan: &Plan, output: &mut impl Write) -> anyho
     let selection = CheckerSelection::Named(checkers.filter(can_decide).collect());
     let mut follower = HistoryFollower::open(&path, selection, child::search_budget(&plan.judge))?;
     follower.expects_losses = plan.has_client_library();
-    let mut assertions = AssertionFollower::new(plan);
+    let mut file_checks = FileCheck::list(plan);
+    file_checks.retain(|check| can_decide(&check.checker));
     let mut reported = 0;
     loop {
         // Check whether the run is over before reading, so that the last read includes the end of
         // the history.
         let is_over = dir.verdict().exists();
-        let violated = assertions.as_mut().and_then(|it| it.poll_violation(dir));
-        let anomaly = follower.advance()?.into_iter().chain(violated).next();
+        let anomaly = follower.advance()?.into_iter().next().or_else(|| {
+            let mut checks = file_checks.iter_mut();
+            checks.find_map(|check| check.poll_violation(dir, plan, follower.history()))
+        });
         if let Some(verdict) = anomaly {
             return JudgeMessage::Verdict(Box::new(verdict)).print(output);
         }

@@ -34,6 +34,7 @@ use super::context::environment::{ActiveRun, StartupWatcher};
 use super::context::execution::{Execution, Measuring};
 use super::context::recorded::{RecordedRun, RecordingKind};
 use super::recording::record_here;
+use crate::judge::unsettled;
 use crate::suite::plan::Plan;
 
 /// Where one recording takes place.
@@ -73,8 +74,24 @@ impl Network {
         }
     }
 
-    /// Runs steps 2 to 5 on this network.
+    /// Runs steps 2 to 5 on this network. The record counts as unsettled until it has its final reads, so that
+    /// it stays so if the controller is killed.
     pub(super) async fn record(self, run: ActiveRun<'_>, kind: RecordingKind) -> RecordedRun {
+        if let Err(error) = unsettled::mark(run.dir) {
+            return RecordedRun::from_error(&error);
+        }
+        let mut recorded = self.run_steps(run, kind).await;
+        let ending = &mut recorded.ending;
+        let is_cut_short = ending.interrupted || ending.frozen.is_some() || ending.error.is_some();
+        if kind == RecordingKind::Run && !is_cut_short {
+            ending.error = unsettled::unmark(run.dir)
+                .err()
+                .map(|error| format!("{error:#}"));
+        }
+        recorded
+    }
+
+    async fn run_steps(self, run: ActiveRun<'_>, kind: RecordingKind) -> RecordedRun {
         let startup_watcher = match &self {
             Self::Proxies | Self::Switch => None,
             Self::ProxiesOnTrial(trigger) => Some(trigger as &dyn StartupWatcher),

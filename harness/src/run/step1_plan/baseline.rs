@@ -15,7 +15,7 @@ use tribunal_results::verdict::gap::{BROKEN_MIRRORS, DISTORTING_VIEW};
 use tribunal_results::{Answer, Call, History, LockGrant, Nanos, NodeId, NodeState, Outcome};
 use walkdir::WalkDir;
 
-use crate::judge::{self, ExecutionOutcome};
+use crate::judge::ExecutionOutcome;
 use crate::program::clock::nanos;
 use crate::program::paths::write_atomically;
 use crate::record;
@@ -160,17 +160,13 @@ async fn has_violation(run: ActiveRun<'_>) -> bool {
     verdicts.iter().any(|verdict| !verdict.anomalies.is_empty())
 }
 
-/// Marks the record as a baseline. If it ended normally and shows no violation, also measures the
-/// system's profile, and stores the usual patterns of the nodes' logs.
+/// If the baseline ended normally and shows no violation, measures the system's profile, and stores the
+/// usual patterns of the nodes' logs.
 async fn conclude(
     run: ActiveRun<'_>,
     mut recorded: RecordedRun,
     observed: BaselineObservations,
 ) -> RecordedRun {
-    if let Err(error) = std::fs::write(judge::unsettled::marker_file(run.dir), "") {
-        let text = format!("cannot mark the record as a baseline: {error}");
-        recorded.ending.error.get_or_insert(text);
-    }
     // A short baseline may end before the nodes first talk to each other, so what it shows about
     // their links must not make it fail.
     recorded.ending.are_links_idle = false;

@@ -324,18 +324,23 @@ async fn pause_nodes(fault_context: &FaultContext, verdict: &Verdict) -> FrozenR
     for node in &fault_context.nodes {
         let (node, processes) = (node.clone(), Arc::clone(&fault_context.processes));
         pauses.spawn(async move {
-            if processes.state(&node) != NodeState::Paused
-                && let Err(e) = processes.pause(&node).await
-            {
+            let is_running = matches!(
+                processes.state(&node),
+                NodeState::Starting | NodeState::Ready | NodeState::Unresponsive
+            );
+            if is_running && let Err(e) = processes.pause(&node).await {
                 tracing::warn!("cannot pause {node}: {e}");
             }
         });
     }
     pauses.join_all().await;
-    let pid = |node: &NodeId| Some((node.to_string(), fault_context.processes.pid(node)?));
+    let processes = &fault_context.processes;
+    let paused =
+        (fault_context.nodes.iter()).filter(|node| processes.state(node) == NodeState::Paused);
+    let pid = |node: &NodeId| Some((node.to_string(), processes.pid(node)?));
     FrozenRun {
         finding: verdict.summary.clone(),
-        nodes: fault_context.nodes.iter().filter_map(pid).collect(),
+        nodes: paused.filter_map(pid).collect(),
     }
 }
 
@@ -347,6 +352,9 @@ pub(in crate::run) async fn await_inspection(frozen: &FrozenRun, stop: &mut watc
         .map(|(node, pid)| format!("{node} (pid {pid})"))
         .collect();
     note!("frozen at the first anomaly: {}", frozen.finding);
+    if list.is_empty() {
+        return;
+    }
     note!("stopped with SIGSTOP: {}", list.join(", "));
     if !std::io::stdin().is_terminal() {
         return;
