@@ -42,6 +42,9 @@ pub struct ExecutionOutcome {
     pub interrupted: bool,
     /// The anomaly at which the nodes were paused, if they were.
     pub frozen: Option<FrozenRun>,
+    /// Whether the final reads were completed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_settled: bool,
     /// Why the run ended before its first fault, if the system did not work.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub broken_setup: Option<String>,
@@ -82,6 +85,10 @@ pub struct FrozenRun {
 }
 
 pub fn conclude(plan: &Plan, judgement: &Judgement, execution: &ExecutionOutcome) -> RunVerdict {
+    let mut verdicts = judgement.verdicts.iter();
+    let has_anomaly = verdicts.any(|verdict| !verdict.anomalies.is_empty());
+    // An anomaly that is withdrawn below was no mistake of the live check.
+    let unconfirmed = execution.frozen.as_ref().filter(|_| !has_anomaly);
     let unsettled = withdraw_unsettled_rules(plan, judgement, execution);
     let mut judgement = unsettled.unwrap_or_else(|| judgement.clone());
     withdraw_effects_of_full_disk(plan, &mut judgement, execution);
@@ -109,7 +116,7 @@ pub fn conclude(plan: &Plan, judgement: &Judgement, execution: &ExecutionOutcome
         add_run_gaps(plan, &mut judgement, &gates, execution);
     }
     let gaps = Vec::from_iter(judgement.verdicts.iter().flat_map(Verdict::all_gaps));
-    let conclusion = describe_ending(plan, &judgement, execution)
+    let conclusion = describe_ending(plan, &judgement, execution, unconfirmed)
         .unwrap_or_else(|| weigh_gaps(plan, &judgement, &gaps, &gates));
     let mut verdict = RunVerdict {
         class: conclusion.class,
@@ -346,11 +353,13 @@ struct Conclusion {
 }
 
 /// The conclusion for a run that had an anomaly, failed or was interrupted; the first case that applies
-/// decides. `None` if the run ended normally, so that its gaps decide the result.
+/// decides. `None` if the run ended normally, so that its gaps decide the result. `unconfirmed` is set if the run
+/// was frozen, but no checker has found an anomaly.
 fn describe_ending(
     plan: &Plan,
     judgement: &Judgement,
     execution: &ExecutionOutcome,
+    unconfirmed: Option<&FrozenRun>,
 ) -> Option<Conclusion> {
     let conclusion = |class, reason: &str, claim: String| {
         Some(Conclusion {
@@ -387,9 +396,7 @@ fn describe_ending(
     if let Some(error) = execution.error.as_ref().or(judgement.error.as_ref()) {
         return conclusion(ResultClass::HarnessError, "harness-error", error.clone());
     }
-    if anomalies.is_empty()
-        && let Some(frozen) = &execution.frozen
-    {
+    if let Some(frozen) = unconfirmed {
         let claim = format!(
             "the final check does not confirm the anomaly that froze the run; please report this bug: {}",
             frozen.finding
@@ -538,6 +545,23 @@ mod tests {
             outcome(Some("no disk"), false),
             outcome(None, true),
         ]
+    }
+
+    #[test]
+    fn a_frozen_run_is_a_harness_error_only_if_no_checker_finds_its_anomaly() {
+        let gap = Gap::new(GapKind::Other, "a view refused a call");
+        let execution = ExecutionOutcome {
+            frozen: Some(FrozenRun {
+                finding: "n1 exited".into(),
+                nodes: Vec::new(),
+            }),
+            link_gaps: vec![gap.with_subject(DISTORTING_VIEW).required()],
+            ..ExecutionOutcome::default()
+        };
+        let plan = Plan::default();
+        let classes = [vec![invalid("unexpected-exit")], Vec::new()]
+            .map(|verdicts| class(&plan, verdicts, &execution) == ResultClass::HarnessError);
+        assert_eq!(classes, [false, true]);
     }
 
     #[test]

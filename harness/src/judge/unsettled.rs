@@ -9,17 +9,23 @@ use tribunal_results::Verdict;
 use tribunal_results::run::RunDir;
 
 /// These checkers take the last answers for the final state, which such a run does not wait for.
-const FINAL_STATE_CHECKERS: [&str; 10] = [
+const FINAL_STATE_CHECKERS: [&str; 8] = [
     RULES,
     "convergence",
-    "causal-convergence",
     "durability",
     "jobs",
     "set",
     "set-full",
     "total-queue",
     "at-least-once",
-    "exactly-once",
+];
+
+/// How the names of those of their anomalies begin that no later read can refute.
+const CERTAIN_ANOMALIES: [&str; 4] = [
+    "duplicate-",
+    "unexpected-",
+    "stale-element",
+    "replica-went-back",
 ];
 
 pub(crate) fn marker_file(dir: &RunDir) -> PathBuf {
@@ -40,9 +46,9 @@ pub(super) fn retain_certain(verdict: &mut Verdict) {
         return;
     }
     verdict.anomalies.retain(|anomaly| {
-        ["duplicate-", "unexpected-"]
+        CERTAIN_ANOMALIES
             .iter()
-            .any(|kind| anomaly.name.starts_with(kind))
+            .any(|start| anomaly.name.starts_with(start))
     });
     if verdict.anomalies.is_empty() {
         let text = format!(

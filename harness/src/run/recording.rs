@@ -21,7 +21,7 @@ use super::step4_inject::node_monitors::{FailFastMonitor, NodeMonitors, await_in
 use super::step4_inject::spawn_nemesis;
 use super::step5_settle::replicas::ReplicaMonitor;
 use super::step5_settle::{finish_recording, settle};
-use crate::judge::{FrozenRun, LiveCheckProcess};
+use crate::judge::{ExecutionOutcome, FrozenRun, LiveCheckProcess};
 
 /// Records the run or its baseline, in this process.
 pub(super) async fn record_here(run: ActiveRun<'_>, kind: RecordingKind) -> RecordedRun {
@@ -37,9 +37,9 @@ pub(super) async fn record_here(run: ActiveRun<'_>, kind: RecordingKind) -> Reco
             run.phases.measure("baseline", recording).await
         }
         RecordingKind::Run => {
-            let mut frozen = None;
-            let result = start_and_run_load(&mut resources, run, &mut frozen).await;
-            finish_recording(resources, run, result, frozen).await
+            let mut ending = ExecutionOutcome::default();
+            let result = start_and_run_load(&mut resources, run, &mut ending).await;
+            finish_recording(resources, run, result, ending).await
         }
     }
 }
@@ -49,7 +49,7 @@ pub(super) async fn record_here(run: ActiveRun<'_>, kind: RecordingKind) -> Reco
 async fn start_and_run_load(
     resources: &mut RunResources,
     run: ActiveRun<'_>,
-    frozen: &mut Option<FrozenRun>,
+    ending: &mut ExecutionOutcome,
 ) -> anyhow::Result<()> {
     let Some(system) = resources.start(run).await? else {
         return Ok(());
@@ -65,19 +65,19 @@ async fn start_and_run_load(
     let shows_suspicions = run.plan.deterministic.is_none();
     tokio::select! {
         biased;
-        result = run_load(run, &system, load, triggers, frozen) => result,
+        result = run_load(run, &system, load, triggers, ending) => result,
         never = progress.show_suspicions(run.status, &faults), if shows_suspicions => match never {},
     }
 }
 
-/// Steps 3 to 5: runs the workload under faults, heals them, and runs the final operations. Sets
-/// `frozen` and skips step 5 if `--fail-fast` paused the nodes.
+/// Steps 3 to 5: runs the workload under faults, heals them, and runs the final operations. Notes in
+/// `ending` how far it came. Skips step 5 if `--fail-fast` paused the nodes.
 pub(super) async fn run_load(
     run: ActiveRun<'_>,
     system: &RunningSystem<'_>,
     mut load: PreparedLoad,
     triggers: Arc<StepTriggers>,
-    frozen: &mut Option<FrozenRun>,
+    ending: &mut ExecutionOutcome,
 ) -> anyhow::Result<()> {
     let ActiveRun { dir, status, .. } = run;
     status.phase("running");
@@ -86,9 +86,16 @@ pub(super) async fn run_load(
     let monitors = NodeMonitors::start(&triggers, system, &load.fault_context, dir)?;
     let replicas = ReplicaMonitor::start(run, system, &load.progress);
     let live_check = live_check.transpose()?;
-    let workload = drive_and_inject(run, system, &mut load, &triggers, live_check, frozen);
+    let workload = drive_and_inject(
+        run,
+        system,
+        &mut load,
+        &triggers,
+        live_check,
+        &mut ending.frozen,
+    );
     run.phases.measure("workload", workload).await?;
-    if let Some(frozen) = frozen {
+    if let Some(frozen) = &ending.frozen {
         status.phase("frozen");
         let mut stop = run.context.stop.clone();
         let inspected = await_inspection(frozen, &mut stop);
@@ -99,7 +106,15 @@ pub(super) async fn run_load(
     if system.is_failing() {
         return Ok(());
     }
-    settle(run, system, load, monitors, replicas).await
+    settle(
+        run,
+        system,
+        load,
+        monitors,
+        replicas,
+        &mut ending.is_settled,
+    )
+    .await
 }
 
 /// Steps 3 and 4, side by side: the nemesis is a task that injects faults until the clients are done.

@@ -78,6 +78,7 @@ struct Trial {
     plan: Plan,
     lead_time: Duration,
     awaited: BTreeSet<Achievement>,
+    fails_fast: bool,
 }
 
 /// Runs trials of `recorded`, the failure's scenario. Also returns the run that shows a failure.
@@ -160,6 +161,7 @@ impl TrialPolicy for Verification<'_> {
                 plan,
                 lead_time,
                 awaited,
+                fails_fast,
             },
             request,
         ))
@@ -302,7 +304,8 @@ impl Verification<'_> {
             FixStatus::StillFails
         } else if run.verdict.class == ResultClass::Violation && run.verdict.known.is_empty() {
             // The verdict cannot be *fixed* any more, so this only bounds the search for the old symptom.
-            self.effective += 1.0;
+            // A trial that was frozen at the other anomaly had no chance to show it.
+            self.effective += f64::from(!trial.fails_fast);
             FixStatus::FailsDifferently
         } else {
             match self.count_pass(trial, &run) {

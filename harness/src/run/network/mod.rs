@@ -81,12 +81,10 @@ impl Network {
             return RecordedRun::from_error(&error);
         }
         let mut recorded = self.run_steps(run, kind).await;
-        let ending = &mut recorded.ending;
-        let is_cut_short = ending.interrupted || ending.frozen.is_some() || ending.error.is_some();
-        if kind == RecordingKind::Run && !is_cut_short {
-            ending.error = unsettled::unmark(run.dir)
-                .err()
-                .map(|error| format!("{error:#}"));
+        if recorded.ending.is_settled
+            && let Err(error) = unsettled::unmark(run.dir)
+        {
+            recorded.ending.error.get_or_insert(format!("{error:#}"));
         }
         recorded
     }

@@ -91,7 +91,7 @@ pub(in crate::run) async fn record(mut resources: RunResources, run: ActiveRun<'
         Ok(())
     };
     let result = steps.await;
-    let recorded = finish_recording(resources, run, result, None).await;
+    let recorded = finish_recording(resources, run, result, ExecutionOutcome::default()).await;
     conclude(run, recorded, observed).await
 }
 

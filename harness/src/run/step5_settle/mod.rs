@@ -28,19 +28,21 @@ use super::step2_start::resources::{RunResources, RunningSystem, wait_recovered}
 use super::step3_drive::PreparedLoad;
 use super::step4_inject::node_monitors::NodeMonitors;
 use crate::cluster::{ClusterError, ProbeFault, UnreadyNode, pending_heals};
-use crate::judge::{Diagnosis, ExecutionOutcome, FrozenRun};
+use crate::judge::{Diagnosis, ExecutionOutcome};
 use crate::program::paths::write_atomically;
 use crate::program::secrets;
 use crate::record;
 use crate::suite::plan::Plan;
 
-/// Heals all faults, waits until the system has recovered, and reads its final state.
+/// Heals all faults, waits until the system has recovered, and reads its final state. Sets `is_settled` once that
+/// is done.
 pub(super) async fn settle(
     run: ActiveRun<'_>,
     system: &RunningSystem<'_>,
     mut load: PreparedLoad,
     monitors: NodeMonitors,
     replicas: ReplicaMonitor,
+    is_settled: &mut bool,
 ) -> anyhow::Result<()> {
     let ActiveRun {
         plan,
@@ -69,6 +71,7 @@ pub(super) async fn settle(
         run_final_operations(plan, system, progress, clients, generator, facts, &mut stop).await?;
         read_back(run, system, progress, clients, since, &mut stop).await?;
         repeat_finals_until_rules_hold(run, system, clients, &mut stop).await?;
+        *is_settled = !*stop.borrow();
         replicas.finish(&mut stop).await
     };
     phases.measure("finale", finale).await?;
@@ -130,10 +133,10 @@ pub(super) async fn finish_recording(
     resources: RunResources,
     run: ActiveRun<'_>,
     result: anyhow::Result<()>,
-    frozen: Option<FrozenRun>,
+    ending: ExecutionOutcome,
 ) -> RecordedRun {
     let mut findings = resources.inspect_setup(run.plan).await;
-    let (ending, late_gaps) = tear_down(resources, run, result, frozen).await;
+    let (ending, late_gaps) = tear_down(resources, run, result, ending).await;
     findings.gaps.extend(late_gaps);
     store_waits(run.dir, &findings.waits);
     let fabric = findings.logging_fabric.as_ref();
@@ -158,7 +161,7 @@ async fn tear_down(
     resources: RunResources,
     run: ActiveRun<'_>,
     result: anyhow::Result<()>,
-    frozen: Option<FrozenRun>,
+    ending: ExecutionOutcome,
 ) -> (ExecutionOutcome, Vec<Gap>) {
     // Read the stop signal before the teardown. A stop during the teardown does not shorten the
     // run, so it does not count as an interruption.
@@ -192,8 +195,7 @@ async fn tear_down(
         error,
         diagnosis,
         interrupted,
-        frozen,
-        ..ExecutionOutcome::default()
+        ..ending
     };
     (outcome, gaps)
 }

@@ -15,7 +15,7 @@ use tribunal_results::run::RunDir;
 
 use super::interleavings::InterleavingProcess;
 use super::{ENDING, GuestReport, LOOKUPS, extract_variables, uses_external_programs};
-use crate::judge::FrozenRun;
+use crate::judge::ExecutionOutcome;
 use crate::program::new_runtime;
 use crate::run::context::environment::ActiveRun;
 use crate::run::context::leftovers::LeftoverRegister;
@@ -124,11 +124,11 @@ async fn record_plan(
         startup_watcher: None,
     };
     let mut resources = RunResources::default();
-    let mut frozen = None;
+    let mut ending = ExecutionOutcome::default();
     let result = guest
-        .start_and_run_load(&mut resources, run, &mut frozen)
+        .start_and_run_load(&mut resources, run, &mut ending)
         .await;
-    let mut recorded = finish_recording(resources, run, result, frozen).await;
+    let mut recorded = finish_recording(resources, run, result, ending).await;
     report_network_limits(&mut recorded, None, None);
     let ending = recorded.ending;
     let phases = phases.phases();
@@ -176,7 +176,7 @@ impl Guest {
         &self,
         resources: &mut RunResources,
         run: ActiveRun<'_>,
-        frozen: &mut Option<FrozenRun>,
+        ending: &mut ExecutionOutcome,
     ) -> anyhow::Result<()> {
         let Some(system) = resources.start(run).await? else {
             return Ok(());
@@ -194,7 +194,7 @@ impl Guest {
         let Some(load) = prepare_load(run, &system).await? else {
             return Ok(());
         };
-        run_load(run, &system, load, triggers, frozen).await
+        run_load(run, &system, load, triggers, ending).await
     }
 
     /// Called when the nodes are ready. If several runs share this startup, waits for the host to
