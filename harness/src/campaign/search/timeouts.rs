@@ -308,11 +308,14 @@ fn measure_election(
         })
         .map(|(_, end)| *end)
         .max()?;
+    let time = campaign.checked_sub(*last_heard)?;
+    // A campaign is short. Earlier messages had another purpose, such as a search for the leader, and hide it.
+    (won - campaign <= time).then_some(())?;
     Some(Series {
         link: LinkKind::new(successor, former),
         reaction: Reaction::StartsElection,
         request: None,
-        times: vec![campaign.checked_sub(*last_heard)? / MILLISECOND],
+        times: vec![time / MILLISECOND],
     })
 }
 
@@ -414,5 +417,15 @@ mod tests {
             text.ends_with("nodes → nodes: starts an election after 500ms"),
             "{text}"
         );
+    }
+
+    #[test]
+    fn messages_long_before_a_victory_are_no_campaign() {
+        let links = [
+            link("n1", "n2", &[], &[(0, 10), (980, 3_000)]),
+            link("n2", "n3", &[], &[(0, 1_100)]),
+        ];
+        let text = describe(&links);
+        assert!(text.ends_with("nodes → nodes: unmeasured"), "{text}");
     }
 }

@@ -89,14 +89,16 @@ impl ScenarioGenerator<'_> {
         Some(self.draw_sequential(|kind| due.contains(&kind.identity())))
     }
 
-    /// `None` unless a listed fault, a plain one, or another of this `urgency` still needs its round.
+    /// `None` unless a listed fault, a plain one, or another still needs its round. `urgency` is that of the
+    /// most urgent fault of all.
     fn draw_first_rounds(&mut self, urgency: Urgency) -> Option<Scenario> {
         let mut at = self.space.first_round_time();
         let mut steps = Vec::new();
         let mut rounds = Vec::from_iter(self.list_listed_rounds().chain(self.list_plain_rounds()));
         let mut others = self.list_other_rounds();
         others.sort_by_key(|(urgency, _)| *urgency);
-        if rounds.is_empty() && others.first()?.0 == urgency {
+        // They go before the faults that need a run each, since one run tries several.
+        if rounds.is_empty() && urgency >= Urgency::Likely {
             rounds.extend(
                 others
                     .into_iter()
