@@ -151,11 +151,20 @@ fn free_addresses(count: usize) -> Vec<SocketAddr> {
     listeners.iter().map(|l| l.local_addr().unwrap()).collect()
 }
 
-/// The answer of an operation that must succeed.
+/// The answer of an operation that must succeed. If a busy machine stalls a leader, an election
+/// follows, during which nodes refuse every operation without executing it.
 async fn ok(session: &mut Session, operation: Operation) -> Answer {
-    match session.perform(&operation).await {
-        Outcome::Ok(answer) => answer,
-        other => panic!("{operation}: {other:?}"),
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        match session.perform(&operation).await {
+            Outcome::Ok(answer) => return answer,
+            Outcome::Fail(reason)
+                if reason.text.contains("knows no leader") && Instant::now() < deadline =>
+            {
+                sleep(Duration::from_millis(10)).await;
+            }
+            other => panic!("{operation}: {other:?}"),
+        }
     }
 }
 
