@@ -63,7 +63,7 @@ pub static REASONS: [ReasonCode; 31] = [
     reason_code("unsupported", ReasonScope::Inconclusive, "The history contains operations or answers that the checker does not support."),
     reason_code("late-update", ReasonScope::Inconclusive, "Replicas differ, but indeterminate updates that took effect late may explain this."),
     reason_code("undrained", ReasonScope::Inconclusive, "A queue was not emptied at the end, so missing elements may still be in it."),
-    reason_code("unsettled", ReasonScope::Inconclusive, "The record ends before the replicas could converge."),
+    reason_code("unsettled", ReasonScope::Inconclusive, "The record ends before its final reads, or before the replicas could converge."),
     reason_code("malformed-journal", ReasonScope::Inconclusive, "The message journal is inconsistent."),
     reason_code("never-served", ReasonScope::Inconclusive, "A node exited before it was ever ready. It may have been started with wrong arguments."),
     reason_code("disk-full", ReasonScope::Inconclusive, "A node exited because the disk of this machine was full."),

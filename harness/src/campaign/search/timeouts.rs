@@ -292,14 +292,14 @@ fn measure_election(
     let (successor, won) = (&term.node, term.from);
     let from_former = (links.iter()).find(|link| link.from == *former && link.to == *successor)?;
     let mut silences = from_former.silences.iter();
-    let (last_heard, _) = silences.find(|(start, end)| (*start..*end).contains(&won))?;
+    let (last_message, _) = silences.find(|(start, end)| (*start..*end).contains(&won))?;
     // Later messages would show that the fault has not silenced it.
-    (*last_heard <= fault.from + SAME_MOMENT).then_some(())?;
+    (*last_message <= fault.from + SAME_MOMENT).then_some(())?;
     let to_peers = links.iter().filter(|link| {
         link.from == *successor && link.to != *former && group_of(&link.to) == group_of(former)
     });
     // The beats of the new leader follow each other much more closely than this.
-    let long = (won - last_heard) / 4;
+    let long = (won - last_message) / 4;
     let campaign = to_peers
         .filter(|link| *link.to != *CLIENTS)
         .flat_map(|link| &link.silences)
@@ -308,7 +308,7 @@ fn measure_election(
         })
         .map(|(_, end)| *end)
         .max()?;
-    let time = campaign.checked_sub(*last_heard)?;
+    let time = campaign.checked_sub(*last_message)?;
     // A campaign is short. Earlier messages had another purpose, such as a search for the leader, and hide it.
     (won - campaign <= time).then_some(())?;
     Some(Series {
