@@ -31,9 +31,9 @@ enum Urgency {
     /// No other fault stands in for a listed one, a pause of lock holders, or split replies.
     Irreplaceable,
     Likely,
-    Unlikely,
     /// It has had a run, but has points left.
     Unfinished,
+    Unlikely,
 }
 
 impl ScenarioSpace<'_> {

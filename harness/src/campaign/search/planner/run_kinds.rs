@@ -112,7 +112,16 @@ pub(super) static RUN_KINDS: [RunKind; 20] = [
         // During a trial, these runs would have no changes.
         applies_to: |space| space.has_operator_rounds() && space.changes != ChangeStatus::OnTrial,
         draw: |generator, _| generator.draw_operator_rounds(),
-        share: |space| if space.is_replicated() { URGENT } else { MAJOR },
+        share: |space| {
+            if space.kinds.iter().any(FaultKind::changes_members) {
+                // No other kind finds the bugs of these changes, and each run has only a few of its rounds.
+                2.0 * URGENT
+            } else if space.is_replicated() {
+                URGENT
+            } else {
+                MAJOR
+            }
+        },
         ..DEFAULT
     },
     // lockd: `lease-forgotten-at-restart`.
@@ -243,8 +252,8 @@ pub(super) static RUN_KINDS: [RunKind; 20] = [
                 && space.has_finished_run
         },
         draw: |generator, _| generator.draw_long_absence(),
-        // With more time left, a lower rate will do. The highest one leaves no processor to other runs.
-        share: |space| space.update_options().map_or(MINOR, |_| MAJOR),
+        // Its load leaves little processor time to other runs, so the cheaper kinds go first.
+        share: |_| MINOR,
         ..DEFAULT
     },
 ];
