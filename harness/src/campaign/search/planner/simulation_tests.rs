@@ -57,7 +57,7 @@ fn the_listed_and_the_plain_faults_come_first() {
     let plan = simulation.measure();
     let mut planner = Planner::new(&plan, 1);
     let (mut tested, mut kinds, mut failovers) = (BTreeSet::new(), BTreeSet::new(), 0);
-    for number in 0..10 {
+    for number in 0..12 {
         let trial = planner.next_run(&BehaviourCoverage::default(), Duration::from_secs(120));
         kinds.insert(trial.kind);
         let trial = trial.plan;
