@@ -13,7 +13,7 @@ output=$(NO_COLOR=1 tribunal replay "$failure")
 code=$?
 printf '%s\n' "$output"
 case "$code $output" in
-"0 FIXED"*) exit 0 ;;
+[01]" FIXED"*) exit 0 ;;
 "1 STILL FAILS"*) exit 1 ;;
 12[67]* | 130*) exit 255 ;;
 *) exit 125 ;;

@@ -460,7 +460,13 @@ fn equal_crashes_of_several_nodes_are_one_card() {
     let exits = [("n1", "bad log"), ("n2", "bad log"), ("n3", "no memory")].map(|(node, error)| {
         let mut exit = anomaly("", Vec::new());
         exit.sentence = format!("{node} exited\nlogged error: {error}");
-        (exit, Some(SymptomDetail::Exit { node: node.into() }))
+        (
+            exit,
+            Some(SymptomDetail::Exit {
+                node: node.into(),
+                message: String::new(),
+            }),
+        )
     });
     let mut verdict = verdict(ResultClass::Violation, "", Vec::new());
     verdict.verdicts = vec![Verdict::with_symptoms("crash-log", exits.into(), 3)];

@@ -101,7 +101,10 @@ fn typed_figures_become_fields_and_are_written_from_them() {
     assert_eq!(last.refuted_orders[0].calls, [3]);
     assert_eq!(
         last.symptom,
-        Some(SymptomDetail::Exit { node: "n2".into() })
+        Some(SymptomDetail::Exit {
+            node: "n2".into(),
+            message: String::new()
+        })
     );
     let faults = [4, 5].map(|id| FaultSpan {
         id,
@@ -171,7 +174,13 @@ fn the_symptoms_of_unlisted_anomalies_are_stored() {
             ..Anomaly::default()
         };
         let node = format!("n{number}").into();
-        (anomaly, Some(SymptomDetail::Exit { node }))
+        (
+            anomaly,
+            Some(SymptomDetail::Exit {
+                node,
+                message: String::new(),
+            }),
+        )
     });
     let verdict = Verdict::with_symptoms("crash-log", crashes.collect(), 40);
     for anomaly in &verdict.anomalies {

@@ -8,7 +8,7 @@
 //! nodes missed while they mostly waited for a CPU ([`starved`]), and an anomaly after a clock fault that left
 //! deadlines [`untranslated`]. A violation must also hold under the
 //! [`second_reading`] of answers whose meaning the suite does not state ([`doubts`]), and a pass must not
-//! depend on undeclared [`actions`].
+//! depend on undeclared [`actions`]. Anomalies that only [`vanished_writes`] cause get a symptom of their own.
 
 mod actions;
 mod confirm;
@@ -25,6 +25,7 @@ mod suspended;
 mod types;
 mod untranslated;
 mod values;
+mod vanished_writes;
 pub(crate) mod verify;
 
 use tribunal_results::{History, RunRecord, Verdict};
@@ -60,6 +61,7 @@ pub(crate) fn judge_with(
 ) -> Verdict {
     let judge = |record: &RunRecord| judge_literally(checker, record, &check);
     let verdict = weigh_doubts(record, judge(record), judge);
+    let verdict = vanished_writes::mark_vanished_writes(record, verdict, judge);
     actions::question_actions(record, verdict, judge)
 }
 

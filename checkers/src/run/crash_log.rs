@@ -6,7 +6,7 @@ use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::history::suspensions::{MACHINE_STALLED, Suspensions};
 use tribunal_results::record::LogGap;
 use tribunal_results::text::output::strip_colours;
-use tribunal_results::text::{LOGGED_ERROR, clip, join};
+use tribunal_results::text::{clip, join};
 use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::verdict::reasons::LOST_EVIDENCE;
 use tribunal_results::verdict::symptom::SymptomDetail;
@@ -14,8 +14,8 @@ use tribunal_results::{
     Anomaly, Assumptions, Nanos, NodeEvent, NodeId, NodeLog, NodeState, RunRecord, Verdict,
 };
 
+use super::crash_message::{QUOTED_MAX, find_exit_message, quote_context};
 use super::exceptions::{PYTHON_TRACEBACK, RUST_BACKTRACE, find_exception};
-use super::logged_error::{find_error, is_heading};
 use super::restarts;
 use crate::checker::{Budget, define_checker};
 use crate::findings::explain;
@@ -28,10 +28,6 @@ define_checker! {
     check: check_record,
 }
 
-/// The maximum length of a quoted line, in characters.
-const QUOTED_MAX: usize = 200;
-/// How many lines beside a crash message are searched for its error.
-const CONTEXT_LINES: usize = 20;
 /// The maximum number of types of exceptions that are quoted.
 const EXCEPTIONS_MAX: usize = 2;
 
@@ -169,11 +165,11 @@ fn check_record(record: &RunRecord, _: Budget) -> Verdict {
     let (mut served, unserved) = split_exits(record);
     let undecided = take_undecided_exits(&mut served, record);
     crashes.extend(served.into_iter().map(|exit @ (time, event)| {
-        let node = event.node.clone();
+        let (node, message) = (event.node.clone(), find_exit_message(&event.detail));
         (
             (*time, 1),
             describe_exit(exit),
-            SymptomDetail::Exit { node },
+            SymptomDetail::Exit { node, message },
         )
     }));
     let (anomalies, details) = sort_crashes(crashes);
@@ -233,13 +229,10 @@ fn examine_logs(record: &RunRecord) -> (Vec<OrderedCrash>, Vec<String>) {
             absences: &restarts::list_absences(&record.history, &log.node),
         };
         caveats.extend(excuses.describe_stall_exits(&log.node));
-        let detail = SymptomDetail::LoggedCrash {
-            node: log.node.clone(),
-        };
         let logged = find_crashes(log, assume, &record.faults, excuses);
         let order = order_logged_crashes(log, record);
         let earlier = crashes.len();
-        crashes.extend(logged.map(|crash| (order, crash, detail.clone())));
+        crashes.extend(logged.map(|(crash, detail)| (order, crash, detail)));
         if excuses.has_any() && crashes.len() == earlier {
             caveats.extend(describe_excused_lines(log, assume));
         }
@@ -378,7 +371,7 @@ fn find_crashes<'a>(
     assume: &'a Assumptions,
     faults: &'a [String],
     excuses: restarts::ExitExcuses<'a>,
-) -> impl Iterator<Item = Anomaly> + use<'a> {
+) -> impl Iterator<Item = (Anomaly, SymptomDetail)> + use<'a> {
     // The line number of the most recent crash, if an injected disk fault caused it; otherwise
     // `None`.
     let mut disk_crash = None;
@@ -402,10 +395,10 @@ fn find_crashes<'a>(
         let pattern = crash_pattern(line, assume, is_excused)?;
         disk_crash = None;
         let quoted: String = line.trim().chars().take(QUOTED_MAX).collect();
-        let context = quote_context(&log.lines, at).unwrap_or_default();
-        Some(Anomaly {
+        let message = quoted + &quote_context(&log.lines, at).unwrap_or_default();
+        let anomaly = Anomaly {
             name: "crash".into(),
-            sentence: format!("{} logged a crash: {quoted}{context}", log.node),
+            sentence: format!("{} logged a crash: {message}", log.node),
             key: None,
             calls: Vec::new(),
             facts: vec![format!(
@@ -413,35 +406,11 @@ fn find_crashes<'a>(
                 log.node
             )],
             span: (0, 0),
-        })
+        };
+        let node = log.node.clone();
+        Some((anomaly, SymptomDetail::LoggedCrash { node, message }))
     };
     log.lines.iter().enumerate().filter_map(crash)
-}
-
-/// The text to append to the crash message at `lines[at]`, if another line has its error or its place.
-fn quote_context(lines: &[String], at: usize) -> Option<String> {
-    let line = lines.get(at)?;
-    let after = lines[at + 1..]
-        .iter()
-        .take(CONTEXT_LINES)
-        .map(String::as_str);
-    let mut after = after.take_while(|it| LogGap::parse(it).is_none());
-    let quote = |text: &str| clip(text.trim(), 2 * QUOTED_MAX).into_owned();
-    if line.contains("got signal") {
-        let before = lines[at.saturating_sub(CONTEXT_LINES)..at].iter();
-        let error = find_error(&Vec::from_iter(before.map(String::as_str))).pop()?;
-        return Some(format!("\n{LOGGED_ERROR}{}", quote(error)));
-    }
-    let context = if is_heading(line) {
-        after.next()
-    } else if line.contains("DATA RACE") {
-        after.find(|it| it.contains(".go:"))
-    } else if line.contains("Java Runtime Environment") {
-        after.skip_while(|it| !is_heading(it)).nth(1)
-    } else {
-        None
-    };
-    Some(format!(" … {}", quote(context?)))
 }
 
 /// Whether the crash message at `lines[at]` mentions an error that one of the injected disk faults

@@ -2,13 +2,13 @@
 
 pub mod assertions;
 pub mod crash_log;
+mod crash_message;
 pub mod echo;
 pub mod error_words;
 pub mod errors;
 pub mod evidence;
 mod exceptions;
 pub mod fault_audit;
-pub mod logged_error;
 pub mod obligations;
 pub mod protocol;
 pub mod replica_hashes;

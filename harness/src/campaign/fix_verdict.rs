@@ -4,10 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
+use tribunal_results::options::HumanDuration;
 use tribunal_results::run::{RunDir, RunInfo};
 use tribunal_results::verdict::active_faults::ActiveFaults;
 use tribunal_results::{ResultClass, RunVerdict};
 
+use super::engine::RunOutput;
 use crate::program::paths::relative_to_cwd;
 use crate::record;
 
@@ -32,6 +34,15 @@ pub(crate) struct FixVerdict {
     /// For *fixed*, the parts of the explanation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) proof: Option<FixProof>,
+    /// For *fixed*, another violation that a trial with longer faults showed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) new_problem: Option<String>,
+    /// For *still fails*, says that the failure has become rarer, and that its file has changed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) new_rate: Option<String>,
+    /// The seed in the file.
+    #[serde(default)]
+    pub(crate) seed: u64,
     #[serde(default)]
     pub(crate) totals: TrialTotals,
 }
@@ -49,6 +60,12 @@ pub(crate) struct TrialTotals {
 }
 
 impl TrialTotals {
+    /// The average time of this many trials; `None` if they took none.
+    pub(super) fn mean_time(&self, trials: u64) -> Option<HumanDuration> {
+        let millis = self.duration_ms.checked_div(trials)?;
+        (millis > 0).then_some(HumanDuration::millis(millis))
+    }
+
     pub(super) fn add(&mut self, info: &RunInfo, RunVerdict { evidence, .. }: &RunVerdict) {
         self.duration_ms += info.phases.iter().map(|it| it.1 as u64).sum::<u64>();
         self.ok += evidence.total.ok;
@@ -82,6 +99,22 @@ impl FixProof {
 }
 
 impl FixVerdict {
+    /// A verdict without trials.
+    pub(crate) fn new(file: PathBuf, seed: u64, status: FixStatus, explanation: String) -> Self {
+        Self {
+            file,
+            status,
+            explanation,
+            run: None,
+            tickets: Vec::new(),
+            proof: None,
+            new_problem: None,
+            new_rate: None,
+            seed,
+            totals: TrialTotals::default(),
+        }
+    }
+
     pub(crate) const fn label(&self) -> &'static str {
         match self.status {
             FixStatus::StillFails => "still fails",
@@ -98,6 +131,7 @@ impl FixVerdict {
             FixStatus::StillFails | FixStatus::FailsDifferently if self.tickets.is_empty() => {
                 ResultClass::Violation
             }
+            FixStatus::Fixed if self.new_problem.is_some() => ResultClass::Violation,
             _ => ResultClass::Pass,
         }
     }
@@ -110,8 +144,28 @@ impl FixVerdict {
             .to_string()
     }
 
+    /// The explanation, with what else the trials have shown.
+    pub(crate) fn explain(&self) -> String {
+        match (&self.new_problem, &self.new_rate) {
+            (Some(problem), _) => format!("but there is a new problem {problem}"),
+            (_, Some(rate)) => format!("{}; {rate}", self.explanation),
+            (None, None) => self.explanation.clone(),
+        }
+    }
+
     pub(crate) fn describe(&self) -> String {
-        format!("{}: {}: {}", self.name(), self.label(), self.explanation)
+        format!("{}: {}: {}", self.name(), self.label(), self.explain())
+    }
+
+    /// The trial that shows the reason; an empty run if there is none.
+    pub(crate) fn read_run(&self) -> RunOutput {
+        let (run, verdict) = read_run_or_default(self.run.as_ref());
+        let directory = self.run.clone().unwrap_or_default();
+        RunOutput {
+            run,
+            verdict,
+            directory,
+        }
     }
 
     /// Its test case in JUnit and Markdown.
@@ -127,6 +181,7 @@ impl FixVerdict {
             faults: Vec::from_iter(faults),
             phases: vec![("trials".into(), totals.duration_ms as f64)],
             plan: self.name(),
+            seed: self.seed,
             suite: suite.into(),
             workload: "saved failures".into(),
             reproduce: format!("tribunal replay {file}"),
@@ -139,7 +194,7 @@ impl FixVerdict {
                 ResultClass::Violation
             },
             reason: self.label().into(),
-            claim: format!("{}: {}", self.label(), self.explanation),
+            claim: format!("{}: {}", self.label(), self.explain()),
             known: self.tickets.clone(),
             ..verdict
         };

@@ -9,7 +9,7 @@
 //! | [`search`] | varies faults until a run fails |
 //! | `executed` | the faults that a run has begun, as a schedule; which of them a trial has repeated |
 //! | [`replay`], [`shrink`] | repeats a recorded run; reduces a failing one |
-//! | `symptom`, `stored_symptom`, `problem` | tell failures apart; group those of a search |
+//! | `symptom`, `stored_symptom`, `crash`, `problem` | tell failures apart; group those of a search |
 //! | `regression`, `fix_verdict` | saves a failure, and decides whether it is fixed |
 //! | `futures` | finds when a deterministic failure became inevitable |
 //! | [`recorded`], [`corpus`] | finds recorded runs; keeps failing ones, to run them first |
@@ -20,6 +20,7 @@
 pub(crate) mod artifacts;
 pub(crate) mod baseline;
 pub(crate) mod corpus;
+mod crash;
 pub(crate) mod engine;
 mod executed;
 pub(crate) mod fix_verdict;

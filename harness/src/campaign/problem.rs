@@ -1,6 +1,6 @@
 //! Groups the failures of a search into problems, by their symptoms and the faults that they need.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
@@ -10,10 +10,11 @@ use tribunal_results::history::fault_type::{FaultEffect, FaultType};
 use tribunal_results::run::RunDir;
 use tribunal_results::text::{join, join_with_and, summarize_output};
 use tribunal_results::verdict::is_liveness_checker;
+use tribunal_results::{Anomaly, FaultSpan};
 use tribunal_targets::custom::command::groups::group_of;
 
 use super::engine::RunOutput;
-use super::symptom::{Symptom, mismatched_operations};
+use super::symptom::{Symptom, find_crash, mismatched_operations};
 use crate::program::paths::relative_to_cwd;
 use crate::record;
 use crate::suite::plan::Plan;
@@ -100,14 +101,14 @@ impl Trigger {
         steps.iter().flat_map(of_step).collect()
     }
 
-    /// The faults that took effect in a run.
-    fn of_run(run: &RunOutput) -> BTreeSet<Self> {
-        let Ok(journal) = record::history(&RunDir::at(&run.directory).history()) else {
+    /// The faults that took effect in a run. `faults` is `None` if its history cannot be read.
+    fn of_run(run: &RunOutput, faults: Option<&[FaultSpan]>) -> BTreeSet<Self> {
+        let Some(faults) = faults else {
             let faults = run.verdict.evidence.faults_bitten.keys();
             return faults.map(|fault| Self::new(fault, None)).collect();
         };
         let mut triggers = BTreeSet::new();
-        for span in journal.history.fault_spans() {
+        for span in faults {
             if span.skipped.is_none() && (span.bit != Some(false) || span.is_abandoned()) {
                 let nodes = span.nodes.iter().map(|node| Some(&**node));
                 let nodes = nodes.chain(span.nodes.is_empty().then_some(None));
@@ -140,8 +141,14 @@ pub(crate) struct Problem {
     /// The operations whose results contradict each other under a model.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) operations: BTreeSet<String>,
-    /// For `known-issues.yaml`.
+    /// The message of its first crash, as a pattern.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) crash: Option<String>,
+    /// The signatures of its symptoms.
     pub(crate) signatures: BTreeSet<String>,
+    /// The same for `known-issues.yaml`: those of crashes also have their messages.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) narrow_signatures: BTreeSet<String>,
     /// The faults that it needs, as far as is known.
     pub(crate) triggers: BTreeSet<Trigger>,
     /// The values of `vary` that are left after shrinking, other than the first ones.
@@ -162,17 +169,43 @@ pub(crate) struct Problem {
     /// Whether it waits to be shrunk and saved.
     #[serde(skip)]
     pub(crate) is_pending: bool,
+    /// What runs must share for a failure that needs no fault to be the same in both.
+    #[serde(skip)]
+    pub(crate) setup: Option<TestSetup>,
+}
+
+/// A target with its options, and a workload.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct TestSetup(serde_json::Value);
+
+impl TestSetup {
+    pub(crate) fn from_plan(plan: &Plan) -> Self {
+        Self(serde_json::json!([plan.target, plan.workload.workload]))
+    }
+}
+
+fn read_faults(run: &RunOutput) -> Option<Vec<FaultSpan>> {
+    let journal = record::history(&RunDir::at(&run.directory).history()).ok()?;
+    Some(journal.history.fault_spans())
+}
+
+/// An anomaly without a time, such as a logged crash, may follow any fault.
+fn precedes_all(anomaly: &Anomaly, faults: &[FaultSpan]) -> bool {
+    let (_, end) = anomaly.span;
+    end > 0 && faults.iter().all(|fault| end < fault.from)
 }
 
 impl Problem {
-    /// One problem for each of the user's promises that a run has broken, one for its crashes and the outages
-    /// beside them, and one for all its other anomalies, which usually follow from each other.
+    /// One problem for each of the user's promises that a run has broken, one for each distinct panic and the exits
+    /// and outages beside it, and one for all its other anomalies, which usually follow from each other.
     pub(crate) fn of_run(
         run: &RunOutput,
-        is_included: impl Fn(&Symptom, &tribunal_results::Anomaly) -> bool,
+        is_included: impl Fn(&Symptom, &Anomaly) -> bool,
     ) -> Vec<Self> {
         let mut problems: Vec<Self> = Vec::new();
-        let triggers = Trigger::of_run(run);
+        let faults = read_faults(run);
+        let triggers = Trigger::of_run(run, faults.as_deref());
+        let mut first_crashes = BTreeMap::new();
         let is_crash = |it: &Symptom| it.checker == "crash-log";
         let has_crash = Symptom::list(&run.verdict).any(|(it, _)| is_crash(&it));
         let is_of_crash =
@@ -186,16 +219,32 @@ impl Problem {
                         || symptom.is_user_defined()
                         || is_of_crash(other) != is_of_crash(&symptom))
             };
-            let index = problems
-                .iter()
-                .position(|problem| problem.symptoms.iter().any(is_same));
+            // A node's later crash lines, and its exit, mostly repeat its first crash.
+            let crash = find_crash(&run.verdict, anomaly);
+            let first_crash =
+                (crash.clone()).map(|own| &*first_crashes.entry(own.node.clone()).or_insert(own));
+            let panic = first_crash
+                .filter(|first| first.is_logged)
+                .map(|first| &first.pattern);
+            let index = problems.iter().position(|problem| {
+                problem.symptoms.iter().any(is_same) && problem.may_be_crash(panic)
+            });
             let index = index.unwrap_or_else(|| {
+                let needs_no_fault = (triggers.is_empty()
+                    && run.verdict.evidence.faults_idle.is_empty())
+                    || faults
+                        .as_ref()
+                        .is_some_and(|faults| precedes_all(anomaly, faults));
                 problems.push(Self {
                     plan: run.run.plan.clone(),
                     example: summarize_output(&anomaly.sentence),
                     operations: mismatched_operations(&run.verdict, anomaly),
-                    triggers: triggers.clone(),
-                    is_shrunk: triggers.is_empty() && run.verdict.evidence.faults_idle.is_empty(),
+                    triggers: if needs_no_fault {
+                        BTreeSet::new()
+                    } else {
+                        triggers.clone()
+                    },
+                    is_shrunk: needs_no_fault,
                     failure_count: 1,
                     runs: vec![relative_to_cwd(&run.directory).to_owned()],
                     is_pending: true,
@@ -203,12 +252,30 @@ impl Problem {
                 });
                 problems.len() - 1
             });
-            problems[index]
+            let problem = &mut problems[index];
+            if problem.crash.is_none() {
+                problem.crash = first_crash.map(|first| first.pattern.clone());
+            }
+            let narrow = symptom.to_narrow_signature(&run.run, crash.as_ref());
+            problem.narrow_signatures.insert(narrow.to_string());
+            problem
                 .signatures
                 .insert(symptom.to_signature(&run.run).to_string());
-            problems[index].symptoms.insert(symptom);
+            problem.symptoms.insert(symptom);
         }
         problems
+    }
+
+    /// Whether it has a crash with this pattern, or either is unknown.
+    pub(super) fn may_be_crash(&self, pattern: Option<&String>) -> bool {
+        self.crash
+            .as_ref()
+            .zip(pattern)
+            .is_none_or(|(own, other)| own == other)
+    }
+
+    pub(crate) fn needs_no_fault(&self) -> bool {
+        self.is_shrunk && self.triggers.is_empty()
     }
 
     /// Sets `likely_cause` from the triggers. Until shrinking has shown which it needs, all must point to the server.
@@ -261,8 +328,10 @@ impl Problem {
         let has_symptom = |symptom| self.symptoms.iter().any(|own| own.is_related_to(symptom));
         // If two operations contradict each other, a model blames whichever comes last.
         let is_mirrored = self.operations.len() == 2 && self.operations == other.operations;
-        self.plan == other.plan
+        let is_same_setup = self.setup.is_some() && self.setup == other.setup;
+        (self.plan == other.plan || (is_same_setup && self.needs_no_fault()))
             && is_triggered
+            && self.may_be_crash(other.crash.as_ref())
             && (is_mirrored || other.symptoms.iter().all(has_symptom))
     }
 
@@ -270,6 +339,7 @@ impl Problem {
         self.failure_count += other.failure_count;
         self.symptoms.extend(other.symptoms);
         self.signatures.extend(other.signatures);
+        self.narrow_signatures.extend(other.narrow_signatures);
         self.saved_as = self.saved_as.take().or(other.saved_as);
         self.runs.extend(other.runs);
         self.runs.truncate(RUNS_MAX);
@@ -300,7 +370,13 @@ impl Problem {
                 "- {{ signature: {signature}, ticket: \"\", owner: \"\", expires: {expires} }}\n"
             )
         };
-        self.signatures.iter().map(entry).collect()
+        // The shards of earlier releases have no narrow signatures.
+        let narrow = Some(&self.narrow_signatures).filter(|narrow| !narrow.is_empty());
+        narrow
+            .unwrap_or(&self.signatures)
+            .iter()
+            .map(entry)
+            .collect()
     }
 }
 
@@ -371,7 +447,10 @@ mod tests {
             verdict: Default::default(),
             directory: folder.path().into(),
         };
-        assert_eq!(Trigger::of_run(&run), [Trigger::new("kill", None)].into());
+        assert_eq!(
+            Trigger::of_run(&run, read_faults(&run).as_deref()),
+            [Trigger::new("kill", None)].into()
+        );
     }
 
     #[test]
@@ -410,6 +489,96 @@ mod tests {
                 is_server,
                 "{faults:?}"
             );
+        }
+    }
+
+    #[test]
+    fn each_distinct_panic_is_a_problem_with_entries_that_hide_no_other() {
+        use crate::campaign::known::is_known_anomaly;
+        use crate::suite::known::KnownIssue;
+        use tribunal_results::{NodeLog, RunRecord};
+        let run_with = |panics: &[&str]| {
+            let logs = panics.iter().zip(1..).map(|(panic, number)| NodeLog {
+                node: format!("db.n{number}").into(),
+                lines: vec![format!("panic: {panic}"), "SIGABRT".into()],
+            });
+            let record = RunRecord {
+                logs: logs.collect(),
+                ..RunRecord::default()
+            };
+            let checker = tribunal_checkers::find("crash-log").unwrap();
+            let mut run =
+                crate::campaign::engine::fake::trial_with(tribunal_results::ResultClass::Violation);
+            run.verdict.verdicts = vec![checker.check(&record, Default::default())];
+            (run.run.workload, run.run.target) = ("set".into(), "command".into());
+            run
+        };
+        let mut problems = Problems::default();
+        for panics in [
+            &["no term 1"][..],
+            &["no term 22", "no term 3"],
+            &["no term 4", "old log"],
+        ] {
+            Problem::of_run(&run_with(panics), |_, _| true)
+                .into_iter()
+                .for_each(|it| problems.add(it));
+        }
+        let counts = problems
+            .0
+            .iter()
+            .map(|it| (it.crash.as_deref().unwrap(), it.failure_count));
+        assert_eq!(
+            Vec::from_iter(counts),
+            [("panic: no term", 3), ("panic: old log", 1)]
+        );
+        let first = &problems.0[0];
+        assert_eq!(
+            first.signatures,
+            ["crash-log/crash[db.n* logged]/set/command".to_owned()].into()
+        );
+        let entries = first.known_issue_entries().replace("\"\"", "a");
+        let issues: Vec<KnownIssue> = serde_yaml::from_str(&entries).unwrap();
+        for (panic, expected) in [("no term 9", true), ("old log", false)] {
+            let run = run_with(&[panic]);
+            let (symptom, anomaly) = Symptom::list(&run.verdict).next().unwrap();
+            assert_eq!(
+                is_known_anomaly(&issues, (&symptom, anomaly), &run.run),
+                expected,
+                "{panic}"
+            );
+        }
+    }
+
+    #[test]
+    fn only_a_failure_that_needs_no_fault_is_the_same_in_another_run_of_its_setup() {
+        let problem = |plan: &str, target: &str, fault: Option<&str>| Problem {
+            plan: plan.into(),
+            triggers: fault
+                .map(|fault| Trigger::new(fault, None))
+                .into_iter()
+                .collect(),
+            is_shrunk: true,
+            setup: Some(TestSetup(target.into())),
+            ..Problem::default()
+        };
+        for (first, second, count) in [
+            (problem("a", "kv", None), problem("b", "kv", None), 1),
+            (
+                problem("a", "kv", Some("kill")),
+                problem("b", "kv", None),
+                1,
+            ),
+            (problem("a", "kv", None), problem("b", "other", None), 2),
+            (
+                problem("a", "kv", Some("kill")),
+                problem("b", "kv", Some("kill")),
+                2,
+            ),
+        ] {
+            let mut problems = Problems::default();
+            problems.add(first);
+            problems.add(second);
+            assert_eq!(problems.0.len(), count, "{problems:?}");
         }
     }
 

@@ -10,9 +10,6 @@ use tribunal_targets::target::uses::ClientUses;
 use crate::suite::AIMED_HOLD;
 use crate::suite::plan::{CLIENT_USES, Plan, Setting};
 
-/// `recovery` must span this many timeouts, since it takes several failed calls to prove an outage.
-const TIMEOUTS_PER_RECOVERY: u32 = 3;
-
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Load {
     pub(crate) clients: usize,
@@ -90,12 +87,10 @@ impl Scenario {
             clients,
             rate,
             time,
-            timeout,
+            timeout: timeout.min(original.timeout),
             ..original.clone()
         };
-        if timeout > original.timeout {
-            plan.allow_recovery(timeout.0.saturating_mul(TIMEOUTS_PER_RECOVERY));
-        }
+        plan.raise_timeout(timeout.0);
         if self.load.is_some() {
             plan.origin.drawn.extend(Load::SETTINGS);
         }

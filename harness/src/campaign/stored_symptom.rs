@@ -16,10 +16,10 @@ pub(super) fn read_detail(verdict: &Verdict, anomaly: &ProvenAnomaly) -> Option<
         MODEL | RESOURCE => parse_rejection(&anomaly.sentence),
         "crash-log" => {
             // These sentences begin with the name of the node.
-            let node = anomaly.sentence.split(' ').next()?.into();
+            let (node, message) = (anomaly.sentence.split(' ').next()?.into(), String::new());
             Some(match &*anomaly.name {
-                "crash" => SymptomDetail::LoggedCrash { node },
-                _ => SymptomDetail::Exit { node },
+                "crash" => SymptomDetail::LoggedCrash { node, message },
+                _ => SymptomDetail::Exit { node, message },
             })
         }
         _ => None,

@@ -16,10 +16,13 @@ use tribunal_results::{Anomaly, RunVerdict, Signature, Verdict};
 use tribunal_targets::custom::command::groups::group_of;
 use wildmatch::WildMatch;
 
+use super::crash::Crash;
 use super::stored_symptom::read_detail;
 use crate::program::secrets::mask_secrets;
 
 const NAMED_BY_USER: [&str; 2] = ["assertions", "custom-rules"];
+/// It replaces the name of the anomaly, which depends on the operation that noticed the loss.
+const VANISHED_WRITE: &str = "unacknowledged-write[lost in a power failure]";
 const PATTERN_WORDS_MAX: usize = 12;
 
 #[derive(
@@ -40,6 +43,8 @@ impl Symptom {
             && let Some(name_from_user) = &anomaly.key
         {
             name_from_user.to_string()
+        } else if anomaly.symptom == Some(SymptomDetail::VanishedWrite) {
+            VANISHED_WRITE.to_owned()
         } else if let Some(pattern) = read_detail(verdict, anomaly).and_then(to_pattern) {
             format!("{}[{pattern}]", anomaly.name)
         } else {
@@ -75,7 +80,9 @@ impl Symptom {
             name == anomaly.name
                 && (pattern.matches(&anomaly.sentence) || pattern.matches(&join(lines, "\n")))
         };
-        stored == self.anomaly || stored == anomaly.name || parts.is_some_and(is_in_message)
+        // A vanished write is another bug than a loss with the same name.
+        let has_name = stored == anomaly.name && self.anomaly != VANISHED_WRITE;
+        stored == self.anomaly || has_name || parts.is_some_and(is_in_message)
     }
 
     /// Whether it breaks one of the user's own promises, which have no connection with each other.
@@ -89,8 +96,22 @@ impl Symptom {
 
     /// Whether both break the same promise. One lost write can show as several anomalies of a checker.
     pub(crate) fn is_related_to(&self, other: &Self) -> bool {
-        let is_specific = self.is_user_defined() || self.anomaly.ends_with(']');
+        let is_specific = self.is_user_defined()
+            || self.anomaly.ends_with(']')
+            || other.anomaly == VANISHED_WRITE;
         self == other || (self.checker == other.checker && !is_specific)
+    }
+
+    /// The signature for a new known issue. That of a crash also has its message, so that it hides no other.
+    pub(super) fn to_narrow_signature(&self, run: &RunInfo, crash: Option<&Crash>) -> Signature {
+        let mut signature = self.to_signature(run);
+        if let Some(Crash { pattern, .. }) = crash.filter(|crash| !crash.pattern.is_empty()) {
+            signature.anomaly = match self.anomaly.strip_suffix(']') {
+                Some(with_group) => format!("{with_group}*{pattern}]"),
+                None => format!("{}[{pattern}]", self.anomaly),
+            };
+        }
+        signature
     }
 
     pub(crate) fn to_signature(&self, run: &RunInfo) -> Signature {
@@ -104,24 +125,30 @@ impl Symptom {
     }
 }
 
-/// A distinct signature for each failure of a model in a run. They all share one general signature.
-pub(crate) fn list_model_signatures(run: &RunInfo, verdict: &RunVerdict) -> BTreeSet<Signature> {
-    Symptom::list(verdict)
-        .filter(|(it, anomaly)| has_model(&it.checker) && it.anomaly != anomaly.name)
-        .map(|(it, _)| it.to_signature(run))
-        .collect()
+/// The signatures that say more than a run's general ones, such as which rule of a model is broken, or with which
+/// message a node has crashed.
+pub(crate) fn list_narrow_signatures(run: &RunInfo, verdict: &RunVerdict) -> BTreeSet<Signature> {
+    let narrow = Symptom::list(verdict).filter_map(|(symptom, anomaly)| {
+        let crash = find_crash(verdict, anomaly);
+        let is_narrow = match &crash {
+            Some(crash) => !crash.pattern.is_empty(),
+            None => symptom.anomaly != anomaly.name && !symptom.is_named_by_user(),
+        };
+        is_narrow.then(|| symptom.to_narrow_signature(run, crash.as_ref()))
+    });
+    narrow.collect()
 }
 
 pub(crate) fn has_model(checker: &str) -> bool {
     [MODEL, RESOURCE].contains(&checker)
 }
 
-/// `None` for a node without a group, and for an assertion, which has a name of its own.
+/// `None` for a node without a group, and for a symptom that has a name of its own.
 fn to_pattern(detail: SymptomDetail) -> Option<String> {
     Some(match detail {
-        SymptomDetail::Exit { node } => format!("{}.n* exited", group_of(&node)?),
-        SymptomDetail::LoggedCrash { node } => format!("{}.n* logged", group_of(&node)?),
-        SymptomDetail::Assertion { .. } => return None,
+        SymptomDetail::Exit { node, .. } => format!("{}.n* exited", group_of(&node)?),
+        SymptomDetail::LoggedCrash { node, .. } => format!("{}.n* logged", group_of(&node)?),
+        SymptomDetail::Assertion { .. } | SymptomDetail::VanishedWrite => return None,
         SymptomDetail::Mismatch { operation, .. } => format!("{operation}(*the model expects"),
         SymptomDetail::Rejection { operation, reason } => {
             let words = without_values(&mask_secrets(&reason));
@@ -133,16 +160,20 @@ fn to_pattern(detail: SymptomDetail) -> Option<String> {
     })
 }
 
+fn find_detail(run: &RunVerdict, anomaly: &Anomaly) -> Option<SymptomDetail> {
+    run.verdicts.iter().find_map(|verdict| {
+        let mut listed = verdict.anomalies.iter();
+        read_detail(verdict, listed.find(|proven| proven.anomaly == *anomaly)?)
+    })
+}
+
+pub(super) fn find_crash(run: &RunVerdict, anomaly: &Anomaly) -> Option<Crash> {
+    Crash::from_detail(find_detail(run, anomaly)?)
+}
+
 /// The operations of an anomaly in which a model expects another result; none for other anomalies.
 pub(super) fn mismatched_operations(run: &RunVerdict, anomaly: &Anomaly) -> BTreeSet<String> {
-    let detail = run.verdicts.iter().find_map(|verdict| {
-        let proven = verdict
-            .anomalies
-            .iter()
-            .find(|proven| proven.anomaly == *anomaly)?;
-        read_detail(verdict, proven)
-    });
-    match detail {
+    match find_detail(run, anomaly) {
         Some(SymptomDetail::Mismatch { operations, .. }) => operations,
         _ => BTreeSet::new(),
     }
@@ -183,6 +214,23 @@ mod tests {
     }
 
     #[test]
+    fn a_vanished_write_is_not_the_loss_whose_name_it_has() {
+        let anomaly = Anomaly {
+            name: "stale-read".into(),
+            ..Anomaly::default()
+        };
+        let [loss, vanished] = [None, Some(SymptomDetail::VanishedWrite)].map(|detail| {
+            let verdict =
+                Verdict::with_symptoms("linearizable", vec![(anomaly.clone(), detail)], 1);
+            Symptom::of(&verdict, &verdict.anomalies[0])
+        });
+        for (one, other) in [(&loss, &vanished), (&vanished, &loss)] {
+            assert!(one.matches(&one.anomaly, &anomaly));
+            assert!(!one.matches(&other.anomaly, &anomaly) && !one.is_related_to(other));
+        }
+    }
+
+    #[test]
     fn committed_patterns_match_their_details_whatever_the_message_says() {
         let rejection = |reason: &str| SymptomDetail::Rejection {
             operation: "put".into(),
@@ -203,16 +251,24 @@ mod tests {
             (
                 SymptomDetail::Exit {
                     node: "api.n2".into(),
+                    message: "panic: a".into(),
                 },
                 "a[api.n* exited]",
             ),
             (
                 SymptomDetail::LoggedCrash {
                     node: "api.n2".into(),
+                    message: "panic: a".into(),
                 },
                 "a[api.n* logged]",
             ),
-            (SymptomDetail::Exit { node: "n2".into() }, "a"),
+            (
+                SymptomDetail::Exit {
+                    node: "n2".into(),
+                    message: "panic: a".into(),
+                },
+                "a",
+            ),
         ] {
             let anomaly = Anomaly {
                 name: "a".into(),

@@ -8,7 +8,7 @@ use tribunal_results::{Anomaly, Nanos, Signature};
 
 use crate::campaign::failed;
 use crate::campaign::recorded::RecordedRun;
-use crate::campaign::symptom::list_model_signatures;
+use crate::campaign::symptom::list_narrow_signatures;
 
 /// Maximum size of an issue's text, in bytes. Issue trackers accept 65,536 characters.
 const ISSUE_BYTES_MAX: usize = 60_000;
@@ -106,7 +106,7 @@ impl ViolationGroup<'_> {
             .unwrap_or_default()
     }
 
-    /// The failures of a model that share this signature: their own signatures, and how many runs
+    /// The crashes, or the failures of a model, that share this signature: their own signatures, and how many runs
     /// showed each.
     pub(crate) fn count_symptoms(&self) -> BTreeMap<String, u64> {
         let mut counts = BTreeMap::new();
@@ -114,7 +114,7 @@ impl ViolationGroup<'_> {
             let symptoms = run
                 .verdict
                 .iter()
-                .flat_map(|it| list_model_signatures(&run.info, it));
+                .flat_map(|it| list_narrow_signatures(&run.info, it));
             for symptom in symptoms.filter(|it| it.checker == self.signature.checker) {
                 *counts.entry(symptom.to_string()).or_default() += 1;
             }

@@ -19,7 +19,7 @@ use tribunal_results::verdict::AnswerCounts;
 use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::{ResultClass, RunVerdict, Signature, Validity, Verdict, report};
 
-use crate::campaign::symptom::list_model_signatures;
+use crate::campaign::symptom::list_narrow_signatures;
 use crate::program::escape::OutputStyle;
 pub(super) use crate::program::paths::relative_to_cwd;
 use crate::program::terminal;
@@ -477,7 +477,7 @@ impl Failures {
         if verdict.class == ResultClass::Pass {
             return None;
         }
-        let symptoms = list_model_signatures(info, verdict);
+        let symptoms = list_narrow_signatures(info, verdict);
         let is_same = |group: &&mut FailureGroup| {
             group.class == verdict.class
                 && group.plan == info.plan

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 use tribunal_results::report::text::{count, counted, visible};
 
 use super::output::FAINT;
-use crate::campaign::engine::{TrialEvent, TrialProgress};
+use crate::campaign::engine::{TrialEnd, TrialEvent, TrialProgress, TrialPurpose};
 use crate::program::suspension::{ActiveClock, active_now};
 use crate::program::terminal;
 
@@ -25,10 +25,31 @@ pub(super) struct TrialDisplay {
     phase: String,
     achieved: String,
     running: Vec<(Duration, String)>,
+    purpose: TrialPurpose,
     /// Of all phases together.
+    runs: EndCounts,
+    /// Of the repetitions since the last run.
+    trials: EndCounts,
+}
+
+#[derive(Clone, Copy, Default)]
+struct EndCounts {
     finished: u64,
     failed: u64,
     known: u64,
+    undecided: u64,
+}
+
+impl EndCounts {
+    const fn add(&mut self, end: TrialEnd) {
+        self.finished += 1;
+        match end {
+            TrialEnd::Passed => {}
+            TrialEnd::Failed => self.failed += 1,
+            TrialEnd::Known => self.known += 1,
+            TrialEnd::Undecided => self.undecided += 1,
+        }
+    }
 }
 
 impl TrialDisplay {
@@ -42,9 +63,9 @@ impl TrialDisplay {
             phase: String::new(),
             achieved: String::new(),
             running: Vec::new(),
-            finished: 0,
-            failed: 0,
-            known: 0,
+            purpose: TrialPurpose::Run,
+            runs: EndCounts::default(),
+            trials: EndCounts::default(),
         }
     }
 
@@ -60,21 +81,20 @@ impl TrialDisplay {
         match event {
             TrialEvent::Detail(_) if !self.is_verbose => {}
             TrialEvent::Step(text) | TrialEvent::Detail(text) => print(&text),
-            TrialEvent::Phase(text) => replace(&mut self.phase, text),
+            TrialEvent::Phase(text, purpose) => {
+                replace(&mut self.phase, text);
+                self.purpose = purpose;
+                if purpose == TrialPurpose::Run {
+                    self.trials = EndCounts::default();
+                }
+            }
             TrialEvent::Achieved(text) => replace(&mut self.achieved, text),
             TrialEvent::Deadline(time) => self.deadline = Some(time),
             TrialEvent::Running(trials) => self.running = trials,
-            TrialEvent::Finished {
-                has_failed,
-                is_known,
-            } => {
-                self.finished += 1;
-                if has_failed {
-                    self.failed += 1;
-                } else if is_known {
-                    self.known += 1;
-                }
-            }
+            TrialEvent::Finished(end) => match self.purpose {
+                TrialPurpose::Run => self.runs.add(end),
+                TrialPurpose::Repetition => self.trials.add(end),
+            },
             TrialEvent::Idle => terminal::set_status_lines(&[]),
             TrialEvent::Progress(_) if self.is_quiet => {}
             TrialEvent::Progress(it) if !is_logged => terminal::set_status_lines(&self.render(it)),
@@ -106,12 +126,16 @@ impl TrialDisplay {
     }
 
     fn describe_counts(&self, progress: TrialProgress) -> String {
+        let (counts, noun) = match self.purpose {
+            TrialPurpose::Run => (self.runs, "run"),
+            TrialPurpose::Repetition => (self.trials, "trial"),
+        };
         let finished = match progress
             .expected
-            .filter(|_| self.phase.is_empty() && self.finished == progress.finished)
+            .filter(|_| self.phase.is_empty() && counts.finished == progress.finished)
         {
-            Some(expected) => format!("{} of {}", count(self.finished), counted(expected, "run")),
-            None => counted(self.finished, "run"),
+            Some(expected) => format!("{} of {}", count(counts.finished), counted(expected, noun)),
+            None => counted(counts.finished, noun),
         };
         let limit = self
             .deadline
@@ -124,13 +148,17 @@ impl TrialDisplay {
             Some(seconds @ ..7200) => format!(", {bound} {} min left", seconds.div_ceil(60)),
             Some(seconds) => format!(", {bound} {} h left", seconds.div_ceil(3600)),
         };
-        let known = match self.known {
-            0 => String::new(),
-            runs => format!(", {} with a known issue", count(runs)),
-        };
+        let others = [
+            (counts.known, "with a known issue"),
+            (counts.undecided, "undecided"),
+        ];
+        let others = others.iter().filter(|(number, _)| *number > 0);
+        let others = String::from_iter(
+            others.map(|(number, label)| format!(", {} {label}", count(*number))),
+        );
         format!(
-            "{finished} done, {} failed{known}, {} running{left}",
-            count(self.failed),
+            "{finished} done, {} failed{others}, {} running{left}",
+            count(counts.failed),
             progress.running
         )
     }
@@ -141,30 +169,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn runs_with_known_issues_are_counted_apart() {
+    fn runs_with_known_issues_or_without_a_verdict_are_counted_apart() {
         let mut display = TrialDisplay::new(true, false);
-        for is_known in [true, false, true] {
-            let has_failed = false;
-            display.show(TrialEvent::Finished {
-                has_failed,
-                is_known,
-            });
+        for end in [TrialEnd::Known, TrialEnd::Undecided, TrialEnd::Known] {
+            display.show(TrialEvent::Finished(end));
         }
         assert_eq!(
             display.render(TrialProgress::default()),
-            ["3 runs done, 0 failed, 2 with a known issue, 0 running"]
+            ["3 runs done, 0 failed, 2 with a known issue, 1 undecided, 0 running"]
         );
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_counters_and_the_countdown_span_all_phases() {
+    async fn runs_and_the_countdown_span_all_phases_and_trials_are_no_runs() {
         let mut display = TrialDisplay::new(true, false);
-        (0..20).for_each(|it| {
-            display.show(TrialEvent::Finished {
-                has_failed: it == 0,
-                is_known: false,
-            })
-        });
+        display.show(TrialEvent::Finished(TrialEnd::Failed));
+        (1..20).for_each(|_| display.show(TrialEvent::Finished(TrialEnd::Passed)));
         let mut progress = TrialProgress {
             finished: 20,
             failed: 1,
@@ -184,7 +204,11 @@ mod tests {
         display.show(TrialEvent::Deadline(
             active_now() + Duration::from_secs(600),
         ));
-        display.show(TrialEvent::Phase("shrinking".into()));
+        display.show(TrialEvent::Phase(
+            "shrinking".into(),
+            TrialPurpose::Repetition,
+        ));
+        (0..2).for_each(|_| display.show(TrialEvent::Finished(TrialEnd::Passed)));
         display.show(TrialEvent::Running(vec![(
             Duration::from_secs(3),
             "kill".into(),
@@ -194,9 +218,11 @@ mod tests {
             display.render(progress),
             [
                 "shrinking, trial 3 of 8",
-                "20 runs done, 1 failed, 4 running, up to 10 min left",
+                "2 trials done, 0 failed, 4 running, up to 10 min left",
                 "   3 s  kill"
             ]
         );
+        display.show(TrialEvent::Phase("searching".into(), TrialPurpose::Run));
+        assert!(display.render(progress)[1].starts_with("20 runs done, 1 failed"));
     }
 }

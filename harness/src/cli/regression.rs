@@ -9,7 +9,7 @@ use tribunal_results::run::RunDir;
 use super::output::{Block, NextStep, OutputDetail};
 use super::{CliError, output, select};
 use crate::campaign::engine::TrialEngine;
-use crate::campaign::fix_verdict::{FixStatus, FixVerdict, TrialTotals};
+use crate::campaign::fix_verdict::{FixStatus, FixVerdict};
 use crate::campaign::regression::{
     FailureStore, Measurement, SavedFailure, verify_fix, write_source,
 };
@@ -151,18 +151,10 @@ pub(super) async fn verify_all(
         engine.report_step(format!("trying {}", file.display()));
         let (verdict, failing_run) = match plan {
             Ok(plan) => verify_fix(&file, &failure, plan, engine).await,
-            Err(explanation) => (
-                FixVerdict {
-                    file,
-                    status: FixStatus::Undecided,
-                    explanation,
-                    run: None,
-                    tickets: Vec::new(),
-                    proof: None,
-                    totals: TrialTotals::default(),
-                },
-                None,
-            ),
+            Err(reason) => {
+                let verdict = FixVerdict::new(file, failure.seed, FixStatus::Undecided, reason);
+                (verdict, None)
+            }
         };
         if let Some(run) = &verdict.run {
             write_source(run, suite);
@@ -195,6 +187,12 @@ pub(super) fn describe_verdict(verdict: &FixVerdict) -> Block {
             .iter()
             .for_each(|limit| block.add_field("gap", limit));
     }
+    if let Some(problem) = &verdict.new_problem {
+        block.add_field("new problem", visible(problem));
+    }
+    if let Some(rate) = &verdict.new_rate {
+        block.add_field("rate", visible(rate));
+    }
     for ticket in &verdict.tickets {
         block.add_line(format!("  known issue {}", visible(ticket)));
     }
@@ -208,12 +206,14 @@ pub(super) fn describe_verdict(verdict: &FixVerdict) -> Block {
 /// What follows the replay of a saved failure.
 pub(super) fn next_step(verdict: &FixVerdict, suite: &str) -> Option<NextStep> {
     match verdict.status {
-        FixStatus::Fixed => Some(NextStep::on_path(
+        FixStatus::Fixed if verdict.new_problem.is_none() => Some(NextStep::on_path(
             "keep the file, and search for other failures",
             "search",
             suite.as_ref(),
         )),
-        FixStatus::FailsDifferently => verdict.run.as_deref().map(NextStep::shrink),
+        FixStatus::Fixed | FixStatus::FailsDifferently => {
+            verdict.run.as_deref().map(NextStep::shrink)
+        }
         FixStatus::StillFails | FixStatus::Undecided => None,
     }
 }

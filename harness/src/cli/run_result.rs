@@ -12,7 +12,7 @@ use tribunal_results::verdict::outages::Outages;
 use tribunal_results::{Anomaly, ResultClass, RunVerdict, Validity};
 
 use super::output::{BAD, Block, GOOD, NextStep, OutputDetail, UNSURE, relative_to_cwd};
-use crate::campaign::symptom::list_model_signatures;
+use crate::campaign::symptom::list_narrow_signatures;
 use crate::judge::Diagnosis;
 use crate::judge::pass::PassSummary;
 use crate::record;
@@ -115,7 +115,7 @@ impl<'a> RunResult<'a> {
         for signature in verdict.signatures.iter().take(SIGNATURES_MAX) {
             block.add_field("signature", visible(signature));
         }
-        for signature in list_model_signatures(self.info, verdict)
+        for signature in list_narrow_signatures(self.info, verdict)
             .iter()
             .take(SIGNATURES_MAX)
         {

@@ -17,6 +17,7 @@ use tribunal_results::verdict::gap::{
 };
 use tribunal_results::verdict::gates::{self, GateOutcome};
 use tribunal_results::verdict::is_liveness_checker;
+use tribunal_results::verdict::outages::NEEDS_ALL_NODES;
 use tribunal_results::{Anomaly, ResultClass, RunVerdict, Signature, Validity, Verdict};
 use tribunal_targets::custom::command::settings::VariedSettings;
 
@@ -329,6 +330,11 @@ fn apply_gap_policy(plan: &Plan, gaps: &mut Vec<Gap>) {
         gap.is_required |= plan.workload.common.forbid_gaps.contains(&gap.kind)
             || is_missing_reaction(plan, gap)
             || (compares_replicas && gap.subject.as_deref() == Some(UNREAD_FOLLOWERS));
+        // The remedy would be to demand what the suite already demands.
+        if plan.workload.common.liveness.majority && gap.subject.as_deref() == Some(NEEDS_ALL_NODES)
+        {
+            gap.remedy = None;
+        }
     }
 }
 

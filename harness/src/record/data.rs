@@ -11,7 +11,7 @@ use tribunal_results::run::RunDir;
 use tribunal_targets::custom::maelstrom::WIRE_LOG;
 use walkdir::{DirEntry, WalkDir};
 
-use super::logs::{STREAMS, TIMES_EXTENSION};
+use super::logs::{STREAMS, TIMES_EXTENSION, adapter_log};
 use crate::program::paths::punch_hole;
 
 /// The folder in a run's directory with the runs that replay it.
@@ -64,7 +64,10 @@ impl RunFileKind {
             Self::Result
         } else if folder == dir.path() && has_name(&OUTPUT_FILES) {
             Self::Output
-        } else if folder == dir.path() || (is_of_node && is_times) {
+        } else if folder == dir.path()
+            || (is_of_node && is_times)
+            || file == adapter_log(dir).with_extension(TIMES_EXTENSION)
+        {
             Self::Record
         } else if (is_of_node && has_name(&STREAMS))
             || (is_of_clients && has_extension("log"))

@@ -21,6 +21,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tribunal_nemesis::RegisteredFault;
 use tribunal_results::assertion::{AssertionLine, AssertionTally};
+use tribunal_results::history::endpoint::CLIENTS;
 use tribunal_results::history::journal::{self, Journal};
 use tribunal_results::history::message;
 use tribunal_results::history::request::RequestLog;
@@ -181,6 +182,16 @@ pub(crate) fn last_lines(dir: &RunDir, node: &str) -> NodeLog {
     log
 }
 
+/// The end of the adapters' standard error, if they have printed anything.
+fn last_adapter_lines(dir: &RunDir) -> Option<NodeLog> {
+    let text = read_tail(&logs::adapter_log(dir), 0, LOG_BYTES_MAX).ok()?;
+    let skipped = text.lines().count().saturating_sub(LOG_LINES_MAX);
+    Some(NodeLog {
+        node: CLIENTS.into(),
+        lines: text.lines().skip(skipped).map(str::to_owned).collect(),
+    })
+}
+
 /// Reads `run.json` and `verdict.json`.
 pub(crate) fn read(dir: &RunDir) -> anyhow::Result<(RunInfo, RunVerdict)> {
     Ok((read_json(&dir.info())?, read_json(&dir.verdict())?))
@@ -234,6 +245,7 @@ pub(crate) fn write_all(
         .nodes
         .iter()
         .map(|node| last_lines(dir, node))
+        .chain(last_adapter_lines(dir))
         .collect();
     let plan_yaml = suite::plan_to_yaml(plan).context("cannot serialize the plan as YAML")?;
     let mut colours = colours();
@@ -272,10 +284,11 @@ pub(crate) fn write_all(
 fn write_account(dir: &RunDir, report: &RunReport<'_>) -> anyhow::Result<Account> {
     let mut account = Account::new(report.verdict, report.history);
     if report.verdict.headline().is_some() {
-        account.add(logs::find_unusual_lines(
+        account.add(logs::find_account_lines(
             dir,
             &report.info.nodes,
-            (&account, report.history),
+            &account,
+            report.history,
         ));
         write_json(&dir.path().join(ACCOUNT_FILE), &account)?;
     }

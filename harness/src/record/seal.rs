@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use tribunal_results::run::RunDir;
 
 use super::data::{OUTPUT_FILES, RunFileKind};
-use super::logs::{LogLimits, STREAMS, close_cuts};
+use super::logs::{LogLimits, STREAMS, adapter_log, close_cuts};
 use crate::program::secrets::mask_files;
 
 /// This file exists while the output may contain secrets.
@@ -29,7 +29,8 @@ pub(crate) fn is_unmasked(dir: &RunDir) -> bool {
 pub(crate) fn seal_output(dir: &RunDir) {
     let nodes = fs::read_dir(dir.nodes()).into_iter().flatten().flatten();
     let nodes = nodes.filter(|node| node.file_type().is_ok_and(|kind| kind.is_dir()));
-    for log in nodes.flat_map(|node| STREAMS.map(|name| node.path().join(name))) {
+    let logs = nodes.flat_map(|node| STREAMS.map(|name| node.path().join(name)));
+    for log in logs.chain([adapter_log(dir)]) {
         let is_long = |metadata: fs::Metadata| {
             metadata.is_file() && metadata.len() > LogLimits::DEFAULT.uncut_size()
         };

@@ -218,6 +218,16 @@ impl Plan {
         self.recovery.0 = self.recovery.0.max(time);
     }
 
+    /// Raises `timeout` to at least this time, and `recovery` with it.
+    pub(crate) fn raise_timeout(&mut self, time: Duration) {
+        // It takes several failed calls to prove an outage.
+        const TIMEOUTS_PER_RECOVERY: u32 = 3;
+        if time > self.timeout.0 {
+            self.timeout.0 = time;
+            self.allow_recovery(time.saturating_mul(TIMEOUTS_PER_RECOVERY));
+        }
+    }
+
     /// The target with its options, for a run. Fails if it is not installed, or an option is wrong.
     pub(crate) fn configured_system(&self) -> anyhow::Result<Arc<dyn System>> {
         let target = self

@@ -8,11 +8,11 @@ use super::{root, sources_in};
 
 const LIST: &str = "harness/src/program/secrets/ordinary_words.txt";
 /// The code that searches masked text, and whose findings affect a verdict.
-const READERS: [&str; 11] = [
+const READERS: [&str; 12] = [
     "checkers/src/run/crash_log.rs",
     "checkers/src/run/error_words.rs",
     "checkers/src/run/exceptions.rs",
-    "checkers/src/run/logged_error.rs",
+    "checkers/src/run/crash_message.rs",
     "checkers/src/run/protocol.rs",
     "checkers/src/run/restarts.rs",
     "harness/src/cluster/logs.rs",
@@ -20,6 +20,7 @@ const READERS: [&str; 11] = [
     "results/src/history/fault.rs",
     "results/src/history/holds.rs",
     "results/src/operation/client_failure.rs",
+    "results/src/text/logged_error.rs",
 ];
 
 /// Collects the words of string literals, without those of attributes and doc comments.

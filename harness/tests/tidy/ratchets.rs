@@ -7,9 +7,9 @@ use syn::{Expr, ExprClosure, FnArg, Macro, Pat, PatIdent, Token};
 use super::{LAYERS, files_with_extension, root};
 
 /// Name a parameter after its type or its role instead.
-const PARAMETERS_NAMED_IT: usize = 1676;
+const PARAMETERS_NAMED_IT: usize = 1674;
 /// Pass the values one by one instead, or give them a struct.
-const DESTRUCTURED_TUPLE_PARAMETERS: usize = 225;
+const DESTRUCTURED_TUPLE_PARAMETERS: usize = 224;
 
 #[derive(Debug, Default, PartialEq)]
 struct HabitCounts {

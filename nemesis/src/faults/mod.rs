@@ -22,7 +22,7 @@
 //! | [`aim`] | | selects the target nodes |
 
 pub mod aim;
-mod aimed;
+pub(crate) mod aimed;
 pub mod clients;
 pub mod clock;
 pub mod disk;

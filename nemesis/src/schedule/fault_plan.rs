@@ -338,6 +338,10 @@ impl FaultPlan {
         can_wait
     }
 
+    pub(super) fn set_option(&mut self, name: &str, value: Json) {
+        self.options[name] = value;
+    }
+
     pub(super) fn without_events(&self) -> Self {
         Self {
             events: StepEvents::default(),

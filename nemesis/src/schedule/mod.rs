@@ -28,6 +28,7 @@
 //! | `timeline` | postpones steps while an earlier one waits for its point or for the system |
 //! | `triggers` | fires triggers during a run; suspends faults and changes the plan |
 //! | `admission` | conflicts between faults, and the budget |
+//! | `stretch` | makes the faults of a plan last longer |
 //! | `rehearse` | checks before the run that each fault can happen |
 
 mod admission;
@@ -44,6 +45,7 @@ mod reach;
 mod rehearse;
 mod step;
 mod step_event;
+mod stretch;
 mod time_limits;
 mod timeline;
 mod triggers;
@@ -60,5 +62,6 @@ pub use plan::{NemesisPlan, OVERLAP_MAX, OwnFaults, STEPS_MAX, check};
 pub use rehearse::Conditions;
 pub use step::{CUES, ScheduleStep, StepAction, StepStart, StepTrigger};
 pub use step_event::{AwaitedEvents, EventRole, RARE, StepEvent, SystemState};
+pub use stretch::StretchedPlan;
 pub use triggers::{NemesisChange, ProgressSource, StepTriggers};
 pub use waiters::EventSource;

@@ -190,7 +190,7 @@ impl Account {
 
     pub fn caption(&self) -> &'static str {
         match self.has(EntryKind::Log) {
-            true => "chosen by timing, which proves no cause; │ marks unusual log lines",
+            true => "chosen by timing, which proves no cause; │ marks log lines",
             false => "chosen by timing, which proves no cause",
         }
     }
@@ -259,14 +259,12 @@ fn find_exit_of_crashed_node<'a>(
     verdict: &'a Verdict,
     crash: &ProvenAnomaly,
 ) -> Option<&'a ProvenAnomaly> {
-    let Some(SymptomDetail::LoggedCrash { node }) = &crash.symptom else {
+    let Some(SymptomDetail::LoggedCrash { node, .. }) = &crash.symptom else {
         return None;
     };
-    let exit = Some(SymptomDetail::Exit { node: node.clone() });
-    verdict
-        .anomalies
-        .iter()
-        .find(|anomaly| anomaly.symptom == exit)
+    verdict.anomalies.iter().find(|anomaly| {
+        matches!(&anomaly.symptom, Some(SymptomDetail::Exit { node: exited, .. }) if exited == node)
+    })
 }
 
 /// Whether the anomaly's sentence names the client of a call, and one of its times.

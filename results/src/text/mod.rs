@@ -1,8 +1,9 @@
 //! Formats texts for messages, and holds the tokenizer that the parsers of this crate share.
 //! `cut` shortens a text without exposing a part of a secret. `output` prepares the output of
-//! a node for quoting.
+//! a node for quoting, and `logged_error` selects the error in it.
 
 pub mod cut;
+pub mod logged_error;
 pub mod output;
 pub(crate) mod tokenizer;
 

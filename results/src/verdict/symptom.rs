@@ -43,27 +43,35 @@ pub enum SymptomDetail {
     Exit {
         /// Its name.
         node: NodeId,
+        /// Its error and the place of that, as in the anomaly's sentence. Empty if these are unknown.
+        #[serde(default, skip_serializing_if = "String::is_empty")]
+        message: String,
     },
     /// A node has logged a crash.
     LoggedCrash {
         /// Its name.
         node: NodeId,
+        /// Its error and the place of that, as in the anomaly's sentence. Empty if these are unknown.
+        #[serde(default, skip_serializing_if = "String::is_empty")]
+        message: String,
     },
     /// A node has violated an assertion.
     Assertion {
         /// Its name.
         node: NodeId,
     },
+    /// A write that was never acknowledged, but was seen, has vanished in a power failure.
+    VanishedWrite,
 }
 
 impl SymptomDetail {
     /// The node at which the anomaly occurred, if it has one.
     pub const fn node(&self) -> Option<&NodeId> {
         match self {
-            Self::Exit { node } | Self::LoggedCrash { node } | Self::Assertion { node } => {
+            Self::Exit { node, .. } | Self::LoggedCrash { node, .. } | Self::Assertion { node } => {
                 Some(node)
             }
-            Self::Rejection { .. } | Self::Mismatch { .. } => None,
+            Self::Rejection { .. } | Self::Mismatch { .. } | Self::VanishedWrite => None,
         }
     }
 }
@@ -97,6 +105,14 @@ impl Verdict {
             anomaly.symptom = take_first(&mut symptoms, &anomaly.name).flatten();
         }
         self.unlisted_symptoms = Some(symptoms);
+    }
+
+    /// Replaces the details of all listed anomalies.
+    pub fn set_symptom_of_all(&mut self, symptom: &SymptomDetail) {
+        for anomaly in &mut self.anomalies {
+            anomaly.symptom = Some(symptom.clone());
+        }
+        self.unlisted_symptoms = Some(SymptomsByName::new());
     }
 
     /// Whether the checker recorded the details of its anomalies. Earlier releases recorded none.

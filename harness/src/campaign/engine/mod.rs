@@ -38,7 +38,7 @@ pub(crate) use self::trial::{
     Execution, RunOutput, TrialExecutor, TrialOutcome, TrialRequest, TrialResult, TrialTally,
     class_of, round_seed, trial_seed,
 };
-use super::known::tickets_alone;
+use super::known::{failed, tickets_alone};
 use crate::program::suspension::{ActiveClock, active_now};
 use crate::suite::known::KnownIssue;
 
@@ -97,6 +97,11 @@ pub(crate) trait TrialPolicy {
         None
     }
 
+    /// How users can find a trial, which a warning about it says.
+    fn name(&self, _tag: &Self::Tag) -> Option<String> {
+        None
+    }
+
     /// How many trials it expects to run in all, if that is known.
     fn expected_trials(&self) -> Option<u64> {
         None
@@ -114,6 +119,23 @@ pub(crate) struct TrialProgress {
     pub(crate) time_left: Option<Duration>,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TrialPurpose {
+    /// It tests the system, and users call it a run.
+    Run,
+    /// It tries to repeat a failure.
+    Repetition,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TrialEnd {
+    Passed,
+    Failed,
+    /// Known issues excuse its violation.
+    Known,
+    Undecided,
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum TrialEvent {
     /// A policy has begun or finished a step.
@@ -121,18 +143,14 @@ pub(crate) enum TrialEvent {
     /// One of many intermediate results.
     Detail(String),
     /// The work that the next trials belong to.
-    Phase(String),
+    Phase(String, TrialPurpose),
     /// What has been achieved so far.
     Achieved(String),
     /// No trial of the whole command starts after this time of [`active_now`].
     Deadline(Instant),
     /// The age of each running trial, and what it tries.
     Running(Vec<(Duration, String)>),
-    Finished {
-        has_failed: bool,
-        /// Whether known issues excuse its violation.
-        is_known: bool,
-    },
+    Finished(TrialEnd),
     Progress(TrialProgress),
     /// The last trial of a policy has ended.
     Idle,
@@ -244,8 +262,14 @@ impl TrialEngine<'_> {
             .for_each(|it| (self.on_event)(TrialEvent::Deadline(it)));
     }
 
+    /// Begins a phase whose trials are runs of the suite.
+    pub(crate) fn report_runs(&self, text: impl Into<String>) {
+        (self.on_event)(TrialEvent::Phase(text.into(), TrialPurpose::Run));
+    }
+
+    /// Begins a phase whose trials repeat a failure.
     pub(crate) fn report_phase(&self, text: impl Into<String>) {
-        (self.on_event)(TrialEvent::Phase(text.into()));
+        (self.on_event)(TrialEvent::Phase(text.into(), TrialPurpose::Repetition));
     }
 
     pub(crate) fn report_detail(&self, text: impl Into<String>) {
@@ -343,7 +367,8 @@ impl TrialEngine<'_> {
             let warning = text.filter(|it| !it.is_empty());
             trial.is_suspicious = warning.is_some() || (trial.is_suspicious && self.is_over());
             if let Some(warning) = warning.as_ref().filter(|_| !trial.has_warned) {
-                self.report_step(warning);
+                let run = policy.name(&trial.tag).map(|name| name + ": ");
+                self.report_step(run.unwrap_or_default() + warning);
                 trial.has_warned = true;
             }
             Some((
@@ -372,14 +397,18 @@ impl TrialEngine<'_> {
             policy.record_cancelled(trial.tag, trial.is_late);
             return Flow::Continue;
         }
-        let is_known = result.iter().any(|run| !run.verdict.known.is_empty());
+        let end = if result.iter().any(|run| !run.verdict.known.is_empty()) {
+            TrialEnd::Known
+        } else if P::is_failure(&result) {
+            TrialEnd::Failed
+        } else if failed(class).is_some() {
+            TrialEnd::Passed
+        } else {
+            TrialEnd::Undecided
+        };
         progress.finished += 1;
-        let has_failed = P::is_failure(&result) && !is_known;
-        progress.failed += u64::from(has_failed);
-        (self.on_event)(TrialEvent::Finished {
-            has_failed,
-            is_known,
-        });
+        progress.failed += u64::from(end == TrialEnd::Failed);
+        (self.on_event)(TrialEvent::Finished(end));
         policy.record(trial.tag, result)
     }
 

@@ -2,7 +2,8 @@
 //!
 //! A suite describes both the system, which a fix may change, and its test, which a fix must not. The
 //! conditions are the *settings* of that test, and the *gaps* in the reach of its faults. Whether another
-//! value is weaker cannot be decided in general, so every change counts.
+//! value is weaker cannot be decided in general, so every change counts. So does every setting that is not
+//! known to belong to the system.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,10 +16,35 @@ use tribunal_targets::custom::command::groups::group_of;
 
 use crate::judge::plan_gaps::find_static_gaps;
 use crate::program::secrets::is_secret_name;
-use crate::suite::plan::{Plan, node_names};
+use crate::suite::plan::{JudgePlan, Plan, node_names};
 
-/// The options of a target or a group that decide what faults do, or what counts as a violation.
-const TARGET_OPTIONS: [&str; 10] = [
+const VERSION: u32 = 2;
+/// The options of a described target or group that start the system or address it. All others are conditions.
+#[rustfmt::skip]
+const SYSTEM_OPTIONS: &[&str] = &[
+    "advertises", "aliases", "client_ports", "command", "commands", "drawn", "entrypoint", "env", "file",
+    "files", "image", "install", "leader", "leader_http", "members", "needs", "port", "procfile", "profiles",
+    "ready", "reset", "running", "settings", "status", "status_http", "stdin", "stop", "system", "user",
+    "vary", "vary_labels", "version", "volumes", "working_dir",
+    "client.adapter", "client.env", "client.test_template",
+    "client.http.headers", "client.http.login", "client.http.tls",
+    "client.http.resource.body", "client.http.resource.item", "client.http.resource.list",
+    "client.http.resource.path", "client.http.resource.update_body",
+];
+/// The same for the request of an operation. Its other keys say what a response means.
+const REQUEST_KEYS: [&str; 4] = ["body", "headers", "method", "path"];
+/// These are recorded in another form.
+#[rustfmt::skip]
+const TRANSLATED_OPTIONS: &[&str] = &[
+    "count", "groups", "nodes", "operations", "supports",
+    "client.operations", "client.supports", "client.http.operations",
+];
+/// Each key of these mappings is an option of its own.
+const SECTIONS: [&str; 3] = ["client", "client.http", "client.http.resource"];
+/// The options of other targets configure their system, except for these, and those of version 1.
+const TEST_OPTIONS: [&str; 2] = ["neighbours", "think"];
+/// The only options of targets, and keys of requests, that version 1 recorded.
+const FIRST_OPTIONS: [&str; 10] = [
     "client.group",
     "client.http.resource.except",
     "client.http.resource.idempotency_key",
@@ -30,6 +56,7 @@ const TARGET_OPTIONS: [&str; 10] = [
     "restart",
     "strict_protocol",
 ];
+const FIRST_RESPONSE_KEYS: [&str; 5] = ["ok", "fail", "info", "absent", "answer"];
 /// The options of a workload that cannot hide a violation.
 const NEUTRAL_OPTIONS: [&str; 3] = ["drawn", "forbid_gaps", "overtime"];
 /// A suite may gain groups and operations.
@@ -51,11 +78,17 @@ const PLAIN_LENGTH_MAX: usize = 24;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct TestConditions {
+    /// Version 1 did not state it, and recorded fewer settings.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    version: Option<u32>,
     /// Those that are set, by name.
     pub(super) settings: BTreeMap<String, String>,
     /// The subjects of the gaps despite which the failure occurred.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) gaps: BTreeSet<String>,
+    /// The names of the settings that version 1 would not have recorded.
+    #[serde(skip)]
+    newer_settings: BTreeSet<String>,
 }
 
 fn entries(mapping: &Json) -> impl Iterator<Item = (&String, &Json)> {
@@ -69,29 +102,92 @@ fn texts(list: &Json) -> impl Iterator<Item = &str> {
         .filter_map(Json::as_str)
 }
 
+/// The settings outside of the options of the target and the workload. Those that are not set are null.
+fn list_run_settings(plan: &Plan) -> [(&'static str, Json); 9] {
+    // Without `..`, so that a new setting must be classified.
+    let Plan {
+        target,
+        workload,
+        fabric,
+        topology,
+        assertions,
+        messages,
+        judge:
+            JudgePlan {
+                initial,
+                time: _,
+                memory_mib: _,
+            },
+        deterministic,
+        versions,
+        // The saved scenario sets these.
+        nemesis: _,
+        nodes: _,
+        clients: _,
+        rate: _,
+        time: _,
+        timeout: _,
+        ready: _,
+        recovery: _,
+        expect: _,
+        seed: _,
+        gates: _,
+        // `from_plan` records the part of this that matters.
+        evidence: _,
+        // These are no settings.
+        suite: _,
+        name: _,
+        finding: _,
+        parts: _,
+        origin: _,
+    } = plan;
+    let topology = Some(topology).filter(|it| **it != Plan::default().topology);
+    [
+        ("target", json!(target.target)),
+        ("workload", json!(workload.workload)),
+        ("fabric", json!(fabric)),
+        ("topology", json!(topology)),
+        ("assertions", json!((!assertions).then_some(false))),
+        ("messages", json!(messages.then_some(true))),
+        ("judge.initial", json!(initial)),
+        (
+            "deterministic",
+            json!(deterministic.as_ref().map(|it| it.speed)),
+        ),
+        (
+            "versions.differ",
+            json!(versions.as_ref().map(|it| it.old != it.new)),
+        ),
+    ]
+}
+
+/// The options in a mapping and in its [`SECTIONS`], by their paths.
+fn list_options<'a>(prefix: &str, mapping: &'a Json) -> Vec<(String, &'a Json)> {
+    let mut options = Vec::new();
+    for (key, value) in entries(mapping) {
+        let path = format!("{prefix}{key}");
+        if SECTIONS.contains(&path.as_str()) {
+            options.extend(list_options(&format!("{path}."), value));
+        } else {
+            options.push((path, value));
+        }
+    }
+    options
+}
+
 impl TestConditions {
     pub(super) fn from_plan(plan: &Plan) -> Self {
-        let mut conditions = Self::default();
-        let topology = Some(&plan.topology).filter(|it| **it != Plan::default().topology);
-        for (name, value) in [
-            ("target", json!(plan.target.target)),
-            ("workload", json!(plan.workload.workload)),
-            ("fabric", json!(plan.fabric)),
-            ("topology", json!(topology)),
-            ("assertions", json!((!plan.assertions).then_some(false))),
-            ("messages", json!(plan.messages.then_some(true))),
-            ("judge.initial", json!(plan.judge.initial)),
-            (
-                "deterministic",
-                json!(plan.deterministic.as_ref().map(|it| it.speed)),
-            ),
-            (
-                "versions.differ",
-                json!(plan.versions.as_ref().map(|it| it.old != it.new)),
-            ),
-        ] {
+        let mut conditions = Self {
+            version: Some(VERSION),
+            ..Self::default()
+        };
+        for (name, value) in list_run_settings(plan) {
             conditions.set(name, value);
         }
+        // This turns the final reads off. Other demands do not matter, since a trial counts only if it does as
+        // much as those that failed.
+        let no_final_reads = json!((plan.evidence.final_reads == 0).then_some(0));
+        conditions.set_option("evidence.final_reads".into(), &no_final_reads, false);
         conditions.add_workload(plan);
         conditions.add_target(plan);
         for word in plan.client_uses().words() {
@@ -116,6 +212,12 @@ impl TestConditions {
             text = format!("hash-{:08x}", const_fnv1a_hash::fnv1a_hash_str_32(&text));
         }
         self.settings.insert(name.to_owned(), text);
+    }
+
+    fn set_option(&mut self, name: String, value: &Json, is_in_first_version: bool) {
+        self.set(&name, value.clone());
+        self.newer_settings
+            .extend((!is_in_first_version).then_some(name));
     }
 
     /// Records the workload's options that could affect whether a trial fails.
@@ -154,10 +256,15 @@ impl TestConditions {
         }
         let groups = entries(&options["groups"]).map(|(name, it)| (format!("groups.{name}."), it));
         for (prefix, options) in groups.chain([(String::new(), options)]) {
-            for name in TARGET_OPTIONS {
-                let value = name.split('.').fold(options, |value, key| &value[key]);
-                if *value != false {
-                    self.set(&format!("{prefix}{name}"), value.clone());
+            for (name, value) in list_options("", options) {
+                let (name, is_old) = (name.as_str(), FIRST_OPTIONS.contains(&name.as_str()));
+                let is_condition = if plan.hosting().is_described() {
+                    !SYSTEM_OPTIONS.contains(&name) && !TRANSLATED_OPTIONS.contains(&name)
+                } else {
+                    is_old || TEST_OPTIONS.contains(&name)
+                };
+                if is_condition && *value != false {
+                    self.set_option(format!("{prefix}{name}"), value, is_old);
                 }
             }
         }
@@ -171,9 +278,11 @@ impl TestConditions {
             json!((!listed.is_empty()).then_some("listed")),
         );
         for (name, request) in requests() {
-            // These say what a response means. The request itself belongs to the system.
-            for key in ["ok", "fail", "info", "absent", "answer"] {
-                self.set(&format!("operations.{name}.{key}"), request[key].clone());
+            for (key, value) in
+                entries(request).filter(|(key, _)| !REQUEST_KEYS.contains(&key.as_str()))
+            {
+                let is_old = FIRST_RESPONSE_KEYS.contains(&key.as_str());
+                self.set_option(format!("operations.{name}.{key}"), value, is_old);
             }
         }
         let described = requests()
@@ -202,7 +311,10 @@ impl TestConditions {
                     .get(name)
                     .map_or("not set".into(), |text| format!("{text:?}"))
             });
-            (old != new && !self.is_extension(name))
+            let is_unrecorded = self.version.is_none()
+                && now.newer_settings.contains(name)
+                && !self.settings.contains_key(name);
+            (old != new && !is_unrecorded && !self.is_extension(name))
                 .then(|| format!("`{name}` was {old}, and is {new}"))
         };
         names.into_iter().filter_map(describe).collect()
@@ -318,7 +430,22 @@ mod tests {
             ("time: 1s", "assertions: false", "assertions"),
             ("time: 1s", "topology: { latency: 5ms }", "topology"),
             (", fail: [503]", "", "operations.add.fail"),
-            ("members:", "read:", "operations.members"),
+            (
+                "fail: [503]",
+                "fail: [503], refused: [409]",
+                "operations.add.refused",
+            ),
+            ("value: ''", "value: /items", "operations.members.value"),
+            (
+                "members:",
+                "read:",
+                "operations.members operations.members.value",
+            ),
+            (
+                "count: 3",
+                "count: 3, env: { A: b }, status: [s], ready: started",
+                "",
+            ),
             ("/a/db", "/b/db, --sync", ""),
             ("path: /a", "path: /b", ""),
             (
@@ -326,11 +453,31 @@ mod tests {
                 "log: { command: [log], restart: always }, db: {",
                 "",
             ),
+            (
+                "time: 1s",
+                "evidence: { final_reads: 0 }",
+                "evidence.final_reads",
+            ),
             ("time: 1s", "time: 2s", ""),
         ] {
             let changes = parse(PLAN).list_changes(&parse(&PLAN.replace(old, new)));
             let names = changes.iter().filter_map(|change| change.split('`').nth(1));
-            assert_eq!(names.collect::<String>(), expected, "{new}");
+            assert_eq!(Vec::from_iter(names).join(" "), expected, "{new}");
         }
+        let later = parse(&PLAN.replace("group: db", "group: db, a_new_option: 1"));
+        assert!(later.settings.contains_key("client.a_new_option"));
+    }
+
+    #[test]
+    fn an_older_file_is_compared_only_on_what_its_release_recorded() {
+        let stored =
+            "settings: { client.group: db, fabric: switch, groups.db: '3', operations.add: used,
+            operations.members: used, target: command, workload: set }";
+        let old: TestConditions = serde_yaml::from_str(stored).unwrap();
+        let changes = |responses: &str| {
+            let plan = Plan::from_yaml(&PLAN.replace("fail: [503]", responses));
+            old.list_changes(&TestConditions::from_plan(&plan)).len()
+        };
+        assert_eq!([changes("refused: [409]"), changes("fail: [503]")], [0, 1]);
     }
 }

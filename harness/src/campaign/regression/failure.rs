@@ -20,9 +20,9 @@ use tribunal_targets::target::shape::Hosting;
 use super::achievements::{Achievement, Achievements, FailoverCounts};
 use super::conditions::TestConditions;
 use crate::campaign::executed::InjectionFailure;
-use crate::campaign::problem::{Problem, Trigger};
+use crate::campaign::problem::{Problem, TestSetup, Trigger};
 use crate::campaign::scenario::{Load, Scenario, remove_coverage_options};
-use crate::campaign::symptom::Symptom;
+use crate::campaign::symptom::{Symptom, find_crash};
 use crate::cluster::NODES_MAX;
 use crate::suite::plan::{Plan, PlanOrigin, Setting, node_names};
 use crate::suite::{self, AIMED_QUIET};
@@ -30,8 +30,12 @@ use crate::suite::{self, AIMED_QUIET};
 pub(super) const VERSION: u64 = 1;
 /// *Fixed* means that all trials would miss the bug with less than this probability.
 const MISS_PROBABILITY: f64 = 0.01;
-/// A failure that needs more trials than this is too rare for the verdict *fixed*.
-const TRIALS_MAX: u64 = 100;
+/// A failure whose trials would take longer than this is too rare for the verdict *fixed*.
+const VERIFICATION_TIME_MAX: Duration = Duration::from_secs(600);
+/// A slow system gets this many trials all the same.
+const TRIALS_GRANTED: u64 = 100;
+/// How often a fix is verified, at the least: by its author, and in the pipelines of its review.
+const VERIFICATIONS: u64 = 4;
 
 /// What the trials with the bug showed.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -41,6 +45,9 @@ pub(crate) struct Measurement {
     pub(crate) trials: u64,
     /// How many trials ran at once.
     pub(crate) jobs: usize,
+    /// How long a trial took on average. Earlier releases did not record it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) trial_time: Option<HumanDuration>,
     /// The fewest successful operations of a trial that failed.
     pub(super) operations: u64,
     /// The faults that took effect in each trial that failed.
@@ -83,13 +90,40 @@ impl Measurement {
         }
     }
 
+    /// How many trials fit into the time for a verification, if their time is known.
+    fn trials_in_time(&self) -> Option<u64> {
+        let rounds = VERIFICATION_TIME_MAX
+            .as_millis()
+            .checked_div(self.trial_time?.0.as_millis())?;
+        Some(
+            (rounds as u64)
+                .max(1)
+                .saturating_mul(self.jobs.max(1) as u64),
+        )
+    }
+
     /// A failure that is too rare for *fixed* is still sought for a while.
     pub(super) fn trials_wanted(&self) -> u64 {
-        self.trials_needed().min(TRIALS_MAX)
+        if self.can_prove_fix() {
+            return self.trials_needed();
+        }
+        TRIALS_GRANTED.min(self.trials_in_time().unwrap_or(u64::MAX))
     }
 
     pub(crate) fn can_prove_fix(&self) -> bool {
-        self.trials_needed() <= TRIALS_MAX
+        let allowed = TRIALS_GRANTED.max(self.trials_in_time().unwrap_or_default());
+        self.failures > 0 && self.trials_needed() <= allowed
+    }
+
+    /// Whether as many trials again would save more trials of verifications than they cost.
+    pub(super) fn is_worth_refining(&self) -> bool {
+        let later = Self {
+            failures: 2 * self.failures,
+            trials: 2 * self.trials,
+            ..Self::default()
+        };
+        let saved = self.trials_needed().saturating_sub(later.trials_needed());
+        self.failures == 0 || VERIFICATIONS * saved > self.trials
     }
 }
 
@@ -106,6 +140,9 @@ pub(crate) struct SavedFailure {
     pub(super) suite: String,
     pub(crate) run: String,
     pub(crate) symptoms: BTreeSet<Symptom>,
+    /// The message of its crash, as a pattern. Earlier releases did not record it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) crash: Option<String>,
     pub(crate) measured: Measurement,
     /// Empty in the files of earlier releases.
     #[serde(default)]
@@ -113,6 +150,9 @@ pub(crate) struct SavedFailure {
     /// How the suite departs from the conditions, as [`compare_with_suite`](Self::compare_with_suite) found.
     #[serde(skip)]
     pub(super) changes: Vec<String>,
+    /// Limits the longer faults that a fix must survive. Only users write it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) longest_fault: Option<HumanDuration>,
     pub(crate) seed: u64,
     #[serde(deserialize_with = "parse_node_count")]
     nodes: usize,
@@ -161,9 +201,11 @@ impl SavedFailure {
             suite: String::new(),
             run: plan.name.clone(),
             symptoms: problem.symptoms.clone(),
+            crash: problem.crash.clone(),
             measured: Measurement::default(),
             conditions: TestConditions::default(),
             changes: Vec::new(),
+            longest_fault: None,
             seed: plan.seed,
             nodes: plan.nodes,
             ready: plan.ready,
@@ -181,6 +223,15 @@ impl SavedFailure {
 
     /// The anomalies of a trial that repeat the failure.
     pub(super) fn find_anomalies<'a>(&self, verdict: &'a RunVerdict) -> Vec<&'a Anomaly> {
+        let crashes =
+            Symptom::list(verdict).filter_map(|(_, anomaly)| find_crash(verdict, anomaly));
+        let patterns = Vec::from_iter(crashes.map(|crash| crash.pattern));
+        // The outages beside another crash belong to that, too.
+        if (self.crash.as_ref())
+            .is_some_and(|saved| !patterns.is_empty() && !patterns.contains(saved))
+        {
+            return Vec::new();
+        }
         let repeats = Symptom::list(verdict).filter(|(found, anomaly)| {
             let mut saved = self.symptoms.iter();
             saved.any(|it| it.checker == found.checker && found.matches(&it.anomaly, anomaly))
@@ -189,11 +240,11 @@ impl SavedFailure {
     }
 
     /// The problem that it shows, so that a search does not save it again.
-    pub(crate) fn to_problem(&self, file: &std::path::Path, plan: &Plan) -> Problem {
+    pub(crate) fn to_problem(&self, file: &std::path::Path, current: &Plan) -> Problem {
         let run = RunInfo {
-            workload: plan.workload.workload.clone(),
-            target: plan.target.target.clone(),
-            bug: plan.target.bug.clone(),
+            workload: current.workload.workload.clone(),
+            target: current.target.target.clone(),
+            bug: current.target.bug.clone(),
             ..RunInfo::default()
         };
         let signatures = self
@@ -206,11 +257,13 @@ impl SavedFailure {
         Problem {
             plan: self.run.clone(),
             symptoms: self.symptoms.clone(),
+            crash: self.crash.clone(),
             signatures: signatures.collect(),
             triggers,
             is_shrunk: self.nemesis.is_none(),
             failure_count: 1,
             saved_as: Some(file.to_owned()),
+            setup: Some(TestSetup::from_plan(current)),
             ..Problem::default()
         }
     }

@@ -8,25 +8,25 @@ use tribunal_results::run::RunDir;
 
 use super::achievements::Achievements;
 use super::conditions::list_fault_gaps;
-use super::failure::{Measurement, SavedFailure};
+use super::failure::SavedFailure;
 use super::points::{hash_point, serving_points};
 use super::promise::{list_exercised, list_required_assertions};
 use crate::campaign::engine::{
     Flow, RunOutput, TrialEngine, TrialOutcome, TrialRequest, TrialResult, TrialTally,
 };
 use crate::campaign::executed::{Repetition, list_reactions, list_repetitions};
+use crate::campaign::fix_verdict::TrialTotals;
 use crate::record;
 use crate::suite::plan::Plan;
 
 const MEASURED_TRIALS_MAX: u64 = 48;
-/// How often a fix is verified, at the least: by its author, and in the pipelines of its review.
-const VERIFICATIONS: u64 = 4;
 
 pub(super) struct MeasuredScenario {
     pub(super) failure: SavedFailure,
     /// The plan of its trials.
     pub(super) plan: Plan,
     tally: TrialTally,
+    totals: TrialTotals,
     /// The operations of all anomalies.
     operations: BTreeSet<String>,
     /// What each trial that failed has exercised, with the operation to which it belongs.
@@ -37,11 +37,12 @@ pub(super) struct MeasuredScenario {
 
 impl MeasuredScenario {
     pub(super) fn new(failure: SavedFailure, plan: Plan) -> Self {
-        let (tally, operations, exercised, achievements) = Default::default();
+        let (tally, totals, operations, exercised, achievements) = Default::default();
         Self {
             failure,
             plan,
             tally,
+            totals,
             operations,
             exercised,
             achievements,
@@ -53,19 +54,8 @@ impl MeasuredScenario {
         3 * self.tally.undecided >= self.tally.total()
     }
 
-    /// Whether as many trials again would save more trials of verifications than they cost.
     pub(super) fn is_worth_measuring(&self) -> bool {
-        let now @ Measurement {
-            failures, trials, ..
-        } = &self.failure.measured;
-        let later = Measurement {
-            failures: 2 * failures,
-            trials: 2 * trials,
-            ..Measurement::default()
-        };
-        let saved = now.trials_needed().saturating_sub(later.trials_needed());
-        self.tally.total() < MEASURED_TRIALS_MAX
-            && (*failures == 0 || VERIFICATIONS * saved > *trials)
+        self.tally.total() < MEASURED_TRIALS_MAX && self.failure.measured.is_worth_refining()
     }
 
     /// Runs one trial for each job. None ends at its anomaly, since its work is the standard for later ones.
@@ -110,6 +100,8 @@ impl MeasuredScenario {
         );
         let measured = &mut self.failure.measured;
         (measured.failures, measured.trials) = (rate.hits, rate.trials);
+        self.totals.add(&run.run, &run.verdict);
+        measured.trial_time = self.totals.mean_time(self.tally.total());
         measured.assertions.extend(assertions);
         if !self.failure.fallback.is_empty() {
             measured

@@ -25,7 +25,11 @@ pub(crate) fn choose_problem(case: &ReplayCase, store: Option<&FailureStore>) ->
         .unwrap_or_default();
     let is_saved = |problem: &Problem| {
         let mut gates = saved.iter().filter(|(_, it)| it.measured.can_prove_fix());
-        gates.any(|(_, it)| it.run == problem.plan && it.symptoms == problem.symptoms)
+        gates.any(|(_, it)| {
+            it.run == problem.plan
+                && it.symptoms == problem.symptoms
+                && problem.may_be_crash(it.crash.as_ref())
+        })
     };
     problems
         .into_iter()

@@ -28,6 +28,7 @@ const TRIAL_TIME_MAX: Duration = Duration::from_secs(60);
 /// How often each scenario is repeated in the rounds of the race.
 const RACE_REPETITIONS: [u32; 4] = [1, 2, 4, 8];
 const VARIANTS_MAX: usize = 3;
+const MEASURING: &str = "measuring how often the saved failure recurs";
 
 /// The part of the time for a failure that shrinking may take. A gate is worth more than a small scenario.
 pub(crate) fn time_for_shrinking(time: Duration, case: &ReplayCase) -> Duration {
@@ -89,6 +90,23 @@ impl FailureSaver<'_> {
         Ok(file)
     }
 
+    /// Measures the recorded scenario until it can prove a fix, unless it seems too rare for that.
+    pub(crate) async fn measure_recorded(&self, engine: TrialEngine<'_>) -> anyhow::Result<()> {
+        let file = self.save_recorded(engine)?;
+        let mut saved = store::parse(&file)?.measured;
+        let most_promising = repetitions::list_recorded(self.case).swap_remove(0);
+        let mut recorded = self.prepare_scenario(&most_promising, engine)?;
+        engine.report_phase(MEASURING);
+        while !saved.can_prove_fix()
+            && recorded.measure_batch(engine).await
+            && recorded.failure.measured.trials_needed() < saved.trials_needed()
+        {
+            self.store.save(&file, &recorded.failure)?;
+            saved = recorded.failure.measured.clone();
+        }
+        Ok(())
+    }
+
     /// Measures how often the failure recurs, and tries variants of its scenario that may prove a fix sooner.
     /// Saves the best variant after each batch of trials, unless an earlier command has left a better one.
     /// Returns the measurement that the file holds in the end.
@@ -110,7 +128,7 @@ impl FailureSaver<'_> {
             && variant.is_worth_measuring()
             && self.case.load_time(&variant.plan) < engine.time_left()
         {
-            engine.report_phase("measuring how often the saved failure recurs");
+            engine.report_phase(MEASURING);
             if !variant.measure_batch(engine).await {
                 break;
             }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, ensure};
 use serde_json::{Value as Json, json};
 
-use super::failure::{SavedFailure, VERSION};
+use super::failure::{Measurement, SavedFailure, VERSION};
 use crate::campaign::problem::Problem;
 use crate::program::paths::{real_path, relative_path, write_atomically};
 use crate::{record, suite};
@@ -162,7 +162,8 @@ impl FailureStore {
         let mut name = Vec::from_iter(words.filter(|word| !word.is_empty())).join("-");
         name.truncate(NAME_LENGTH_MAX);
         let run = run.file_name().unwrap_or_default().display();
-        let hash = const_fnv1a_hash::fnv1a_hash_str_32(&format!("{run} {symptom}"));
+        let crash = problem.crash.as_deref().unwrap_or_default();
+        let hash = const_fnv1a_hash::fnv1a_hash_str_32(&format!("{run} {symptom}{crash}"));
         let name = format!("{}-{hash:08x}{SUFFIX}", name.trim_end_matches('-'));
         self.folder.join(name.trim_start_matches('-'))
     }
@@ -204,6 +205,17 @@ pub(super) fn parse(file: &Path) -> anyhow::Result<SavedFailure> {
         file.display()
     );
     Ok(failure)
+}
+
+/// Replaces the field `measured` of a file.
+pub(super) fn update_measurement(file: &Path, measured: &Measurement) -> anyhow::Result<()> {
+    let mut failure = parse(file)?;
+    failure.measured = measured.clone();
+    let text = render(
+        &serde_json::to_value(&failure)?,
+        &serde_yaml::to_value(&failure)?,
+    );
+    write_atomically(file, text).with_context(|| format!("cannot update {}", file.display()))
 }
 
 fn with_suite_dir(mut failure: SavedFailure, suite: &str) -> anyhow::Result<SavedFailure> {

@@ -29,6 +29,8 @@ const HISTORY: &str = r#"{"format":"tribunal-history","version":2,"nodes":["n1"]
 /// A run whose anomaly, if it has one, involves a write. That has succeeded unless `writes` is 0.
 fn trial_in(folder: &Path, class: ResultClass, writes: u64) -> RunOutput {
     let mut run = trial_with(class);
+    // The folder is removed with its last trial.
+    std::fs::create_dir_all(folder).unwrap();
     run.directory = tempfile::tempdir_in(folder).unwrap().keep();
     let history = HISTORY.replace("\"ok\"", if writes == 0 { "\"info\"" } else { "\"ok\"" });
     std::fs::write(RunDir::at(&run.directory).history(), history).unwrap();
@@ -201,8 +203,6 @@ async fn a_failure_is_fixed_only_if_its_rule_model_or_assertion_is_still_checked
     failure.measured.assertions = ["is sorted".into()].into();
     let folder = tempfile::tempdir().unwrap();
     let executor = FakeExecutor::new(|_, _| {
-        // The folder is removed with its last trial.
-        std::fs::create_dir_all(&folder).unwrap();
         let (mut run, mut rules) = (
             trial_in(folder.path(), Pass, 1),
             Verdict::valid("custom-rules", ""),
@@ -419,4 +419,108 @@ async fn a_waived_failover_is_not_awaited() {
     let trial = executor.requests.take().remove(0).plan.unwrap();
     let step = &trial.nemesis.schedule[0];
     assert_eq!((step.has_until(), step.hold.0.as_secs()), (false, 4));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failure_that_has_become_rarer_is_measured_again_and_then_needs_many_trials() {
+    let (failure, _, plan) = save(1.0, 600, 0).await;
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("a.failure.yaml");
+    let store = FailureStore::of("built-in", Some(folder.path())).unwrap();
+    store.save(&file, &failure).unwrap();
+    // Each trial whose number is in `fails` shows the bug.
+    let replay = async |seconds: u64, fails: &dyn Fn(usize) -> bool| {
+        let executor = FakeExecutor::new(|number, _| {
+            let mut run = trial_in(
+                folder.path(),
+                if fails(number) { Violation } else { Pass },
+                1,
+            );
+            run.run.phases = vec![("load".into(), 1000.0 * seconds as f64)];
+            (seconds, run)
+        });
+        let failure = store::parse(&file).unwrap();
+        let (verdict, _) = verify_fix(&file, &failure, plan.clone(), executor.engine(4)).await;
+        (verdict, executor.requests.take().len())
+    };
+    for first_failure in [1, 4] {
+        let (verdict, _) = replay(1, &|number| number >= first_failure).await;
+        assert_eq!(
+            (verdict.status, verdict.new_rate),
+            (FixStatus::StillFails, None)
+        );
+        assert_eq!(store::parse(&file).unwrap().measured, failure.measured);
+    }
+    let (verdict, _) = replay(1, &|number| number % 16 == 0).await;
+    assert!(verdict.describe().contains("rarer"), "{verdict:?}");
+    assert_eq!(
+        replay(1, &|number| number % 16 == 15).await.0.status,
+        FixStatus::StillFails
+    );
+    let (verdict, trials) = replay(1, &|_| false).await;
+    assert_eq!((verdict.status, trials > 100), (FixStatus::Fixed, true));
+    assert_eq!(verdict.to_result("suite").0.seed, failure.seed);
+    // As many trials of a minute would take too long.
+    let (verdict, trials) = replay(60, &|_| false).await;
+    assert_eq!((verdict.status, trials), (FixStatus::Undecided, 40));
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_saved_symptom_under_longer_faults_denies_a_fix() {
+    use FixStatus::{Fixed, StillFails};
+    let (mut failure, _, mut plan) = save(1.0, 600, 0).await;
+    let steps = json!([{ "at": "1s", "hold": "2s", "type": "pause" }]);
+    plan.nemesis.schedule = serde_json::from_value(steps).unwrap();
+    for (anomaly, limit, expected, text) in [
+        (
+            "lost-write",
+            None,
+            (StillFails, Violation),
+            "25 times as long (up to 50.0 s)",
+        ),
+        (
+            "stale-read",
+            None,
+            (Fixed, Violation),
+            "new problem with faults 25 times",
+        ),
+        (
+            "lost-write",
+            Some("20s"),
+            (Fixed, Pass),
+            "did not return with faults 10 times",
+        ),
+    ] {
+        failure.longest_fault = serde_json::from_value(json!(limit)).unwrap();
+        let folder = tempfile::tempdir().unwrap();
+        let executor = FakeExecutor::new(|_, request: &TrialRequest| {
+            let trial = request.plan.as_ref().unwrap();
+            let hold = trial.nemesis.schedule[0].hold.0;
+            assert_eq!(trial.timeout > plan.timeout, hold.as_secs() > 2);
+            let class = if hold.as_secs() > 30 { Violation } else { Pass };
+            let mut run = trial_in(folder.path(), class, 1);
+            let mut anomalies = run.verdict.verdicts[0].anomalies.iter_mut();
+            anomalies
+                .next()
+                .into_iter()
+                .for_each(|found| found.name = anomaly.into());
+            let pause = r#"{"index":2,"time":3,"process":"nemesis","type":"invoke","f":"pause","value":{"id":0,"phase":"inject"}}
+{"index":3,"time":4,"process":"nemesis","type":"info","f":"pause","value":{"id":0,"phase":"injected","injection":{"fault":"pause","nodes":["n1"]}}}
+"#;
+            std::fs::write(
+                RunDir::at(&run.directory).history(),
+                [HISTORY, pause].concat(),
+            )
+            .unwrap();
+            (1, run)
+        });
+        let (verdict, run) =
+            verify_fix(Path::new("a"), &failure, plan.clone(), executor.engine(4)).await;
+        assert_eq!((verdict.status, verdict.class()), expected, "{verdict:?}");
+        assert!(verdict.describe().contains(text), "{verdict:?}");
+        assert_eq!(
+            run.is_some_and(|run| run.directory.exists()),
+            expected.1 == Violation
+        );
+    }
 }

@@ -3,8 +3,16 @@
 //! A trial that passes counts only if it was *effective*: it repeated each fault, and did about as much
 //! work as the trials that failed. A change can move a bug to another point. So if there are new
 //! points, or a recorded one is gone, further trials strike those that exist now.
+//!
+//! | module | what it does |
+//! |---|---|
+//! | `longer_faults` | tries longer faults, once enough trials have passed |
+//! | `remeasure` | measures the rate again, if too few trials have failed |
+//! | `conclude` | puts the verdict into words |
 
 mod conclude;
+mod longer_faults;
+mod remeasure;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -16,6 +24,8 @@ use tribunal_results::report::text::counted;
 use tribunal_results::run::RunDir;
 use tribunal_results::{History, ResultClass, RunVerdict};
 
+use self::longer_faults::LongerFaults;
+use self::remeasure::remeasure_if_rarer;
 use super::achievements::{Achievement, Achievements};
 use super::conditions::{FaultGap, list_fault_gaps};
 use super::failure::{Measurement, SavedFailure};
@@ -47,12 +57,17 @@ struct Verification<'a> {
     file: &'a Path,
     recorded: Plan,
     engine: TrialEngine<'a>,
+    /// The failure's measurement, with the jobs and the time of the trials on this machine.
+    measured: Measurement,
     started: u64,
     trials: u64,
     trials_before_sweep: u64,
     /// The number of the last trial that advanced the sweep.
     last_progress: Option<u64>,
     effective: f64,
+    /// The effective trials that passed, and the trials that showed the symptom.
+    passes: u64,
+    failures: u64,
     /// The trials that could not repeat a fault.
     incomplete: u64,
     /// How long the load runs before the scenario, to make up for a slow machine or a slower fix.
@@ -100,11 +115,17 @@ pub(crate) async fn verify_fix(
         file,
         recorded,
         engine,
+        measured: Measurement {
+            jobs: jobs.count(),
+            ..failure.measured.clone()
+        },
         started: 0,
         trials: 0,
         trials_before_sweep: 0,
         last_progress: None,
         effective: 0.0,
+        passes: 0,
+        failures: 0,
         incomplete: 0,
         lead_time: Duration::ZERO,
         awaited: BTreeSet::new(),
@@ -124,7 +145,15 @@ pub(crate) async fn verify_fix(
             counted(state.trials, "trial")
         ));
     }
-    state.conclude()
+    let new_rate = state.remeasure().await;
+    let request = |plan: &Plan, number| state.request(plan, state.started + number);
+    let mut longer = LongerFaults::new(failure, &state.adapt(state.recorded.clone()), request);
+    if state.judge().0 == FixStatus::Fixed && longer.has_trials() {
+        engine.report_phase("the saved failure passes; trying it with longer faults");
+        state.doubt = "the trials with longer faults were cut short".into();
+        engine.run(&mut longer).await;
+    }
+    state.conclude(longer, new_rate)
 }
 
 impl TrialPolicy for Verification<'_> {
@@ -140,41 +169,29 @@ impl TrialPolicy for Verification<'_> {
         }
         // Whole batches keep the load of the machine as it was in the measurement.
         let wanted = self
-            .failure
             .measured
             .trials_wanted()
             .next_multiple_of(self.engine.jobs.count() as u64);
         if !self.is_open() || (self.sweep.is_none() && self.effective as u64 + running >= wanted) {
             return None;
         }
-        // Another anomaly must not end the trial before the symptom can show.
-        let fails_fast =
-            self.engine.known.is_empty() && self.status() != Some(FixStatus::FailsDifferently);
-        let plan = self.adapt(self.recorded.clone());
-        let request = TrialRequest::of_plan(&plan, self.started)
-            .with([format!("--trial-of={}", self.file.display())])
-            .with(fails_fast.then_some("--fail-fast"));
+        let trial = Trial {
+            plan: self.adapt(self.recorded.clone()),
+            lead_time: self.lead_time,
+            awaited: self.awaited.clone(),
+            fails_fast: self.fails_fast(),
+        };
+        let request = self.request(&trial.plan, self.started);
         self.started += 1;
-        let (lead_time, awaited) = (self.lead_time, self.awaited.clone());
-        Some((
-            Trial {
-                plan,
-                lead_time,
-                awaited,
-                fails_fast,
-            },
-            request,
-        ))
+        Some((trial, request))
     }
 
-    /// Trials that run when there are enough passes must finish, since those that fail may take longer.
+    /// Trials that run must finish. Those that fail may take longer than those that pass, and after a failure,
+    /// the others show whether it has become rarer.
     fn record(&mut self, trial: Trial, result: TrialResult) -> Flow {
-        if !self.add_trial(&trial, result) {
-            return Flow::Cancel;
-        }
+        self.add_trial(&trial, result);
         if self.is_open() && self.trials.is_multiple_of(self.engine.jobs.count() as u64) {
-            let (effective, wanted) =
-                (self.effective as u64, self.failure.measured.trials_wanted());
+            let (effective, wanted) = (self.effective as u64, self.measured.trials_wanted());
             let mut text = format!(
                 "{effective} of {wanted} effective trials, in {}",
                 counted(self.trials, "trial")
@@ -189,7 +206,6 @@ impl TrialPolicy for Verification<'_> {
 
     fn expected_trials(&self) -> Option<u64> {
         let missing = self
-            .failure
             .measured
             .trials_wanted()
             .saturating_sub(self.effective as u64);
@@ -229,6 +245,32 @@ fn has_missed_steps(measured: &Measurement, steps: &[ScheduleStep], history: &Hi
 impl Verification<'_> {
     fn status(&self) -> Option<FixStatus> {
         self.witness.as_ref().map(|(status, _)| *status)
+    }
+
+    /// Another anomaly must not end a trial before the symptom can show.
+    fn fails_fast(&self) -> bool {
+        self.engine.known.is_empty() && self.status() != Some(FixStatus::FailsDifferently)
+    }
+
+    fn request(&self, plan: &Plan, number: u64) -> TrialRequest {
+        TrialRequest::of_plan(plan, number)
+            .with([format!("--trial-of={}", self.file.display())])
+            .with(self.fails_fast().then_some("--fail-fast"))
+    }
+
+    /// Updates the file if the failure has become rarer, and says so.
+    async fn remeasure(&self) -> Option<String> {
+        // The rate holds only for the recorded test and points.
+        let is_comparable = self.sweep.is_none() && self.failure.changes.is_empty();
+        (is_comparable && self.failures > 0).then_some(())?;
+        let plan = self.adapt(self.recorded.clone());
+        let requests = (self.started..).map(|number| self.request(&plan, number));
+        let sample = Measurement {
+            failures: self.failures,
+            trials: self.failures + self.passes,
+            ..self.measured.clone()
+        };
+        remeasure_if_rarer(self.file, self.failure, sample, requests, self.engine).await
     }
 
     fn find_untried_point(&self) -> Option<&str> {
@@ -272,17 +314,15 @@ impl Verification<'_> {
     }
 
     fn is_sufficient(&self) -> bool {
-        self.effective >= self.failure.measured.trials_wanted() as f64
+        self.effective >= self.measured.trials_wanted() as f64
             && self.find_untried_point().is_none()
     }
 
     fn is_open(&self) -> bool {
-        let useful = self
-            .effective
-            .min(self.failure.measured.trials_wanted() as f64);
+        let useful = self.effective.min(self.measured.trials_wanted() as f64);
         let trials_since = |start: u64| (self.trials - start) as f64;
         // After a change of the test, trials can only show that the bug is still there.
-        (self.failure.changes.is_empty() || self.trials < self.failure.measured.trials_wanted())
+        (self.failure.changes.is_empty() || self.trials < self.measured.trials_wanted())
             && self.status() != Some(FixStatus::StillFails)
             && !self.is_sufficient()
             // Each of these takes more than a minute.
@@ -293,14 +333,15 @@ impl Verification<'_> {
                     .is_some_and(|it| trials_since(it) < WASTE_SLACK))
     }
 
-    /// Returns whether further trials can change the verdict.
-    fn add_trial(&mut self, trial: &Trial, result: TrialResult) -> bool {
+    fn add_trial(&mut self, trial: &Trial, result: TrialResult) {
         self.trials += 1;
         let Ok(run) = result.map_err(|reason| self.doubt = reason) else {
-            return true;
+            return;
         };
         self.totals.add(&run.run, &run.verdict);
+        self.measured.trial_time = self.totals.mean_time(self.trials);
         let status = if !self.failure.find_anomalies(&run.verdict).is_empty() {
+            self.failures += 1;
             FixStatus::StillFails
         } else if run.verdict.class == ResultClass::Violation && run.verdict.known.is_empty() {
             // The verdict cannot be *fixed* any more, so this only bounds the search for the old symptom.
@@ -310,8 +351,8 @@ impl Verification<'_> {
         } else {
             match self.count_pass(trial, &run) {
                 Ok(()) => {
-                    run.remove();
-                    return true;
+                    self.passes += 1;
+                    return run.remove();
                 }
                 Err(reason) => self.doubt = reason,
             }
@@ -336,7 +377,6 @@ impl Verification<'_> {
         } else if let Some((_, replaced)) = self.witness.replace((status, run)) {
             replaced.remove();
         }
-        own != [true; 3]
     }
 
     /// Counts a trial without the symptom, or says why it was not effective.

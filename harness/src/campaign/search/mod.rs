@@ -201,6 +201,13 @@ impl<F: FnMut(&SearchTrial, &BehaviourCoverage) -> TrialResponse> TrialPolicy
         Some(candidate.description.clone())
     }
 
+    fn name(&self, candidate: &Self::Tag) -> Option<String> {
+        let SearchCandidate {
+            plan, description, ..
+        } = candidate;
+        Some(format!("{}, seed {} ({description})", plan.name, plan.seed))
+    }
+
     fn may_run_late(&self, candidate: &Self::Tag) -> bool {
         // The deterministic machine shows no suspicions.
         candidate.plan.deterministic.is_some()

@@ -198,9 +198,14 @@ impl SearchReport<'_> {
         }
         if !summary.undecided.is_empty() {
             let runs = counted(summary.undecided.len() as u64, "more run");
+            let reason =
+                (summary.undecided_reason.iter()).map(|reason| format!("; the first: {reason}"));
             facts.push((
                 "undecided",
-                format!("{runs}, which neither passed nor failed"),
+                format!(
+                    "{runs}, which neither passed nor failed{}",
+                    String::from_iter(reason)
+                ),
             ));
         }
         if tally.stopped_runs > 0 {

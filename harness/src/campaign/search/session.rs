@@ -18,7 +18,7 @@ use crate::campaign::engine::{
     Jobs, RunOutput, TrialEngine, TrialEvent, TrialOutcome, processor_count,
 };
 use crate::campaign::known::is_known_anomaly;
-use crate::campaign::problem::{Problem, Trigger};
+use crate::campaign::problem::{Problem, TestSetup, Trigger};
 use crate::campaign::regression::{
     FailureSaver, FailureStore, Measurement, time_for_shrinking, write_source,
 };
@@ -149,7 +149,7 @@ impl<'a> SearchSession<'a> {
         let mut options = stated.clone();
         self.clock = ActiveClock::start();
         self.summary.seed = Some(options.seed);
-        engine.report_phase("measuring the system without faults");
+        engine.report_runs("measuring the system without faults");
         engine.within(options.time_limit).report_deadline();
         let failed_baselines = options.apply_baselines(engine).await?;
         // `apply_baselines` has deducted its time from the limit.
@@ -231,7 +231,7 @@ impl<'a> SearchSession<'a> {
                 response.should_pause |= late_port.is_some();
                 response
             };
-            engine.report_phase("searching");
+            engine.report_runs("searching");
             engine.run(&mut SearchPolicy(search, record)).await;
         }
     }
@@ -287,6 +287,8 @@ impl<'a> SearchSession<'a> {
             }
             for mut problem in problems {
                 problem.settings.clone_from(&trial.settings);
+                let plan = options.plans.iter().find(|plan| plan.name == problem.plan);
+                problem.setup = plan.map(TestSetup::from_plan);
                 problem.find_likely_cause(options.plans.iter());
                 if let Some(earlier) = self.summary.problems.find_explanation(&problem) {
                     let faults = earlier.triggers.iter().map(|trigger| trigger.fault.clone());
@@ -419,6 +421,13 @@ impl<'a> SearchSession<'a> {
 
     async fn improve(&mut self, problem: &mut Problem, context: Context<'_>) -> anyhow::Result<()> {
         let ((options, engine), case) = (context, Self::open_case(problem)?);
+        // There are no faults to remove, so shrinking must not take the time that a gate needs.
+        if problem.needs_no_fault()
+            && let Some(saver) = self.saver(problem, &case, options)
+        {
+            let engine = engine.with_jobs(Jobs::for_gates(options.jobs));
+            saver.measure_recorded(engine).await?;
+        }
         let shrunk = self.shrink(problem, &case, context).await;
         let known = self.summary.problems.find_explanation(problem);
         let saver = self.saver(problem, &case, options);

@@ -6,6 +6,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use tribunal_results::report::text::counted;
 use tribunal_results::run::RunInfo;
+use tribunal_results::text::summarize_output;
 use tribunal_results::verdict::gap::{Gap, GapKind, classify, sort_gaps};
 use tribunal_results::verdict::known_issues::KnownIssueCounts;
 use tribunal_results::{Evidence, ResultClass};
@@ -18,6 +19,7 @@ use super::{BehaviourCoverage, SearchOptions, SearchTrial, demands_each_fault};
 use crate::campaign::engine::{RunOutput, TrialOutcome};
 use crate::campaign::fix_verdict::{FixStatus, FixVerdict};
 use crate::campaign::problem::{Problem, Problems};
+use crate::campaign::symptom::Symptom;
 use crate::judge::plan_gaps::FIXED_MEMBERS;
 use crate::program::paths::relative_to_cwd;
 use crate::suite::known::KnownIssue;
@@ -31,6 +33,9 @@ pub(crate) struct SearchSummary {
     pub(crate) tickets: BTreeSet<String>,
     /// The names of the directories of runs that neither passed nor failed.
     pub(crate) undecided: BTreeSet<String>,
+    /// Why the first of them did neither.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) undecided_reason: Option<String>,
     /// The names of the directories of runs that passed, and are kept to show a gap.
     #[serde(default)]
     examples: BTreeSet<String>,
@@ -161,8 +166,17 @@ impl SearchSummary {
             self.violation.get_or_insert(verdict.describe());
             if let Some(problem) = problem.filter(|_| verdict.status == FixStatus::StillFails) {
                 let runs = Vec::from_iter(verdict.run.clone());
+                // Only the trial tells with which message it crashes.
+                let trial = verdict.read_run();
+                let is_saved = |symptom: &Symptom, _: &_| problem.symptoms.contains(symptom);
+                let shown = Problem::of_run(&trial, is_saved)
+                    .into_iter()
+                    .next()
+                    .unwrap_or_default();
                 self.problems.add(Problem {
                     example: verdict.explanation.clone(),
+                    crash: shown.crash,
+                    narrow_signatures: shown.narrow_signatures,
                     runs,
                     ..problem
                 });
@@ -251,6 +265,10 @@ impl SearchSummary {
             survival.add_passed_run(&run.verdict);
         } else {
             self.undecided.insert(directory_name(&run.directory));
+            self.undecided_reason.get_or_insert_with(|| {
+                let directory = relative_to_cwd(&run.directory).display();
+                format!("{} ({directory})", summarize_output(&run.verdict.claim))
+            });
         }
     }
 
@@ -477,6 +495,10 @@ impl SearchSummary {
                 .for_each(|it| total.problems.add(it.clone()));
             total.tickets.extend(part.tickets.iter().cloned());
             total.undecided.extend(part.undecided.iter().cloned());
+            total.undecided_reason = total
+                .undecided_reason
+                .take()
+                .or(part.undecided_reason.clone());
             total.examples.extend(part.examples.iter().cloned());
             total.behaviours.extend(part.behaviours.iter().cloned());
         }

@@ -154,12 +154,17 @@ async fn verify_and_search(
     // With --keep-going, the search must know the saved failures as problems, or it would save them again.
     let problems: Vec<_> = regressions
         .iter()
-        .map(|regression| match &regression.plan {
-            Ok(plan) if args.keep_going => {
-                Some(regression.failure.to_problem(&regression.file, plan))
-            }
-            _ => None,
-        })
+        .map(
+            |Regression {
+                 file,
+                 failure,
+                 plan,
+             }| {
+                let name = &plan.as_ref().ok().filter(|_| args.keep_going)?.name;
+                let current = options.plans.iter().find(|current| current.name == *name)?;
+                Some(failure.to_problem(file, current))
+            },
+        )
         .collect();
     let gate_engine = engine.with_jobs(Jobs::for_gates(args.jobs));
     let is_json = false;

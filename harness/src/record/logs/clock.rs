@@ -10,9 +10,11 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use tribunal_results::Nanos;
+use tribunal_results::history::endpoint::CLIENTS;
 use tribunal_results::run::RunDir;
 use tribunal_results::text::cut;
 use tribunal_results::text::output::strip_colours;
+use tribunal_targets::custom::adapter::ADAPTER_LOG;
 
 use super::cut::LogCut;
 
@@ -23,7 +25,12 @@ const CHUNK_BYTES: u64 = 64 << 10;
 /// The rest of a longer line is left out.
 const LINE_BYTES_MAX: usize = 4096;
 
-/// The standard output or error of a node.
+/// The standard error of all adapters of a run.
+pub(crate) fn adapter_log(dir: &RunDir) -> PathBuf {
+    dir.clients().join(ADAPTER_LOG)
+}
+
+/// The standard output or error of a node, or the log of the adapters.
 pub(super) struct LogFile {
     pub(super) node: String,
     pub(super) path: PathBuf,
@@ -37,7 +44,11 @@ impl LogFile {
                 path: dir.node(node).join(name),
             })
         };
-        nodes.iter().flat_map(files).collect()
+        let adapters = Self {
+            node: CLIENTS.into(),
+            path: adapter_log(dir),
+        };
+        nodes.iter().flat_map(files).chain([adapters]).collect()
     }
 
     pub(super) fn read_times(&self) -> LineTimes {

@@ -7,6 +7,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use tribunal_results::history::endpoint::CLIENTS;
 use tribunal_results::run::RunDir;
 use tribunal_results::{Assumptions, NodeState};
 
@@ -87,8 +88,11 @@ impl NodeLogs {
         let follow = move || {
             while stopped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 for log in &mut self.logs {
+                    let state = match log.file.node.as_str() {
+                        CLIENTS => NodeState::Ready,
+                        node => state_of(node),
+                    };
                     // The node may not have started yet.
-                    let state = state_of(&log.file.node);
                     let _retried = log.poll(Some(state), Some(clock), &self.matcher);
                 }
             }

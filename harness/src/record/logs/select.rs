@@ -8,7 +8,9 @@ use tribunal_results::{History, Nanos};
 
 use super::clock::LogFile;
 use super::cut::LogCut;
-use super::pattern::{LINES_MAX, PATTERNS_MAX, UsualPatterns, extract_message, pattern_of};
+use super::line::LogLine;
+use super::pattern::{LINES_MAX, PATTERNS_MAX, UsualPatterns, pattern_of};
+use super::roles::find_role_changes;
 
 const UNUSUAL_LINES_MAX: usize = 4;
 /// A pattern is rare if at most one in this many passing runs has it.
@@ -20,25 +22,36 @@ const DELAY: Nanos = 50_000_000;
 /// The lines of all nodes that a report shows in one order.
 const EXCERPT_LINES_MAX: usize = 2_000;
 
-/// Removes the node's own timestamp and process id.
-fn without_timestamp(mut text: &str) -> &str {
-    while let Some((word, rest)) = text.trim_start().split_once(' ')
-        && (word == "UTC"
-            || (word.contains(|c: char| c.is_ascii_digit())
-                && !word.contains(|c: char| c.is_alphabetic() && !"TZ".contains(c))))
-    {
-        text = rest;
+/// The unusual lines, and the changes of roles if the history has none, in their order.
+pub(crate) fn find_account_lines(
+    dir: &RunDir,
+    nodes: &[String],
+    account: &Account,
+    history: &History,
+) -> Vec<AccountEntry> {
+    let mut lines = find_unusual_lines(dir, nodes, account, history);
+    if nodes.len() > 1 && history.leader_events().is_empty() {
+        let (start, end) = account.span;
+        lines.extend(find_role_changes(
+            dir,
+            nodes,
+            start,
+            end.saturating_add(DELAY),
+        ));
     }
-    text.trim_start()
+    lines.sort_by(LogLine::compare);
+    lines.dedup_by(|line, before| line.place == before.place);
+    lines.into_iter().map(|line| line.entry).collect()
 }
 
 /// The lines within the account's time whose patterns are rare in passing runs, and absent before the
 /// first fault. Those that occur seldom, and near an event of their node, come first.
-pub(crate) fn find_unusual_lines(
+fn find_unusual_lines(
     dir: &RunDir,
     nodes: &[String],
-    (account, history): (&Account, &History),
-) -> Vec<AccountEntry> {
+    account: &Account,
+    history: &History,
+) -> Vec<LogLine> {
     let (usual, (from, to)) = (UsualPatterns::load(dir), account.span);
     let calm_until = history
         .fault_events()
@@ -46,7 +59,7 @@ pub(crate) fn find_unusual_lines(
         .map_or(from, |(time, _)| time.min(from));
     let (mut calm, mut found) = (
         BTreeSet::new(),
-        BTreeMap::<String, (u64, Nanos, AccountEntry)>::new(),
+        BTreeMap::<String, (u64, Nanos, LogLine)>::new(),
     );
     for file in LogFile::list(dir, nodes) {
         let times = file.read_times();
@@ -69,14 +82,7 @@ pub(crate) fn find_unusual_lines(
             }
             let time = times.time_of(number);
             let distance = account.distance_to_event(&file.node, time);
-            let entry = || {
-                AccountEntry::new(
-                    time,
-                    EntryKind::Log,
-                    Some(&file.node),
-                    without_timestamp(&extract_message(line)),
-                )
-            };
+            let entry = || LogLine::new(&file, number, time, line);
             let (count, nearest, best) = found
                 .entry(pattern)
                 .or_insert_with(|| (0, distance, entry()));
@@ -92,9 +98,9 @@ pub(crate) fn find_unusual_lines(
 
 /// `found` has, for each pattern, its count, its least distance to an event, and that line.
 fn choose_rarest(
-    found: BTreeMap<String, (u64, Nanos, AccountEntry)>,
+    found: BTreeMap<String, (u64, Nanos, LogLine)>,
     usual: &UsualPatterns,
-) -> Vec<AccountEntry> {
+) -> Vec<LogLine> {
     let mut ranked = Vec::from_iter(found.into_iter().filter_map(
         |(pattern, (count, distance, entry))| {
             let runs = usual.counts.get(&pattern).copied().unwrap_or_default();
@@ -108,8 +114,10 @@ fn choose_rarest(
     ranked.sort_by_key(|it| it.0);
     // Neither the errors of one node nor its other lines may take all places.
     let mut counts = BTreeMap::new();
-    ranked.retain(|((_, _, is_mild, _), entry)| {
-        let count = counts.entry((entry.node.clone(), *is_mild)).or_insert(0);
+    ranked.retain(|((_, _, is_mild, _), line)| {
+        let count = counts
+            .entry((line.entry.node.clone(), *is_mild))
+            .or_insert(0);
         *count += 1;
         *count <= UNUSUAL_LINES_MAX / 2
     });
@@ -165,4 +173,43 @@ pub(crate) fn read_excerpts(
         });
     }
     entries
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_account_has_the_claims_to_lead_and_keeps_the_order_of_simultaneous_lines() {
+        let folder = tempfile::tempdir().unwrap();
+        let dir = RunDir::at(folder.path());
+        let nodes = ["n1", "n2", "n3"].map(str::to_owned);
+        let logs = [
+            (
+                "became leader at term 1\nbecame follower\nbecame leader at term 2\n",
+                "1 3\n",
+            ),
+            ("became follower\nbecame leader at term 2\n", "1 1\n12 2\n"),
+            ("zone is full\nan error follows\n", "15 2\n"),
+        ];
+        for (node, (text, times)) in nodes.iter().zip(logs) {
+            std::fs::create_dir_all(dir.node(node)).unwrap();
+            std::fs::write(dir.node(node).join("stderr"), text).unwrap();
+            std::fs::write(dir.node(node).join("stderr.times"), times).unwrap();
+        }
+        let account = Account {
+            span: (10, 20),
+            ..Account::default()
+        };
+        let lines = find_account_lines(&dir, &nodes, &account, &History::default());
+        assert_eq!(
+            Vec::from_iter(lines.iter().map(ToString::to_string)),
+            [
+                "n1 │ became leader at term 2",
+                "n2 │ became leader at term 2",
+                "n3 │ zone is full",
+                "n3 │ an error follows"
+            ]
+        );
+    }
 }

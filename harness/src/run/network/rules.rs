@@ -178,13 +178,24 @@ pub(super) fn report_network_limits(
     let Some(switch) = switch else {
         return;
     };
+    let channels = &recorded.channels;
+    let may_lack_route = (recorded.network_doubt.is_some() && !channels.has_peer_traffic)
+        || channels.bypass.is_some()
+        || (channels.port.as_ref()).is_some_and(|port| port.suspicion > Suspicion::Low);
     let on_switch = &switch.ending;
     let ending = &mut recorded.ending;
     ending.interrupted |= on_switch.interrupted;
     let error = ending.error.as_mut().or(ending.broken_setup.as_mut());
     let switch_error = on_switch.error.as_ref().or(on_switch.broken_setup.as_ref());
     if let (Some(error), Some(switch_error)) = (error, switch_error) {
-        if is_same_error(error, switch_error) {
+        if switch.stage == SetupStage::NoSwitch {
+            // A server that hangs for a reason of its own gains nothing from the switch.
+            if may_lack_route {
+                *error += &format!(
+                    "\nif the nodes cannot reach each other, they may need `fabric: switch`: {switch_error}"
+                );
+            }
+        } else if is_same_error(error, switch_error) {
             *error += "\nthe same happens with `fabric: switch`";
         } else {
             *error += &format!("\n`fabric: switch` does not help: {switch_error}");

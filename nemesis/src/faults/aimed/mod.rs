@@ -27,6 +27,8 @@ pub(super) mod lose_reply;
 mod requests;
 mod tearing;
 
+pub(crate) use self::requests::DELAY_MAX;
+
 use tribunal_results::options::OptionError;
 use tribunal_targets::Pending;
 

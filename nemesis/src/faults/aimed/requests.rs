@@ -23,7 +23,7 @@ use crate::faults::network::{DirectedLink, Direction, links_of};
 use crate::points::{AimSettings, Hit, Moment, Occurrence, PointFilter, Site, TrapScope};
 
 /// The longest delay. It must stay below the time limit of an injection.
-pub(super) const DELAY_MAX: Duration = Duration::from_secs(7);
+pub(crate) const DELAY_MAX: Duration = Duration::from_secs(7);
 
 /// The option `requests`: `all`, or a list of patterns. An empty list selects all requests, too.
 #[derive(Clone, Debug, Default, Serialize, JsonSchema)]

@@ -16,7 +16,7 @@ use crate::profile::FaultProfile;
 
 /// The maximum value of the option `down` (the downtime). It ensures that the injection finishes
 /// within its time limit.
-const DOWN_MAX: Duration = Duration::from_secs(2);
+pub(crate) const DOWN_MAX: Duration = Duration::from_secs(2);
 
 /// The fault `restart`.
 #[derive(Debug)]

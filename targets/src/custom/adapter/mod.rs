@@ -23,4 +23,5 @@ pub mod message;
 pub(super) mod multiplexer;
 pub mod process;
 
+pub use child::ADAPTER_LOG;
 pub use process::{AdapterPool, START_WITHIN};

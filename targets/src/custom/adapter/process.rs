@@ -16,7 +16,7 @@ use tribunal_results::operation::client_failure::ClientFailure;
 use tribunal_results::{Operation, Outcome, Reason};
 
 pub use super::child::AdapterProcess;
-use super::child::{OwnedProcess, StderrTail};
+use super::child::{ADAPTER_LOG, OwnedProcess, StderrTail};
 use super::go;
 use super::kept::KeptAdapter;
 use super::message::{
@@ -44,12 +44,16 @@ pub struct Adapter {
 }
 
 impl Adapter {
-    /// Starts an adapter.
+    /// Starts an adapter. Its standard error is appended to the file `log`.
     ///
     /// # Errors
     /// The program cannot be started.
-    pub fn start(argv: &[String], env: &[(String, String)]) -> io::Result<Self> {
-        let (life, (stdin, stdout), stderr) = AdapterProcess::spawn(argv, env)?;
+    pub fn start(
+        argv: &[String],
+        env: &[(String, String)],
+        log: Option<PathBuf>,
+    ) -> io::Result<Self> {
+        let (life, (stdin, stdout), stderr) = AdapterProcess::spawn(argv, env, log)?;
         Ok(Self {
             life: OwnedProcess(Arc::new(life)),
             stdin: Some(stdin),
@@ -237,6 +241,7 @@ struct AdapterPoolState {
     mark: Vec<(String, String)>,
     /// The directory for the adapters' assertion files, if they are collected.
     assertions: Option<PathBuf>,
+    log: Option<PathBuf>,
     /// Adapters without a client and without an outstanding request.
     idle: Vec<Adapter>,
     alive: Vec<Arc<AdapterProcess>>,
@@ -264,6 +269,11 @@ impl AdapterPool {
     /// processes as belonging to this run.
     pub fn mark(&self, marker_env: &[(String, String)]) {
         lock_mutex(&self.state).mark = marker_env.to_vec();
+    }
+
+    /// Keeps the standard error of the adapters that start from now on in this directory.
+    pub(crate) fn keep_log(&self, directory: &Path) {
+        lock_mutex(&self.state).log = Some(directory.join(ADAPTER_LOG));
     }
 
     /// Gives each adapter that starts from now on a file for its assertions in this directory.
@@ -342,7 +352,8 @@ impl AdapterPool {
                 env.push((OUTPUT_VARIABLE.into(), file.display().to_string()));
             }
         }
-        let adapter = Adapter::start(command, &env).map_err(|error| failed(error.to_string()))?;
+        let adapter = Adapter::start(command, &env, state.log.clone())
+            .map_err(|error| failed(error.to_string()))?;
         state.alive.push(Arc::clone(adapter.life()));
         Ok(adapter)
     }

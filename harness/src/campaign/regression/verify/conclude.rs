@@ -2,8 +2,10 @@
 
 use tribunal_results::options::HumanDuration;
 use tribunal_results::report::text::{counted, small_percent};
+use tribunal_results::text::summarize_output;
 
 use super::Verification;
+use super::longer_faults::LongerFaults;
 use crate::campaign::engine::RunOutput;
 use crate::campaign::fix_verdict::{FixProof, FixStatus, FixVerdict};
 use crate::program::paths::relative_to_cwd;
@@ -39,11 +41,13 @@ impl Verification<'_> {
         deviations
     }
 
-    fn prove_fix(&self) -> FixProof {
+    /// `reach` says how far the trials with longer faults went.
+    fn prove_fix(&self, reach: Option<String>) -> FixProof {
         let measured = &self.failure.measured;
         let points = self.sweep.as_ref().map(|it| format!(", {}", it.describe()));
         let mut limits = self.list_deviations();
         limits.extend(self.shown_gaps.values().cloned());
+        limits.extend(reach);
         limits.push("only the scenario of this failure was tried".into());
         FixProof {
             trials: format!(
@@ -69,18 +73,12 @@ impl Verification<'_> {
         )
     }
 
-    pub(super) fn conclude(mut self) -> (FixVerdict, Option<RunOutput>) {
-        let (measured, trials) = (&self.failure.measured, counted(self.trials, "trial"));
-        let (status, explanation) = match &self.witness {
+    /// The verdict that follows from the trials of the recorded faults, and its explanation.
+    pub(super) fn judge(&self) -> (FixStatus, String) {
+        let (measured, trials) = (&self.measured, counted(self.trials, "trial"));
+        match &self.witness {
             Some((status @ (FixStatus::StillFails | FixStatus::FailsDifferently), run)) => {
-                let anomalies = self.failure.find_anomalies(&run.verdict);
-                (
-                    *status,
-                    anomalies
-                        .first()
-                        .map_or(&run.verdict.claim, |it| &it.sentence)
-                        .clone(),
-                )
+                (*status, self.describe_failure(run).to_owned())
             }
             // The faults of the other trials may have missed, too.
             Some((status, run)) if run.has_failed_audit() => (*status, run.verdict.claim.clone()),
@@ -94,42 +92,60 @@ impl Verification<'_> {
             }
             // The user may have stopped the trials before a sweep, or before one of them failed.
             _ if self.is_sufficient() && !self.engine.is_stopped() => {
-                self.witness.take().iter().for_each(|(_, run)| run.remove());
-                (FixStatus::Fixed, self.prove_fix().describe())
+                (FixStatus::Fixed, String::new())
             }
             _ => {
-                let (effective, needed) =
-                    (self.effective as u64, self.failure.measured.trials_wanted());
-                (
-                    FixStatus::Undecided,
-                    format!(
-                        "{trials}, {effective} effective, {needed} needed: {}",
-                        self.doubt
-                    ),
-                )
+                let (effective, needed) = (self.effective as u64, measured.trials_wanted());
+                let doubt = &self.doubt;
+                let text = format!("{trials}, {effective} effective, {needed} needed: {doubt}");
+                (FixStatus::Undecided, text)
             }
-        };
-        let proof = (status == FixStatus::Fixed).then(|| self.prove_fix());
-        let run = self.witness.map(|(_, run)| run);
-        let directory = run
-            .as_ref()
-            .map(|run| relative_to_cwd(&run.directory).to_owned());
-        let failed = run.filter(|_| status != FixStatus::Undecided);
-        let tickets = failed
-            .as_ref()
-            .map(|run| run.verdict.known.clone())
-            .unwrap_or_default();
-        (
-            FixVerdict {
-                file: self.file.to_owned(),
-                status,
-                explanation,
-                run: directory,
-                tickets,
-                proof,
-                totals: self.totals,
-            },
-            failed,
-        )
+        }
+    }
+
+    fn describe_failure<'r>(&self, run: &'r RunOutput) -> &'r str {
+        let anomalies = self.failure.find_anomalies(&run.verdict);
+        anomalies
+            .first()
+            .map_or(&run.verdict.claim, |anomaly| &anomaly.sentence)
+    }
+
+    /// Also returns the run that shows a violation.
+    pub(super) fn conclude(
+        mut self,
+        longer: LongerFaults<'_>,
+        new_rate: Option<String>,
+    ) -> (FixVerdict, Option<RunOutput>) {
+        let (status, explanation) = self.judge();
+        let mut verdict = FixVerdict::new(self.file.into(), self.failure.seed, status, explanation);
+        let reach = longer.describe_reach();
+        let mut shown = self.witness.take().map(|(_, run)| run);
+        if let Some((length, run)) = longer.recurrence {
+            verdict.status = FixStatus::StillFails;
+            verdict.explanation = format!(
+                "only with {}, so a longer timeout may hide the bug; if the system need not survive those, set `longest_fault` in this file: {}",
+                length.describe(),
+                self.describe_failure(&run)
+            );
+            let others = longer.new_problem.map(|(_, run)| run);
+            (shown.replace(run).iter().chain(&others)).for_each(RunOutput::remove);
+        } else if status == FixStatus::Fixed {
+            let proof = self.prove_fix(reach);
+            (verdict.explanation, verdict.proof) = (proof.describe(), Some(proof));
+            shown.take().iter().for_each(RunOutput::remove);
+            if let Some((length, run)) = longer.new_problem {
+                let claim = summarize_output(&run.verdict.claim);
+                verdict.new_problem = Some(format!("with {}: {claim}", length.describe()));
+                shown = Some(run);
+            }
+        }
+        verdict.run = (shown.as_ref()).map(|run| relative_to_cwd(&run.directory).to_owned());
+        let failed = shown.filter(|_| verdict.status != FixStatus::Undecided);
+        verdict.tickets = failed
+            .iter()
+            .flat_map(|run| run.verdict.known.clone())
+            .collect();
+        (verdict.new_rate, verdict.totals) = (new_rate, self.totals);
+        (verdict, failed)
     }
 }

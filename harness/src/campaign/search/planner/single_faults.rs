@@ -13,6 +13,7 @@ use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::history::times::REACTION_MAX;
 use tribunal_results::report::text::counted;
 use tribunal_results::verdict::gap::{Gap, GapKind};
+use tribunal_targets::custom::command::settings::VariedSettings;
 
 use super::generator::{ScenarioGenerator, TIME};
 use super::space::{ScenarioSpace, duration};
@@ -53,7 +54,15 @@ pub(in crate::campaign::search) fn find_lag_gap(plan: &Plan, missed_writes: u64)
         ),
     };
     let text = format!("{lag}, so none may have needed a snapshot");
-    let remedy = "raise `--for`, or `vary` a setting that makes snapshots frequent";
+    let remedy = if VariedSettings::of(&plan.target.options)
+        .labels()
+        .next()
+        .is_some()
+    {
+        "raise `--for`, unless one of your varied settings makes snapshots frequent"
+    } else {
+        "raise `--for`, or `vary` a setting that makes snapshots frequent"
+    };
     Some(
         Gap::new(GapKind::Other, text)
             .with_subject("lag")

@@ -74,6 +74,7 @@ impl AdapterUnderTest {
             adapter: Adapter::start(
                 command,
                 &[&[(ADDRESSES_VARIABLE.into(), address.to_string())], env].concat(),
+                None,
             )?,
             command: command.to_vec(),
             env: env.to_vec(),

@@ -435,6 +435,7 @@ impl System for CommandSystem {
             directory: directory.to_owned(),
             asserts,
         };
+        self.adapters.keep_log(directory);
         if asserts {
             self.adapters.collect_assertions(directory);
         }

@@ -12,7 +12,9 @@ const ROUTINE_LEVELS: [&str; 8] = [
     "TRACE", "DEBUG", "INFO", "NOTE", "NOTICE", "LOG", "WARN", "WARNING",
 ];
 /// The starts of the lines with which a runtime ends a process.
-const FATAL_PREFIXES: [&str; 6] = [
+const FATAL_PREFIXES: [&str; 8] = [
+    "Fatal Python error: ",
+    "SIGSEGV: ",
     "panic: ",
     "fatal error: ",
     "FATAL ERROR: ",
@@ -54,8 +56,22 @@ pub fn find_error<'a>(lines: &[&'a str]) -> Vec<&'a str> {
     quoted.into_iter().flatten().map(str::trim).collect()
 }
 
+/// The position of the error with which the output ends, if only stack traces follow it.
+pub fn find_final_error(lines: &[&str]) -> Option<usize> {
+    // Rust prints the message, a heading of the stack and a note.
+    const UNINDENTED_LINES_MAX: usize = 3;
+    let fatal = (0..lines.len()).find(|&at| is_fatal(lines, at));
+    fatal.or_else(|| {
+        let at = find_last_error(lines)?;
+        let others = lines[at + 1..]
+            .iter()
+            .filter(|line| !line.is_empty() && !is_indented(line));
+        (others.count() <= UNINDENTED_LINES_MAX).then_some(at)
+    })
+}
+
 /// Whether the message of this error is on the next line.
-pub(super) fn is_heading(line: &str) -> bool {
+pub fn is_heading(line: &str) -> bool {
     (line.contains("panicked at") && line.trim_end().ends_with(':'))
         || line.starts_with("** Reason for termination ==")
         || line.starts_with("# Problematic frame:")
