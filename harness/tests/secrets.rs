@@ -156,6 +156,10 @@ fn no_output_of_any_command_has_a_planted_secret() {
     let run = fs::canonicalize(project.path("runs/leaky/latest")).unwrap();
     let history = fs::read_to_string(run.join("history.jsonl")).unwrap();
     assert!(history.contains("cannot log in with ***"), "{history}");
+    let adapters = fs::read_to_string(run.join("clients/adapters.log")).unwrap();
+    assert!(adapters.contains("adapter ***"), "{adapters}");
+    let report = fs::read_to_string(run.join("report.html")).unwrap();
+    assert!(report.contains("adapter ***"));
     let run = run.display();
     for (line, codes) in [
         (

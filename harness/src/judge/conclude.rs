@@ -523,6 +523,18 @@ mod tests {
         .remove(0)
     }
 
+    #[test]
+    fn a_suite_that_demands_a_serving_majority_is_not_told_to() {
+        for majority in [true, false] {
+            let mut plan = Plan::default();
+            plan.workload.common.liveness.majority = majority;
+            let gap = Gap::new(GapKind::Hazard, "").with_subject(NEEDS_ALL_NODES);
+            let mut gaps = vec![gap.with_remedy("demand it")];
+            apply_gap_policy(&plan, &mut gaps);
+            assert_eq!(gaps[0].remedy.is_none(), majority);
+        }
+    }
+
     fn invalid(anomaly: &str) -> Verdict {
         let anomaly = Anomaly {
             name: anomaly.into(),

@@ -240,6 +240,23 @@ mod tests {
     }
 
     #[test]
+    fn an_unavailable_switch_is_mentioned_only_if_nodes_may_not_reach_each_other() {
+        for has_peer_traffic in [true, false] {
+            let (mut proxies, mut switch) =
+                (failed(SetupStage::Started), failed(SetupStage::NoSwitch));
+            proxies.channels.has_peer_traffic = has_peer_traffic;
+            proxies.network_doubt = Some("the cluster did not serve with proxies".into());
+            proxies.ending.error = Some("no call was answered".into());
+            switch.ending.error = Some("cannot open /dev/net/tun".into());
+            report_network_limits(&mut proxies, Some(&switch), None);
+            assert_eq!(
+                proxies.ending.error.unwrap().contains("/dev/net/tun"),
+                !has_peer_traffic
+            );
+        }
+    }
+
+    #[test]
     fn a_port_without_a_proxy_ends_as_a_move_a_gap_or_an_error() {
         use SetupStage::{NoSwitch, NotStarted, Working};
         use Suspicion::{High, Low, Medium};
