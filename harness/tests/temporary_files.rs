@@ -74,8 +74,14 @@ fn a_kill_just_before_a_file_gets_its_name_leaves_nothing() {
             .unwrap();
         let signal = output.status.signal();
         assert_eq!(signal, Some(9), "{destination}: {}", text_of(&output));
+        let mut left = Vec::new();
         wait_until(&format!("nothing is left of {destination}"), || {
-            list_temporary_files(&run).is_empty()
+            let files = list_temporary_files(&run);
+            if files != left {
+                eprintln!("left of {destination}: {files:?}");
+                left = files;
+            }
+            left.is_empty()
         });
     }
 }
