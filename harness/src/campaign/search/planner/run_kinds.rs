@@ -214,7 +214,14 @@ pub(super) static RUN_KINDS: [RunKind; 20] = [
             (!reactions.is_measuring_failover(&generator.space))
                 .then(|| generator.draw_stuck_disk())?
         },
-        share: |space| if space.lease.is_some() { MAJOR } else { MINOR },
+        // Replicas hide the stall from clients, unless leases run out meanwhile.
+        share: |space| {
+            if space.is_replicated() && space.lease.is_none() {
+                MINOR
+            } else {
+                MAJOR
+            }
+        },
         ..DEFAULT
     },
     // chubby: `forward-retried`.
