@@ -33,9 +33,12 @@ fn aim_at(fault: &FaultPlan, nodes: &[String]) -> FaultPlan {
 }
 
 impl ScenarioGenerator<'_> {
+    /// A short search has only one of these runs, so the first one tries each rename with a plain kill. Later
+    /// ones also draw other calls and power failures, and every other one has no handovers.
     pub(super) fn draw_catch_ups(&mut self) -> Scenario {
-        let has_handovers = self.sampler.one_in("handovers", 2);
+        let has_handovers = self.catch_up_runs.is_multiple_of(2);
         let handovers = has_handovers.then(|| self.draw_handovers()).flatten();
+        self.catch_up_runs += 1;
         handovers.unwrap_or_else(|| self.draw_rounds(Theme::CatchUps))
     }
 
@@ -72,17 +75,19 @@ impl ScenarioGenerator<'_> {
         let (absent, helpers) = peers.split_at(peers.len() / 2);
         let kill = self.space.find_fault(Kill, &laggard[0])?.entry.clone();
         let power_failure = self.space.find_fault(LoseUnsynced, &laggard[0]);
-        let mut crash =
-            match power_failure.filter(|_| self.sampler.one_in("power in a catch-up", 3)) {
-                Some(choice) => choice.entry.aimed_at(&Victims::Any),
-                None => kill.aimed_at(&Victims::Any),
-            };
+        let is_varied = self.catch_up_runs > 0;
+        let mut crash = match power_failure
+            .filter(|_| is_varied && self.sampler.one_in("power in a catch-up", 3))
+        {
+            Some(choice) => choice.entry.aimed_at(&Victims::Any),
+            None => kill.aimed_at(&Victims::Any),
+        };
         let call = |pattern, count| {
             let mut event = StepEvent::matching(EventSource::FileCall, pattern);
             (event.count, event.within) = (NonZeroU64::new(count), Some(in_millis(wait)));
             event
         };
-        let mut events = if self.sampler.one_in("any call in a catch-up", 4) {
+        let mut events = if is_varied && self.sampler.one_in("any call in a catch-up", 4) {
             vec![call(
                 "*",
                 self.sampler.log_uniform("call", (1.0, COMMON_COUNT_MAX)) as u64,
