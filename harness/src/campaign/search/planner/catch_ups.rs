@@ -25,20 +25,20 @@ use super::trigger::COMMON_COUNT_MAX;
 use crate::campaign::scenario::Scenario;
 use crate::suite::reactions::{BRIEF_HOLD, SERVICE_TIME, in_millis, step};
 
-/// A catch-up replaces few files, such as those with the vote, the term and the state. Each gets a round.
-const RENAMES: [u64; 3] = [1, 2, 3];
+/// A catch-up replaces few files, such as those with the vote, the term and the state. Each of these renames gets
+/// a round. Another round strikes at any call, since the bug may be that a file is not replaced.
+const RENAMES: [Option<u64>; 4] = [Some(1), Some(2), Some(3), None];
 
 fn aim_at(fault: &FaultPlan, nodes: &[String]) -> FaultPlan {
     fault.aimed_at(&Victims::Nodes(NodeSelector::Given(nodes.to_vec())))
 }
 
 impl ScenarioGenerator<'_> {
-    /// A short search has only one of these runs, so the first one tries each rename with a plain kill. Later
-    /// ones also draw other calls and power failures, and every other one has no handovers.
+    /// A short search has only one of these runs, so the first has handovers. Then the two forms take turns.
     pub(super) fn draw_catch_ups(&mut self) -> Scenario {
-        let has_handovers = self.catch_up_runs.is_multiple_of(2);
+        let has_handovers = self.space.catch_up_runs.is_multiple_of(2);
         let handovers = has_handovers.then(|| self.draw_handovers()).flatten();
-        self.catch_up_runs += 1;
+        self.space.catch_up_runs += 1;
         handovers.unwrap_or_else(|| self.draw_rounds(Theme::CatchUps))
     }
 
@@ -75,7 +75,8 @@ impl ScenarioGenerator<'_> {
         let (absent, helpers) = peers.split_at(peers.len() / 2);
         let kill = self.space.find_fault(Kill, &laggard[0])?.entry.clone();
         let power_failure = self.space.find_fault(LoseUnsynced, &laggard[0]);
-        let is_varied = self.catch_up_runs > 0;
+        // A power failure may undo the rename, so the first run has plain kills.
+        let is_varied = self.space.catch_up_runs > 0;
         let mut crash = match power_failure
             .filter(|_| is_varied && self.sampler.one_in("power in a catch-up", 3))
         {
@@ -87,16 +88,12 @@ impl ScenarioGenerator<'_> {
             (event.count, event.within) = (NonZeroU64::new(count), Some(in_millis(wait)));
             event
         };
-        let mut events = if is_varied && self.sampler.one_in("any call in a catch-up", 4) {
-            vec![call(
+        let mut events = match *self.sampler.one_of("rename", &RENAMES)? {
+            Some(rename) => vec![call("rename", rename), call("*", 1)],
+            None => vec![call(
                 "*",
                 self.sampler.log_uniform("call", (1.0, COMMON_COUNT_MAX)) as u64,
-            )]
-        } else {
-            vec![
-                call("rename", *self.sampler.one_of("rename", &RENAMES)?),
-                call("*", 1),
-            ]
+            )],
         };
         events[0].node = Some(laggard[0].clone());
         crash.set_events(EventRole::Await, &events);

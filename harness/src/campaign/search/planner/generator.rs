@@ -55,8 +55,6 @@ pub(super) struct ScenarioGenerator<'a> {
     pub(super) throughput: f64,
     /// How many runs have tested the uses of the client.
     pub(super) client_runs: usize,
-    /// The same for the runs with faults during catch-ups.
-    pub(super) catch_up_runs: u32,
 }
 
 impl<'a> ScenarioGenerator<'a> {

@@ -130,7 +130,6 @@ impl<'a> Planner<'a> {
             sampler: Sampler::new(seed),
             time_left: f64::MAX,
             client_runs: 0,
-            catch_up_runs: 0,
             throughput: original
                 .origin
                 .profile

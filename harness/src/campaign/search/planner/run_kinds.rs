@@ -102,7 +102,8 @@ pub(super) static RUN_KINDS: [RunKind; 20] = [
         name: "faults that have had no turn",
         applies_to: |space| space.original.origin.is_auto,
         draw: |generator, _| generator.draw_first_turns(),
-        share: |_| URGENT,
+        // Its runs repeat nothing, and they end once every fault has had its turn.
+        share: |_| 2.0 * URGENT,
         ..DEFAULT
     },
     // etcd-raft-members: `members-from-flags`.
@@ -257,9 +258,10 @@ pub(super) static RUN_KINDS: [RunKind; 20] = [
                 && space.is_replicated()
                 && !space.original.takes_locks()
                 && space.has_finished_run
+                && !space.kinds.iter().any(FaultKind::needs_turn)
         },
         draw: |generator, _| generator.draw_long_absence(),
-        // Its load leaves little processor time to other runs, so the cheaper kinds go first.
+        // Its load leaves little processor time to other runs, so the cheaper kinds and all first turns go first.
         share: |_| MINOR,
         ..DEFAULT
     },

@@ -66,6 +66,8 @@ pub(super) struct ScenarioSpace<'a> {
     pub(super) has_leader: bool,
     /// Whether any run has ended, and has shown what the system can serve.
     pub(super) has_finished_run: bool,
+    /// How many runs with faults during catch-ups were planned.
+    pub(super) catch_up_runs: u32,
     pub(super) changes: ChangeStatus,
     pub(super) failovers: FailoverTimes,
     pub(super) timeouts: MeasuredTimeouts,
@@ -90,6 +92,7 @@ impl<'a> ScenarioSpace<'a> {
                 && !original.unmet_requirements().contains(&Requirement::Leader),
             nodes,
             has_finished_run: false,
+            catch_up_runs: 0,
             changes: ChangeStatus::Unproven,
             failovers: FailoverTimes::default(),
             timeouts: MeasuredTimeouts::default(),
