@@ -441,3 +441,26 @@ fn lasting_rejections_prevent_a_pass_but_are_no_violation() {
         }
     }
 }
+
+#[test]
+fn errors_of_reads_prove_no_outage_of_a_store_that_nothing_was_written_to() {
+    for (writes_until, error, is_violation) in [
+        (2_000, "status-500", false),
+        (END_MS, "status-500", true),
+        (2_000, "timeout", true),
+    ] {
+        let events = simulate(0, |ms, is_write, _| {
+            register_call(is_write && ms < writes_until, Some(error))
+        });
+        let expected = if is_violation {
+            Validity::Invalid
+        } else {
+            Validity::Unknown
+        };
+        assert_eq!(
+            judge(events, &policy()).validity,
+            expected,
+            "{writes_until} {error}"
+        );
+    }
+}

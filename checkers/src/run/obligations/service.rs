@@ -32,6 +32,9 @@ struct Silence {
     failures: Option<Streak>,
     /// Until the last period, clients may be waiting for the lock of one that crashed.
     failures_without_locks: Option<Streak>,
+    failed_updates: Option<Streak>,
+    /// Whether a server has answered a read with an error.
+    has_refused_read: bool,
     last_indeterminate: Option<Nanos>,
     outstanding: BTreeMap<u64, Nanos>,
     answer: Option<(Nanos, Nanos)>,
@@ -99,6 +102,11 @@ impl Obligations for Service {
                         silence.last_indeterminate = Some(end);
                     }
                     Streak::record(&mut silence.failures, call, end);
+                    if call.operation.is_read_only() {
+                        silence.has_refused_read |= reason.code.starts_with("status-");
+                    } else {
+                        Streak::record(&mut silence.failed_updates, call, end);
+                    }
                     if !is_acquisition(call.operation.kind()) {
                         Streak::record(&mut silence.failures_without_locks, call, end);
                     }
@@ -146,10 +154,14 @@ impl Obligations for Service {
             None => format!("none of {} was acknowledged", pluralize(count, "operation")),
         };
         // Followers may reject everything, and the leader may have no client.
-        let is_proven = silence.last_indeterminate >= Some(span.0 + waited / 2)
-            || failures
-                .as_ref()
-                .is_none_or(|streak| streak.has_tried(&self.policy.nodes));
+        let has_tried_all = |streak: &Streak| streak.has_tried(&self.policy.nodes);
+        let has_failed_everywhere = silence.last_indeterminate >= Some(span.0 + waited / 2)
+            || failures.as_ref().is_none_or(has_tried_all);
+        // If nothing was ever written, the error of a read may only mean that its object is absent.
+        let may_be_empty = self.last_answer.is_none()
+            && silence.has_refused_read
+            && !silence.failed_updates.as_ref().is_some_and(has_tried_all);
+        let is_proven = has_failed_everywhere && !may_be_empty;
         vec![Outage {
             proven: is_proven.then_some(span),
             has_recovered: is_proven && silence.answer.is_some() && period.end.is_some(),
