@@ -233,21 +233,29 @@ pub(super) fn describe_saved(
     block.add_line(format!("saved {}", output::relative_to_cwd(file).display()));
     if measured.can_prove_fix() {
         let needed = counted(measured.trials_needed(), "trial");
+        let minutes = measured.time_needed().map(|time| time.as_secs() / 60);
+        let time = minutes
+            .filter(|minutes| *minutes > 1)
+            .map(|minutes| format!(", in about {minutes} min"));
         block.add_line(format!(
-            "  commit it: it failed in {rate}, and a fix must pass {needed}"
+            "  commit it: it failed in {rate}, and a fix must pass {needed}{}",
+            time.unwrap_or_default()
         ));
-        return (
-            block,
-            NextStep::on_path("fix the bug, and prove the fix", "replay", file),
-        );
+        if run.is_none() || !measured.is_slow_to_verify() {
+            return (
+                block,
+                NextStep::on_path("fix the bug, and prove the fix", "replay", file),
+            );
+        }
+    } else {
+        let reason = match measured.trials {
+            0 => "its failure rate was not measured".to_owned(),
+            _ => format!("it failed in {rate}"),
+        };
+        block.add_line(format!(
+            "  {reason}, so it can show the bug, but cannot prove a fix yet"
+        ));
     }
-    let reason = match measured.trials {
-        0 => "its failure rate was not measured".to_owned(),
-        _ => format!("it failed in {rate}"),
-    };
-    block.add_line(format!(
-        "  {reason}, so it can show the bug, but cannot prove a fix yet"
-    ));
     let next = match run {
         Some(run) => NextStep::on_path(
             "before you fix the bug, make the failure more frequent",

@@ -115,6 +115,16 @@ impl Measurement {
         self.failures > 0 && self.trials_needed() <= allowed
     }
 
+    /// How long the needed trials take, if their time is known.
+    pub(crate) fn time_needed(&self) -> Option<Duration> {
+        let rounds = self.trials_needed().div_ceil(self.jobs.max(1) as u64);
+        self.trial_time?.0.checked_mul(u32::try_from(rounds).ok()?)
+    }
+
+    pub(crate) fn is_slow_to_verify(&self) -> bool {
+        self.time_needed() > Some(VERIFICATION_TIME_MAX)
+    }
+
     /// Whether as many trials again would save more trials of verifications than they cost.
     pub(super) fn is_worth_refining(&self) -> bool {
         let later = Self {

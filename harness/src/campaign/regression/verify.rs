@@ -150,7 +150,6 @@ pub(crate) async fn verify_fix(
     let mut longer = LongerFaults::new(failure, &state.adapt(state.recorded.clone()), request);
     if state.judge().0 == FixStatus::Fixed && longer.has_trials() {
         engine.report_phase("the saved failure passes; trying it with longer faults");
-        state.doubt = "the trials with longer faults were cut short".into();
         engine.run(&mut longer).await;
     }
     state.conclude(longer, new_rate)

@@ -96,7 +96,11 @@ impl Verification<'_> {
             }
             _ => {
                 let (effective, needed) = (self.effective as u64, measured.trials_wanted());
-                let doubt = &self.doubt;
+                let doubt = if self.engine.is_stopped() {
+                    "the trials were cut short"
+                } else {
+                    &self.doubt
+                };
                 let text = format!("{trials}, {effective} effective, {needed} needed: {doubt}");
                 (FixStatus::Undecided, text)
             }
