@@ -34,6 +34,8 @@ enum Urgency {
     /// It has had a run, but has points left.
     Unfinished,
     Unlikely,
+    /// Its run takes as long as those of several other faults.
+    Costly,
 }
 
 impl ScenarioSpace<'_> {
@@ -47,6 +49,8 @@ impl ScenarioSpace<'_> {
             Urgency::OnlyOwnCode
         } else if kind.is_listed || kind.class == FaultClass::ClientPause || kind.splits_replies() {
             Urgency::Irreplaceable
+        } else if kind.scope == FaultScope::Messages {
+            Urgency::Costly
         } else if kind.priority > FaultPriority::Low {
             Urgency::Likely
         } else {
