@@ -94,8 +94,8 @@ pub(super) struct ReplayArgs {
         requires = "until"
     )]
     with: Vec<String>,
-    /// Number of parallel trials [default: one per processor; for a saved failure, as many as measured
-    /// its rate]
+    /// Number of parallel trials [default: one per processor; for a saved failure, at most as many as
+    /// measured its rate]
     #[arg(long)]
     jobs: Option<NonZeroUsize>,
     /// Output directory for the trials [default: `replays` in the run directory, which other commands

@@ -31,11 +31,11 @@ enum Urgency {
     /// No other fault stands in for a listed one, a pause of lock holders, or split replies.
     Irreplaceable,
     Likely,
-    /// It has had a run, but has points left.
-    Unfinished,
     Unlikely,
     /// Its run takes as long as those of several other faults.
     Costly,
+    /// It has had a run, but has points left.
+    Unfinished,
 }
 
 impl ScenarioSpace<'_> {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::generator::{ScenarioGenerator, TIME};
 use super::reactions::ReactionPlanner;
-use super::run_kinds::{OVERTAKING, RANDOM_FAULTS, RUN_KINDS, RunKind};
+use super::run_kinds::{FIRST_TURNS, OVERTAKING, RANDOM_FAULTS, RUN_KINDS, RunKind};
 use crate::campaign::scenario::Scenario;
 
 /// Overtaking needs hundreds of tries in many light runs at once, whose timing a heavy run beside them
@@ -82,9 +82,11 @@ impl RunQueue {
         if let Some(account) = accounts.find(|account| account.kind.name == kind) {
             account.has_finished_run = true;
             account.charged += overtime.as_secs_f64();
-            account.stale_runs = match is_novel {
-                true => 0,
-                false => STALE_RUNS_MAX.min(account.stale_runs + 1),
+            // That one fault has shown nothing new says nothing about the untried ones.
+            account.stale_runs = if is_novel || kind == FIRST_TURNS {
+                0
+            } else {
+                STALE_RUNS_MAX.min(account.stale_runs + 1)
             };
         }
     }

@@ -28,6 +28,7 @@ const MINOR: f64 = 1.0;
 const MAJOR: f64 = 4.0;
 const URGENT: f64 = 12.0;
 
+pub(super) const FIRST_TURNS: &str = "faults that have had no turn";
 pub(super) const OVERTAKING: &str = "overtaking messages";
 pub(super) const RANDOM_FAULTS: &str = "random faults";
 
@@ -99,11 +100,10 @@ pub(super) static RUN_KINDS: [RunKind; 20] = [
     },
     // minikv: `torn-wal`.
     RunKind {
-        name: "faults that have had no turn",
+        name: FIRST_TURNS,
         applies_to: |space| space.original.origin.is_auto,
         draw: |generator, _| generator.draw_first_turns(),
-        // Its runs repeat nothing, and they end once every fault has had its turn.
-        share: |_| 2.0 * URGENT,
+        share: |_| URGENT,
         ..DEFAULT
     },
     // etcd-raft-members: `members-from-flags`.
