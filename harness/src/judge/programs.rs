@@ -325,10 +325,11 @@ async fn forward_errors(errors: ChildStderr, is_shown: Arc<AtomicBool>) -> Vec<S
             break;
         };
         match count {
-            _ if !is_shown.load(Ordering::Relaxed) => {}
+            ..=FORWARDED_LINES_MAX if !is_shown.load(Ordering::Relaxed) => {}
             ..FORWARDED_LINES_MAX => note!("{}", visible(&line)),
             FORWARDED_LINES_MAX => note!("further output of the program is not shown"),
-            _ => {}
+            // One read holds thousands of short lines, so a flood would delay the timeout of the answer.
+            _ => tokio::task::coop::consume_budget().await,
         }
         last_lines.push(line);
         last_lines.drain(..last_lines.len().saturating_sub(LAST_LINES_MAX));
