@@ -284,9 +284,17 @@ fn record_unfinished_removal(run: &Run, signal: Option<Signal>) -> String {
     }
     std::fs::remove_file(run.folder().join("stuck")).unwrap();
     let plan = std::fs::read_to_string(dir.join("plan.yaml")).unwrap();
-    let shorter = plan
-        .replace("time: 1m", "time: 5s")
-        .replace("time: 60s", "time: 5s");
+    // On a busy machine, the removal begins late.
+    let history = std::fs::read_to_string(dir.join("history.jsonl")).unwrap();
+    let removal = history
+        .lines()
+        .find(|line| line.contains(r#""f":"remove-node""#));
+    let removal: Json = serde_json::from_str(removal.unwrap()).unwrap();
+    let time = format!(
+        "time: {}s",
+        removal["time"].as_u64().unwrap() / 1_000_000_000 + 5
+    );
+    let shorter = plan.replace("time: 1m", &time).replace("time: 60s", &time);
     assert_ne!(plan, shorter);
     std::fs::write(dir.join("plan.yaml"), shorter).unwrap();
     dir.display().to_string()
