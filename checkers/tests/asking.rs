@@ -62,6 +62,31 @@ fn a_kind_that_the_workload_no_longer_offers_delays_one_fault_and_is_a_gap() {
 }
 
 #[test]
+fn a_store_that_has_never_worked_gets_writes_until_its_time_for_recovery_ends() {
+    for (outage, expected) in [(LIMIT / 2, Validity::Valid), (9 * LIMIT, Validity::Invalid)] {
+        let mut run = Run::new(1, |_| {});
+        run.answer(write(1, 1), &fail("status-500"));
+        run.fault();
+        let (since, mut is_written) = (run.now, false);
+        while run.prober.poll_wait(Waiter::EndOfLoad, since, run.now) {
+            is_written = run.now > since + outage;
+            run.answer(
+                write(1, 1),
+                &if is_written { DONE } else { fail("status-500") },
+            );
+        }
+        // It answers the read of an absent key with an error.
+        let answer = if is_written {
+            value(Some(1))
+        } else {
+            fail("status-500")
+        };
+        let (validity, text) = run.finish(&mut |_, _, _, _| answer.clone());
+        assert_eq!(validity, expected, "{text}");
+    }
+}
+
+#[test]
 fn the_system_is_blamed_only_if_new_clients_fail_too() {
     // A client that has met the outage never works again.
     for (outage, expected, is_stuck) in [

@@ -79,13 +79,19 @@ impl Operations {
     }
 
     /// Whether a kind has never succeeded, and the others have only just recovered. An early fault may have
-    /// left it no chance.
+    /// left it no chance. If no kind has ever succeeded, only updates can show an outage, and the final
+    /// operations have none.
     fn awaits_first_success(&self, wait: &Wait<'_>) -> bool {
         let mut series = self.kinds.values().map(|kind| &kind.overall);
         let first_answers = series.clone().filter_map(|series| Some(series.answered?.0));
+        let deadline = if series.clone().all(|series| series.answers == 0) {
+            Some((wait.since + DEADLINE_MARGIN).saturating_add(self.policy.limit))
+        } else {
+            first_answers.max().map(|recovered| recovered + OFFER_TIME)
+        };
         wait.waiter == Waiter::EndOfLoad
             && wait.period.follows_fault()
-            && (first_answers.max()).is_some_and(|recovered| wait.now < recovered + OFFER_TIME)
+            && deadline.is_some_and(|deadline| wait.now < deadline)
             && series.any(|series| series.answers == 0)
     }
 
