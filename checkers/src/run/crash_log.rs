@@ -14,6 +14,7 @@ use tribunal_results::{
     Anomaly, Assumptions, Nanos, NodeEvent, NodeId, NodeLog, NodeState, RunRecord, Verdict,
 };
 
+pub use super::crash_message::CONTEXT_LINES;
 use super::crash_message::{QUOTED_MAX, find_exit_message, quote_context};
 use super::exceptions::{PYTHON_TRACEBACK, RUST_BACKTRACE, find_exception};
 use super::restarts;

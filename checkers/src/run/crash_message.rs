@@ -8,7 +8,7 @@ use tribunal_results::text::{LOGGED_ERROR, clip, join};
 /// The maximum length of a quoted line, in characters.
 pub(super) const QUOTED_MAX: usize = 200;
 /// How many lines beside a crash message are searched for its error.
-const CONTEXT_LINES: usize = 20;
+pub const CONTEXT_LINES: usize = 20;
 /// How the lines of a stack of Go begin that name files, or functions of the runtime and of common loggers.
 const GO_RUNTIME: [&str; 6] = [
     "\t",

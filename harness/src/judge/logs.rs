@@ -90,7 +90,8 @@ struct LogFilter {
     /// line.
     skipped: usize,
     previous: String,
-    follows_finding: bool,
+    /// How many more lines may name the error or the place of the last finding.
+    context_lines: usize,
     finding_bytes: usize,
     traceback_bytes: usize,
     dropped: u64,
@@ -149,15 +150,18 @@ impl LogFilter {
     fn filter_line(&mut self, line: &str, assume: &Assumptions) {
         // Keeping a line also keeps the line before it, so both count towards the limit.
         let cost = line.len() + self.previous.len();
-        let mut is_kept = std::mem::take(&mut self.follows_finding);
+        let mut is_kept = self.context_lines > 0;
         if is_kept {
+            self.context_lines -= 1;
             self.finding_bytes += line.len();
         }
         if crash_log::is_crash(line, assume) || protocol::is_violation(line) {
             self.finding_bytes += cost;
-            self.follows_finding = self.finding_bytes <= FINDINGS_MAX;
-            self.dropped += u64::from(!self.follows_finding);
-            is_kept |= self.follows_finding;
+            if self.finding_bytes <= FINDINGS_MAX {
+                (is_kept, self.context_lines) = (true, crash_log::CONTEXT_LINES);
+            } else {
+                self.dropped += 1;
+            }
         } else if crash_log::is_traceback(line, assume) {
             self.traceback_bytes += cost;
             is_kept |= self.traceback_bytes <= FINDINGS_MAX;
@@ -230,6 +234,13 @@ mod tests {
         );
         let across_pieces = format!("{} panic: boom", "x".repeat(PIECE_MAX as usize - 3));
         assert_eq!(judge_early(&across_pieces).validity, Validity::Invalid);
+    }
+
+    #[test]
+    fn an_early_panic_of_go_keeps_its_place() {
+        let verdict = judge_early("panic: boom\n\ngoroutine 7 [running]:\nmain.apply(0xc1)");
+        let sentence = &verdict.anomalies[0].sentence;
+        assert!(sentence.ends_with("panic: boom … main.apply"), "{sentence}");
     }
 
     #[test]
