@@ -310,7 +310,7 @@ pub(super) fn find_gaps(record: &RunRecord) -> impl Iterator<Item = Gap> {
             GapKind::Hazard,
             &[Relapse],
             "error",
-            "outside faults, but within `recovery` of one",
+            "soon after a fault, although the operation had worked again",
         ),
     ]
     .into_iter()
