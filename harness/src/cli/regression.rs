@@ -270,3 +270,26 @@ pub(super) fn describe_saved(
     };
     (block, next)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failure_whose_fix_takes_long_to_prove_says_so_and_is_shrunk_first() {
+        for (trial_time, ending, command) in [
+            ("2s", "trials", "tribunal replay saved.yaml"),
+            ("30s", "in about 4 min", "tribunal replay saved.yaml"),
+            ("3m", "in about 24 min", "tribunal shrink run"),
+        ] {
+            let measured = serde_json::from_value(serde_json::json!({
+                "failures": 10, "trials": 20, "jobs": 2, "trial_time": trial_time, "operations": 1, "faults": [],
+            }));
+            let (file, run) = (Path::new("saved.yaml"), Path::new("run"));
+            let (mut block, next) = describe_saved(file, &measured.unwrap(), Some(run));
+            assert!(block.0[1].ends_with(ending), "{block:?}");
+            block.add_next_step(&next);
+            assert!(block.0.concat().ends_with(command), "{block:?}");
+        }
+    }
+}

@@ -64,6 +64,10 @@ impl TrialPolicy for LatePolicy {
         Flow::Continue
     }
 
+    fn name(&self, number: &usize) -> Option<String> {
+        Some(format!("run {number}"))
+    }
+
     fn may_run_late(&self, number: &usize) -> bool {
         *number == 1
     }
@@ -100,7 +104,11 @@ async fn a_trial_that_has_shown_a_warning_since_the_limit_may_finish() {
         };
         let file = policy.request.warning_file.clone().unwrap();
         let start = Instant::now();
-        let warn = |_| {
+        let steps = RefCell::new(Vec::new());
+        let warn = |event| {
+            if let TrialEvent::Step(text) = event {
+                steps.borrow_mut().push(text);
+            }
             let is_shown = warning_seconds.contains(&start.elapsed().as_secs());
             std::fs::write(&**file, if is_shown { "n1 is silent" } else { "" }).unwrap();
         };
@@ -111,6 +119,7 @@ async fn a_trial_that_has_shown_a_warning_since_the_limit_may_finish() {
         };
         engine.within(Duration::from_secs(5)).run(&mut policy).await;
         assert_eq!(policy.late_trials, late_trials, "{warning_seconds:?}");
+        assert!(steps.take().contains(&"run 2: n1 is silent".into()));
     }
 }
 

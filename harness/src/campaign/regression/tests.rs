@@ -9,6 +9,7 @@ use tribunal_results::ResultClass::{self, HarnessError, Pass, Violation};
 use tribunal_results::Verdict;
 use tribunal_results::run::RunDir;
 use tribunal_results::verdict::gap::{Gap, GapKind};
+use tribunal_results::verdict::symptom::SymptomDetail;
 
 use super::*;
 use crate::campaign::engine::fake::{FakeExecutor, trial_with};
@@ -245,6 +246,26 @@ async fn a_failure_is_fixed_only_if_its_rule_model_or_assertion_is_still_checked
         .await;
         assert_eq!(verdict.status, status, "{verdict:?}");
         assert!(verdict.explanation.contains(reason), "{verdict:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_saved_crash_recurs_only_with_its_message() {
+    let (mut failure, ..) = save(1.0, 600, 0).await;
+    let symptoms = json!([{ "checker": "crash-log", "anomaly": "crash" }]);
+    failure.symptoms = serde_json::from_value(symptoms).unwrap();
+    for (saved, message, repeats) in [
+        (Some("panic: lost entry"), "panic: lost entry 17", 1),
+        (Some("panic: lost entry"), "panic: nil map", 0),
+        (None, "panic: nil map", 1),
+    ] {
+        failure.crash = saved.map(Into::into);
+        let anomaly = serde_json::from_value(json!({ "name": "crash", "sentence": "" })).unwrap();
+        let (node, message) = ("n1".into(), message.into());
+        let found = vec![(anomaly, Some(SymptomDetail::LoggedCrash { node, message }))];
+        let mut verdict = trial_with(Violation).verdict;
+        verdict.verdicts = vec![Verdict::with_symptoms("crash-log", found, 1)];
+        assert_eq!(failure.find_anomalies(&verdict).len(), repeats, "{saved:?}");
     }
 }
 

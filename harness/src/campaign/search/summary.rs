@@ -563,6 +563,19 @@ mod tests {
     }
 
     #[test]
+    fn the_first_undecided_run_gives_its_reason() {
+        let mut summary = SearchSummary::default();
+        for name in ["first", "second"] {
+            let mut run = crate::campaign::engine::fake::trial_with(ResultClass::Inconclusive);
+            (run.verdict.claim, run.directory) = (format!("{name} reason"), name.into());
+            let trial = SearchTrial::new(&Plan::default(), String::new(), Ok(run));
+            summary.count_outcome(&trial, trial.run.as_ref().unwrap());
+        }
+        assert_eq!(summary.undecided.len(), 2);
+        assert_eq!(summary.undecided_reason.unwrap(), "first reason (first)");
+    }
+
+    #[test]
     fn advice_is_only_about_what_the_user_has_chosen() {
         let gap = Gap::new(GapKind::Unchecked, "");
         let remedy = |gap: Gap| adapt_remedy(gap).remedy;

@@ -144,3 +144,52 @@ fn a_long_absence_has_a_moderate_rate_unless_the_suite_states_the_mix() {
         assert!(rates.contains(&run.rate), "{}", run.rate);
     }
 }
+
+#[test]
+fn overtaking_has_the_last_of_the_first_turns_although_none_shows_anything_new() {
+    let mut plan = raft(3);
+    let others = [
+        "overtake",
+        "terminate",
+        "crash-point",
+        "hold-request",
+        "throttle",
+    ];
+    plan.nemesis.faults.extend(others.map(FaultPlan::from_auto));
+    let list_first_turns = |is_novel| {
+        let mut planner = Planner::new(&plan, 1);
+        let mut tried = Vec::new();
+        for number in 0..30 {
+            let run = planner.next_run(&BehaviourCoverage::default(), Duration::from_mins(2));
+            let is_first_turn = run.kind == run_kinds::FIRST_TURNS;
+            planner.record_cost(
+                run.kind,
+                &run.plan,
+                run.plan.time.0,
+                is_novel || !is_first_turn,
+            );
+            for fault in run.plan.nemesis.kinds() {
+                if tried.iter().all(|(_, earlier)| earlier != fault) {
+                    tried.push((number, fault.to_owned()));
+                }
+            }
+        }
+        tried
+    };
+    let tried = list_first_turns(false);
+    assert_eq!(tried.last().unwrap().1, "overtake", "{tried:?}");
+    assert_eq!(tried, list_first_turns(true));
+}
+
+#[test]
+fn a_suite_that_varies_settings_is_not_told_to_vary_one() {
+    for (vary, is_told) in [("", true), (", vary: { snapshots: [100, 10] }", false)] {
+        let target = format!(
+            "{{ type: command, options: {{ command: [db], status: [role], client: {{ adapter: [client] }}{vary} }} }}"
+        );
+        let mut plan = auto_plan(&target, 3);
+        plan.origin.profile = Some(Default::default());
+        let remedy = find_lag_gap(&plan, 0).unwrap().remedy.unwrap();
+        assert_eq!(remedy.contains("`vary`"), is_told, "{remedy}");
+    }
+}
