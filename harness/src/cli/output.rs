@@ -194,6 +194,10 @@ impl NextStep {
         Self::new(purpose, format!("tribunal {subcommand} {path}"))
     }
 
+    pub(super) fn with_option(self, name: &str, value: impl Display) -> Self {
+        Self::new(self.purpose, format!("{} {name} {value}", self.command))
+    }
+
     pub(super) fn shrink(run: &Path) -> Self {
         Self::on_path("reduce the run to a small regression test", "shrink", run)
     }

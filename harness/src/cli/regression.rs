@@ -236,7 +236,7 @@ pub(super) fn describe_saved(
         let minutes = measured.time_needed().map(|time| time.as_secs() / 60);
         let time = minutes
             .filter(|minutes| *minutes > 1)
-            .map(|minutes| format!(", in about {minutes} min"));
+            .map(|minutes| format!(", which takes {minutes} min or more"));
         block.add_line(format!(
             "  commit it: it failed in {rate}, and a fix must pass {needed}{}",
             time.unwrap_or_default()
@@ -278,9 +278,9 @@ mod tests {
     #[test]
     fn a_failure_whose_fix_takes_long_to_prove_says_so_and_is_shrunk_first() {
         for (trial_time, ending, command) in [
-            ("2s", "trials", "tribunal replay saved.yaml"),
-            ("30s", "in about 4 min", "tribunal replay saved.yaml"),
-            ("3m", "in about 24 min", "tribunal shrink run"),
+            ("2s", "must pass 15 trials", "tribunal replay saved.yaml"),
+            ("30s", "takes 4 min or more", "tribunal replay saved.yaml"),
+            ("3m", "takes 24 min or more", "tribunal shrink run"),
         ] {
             let measured = serde_json::from_value(serde_json::json!({
                 "failures": 10, "trials": 20, "jobs": 2, "trial_time": trial_time, "operations": 1, "faults": [],

@@ -174,8 +174,16 @@ async fn shrink_and_save(
     let shrunk = shrink_and_print(args, saver.case, file, shrinking_engine).await;
     match saver.improve(shrunk.as_ref().ok(), saving_engine).await {
         Ok(measurement) => {
-            let (mut block, next_step) =
+            let (mut block, mut next_step) =
                 regression::describe_saved(&saver.file(), &measurement, None);
+            if measurement.trials == 0 {
+                let purpose = "before you fix the bug, give the measurement more time";
+                next_step = output::NextStep::on_path(purpose, "shrink", saver.case.dir.path())
+                    .with_option(
+                        "--within",
+                        HumanDuration(time_limit.saturating_mul(2).max(TIME_LIMIT)),
+                    );
+            }
             block.add_next_step(&next_step);
             block.print();
         }
@@ -219,10 +227,18 @@ pub(super) fn print_outcome(case: &ReplayCase, shrunk: &ShrinkOutcome) {
         let trials = counted(shrunk.trials, "trial");
         return say!("no suite was confirmed in {trials}; the earlier one was not overwritten");
     };
-    say!(
-        "shrunk from {} to {} after {} in {}",
-        counted(case.executed.steps.len() as u64, "fault"),
+    let (before, after) = (
+        case.executed.steps.len(),
         shrunk.plan.nemesis.schedule.len(),
+    );
+    let change = if after > before {
+        "repeated the faults, going"
+    } else {
+        "shrunk"
+    };
+    say!(
+        "{change} from {} to {after} after {} in {}",
+        counted(before as u64, "fault"),
         counted(shrunk.trials, "trial"),
         minutes(shrunk.took)
     );

@@ -99,7 +99,7 @@ pub(super) fn judge_undecided(checker: &str, tracker: &ProgressTracker) -> Optio
         .max_by_key(|outage| outage.duration())?;
     if let Some(name) = find_overload(outage, tracker) {
         let text = format!(
-            "`{name}` needs over half of `timeout` even without faults, so the load may have caused this: {}; leave out `timeout` and `clients`, which are then measured",
+            "`{name}` needs over half of `timeout` even without faults, so the load may have caused this: {}; state a longer `timeout`, or a lower `rate`",
             outage.describe()
         );
         return Some(Verdict::unknown(checker, "insufficient", text));

@@ -149,7 +149,7 @@ impl<'a> SearchSession<'a> {
         let mut options = stated.clone();
         self.clock = ActiveClock::start();
         self.summary.seed = Some(options.seed);
-        engine.report_runs("measuring the system without faults");
+        engine.report_phase("measuring the system without faults");
         engine.within(options.time_limit).report_deadline();
         let failed_baselines = options.apply_baselines(engine).await?;
         // `apply_baselines` has deducted its time from the limit.

@@ -39,6 +39,7 @@ impl FaultLength {
 
 pub(super) struct LongerFaults<'a> {
     failure: &'a SavedFailure,
+    trial_count: u64,
     /// The trials that have not begun, the next one last.
     pending: Vec<(FaultLength, TrialRequest)>,
     /// The longest faults after which the failure's checkers found nothing.
@@ -98,6 +99,7 @@ impl<'a> LongerFaults<'a> {
         let is_at_limit = pending.is_empty() && recorded.nemesis.kinds().next().is_some();
         Self {
             failure,
+            trial_count: pending.len() as u64,
             pending,
             survived: None,
             doubt: is_at_limit
@@ -148,6 +150,10 @@ impl TrialPolicy for LongerFaults<'_> {
 
     fn next_trial(&mut self, _: Duration) -> Option<(FaultLength, TrialRequest)> {
         self.pending.pop()
+    }
+
+    fn expected_trials(&self) -> Option<u64> {
+        Some(self.trial_count)
     }
 
     fn describe(&self, length: &FaultLength) -> Option<String> {
