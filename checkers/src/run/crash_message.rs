@@ -53,7 +53,10 @@ fn find_go_function<'a>(lines: &[&'a str]) -> Option<&'a str> {
         .iter()
         .skip_while(|line| !line.starts_with("goroutine "))
         .skip(1);
-    let is_own = |line: &&&str| !GO_RUNTIME.iter().any(|start| line.starts_with(start));
+    // Any logger's `Panicf` is the place of all its panics.
+    let is_own = |line: &&&str| {
+        !line.contains(".Panic") && !GO_RUNTIME.iter().any(|start| line.starts_with(start))
+    };
     Some(stack.find(is_own)?.rsplit_once('(')?.0)
 }
 
@@ -95,6 +98,7 @@ mod tests {
     #[test]
     fn a_panic_of_go_gets_its_function() {
         let log = "panic: nil map\n\ngoroutine 7 [running]:\npanic({0x1})\n\t/usr/lib/go/src/runtime/panic.go:8\n\
+                   example.org/logs.(*Logger).Panicf(0xc0)\n\t/src/logs.go:5\n\
                    main.(*Node).apply(0xc1, {0x2})\n\t/src/node.go:12 +0x1d";
         let lines = Vec::from_iter(log.lines().map(str::to_owned));
         assert_eq!(quote_context(&lines, 0).unwrap(), " … main.(*Node).apply");
