@@ -182,14 +182,14 @@ fn overtaking_has_the_last_of_the_first_turns_although_none_shows_anything_new()
 }
 
 #[test]
-fn a_suite_that_varies_settings_is_not_told_to_vary_one() {
-    for (vary, is_told) in [("", true), (", vary: { snapshots: [100, 10] }", false)] {
+fn a_suite_that_varies_settings_gets_no_advice_to_vary_one() {
+    for (vary, suggests_vary) in [("", true), (", vary: { snapshots: [100, 10] }", false)] {
         let target = format!(
             "{{ type: command, options: {{ command: [db], status: [role], client: {{ adapter: [client] }}{vary} }} }}"
         );
         let mut plan = auto_plan(&target, 3);
         plan.origin.profile = Some(Default::default());
         let remedy = find_lag_gap(&plan, 0).unwrap().remedy.unwrap();
-        assert_eq!(remedy.contains("`vary`"), is_told, "{remedy}");
+        assert_eq!(remedy.contains("`vary`"), suggests_vary, "{remedy}");
     }
 }
