@@ -7,7 +7,7 @@ use anyhow::Context as _;
 
 use super::progress::TrialDisplay;
 use super::stop;
-use crate::campaign::engine::{Jobs, ProcessExecutor, TrialEngine};
+use crate::campaign::engine::{Capacity, Jobs, ProcessExecutor, TrialEngine};
 
 pub(super) struct EngineSettings<'a> {
     /// An existing directory for the runs.
@@ -50,6 +50,7 @@ impl<'a> EngineSettings<'a> {
             let engine = TrialEngine {
                 executor: &executor,
                 jobs,
+                capacity: &Capacity::default(),
                 stop,
                 deadline: None,
                 known: &[],

@@ -65,7 +65,7 @@ mod ownership;
 pub(crate) mod pending_heals;
 mod process_status;
 mod processes;
-mod procfs;
+pub(crate) mod procfs;
 mod ready;
 mod reaper;
 mod restart;

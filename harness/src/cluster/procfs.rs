@@ -188,6 +188,13 @@ pub(super) fn has_stopped_thread(pid: u32) -> bool {
         .any(|state| matches!(state, 'T' | 't'))
 }
 
+/// How many threads of this process's descendants run, or wait for a processor.
+pub(crate) fn count_runnable_threads() -> usize {
+    let descendants = ProcessSnapshot::capture().descendants(std::process::id());
+    let states = descendants.into_iter().flat_map(thread_states);
+    states.filter(|state| *state == 'R').count()
+}
+
 /// The live processes that have this `NAME=value` in their environment, and their descendants.
 pub(super) fn processes_with_env(variable: &str) -> BTreeSet<u32> {
     let marked = all_processes().filter(|pid| {

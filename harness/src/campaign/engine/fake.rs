@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use tribunal_results::run::RunInfo;
 use tribunal_results::{ResultClass, RunVerdict, Verdict};
 
-use super::{Execution, Jobs, RunOutput, TrialEngine, TrialExecutor, TrialRequest};
+use super::{Capacity, Execution, Jobs, RunOutput, TrialEngine, TrialExecutor, TrialRequest};
 
 /// A run of this class. A violation is a `lost-write` of the checker `linearizable`.
 pub(crate) fn trial_with(class: ResultClass) -> RunOutput {
@@ -34,6 +34,9 @@ pub(crate) struct FakeExecutor<F> {
     script: F,
     pub(crate) requests: RefCell<Vec<TrialRequest>>,
     pub(crate) suspended: Cell<Duration>,
+    /// The load that the trials cause, by the number of those that have been started.
+    pub(crate) load: fn(usize) -> usize,
+    capacity: Capacity,
     pub(crate) stop: (watch::Sender<bool>, watch::Receiver<bool>),
 }
 
@@ -44,6 +47,8 @@ impl<F: Fn(usize, &TrialRequest) -> (u64, RunOutput)> FakeExecutor<F> {
             script,
             requests,
             suspended: Cell::default(),
+            load: |_| 0,
+            capacity: Capacity::default(),
             stop,
         }
     }
@@ -52,6 +57,7 @@ impl<F: Fn(usize, &TrialRequest) -> (u64, RunOutput)> FakeExecutor<F> {
         TrialEngine {
             executor: self,
             jobs: Jobs::fixed(None, jobs),
+            capacity: &self.capacity,
             stop: &self.stop.1,
             deadline: None,
             known: &[],
@@ -63,6 +69,10 @@ impl<F: Fn(usize, &TrialRequest) -> (u64, RunOutput)> FakeExecutor<F> {
 impl<F: Fn(usize, &TrialRequest) -> (u64, RunOutput)> TrialExecutor for FakeExecutor<F> {
     fn time_suspended(&self) -> Duration {
         self.suspended.get()
+    }
+
+    fn measure_load(&self) -> usize {
+        (self.load)(self.requests.borrow().len())
     }
 
     fn execute(

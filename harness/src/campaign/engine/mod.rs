@@ -4,6 +4,9 @@
 //! The time limit leaves out the time in which the command was suspended. A trial that was suspended has
 //! lost a part of its load and its faults, so it is repeated unless it has found an anomaly.
 //!
+//! Trials that overload the machine starve each other's nodes, and decide nothing. So they are stopped, and
+//! begin again with fewer at once.
+//!
 //! `harness/src/cli/progress.rs` shows the events. Tests of policies use a fake executor in virtual
 //! time.
 //!
@@ -24,7 +27,7 @@ mod process;
 mod tests;
 mod trial;
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -32,7 +35,7 @@ use tokio::task::{AbortHandle, Id, JoinError, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior};
 use tribunal_results::ResultClass;
 
-pub(crate) use self::jobs::{Jobs, processor_count};
+pub(crate) use self::jobs::{Capacity, Jobs, processor_count};
 pub(crate) use self::process::{ProcessExecutor, write_plan};
 pub(crate) use self::trial::{
     Execution, RunOutput, TrialExecutor, TrialOutcome, TrialRequest, TrialResult, TrialTally,
@@ -160,6 +163,7 @@ pub(crate) enum TrialEvent {
 pub(crate) struct TrialEngine<'a> {
     pub(crate) executor: &'a dyn TrialExecutor,
     pub(crate) jobs: Jobs,
+    pub(crate) capacity: &'a Capacity,
     /// Turns true when the user interrupts the command.
     pub(crate) stop: &'a watch::Receiver<bool>,
     /// No trial starts after this time of [`active_now`].
@@ -185,12 +189,16 @@ struct RunningTrial<T> {
     /// when its deadline has passed, which is before the verdict.
     is_suspicious: bool,
     is_late: bool,
+    /// Whether it was stopped because of an overload.
+    is_displaced: bool,
 }
 
 /// The trials that run, by the ids of their tasks.
 struct RunningTrials<T> {
     tasks: JoinSet<Execution>,
     trials: HashMap<Id, RunningTrial<T>>,
+    /// Displaced trials that wait for a job.
+    postponed: VecDeque<(T, TrialRequest)>,
 }
 
 impl<T> RunningTrials<T> {
@@ -215,6 +223,7 @@ impl<T> RunningTrials<T> {
             has_warned: false,
             is_suspicious: false,
             is_late: false,
+            is_displaced: false,
         };
         self.trials.insert(id, trial);
     }
@@ -236,6 +245,11 @@ impl TrialEngine<'_> {
 
     pub(crate) const fn with_jobs(self, jobs: Jobs) -> Self {
         Self { jobs, ..self }
+    }
+
+    /// How many trials run at once.
+    pub(crate) fn job_count(&self) -> usize {
+        self.jobs.count_within(self.capacity)
     }
 
     pub(crate) fn time_left(&self) -> Duration {
@@ -281,6 +295,7 @@ impl TrialEngine<'_> {
         let mut running = RunningTrials {
             tasks: JoinSet::new(),
             trials: HashMap::new(),
+            postponed: VecDeque::new(),
         };
         let (mut flow, mut jobs, mut stop) = (Flow::Continue, self.jobs, self.stop.clone());
         let (mut progress, mut busy_time) = (TrialProgress::default(), Duration::ZERO);
@@ -295,8 +310,9 @@ impl TrialEngine<'_> {
             };
             self.cancel_unwanted(&*policy, flow, running.trials.values_mut());
             while flow == Flow::Continue
-                && running.trials.len() < jobs.count()
-                && let Some((tag, request)) = policy.next_trial(time_left)
+                && running.trials.len() < jobs.count_within(self.capacity)
+                && let Some((tag, request)) =
+                    (running.postponed.pop_front()).or_else(|| policy.next_trial(time_left))
             {
                 running.start(self.executor, tag, request, 0);
             }
@@ -313,6 +329,11 @@ impl TrialEngine<'_> {
                         running.start(self.executor, trial.tag, trial.request, trial.repetitions + 1);
                         continue;
                     }
+                    if trial.is_displaced && !execution.iter().any(|(result, _)| has_verdict(result)) {
+                        execution.iter().flat_map(|(result, _)| result).for_each(RunOutput::remove);
+                        running.postponed.push_back((trial.tag, trial.request));
+                        continue;
+                    }
                     busy_time += trial.start.elapsed();
                     flow = flow.max(self.finish(policy, (trial, execution), &mut progress));
                 }
@@ -320,6 +341,9 @@ impl TrialEngine<'_> {
                 () = tokio::time::sleep(time_left), if !time_left.is_zero() => {}
                 _ = ticks.tick() => {
                     jobs.adapt(running.trials.len());
+                    if flow == Flow::Continue {
+                        self.relieve_overload(&mut running.trials);
+                    }
                     self.report_running(&*policy, running.trials.values_mut());
                     (progress.running, progress.expected) = (running.trials.len() as u64, policy.expected_trials());
                     progress.time_left = self.estimate_time_left(progress, busy_time);
@@ -327,7 +351,29 @@ impl TrialEngine<'_> {
                 }
             }
         }
+        for (tag, _) in running.postponed {
+            policy.record_cancelled(tag, false);
+        }
         (self.on_event)(TrialEvent::Idle);
+    }
+
+    /// Displaces all trials if they have overloaded the machine for a while.
+    fn relieve_overload<T>(&self, trials: &mut HashMap<Id, RunningTrial<T>>) {
+        let count = trials.len();
+        let is_settled = trials.values().all(|trial| !trial.is_displaced);
+        if self.jobs.heeds_capacity
+            && is_settled
+            && count > 1
+            && let Some(fewer) = self.capacity.observe(self.executor.measure_load(), count)
+        {
+            self.report_step(format!(
+                "{count} trials at once overload this machine; starting again with {fewer}"
+            ));
+            for trial in trials.values_mut() {
+                trial.is_displaced = !*trial.stop.borrow();
+                trial.cancel();
+            }
+        }
     }
 
     fn cancel_unwanted<'t, P: TrialPolicy<Tag: 't>>(
@@ -391,8 +437,10 @@ impl TrialEngine<'_> {
             run.verdict.known = tickets_alone(self.known, &run.run, &run.verdict);
         }
         let class = class_of(&result);
-        let has_verdict = !matches!(class, ResultClass::Interrupted | ResultClass::HarnessError);
-        if *trial.stop.borrow() && !has_verdict && !(P::KEEPS_INTERRUPTED && self.is_stopped()) {
+        if *trial.stop.borrow()
+            && !has_verdict(&result)
+            && !(P::KEEPS_INTERRUPTED && self.is_stopped())
+        {
             result.iter().for_each(RunOutput::remove);
             policy.record_cancelled(trial.tag, trial.is_late);
             return Flow::Continue;
@@ -443,6 +491,13 @@ impl TrialEngine<'_> {
         self.run(&mut FixedTrials::<_, _, true>(requests, on_result))
             .await;
     }
+}
+
+fn has_verdict(result: &TrialResult) -> bool {
+    !matches!(
+        class_of(result),
+        ResultClass::Interrupted | ResultClass::HarnessError
+    )
 }
 
 struct FixedTrials<I, F, const CANCELS: bool>(I, F);

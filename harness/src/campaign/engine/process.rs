@@ -14,9 +14,11 @@ use tokio::process::Command;
 use tokio::sync::watch;
 
 use super::job_control::{JobControl, TrialGroup};
+use super::jobs::processor_count;
 use super::trial::{Execution, NOT_BEGUN, TrialExecutor, TrialRequest, TrialResult};
 use crate::cluster::CleanupGuard;
 use crate::cluster::guard::LEFT_BEHIND;
+use crate::cluster::procfs::count_runnable_threads;
 use crate::program::child::die_with_parent;
 use crate::program::secrets;
 use crate::program::suspension::{Heartbeat, time_suspended};
@@ -77,6 +79,10 @@ impl ProcessExecutor {
 impl TrialExecutor for ProcessExecutor {
     fn time_suspended(&self) -> Duration {
         time_suspended()
+    }
+
+    fn measure_load(&self) -> usize {
+        count_runnable_threads() / processor_count()
     }
 
     fn execute(

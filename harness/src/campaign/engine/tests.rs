@@ -157,6 +157,36 @@ async fn a_suspended_trial_is_repeated_unless_it_has_found_an_anomaly() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn trials_that_overload_the_machine_begin_again_with_fewer_at_once() {
+    let open = Jobs::for_gates(None).at_most(2);
+    let given = Jobs::for_gates(std::num::NonZeroUsize::new(2));
+    // Each of four trials takes 20 s. The load follows from how many have been started.
+    let cases: [(Jobs, fn(usize) -> usize, _); 4] = [
+        (open, |_| 7, (4, 2, 40)),
+        (given, |_| 30, (4, 2, 40)),
+        (open, |_| 30, (6, 1, 84)),
+        (open, |started| if started > 2 { 30 } else { 0 }, (6, 1, 65)),
+    ];
+    for (jobs, load, expected) in cases {
+        let mut executor = FakeExecutor::new(|_, _| (20, trial_with(ResultClass::Pass)));
+        executor.load = load;
+        let (engine, start) = (executor.engine(1).with_jobs(jobs), Instant::now());
+        let mut recorded = Vec::new();
+        let record = |result| {
+            recorded.push(class_of(&result));
+            Flow::Continue
+        };
+        engine.run_each(requests(4), record).await;
+        assert_eq!(recorded, [ResultClass::Pass; 4]);
+        let started = executor.requests.borrow().len();
+        assert_eq!(
+            (started, engine.job_count(), start.elapsed().as_secs()),
+            expected
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn long_trials_report_progress() {
     let executor = FakeExecutor::new(|_, _| (10, trial_with(ResultClass::Violation)));
     let events = RefCell::new(Vec::new());

@@ -136,6 +136,9 @@ pub(crate) trait TrialExecutor {
     /// A total that grows whenever the trials are suspended, as by Ctrl-Z.
     fn time_suspended(&self) -> Duration;
 
+    /// How many threads of the trials run or wait for a processor right now, for each processor.
+    fn measure_load(&self) -> usize;
+
     /// The trial ends early when `stop` turns true, and is killed when the future is dropped.
     fn execute(
         &self,

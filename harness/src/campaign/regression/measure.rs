@@ -64,13 +64,12 @@ impl MeasuredScenario {
         // A trial with the number 0 would have the seed that is known to fail.
         let (plan, jobs, first) = (
             self.plan.clone(),
-            engine.jobs.count(),
+            engine.job_count(),
             self.tally.total() + 1,
         );
         let requests = (first..)
             .take(jobs)
             .map(|it| TrialRequest::of_plan(&plan, it).disposable());
-        self.failure.measured.jobs = jobs;
         let add = |result: TrialResult| {
             let read = |run: RunOutput| match record::history(&RunDir::at(&run.directory).history())
             {
@@ -90,6 +89,8 @@ impl MeasuredScenario {
             Flow::Continue
         };
         engine.run_each_in_time(requests, add).await;
+        // An overload may have lowered it.
+        self.failure.measured.jobs = engine.job_count();
         !engine.is_stopped() && self.tally.total() + 1 >= first + jobs as u64
     }
 

@@ -74,7 +74,7 @@ impl FailureSaver<'_> {
     ) -> anyhow::Result<MeasuredScenario> {
         let mut failure = SavedFailure::new(self.problem, scenario, &self.case.plan);
         let trial = failure.to_plan(self.current)?;
-        failure.measured.jobs = engine.jobs.count();
+        failure.measured.jobs = engine.job_count();
         failure.conditions = failure.find_conditions(self.current, &trial);
         Ok(MeasuredScenario::new(failure, trial))
     }
@@ -246,7 +246,7 @@ impl FailureSaver<'_> {
             let plan = self.prepare_scenario(scenario, engine)?.plan;
             candidates.push(Candidate::new("", plan));
         }
-        let trials_each = engine.jobs.count().div_ceil(candidates.len()) as u64;
+        let trials_each = engine.job_count().div_ceil(candidates.len()) as u64;
         let mut race = Race {
             // No share of the trials is required, so a single failure wins.
             threshold: Threshold::of(trials_each, 0.0),

@@ -32,7 +32,7 @@ use super::failure::{Measurement, SavedFailure};
 use super::points::{PointSweep, hash_point, serving_points};
 use super::promise::describe_unchecked;
 use crate::campaign::engine::{
-    Flow, Jobs, RunOutput, TrialEngine, TrialPolicy, TrialRequest, TrialResult,
+    Flow, RunOutput, TrialEngine, TrialPolicy, TrialRequest, TrialResult,
 };
 use crate::campaign::executed::{Repetition, list_reactions, list_repetitions};
 use crate::campaign::fix_verdict::{FixStatus, FixVerdict, TrialTotals};
@@ -108,15 +108,14 @@ pub(crate) async fn verify_fix(
         steps.for_each(ScheduleStep::replace_failover_by_hold);
     }
     // The system may not allow more copies of itself than it had then.
-    let jobs = Jobs::fixed(None, failure.measured.jobs.min(engine.jobs.count()));
-    let engine = engine.with_jobs(jobs);
+    let engine = engine.with_jobs(engine.jobs.at_most(failure.measured.jobs));
     let mut state = Verification {
         failure,
         file,
         recorded,
         engine,
         measured: Measurement {
-            jobs: jobs.count(),
+            jobs: engine.job_count(),
             ..failure.measured.clone()
         },
         started: 0,
@@ -170,7 +169,7 @@ impl TrialPolicy for Verification<'_> {
         let wanted = self
             .measured
             .trials_wanted()
-            .next_multiple_of(self.engine.jobs.count() as u64);
+            .next_multiple_of(self.engine.job_count() as u64);
         if !self.is_open() || (self.sweep.is_none() && self.effective as u64 + running >= wanted) {
             return None;
         }
@@ -189,7 +188,7 @@ impl TrialPolicy for Verification<'_> {
     /// the others show whether it has become rarer.
     fn record(&mut self, trial: Trial, result: TrialResult) -> Flow {
         self.add_trial(&trial, result);
-        if self.is_open() && self.trials.is_multiple_of(self.engine.jobs.count() as u64) {
+        if self.is_open() && self.trials.is_multiple_of(self.engine.job_count() as u64) {
             let (effective, wanted) = (self.effective as u64, self.measured.trials_wanted());
             let mut text = format!(
                 "{effective} of {wanted} effective trials, in {}",

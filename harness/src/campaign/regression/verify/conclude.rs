@@ -13,7 +13,7 @@ use crate::program::paths::relative_to_cwd;
 impl Verification<'_> {
     /// Each way in which the trials differed from those that measured the rate.
     fn list_deviations(&self) -> Vec<String> {
-        let (jobs, measured_jobs) = (self.engine.jobs.count(), self.failure.measured.jobs);
+        let (jobs, measured_jobs) = (self.engine.job_count(), self.failure.measured.jobs);
         let mut deviations = Vec::new();
         if self.failure.measured.involved.is_none() {
             deviations.push("the file does not record the operations that led to its anomaly, so the trials may have lacked some".into());
