@@ -108,11 +108,13 @@ pub(super) fn suspect_steps(steps: &[ScheduleStep], found_at: Duration) -> Vec<S
     suspects
 }
 
-/// Halves the duration of a plan without faults. Returns `None` if the result would be too short,
-/// or if the plan has faults, since its schedule then determines its duration.
+/// Halves the duration of a plan, unless that leaves too little time after its last fault. A plan whose
+/// steps wait for events begins with the whole duration of the recorded run.
 pub(super) fn halve_time(plan: &Plan) -> Option<Plan> {
     let time = round_down_to_ms(plan.time.0 / 2);
-    (plan.nemesis.schedule.is_empty() && time.0 >= TAIL).then(|| Plan {
+    let steps = plan.nemesis.schedule.iter();
+    let healed_at = steps.map(|step| start_time(step) + step.hold.0).max();
+    (time.0 >= healed_at.unwrap_or_default() + TAIL).then(|| Plan {
         time,
         ..plan.clone()
     })
@@ -431,6 +433,17 @@ mod tests {
         json!({"at": at, "hold": "1s", "injection": {
             "fault": "kill", "nodes": nodes, "links": links, "what": "kill",
             "detail": {"pids": pids}}})
+    }
+
+    #[test]
+    fn a_run_is_halved_while_its_faults_still_fit() {
+        let step =
+            json!({"at": "1s", "hold": "1s", "type": "partition", "await": {"system": "serves"}});
+        let mut first = plan(json!([step]));
+        first.time = HumanDuration::millis(22_000);
+        let plans = std::iter::successors(Some(first), halve_time);
+        let times = Vec::from_iter(plans.map(|plan| plan.time.0.as_millis()));
+        assert_eq!(times, [22_000, 11_000, 5_500]);
     }
 
     fn times(plan: &Plan) -> Vec<u128> {
