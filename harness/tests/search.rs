@@ -451,7 +451,7 @@ runs:
     run.assert_search(file.to_str().unwrap(), "60s", &options, exit(1, &[]));
     let (out, failed) = (run.out(), run.latest("deposed"));
     let of_search = |extension| Path::new(&out).join(format!("search-deposed.{extension}"));
-    let fact = "partition (active at the violation)";
+    let fact = "partition (active at the end)";
     for (report, part) in [
         (of_search("md"), fact),
         (of_search("html"), fact),
@@ -460,7 +460,10 @@ runs:
         (of_search("xml"), r#""kv.faults" value="partition""#),
         (failed.join("summary.md"), "1 × partition active at the end"),
         (failed.join("junit.xml"), "1 × partition active at the end"),
-        (failed.join("report.html"), "1 partition active at the end"),
+        (
+            failed.join("report.html"),
+            "1 × partition active at the end",
+        ),
     ] {
         let text = std::fs::read_to_string(&report).unwrap();
         assert!(text.contains(part), "{} lacks {part}", report.display());

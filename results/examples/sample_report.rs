@@ -6,12 +6,11 @@ use std::collections::BTreeMap;
 use serde_json::json;
 use tribunal_results::history::event::{EventBody, HistoryEvent, Process};
 use tribunal_results::history::fault::{FaultEvent, FaultPhase, NodeEvent, NodeState};
-use tribunal_results::report::{RunReport, html};
+use tribunal_results::report::{RunReport, TimedLog, html};
 use tribunal_results::run::RunInfo;
 use tribunal_results::verdict::{Evidence, OutcomeCounts};
 use tribunal_results::{
-    Anomaly, Answer, History, NodeLog, Operation, Outcome, Reason, ResultClass, RunVerdict, Scalar,
-    Verdict,
+    Anomaly, Answer, History, Operation, Outcome, Reason, ResultClass, RunVerdict, Scalar, Verdict,
 };
 
 const CLIENTS: u64 = 10;
@@ -25,15 +24,12 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let history = Synthesis::new(operations).history();
     let verdict = verdict(&history);
     let info = info();
-    let logs = NODES.map(|node| NodeLog {
+    let logs = NODES.map(|node| TimedLog {
         node: node.into(),
         lines: (0..60)
             .map(|n| {
-                format!(
-                    "{}.{:03} INFO {node}: replicated batch {n}",
-                    n / 4,
-                    n * 17 % 1000
-                )
+                let line = format!("INFO {node}: replicated batch {n}");
+                (Some(n * 250 * MS), line)
             })
             .collect(),
     });

@@ -91,10 +91,18 @@ impl RunInfo {
 /// repeats it exactly.
 pub const DETERMINISTIC_MACHINE: &str = "deterministic machine";
 
+/// The phase in which a run keeps its nodes paused, after it has stopped at its first anomaly.
+pub const FROZEN_PHASE: &str = "frozen";
+
 /// Returns the command line that replays the run stored in `directory`, up to 20 times, until it
 /// fails again.
 pub fn replay(directory: &str) -> String {
     format!("tribunal replay {} --until-fail 20", quoted(directory))
+}
+
+/// A saved failure takes no number of trials, since its rate decides that.
+pub fn replay_saved_failure(file: &Path) -> String {
+    format!("tribunal replay {}", quoted(&file.display().to_string()))
 }
 
 /// Quotes a word for a shell if necessary.

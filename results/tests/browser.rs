@@ -6,9 +6,9 @@ use crate::pages::{HOSTILE, anomaly, history, info, messages, page, page_with, v
 use serde_json::json;
 use std::collections::BTreeMap;
 use tribunal_results::history::journal;
-use tribunal_results::report::{RunReport, html};
+use tribunal_results::report::{RunReport, TimedLog, html};
 use tribunal_results::verdict::cycle::{Cycle, DependencyEdge, Kind};
-use tribunal_results::{Anomaly, History, NodeLog, ResultClass, RunVerdict};
+use tribunal_results::{Anomaly, History, ResultClass, RunVerdict};
 
 /// The page of a run in which every text from a node or client is hostile.
 fn hostile_page() -> String {
@@ -456,8 +456,8 @@ fn logs_open_at_the_first_contradiction() {
     let mut found = anomaly("", vec![3, 7]);
     found.span = (500_000_000, 600_000_000);
     let line = |ms: u32| format!("2026-03-01T09:30:00.{ms:03}Z line {ms}");
-    let lines: Vec<String> = (0..300).map(|n| line(3 * n)).collect();
-    let logs = ["n1", "n2"].map(|node| NodeLog {
+    let lines: Vec<_> = (0..300).map(|n| (None, line(3 * n))).collect();
+    let logs = ["n1", "n2"].map(|node| TimedLog {
         node: node.into(),
         lines: lines.clone(),
     });
@@ -487,7 +487,7 @@ fn logs_open_at_the_first_contradiction() {
     );
     assert_eq!(seen, json!([true, true]));
     let moment = "document.querySelector('.moment').textContent";
-    assert_eq!(browser.run(moment), "anomaly 1 at 0.500 s");
+    assert_eq!(browser.run(moment), "anomaly 1 at 0.600 s");
 }
 
 #[test]
@@ -566,7 +566,7 @@ fn a_hundred_thousand_operations_pan_smoothly() {
     // Measure the page's own work per frame, and the time between frames.
     let measured = browser.run(
         "(async () => {
-            document.getElementById('timeline').scrollIntoView();
+            focusTimeline();
             const work = [], apart = [], original = window.requestAnimationFrame;
             window.requestAnimationFrame = (draw) => original((time) => {
                 const from = performance.now();

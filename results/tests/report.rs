@@ -63,11 +63,66 @@ fn the_object_of_a_contradiction_has_its_history_below() {
     let page = page(&history(9, "k"), &info, &verdict, "");
     let strip = page.split_once("<details class=\"object\">").unwrap().1;
     let strip = strip.split_once("</details>").unwrap().0;
-    assert!(strip.contains("All operations on <code>k</code> around it"));
     let bars = strip.matches("<rect class=\"bar").count();
+    let title = format!("{} of 9 operations on <code>k</code>", bars / 2);
+    assert!(strip.contains(&title), "{strip}");
     // In two layouts.
     assert!(bars > 2 * 2, "{bars}");
     assert_eq!(strip.matches("class=\"framed\"").count(), 2 * 2);
+}
+
+/// Three reads see the value of a write that times out long after a later read has missed it. Many
+/// calls fail in between.
+fn lost_write() -> (tribunal_results::History, Anomaly) {
+    let mut calls = vec![(1, 2, "write", 5, "ok"), (3, 900, "write", 7, "info")];
+    calls.extend([10, 20, 30].map(|time| (time, time + 1, "read", 7, "ok")));
+    calls.extend((20..60).map(|n| (2 * n, 2 * n + 1, "write", n, "fail")));
+    calls.push((200, 201, "read", 5, "ok"));
+    let events = calls.into_iter().flat_map(|(start, end, f, value, outcome)| {
+        [(start, "invoke"), (end, outcome)].map(|(time, kind)| {
+            let value = (f == "write" || kind == "ok").then_some(value);
+            let event = serde_json::json!({
+                "time": time * 1_000_000, "process": start, "type": kind, "f": f, "key": "k", "value": value,
+            });
+            (time, event)
+        })
+    });
+    let mut text = r#"{"format":"tribunal-history","version":2,"nodes":["n1"]}"#.to_owned();
+    for (index, mut event) in std::collections::BTreeMap::from_iter(events)
+        .into_values()
+        .enumerate()
+    {
+        event["index"] = index.into();
+        text += &format!("\n{event}");
+    }
+    let journal = tribunal_results::history::journal::read(text.as_bytes());
+    let lost = Anomaly {
+        span: (1_000_000, 900_000_000),
+        ..anomaly("k", vec![0, 2, 3, 89])
+    };
+    (journal.unwrap().history, lost)
+}
+
+#[test]
+fn the_history_of_an_object_prefers_the_reads_of_a_lost_value_to_failed_calls() {
+    let (history, lost) = lost_write();
+    let verdict = verdict(ResultClass::Violation, "k", vec![lost]);
+    let page = page(&history, &info(ResultClass::Violation, ""), &verdict, "");
+    let strip = page.split_once("<details class=\"object\">").unwrap().1;
+    let wide = strip.split_once("</svg>").unwrap().0;
+    assert!(wide.contains(" of 46 operations"), "{wide}");
+    assert_eq!(wide.matches("<title>read k → 7").count(), 3, "{wide}");
+}
+
+#[test]
+fn an_anomaly_shows_at_its_last_answer_however_late_a_call_is_abandoned() {
+    let (history, lost) = lost_write();
+    assert_eq!(lost.shown_at(&history), 201_000_000);
+    let unanswered = Anomaly {
+        calls: vec![2],
+        ..lost
+    };
+    assert_eq!(unanswered.shown_at(&history), 900_000_000);
 }
 
 #[test]

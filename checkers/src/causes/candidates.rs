@@ -32,7 +32,7 @@ use tribunal_results::{
     Anomaly, Call, History, Nanos, NodeId, NodeState, OperationKind, Outcome, Scalar,
 };
 
-use super::faults::{FaultInterval, completion_time};
+use super::faults::FaultInterval;
 use crate::findings::explain::format_seconds;
 
 const LISTED_MAX: usize = 5;
@@ -91,8 +91,7 @@ pub(super) fn find_candidates(
     let calls: Vec<&Call> = calls.collect();
     let starts = calls.iter().map(|call| call.invoked.time);
     let from = starts.fold(anomaly.span.0, Nanos::min);
-    let ends = calls.iter().map(|call| completion_time(call));
-    let (until, order) = match ends.fold(anomaly.span.1, Nanos::max) {
+    let (until, order) = match anomaly.shown_at(history) {
         0 => (Nanos::MAX, "latest first, as the anomaly has no time"),
         _ if anomaly.name == RULE_ANOMALY && faults.iter().all(|fault| fault.end_time() < from) => {
             (

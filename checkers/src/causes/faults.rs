@@ -281,7 +281,7 @@ fn call_noun(call: &Call) -> &str {
 
 /// Returns the shortest name that distinguishes the call from the others in `calls`. In order of
 /// increasing detail, the forms are `the read`, `p4's read`, `p4's read k7 → 3` and `p4's read
-/// (12.402 s)`.
+/// (12.402 s)`. One of several updates of a register is named in full, since a reader may call each of them a write.
 fn shortest_name(call: &Call, calls: &[&Call]) -> String {
     let noun = call_noun(call);
     let mut alike: Vec<&&Call> = calls.iter().filter(|it| call_noun(it) == noun).collect();
@@ -290,6 +290,17 @@ fn shortest_name(call: &Call, calls: &[&Call]) -> String {
         OperationKind::Custom => format!("`{noun}` call"),
         _ => noun.to_owned(),
     };
+    let full_name = call_with_result(call);
+    let is_short = full_name.chars().count() <= CALL_NAME_CHARS_MAX;
+    let is_update = |other: &Call| {
+        matches!(
+            other.operation.kind(),
+            OperationKind::Write | OperationKind::Cas
+        )
+    };
+    if is_update(call) && is_short && calls.iter().filter(|other| is_update(other)).count() > 1 {
+        return format!("{}'s {}", client_name(call), call.operation);
+    }
     if alike.len() <= 1 {
         return format!("the {noun}");
     }
@@ -297,8 +308,6 @@ fn shortest_name(call: &Call, calls: &[&Call]) -> String {
     if alike.len() <= 1 {
         return format!("{}'s {noun}", client_name(call));
     }
-    let full_name = call_with_result(call);
-    let is_short = full_name.chars().count() <= CALL_NAME_CHARS_MAX;
     if is_short
         && alike
             .iter()
@@ -432,6 +441,17 @@ mod tests {
         let sentences = describe_faults(&same, &[[1050, 1051, 1150, 1151]]).remove(0);
         let times = "began during p1's read (1.100 s) and ended before p1's read (1.300 s).";
         assert!(sentences.ends_with(times), "{sentences}");
+    }
+
+    #[test]
+    fn an_acknowledged_write_is_told_from_an_update_that_never_was() {
+        let calls = r#"1000 "process":1,"type":"invoke","f":"write","key":"k","value":5
+            1100 "process":1,"type":"ok","f":"write","key":"k","value":5
+            1400 "process":2,"type":"invoke","f":"cas","key":"k","value":[5,6]
+            1500 "process":2,"type":"info","f":"cas","key":"k","value":[5,6]"#;
+        let sentence = describe_faults(calls, &[[1200, 1201, 1450, 1451]]).remove(0);
+        let expected = "began after p1's write k = 5 was acknowledged and ended during p2's cas k from 5 to 6.";
+        assert!(sentence.ends_with(expected), "{sentence}");
     }
 
     #[test]

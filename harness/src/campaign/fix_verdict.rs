@@ -170,7 +170,6 @@ impl FixVerdict {
 
     /// Its test case in JUnit and Markdown.
     pub(crate) fn to_result(&self, suite: &str) -> (RunInfo, RunVerdict) {
-        let file = tribunal_results::run::quoted(&self.file.display().to_string());
         let (info, mut verdict) = read_run_or_default(self.run.as_ref());
         let (totals, counts) = (&self.totals, &mut verdict.evidence.total);
         (counts.ok, counts.fail, counts.info) = (totals.ok, totals.fail, totals.info);
@@ -184,7 +183,7 @@ impl FixVerdict {
             seed: self.seed,
             suite: suite.into(),
             workload: "saved failures".into(),
-            reproduce: format!("tribunal replay {file}"),
+            reproduce: tribunal_results::run::replay_saved_failure(&self.file),
             ..info
         };
         let verdict = RunVerdict {

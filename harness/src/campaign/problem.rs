@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use tribunal_nemesis::profile::{FaultClass, FaultProfile, FaultScope};
 use tribunal_nemesis::schedule::{ScheduleStep, StepAction};
 use tribunal_results::history::fault_type::{FaultEffect, FaultType};
-use tribunal_results::run::RunDir;
+use tribunal_results::run::{RunDir, RunInfo, replay_saved_failure};
 use tribunal_results::text::{join, join_with_and, summarize_output};
 use tribunal_results::verdict::is_liveness_checker;
 use tribunal_results::{Anomaly, FaultSpan};
@@ -196,6 +196,16 @@ fn precedes_all(anomaly: &Anomaly, faults: &[FaultSpan]) -> bool {
 }
 
 impl Problem {
+    /// The command that replays its saved failure, or else its first run.
+    pub(crate) fn replay_command(&self) -> Option<String> {
+        if let Some(file) = &self.saved_as {
+            return Some(replay_saved_failure(file));
+        }
+        let run = self.runs.first()?;
+        let info: RunInfo = record::read_json(&RunDir::at(run).info()).ok()?;
+        info.replay_of(&run.display().to_string())
+    }
+
     /// One problem for each of the user's promises that a run has broken, one for each distinct panic and the exits
     /// and outages beside it, and one for all its other anomalies, which usually follow from each other.
     pub(crate) fn of_run(

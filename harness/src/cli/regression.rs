@@ -11,7 +11,7 @@ use super::{CliError, output, select};
 use crate::campaign::engine::TrialEngine;
 use crate::campaign::fix_verdict::{FixStatus, FixVerdict};
 use crate::campaign::regression::{
-    FailureStore, Measurement, SavedFailure, verify_fix, write_source,
+    FailureStore, Measurement, SavedFailure, mark_fixed_runs, verify_fix, write_source,
 };
 use crate::suite::plan::Plan;
 use crate::suite::{self, SuiteError};
@@ -137,6 +137,7 @@ pub(super) fn load_regressions(
 /// `is_json`, the verdicts go to standard error, and a failing trial goes to standard output as JSON.
 pub(super) async fn verify_all(
     suite: &str,
+    out: &Path,
     regressions: Vec<Regression>,
     engine: TrialEngine<'_>,
     is_json: bool,
@@ -150,7 +151,15 @@ pub(super) async fn verify_all(
     {
         engine.report_step(format!("trying {}", file.display()));
         let (verdict, failing_run) = match plan {
-            Ok(plan) => verify_fix(&file, &failure, plan, engine).await,
+            Ok(plan) => {
+                let (verdict, run) = verify_fix(&file, &failure, plan.clone(), engine).await;
+                if verdict.status == FixStatus::Fixed
+                    && let Err(error) = mark_fixed_runs(out, &plan, &failure, &verdict)
+                {
+                    tracing::warn!("{error:#}");
+                }
+                (verdict, run)
+            }
             Err(reason) => {
                 let verdict = FixVerdict::new(file, failure.seed, FixStatus::Undecided, reason);
                 (verdict, None)

@@ -127,7 +127,7 @@ fn verify_saved_failure(args: &ReplayArgs, result: &mut ReplayJson) -> CliResult
     let is_json = false;
     let (verdicts, is_interrupted) =
         EngineSettings::new(&out, Jobs::for_gates(args.jobs)).run(async |engine| {
-            regression::verify_all(&suite, vec![prepared], engine, is_json).await
+            regression::verify_all(&suite, &out, vec![prepared], engine, is_json).await
         })?;
     let mut block = output::Block::default();
     for verdict in &verdicts {

@@ -141,7 +141,14 @@ fn try_saved_failures(
     let settings = EngineSettings::new(args.out_dir(), Jobs::for_gates(args.campaign.jobs));
     Ok(settings.run(async |engine| {
         let engine = TrialEngine { known, ..engine };
-        regression::verify_all(&args.suite, regressions, engine, args.is_json()).await
+        regression::verify_all(
+            &args.suite,
+            args.out_dir(),
+            regressions,
+            engine,
+            args.is_json(),
+        )
+        .await
     })?)
 }
 

@@ -27,7 +27,7 @@ use tribunal_results::history::message;
 use tribunal_results::history::request::RequestLog;
 use tribunal_results::report::account::Account;
 use tribunal_results::report::futures::FutureShare;
-use tribunal_results::report::{self, RunReport};
+use tribunal_results::report::{self, RunReport, TimedLog};
 use tribunal_results::run::{RunDir, RunInfo};
 use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::{Anomaly, History, MessageJournal, NodeLog, RunVerdict};
@@ -35,6 +35,7 @@ use tribunal_targets::files::read_tail;
 
 use self::data::ACCOUNT_FILE;
 pub(crate) use self::data::ASSERTIONS;
+use self::logs::STREAMS;
 use crate::program::paths::write_atomically;
 use crate::suite;
 use crate::suite::plan::Plan;
@@ -49,8 +50,6 @@ const COMPOSE_FILE: &str = "compose.json";
 const CLIENT_NAME: &str = "a client";
 /// How much of the end of a node's output is read, in bytes.
 pub(crate) const LOG_BYTES_MAX: u64 = 1 << 20;
-/// The maximum number of log lines per node in the report.
-const LOG_LINES_MAX: usize = 4_000;
 /// The size in bytes above which a history is not read if only a summary line needs it.
 const HISTORY_READ_MAX: u64 = 64 << 20;
 /// The size in bytes above which a request log is not read.
@@ -86,20 +85,6 @@ pub(crate) fn messages(path: &Path) -> anyhow::Result<MessageJournal> {
 fn open_buffered(path: &Path) -> anyhow::Result<BufReader<File>> {
     let file = File::open(path).with_context(|| format!("cannot open {}", path.display()))?;
     Ok(BufReader::with_capacity(CHUNK_BYTES, file))
-}
-
-/// Reads the end of a node's logs: standard error, standard output, and its assertion records.
-pub(crate) fn log(dir: &RunDir, node: &str) -> NodeLog {
-    let mut lines = Vec::new();
-    for name in ["stderr", "stdout", ASSERTIONS] {
-        if let Ok(text) = read_tail(&dir.node(node).join(name), 0, LOG_BYTES_MAX) {
-            lines.extend(text.lines().map(str::to_owned));
-        }
-    }
-    NodeLog {
-        node: node.into(),
-        lines,
-    }
 }
 
 /// The file with the positions and hashes of replicas, if they report any.
@@ -174,22 +159,29 @@ pub(crate) fn tally_assertions(dir: &RunDir, tally: &mut AssertionTally) {
     }
 }
 
-/// Reads the last lines that a node printed, as many as a report shows.
-pub(crate) fn last_lines(dir: &RunDir, node: &str) -> NodeLog {
-    let mut log = log(dir, node);
-    let excess = log.lines.len().saturating_sub(LOG_LINES_MAX);
-    log.lines.drain(..excess);
-    log
-}
-
-/// The end of the adapters' standard error, if they have printed anything.
-fn last_adapter_lines(dir: &RunDir) -> Option<NodeLog> {
-    let text = read_tail(&logs::adapter_log(dir), 0, LOG_BYTES_MAX).ok()?;
-    let skipped = text.lines().count().saturating_sub(LOG_LINES_MAX);
-    Some(NodeLog {
+/// Reads the last lines of each node and of the adapters, as many as a report shows.
+pub(crate) fn read_timed_logs(dir: &RunDir, nodes: &[String]) -> Vec<TimedLog> {
+    let read_node = |node: &String| {
+        let mut lines = Vec::new();
+        for name in STREAMS {
+            lines.extend(logs::read_last_lines(&dir.node(node).join(name)));
+        }
+        let assertions = read_tail(&dir.node(node).join(ASSERTIONS), 0, LOG_BYTES_MAX);
+        let assertions = assertions.iter().flat_map(|text| text.lines());
+        let time_of = |line| AssertionLine::of(line).map(|assertion| assertion.time);
+        lines.extend(assertions.map(|line| (time_of(line), line.into())));
+        lines.sort_by_key(|(time, _)| *time);
+        TimedLog {
+            node: node.as_str().into(),
+            lines,
+        }
+    };
+    let adapters = TimedLog {
         node: CLIENTS.into(),
-        lines: text.lines().skip(skipped).map(str::to_owned).collect(),
-    })
+        lines: logs::read_last_lines(&logs::adapter_log(dir)),
+    };
+    let adapters = (!adapters.lines.is_empty()).then_some(adapters);
+    nodes.iter().map(read_node).chain(adapters).collect()
 }
 
 /// Reads `run.json` and `verdict.json`.
@@ -206,6 +198,11 @@ pub(crate) fn read_json<T: DeserializeOwned>(path: &Path) -> anyhow::Result<T> {
 /// The file with the waits and silences on the links of a run, from which a search learns timeouts.
 pub(crate) fn waits_file(dir: &RunDir) -> PathBuf {
     dir.path().join("waits.json")
+}
+
+/// The file with the proof that a run's failure has been fixed since.
+pub(crate) fn fix_file(dir: &RunDir) -> PathBuf {
+    dir.path().join("fixed.json")
 }
 
 /// Writes `run.json`.
@@ -241,19 +238,12 @@ pub(crate) fn write_all(
         tracing::warn!("the report shows no messages: {e:#}");
         MessageJournal::default()
     });
-    let logs: Vec<NodeLog> = info
-        .nodes
-        .iter()
-        .map(|node| last_lines(dir, node))
-        .chain(last_adapter_lines(dir))
-        .collect();
+    let logs = read_timed_logs(dir, &info.nodes);
     let plan_yaml = suite::plan_to_yaml(plan).context("cannot serialize the plan as YAML")?;
     let mut colours = colours();
     colours.extend(plan.parts.faults.iter().map(fault_colour_entry));
     let futures: Vec<FutureShare> = read_json(&dir.path().join(FUTURES_FILE)).unwrap_or_default();
-    // The report shows the history without the run's key suffix, so remove the suffix from the
-    // verdict's proofs too.
-    let shown = serde_json::from_str(&without_key_suffix(info, &serde_json::to_string(verdict)?))?;
+    let shown = for_display(info, verdict)?;
     let report = RunReport {
         futures: &futures,
         info,
@@ -312,6 +302,14 @@ pub(crate) fn without_key_suffix<'a>(info: &RunInfo, text: &'a str) -> Cow<'a, s
     }
 }
 
+/// Pages show the history without the run's key suffix, so what refers to it must lose the suffix, too.
+pub(crate) fn for_display<T: Serialize + DeserializeOwned>(
+    info: &RunInfo,
+    value: &T,
+) -> serde_json::Result<T> {
+    serde_json::from_str(&without_key_suffix(info, &serde_json::to_string(value)?))
+}
+
 fn history_for_display(dir: &RunDir, info: &RunInfo) -> anyhow::Result<Journal> {
     if !info.machine.contains_key(KEY_SUFFIX) {
         return history(&dir.history());
@@ -349,12 +347,10 @@ pub(crate) fn draw_requests(
     }
     let log = requests_for_display(dir, info)?;
     let history = history_for_display(dir, info).ok()?.history;
-    let json = serde_json::to_string(anomaly).ok()?;
-    let anomaly: Anomaly = serde_json::from_str(&without_key_suffix(info, &json)).ok()?;
-    report::requests::draw_lines(&log, &history, &anomaly)
+    report::requests::draw_lines(&log, &history, &for_display(info, anomaly).ok()?)
 }
 
-fn write_json(path: &Path, value: &impl Serialize) -> anyhow::Result<()> {
+pub(crate) fn write_json(path: &Path, value: &impl Serialize) -> anyhow::Result<()> {
     let mut json = serde_json::to_vec_pretty(value)?;
     json.push(b'\n');
     write_file(path, &json)

@@ -1,17 +1,23 @@
 //! Compares two runs side by side.
 
+use std::collections::BTreeMap;
+
 use askama::Template;
 use axum::extract::{Query, State};
 use axum::response::Response;
 use serde_json::Value as Json;
-use tribunal_results::report::text::{clip, count, duration, percent, run_evidence_line};
+use tribunal_results::report::text::{
+    clip, count, describe_fault_counts, describe_recovery_times, duration, percent,
+    run_evidence_line,
+};
 use tribunal_results::run::RunDir;
-use tribunal_results::verdict::Evidence;
+use tribunal_results::verdict::active_faults::ActiveFaults;
+use tribunal_results::verdict::{Evidence, OutcomeCounts};
 use tribunal_results::{Anomaly, RunVerdict};
 
 use super::run_cache::{RunId, RunOverview};
 use super::trends::LatencyPercentiles;
-use super::{PageError, SharedServerState, html_response, run, run_blocking};
+use super::{PageError, SharedServerState, html_response, live_status, run, run_blocking};
 use crate::record;
 
 /// Maximum length of a cell, in characters.
@@ -59,6 +65,7 @@ struct ComparedRun {
     run: std::sync::Arc<RunOverview>,
     dir: RunDir,
     verdict: Option<RunVerdict>,
+    total: OutcomeCounts,
     contradiction: Option<Anomaly>,
 }
 
@@ -69,7 +76,7 @@ struct ComparePage {
     groups: Vec<(&'static str, Vec<CompareRow>)>,
 }
 
-/// Serves `/compare?run=SUITE/NAME&run=SUITE/NAME`: two runs side by side.
+/// Serves `/compare?run=SUITE/NAME&run=SUITE/NAME`: two runs side by side. The older one is the base.
 pub(super) async fn show_comparison(
     State(site): State<SharedServerState>,
     query: Result<Query<Vec<(String, String)>>, axum::extract::rejection::QueryRejection>,
@@ -86,7 +93,10 @@ pub(super) async fn show_comparison(
         ));
     };
     run_blocking(move || {
-        let sides = [load_compared_run(&site, a)?, load_compared_run(&site, b)?];
+        let mut sides = [load_compared_run(&site, a)?, load_compared_run(&site, b)?];
+        sides.sort_by(|a, b| {
+            (&a.run.info.started, &a.run.id).cmp(&(&b.run.info.started, &b.run.id))
+        });
         let groups = vec![
             ("Figures", metric_rows(&site, &sides)),
             ("Run", run_rows(&sides)),
@@ -100,10 +110,12 @@ pub(super) async fn show_comparison(
 
 fn load_compared_run(site: &SharedServerState, id: RunId) -> Result<ComparedRun, PageError> {
     let (dir, run) = run::find_run(site, id.suite, id.name)?;
-    let verdict: Option<RunVerdict> = record::read_json(&dir.verdict()).ok();
+    let judged = record::read(&dir).ok();
+    let verdict = judged.and_then(|(info, verdict)| record::for_display(&info, &verdict).ok());
     let first = verdict.as_ref().and_then(RunVerdict::headline);
     Ok(ComparedRun {
         contradiction: first.cloned(),
+        total: live_status::count_outcomes(&dir, &run)?,
         run,
         dir,
         verdict,
@@ -115,11 +127,6 @@ fn run_rows(sides: &[ComparedRun; 2]) -> Vec<CompareRow> {
         text_row(name, sides.each_ref().map(|side| value(&side.run)))
     };
     vec![
-        field_row("outcome", |run| {
-            format!("{} {}", run.sign(), run.class_name())
-        }),
-        field_row("reason", |run| run.verdict.reason.clone()),
-        field_row("claim", |run| run.verdict.claim.clone()),
         field_row("test", |run| {
             format!("{} / {}", run.info.suite, run.info.plan)
         }),
@@ -154,10 +161,17 @@ fn metric_rows(site: &SharedServerState, sides: &[ComparedRun; 2]) -> Vec<Compar
             evidence.map(|it| it.map_or_else(|| "–".to_owned(), value)),
         )
     };
+    let total_row = |name: &str, value: fn(OutcomeCounts) -> u64| {
+        number_row(
+            name,
+            sides.each_ref().map(|side| Some(value(side.total))),
+            count,
+        )
+    };
     vec![
-        field_row("ok", |e| e.total.ok),
-        field_row("fail", |e| e.total.fail),
-        field_row("info", |e| e.total.info),
+        total_row("ok", |total| total.ok),
+        total_row("fail", |total| total.fail),
+        total_row("info", |total| total.info),
         latency_row("latency p50", |latency| latency.p50),
         latency_row("latency p99", |latency| latency.p99),
         field_row("peak concurrent operations", |e| e.concurrency_peak),
@@ -175,47 +189,30 @@ fn metric_rows(site: &SharedServerState, sides: &[ComparedRun; 2]) -> Vec<Compar
 }
 
 fn fault_rows(sides: &[ComparedRun; 2]) -> Vec<CompareRow> {
-    let evidence = sides
-        .each_ref()
-        .map(|side| side.verdict.as_ref().map(|v| &v.evidence));
-    let names = evidence.iter().flatten().flat_map(|e| {
-        let counted = [&e.faults_bitten, &e.faults_idle, &e.faults_skipped];
-        counted
-            .into_iter()
-            .flat_map(|counts| counts.keys())
-            .chain(e.recoveries.keys())
-    });
-    let mut names: Vec<&String> = names.collect();
-    names.sort();
-    names.dedup();
-    let describe = |evidence: Option<&Evidence>, name: &String| {
-        let Some(e) = evidence else {
-            return "–".to_owned();
+    let mut rows = BTreeMap::<String, [Vec<String>; 2]>::new();
+    for (side, run) in sides.iter().enumerate() {
+        let Some(verdict) = &run.verdict else {
+            continue;
         };
-        let n = |counts: &std::collections::BTreeMap<String, u64>| {
-            counts.get(name).copied().unwrap_or(0)
-        };
-        let mut text = format!("{} took effect", n(&e.faults_bitten));
-        for (count, label) in [
-            (n(&e.faults_idle), "idle"),
-            (n(&e.faults_skipped), "skipped"),
-        ] {
-            if count > 0 {
-                text.push_str(&format!(", {count} {label}"));
-            }
-        }
-        if let Some(recovery) = e
+        let (evidence, active) = (&verdict.evidence, ActiveFaults::of(verdict));
+        let measured = evidence
             .recoveries
-            .get(name)
-            .filter(|recovery| recovery.measured > 0)
-        {
-            let (median, slowest) = (duration(recovery.median), duration(recovery.slowest));
-            text.push_str(&format!(", recovered after {median} (slowest {slowest})"));
+            .iter()
+            .filter(|(_, times)| times.measured > 0);
+        let recoveries = measured.map(|(fault, times)| {
+            let text = format!("recovery: {}", describe_recovery_times(times));
+            (fault.as_str(), text)
+        });
+        for (fault, text) in describe_fault_counts(evidence, &active).chain(recoveries) {
+            rows.entry(fault.to_owned()).or_default()[side].push(text);
         }
-        text
+    }
+    let join = |texts: Vec<String>| match texts.is_empty() {
+        true => "–".to_owned(),
+        false => texts.join(" · "),
     };
-    let rows = names.into_iter().take(100);
-    rows.map(|name| text_row(clip(name, 120), evidence.map(|e| describe(e, name))))
+    let rows = rows.into_iter().take(100);
+    rows.map(|(fault, texts)| text_row(clip(&fault, 120), texts.map(join)))
         .collect()
 }
 

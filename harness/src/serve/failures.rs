@@ -10,7 +10,7 @@ use super::run_cache::{RunOverview, RunsByTest};
 /// Maximum number of groups that are shown.
 const GROUPS_MAX: usize = 12;
 
-/// Whether a test's failure is new, ongoing or resolved. The variants are in display order.
+/// Whether a test's failure is new, ongoing or over. The variants are in display order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum FailureState {
     /// The last run failed, and the one before it did not fail for the same reason.
@@ -18,6 +18,8 @@ pub(super) enum FailureState {
     Ongoing,
     /// The last run passed, and the one before failed.
     Resolved,
+    /// Its saved failure has been proved fixed since the last run that failed.
+    Fixed,
 }
 
 impl FailureState {
@@ -26,6 +28,7 @@ impl FailureState {
             Self::New => "new",
             Self::Ongoing => "ongoing",
             Self::Resolved => "resolved",
+            Self::Fixed => "fixed",
         }
     }
 }
@@ -47,8 +50,8 @@ fn has_failed(run: &RunOverview) -> bool {
     matches!(run.class, Some(Violation | Regression | HarnessError))
 }
 
-/// Classifies a test's failure as new, ongoing or resolved from its `runs`, which are sorted newest
-/// first. Returns `None` if neither of the last two runs that passed or failed is a failure.
+/// Classifies a test's failure from its `runs`, which are sorted newest first.
+/// Returns `None` if neither of the last two runs that passed or failed is a failure.
 fn classify_test(runs: &[&Arc<RunOverview>]) -> Option<FailureGroup> {
     // Interrupted and inconclusive runs are neither passes nor failures.
     let is_decided = |run: &&&Arc<RunOverview>| {
@@ -58,7 +61,9 @@ fn classify_test(runs: &[&Arc<RunOverview>]) -> Option<FailureGroup> {
     let last = decided.iter().position(|run| has_failed(run))?;
     let run = Arc::clone(decided.get(last)?);
     let has_same_reason = |other: &&&Arc<RunOverview>| {
-        has_failed(other) && other.verdict.reason == run.verdict.reason
+        has_failed(other)
+            && other.verdict.reason == run.verdict.reason
+            && other.fix.is_some() == run.fix.is_some()
     };
     let streak = decided
         .iter()
@@ -67,6 +72,7 @@ fn classify_test(runs: &[&Arc<RunOverview>]) -> Option<FailureGroup> {
         .count();
     // `last` is the number of passes since the latest failure.
     let state = match (last, streak) {
+        (0 | 1, _) if run.fix.is_some() => FailureState::Fixed,
         (0, 1) => FailureState::New,
         (0, _) => FailureState::Ongoing,
         (1, _) => FailureState::Resolved,
@@ -114,6 +120,7 @@ mod tests {
     use super::*;
 
     /// A run of a test: `.` passed, `x` and `y` failed for different reasons, `?` was inconclusive.
+    /// `X` is an `x` that has been fixed.
     fn run(result: char, plan: &str, at: usize) -> Arc<RunOverview> {
         let mut run = RunOverview {
             class: Some(match result {
@@ -125,7 +132,8 @@ mod tests {
         };
         run.info.plan = plan.to_owned();
         run.info.started = format!("2026-01-{:02}", 30 - at);
-        run.verdict.reason = result.to_string();
+        run.verdict.reason = result.to_ascii_lowercase().to_string();
+        run.fix = result.is_uppercase().then(String::new);
         Arc::new(run)
     }
 
@@ -138,6 +146,9 @@ mod tests {
             ("xxx.", Some((FailureState::Ongoing, 3))),
             ("?x?x", Some((FailureState::Ongoing, 2))),
             (".xx", Some((FailureState::Resolved, 2))),
+            ("XX", Some((FailureState::Fixed, 2))),
+            (".X", Some((FailureState::Fixed, 1))),
+            ("xXX", Some((FailureState::New, 1))),
             ("..x", None),
             ("??", None),
             ("", None),

@@ -7,7 +7,7 @@ use std::fs::File;
 use std::io::{self, BufReader};
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use anyhow::Context as _;
@@ -20,7 +20,7 @@ use tribunal_results::run::{RunDir, RunInfo};
 use tribunal_results::{Nanos, ResultClass, RunVerdict};
 
 use super::PageError;
-use super::run_cache::RunOverview;
+use super::words::OperationWords;
 use crate::program::lock;
 use crate::record;
 
@@ -41,8 +41,7 @@ pub(super) struct OperationsIndex {
 
 type IndexBuildResult = Option<Result<Arc<OperationsIndex>, String>>;
 
-/// The cached index of a history. It is valid as long as the file's modification time and length
-/// are unchanged.
+/// The cached index of a history. It is valid until the file changes, or the run is judged.
 struct CachedIndex {
     path: std::path::PathBuf,
     stamp: Option<(SystemTime, u64)>,
@@ -63,12 +62,8 @@ pub(super) struct IndexCache(Mutex<VecDeque<CachedIndex>>);
 impl IndexCache {
     /// Returns the index of a run, or the progress of its build if that takes longer than `WAIT`.
     /// Starts a build if the index is missing or stale.
-    pub(super) async fn get_or_wait(
-        &self,
-        dir: &RunDir,
-        run: &RunOverview,
-    ) -> Result<IndexState, PageError> {
-        let (read, mut built, length) = self.find_or_build(dir, run)?;
+    pub(super) async fn get_or_wait(&self, dir: &RunDir) -> Result<IndexState, PageError> {
+        let (read, mut built, length) = self.find_or_build(dir)?;
         let waited = tokio::time::timeout(WAIT, built.wait_for(Option::is_some)).await;
         match waited {
             // The build continues in the background, and the page polls again.
@@ -87,12 +82,16 @@ impl IndexCache {
     fn find_or_build(
         &self,
         dir: &RunDir,
-        run: &RunOverview,
     ) -> Result<(Arc<AtomicU64>, watch::Receiver<IndexBuildResult>, u64), PageError> {
         let path = dir.history();
         let file = std::fs::metadata(&path)
             .map_err(|_| PageError::NotFound("the run has no history yet".into()))?;
-        let stamp = file.modified().ok().map(|time| (time, file.len()));
+        // The history is complete before the run is judged.
+        let changed = std::fs::metadata(dir.report()).and_then(|report| report.modified());
+        let stamp = changed
+            .or(file.modified())
+            .ok()
+            .map(|time| (time, file.len()));
         let mut slots = lock(&self.0);
         let at = slots.iter().position(|slot| slot.path == path);
         // Removing the entry and pushing it back marks it as the most recently used.
@@ -101,7 +100,7 @@ impl IndexCache {
         let is_usable = |slot: &CachedIndex| slot.stamp == stamp || slot.built.borrow().is_none();
         let slot = match cached.filter(is_usable) {
             Some(slot) => slot,
-            None => start_building(dir.clone(), run.info.clients, stamp),
+            None => start_building(dir.clone(), stamp),
         };
         let handle = (Arc::clone(&slot.read), slot.built.clone(), file.len());
         slots.push_back(slot);
@@ -112,7 +111,7 @@ impl IndexCache {
     }
 }
 
-fn start_building(dir: RunDir, clients: usize, stamp: Option<(SystemTime, u64)>) -> CachedIndex {
+fn start_building(dir: RunDir, stamp: Option<(SystemTime, u64)>) -> CachedIndex {
     let read = Arc::new(AtomicU64::new(0));
     let (done, built) = watch::channel(None);
     let slot = CachedIndex {
@@ -122,33 +121,25 @@ fn start_building(dir: RunDir, clients: usize, stamp: Option<(SystemTime, u64)>)
         built,
     };
     tokio::task::spawn_blocking(move || {
-        let loaded = build_index(&dir, clients, &read);
+        let loaded = build_index(&dir, &read);
         done.send_replace(Some(loaded.map(Arc::new).map_err(|e| format!("{e:#}"))));
     });
     slot
 }
 
-fn build_index(
-    dir: &RunDir,
-    clients: usize,
-    bytes_read: &AtomicU64,
-) -> anyhow::Result<OperationsIndex> {
+fn build_index(dir: &RunDir, bytes_read: &AtomicU64) -> anyhow::Result<OperationsIndex> {
     let path = dir.history();
-    let timeline = Timeline::read(&path, clients, bytes_read)
-        .with_context(|| format!("cannot read {}", path.display()))?;
-    let index = &timeline.index;
     let info: RunInfo = record::read_json(&dir.info())?;
+    let timeline = Timeline::read(&path, info, bytes_read)
+        .with_context(|| format!("cannot read {}", path.display()))?;
+    let (index, info) = (&timeline.index, &timeline.info);
     let verdict = record::read_json(&dir.verdict()).unwrap_or_else(|_| placeholder_verdict());
-    let logs: Vec<_> = info
-        .nodes
-        .iter()
-        .take(100)
-        .map(|node| record::last_lines(dir, node))
-        .collect();
+    let verdict = record::for_display(info, &verdict)?;
+    let logs = record::read_timed_logs(dir, &info.nodes[..info.nodes.len().min(100)]);
     let colours = record::colours();
     let report = RunReport {
         futures: &[],
-        info: &info,
+        info,
         verdict: &verdict.once().verdict,
         history: &index.nemesis,
         messages: None,
@@ -213,15 +204,20 @@ pub(super) struct OperationLane {
 pub(super) struct Timeline {
     pub index: JournalIndex,
     pub lanes: Vec<OperationLane>,
+    pub info: RunInfo,
+    /// Collected for the first filter.
+    pub words: OnceLock<OperationWords>,
 }
 
 impl Timeline {
-    /// Indexes a history that has this number of `clients` (0 if unknown). Reports its progress by
-    /// updating `bytes_read`.
-    pub(super) fn read(path: &Path, clients: usize, bytes_read: &AtomicU64) -> io::Result<Self> {
+    /// Indexes a run's history. Reports its progress by updating `bytes_read`.
+    pub(super) fn read(path: &Path, info: RunInfo, bytes_read: &AtomicU64) -> io::Result<Self> {
         let input = BufReader::with_capacity(1 << 18, File::open(path)?);
         let index = JournalIndex::read(input, |at| bytes_read.store(at, Ordering::Relaxed))?;
-        let count = lane_count(clients, index.entries.iter().map(|entry| entry.process));
+        let count = lane_count(
+            info.clients,
+            index.entries.iter().map(|entry| entry.process),
+        );
         let count = usize::try_from(count).unwrap_or(1);
         let mut lanes: Vec<OperationLane> = std::iter::repeat_with(OperationLane::default)
             .take(count)
@@ -233,7 +229,12 @@ impl Timeline {
                 lane.max_ends.push(before.max(entry.until));
             }
         }
-        Ok(Self { index, lanes })
+        Ok(Self {
+            index,
+            lanes,
+            info,
+            words: OnceLock::new(),
+        })
     }
 
     pub(super) fn lane_number(&self, entry: &IndexedOperation) -> u64 {
@@ -283,10 +284,18 @@ pub(super) mod tests {
         file
     }
 
+    pub(in super::super) fn read_timeline(file: &Path, clients: usize) -> Timeline {
+        let info = RunInfo {
+            clients,
+            ..RunInfo::default()
+        };
+        Timeline::read(file, info, &AtomicU64::new(0)).unwrap()
+    }
+
     #[test]
     fn clients_share_the_lanes_that_there_are() {
         let file = history(20);
-        let timeline = |clients| Timeline::read(file.path(), clients, &AtomicU64::new(0)).unwrap();
+        let timeline = |clients| read_timeline(file.path(), clients);
         let four = timeline(4);
         assert_eq!((four.lanes.len(), four.index.end), (4, 20_000));
         let lanes = four.lanes.iter().map(|lane| lane.ids.len());

@@ -9,9 +9,10 @@ use tokio::task::JoinHandle;
 use tribunal_results::run::RunDir;
 
 use crate::judge::LiveCheckProcess;
+use crate::record;
 
 #[derive(Default)]
-pub(super) struct LiveChecks(Mutex<HashMap<PathBuf, Weak<LiveCheck>>>);
+pub(super) struct LiveChecks(Mutex<HashMap<(PathBuf, u64), Weak<LiveCheck>>>);
 
 /// The streaming check of one run in progress. Viewers share it, and it stops when the last of them
 /// drops its reference.
@@ -21,16 +22,18 @@ pub(super) struct LiveCheck {
 }
 
 impl LiveChecks {
-    /// Returns the check of this run, and starts it if necessary. Must be called in a tokio runtime.
-    pub(super) fn get_or_start(&self, dir: &RunDir) -> Arc<LiveCheck> {
+    /// Returns the check of the run's history with this inode, and starts it if necessary. Must be called
+    /// in a tokio runtime.
+    pub(super) fn get_or_start(&self, dir: &RunDir, inode: u64) -> Arc<LiveCheck> {
         let mut checks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         // The map holds weak references, so that it does not keep a check alive.
         checks.retain(|_, check| check.strong_count() > 0);
-        if let Some(check) = checks.get(dir.path()).and_then(Weak::upgrade) {
+        let key = (dir.path().to_owned(), inode);
+        if let Some(check) = checks.get(&key).and_then(Weak::upgrade) {
             return check;
         }
         let check = Arc::new(LiveCheck::start(dir));
-        checks.insert(dir.path().to_owned(), Arc::downgrade(&check));
+        checks.insert(key, Arc::downgrade(&check));
         check
     }
 }
@@ -41,6 +44,7 @@ impl LiveCheck {
     fn start(dir: &RunDir) -> Self {
         let (sender, found) = watch::channel(None);
         let has_plan = dir.plan().exists();
+        let info = record::read_json(&dir.info()).unwrap_or_default();
         let path = dir.path().to_owned();
         let task = tokio::spawn(async move {
             if !has_plan {
@@ -58,7 +62,7 @@ impl LiveCheck {
                     Some(listed) => listed.anomaly.sentence,
                     None => verdict.summary,
                 };
-                sender.send_replace(Some(description));
+                sender.send_replace(Some(record::without_key_suffix(&info, &description).into()));
             }
         });
         Self { found, task }

@@ -15,8 +15,9 @@
 //! | `failures` | recent failures |
 //! | `searches` | the list of searches, and their reports |
 //! | `run` | a run and its files |
-//! | `operations`, `indexes` | all operations of a run, fetched as they come into view |
-//! | `live`, `live_checks` | a run in progress, and its streaming check |
+//! | `saved_page` | the report of a run or a search, with links to the other pages |
+//! | `operations`, `indexes`, `words` | all operations of a run, fetched as they come into view, and filtered |
+//! | `live`, `live_status`, `live_checks` | a run in progress, what its history shows so far, and its streaming check |
 //! | `trends`, `chart` | the results of each test over time |
 //! | `compare` | two runs side by side |
 
@@ -27,11 +28,14 @@ mod indexes;
 mod list;
 mod live;
 mod live_checks;
+mod live_status;
 mod operations;
 mod run;
 mod run_cache;
+mod saved_page;
 mod searches;
 mod trends;
+mod words;
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -85,6 +89,10 @@ fn router(site: SharedServerState) -> Router {
         .route("/", get(list::show_run_list))
         .route("/style.css", get(serve_stylesheet))
         .route("/run/{suite}/{name}", get(run::show_run))
+        .route(
+            "/run/{suite}/{name}/file/report.html",
+            get(run::serve_report),
+        )
         .route("/run/{suite}/{name}/file/{*path}", get(run::serve_run_file))
         .route("/live.js", get(live::serve_live_script))
         .route("/run/{suite}/{name}/live", get(live::show_live_run))

@@ -12,17 +12,18 @@ use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use serde::{Deserialize, Serialize};
-use tribunal_results::history::event::EventType;
+use tribunal_results::Nanos;
 use tribunal_results::history::journal::index::{IndexedOperation, JournalIndex};
 use tribunal_results::report::window::{
     self, SCRIPTS, TimelineOperation, TimelineWindow, kind_number,
 };
 use tribunal_results::run::RunDir;
-use tribunal_results::{Nanos, OperationKind};
 
 use super::indexes::{self, OperationLane, OperationsIndex, Timeline};
 use super::run_cache::RunOverview;
+use super::words::OperationWords;
 use super::{PageError, SharedServerState, html_response, run, run_blocking, text_response};
+use crate::record::without_key_suffix;
 
 #[derive(Template)]
 #[template(path = "serve/operations.html")]
@@ -58,8 +59,8 @@ async fn load_index(
     suite: String,
     name: String,
 ) -> Result<Result<(RunDir, Arc<OperationsIndex>), Response>, PageError> {
-    let (dir, run) = run::find_run_async(Arc::clone(site), suite, name).await?;
-    Ok(match site.indexes.get_or_wait(&dir, &run).await? {
+    let (dir, _) = run::find_run_async(Arc::clone(site), suite, name).await?;
+    Ok(match site.indexes.get_or_wait(&dir).await? {
         indexes::IndexState::Ready(loaded) => Ok((dir, loaded)),
         indexes::IndexState::Reading(read, total) => {
             let progress = Json(serde_json::json!({"read": read, "of": total}));
@@ -115,24 +116,24 @@ pub(super) async fn serve_window(
     }
     match load_index(&site, suite, name).await? {
         Ok((dir, loaded)) => {
-            let answer = run_blocking(move || Ok(build_window(&dir, &loaded, &query))).await?;
+            let answer = run_blocking(move || build_window(&dir, &loaded, &query)).await?;
             Ok(Json(answer).into_response())
         }
         Err(progress) => Ok(progress),
     }
 }
 
-fn build_window(dir: &RunDir, loaded: &OperationsIndex, query: &WindowQuery) -> WindowResponse {
+fn build_window(
+    dir: &RunDir,
+    loaded: &OperationsIndex,
+    query: &WindowQuery,
+) -> Result<WindowResponse, PageError> {
     let timeline = &loaded.timeline;
     let index = &timeline.index;
-    let filter = OperationFilter::parse(&query.filter, index);
-    let found = (!filter.is_empty()).then(|| {
-        index
-            .entries
-            .iter()
-            .filter(|entry| filter.matches(entry))
-            .count()
-    });
+    let file = File::open(dir.history()).map_err(|e| PageError::Failed(e.to_string()))?;
+    let filter = OperationFilter::new(&query.filter, timeline, &file);
+    let found =
+        (filter.0.as_ref()).map(|matches| matches.iter().filter(|is_match| **is_match).count());
     // Always include the operations of anomalies and the selected operation, even if others are
     // omitted.
     let mut pinned = loaded.pinned.clone();
@@ -146,16 +147,12 @@ fn build_window(dir: &RunDir, loaded: &OperationsIndex, query: &WindowQuery) -> 
     );
     // The description of each operation needs its own read from the history file, so descriptions
     // are left out if there are so many operations that some were omitted.
-    let file = if visible.thinned {
-        None
-    } else {
-        File::open(dir.history()).ok()
-    };
+    let file = (!visible.thinned).then_some(file);
     let entries = visible
         .places
         .iter()
         .filter_map(|place| index.entry(*place));
-    WindowResponse {
+    Ok(WindowResponse {
         from: query.from,
         to: query.to,
         thinned: visible.thinned,
@@ -163,7 +160,7 @@ fn build_window(dir: &RunDir, loaded: &OperationsIndex, query: &WindowQuery) -> 
         window: window::window(
             entries.map(|entry| timeline_operation(timeline, entry, file.as_ref())),
         ),
-    }
+    })
 }
 
 #[derive(Debug, Deserialize)]
@@ -202,48 +199,24 @@ const UNTHINNED_MAX: usize = 3_000;
 /// The approximate maximum of operations in a response.
 const SENT_MAX: usize = 60_000;
 
-/// A search filter. An operation passes if each search word matches its key, kind, process, node or
-/// outcome.
+/// For each operation, whether it matches; `None` without a filter.
 #[derive(Debug, Default)]
-struct OperationFilter(Vec<FilterTerm>);
-
-#[derive(Debug)]
-struct FilterTerm {
-    key: Option<u32>,
-    node: Option<u32>,
-    kind: Option<OperationKind>,
-    process: Option<u64>,
-    outcome: Option<u8>,
-}
+struct OperationFilter(Option<Vec<bool>>);
 
 impl OperationFilter {
-    fn parse(text: &str, index: &JournalIndex) -> Self {
-        let outcome = |word: &str| match EventType::from_name(word)? {
-            EventType::Invoke => None,
-            ended => Some(ended.outcome_number()),
+    fn new(text: &str, timeline: &Timeline, file: &File) -> Self {
+        let collect = || {
+            let entries = timeline.index.entries.iter();
+            OperationWords::collect(
+                entries.map(|entry| timeline_operation(timeline, entry, Some(file))),
+            )
         };
-        let words = text.split_whitespace().take(16).map(|word| FilterTerm {
-            key: index.keys.find(word),
-            node: index.nodes.find(word),
-            kind: OperationKind::from_name(word),
-            process: word.strip_prefix('p').and_then(|n| n.parse().ok()),
-            outcome: outcome(word),
-        });
-        Self(words.collect())
+        let find = || timeline.words.get_or_init(collect).find_matches(text);
+        Self((!text.is_empty()).then(find))
     }
 
-    fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    fn matches(&self, entry: &IndexedOperation) -> bool {
-        self.0.iter().all(|word| {
-            word.key == Some(entry.key)
-                || word.kind == Some(entry.kind)
-                || word.outcome == Some(entry.outcome)
-                || word.node == Some(entry.node)
-                || word.process == Some(entry.process)
-        })
+    fn matches(&self, place: u32) -> bool {
+        (self.0.as_ref()).is_none_or(|matches| matches.get(place as usize) == Some(&true))
     }
 }
 
@@ -264,7 +237,7 @@ fn visible_operations(
     filter: &OperationFilter,
     pinned: &[u32],
 ) -> VisibleOperations {
-    let Timeline { index, lanes } = timeline;
+    let Timeline { index, lanes, .. } = timeline;
     // Try to take all operations first, and give up as soon as there are too many.
     let mut selected = Vec::new();
     for lane in lanes {
@@ -312,7 +285,7 @@ fn overlapping_operations<'a>(
     let ids = lane.ids.get(first..).unwrap_or_default().iter();
     ids.filter_map(|id| Some((*id, index.entry(*id)?)))
         .take_while(move |(_, entry)| entry.from <= to)
-        .filter(move |(_, entry)| entry.until >= from && filter.matches(entry))
+        .filter(move |(id, entry)| entry.until >= from && filter.matches(*id))
         .map(|(id, _)| id)
 }
 
@@ -359,7 +332,17 @@ fn timeline_operation<'a>(
 ) -> TimelineOperation<'a> {
     let (index, kind) = (&timeline.index, entry.kind.name());
     let key = index.keys.name(entry.key);
-    let mut drawn = TimelineOperation {
+    let described = match file.and_then(|file| entry.read(file)) {
+        Some((operation, usage, outcome)) => {
+            TimelineOperation::describe(&operation, &usage, &outcome)
+        }
+        None => TimelineOperation {
+            asked: format!("{kind} {key}").trim_end().to_owned().into(),
+            ..TimelineOperation::default()
+        },
+    };
+    let show = |text: &str| without_key_suffix(&timeline.info, text).into_owned().into();
+    TimelineOperation {
         index: entry.index,
         returned: (entry.returned > 0).then_some(entry.returned),
         from: entry.from,
@@ -369,61 +352,42 @@ fn timeline_operation<'a>(
         lane: timeline.lane_number(entry),
         process: entry.process,
         node: index.nodes.name(entry.node).into(),
-        key: key.into(),
-        asked: format!("{kind} {key}").trim_end().to_owned().into(),
-        ..TimelineOperation::default()
-    };
-    if let Some(file) = file
-        && let Some((operation, outcome)) = entry.read(file)
-    {
-        drawn.asked = entry.read_usage(file).label(&operation).into();
-        if let Some(outcome) = outcome {
-            drawn.ended = outcome.to_string().into();
-            let reason = outcome.reason().map(|reason| reason.text.clone());
-            drawn.reason = reason.unwrap_or_default().into();
-        }
+        key: show(key),
+        asked: show(&described.asked),
+        ended: show(&described.ended),
+        reason: show(&described.reason),
     }
-    drawn
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::indexes::tests::history;
+    use super::super::indexes::tests::{history, read_timeline};
     use super::*;
-    use std::sync::atomic::AtomicU64;
 
     fn timeline(operations: u64) -> (tempfile::NamedTempFile, Timeline) {
         let file = history(operations);
-        let timeline = Timeline::read(file.path(), 4, &AtomicU64::new(0)).unwrap();
+        let timeline = read_timeline(file.path(), 4);
         (file, timeline)
-    }
-
-    fn places(timeline: &Timeline, span: (Nanos, Nanos), filter: &str) -> Vec<u32> {
-        visible_operations(
-            timeline,
-            span,
-            1_000,
-            &OperationFilter::parse(filter, &timeline.index),
-            &[],
-        )
-        .places
     }
 
     #[test]
     fn operations_are_selected_by_interval_and_filter() {
-        let (_file, timeline) = timeline(100);
-        assert_eq!(places(&timeline, (3_400, 5_200), ""), [2, 3, 4]);
-        assert_eq!(places(&timeline, (3_501, 3_999), ""), [] as [u32; 0]);
-        assert_eq!(places(&timeline, (0, u64::MAX), "k3 fail"), [] as [u32; 0]);
-        assert_eq!(
-            places(&timeline, (0, 30_000), "k4 fail write n1"),
-            [4, 14, 24]
-        );
-        assert_eq!(
-            places(&timeline, (0, 30_000), "p0"),
-            [0, 4, 8, 12, 16, 24, 28]
-        );
-        assert_eq!(places(&timeline, (0, 30_000), "nonsense"), [] as [u32; 0]);
+        let (file, timeline) = timeline(100);
+        let cases: [(_, _, &[u32]); 8] = [
+            ((3_400, 5_200), "", &[2, 3, 4]),
+            ((3_501, 3_999), "", &[]),
+            ((0, u64::MAX), "k3 fail", &[]),
+            ((0, 30_000), "k4 fail write n1", &[4, 14, 24]),
+            ((0, 30_000), "K4, failed", &[4, 14, 24]),
+            ((0, 30_000), "P0", &[0, 4, 8, 12, 16, 24, 28]),
+            ((0, u64::MAX), "42", &[42]),
+            ((0, 30_000), "nonsense", &[]),
+        ];
+        for (span, text, expected) in cases {
+            let filter = OperationFilter::new(text, &timeline, file.as_file());
+            let visible = visible_operations(&timeline, span, 1_000, &filter, &[]);
+            assert_eq!(visible.places, expected, "{text}");
+        }
     }
 
     #[test]
@@ -476,7 +440,10 @@ mod tests {
             ("write k2 = 2", "")
         );
         assert_eq!(of(4).ended, "failed (unspecified)");
-        assert_eq!((of(19).returned, of(19).ended.as_ref()), (None, ""));
+        assert_eq!(
+            (of(19).returned, of(19).ended.as_ref()),
+            (None, "unknown (open)")
+        );
         assert_eq!(
             timeline_operation(&timeline, timeline.index.entry(2).unwrap(), None).asked,
             "write k2"

@@ -6,21 +6,23 @@ use std::sync::Arc;
 use askama::Template;
 use axum::extract::{Path as Segments, Request, State};
 use axum::http::{HeaderValue, header};
-use axum::response::{IntoResponse as _, Response};
+use axum::response::{IntoResponse as _, Redirect, Response};
 use tower_http::services::ServeFile;
 use tribunal_results::report::text::count;
-use tribunal_results::run::RunDir;
+use tribunal_results::run::{RunDir, quoted};
 use tribunal_targets::custom::http::fill::percent_encode;
 use walkdir::WalkDir;
 
 use super::run_cache::{RunId, RunOverview, is_plain_name};
-use super::{PageError, SharedServerState, html_response, run_blocking, trends};
+use super::{
+    PageError, SharedServerState, html_response, live_status, run_blocking, saved_page, trends,
+};
 
 /// Maximum number of files that are listed.
 const FILES_MAX: usize = 500;
 /// Levels of subdirectories that are listed.
 const DEPTH_MAX: usize = 5;
-/// The content security policy for all files but the report: it forbids everything.
+/// The content security policy for the files of a run: it forbids everything.
 const SANDBOX_POLICY: &str = "default-src 'none'; sandbox";
 
 struct RunFile {
@@ -35,7 +37,8 @@ struct RunFile {
 struct RunPage {
     run: Arc<RunOverview>,
     trend: String,
-    has_report: bool,
+    /// The run's directory, as a word of a command.
+    directory: String,
     has_history: bool,
     total: [String; 3],
     files: Vec<RunFile>,
@@ -68,19 +71,19 @@ pub(super) async fn show_run(
 ) -> Result<Response, PageError> {
     let page = run_blocking(move || {
         let (dir, run) = find_run(&site, suite, name)?;
-        Ok(build_run_page(&dir, run))
+        build_run_page(&dir, run)
     });
     html_response(&page.await?)
 }
 
-fn build_run_page(dir: &RunDir, run: Arc<RunOverview>) -> RunPage {
+fn build_run_page(dir: &RunDir, run: Arc<RunOverview>) -> Result<RunPage, PageError> {
     let mut files = list_files(dir.path());
     let cut = files.len() > FILES_MAX;
     files.truncate(FILES_MAX);
-    let total = run.verdict.evidence.total;
-    RunPage {
+    let total = live_status::count_outcomes(dir, &run)?;
+    Ok(RunPage {
         trend: trends::trend_url(&run.info.suite, &run.info.plan),
-        has_report: dir.report().exists(),
+        directory: quoted(&dir.path().display().to_string()),
         has_history: dir.history().exists(),
         total: [total.ok, total.fail, total.info].map(count),
         files: files
@@ -89,7 +92,7 @@ fn build_run_page(dir: &RunDir, run: Arc<RunOverview>) -> RunPage {
             .collect(),
         run,
         cut,
-    }
+    })
 }
 
 /// Lists the files below a directory with their sizes, sorted and without links. Returns up to one
@@ -131,6 +134,7 @@ fn describe_file(name: &str) -> &'static str {
         "messages.jsonl" => "the messages between nodes",
         "requests.jsonl" => "the requests of clients and nodes",
         "verdict.json" => "the verdict",
+        "fixed.json" => "the proof that its failure was fixed later",
         "run.json" => "the settings and the machine",
         "plan.yaml" => "a suite that repeats the run",
         "replay.yaml" => "a suite with the executed faults",
@@ -152,42 +156,46 @@ pub(super) fn format_size(bytes: u64) -> String {
     }
 }
 
-/// Serves `/run/SUITE/NAME/file/PATH`: a file of the run, unchanged. Only the report is served as
-/// HTML.
+/// Serves `/run/SUITE/NAME/file/report.html`, or leads to the page that a run without a report has.
+pub(super) async fn serve_report(
+    State(site): State<SharedServerState>,
+    Segments((suite, name)): Segments<(String, String)>,
+) -> Result<Response, PageError> {
+    run_blocking(move || {
+        let (dir, run) = find_run(&site, suite, name)?;
+        if !run.has_report {
+            return Ok(Redirect::to(&run.main_page().1).into_response());
+        }
+        let file = resolve_inside(&dir, "report.html")
+            .ok_or_else(|| PageError::NotFound("the run has no report".into()))?;
+        // The report has its own policy, which forbids network access.
+        saved_page::serve(&file, Some(&run.id), "frame-ancestors 'none'")
+    })
+    .await
+}
+
+/// Serves `/run/SUITE/NAME/file/PATH`: a file of the run, unchanged. Nodes control what their files
+/// contain, so it is always plain text.
 pub(super) async fn serve_run_file(
     State(site): State<SharedServerState>,
     Segments((suite, name, path)): Segments<(String, String, String)>,
     request: Request,
 ) -> Result<Response, PageError> {
-    let is_report = path == "report.html";
     let path = run_blocking(move || {
         let (dir, _) = find_run(&site, suite, name)?;
         resolve_inside(&dir, &path)
             .ok_or_else(|| PageError::NotFound(format!("the run has no file {path}")))
     });
-    let path = path.await?;
-    // Nodes control what their files contain, so those are always served as plain text.
-    let kind = if is_report {
-        "text/html; charset=utf-8"
-    } else {
-        "text/plain; charset=utf-8"
-    };
-    let served = ServeFile::new(path).try_call(request).await;
+    let served = ServeFile::new(path.await?).try_call(request).await;
     let mut response = served
         .map_err(|e| PageError::Failed(e.to_string()))?
         .into_response();
-    let headers = response.headers_mut();
-    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
-    // The report has its own policy, which forbids network access.
-    let policy = if is_report {
-        "frame-ancestors 'none'"
-    } else {
-        SANDBOX_POLICY
-    };
-    headers.insert(
-        header::CONTENT_SECURITY_POLICY,
-        HeaderValue::from_static(policy),
-    );
+    for (name, value) in [
+        (header::CONTENT_TYPE, "text/plain; charset=utf-8"),
+        (header::CONTENT_SECURITY_POLICY, SANDBOX_POLICY),
+    ] {
+        (response.headers_mut()).insert(name, HeaderValue::from_static(value));
+    }
     Ok(response)
 }
 

@@ -16,7 +16,9 @@ use tribunal_results::verdict::gap::{Gap, list_gaps};
 use tribunal_results::verdict::{OutcomeCounts, RecoveryTimes};
 use tribunal_targets::custom::http::fill::percent_encode;
 
+use crate::campaign::fix_verdict::FixVerdict;
 use crate::program::lock;
+use crate::record;
 use crate::run::leftovers;
 
 pub(super) const RUNS_MAX: usize = 100_000;
@@ -63,6 +65,9 @@ pub(super) struct RunOverview {
     pub info: PartialRunInfo,
     /// Empty as long as there is no verdict.
     pub verdict: PartialVerdict,
+    pub has_report: bool,
+    /// Says how its failure has been proved fixed since.
+    pub fix: Option<String>,
 }
 
 impl RunOverview {
@@ -75,6 +80,16 @@ impl RunOverview {
             .and_then(|it| Path::new(it).parent());
         self.class
             .filter(|_| !self.is_on && !suite_folder.is_some_and(|it| it.ends_with(SEARCHES)))
+    }
+
+    /// The name and the address of the page that says most about it.
+    pub(super) fn main_page(&self) -> (&'static str, String) {
+        let (name, page) = match (self.is_on, self.has_report) {
+            (true, _) => ("live", "/live"),
+            (false, true) => ("report", "/file/report.html"),
+            (false, false) => ("summary", ""),
+        };
+        (name, format!("/run/{}{page}", self.id.path()))
     }
 
     /// A result class, `running` or `unreadable`.
@@ -162,8 +177,8 @@ pub(super) struct PartialEvidence {
     pub recoveries: BTreeMap<String, RecoveryTimes>,
 }
 
-/// The modification time and length of `run.json` and `verdict.json`.
-type RunFileStamps = [Option<(SystemTime, u64)>; 2];
+/// The modification time and length of each file from which an overview is made.
+type RunFileStamps = [Option<(SystemTime, u64)>; 4];
 
 struct CachedRun {
     stamp: RunFileStamps,
@@ -295,7 +310,13 @@ fn list_run_ids(out: &Path) -> Vec<RunId> {
 
 fn file_stamps(dir: &RunDir) -> RunFileStamps {
     let stamp_of = |file: Metadata| Some((file.modified().ok()?, file.len()));
-    [dir.info(), dir.verdict()].map(|path| fs::metadata(path).ok().and_then(stamp_of))
+    [
+        dir.info(),
+        dir.verdict(),
+        dir.report(),
+        record::fix_file(dir),
+    ]
+    .map(|path| fs::metadata(path).ok().and_then(stamp_of))
 }
 
 fn read_run(id: &RunId, dir: &RunDir) -> RunOverview {
@@ -324,6 +345,9 @@ fn read_run(id: &RunId, dir: &RunDir) -> RunOverview {
         is_on,
         info,
         verdict,
+        has_report: dir.report().exists(),
+        fix: read_json(&record::fix_file(dir))
+            .map(|fix: FixVerdict| clip(&fix.describe(), TEXT_MAX).into_owned()),
     }
 }
 

@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 
 use askama::Template;
 use axum::extract::{Path as Segments, State};
-use axum::http::{HeaderValue, header};
 use axum::response::{Redirect, Response};
 use serde::Deserialize;
 use tribunal_results::ResultClass;
@@ -13,7 +12,7 @@ use tribunal_results::report::text::sign;
 use tribunal_targets::custom::http::fill::percent_encode;
 
 use super::run_cache::{BYTES_MAX, RunId, SEARCHES, is_plain_name, read_json};
-use super::{PageError, SharedServerState, html_response, run_blocking, text_response};
+use super::{PageError, SharedServerState, html_response, run_blocking, saved_page};
 
 const SEARCHES_MAX: usize = 200;
 const REPORT_POLICY: &str =
@@ -81,14 +80,8 @@ pub(super) async fn serve_search_report(
 ) -> Result<Response, PageError> {
     run_blocking(move || {
         let file = find_file(site.run_cache.out_dir(), &format!("{name}.html"));
-        let page = file.and_then(|it| fs::read_to_string(it).ok());
-        let page = page.ok_or_else(|| PageError::NotFound("there is no such search".into()))?;
-        let mut response = text_response("text/html; charset=utf-8", page);
-        response.headers_mut().insert(
-            header::CONTENT_SECURITY_POLICY,
-            HeaderValue::from_static(REPORT_POLICY),
-        );
-        Ok(response)
+        let file = file.ok_or_else(|| PageError::NotFound("there is no such search".into()))?;
+        saved_page::serve(&file, None, REPORT_POLICY)
     })
     .await
 }

@@ -48,29 +48,31 @@ function show(news) {
   byId("rate").textContent = whole ? number(whole[0] + whole[1] + whole[2]) : "–";
   byId("elapsed").textContent = `${seconds(news.time)} recorded`;
   const left = news.of === null ? null : Math.max(news.of - news.time, 0);
-  byId("left").textContent = news.over ? "over" : left === null ? "unknown" : left > 0 ? seconds(left) : "settling";
+  byId("left").textContent = left === null ? "unknown" : left > 0 ? seconds(left) : "settling";
   drawSeconds(news);
   const nodes = Object.entries(news.nodes).map(([name, state]) => {
     const leads = news.leaders.includes(name) ? " ★ leader" : "";
-    return listItem(`state ${state}`, `${name} ${state}${leads}`);
+    const label = news.frozen.includes(name) ? byId("nodes").dataset.frozen : state;
+    return listItem(`state ${state}`, `${name} ${label}${leads}`);
   });
   byId("nodes").replaceChildren(...nodes);
   const faults = Object.values(news.faults).map((what) => listItem("state fault", what));
   byId("faults").replaceChildren(...(faults.length ? faults : [listItem("muted", "none")]));
   byId("injected").textContent = `${number(news.injected)} injected so far`;
-  // The verdict comes at the end, but a contradiction is shown as soon as it is found.
-  const isFound = !news.over && news.found;
-  byId("class").className = `badge ${isFound ? "violation" : news.class}`;
+  // The verdict comes at the end, but an anomaly is shown as soon as it is found.
+  byId("class").className = `badge ${news.found ? "violation" : news.class}`;
   byId("class").replaceChildren(element("b", {}, news.sign), ` ${news.class}`);
-  byId("reason").textContent = isFound ? "contradiction found" : news.reason;
+  byId("reason").textContent = news.found ? "anomaly found" : news.reason;
   const claim = news.claim || news.found;
   if (claim) byId("claim").textContent = claim;
-  byId("outcome").hidden = !news.over;
 }
 
 const source = new EventSource(`${byId("live").dataset.run}/events`);
 source.addEventListener("news", (event) => {
   const news = JSON.parse(event.data);
-  show(news);
-  if (news.over) source.close();
+  byId("lost").hidden = true;
+  if (!news.over) return show(news);
+  source.close();
+  location.replace(news.next_page);
 });
+source.addEventListener("error", () => { byId("lost").hidden = false; });

@@ -22,10 +22,9 @@ async function fetchFrame(base, onProgress) {
 }
 
 class FetchedTimeline extends Timeline {
-  constructor(record, view, canvas, overview, base) {
+  constructor(record, view, canvas, overview, base, total) {
     super(record, view, canvas, overview);
-    Object.assign(this, { base, filter: "", loaded: null, loading: false, failed: null, fetches: 0 });
-    this.missing = () => {};
+    Object.assign(this, { base, total, loaded: null, loading: false, failed: null, fetches: 0 });
     this.held = () => {};
     view.drawings.push(() => this.need());
   }
@@ -50,18 +49,20 @@ class FetchedTimeline extends Timeline {
     });
   }
 
-  async load() {
+  // `op` names a call that is needed, whatever the filter and the resolution.
+  async load(op = this.record.calls.index[this.selected]) {
     this.loading = true;
     try {
       const { view, filter } = this, width = view.to - view.from;
       const from = Math.max(Math.floor(view.from - width), 0), to = Math.min(Math.ceil(view.to + width), view.end);
       const each = width / this.pixels, pixels = Math.ceil((to - from) / each);
       const asked = new URLSearchParams({ from, to, pixels, filter });
-      if (this.selected !== null) asked.set("op", this.record.calls.index[this.selected]);
+      if (op !== undefined) asked.set("op", op);
       const window = await fetchJson(`${this.base}/window.json?${asked}`);
       if (!window?.calls) throw new Error("the index is gone; load the page again");
       this.hold(window);
       this.loaded = { from, to, each, thinned: window.thinned, filter, found: window.found };
+      if (filter === this.filter) this.found = window.found;
       this.fetches++;
       this.held();
     } finally {
@@ -81,18 +82,26 @@ class FetchedTimeline extends Timeline {
     this.selected = record.calls.index[id] === selected ? id : null;
   }
 
-  // Shows the call whose invocation is the event of that index, once it is fetched.
-  open(index) {
-    this.fetchCall(index).then(async (one) => {
-      if (!one) return this.missing(index);
-      const { start, end } = one.calls, room = Math.max((end[0] - start[0]) * 1.5, 1e6);
-      this.view.show(start[0] - room, Math.min(end[0], start[0] + 1e9) + room);
-      while (this.loading) await new Promise(requestAnimationFrame);
-      await this.load();
-      const id = firstFrom(this.record.calls.index, index);
-      if (this.record.calls.index[id] === index) this.select(id);
-    });
+  setFilter(filter) {
+    this.found = filter === this.loaded?.filter ? this.loaded.found : null;
+    this.filter = filter;
+    this.view.redraw();
+  }
+
+  async open(index, keepsView) {
+    const one = await this.fetchCall(index);
+    if (!one) return false;
+    if (!keepsView) this.showCall(one.calls.start[0], one.calls.end[0]);
+    while (this.loading) await new Promise(requestAnimationFrame);
+    await this.load(index);
+    const id = firstFrom(this.record.calls.index, index);
+    if (this.record.calls.index[id] === index) this.select(id);
     return true;
+  }
+
+  async fetchDetails(id) {
+    const one = await this.fetchCall(this.record.calls.index[id]);
+    return one && [one, 0];
   }
 
   // A record that holds one call with all its texts.
@@ -102,56 +111,14 @@ class FetchedTimeline extends Timeline {
   }
 }
 
-function listenToWords(timeline) {
-  const input = byId("filter");
-  let waiting;
-  const apply = () => {
-    timeline.filter = input.value.trim();
-    timeline.view.redraw();
-  };
-  input.addEventListener("input", () => {
-    clearTimeout(waiting);
-    waiting = setTimeout(apply, 150);
-  });
-  input.addEventListener("keydown", (event) => {
-    if (event.key !== "Escape") return;
-    input.value = "";
-    apply();
-    byId("lanes").focus();
-  });
-}
-
-// Shows how many operations are fetched and match the filter.
-function showCounts(timeline, total) {
+// Shows how many operations are fetched.
+function showCounts({ loaded, failed, record, total }) {
   const number = (n) => n.toLocaleString("en");
-  const { loaded, failed, record } = timeline;
   byId("reading").hidden = !failed;
   if (failed) byId("reading").textContent = `Operations cannot be fetched: ${failed.message}`;
   if (!loaded) return;
   byId("shown").textContent = loaded.thinned ? `${number(total)} operations, as many drawn as the screen can tell apart`
     : `${number(record.calls.count)} of ${number(total)} operations fetched`;
-  if (loaded.found !== null) byId("matches").textContent = `${number(loaded.found)} of ${number(total)}`;
-  else if (/ of [\d,]+$/.test(byId("matches").textContent)) byId("matches").textContent = "";
-}
-
-function listenToPicks(timeline, tip) {
-  const { record, view } = timeline;
-  timeline.pointed = (id, note, event) => {
-    if (id === null) tip.show(event && note, event); else tip.showCall(record, id, event);
-  };
-  timeline.told = tellWhere;
-  let latest = null;
-  timeline.picked = async (id) => {
-    const box = byId("details"), index = id === null ? null : record.calls.index[id];
-    latest = index;
-    const address = id === null ? location.pathname + location.search : `#op=${index}`;
-    if (id !== null || location.hash.startsWith("#op=")) history.replaceState(null, "", address);
-    if (id === null) { box.hidden = true; return; }
-    const one = await timeline.fetchCall(index);
-    if (latest === index && one) showDetails(one, box, 0, () => timeline.select(null));
-    view.redraw();
-  };
-  timeline.missing = (index) => showMissing(byId("details"), index);
 }
 
 // Adds the leaders, stalls and faults of this run to the legend.
@@ -181,24 +148,9 @@ async function startOperations() {
   const record = layOut({ ...frame, calls: EMPTY, texts: [""] });
   byId("reading").hidden = true;
   showLegend(frame);
-  for (const id of ["tools", "timeline-view", "legend"]) byId(id).hidden = false;
-  const view = new View(record.end);
-  const timeline = new FetchedTimeline(record, view, byId("lanes"), byId("overview"), base);
-  timeline.held = () => showCounts(timeline, frame.total);
-  listenToPicks(timeline, new Tip());
-  listenToWords(timeline);
-  listenToKeys(timeline, view);
-  listenToButtons(timeline, view);
-  timeline.goTo(0);
-  openAt(timeline, byId("details"));
-  addEventListener("hashchange", () => openAt(timeline, byId("details")));
-  addEventListener("resize", () => view.redraw());
-  addEventListener("scroll", () => view.redraw(), { passive: true });
-  matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => {
-    colours = null;
-    view.redraw();
-  });
-  view.redraw();
+  const timeline = new FetchedTimeline(record, new View(record.end), byId("lanes"), byId("overview"), base, frame.total);
+  timeline.held = () => showCounts(timeline);
+  await startTimeline(timeline);
   window.operations = timeline;
 }
 

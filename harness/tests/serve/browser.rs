@@ -67,6 +67,7 @@ fn pan(browser: &mut Browser, site: &Site) -> (f64, f64, u64) {
     browser.press("+");
     let measured = browser.run(
         "(async () => {
+            focusTimeline();
             const work = [], original = window.requestAnimationFrame;
             window.requestAnimationFrame = (draw) => original((time) => {
                 const from = performance.now();
@@ -240,13 +241,13 @@ fn a_violation_is_told_before_the_run_ends() {
         // As it was before it was judged.
         let dir = out.join("a/latest").canonicalize().unwrap();
         std::fs::remove_file(dir.join("verdict.json")).unwrap();
+        std::fs::remove_file(dir.join("report.html")).unwrap();
         going_on(&dir);
         std::fs::rename(dir, out.join("a/01-x")).unwrap();
     });
     let mut browser = Browser::start(&program);
     let shown = "document.getElementById('claim').textContent.includes('both held lock')
-        && document.getElementById('reason').textContent === 'contradiction found'
-        && document.getElementById('outcome').hidden";
+        && document.getElementById('reason').textContent === 'anomaly found'";
     browser.visit(&site.origin(), "/run/a/01-x/live", shown);
     assert_eq!(browser.complaints(), Vec::<String>::new());
 }

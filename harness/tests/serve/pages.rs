@@ -268,6 +268,11 @@ fn a_run_that_goes_on_is_followed_to_its_end() {
         .find(|news| news["injected"] == 1)
         .unwrap();
     assert_eq!(second["faults"]["0"], "kill n1");
+    // A run replaces the history of its baseline.
+    fs::remove_file(dir.join("history.jsonl")).unwrap();
+    record(&dir, 5);
+    let mut later = std::iter::repeat_with(&mut next).take(30);
+    assert!(later.any(|news| news["total"]["ok"] == 5 && news["injected"] == 0));
     judge(&dir, "violation", "stale-read", &[]);
     let info = fs::read_to_string(dir.join("run.json")).unwrap();
     fs::write(
@@ -275,6 +280,7 @@ fn a_run_that_goes_on_is_followed_to_its_end() {
         info.replace("interrupted", "violation"),
     )
     .unwrap();
+    fs::write(dir.join("report.html"), "the report").unwrap();
     let last = std::iter::repeat_with(&mut next)
         .take(30)
         .find(|news| news["over"] == true)
@@ -324,7 +330,7 @@ fn trends_tell_rates_with_intervals_and_two_runs_are_compared() {
         "{two}"
     );
     assert!(
-        two.contains("2 took effect, recovered after 40.0 ms"),
+        two.contains("2 × kill · recovery: median 40.0 ms, max 90.0 ms"),
         "{two}"
     );
     // What came out otherwise is one step away, with how many runs came out how.

@@ -7,7 +7,7 @@ use syn::{Expr, ExprClosure, FnArg, Macro, Pat, PatIdent, Token};
 use super::{LAYERS, files_with_extension, root};
 
 /// Name a parameter after its type or its role instead.
-const PARAMETERS_NAMED_IT: usize = 1674;
+const PARAMETERS_NAMED_IT: usize = 1672;
 /// Pass the values one by one instead, or give them a struct.
 const DESTRUCTURED_TUPLE_PARAMETERS: usize = 224;
 

@@ -255,9 +255,8 @@ impl HistoryBuilder {
         }
         let state = ClientState::Outstanding(self.compacted.len() + self.history.calls.len());
         self.clients.set(process, state);
-        let open = || Reason::new("open", "the record ends before its completion");
         let outcome = self.open_outcomes.pop();
-        let outcome = outcome.unwrap_or_else(|| Outcome::Info(open()));
+        let outcome = outcome.unwrap_or_else(|| Outcome::Info(Reason::open()));
         let call = Call {
             process,
             node,

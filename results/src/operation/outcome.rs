@@ -156,6 +156,11 @@ impl Reason {
     pub(crate) fn unspecified() -> Self {
         Self::new("unspecified", "")
     }
+
+    /// Why a call without a completion is indeterminate.
+    pub(crate) fn open() -> Self {
+        Self::new("open", "the record ends before its completion")
+    }
 }
 
 impl fmt::Display for Reason {

@@ -91,6 +91,9 @@ pub struct Account {
     /// The time in which log lines may belong to it.
     pub span: (Nanos, Nanos),
     pub entries: Vec<AccountEntry>,
+    /// When the anomaly showed, which all logs mark.
+    #[serde(default)]
+    pub anomaly_time: Option<Nanos>,
 }
 
 /// The time that an account covers.
@@ -169,6 +172,9 @@ impl Account {
             summary: summarize_losses(verdict, history),
             span: (period.start.saturating_sub(LEAD_TIME), period.end),
             entries,
+            anomaly_time: [anomaly.shown_at(history), period.end]
+                .into_iter()
+                .find(|time| *time != UNKNOWN_TIME),
         };
         account.add(summarize_changes(history, period.start, period.end));
         account
@@ -229,10 +235,8 @@ impl Account {
                 .filter(|it| it.kind == EntryKind::Call)
                 .cloned(),
         );
-        lines.extend(
-            (self.span.1 > 0)
-                .then(|| AccountEntry::new(self.span.1, EntryKind::Anomaly, None, "anomaly 1")),
-        );
+        let mark = |time| AccountEntry::new(time, EntryKind::Anomaly, None, "anomaly 1");
+        lines.extend(self.anomaly_time.map(mark));
         lines.sort_by_key(|it| it.time);
         lines
     }

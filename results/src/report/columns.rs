@@ -14,8 +14,10 @@ use serde::Serialize;
 use serde_json::{Value as Json, json};
 
 use super::contradiction::{anomaly_calls, anomaly_span};
+use super::faults::{describe_effect, format_fault_range};
 use super::holds::AnomalyHolds;
-use super::logs::{self, NodeLogLines};
+use super::logs::{self, TimedLog};
+use super::nodes::{FROZEN, find_freezes};
 use super::performance::{self, PerformanceSeries};
 use super::text::clip;
 use super::transmissions::{self, TransmissionColumns};
@@ -23,7 +25,8 @@ use super::{NODE_MAX, ReportError, RunReport, TEXT_MAX};
 use crate::assertion::AssertionLine;
 use crate::history::fault::{FaultSpan, LeaderEvent, MachineStall, NodeEvent};
 use crate::history::journal::index::NameInterner;
-use crate::{Anomaly, Call, History, Nanos, OperationKind, Verdict};
+use crate::history::usage::CallUsage;
+use crate::{Anomaly, Call, History, Nanos, Operation, OperationKind, Outcome, Verdict};
 
 const CALLS_MAX: usize = 200_000;
 /// The maximum size of the embedded data, in bytes of base64.
@@ -37,6 +40,10 @@ const SDK_METADATA_FIELDS: [&str; 2] = ["antithesis_sdk", "antithesis_guidance"]
 const MARKED_CALLS_MAX: usize = 1_000;
 /// The maximum number of embedded links per fault.
 const LINKS_MAX: usize = 100;
+/// The names of the outcomes, by their numbers.
+const OUTCOMES: [&str; 3] = ["ok", "fail", "info"];
+/// What separates words for a filter, besides white space.
+const WORD_SEPARATORS: &str = ",:()[]{}\"";
 
 /// The maximum number of lanes (rows of operations) in the timeline. If there are more clients,
 /// several share a lane.
@@ -71,6 +78,36 @@ pub struct TimelineOperation<'a> {
     pub reason: Cow<'a, str>,
 }
 
+impl TimelineOperation<'_> {
+    /// Sets only `asked`, `ended` and `reason`.
+    pub fn describe(operation: &Operation, usage: &CallUsage, outcome: &Outcome) -> Self {
+        let reason = outcome.reason().map(|reason| reason.text.clone());
+        Self {
+            asked: usage.label(operation).into(),
+            ended: outcome.to_string().into(),
+            reason: reason.unwrap_or_default().into(),
+            ..Self::default()
+        }
+    }
+
+    /// The text in whose [words](split_words) a filter searches. `filterCalls` joins the same columns.
+    pub fn searched_text(&self) -> String {
+        let kinds = OperationKind::ALL.get(usize::from(self.kind));
+        let kind = kinds.map_or("", |kind| kind.name());
+        let outcome = OUTCOMES.get(usize::from(self.outcome)).unwrap_or(&"");
+        let texts = [&self.node, &self.key, &self.asked, &self.ended];
+        let texts = texts.map(|text| clip(text, TEXT_MAX)).join(" ");
+        format!("p{} {kind} {outcome} {texts}", self.process)
+    }
+}
+
+/// Splits a filter, or the text of an operation, into words in lower case.
+pub fn split_words(text: &str) -> impl Iterator<Item = String> {
+    text.split(|c: char| c.is_whitespace() || WORD_SEPARATORS.contains(c))
+        .filter(|word| !word.is_empty())
+        .map(str::to_lowercase)
+}
+
 pub(super) struct EmbeddedData {
     /// Base64 of compressed JSON.
     pub base64: String,
@@ -85,6 +122,7 @@ pub(super) struct PageData<'a> {
     lanes: u64,
     clients: usize,
     kinds: Vec<&'static str>,
+    separators: &'static str,
     texts: NameInterner,
     calls: CallColumns,
     faults: Vec<Json>,
@@ -95,7 +133,7 @@ pub(super) struct PageData<'a> {
     stalls: Vec<Json>,
     anomalies: Vec<Json>,
     series: &'a PerformanceSeries,
-    logs: &'a [NodeLogLines<'a>],
+    logs: &'a [TimedLog],
     #[serde(skip_serializing_if = "Option::is_none")]
     messages: Option<&'a TransmissionColumns<'a>>,
 }
@@ -220,7 +258,7 @@ pub(super) fn build_page_data<'a>(
     spans: &'a [FaultSpan],
     calls: &[&Call],
     series: &'a PerformanceSeries,
-    logs: &'a [NodeLogLines<'a>],
+    logs: &'a [TimedLog],
 ) -> PageData<'a> {
     let end = report.history.end().map_or(0, |stamp| stamp.time);
     let mut texts = NameInterner::default();
@@ -232,6 +270,7 @@ pub(super) fn build_page_data<'a>(
         lanes,
         clients: report.info.clients,
         kinds: OperationKind::ALL.map(OperationKind::name).to_vec(),
+        separators: WORD_SEPARATORS,
         texts,
         calls,
         faults: injected
@@ -280,7 +319,6 @@ fn encode_call_columns(
 /// Converts a call to the script's format. A call that never completed extends to the end of the
 /// record.
 fn timeline_operation<'a>(call: &'a Call, history: &History, lanes: u64) -> TimelineOperation<'a> {
-    let reason = call.outcome.reason().map_or("", |reason| &reason.text);
     let key = call.operation.key().map(ToString::to_string);
     TimelineOperation {
         index: call.invoked.index,
@@ -293,9 +331,7 @@ fn timeline_operation<'a>(call: &'a Call, history: &History, lanes: u64) -> Time
         process: call.process,
         node: call.node.as_deref().unwrap_or("").into(),
         key: key.unwrap_or_default().into(),
-        asked: history.usage(call).label(&call.operation).into(),
-        ended: call.outcome.to_string().into(),
-        reason: reason.into(),
+        ..TimelineOperation::describe(&call.operation, &history.usage(call), &call.outcome)
     }
 }
 
@@ -340,6 +376,8 @@ fn fault_json(report: &RunReport<'_>, span: &FaultSpan) -> Json {
         "to": span.to,
         "what": clip(&span.what, TEXT_MAX),
         "bit": span.bit,
+        "effect": describe_effect(span).0,
+        "range": format_fault_range(report, span),
         "links": links.collect::<Vec<_>>(),
         // Whether the fault blocks these links completely.
         "cuts": report.cutting.contains(&span.fault.as_str()),
@@ -348,9 +386,14 @@ fn fault_json(report: &RunReport<'_>, span: &FaultSpan) -> Json {
 
 fn node_states_json(report: &RunReport<'_>) -> Vec<Json> {
     let events = report.history.node_events().iter().take(STATES_MAX);
+    let freezes = find_freezes(report);
     let state = |(time, event): &(Nanos, NodeEvent)| {
         let (node, detail) = (clip(&event.node, TEXT_MAX), clip(&event.detail, TEXT_MAX));
-        json!({ "node": node, "time": time, "state": event.state, "detail": detail })
+        let state = match freezes.get(&*event.node) == Some(time) {
+            true => json!(FROZEN),
+            false => json!(event.state),
+        };
+        json!({ "node": node, "time": time, "state": state, "detail": detail })
     };
     events.map(state).collect()
 }
@@ -366,7 +409,10 @@ fn leaders_json(report: &RunReport<'_>) -> Vec<Json> {
 
 fn sdk_events_json(report: &RunReport<'_>) -> Vec<Json> {
     let lines = report.logs.iter().flat_map(|log| {
-        let lines = log.lines.iter().filter_map(|line| AssertionLine::of(line));
+        let lines = log
+            .lines
+            .iter()
+            .filter_map(|(_, line)| AssertionLine::of(line));
         lines.map(|line| (&log.node, line))
     });
     let notes = lines.flat_map(|(node, line)| {

@@ -7,10 +7,10 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
-use super::RunReport;
 use super::account::is_in_headline;
 use super::bands::{BAND_ROW, FaultBand, assign_band_rows, layout_fault_bands};
 use super::cycle;
+use super::faults::format_timeline_range;
 use super::holds::{AnomalyHolds, PermitCurve};
 use super::object::{self, LastAnswer};
 use super::orders::{self, OrdersDescription};
@@ -19,6 +19,7 @@ use super::scale::{
 };
 use super::text::{clip, instant};
 use super::totals::{self, TotalCurve};
+use super::{RunReport, TEXT_MAX};
 use crate::text::LOGGED_ERROR;
 use crate::text::output::strip_colours;
 use crate::verdict::proof::ProvenAnomaly;
@@ -31,8 +32,6 @@ const OBJECT_HISTORIES_MAX: usize = 3;
 const FACTS_MAX: usize = 20;
 /// The maximum number of characters shown of the sentence that describes an anomaly.
 const SENTENCE_MAX: usize = 1_000;
-/// The longest key in a title, in characters.
-const TITLE_MAX: usize = 48;
 /// The two layouts in which each anomaly is drawn: one for wide screens and one for phones.
 const LAYOUTS: [DrawingLayout; 2] = [
     DrawingLayout {
@@ -102,6 +101,11 @@ pub(super) struct AnomalyView<'a> {
 /// A drawing of the calls on an anomaly's object shortly before and after the anomaly.
 pub(super) struct ObjectStrip {
     pub key: String,
+    /// How many calls are drawn, and how many the object has.
+    pub shown: usize,
+    pub total: usize,
+    /// The anomaly's time range, for a link to the timeline.
+    pub range: String,
     pub drawings: Vec<AnomalyDrawing>,
     /// Each node's last answer; empty if fewer than two nodes answered.
     pub answers: Vec<LastAnswer>,
@@ -305,7 +309,10 @@ fn draw_object_history(
         drawings = smaller;
     }
     Some(ObjectStrip {
-        key: clip(&key.to_string(), TITLE_MAX).into_owned(),
+        key: clip(&key.to_string(), TEXT_MAX).into_owned(),
+        shown: drawings.first().map_or(0, |drawing| drawing.bars.len()),
+        total: object::count_calls(report, key),
+        range: format_timeline_range(anomaly.span.0, anomaly.span.1),
         drawings,
         answers: object::last_reads_by_node(report, key),
     })

@@ -9,14 +9,15 @@ use serde_json::Value;
 
 use super::account::{Account, AccountEntry, EntryKind};
 use super::contradiction::AnomalyView;
-use super::effects::{self, FaultEffect, IntervalPerformance};
+use super::effects;
+use super::faults::{EffectRow, FaultRow, effect_row, fault_row};
 use super::futures::{self, FutureCurve};
 use super::message_diagram::{self, MessageDiagram};
 use super::nodes::{self, NodeView};
 use super::performance::{self, KindLatency};
 use super::requests::{RequestDiagram, draw_diagrams};
 use super::text::{clip, count, duration, instant, listed, percent, run_evidence_line};
-use super::{ReportError, RunReport, claim, columns, common, contradiction, text};
+use super::{CELL_MAX, ReportError, RunReport, claim, columns, common, contradiction, text};
 use crate::history::request::RequestLog;
 use crate::verdict::active_faults::ActiveFaults;
 use crate::verdict::gap::Gap;
@@ -31,15 +32,13 @@ const CHECKERS_MAX: usize = 60;
 const FIGURES_MAX: usize = 30;
 /// The minimum number of anomalies that are expanded initially.
 const EXPANDED_MIN: usize = 3;
-/// The longest text in a table, in characters.
-const CELL_MAX: usize = 600;
 /// The maximum length of the plan, in characters.
 const PLAN_MAX: usize = 60_000;
 
 /// The style sheet of all pages.
 pub const STYLE: &str = include_str!("../../templates/report.css");
 /// The page's scripts, in dependency order.
-pub(super) const SCRIPTS: [&str; 9] = [
+pub(super) const SCRIPTS: [&str; 10] = [
     include_str!("../../templates/script/data.js"),
     include_str!("../../templates/script/view.js"),
     include_str!("../../templates/script/head.js"),
@@ -48,6 +47,7 @@ pub(super) const SCRIPTS: [&str; 9] = [
     include_str!("../../templates/script/messages.js"),
     include_str!("../../templates/script/charts.js"),
     include_str!("../../templates/script/details.js"),
+    include_str!("../../templates/script/address.js"),
     include_str!("../../templates/script/main.js"),
 ];
 
@@ -129,7 +129,7 @@ pub fn render_with_logs(
         faults_left_out: spans.len().saturating_sub(ROWS_MAX),
         legend: fault_legend(report, &spans),
         has_leaders: !report.history.leader_events().is_empty(),
-        nodes: nodes::node_views(report),
+        nodes: nodes::node_views(report, account.anomaly_time),
         plan: &clip(report.plan_yaml, PLAN_MAX),
         data: &embedded.base64,
     };
@@ -154,7 +154,7 @@ pub fn render_gaps(gaps: &[Gap]) -> Result<String, askama::Error> {
 struct ReportPage<'a> {
     style: &'static str,
     gaps: String,
-    scripts: [&'static str; 9],
+    scripts: [&'static str; 10],
     report: &'a RunReport<'a>,
     account: &'a Account,
     logs: &'a [AccountEntry],
@@ -260,18 +260,13 @@ fn evidence_tiles(report: &RunReport<'_>) -> Vec<(&'static str, String, String)>
         |label, figure: String, note: String| (label, figure, clip(&note, CELL_MAX).into_owned());
     let total = evidence.total;
     let effective: u64 = evidence.faults_bitten.values().sum();
-    let by_name = evidence.faults_bitten.iter();
-    let mut faults: Vec<String> = by_name.map(|(name, n)| format!("{n} {name}")).collect();
-    let active = ActiveFaults::of(report.verdict).0;
-    faults.extend((active.iter()).map(|(name, n)| format!("{n} {name} active at the end")));
+    let active = ActiveFaults::of(report.verdict);
+    let counts = text::describe_fault_counts(evidence, &active);
+    let mut faults: Vec<String> = counts.map(|(_, text)| text).collect();
     let effective = match effective {
-        0 if !active.is_empty() => "unknown".into(),
+        0 if !active.0.is_empty() => "unknown".into(),
         _ => count(effective),
     };
-    let idle: u64 = evidence.faults_idle.values().sum();
-    let skipped: u64 = evidence.faults_skipped.values().sum();
-    faults.extend((idle > 0).then(|| format!("{idle} without effect")));
-    faults.extend((skipped > 0).then(|| format!("{skipped} skipped")));
     if report.info.faults.is_empty() && faults.is_empty() {
         faults.push("no faults planned".into());
     }
@@ -338,104 +333,6 @@ fn format_milliseconds(ms: f64) -> String {
     )]
     let ns = (ms * 1e6).max(0.0) as u64;
     duration(ns)
-}
-
-/// A row of the table of faults: which fault was injected, when, and the evidence that it took
-/// effect.
-struct FaultRow<'a> {
-    id: u64,
-    fault: &'a str,
-    colour: &'a str,
-    description: String,
-    from: String,
-    /// The time range, for a link to the timeline.
-    link: String,
-    lasted: String,
-    /// Whether the fault took effect: `yes`, `no`, `skipped` or `unknown`.
-    bit: &'static str,
-    proof: String,
-}
-
-fn fault_row<'a>(report: &RunReport<'a>, span: &'a FaultSpan) -> FaultRow<'a> {
-    let proof = match &span.skipped {
-        Some(reason) => reason.clone(),
-        None => {
-            let proofs: Vec<String> = span.proof.iter().map(text::proof).collect();
-            proofs.join(" → healed: ")
-        }
-    };
-    let description = match span.what.as_str() {
-        "" => format!("{} {}", span.fault, span.nodes.join(", ")),
-        text => text.to_owned(),
-    };
-    FaultRow {
-        id: span.id,
-        fault: &span.fault,
-        colour: report.fault_colour(&span.fault),
-        description: clip(&description, CELL_MAX).into_owned(),
-        from: instant(span.from),
-        link: format_timeline_range(span),
-        lasted: match span.to {
-            Some(to) => duration(to.saturating_sub(span.from)),
-            None => "to the end".into(),
-        },
-        bit: match (&span.skipped, span.bit) {
-            (Some(_), _) => "skipped",
-            (None, Some(true)) => "yes",
-            (None, Some(false)) => "no",
-            (None, None) => "unknown",
-        },
-        proof: clip(&proof, CELL_MAX).into_owned(),
-    }
-}
-
-/// The interval of a fault, with some time before and after, as `1.2s..1.4s`.
-fn format_timeline_range(span: &FaultSpan) -> String {
-    let to = span.to.unwrap_or(span.from).max(span.from);
-    let margin = ((to - span.from) / 4).max(10_000_000);
-    let seconds = |time: u64| {
-        let ms = time / 1_000_000;
-        format!("{}.{:03}s", ms / 1_000, ms % 1_000)
-    };
-    format!(
-        "{}..{}",
-        seconds(span.from.saturating_sub(margin)),
-        seconds(to.saturating_add(margin))
-    )
-}
-
-/// Rate, latency and errors before, during and after a fault.
-struct EffectRow<'a> {
-    fault: String,
-    colour: &'a str,
-    link: String,
-    /// The throughput before, during and after the fault, in operations per second.
-    rates: [String; 3],
-    p99: [String; 3],
-    /// The fraction of operations that failed or are indeterminate, before, during and after the
-    /// fault.
-    error_shares: [String; 3],
-    recovery: String,
-}
-
-fn effect_row<'a>(report: &RunReport<'a>, span: &FaultSpan, effect: &FaultEffect) -> EffectRow<'a> {
-    let intervals = [effect.before, effect.during, effect.after];
-    let rate = |interval: IntervalPerformance| count(interval.rate.round() as u64);
-    let p99 = |interval: IntervalPerformance| interval.p99.map_or("–".into(), duration);
-    EffectRow {
-        fault: clip(span.description(), 120).into_owned(),
-        colour: report.fault_colour(&span.fault),
-        link: format_timeline_range(span),
-        rates: intervals.map(rate),
-        p99: intervals.map(p99),
-        error_shares: intervals.map(|interval| percent(interval.error_share)),
-        recovery: match (effect.measured, effect.recovered) {
-            (false, _) => "–".into(),
-            (true, None) => "not recovered".into(),
-            (true, Some(0)) => "at once".into(),
-            (true, Some(after)) => duration(after),
-        },
-    }
 }
 
 /// Describes how many messages were sent and lost; `None` if messages were not recorded.

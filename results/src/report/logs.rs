@@ -1,11 +1,14 @@
-//! The nodes' logs with parsed timestamps, so that the page can show the lines around an operation.
+//! The nodes' logs with the time of each line, so that the page can show the lines around an operation.
+//!
+//! A line has the time at which Tribunal saw it, since faults may skew the node's own clock. Only if
+//! that was not recorded, as in a deterministic run, the line's timestamp is parsed.
 
 use jiff::civil::Date;
 
 use super::RunReport;
 use super::text::clip;
-use crate::Nanos;
 use crate::text::output::strip_colours;
+use crate::{Nanos, NodeId};
 
 /// The maximum number of embedded lines per node.
 const LINES_MAX: usize = 4_000;
@@ -18,21 +21,22 @@ const TIMESTAMP_OFFSET_MAX: usize = 40;
 /// the end of the history.
 const TIME_TOLERANCE: Nanos = 60_000_000_000;
 
-/// A line, with its time since the run's origin if it has a timestamp.
+/// A line, with its time since the run's origin if that is known.
 pub(super) type LogLine = (Option<Nanos>, String);
 
-#[derive(serde::Serialize)]
-pub(super) struct NodeLogLines<'a> {
-    pub node: &'a str,
+/// The end of a node's output, the oldest line first.
+#[derive(Clone, Debug, serde::Serialize)]
+pub struct TimedLog {
+    pub node: NodeId,
     pub lines: Vec<LogLine>,
 }
 
 /// The last lines of each node, within the limits.
-pub(super) fn node_log_tails<'a>(report: &RunReport<'a>) -> Vec<NodeLogLines<'a>> {
+pub(super) fn node_log_tails(report: &RunReport<'_>) -> Vec<TimedLog> {
     let chars_max = CHARS_MAX / report.logs.len().max(1);
     let logs = report.logs.iter();
-    logs.map(|log| NodeLogLines {
-        node: &log.node,
+    logs.map(|log| TimedLog {
+        node: log.node.clone(),
         lines: log_tail(report, &log.lines, LINES_MAX, chars_max),
     })
     .collect()
@@ -41,7 +45,7 @@ pub(super) fn node_log_tails<'a>(report: &RunReport<'a>) -> Vec<NodeLogLines<'a>
 /// The last lines of a log, up to `lines_max` lines and `chars_max` characters.
 pub(super) fn log_tail(
     report: &RunReport<'_>,
-    log_lines: &[String],
+    log_lines: &[LogLine],
     lines_max: usize,
     chars_max: usize,
 ) -> Vec<LogLine> {
@@ -50,17 +54,14 @@ pub(super) fn log_tail(
     let mut remaining = chars_max;
     let mut lines = Vec::new();
     // Go backwards, so that the limits drop the oldest lines.
-    for line in log_lines.iter().rev().take(lines_max) {
+    for (time, line) in log_lines.iter().rev().take(lines_max) {
         let line = &*strip_colours(line);
         let text = clip(line, LINE_MAX).into_owned();
         let Some(rest) = remaining.checked_sub(text.chars().count() + 1) else {
             break;
         };
         remaining = rest;
-        lines.push((
-            origin.and_then(|origin| time_since_origin(origin, line, end)),
-            text,
-        ));
+        lines.push((time.or_else(|| time_since_origin(origin?, line, end)), text));
     }
     lines.reverse();
     lines

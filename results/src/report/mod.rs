@@ -26,6 +26,7 @@ pub mod common;
 mod contradiction;
 mod cycle;
 mod effects;
+mod faults;
 pub mod futures;
 mod holds;
 pub mod html;
@@ -50,9 +51,11 @@ use std::collections::BTreeMap;
 
 use crate::run::RunInfo;
 use futures::FutureShare;
+pub use logs::TimedLog;
+pub use nodes::FROZEN;
 
 use crate::verdict::proof::ProvenAnomaly;
-use crate::{History, MessageJournal, NodeLog, RunVerdict, Verdict};
+use crate::{History, MessageJournal, RunVerdict, Verdict};
 
 /// The data for the page about a run.
 #[derive(Clone, Copy, Debug)]
@@ -66,7 +69,7 @@ pub struct RunReport<'a> {
     pub history: &'a History,
     /// The messages between nodes, if they were recorded.
     pub messages: Option<&'a MessageJournal>,
-    pub logs: &'a [NodeLog],
+    pub logs: &'a [TimedLog],
     /// The complete plan, as in its file.
     pub plan_yaml: &'a str,
     /// The colour of each fault by its name, as `#rrggbb`.
@@ -82,6 +85,8 @@ pub struct RunReport<'a> {
 const ANOMALIES_MAX: usize = 32;
 /// The maximum length of an embedded text, in characters.
 const TEXT_MAX: usize = 240;
+/// The longest text in a table, in characters.
+const CELL_MAX: usize = 600;
 /// The maximum length of a node's name, in characters.
 const NODE_MAX: usize = 40;
 /// The colour of a fault that has none of its own.

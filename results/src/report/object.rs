@@ -1,12 +1,12 @@
 //! The history of an anomaly's object: the nearest operations on it, and each node's last answer.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use super::RunReport;
 use super::scale::truncate_to_width;
 use super::text::instant;
 use crate::history::EventStamp;
-use crate::{Anomaly, Call, Operation, Outcome, Scalar};
+use crate::{Anomaly, Answer, Call, Operation, Outcome, Scalar};
 
 /// Candidates for how many neighboring calls to draw around an anomaly. They are tried in order
 /// until the drawing fits the page.
@@ -31,14 +31,49 @@ fn touches_key(operation: &Operation, key: &Scalar) -> bool {
     }
 }
 
-/// The other calls on an anomaly's object, nearest to the anomaly first. An indeterminate update
-/// may take effect at any later time, so it counts as still running.
+pub(super) fn count_calls(report: &RunReport<'_>, key: &Scalar) -> usize {
+    let calls = report.history.calls().iter();
+    calls
+        .filter(|call| touches_key(&call.operation, key))
+        .count()
+}
+
+/// The values of a register or a collection that a call has passed or got.
+fn list_values(call: &Call) -> impl Iterator<Item = &Scalar> {
+    let passed = match &call.operation {
+        Operation::Write { value, .. }
+        | Operation::Add { value, .. }
+        | Operation::Enqueue { value, .. } => [Some(value), None],
+        Operation::Cas { from, to, .. } => [Some(from), Some(to)],
+        _ => [None, None],
+    };
+    let got = match &call.outcome {
+        Outcome::Ok(Answer::Value(value)) => value.as_slice(),
+        Outcome::Ok(Answer::Values(values)) => values,
+        _ => &[],
+    };
+    passed.into_iter().flatten().chain(got)
+}
+
+/// What a call on the object says about an anomaly, from the most to the least.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Relevance {
+    /// It wrote or saw one of the anomaly's values, between its first and last call.
+    SharesValue,
+    MayMatter,
+    Failed,
+}
+
+/// The other calls on an anomaly's object, by their relevance, and then nearest to the anomaly first.
+/// An indeterminate update may take effect at any later time, so it counts as still running.
 pub(super) fn nearest_calls<'a>(
     report: &RunReport<'a>,
     key: &Scalar,
     anomaly: &Anomaly,
     calls: &[&'a Call],
 ) -> Vec<&'a Call> {
+    let values: HashSet<_> = calls.iter().flat_map(|call| list_values(call)).collect();
+    let first = calls.first().map_or(0, |call| call.invoked.index);
     let (_, anomaly_time) = anomaly.span;
     let last = calls
         .iter()
@@ -54,8 +89,16 @@ pub(super) fn nearest_calls<'a>(
             anomaly_time.saturating_sub(last_event_stamp(call).time)
         };
         let gap = since.max(call.invoked.time.saturating_sub(anomaly_time));
+        let is_between = last_event_stamp(call).index >= first && call.invoked.index <= last;
+        let relevance = match call.outcome {
+            Outcome::Fail(_) => Relevance::Failed,
+            _ if is_between && list_values(call).any(|value| values.contains(value)) => {
+                Relevance::SharesValue
+            }
+            _ => Relevance::MayMatter,
+        };
         // Break ties by event order, which also works for records without times.
-        (gap, last_event_stamp(call).index.abs_diff(last))
+        (relevance, gap, last_event_stamp(call).index.abs_diff(last))
     };
     let all_calls = report.history.calls().iter();
     let is_other = |call: &&Call| !calls.iter().any(|own| own.invoked == call.invoked);

@@ -7,7 +7,8 @@ use serde_json::Value;
 
 use crate::record::REFUSALS;
 use crate::text::list_first;
-use crate::verdict::active_faults::ActiveFaults;
+use crate::verdict::RecoveryTimes;
+use crate::verdict::active_faults::{ACTIVE_AT_THE_END, ActiveFaults};
 use crate::verdict::outages::{Outage, Outages};
 use crate::verdict::{AnswerCounts, Evidence};
 use crate::{Nanos, ResultClass, RunVerdict};
@@ -281,22 +282,7 @@ fn describe_evidence(evidence: &Evidence, refusals: u64, active: &ActiveFaults) 
         describe_failures(total.fail, refusals),
         format!("{} info", count(total.info)),
     ];
-    parts.extend(describe_fault_counts(&evidence.faults_bitten, ""));
-    parts.extend(describe_fault_counts(&active.0, " active at the end"));
-    parts.extend(describe_fault_counts(
-        &evidence.faults_idle,
-        " without effect",
-    ));
-    parts.extend(
-        evidence
-            .faults_skipped
-            .iter()
-            .filter(|(_, n)| **n > 0)
-            .map(|(name, &n)| match evidence.skip_reasons.get(name) {
-                Some(reason) => format!("{} × {name} skipped: {}", count(n), visible(reason)),
-                None => format!("{} × {name} skipped", count(n)),
-            }),
-    );
+    parts.extend(describe_fault_counts(evidence, active).map(|(_, text)| text));
     if !(evidence.faults_bitten.is_empty()
         && evidence.faults_idle.is_empty()
         && active.0.is_empty())
@@ -345,20 +331,40 @@ fn describe_evidence(evidence: &Evidence, refusals: u64, active: &ActiveFaults) 
 fn describe_recoveries(evidence: &Evidence) -> Option<String> {
     let measured = evidence.recoveries.iter().filter(|(_, r)| r.measured > 0);
     let times: Vec<String> = measured
-        .map(|(fault, r)| {
-            let (median, slowest) = (duration(r.median), duration(r.slowest));
-            format!("{fault}: median {median}, max {slowest}")
-        })
+        .map(|(fault, times)| format!("{fault}: {}", describe_recovery_times(times)))
         .collect();
     (!times.is_empty()).then(|| format!("recovery after {}", times.join(", ")))
 }
 
-fn describe_fault_counts<'a>(
-    counts: &'a BTreeMap<String, u64>,
-    suffix: &'a str,
-) -> impl Iterator<Item = String> + 'a {
-    let nonzero = counts.iter().filter(|(_, n)| **n > 0);
-    nonzero.map(move |(name, &n)| format!("{} × {name}{suffix}", count(n)))
+pub fn describe_recovery_times(times: &RecoveryTimes) -> String {
+    let (median, slowest) = (duration(times.median), duration(times.slowest));
+    format!("median {median}, max {slowest}")
+}
+
+/// Says how many faults took effect, were active at the end, had no effect or were skipped. Each text
+/// comes with the name of its fault.
+pub fn describe_fault_counts<'a>(
+    evidence: &'a Evidence,
+    active: &'a ActiveFaults,
+) -> impl Iterator<Item = (&'a str, String)> {
+    let describe = |counts: &'a BTreeMap<String, u64>, state: &'static str| {
+        let nonzero = counts.iter().filter(|(_, n)| **n > 0);
+        nonzero.map(move |(name, &n)| {
+            let text = format!("{} × {name} {state}", count(n));
+            (name.as_str(), text.trim_end().to_owned())
+        })
+    };
+    let skipped = describe(&evidence.faults_skipped, "skipped").map(|(name, text)| match evidence
+        .skip_reasons
+        .get(name)
+    {
+        Some(reason) => (name, format!("{text}: {}", visible(reason))),
+        None => (name, text),
+    });
+    describe(&evidence.faults_bitten, "")
+        .chain(describe(&active.0, ACTIVE_AT_THE_END))
+        .chain(describe(&evidence.faults_idle, "without effect"))
+        .chain(skipped)
 }
 
 #[cfg(test)]

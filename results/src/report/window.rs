@@ -6,13 +6,16 @@ use serde::Serialize;
 use serde_json::Value as Json;
 
 use super::columns::{self, CallColumns};
-pub use super::columns::{LANES_MAX, TimelineOperation, kind_number, lane_count};
+pub use super::columns::{LANES_MAX, TimelineOperation, kind_number, lane_count, split_words};
 use super::{ReportError, RunReport, logs, performance};
 use crate::history::journal::index::NameInterner;
 
-/// The scripts that draw a timeline, in dependency order. The last script handles keyboard input
-/// and URL fragments. It starts automatically only on a page with embedded data.
-pub const SCRIPTS: [&str; 9] = super::html::SCRIPTS;
+/// The scripts that draw a timeline, in dependency order. The last script connects it to its
+/// page. It starts automatically only on a page with embedded data.
+pub const SCRIPTS: [&str; 10] = super::html::SCRIPTS;
+
+/// The markup of the timeline's controls, and of the dialog that explains them.
+pub const CONTROLS: &str = include_str!("../../templates/controls.html");
 
 /// The operations of one time range, in the form that the timeline's JavaScript code expects.
 #[derive(Debug, Serialize)]

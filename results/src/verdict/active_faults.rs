@@ -10,6 +10,13 @@ use serde::{Deserialize, Serialize};
 use super::RunVerdict;
 use crate::FaultSpan;
 
+/// What all outputs say about such a fault.
+pub const ACTIVE_AT_THE_END: &str = "active at the end";
+
+pub fn is_active_at_the_end(span: &FaultSpan) -> bool {
+    span.skipped.is_none() && span.to.is_none() && span.bit.is_none()
+}
+
 /// How many faults of each name were active.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ActiveFaults(pub BTreeMap<String, u64>);
@@ -18,7 +25,7 @@ impl ActiveFaults {
     pub fn among<'s>(spans: impl IntoIterator<Item = &'s FaultSpan>) -> Self {
         let mut active = Self::default();
         for span in spans {
-            if span.skipped.is_none() && span.to.is_none() && span.bit.is_none() {
+            if is_active_at_the_end(span) {
                 *active.0.entry(span.fault.clone()).or_default() += 1;
             }
         }

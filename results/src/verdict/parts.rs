@@ -5,7 +5,7 @@
 
 use super::Anomaly;
 use super::proof::ProvenAnomaly;
-use crate::FaultSpan;
+use crate::{Call, FaultSpan, History, Nanos};
 
 const UNCONFIRMED: &str = "Unconfirmed:";
 const HEADING: &str = "Candidate faults";
@@ -44,6 +44,27 @@ pub struct CandidateText<'a> {
 
 #[doc(hidden)]
 impl Anomaly {
+    /// When the anomaly showed; 0 if that is unknown. Its span may last longer, until a client gave up on
+    /// an indeterminate call whose effect others had seen long before.
+    pub fn shown_at(&self, history: &History) -> Nanos {
+        let calls = || self.calls.iter().filter_map(|&at| history.call_at(at));
+        let end = |call: &Call| call.completed.unwrap_or(call.invoked).time;
+        let is_prolonged = calls().any(|call| call.is_info() && end(call) >= self.span.1)
+            && calls().any(|call| !call.is_info());
+        match is_prolonged {
+            true => calls()
+                .map(|call| {
+                    if call.is_info() {
+                        call.invoked.time
+                    } else {
+                        end(call)
+                    }
+                })
+                .fold(0, Nanos::max),
+            false => calls().map(end).fold(self.span.1, Nanos::max),
+        }
+    }
+
     /// Marks the anomaly as neither confirmed nor refuted by the verifier. The mark is inserted as
     /// the first entry of `facts`, so that every output that lists the facts shows it.
     pub fn mark_unconfirmed(&mut self, reason: &str) {

@@ -6,6 +6,7 @@ class Charts {
     this.kind = "all";
     this.linked = false;
     this.kept = new Map();
+    this.clicked = () => {};
     latency.style.height = throughput.style.height = "210px";
     view.drawings.push(() => this.drawLatency(), () => this.drawThroughput());
     for (const canvas of [latency, throughput]) this.listen(canvas);
@@ -23,10 +24,14 @@ class Charts {
     };
     canvas.addEventListener("pointermove", (event) => {
       this.timeline.cursor = time(event);
-      if (event.buttons & 1) this.timeline.centre(time(event));
       this.timeline.redraw();
     });
-    canvas.addEventListener("pointerdown", (event) => this.timeline.centre(time(event)));
+    canvas.addEventListener("click", (event) => {
+      // A view of the whole run could not move.
+      const { from, to, end } = this.timeline, half = Math.min(to - from, end / 10) / 2, at = time(event);
+      this.timeline.show(at - half, at + half);
+      this.clicked();
+    });
     canvas.addEventListener("pointerleave", () => {
       this.timeline.cursor = null;
       this.timeline.redraw();
@@ -102,7 +107,7 @@ class Charts {
       g.fillText(showDuration(ns).replace(/\.0+ /, " "), area.left - 8, y(ns));
     }
     this.drawDots(area, y, colours);
-    const lines = [["p50", colours.accent, 3, []], ["p95", colours.accent, 1.5, [5, 3]], ["p99", colours.ink, 1.2, []]];
+    const lines = [["p50", colours.accent, 3, []], ["p95", colours.muted, 1.5, [2, 3]], ["p99", colours.ink, 1.5, [7, 3]]];
     lines.forEach(([name, colour, weight, dash], n) => {
       Object.assign(g, { strokeStyle: colour, lineWidth: weight, fillStyle: colours.ink });
       g.setLineDash(dash);

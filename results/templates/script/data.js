@@ -146,7 +146,7 @@ function layOut(data) {
   const end = Math.max(data.end, 1);
   const calls = layOutCalls(data.calls);
   const record = {
-    end, calls, texts: data.texts, kinds: data.kinds, series: data.series,
+    end, calls, texts: data.texts, kinds: data.kinds, separators: data.separators, series: data.series,
     lanes: layOutLanes(calls, data.lanes),
     nodes: layOutNotes(layOutLeaders(layOutNodes(data.states, end), data.leaders, end), data.notes ?? []),
     faults: data.faults, faultRows: layOutFaults(data.faults, end), anomalies: data.anomalies,
@@ -170,22 +170,20 @@ function describe(record, id) {
   };
 }
 
-// Marks the calls that match a filter: each word must be the call's key, kind, process, node or
-// outcome, or be in the text of the operation. Returns their number.
+// Marks the calls that have all words of a filter, and returns their number. For a served timeline,
+// `TimelineOperation::searched_text` and `split_words` do the same.
 function filterCalls(record, filter) {
-  const words = filter.toLowerCase().split(/\s+/).filter(Boolean);
+  const separator = new RegExp(`[\\s${record.separators.replace("]", "\\]")}]+`);
+  const split = (text) => text.toLowerCase().split(separator).filter(Boolean);
+  const words = split(filter);
+  const hasWords = ({ process, kind, outcome, node, key, asked, ended }) => {
+    const own = split([process, kind, outcome, node, key, asked, ended].join(" "));
+    return words.every((word) => own.includes(word));
+  };
   let found = 0;
   for (let i = 0; i < record.calls.count; i++) {
-    let matches = 1;
-    if (words.length) {
-      const call = describe(record, i);
-      const fields = [call.key, call.kind, call.process, call.node, call.outcome];
-      const known = new Set(fields.map((field) => field.toLowerCase()));
-      const asked = ` ${call.asked} ${call.ended} `.toLowerCase();
-      matches = words.every((word) => known.has(word) || asked.includes(` ${word} `)) ? 1 : 0;
-    }
-    record.calls.matches[i] = matches;
-    found += matches;
+    record.calls.matches[i] = !words.length || hasWords(describe(record, i)) ? 1 : 0;
+    found += record.calls.matches[i];
   }
   record.filtered++;
   return found;

@@ -72,9 +72,8 @@ function showMissing(box, index) {
   box.replaceChildren(element("p", { class: "muted" }, `This page does not contain operation ${index}.`));
 }
 
-function showDetails(record, box, id, close) {
-  box.hidden = id === null;
-  if (id === null) return;
+function showDetails(record, id, box, close) {
+  box.hidden = false;
   const call = describe(record, id);
   const row = (name, value, wide) => element("div", wide ? { class: "all" } : {},
     element("dt", {}, name), element("dd", {}, value));

@@ -1,6 +1,6 @@
 // The timeline's picture: faults, states of nodes, and a lane of operations for each client.
-// States whose colours are light: what is written on them is dark.
-const LIGHT_STATES = new Set(["starting", "paused", "killed"]);
+// States whose colours are dark: what is written on them is light.
+const DARK_STATES = new Set(["died", "unresponsive"]);
 const FAULT_ROW = 18, LINK_ROW = 11, NODE_ROW = 15, GAP = 8;
 
 // Where everything is from top to bottom, for a record.
@@ -294,11 +294,11 @@ function drawNodes(g, record, view, area, axis, rows, colours) {
         g.fillRect(x0, y + height / 2 - 1, x1 - x0, 2);
         continue;
       }
-      g.fillStyle = colours[stretch.state] ?? colours.muted;
+      g.fillStyle = colours[stretch.state] ?? colours.starting;
       g.fillRect(x0, y, x1 - x0, height);
       if (g.measureText(stretch.state).width + 8 > x1 - x0) continue;
       g.textAlign = "left";
-      g.fillStyle = LIGHT_STATES.has(stretch.state) ? "#1c2024" : colours.panel;
+      g.fillStyle = DARK_STATES.has(stretch.state) ? colours.panel : "#1c2024";
       g.fillText(stretch.state, x0 + 4, y + height / 2 + 0.5);
     }
     g.fillStyle = colours.accent;

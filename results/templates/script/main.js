@@ -1,6 +1,4 @@
-// Starts the page when the record is decompressed.
-const byId = (id) => document.getElementById(id);
-
+// Connects the timeline to its page, and starts the report when its record is decompressed.
 function listenToChoices(record, charts, view) {
   const select = byId("kind");
   const known = record.kinds.filter((kind) => record.series.kinds[kind]);
@@ -15,15 +13,10 @@ function listenToChoices(record, charts, view) {
   });
 }
 
-function listenToFilter(record, view) {
+function listenToFilter(timeline) {
   const input = byId("filter");
   let waiting;
-  const apply = () => {
-    const found = filterCalls(record, input.value);
-    const all = record.calls.count;
-    byId("matches").textContent = input.value.trim() ? `${found.toLocaleString("en")} of ${all.toLocaleString("en")}` : "";
-    view.redraw();
-  };
+  const apply = () => timeline.setFilter(input.value.trim());
   input.addEventListener("input", () => {
     clearTimeout(waiting);
     waiting = setTimeout(apply, 120);
@@ -36,22 +29,31 @@ function listenToFilter(record, view) {
   });
 }
 
+// How many calls match the filter, or else which anomaly the keys have led to.
+function describeMatches({ filter, found, total, current, record, hasStepped }) {
+  if (filter) return found === null ? "searching …" : `${found.toLocaleString("en")} of ${total.toLocaleString("en")}`;
+  return hasStepped ? `anomaly ${current + 1} of ${record.anomalies.length}` : "";
+}
+
 function listenToKeys(timeline, view) {
   const keys = {
     "+": () => view.zoom(0.6), "=": () => view.zoom(0.6), "-": () => view.zoom(1 / 0.6),
-    ArrowLeft: () => view.pan(-0.2), ArrowRight: () => view.pan(0.2),
     n: () => goToNext(timeline, 1), p: () => goToNext(timeline, -1), 0: () => view.show(0, view.end),
     "/": () => { byId("timeline").scrollIntoView(); byId("filter").focus({ preventScroll: true }); },
     "?": () => byId("help").showModal(), Escape: () => timeline.select(null),
   };
-  const withShift = { ArrowLeft: () => timeline.stepCall(-1), ArrowRight: () => timeline.stepCall(1) };
+  // Outside the timeline, the arrow keys scroll.
+  const arrows = {
+    ArrowLeft: (shift) => (shift ? timeline.stepCall(-1) : view.pan(-0.2)), ArrowUp: () => timeline.stepLane(-1),
+    ArrowRight: (shift) => (shift ? timeline.stepCall(1) : view.pan(0.2)), ArrowDown: () => timeline.stepLane(1),
+  };
   addEventListener("keydown", (event) => {
     const typing = /^(INPUT|SELECT|TEXTAREA)$/.test(event.target.tagName);
     if (typing || byId("help").open || event.ctrlKey || event.metaKey || event.altKey) return;
-    const act = event.shiftKey ? withShift[event.key] ?? keys[event.key] : keys[event.key];
+    const act = keys[event.key] ?? (document.activeElement === timeline.canvas && arrows[event.key]);
     if (!act) return;
     event.preventDefault();
-    act();
+    act(event.shiftKey);
   });
 }
 
@@ -69,8 +71,7 @@ function listenToButtons(timeline, view) {
     button.hidden = false;
     button.addEventListener("click", () => {
       timeline.goTo(Number(button.dataset.contradiction));
-      byId("timeline").scrollIntoView();
-      byId("lanes").focus({ preventScroll: true });
+      focusTimeline();
     });
   }
 }
@@ -95,42 +96,6 @@ function listenToCopy() {
   });
 }
 
-// Nanoseconds of a time such as `1.2s` or `350ms`; seconds if it names no unit.
-function parseTime(text) {
-  const found = /^([0-9]*\.?[0-9]+)\s*(ns|us|µs|ms|s|m|)$/.exec(text.trim());
-  const unit = { ns: 1, us: 1e3, "µs": 1e3, ms: 1e6, s: 1e9, "": 1e9, m: 6e10 };
-  return found ? Number(found[1]) * unit[found[2]] : null;
-}
-
-// Shows the target of the address: an operation, a time range or a contradiction. Returns whether
-// there is one.
-function openAt(timeline, box) {
-  let hash = location.hash;
-  try { hash = decodeURIComponent(hash); } catch { /* taken as it is */ }
-  const op = /^#op=(\d+)$/.exec(hash);
-  const time = /^#t=(.+)\.\.(.+)$/.exec(hash);
-  const named = /^#contradiction-(\d+)$/.exec(hash);
-  if (op) {
-    if (!timeline.open(Number(op[1]))) showMissing(box, op[1]);
-    byId("timeline").scrollIntoView();
-  } else if (time) {
-    const [from, to] = [parseTime(time[1]), parseTime(time[2])];
-    if (from === null || to === null || to <= from) return false;
-    timeline.view.show(from, to);
-    byId("timeline").scrollIntoView();
-  } else if (named) {
-    timeline.goTo(Number(named[1]) - 1);
-    uncover(byId(named[0].slice(1)));
-  }
-  return Boolean(op || time || named);
-}
-
-// Opens the collapsed sections around an element, and scrolls to it.
-function uncover(element) {
-  for (let fold = element?.closest("details"); fold; fold = fold.parentElement.closest("details")) fold.open = true;
-  element?.scrollIntoView({ block: "start" });
-}
-
 // Scrolls what is opened to the contradiction: each log, and the history of each object.
 function scrollToMoments() {
   for (const figure of document.querySelectorAll(".object[open] figure:not(.shown)")) {
@@ -150,61 +115,67 @@ function scrollToMoments() {
 function goToNext(timeline, by) {
   timeline.step(by);
   if (!isSeen(timeline.canvas)) uncover(byId(`contradiction-${timeline.current + 1}`));
-  const { length } = timeline.record.anomalies;
-  if (length) byId("matches").textContent = `anomaly ${timeline.current + 1} of ${length}`;
+  timeline.hasStepped = timeline.record.anomalies.length > 0;
 }
 
-// The address of the visible time range.
-function tellWhere({ from, to, end }) {
-  const digits = Math.min(Math.max(Math.ceil(11 - Math.log10(to - from)), 1), 9);
-  const name = `t=${(from / 1e9).toFixed(digits)}s..${(to / 1e9).toFixed(digits)}s`;
-  const link = byId("where");
-  link.textContent = to - from >= end ? "" : `${showDuration(to - from)} in view`;
-  link.href = `#${name}`;
+function listenToPicks(timeline) {
+  const tip = new Tip(), box = byId("details");
+  timeline.pointed = (id, note, event) => {
+    if (id === null) tip.show(event && note, event); else tip.showCall(timeline.record, id, event);
+  };
+  let picks = 0;
+  timeline.picked = async (id) => {
+    const pick = ++picks, details = id === null ? null : await timeline.fetchDetails(id);
+    if (pick !== picks) return;
+    if (details) showDetails(...details, box, () => timeline.select(null)); else box.hidden = true;
+  };
+}
+
+// What the report and the page of all operations share.
+async function startTimeline(timeline) {
+  const { view } = timeline;
+  for (const id of ["tools", "timeline-view", "legend"]) byId(id).hidden = false;
+  listenToPicks(timeline);
+  listenToFilter(timeline);
+  listenToKeys(timeline, view);
+  listenToButtons(timeline, view);
+  timeline.goTo(0);
+  const address = new Address(timeline);
+  await address.open();
+  timeline.told = () => {
+    address.update();
+    const matches = describeMatches(timeline);
+    if (byId("matches").textContent !== matches) byId("matches").textContent = matches;
+  };
+  addEventListener("resize", () => view.redraw());
+  addEventListener("scroll", () => view.redraw(), { passive: true });
+  matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => {
+    colours = null;
+    view.redraw();
+  });
+  view.redraw();
 }
 
 async function main() {
   const data = byId("data");
   const record = layOut(await inflate(data.textContent.trim()));
-  data.remove();
-  for (const id of ["tools", "timeline-view", "legend"]) byId(id).hidden = false;
   byId("charts").hidden = record.calls.count === 0;
   const view = new View(record.end);
   const timeline = new Timeline(record, view, byId("lanes"), byId("overview"));
   const charts = new Charts(record, view, byId("latency"), byId("throughput"));
-  const tip = new Tip();
+  charts.clicked = focusTimeline;
   showMessages(record, view, timeline);
-  timeline.pointed = (id, note, event) => {
-    if (id === null) tip.show(event && note, event); else tip.showCall(record, id, event);
-  };
-  timeline.told = tellWhere;
-  timeline.picked = (id) => {
-    showDetails(record, byId("details"), id, () => timeline.select(null));
-    const address = id === null ? location.pathname + location.search : `#op=${record.calls.index[id]}`;
-    if (id !== null || location.hash.startsWith("#op=")) history.replaceState(null, "", address);
-  };
   listenToChoices(record, charts, view);
-  listenToFilter(record, view);
-  listenToKeys(timeline, view);
-  listenToButtons(timeline, view);
   listenToCopy();
-  timeline.goTo(0);
-  openAt(timeline, byId("details"));
-  addEventListener("hashchange", () => openAt(timeline, byId("details")));
-  addEventListener("resize", () => view.redraw());
+  await startTimeline(timeline);
+  data.remove();
   addEventListener("beforeprint", () => view.print());
   addEventListener("afterprint", () => { isPrinted = false; });
   addEventListener("toggle", () => {
     scrollToMoments();
     view.redraw();
   }, { capture: true });
-  addEventListener("scroll", () => view.redraw(), { passive: true });
-  matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => {
-    colours = null;
-    view.redraw();
-  });
   scrollToMoments();
-  view.redraw();
 }
 
 // Pages that fetch their record start by themselves.

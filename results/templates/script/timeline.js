@@ -12,7 +12,12 @@ class Timeline {
     canvas.style.height = `${this.rows.bottom}px`;
     overview.style.height = "30px";
     this.current = -1;
+    this.hasStepped = false;
     this.selected = null;
+    this.filter = "";
+    // How many operations of the run match the filter, and how many there are.
+    this.found = null;
+    this.total = record.calls.count;
     this.picked = () => {};
     this.pointed = () => {};
     this.told = () => {};
@@ -33,7 +38,7 @@ class Timeline {
 
   draw() {
     const { record, view, rows } = this;
-    this.told(view);
+    this.told();
     if (!isSeen(this.canvas)) return;
     const colours = theme();
     const area = { ...prepare(this.canvas, rows.bottom), top: 0, bottom: rows.bottom };
@@ -158,12 +163,15 @@ class Timeline {
       const ways = found.ways.slice(0, 6).join(", ") + (found.ways.length > 6 ? ", …" : "");
       return [`${ways}: ${found.fault.cuts ? "cut" : found.fault.name}`, found.fault.what];
     }
-    if (y < rows.faults || y >= rows.links) return null;
-    const row = Math.floor((y - rows.faults) / FAULT_ROW);
-    const fault = record.faults.find((f) => f.row === row && f.from <= time && time <= f.to);
-    if (!fault) return null;
-    const effect = { true: "took effect", false: "had no effect" }[String(fault.bit)] ?? "effect unknown";
-    return [fault.what || fault.name, `${showTime(fault.from)} to ${showTime(fault.to)}, ${effect}`];
+    const fault = this.faultAt(x, y);
+    return fault && [fault.what || fault.name, `${showTime(fault.from)} to ${showTime(fault.to)}, ${fault.effect}`];
+  }
+
+  faultAt(x, y) {
+    const { record, rows, axis } = this;
+    if (x < GUTTER || y < rows.faults || y >= rows.links) return null;
+    const row = Math.floor((y - rows.faults) / FAULT_ROW), time = axis.time(x), near = 3 / axis.scale;
+    return record.faults.find((f) => f.row === row && f.from - near <= time && time <= f.to + near) ?? null;
   }
 
   // The text for a time in which the machine stood still.
@@ -191,21 +199,37 @@ class Timeline {
     this.goTo(next - 1);
   }
 
+  setFilter(filter) {
+    this.filter = filter;
+    this.found = filterCalls(this.record, filter);
+    this.view.redraw();
+  }
+
+  // The call with all its texts, as a record and its place in there.
+  async fetchDetails(id) {
+    return [this.record, id];
+  }
+
   select(id) {
     this.selected = id;
     this.picked(id);
     this.view.redraw();
   }
 
-  // Shows the call that the event of that index invoked. Returns whether there is one.
-  open(index) {
+  // Selects the call that the event of that index invoked, and moves the view there unless it is to
+  // stay. Returns whether there is such a call.
+  async open(index, keepsView) {
     const { calls } = this.record;
     const id = firstFrom(calls.index, index);
     if (calls.index[id] !== index) return false;
-    const room = Math.max((calls.end[id] - calls.start[id]) * 1.5, 1e6);
-    this.view.show(calls.start[id] - room, Math.min(calls.end[id], calls.start[id] + 1e9) + room);
+    if (!keepsView) this.showCall(calls.start[id], calls.end[id]);
     this.select(id);
     return true;
+  }
+
+  showCall(start, end) {
+    const room = Math.max((end - start) * 1.5, 1e6);
+    this.view.show(start - room, Math.min(end, start + 1e9) + room);
   }
 
   // Picks the next call of the same lane, or the first in view.
@@ -220,9 +244,24 @@ class Timeline {
     const { ids } = record.lanes[calls.lane[this.selected]];
     let at = firstFrom(ids, this.selected) + by;
     while (ids[at] !== undefined && !calls.matches[ids[at]]) at += by;
-    if (ids[at] === undefined) return;
-    this.select(ids[at]);
-    const start = calls.start[ids[at]];
+    if (ids[at] !== undefined) this.reveal(ids[at]);
+  }
+
+  // Picks the nearest call in the next lane that has any, or in the first.
+  stepLane(by) {
+    const { record: { calls, lanes }, selected, view } = this;
+    const time = selected === null ? (view.from + view.to) / 2 : calls.start[selected];
+    const distance = (id) => Math.abs(calls.start[id] - time);
+    const first = by > 0 ? 0 : lanes.length - 1;
+    for (let n = selected === null ? first : calls.lane[selected] + by; lanes[n]; n += by) {
+      const ids = lanes[n].ids.filter((id) => calls.matches[id]);
+      if (ids.length) return this.reveal(ids.reduce((best, id) => (distance(id) < distance(best) ? id : best)));
+    }
+  }
+
+  reveal(id) {
+    const { view } = this, start = this.record.calls.start[id];
+    this.select(id);
     if (start < view.from || start > view.to) view.centre(start);
   }
 
@@ -288,9 +327,13 @@ class Timeline {
       view.redraw();
     });
     canvas.addEventListener("pointerup", (event) => {
-      const flag = canvas === this.head && from && !from.moved ? this.flagAt(from.x) : null;
+      const isClick = from && !from.moved;
+      const flag = isClick && canvas === this.head && this.flagAt(from.x);
+      const fault = isClick && canvas === this.canvas && this.faultAt(from.x, below(event));
       if (flag) this.showFlag(flag);
-      else if (from && !from.moved) this.select(callAt(from.x, below(event)));
+      else if (fault) view.show(...parseRange(fault.range));
+      else if (isClick) this.select(callAt(from.x, below(event)));
+      this.canvas.focus({ preventScroll: true });
       if (this.range) view.show(...this.range.map((x) => this.axis.time(x)).sort((a, b) => a - b));
       this.range = from = null;
     });

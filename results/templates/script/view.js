@@ -122,6 +122,19 @@ function showTime(ns, step = 1e6) {
   return `${(ns / 1e9).toFixed(decimals)} s`;
 }
 
+// Nanoseconds of a time such as `1.2s` or `350ms`; seconds if it names no unit.
+function parseTime(text) {
+  const found = /^([0-9]*\.?[0-9]+)\s*(ns|us|µs|ms|s|m|)$/.exec(text.trim());
+  const unit = { ns: 1, us: 1e3, "µs": 1e3, ms: 1e6, s: 1e9, "": 1e9, m: 6e10 };
+  return found ? Number(found[1]) * unit[found[2]] : NaN;
+}
+
+// The ends of a range such as `1.2s..1.4s`; null if it is none.
+function parseRange(text) {
+  const [from, to] = text.split("..").map(parseTime);
+  return from < to ? [from, to] : null;
+}
+
 function showDuration(ns) {
   const [unit, name] = [[1e9, "s"], [1e6, "ms"], [1e3, "µs"], [1, "ns"]].find(([u]) => ns >= u) ?? [1, "ns"];
   const value = ns / unit;

@@ -260,6 +260,19 @@ impl Browser {
         ));
     }
 
+    /// Waits until the page itself goes to an address with this end. A script would end with its page.
+    pub(crate) fn wait_for_navigation(&mut self, end: &str) {
+        loop {
+            let event = self.answers.recv_timeout(PATIENCE).unwrap();
+            let url = event["params"]["frame"]["url"].as_str();
+            let has_arrived = url.is_some_and(|url| url.ends_with(end));
+            self.events.push(event);
+            if has_arrived {
+                return;
+            }
+        }
+    }
+
     /// Evaluates an expression in the page; a promise is waited for.
     pub(crate) fn run(&mut self, expression: &str) -> Json {
         let params = json!({

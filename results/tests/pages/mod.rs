@@ -6,12 +6,12 @@ use serde_json::{Value as Json, json};
 use tribunal_results::history::event::{EventBody, HistoryEvent, Process};
 use tribunal_results::history::fault::{FaultEvent, FaultPhase, LeaderEvent, NodeEvent, NodeState};
 use tribunal_results::history::message;
-use tribunal_results::report::{RunReport, html};
+use tribunal_results::report::{RunReport, TimedLog, html};
 use tribunal_results::run::RunInfo;
 use tribunal_results::verdict::Evidence;
 use tribunal_results::{
-    Anomaly, Answer, History, MessageJournal, NodeLog, Operation, Outcome, Reason, ResultClass,
-    RunVerdict, Scalar, Verdict,
+    Anomaly, Answer, History, MessageJournal, Operation, Outcome, Reason, ResultClass, RunVerdict,
+    Scalar, Verdict,
 };
 
 pub(crate) const HOSTILE: &str =
@@ -201,9 +201,9 @@ pub(crate) fn page_with(
     verdict: &RunVerdict,
     text: &str,
 ) -> String {
-    let logs = [NodeLog {
+    let logs = [TimedLog {
         node: text.into(),
-        lines: vec![text.into(); 5_000],
+        lines: vec![(None, text.into()); 5_000],
     }];
     let colours = BTreeMap::from([(format!("kill{text}"), text.to_owned())]);
     html::render(&RunReport {

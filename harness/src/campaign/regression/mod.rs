@@ -13,10 +13,12 @@
 //! | `save` | saves a failure at once, and improves it while time remains |
 //! | `recorded` | chooses which problem of one run to save |
 //! | `verify` | counts effective trials until there is a verdict |
+//! | `fixed_runs` | notes a proved fix in the runs that showed the failure |
 
 mod achievements;
 mod conditions;
 mod failure;
+mod fixed_runs;
 mod measure;
 mod points;
 mod promise;
@@ -29,6 +31,7 @@ mod tests;
 mod verify;
 
 pub(crate) use self::failure::{Measurement, SavedFailure};
+pub(crate) use self::fixed_runs::mark_fixed_runs;
 pub(crate) use self::recorded::choose_problem;
 pub(crate) use self::save::{FailureSaver, time_for_shrinking};
 pub(crate) use self::store::{FailureStore, is_failure_file, read_source, write_source};

@@ -3,7 +3,7 @@
 
 use tribunal_results::report::junit::{JunitCase, render_cases};
 use tribunal_results::report::text::{counted, describe_outages};
-use tribunal_results::run::{RunInfo, quoted, replay};
+use tribunal_results::run::{RunInfo, quoted};
 use tribunal_results::text::join;
 use tribunal_results::verdict::gap::{Gap, classify};
 use tribunal_results::{ResultClass, RunVerdict, Verdict};
@@ -124,11 +124,8 @@ impl SearchReport<'_> {
             .collect();
         (verdict.class, verdict.reason, verdict.claim) = (class, class.name().into(), claim);
         self.set_totals((&mut info, &mut verdict), name, tally);
-        if let Some(problem) = problems.first() {
-            info.reproduce = match &problem.saved_as {
-                Some(file) => format!("tribunal replay {}", quoted(&file.display().to_string())),
-                None => replay(&info.directory),
-            };
+        if let Some(command) = problems.first().and_then(|first| first.replay_command()) {
+            info.reproduce = command;
         }
         let mut facts = vec![("runs", tally.runs.to_string())];
         facts.extend((!known_issues.is_empty()).then_some(("known-issues", known_issues)));

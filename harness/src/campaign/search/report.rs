@@ -11,10 +11,12 @@ use tribunal_results::report::html::STYLE;
 use tribunal_results::report::markdown;
 use tribunal_results::report::text::{count, counted, describe_outages, duration, instant};
 use tribunal_results::text::list_first;
+use tribunal_results::verdict::active_faults::ACTIVE_AT_THE_END;
 use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::verdict::gap_tally::FAULT_LIST;
 
 use super::json::SearchJson;
+use super::run_list::ListedRun;
 use super::settings::MORE_TIME;
 use super::summary::SearchSummary;
 use super::tally::PointCount;
@@ -179,7 +181,7 @@ impl SearchReport<'_> {
             .map(|it| it.1.clone());
         let active = (tally.total().active_faults.into_iter())
             .filter(|name| summary.has_tested(name) && !tally.faults.contains_key(name))
-            .map(|name| format!("{name} (active at the violation)"));
+            .map(|name| format!("{name} ({ACTIVE_AT_THE_END})"));
         let faults = list_first(active.chain(faults), max.saturating_mul(3));
         let faults = match (tally.faults.is_empty(), faults.is_empty()) {
             (true, true) => "none took effect".into(),
@@ -273,9 +275,8 @@ impl HtmlPage<'_> {
         Some(mask_secrets(&record::without_key_suffix(&info, &text)))
     }
 
-    fn replay_command(&self, problem: &Problem) -> Option<String> {
-        let path = problem.saved_as.as_ref().or(problem.runs.first())?;
-        Some(tribunal_results::run::replay(&path.display().to_string()))
+    fn link_run(&self, run: &ListedRun) -> Option<String> {
+        self.link(run.directory.as_ref()?)
     }
 
     /// The faults that were tested, and then the others.

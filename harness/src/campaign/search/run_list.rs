@@ -1,15 +1,18 @@
 //! What the report keeps of each run. A search deletes the runs that pass.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tribunal_results::report::text::instant;
+use tribunal_results::verdict::active_faults::{ACTIVE_AT_THE_END, ActiveFaults};
 use tribunal_results::verdict::outages::Outages;
 use tribunal_results::{History, Nanos, ResultClass};
 
 use super::SearchCandidate;
 use crate::campaign::engine::RunOutput;
+use crate::program::paths::relative_to_cwd;
 
 const EVENTS_MAX: usize = 30;
 
@@ -31,18 +34,31 @@ pub(crate) struct ListedRun {
     pub(crate) duration_ms: u64,
     /// The faults that took effect.
     pub(crate) faults: BTreeSet<String>,
+    /// The faults that were still active when it ended, so that their effect was not measured.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) active_faults: BTreeSet<String>,
+    /// Where it was stored, unless it passed. A search keeps only some of these runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) directory: Option<PathBuf>,
     pub(crate) failovers: u64,
     /// Its first faults and changes of leader, in words.
     pub(crate) events: Vec<String>,
 }
 
 impl ListedRun {
-    pub(super) fn has_fault(&self, fault: &str) -> bool {
-        self.faults.contains(fault)
+    /// What became of a fault in this run, unless it had no part in it.
+    pub(super) fn describe_fault(&self, fault: &str) -> Option<&'static str> {
+        let active = self.active_faults.contains(fault);
+        (active.then_some(ACTIVE_AT_THE_END))
+            .or(self.faults.contains(fault).then_some("took effect"))
     }
 
     pub(super) fn new(
-        RunOutput { run, verdict, .. }: &RunOutput,
+        RunOutput {
+            run,
+            verdict,
+            directory,
+        }: &RunOutput,
         candidate: &SearchCandidate,
         history: &History,
         end: Nanos,
@@ -88,6 +104,9 @@ impl ListedRun {
             start_ms: (end / 1_000_000).saturating_sub(duration_ms),
             duration_ms,
             faults: verdict.evidence.faults_bitten.keys().cloned().collect(),
+            active_faults: ActiveFaults::of(verdict).into_names().collect(),
+            directory: (verdict.class != ResultClass::Pass)
+                .then(|| relative_to_cwd(directory).to_owned()),
             failovers: Outages::of(verdict).total().failovers,
             events,
         }

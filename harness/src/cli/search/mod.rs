@@ -168,7 +168,14 @@ async fn verify_and_search(
         .collect();
     let gate_engine = engine.with_jobs(Jobs::for_gates(args.jobs));
     let is_json = false;
-    let verdicts = regression::verify_all(&args.suite, regressions, gate_engine, is_json).await;
+    let verdicts = regression::verify_all(
+        &args.suite,
+        &args.out.out,
+        regressions,
+        gate_engine,
+        is_json,
+    )
+    .await;
     for (verdict, problem) in verdicts.into_iter().zip(problems) {
         session.summary.add_saved_failure(verdict, problem);
     }

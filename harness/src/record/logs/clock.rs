@@ -3,6 +3,7 @@
 //! `FILE.times` gets a line `TIME COUNT` whenever the log has new lines. Unlike offsets, counts of lines
 //! stay right when secrets are masked, and when the log is cut.
 
+use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::ops::Range;
@@ -24,6 +25,7 @@ pub(crate) const TIMES_EXTENSION: &str = "times";
 const CHUNK_BYTES: u64 = 64 << 10;
 /// The rest of a longer line is left out.
 const LINE_BYTES_MAX: usize = 4096;
+const LAST_LINES_MAX: usize = 4_000;
 
 /// The standard error of all adapters of a run.
 pub(crate) fn adapter_log(dir: &RunDir) -> PathBuf {
@@ -91,6 +93,24 @@ impl LogFile {
             tracing::debug!("cannot read {}: {error}", self.path.display());
         }
     }
+}
+
+/// The end of a log. Its lines have times if those were recorded.
+pub(crate) fn read_last_lines(path: &Path) -> Vec<(Option<Nanos>, String)> {
+    let file = LogFile {
+        node: String::new(),
+        path: path.to_owned(),
+    };
+    let (times, mut lines) = (file.read_times(), VecDeque::new());
+    let first = times.count_until(Nanos::MAX).saturating_sub(LAST_LINES_MAX);
+    file.visit_lines(std::iter::once(first..usize::MAX), |number, line| {
+        if lines.len() == LAST_LINES_MAX {
+            lines.pop_front();
+        }
+        let time = (!times.0.is_empty()).then(|| times.time_of(number));
+        lines.push_back((time, line.to_owned()));
+    });
+    lines.into()
 }
 
 /// Times, each with the number of lines that had begun by then.

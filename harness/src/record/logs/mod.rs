@@ -18,7 +18,7 @@ mod pattern;
 mod roles;
 mod select;
 
-pub(crate) use self::clock::{LineTimes, STREAMS, TIMES_EXTENSION, adapter_log};
+pub(crate) use self::clock::{LineTimes, STREAMS, TIMES_EXTENSION, adapter_log, read_last_lines};
 pub(crate) use self::cut::LogCut;
 pub(super) use self::cut::close_cuts;
 pub(crate) use self::follow::{LogFollower, NodeLogs};

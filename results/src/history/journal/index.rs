@@ -17,7 +17,7 @@ use crate::history::event::{EventBody, EventLine, EventType, HistoryEvent, Proce
 use crate::history::notes::CallNotes;
 use crate::history::usage::CallUsage;
 use crate::history::{EventStamp, History, HistoryBuilder};
-use crate::{Nanos, Operation, OperationKind, Outcome, Scalar};
+use crate::{Nanos, Operation, OperationKind, Outcome, Reason, Scalar};
 
 /// The maximum number of operations in an index.
 pub const OPERATIONS_MAX: usize = 4_000_000;
@@ -53,32 +53,23 @@ pub struct IndexedOperation {
 }
 
 impl IndexedOperation {
-    /// Reads the operation and its outcome from the file; `None` if the file has changed.
-    pub fn read(&self, mut file: impl Read + Seek) -> Option<(Operation, Option<Outcome>)> {
-        let invocation =
-            HistoryEvent::from_line(read_line_at(&mut file, self.invocation_offset)?.0, None)
-                .ok()?;
-        let EventBody::Invoke(operation) = invocation.body else {
+    /// Reads the operation, how it used its client, and its outcome; `None` if the file has changed.
+    pub fn read(&self, mut file: impl Read + Seek) -> Option<(Operation, CallUsage, Outcome)> {
+        let (line, requested) = read_line_at(&mut file, self.invocation_offset)?;
+        let EventBody::Invoke(operation) = HistoryEvent::from_line(line, None).ok()?.body else {
             return None;
         };
-        let completion = match self.completion_offset {
-            NO_OFFSET => None,
-            offset => read_line_at(&mut file, offset)
-                .and_then(|(line, _)| HistoryEvent::from_line(line, Some(&operation)).ok()),
+        let (outcome, reported) = match self.completion_offset {
+            NO_OFFSET => (Outcome::Info(Reason::open()), CallUsage::default()),
+            offset => {
+                let (line, notes) = read_line_at(&mut file, offset)?;
+                match HistoryEvent::from_line(line, Some(&operation)).ok()?.body {
+                    EventBody::Complete(_, outcome) => (outcome, notes.usage),
+                    _ => return None,
+                }
+            }
         };
-        match completion.map(|event| event.body) {
-            Some(EventBody::Complete(_, outcome)) => Some((operation, Some(outcome))),
-            _ => Some((operation, None)),
-        }
-    }
-
-    /// Reads how the call used its client.
-    pub fn read_usage(&self, mut file: impl Read + Seek) -> CallUsage {
-        let [requested, reported] =
-            [self.invocation_offset, self.completion_offset].map(|offset| {
-                read_line_at(&mut file, offset).map_or_else(CallUsage::default, |it| it.1.usage)
-            });
-        reported.with_request(requested)
+        Some((operation, reported.with_request(requested.usage), outcome))
     }
 }
 
@@ -355,13 +346,13 @@ mod tests {
         assert_eq!((index.place(2), index.place(3)), (Some(1), None));
         assert_eq!(index.nemesis.node_events().len(), 2);
 
-        let (invocation, completion) = first.read(io::Cursor::new(HISTORY)).unwrap();
+        let (invocation, _, completion) = first.read(io::Cursor::new(HISTORY)).unwrap();
         assert_eq!(invocation.to_string(), "write k = 1");
-        assert!(matches!(completion, Some(Outcome::Fail(reason)) if reason.code == "refused"));
-        let (invocation, completion) = second.read(io::Cursor::new(HISTORY)).unwrap();
+        assert!(matches!(completion, Outcome::Fail(reason) if reason.code == "refused"));
+        let (invocation, _, completion) = second.read(io::Cursor::new(HISTORY)).unwrap();
         assert_eq!(
             (invocation.to_string().as_str(), completion),
-            ("read 4", None)
+            ("read 4", Outcome::Info(Reason::open()))
         );
         assert_eq!(first.read(io::Cursor::new("another file")), None);
     }
