@@ -73,7 +73,7 @@ fn the_object_of_a_contradiction_has_its_history_below() {
 
 /// Three reads see the value of a write that times out long after a later read has missed it. Many
 /// calls fail in between.
-fn lost_write() -> (tribunal_results::History, Anomaly) {
+fn lost_write() -> (History, Anomaly) {
     let mut calls = vec![(1, 2, "write", 5, "ok"), (3, 900, "write", 7, "info")];
     calls.extend([10, 20, 30].map(|time| (time, time + 1, "read", 7, "ok")));
     calls.extend((20..60).map(|n| (2 * n, 2 * n + 1, "write", n, "fail")));
@@ -95,7 +95,7 @@ fn lost_write() -> (tribunal_results::History, Anomaly) {
         event["index"] = index.into();
         text += &format!("\n{event}");
     }
-    let journal = tribunal_results::history::journal::read(text.as_bytes());
+    let journal = journal::read(text.as_bytes());
     let lost = Anomaly {
         span: (1_000_000, 900_000_000),
         ..anomaly("k", vec![0, 2, 3, 89])
