@@ -91,9 +91,6 @@ impl RunInfo {
 /// repeats it exactly.
 pub const DETERMINISTIC_MACHINE: &str = "deterministic machine";
 
-/// The phase in which a run keeps its nodes paused, after it has stopped at its first anomaly.
-pub const FROZEN_PHASE: &str = "frozen";
-
 /// Returns the command line that replays the run stored in `directory`, up to 20 times, until it
 /// fails again.
 pub fn replay(directory: &str) -> String {

@@ -326,7 +326,7 @@ impl Problem {
     }
 
     /// Whether `other` breaks no further promise, and had a fault like the harshest of this one.
-    fn explains(&self, other: &Self) -> bool {
+    pub(super) fn explains(&self, other: &Self) -> bool {
         let mut harshest = self
             .triggers
             .iter()

@@ -122,6 +122,12 @@ impl ReplayCase {
         self.sought.find(&self.verdict)
     }
 
+    /// See [`Anomaly::shown_at`].
+    pub(crate) fn shown_at(&self, anomaly: &Anomaly) -> Nanos {
+        let journal = record::history(&self.dir.history());
+        journal.map_or(anomaly.span.1, |journal| anomaly.shown_at(&journal.history))
+    }
+
     /// Whether all calls of the anomaly are known to have ended within this many events of the history.
     pub(crate) fn has_anomaly_within(&self, events: u64) -> bool {
         let (Some(anomaly), Ok(journal)) =

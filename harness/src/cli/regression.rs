@@ -11,7 +11,8 @@ use super::{CliError, output, select};
 use crate::campaign::engine::TrialEngine;
 use crate::campaign::fix_verdict::{FixStatus, FixVerdict};
 use crate::campaign::regression::{
-    FailureStore, Measurement, SavedFailure, mark_fixed_runs, verify_fix, write_source,
+    FailureStore, Measurement, SavedFailure, TriedFailure, mark_fixed_runs, verify_fix,
+    write_source,
 };
 use crate::suite::plan::Plan;
 use crate::suite::{self, SuiteError};
@@ -142,7 +143,7 @@ pub(super) async fn verify_all(
     engine: TrialEngine<'_>,
     is_json: bool,
 ) -> Vec<FixVerdict> {
-    let mut verdicts = Vec::new();
+    let (mut verdicts, mut tried) = (Vec::new(), Vec::new());
     for Regression {
         file,
         failure,
@@ -153,11 +154,11 @@ pub(super) async fn verify_all(
         let (verdict, failing_run) = match plan {
             Ok(plan) => {
                 let (verdict, run) = verify_fix(&file, &failure, plan.clone(), engine).await;
-                if verdict.status == FixStatus::Fixed
-                    && let Err(error) = mark_fixed_runs(out, &plan, &failure, &verdict)
-                {
-                    tracing::warn!("{error:#}");
-                }
+                tried.push(TriedFailure {
+                    problem: failure.to_problem(&file, &plan),
+                    suite: plan.suite,
+                    verdict: verdict.clone(),
+                });
                 (verdict, run)
             }
             Err(reason) => {
@@ -178,6 +179,11 @@ pub(super) async fn verify_all(
             describe_verdict(&verdict).print();
         }
         verdicts.push(verdict);
+    }
+    if !tried.is_empty()
+        && let Err(error) = mark_fixed_runs(out, &tried)
+    {
+        tracing::warn!("{error:#}");
     }
     verdicts
 }

@@ -424,7 +424,7 @@ fn report_repeated_anomaly(case: &ReplayCase, identical: Option<u64>) -> u8 {
         );
         return exit::INSUFFICIENT;
     }
-    let at = instant(anomaly.span.1);
+    let at = instant(case.shown_at(anomaly));
     say!("{} occurred again at {at}", anomaly.name);
     say!(
         "to inspect the nodes at that instant: tribunal replay {} --until contradiction",
@@ -437,7 +437,7 @@ fn report_repeated_anomaly(case: &ReplayCase, identical: Option<u64>) -> u8 {
 enum StopInstant {
     /// A time in the history.
     Time(HumanDuration),
-    /// The end time of the run's first anomaly.
+    /// When the run's first anomaly showed.
     Contradiction,
 }
 
@@ -458,7 +458,7 @@ impl StopInstant {
                 let anomaly = case.first_anomaly();
                 let anomaly =
                     anomaly.context("this run has no anomaly; give --until a time instead")?;
-                Ok(anomaly.span.1)
+                Ok(case.shown_at(anomaly))
             }
         }
     }

@@ -80,6 +80,8 @@ pub(super) struct ProcessStatus {
     pub(super) version: Option<String>,
     /// Whether the process has exited and is about to be restarted.
     pub(super) will_restart: bool,
+    /// Why the node was last paused; empty for a fault.
+    pub(super) pause_reason: &'static str,
     /// Why the node is down until the nemesis starts it, if it is.
     pub(super) absence: Option<SelfExit>,
     pub(super) started_at: Instant,
@@ -103,6 +105,7 @@ impl ProcessStatus {
             time_allowed: None,
             version: None,
             will_restart: false,
+            pause_reason: "",
             absence: None,
             started_at: Instant::now(),
             past: NodePast::default(),
@@ -116,7 +119,7 @@ impl ProcessStatus {
         let parts = match self.state {
             NodeState::Starting => [version, "", ""],
             NodeState::Ready => [version, &self.exit, &self.detail],
-            NodeState::Paused => return String::new(),
+            NodeState::Paused => [self.pause_reason, "", ""],
             _ => ["", &self.exit, &self.detail],
         };
         parts

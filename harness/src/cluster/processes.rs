@@ -15,6 +15,7 @@ use tribunal_nemesis::context::{HealDebt, NodeLifecycle};
 use tribunal_nemesis::fabric::Fabric;
 use tribunal_nemesis::fabric::switch::NodeNetwork;
 use tribunal_nemesis::{FaultRequirement, Pending, Processes};
+use tribunal_results::history::fault::FROZEN;
 use tribunal_results::run::RunDir;
 use tribunal_results::{NodeEvent, NodeId, NodeState};
 use tribunal_targets::custom::command::template::TemplateVariables;
@@ -428,7 +429,11 @@ impl Processes for Cluster {
     }
 
     fn pause<'a>(&'a self, node: &'a str) -> Pending<'a, Result<(), String>> {
-        Box::pin(async move { self.require_node(node)?.pause().await })
+        Box::pin(async move { self.require_node(node)?.pause("").await })
+    }
+
+    fn freeze<'a>(&'a self, node: &'a str) -> Pending<'a, Result<(), String>> {
+        Box::pin(async move { self.require_node(node)?.pause(FROZEN).await })
     }
 
     fn resume<'a>(&'a self, node: &'a str) -> Pending<'a, Result<(), String>> {

@@ -118,8 +118,9 @@ impl ClusterNode {
         Ok(Some(number))
     }
 
-    /// Pauses all processes of the node. Returns when all their threads have stopped.
-    pub(super) async fn pause(&self) -> Result<(), String> {
+    /// Pauses all processes of the node. Returns when all their threads have stopped. The `reason`
+    /// becomes the detail of the node's event.
+    pub(super) async fn pause(&self, reason: &'static str) -> Result<(), String> {
         let _guard = self.lifecycle.lock().await;
         let pid = self.pid()?;
         self.signal_node_group(pid, Signal::SIGSTOP)?;
@@ -140,7 +141,10 @@ impl ClusterNode {
             return Err(reason);
         }
         self.set_down(true);
-        self.update_status(pid, |status| status.state = NodeState::Paused);
+        self.update_status(pid, |status| {
+            status.state = NodeState::Paused;
+            status.pause_reason = reason;
+        });
         Ok(())
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use tokio::sync::watch;
 use tribunal_nemesis::schedule::StepTriggers;
-use tribunal_results::run::{FROZEN_PHASE, RunDir};
+use tribunal_results::run::RunDir;
 use tribunal_targets::target::exchanges::ExchangeLog;
 
 use super::context::environment::ActiveRun;
@@ -96,10 +96,10 @@ pub(super) async fn run_load(
     );
     run.phases.measure("workload", workload).await?;
     if let Some(frozen) = &ending.frozen {
-        status.phase(FROZEN_PHASE);
+        status.phase("frozen");
         let mut stop = run.context.stop.clone();
         let inspected = await_inspection(frozen, &mut stop);
-        run.phases.measure(FROZEN_PHASE, inspected).await;
+        run.phases.measure("frozen", inspected).await;
         return Ok(());
     }
     // A system that has failed its calls from the start has nothing to recover from.

@@ -55,6 +55,14 @@ pub(super) enum IndexState {
     Reading(u64, u64),
 }
 
+/// Which index of a growing history a request needs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Freshness {
+    Current,
+    /// The one with which its page was loaded, if that is still cached.
+    Cached,
+}
+
 /// A cache of indexes. The least recently used one is evicted first.
 #[derive(Default)]
 pub(super) struct IndexCache(Mutex<VecDeque<CachedIndex>>);
@@ -62,8 +70,12 @@ pub(super) struct IndexCache(Mutex<VecDeque<CachedIndex>>);
 impl IndexCache {
     /// Returns the index of a run, or the progress of its build if that takes longer than `WAIT`.
     /// Starts a build if the index is missing or stale.
-    pub(super) async fn get_or_wait(&self, dir: &RunDir) -> Result<IndexState, PageError> {
-        let (read, mut built, length) = self.find_or_build(dir)?;
+    pub(super) async fn get_or_wait(
+        &self,
+        dir: &RunDir,
+        freshness: Freshness,
+    ) -> Result<IndexState, PageError> {
+        let (read, mut built, length) = self.find_or_build(dir, freshness)?;
         let waited = tokio::time::timeout(WAIT, built.wait_for(Option::is_some)).await;
         match waited {
             // The build continues in the background, and the page polls again.
@@ -82,6 +94,7 @@ impl IndexCache {
     fn find_or_build(
         &self,
         dir: &RunDir,
+        freshness: Freshness,
     ) -> Result<(Arc<AtomicU64>, watch::Receiver<IndexBuildResult>, u64), PageError> {
         let path = dir.history();
         let file = std::fs::metadata(&path)
@@ -97,7 +110,9 @@ impl IndexCache {
         // Removing the entry and pushing it back marks it as the most recently used.
         let cached = at.and_then(|at| slots.remove(at));
         // Do not restart a build when the history grows, or it might never finish.
-        let is_usable = |slot: &CachedIndex| slot.stamp == stamp || slot.built.borrow().is_none();
+        let is_usable = |slot: &CachedIndex| {
+            freshness == Freshness::Cached || slot.stamp == stamp || slot.built.borrow().is_none()
+        };
         let slot = match cached.filter(is_usable) {
             Some(slot) => slot,
             None => start_building(dir.clone(), stamp),

@@ -85,9 +85,8 @@ async fn stream_status(
         let (shared, id) = (Arc::clone(site), id.clone());
         tail = tokio::task::spawn_blocking(move || -> anyhow::Result<HistoryTailReader> {
             tail.read_new_events()?;
-            let (_, run) = run::find_run(&shared, id.0, id.1)
-                .map_err(|_| anyhow::anyhow!("the run was deleted"))?;
-            tail.status.set_run(&run);
+            let run = run::find_run(&shared, id.0, id.1).ok();
+            tail.status.set_run(run.as_ref().map(|(_, run)| &**run));
             Ok(tail)
         })
         .await??;
@@ -97,7 +96,7 @@ async fn stream_status(
                 .insert(site.live_checks.get_or_start(&tail.dir, inode))
                 .subscribe();
         }
-        tail.status.set_anomaly(found.borrow_and_update().clone());
+        tail.status.found.clone_from(&found.borrow_and_update());
         let update = SseEvent::default().event("news").json_data(&tail.status)?;
         sender.send(update).await?;
         if tail.status.over {

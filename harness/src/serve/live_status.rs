@@ -7,11 +7,10 @@ use std::os::unix::fs::MetadataExt as _;
 
 use serde::Serialize;
 use tribunal_results::history::event::{EventBody, EventType};
-use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::history::journal::index::{SkimmedLine, skim};
 use tribunal_results::run::{RunDir, RunInfo};
 use tribunal_results::verdict::OutcomeCounts;
-use tribunal_results::{FaultEvent, Nanos, NodeId, NodeState};
+use tribunal_results::{FaultEvent, Nanos, NodeId};
 
 use super::PageError;
 use super::run_cache::{PartialVerdict, RunOverview};
@@ -32,9 +31,6 @@ struct FaultInterval {
     #[serde(skip)]
     id: u64,
     what: String,
-    /// The nodes that it may keep paused.
-    #[serde(skip)]
-    paused: Vec<NodeId>,
     /// The colour in which the fault is drawn; `None` if it is not one of Tribunal's built-in faults.
     colour: Option<String>,
     from: Nanos,
@@ -62,8 +58,8 @@ pub(super) struct LiveRunStatus {
     /// The faults within the seconds that are shown.
     stretches: VecDeque<FaultInterval>,
     /// The description of the first anomaly, as soon as a checker finds it.
-    found: Option<String>,
-    /// The nodes that are paused because of that anomaly, and not by a fault.
+    pub(super) found: Option<String>,
+    /// The nodes that are paused because the run has stopped at its first anomaly.
     frozen: Vec<NodeId>,
     pub(super) over: bool,
     /// Where to go when the run is over.
@@ -90,8 +86,12 @@ impl LiveRunStatus {
             }
             SkimmedLine::Nemesis(event) => {
                 self.cluster.see(event.time, &event.body);
-                if let EventBody::Fault(fault) = &event.body {
-                    self.track_fault(event.time, fault);
+                match &event.body {
+                    EventBody::Fault(fault) => self.track_fault(event.time, fault),
+                    EventBody::Node(node) if node.is_freeze() => {
+                        self.frozen.push(node.node.clone())
+                    }
+                    _ => {}
                 }
                 event.time
             }
@@ -109,10 +109,6 @@ impl LiveRunStatus {
                 self.stretches.push_back(FaultInterval {
                     id: event.id,
                     what: event.description().to_owned(),
-                    paused: match FaultType::of(&event.fault).may_keep_paused() {
-                        true => event.nodes.clone(),
-                        false => Vec::new(),
-                    },
                     colour: record::colours().remove(&event.fault),
                     from: time,
                     to: None,
@@ -127,19 +123,14 @@ impl LiveRunStatus {
         }
     }
 
-    pub(super) fn set_run(&mut self, run: &RunOverview) {
+    /// `None` if the run is gone. A search deletes most runs that pass.
+    pub(super) fn set_run(&mut self, run: Option<&RunOverview>) {
+        let Some(run) = run else {
+            (self.over, self.next_page) = (true, "/".into());
+            return;
+        };
         (self.class, self.sign) = (run.class_name(), run.sign());
         self.next_page = run.main_page().1;
-    }
-
-    pub(super) fn set_anomaly(&mut self, found: Option<String>) {
-        let active = self.stretches.iter().filter(|fault| fault.to.is_none());
-        let struck = Vec::from_iter(active.flat_map(|fault| &fault.paused));
-        let frozen = self.cluster.nodes.iter().filter(|(node, state)| {
-            found.is_some() && **state == NodeState::Paused && !struck.contains(node)
-        });
-        self.frozen = frozen.map(|(node, _)| node.clone()).collect();
-        self.found = found;
     }
 
     fn add_completion(&mut self, time: Nanos, outcome: usize) {
@@ -244,6 +235,7 @@ pub(super) fn count_outcomes(dir: &RunDir, run: &RunOverview) -> Result<OutcomeC
 #[cfg(test)]
 mod tests {
     use super::*;
+    use tribunal_results::NodeState;
 
     #[test]
     fn the_status_reflects_the_history_so_far() {

@@ -19,7 +19,7 @@ use tribunal_results::report::window::{
 };
 use tribunal_results::run::RunDir;
 
-use super::indexes::{self, OperationLane, OperationsIndex, Timeline};
+use super::indexes::{self, Freshness, OperationLane, OperationsIndex, Timeline};
 use super::run_cache::RunOverview;
 use super::words::OperationWords;
 use super::{PageError, SharedServerState, html_response, run, run_blocking, text_response};
@@ -58,9 +58,10 @@ async fn load_index(
     site: &SharedServerState,
     suite: String,
     name: String,
+    freshness: Freshness,
 ) -> Result<Result<(RunDir, Arc<OperationsIndex>), Response>, PageError> {
     let (dir, _) = run::find_run_async(Arc::clone(site), suite, name).await?;
-    Ok(match site.indexes.get_or_wait(&dir).await? {
+    Ok(match site.indexes.get_or_wait(&dir, freshness).await? {
         indexes::IndexState::Ready(loaded) => Ok((dir, loaded)),
         indexes::IndexState::Reading(read, total) => {
             let progress = Json(serde_json::json!({"read": read, "of": total}));
@@ -74,10 +75,12 @@ pub(super) async fn serve_frame(
     State(site): State<SharedServerState>,
     Path((suite, name)): Path<(String, String)>,
 ) -> Result<Response, PageError> {
-    Ok(match load_index(&site, suite, name).await? {
-        Ok((_, loaded)) => Json(&loaded.frame).into_response(),
-        Err(progress) => progress,
-    })
+    Ok(
+        match load_index(&site, suite, name, Freshness::Current).await? {
+            Ok((_, loaded)) => Json(&loaded.frame).into_response(),
+            Err(progress) => progress,
+        },
+    )
 }
 
 #[derive(Debug, Deserialize)]
@@ -114,7 +117,7 @@ pub(super) async fn serve_window(
             "`to` must not be before `from`".into(),
         ));
     }
-    match load_index(&site, suite, name).await? {
+    match load_index(&site, suite, name, Freshness::Cached).await? {
         Ok((dir, loaded)) => {
             let answer = run_blocking(move || build_window(&dir, &loaded, &query)).await?;
             Ok(Json(answer).into_response())
@@ -175,7 +178,7 @@ pub(super) async fn serve_operation(
     query: Result<Query<OperationQuery>, axum::extract::rejection::QueryRejection>,
 ) -> Result<Response, PageError> {
     let Query(OperationQuery { op }) = query.map_err(|e| PageError::BadRequest(e.body_text()))?;
-    let (dir, loaded) = match load_index(&site, suite, name).await? {
+    let (dir, loaded) = match load_index(&site, suite, name, Freshness::Cached).await? {
         Ok(found) => found,
         Err(progress) => return Ok(progress),
     };

@@ -13,9 +13,9 @@ use axum::response::Response;
 use serde::Deserialize;
 use tribunal_results::history::event::EventType;
 use tribunal_results::history::journal::index::JournalIndex;
+use tribunal_results::report::latency_quantiles;
 use tribunal_results::report::text::{counted, duration};
 use tribunal_results::run::RunDir;
-use tribunal_results::statistics::percentile;
 use tribunal_results::statistics::proof::MeasuredRate;
 use tribunal_results::{Nanos, ResultClass};
 use tribunal_targets::custom::http::fill::percent_encode;
@@ -317,12 +317,9 @@ fn read_latencies(history: &Path) -> Option<LatencyPercentiles> {
     let index = JournalIndex::read(input, |_| ()).ok()?;
     let ok = EventType::Ok.outcome_number();
     let succeeded = index.entries.iter().filter(|entry| entry.outcome == ok);
-    let mut durations: Vec<Nanos> = succeeded.map(|entry| entry.until - entry.from).collect();
-    durations.sort_unstable();
-    Some(LatencyPercentiles {
-        p50: percentile(&durations, 50)?,
-        p99: percentile(&durations, 99)?,
-    })
+    let durations = succeeded.map(|entry| entry.until - entry.from);
+    let [p50, _, p99, _] = latency_quantiles(durations).ok()??;
+    Some(LatencyPercentiles { p50, p99 })
 }
 
 #[cfg(test)]

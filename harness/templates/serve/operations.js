@@ -50,10 +50,10 @@ class FetchedTimeline extends Timeline {
   }
 
   // `op` names a call that is needed, whatever the filter and the resolution.
-  async load(op = this.record.calls.index[this.selected]) {
+  async load(op = this.record.calls.index[this.selected], view = this.view) {
     this.loading = true;
     try {
-      const { view, filter } = this, width = view.to - view.from;
+      const { filter } = this, width = view.to - view.from;
       const from = Math.max(Math.floor(view.from - width), 0), to = Math.min(Math.ceil(view.to + width), view.end);
       const each = width / this.pixels, pixels = Math.ceil((to - from) / each);
       const asked = new URLSearchParams({ from, to, pixels, filter });
@@ -97,6 +97,17 @@ class FetchedTimeline extends Timeline {
     const id = firstFrom(this.record.calls.index, index);
     if (this.record.calls.index[id] === index) this.select(id);
     return true;
+  }
+
+  // The next client may have no call near the view.
+  async stepLane(by) {
+    const { calls, lanes, end } = this.record;
+    const next = this.selected === null ? lanes.at(by > 0 ? 0 : -1) : lanes[calls.lane[this.selected] + by];
+    if (next?.ids.length === 0) {
+      while (this.loading) await new Promise(requestAnimationFrame);
+      await this.load(undefined, { from: 0, to: end, end });
+    }
+    super.stepLane(by);
   }
 
   async fetchDetails(id) {

@@ -157,6 +157,11 @@ fn the_commands_from_a_search_to_a_fix_work_and_the_list_shows_the_fix() {
         list.contains("<b>fixed</b>") && !list.contains("<b>ongoing</b>"),
         "{list}"
     );
+    project.write_suite("s", "", json!({}));
+    assert_output(&project.run(&["replay", &saved]), 1, &["STILL FAILS"]);
+    assert!(!project.site.get("/").body.contains("fixed"));
+
+    project.write_suite("s", "--fixed", json!({}));
     std::fs::remove_dir_all(project.site.out()).unwrap();
     std::fs::create_dir(project.site.out()).unwrap();
     assert!(run_commands(&project, &text_of(&fixed), &[0]).contains("search"));

@@ -289,6 +289,18 @@ fn a_run_that_goes_on_is_followed_to_its_end() {
 }
 
 #[test]
+fn a_live_page_leads_to_the_list_if_its_run_is_deleted() {
+    let site = Site::of(|out| going_on(&put(out, "a", "01-x", "interrupted", "")));
+    let stream = BufReader::new(site.open("GET", "/run/a/01-x/events", &site.address));
+    let lines = stream.lines().map(Result::unwrap);
+    let mut news = lines.filter(|line| line.starts_with("data: "));
+    assert!(news.next().unwrap().contains(r#""over":false"#));
+    fs::remove_dir_all(site.out().join("a")).unwrap();
+    let last = news.last().unwrap();
+    assert!(last.contains(r#""over":true,"next_page":"/""#), "{last}");
+}
+
+#[test]
 fn trends_count_a_regression_as_a_failure() {
     let site = Site::of(|out| {
         put(out, "a", "10-x", "pass", "");

@@ -125,6 +125,14 @@ fn count_outcomes(run: &Path) -> [u64; 3] {
     [ok, fail, count("invoke") - ok - fail]
 }
 
+fn count_calls_on_first_key(run: &Path) -> u64 {
+    let text = std::fs::read_to_string(run.join("history.jsonl")).unwrap();
+    let calls = text
+        .lines()
+        .filter(|line| line.contains(r#""type":"invoke""#));
+    calls.filter(|line| line.contains(r#""key":"k1-"#)).count() as u64
+}
+
 fn assert_totals(reader: &mut Reader<'_>, run: &Path, base: &Path) {
     let ([ok, fail, info], page) = (count_outcomes(run), reader.project.page_of(run));
     let summary = reader.read(&page, ".evidence").replace(',', "");
@@ -136,6 +144,10 @@ fn assert_totals(reader: &mut Reader<'_>, run: &Path, base: &Path) {
     assert_eq!(
         reader.count_matches(&operations, "ok"),
         (ok, ok + fail + info)
+    );
+    assert_eq!(
+        reader.count_matches(&operations, "k1").0,
+        count_calls_on_first_key(run)
     );
     reader.open(&compare(reader.project, run, base), "true");
     let cell = "[...document.querySelectorAll('tr')].find((row) => row.cells[1]?.textContent === 'ok').cells[3].firstChild.data";
@@ -175,6 +187,7 @@ fn a_passing_and_a_failing_run_have_the_same_facts_on_all_pages() {
     let project = Project::new();
     let [passed, failed] = pass_and_fail(&project);
     let mut reader = Reader::new(&project);
+    assert_totals(&mut reader, &passed, &passed);
     assert_totals(&mut reader, &failed, &passed);
 
     for run in [&passed, &failed] {
@@ -294,8 +307,8 @@ fn the_address_the_links_and_the_keys_lead_through_the_timeline() {
     let report = format!("{page}/file/report.html");
     let view = "document.getElementById('where').hash";
     for path in [&report, &format!("{page}/operations")] {
-        reader.open(&format!("{path}#filter=read"), DRAWN);
-        reader.browser.press("0");
+        // Most clients have no call in this view.
+        reader.open(&format!("{path}#t=1.000s..1.001s&filter=read"), DRAWN);
         reader
             .browser
             .wait("!window.operations || operations.suffices");
@@ -318,6 +331,22 @@ fn the_address_the_links_and_the_keys_lead_through_the_timeline() {
         assert_eq!(reader.browser.run(view), address);
         assert_eq!(reader.text("#details h3"), details);
     }
+
+    // The filter outlasts links, and a reload after a link to a section.
+    reader.open(&format!("{report}#filter=read"), DRAWN);
+    reader
+        .browser
+        .run("document.querySelector('#faults a').click()");
+    reader
+        .browser
+        .wait("/^#t=.*&filter=read$/.test(location.hash)");
+    reader.browser.run("location.hash = 'evidence'");
+    reader.browser.wait("history.state");
+    reader.browser.call("Page.reload", json!({}));
+    reader.browser.wait_for_navigation(&report);
+    reader
+        .browser
+        .wait("document.getElementById('matches')?.textContent.includes(' of ')");
 
     // A click works on the whole run, too, and a second time.
     reader.open(&report, DRAWN);
@@ -388,6 +417,9 @@ fn a_live_page_leads_to_the_report_or_to_what_a_killed_run_has_left() {
             (before..=count_outcomes(&run)[0]).contains(&ok.parse().unwrap()),
             "{summary}"
         );
+        let earlier = count_calls_on_first_key(&run);
+        let (found, _) = reader.count_matches(&format!("{page}/operations"), "k1");
+        assert!((earlier..=count_calls_on_first_key(&run)).contains(&found));
         assert!(reader.follow_all_links().contains(&format!("{page}/live")));
         reader.open(&format!("{page}/file/report.html"), has_news);
         kill(Pid::from_raw(child.0.id().cast_signed()), signal).unwrap();

@@ -200,6 +200,11 @@ pub trait Processes: Send + Sync {
     /// the node's process as stopped.
     fn pause<'a>(&'a self, node: &'a str) -> Pending<'a, Result<(), String>>;
 
+    /// Like [`pause`](Self::pause), but records that this is no fault.
+    fn freeze<'a>(&'a self, node: &'a str) -> Pending<'a, Result<(), String>> {
+        self.pause(node)
+    }
+
     /// Sends SIGCONT to a paused node's process group and descendants. Returns once they run.
     fn resume<'a>(&'a self, node: &'a str) -> Pending<'a, Result<(), String>>;
 

@@ -157,6 +157,16 @@ pub struct NodeEvent {
     pub had: Option<Nanos>,
 }
 
+impl NodeEvent {
+    #[doc(hidden)]
+    pub fn is_freeze(&self) -> bool {
+        self.state == NodeState::Paused && self.detail == FROZEN
+    }
+}
+
+/// The detail of a [`NodeState::Paused`] event that is no fault: the run has stopped at its first anomaly.
+pub const FROZEN: &str = "frozen by Tribunal";
+
 /// The detail of a [`NodeState::Starting`] event ends with this if the node's process holds the locks
 /// of its clients, so that its exit may release them.
 pub const HOLDS_CLIENT_LOCKS: &str = "its clients' locks end with this process";

@@ -120,11 +120,6 @@ fault_types! {
 }
 
 impl FaultType {
-    /// Whether its nodes may stay paused until the heal.
-    pub const fn may_keep_paused(self) -> bool {
-        matches!(self, Self::Pause | Self::Unknown)
-    }
-
     /// Whether it can explain an answer that is truncated or garbled.
     pub fn can_damage_answers(self) -> bool {
         !self.has(FaultEffect::OnlyDelays) && !self.has(FaultEffect::SkewsClocks)

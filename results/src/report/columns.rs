@@ -13,11 +13,10 @@ use flate2::write::GzEncoder;
 use serde::Serialize;
 use serde_json::{Value as Json, json};
 
-use super::contradiction::{anomaly_calls, anomaly_span};
+use super::extent::{anomaly_calls, anomaly_span};
 use super::faults::{describe_effect, format_fault_range};
 use super::holds::AnomalyHolds;
 use super::logs::{self, TimedLog};
-use super::nodes::{FROZEN, find_freezes};
 use super::performance::{self, PerformanceSeries};
 use super::text::clip;
 use super::transmissions::{self, TransmissionColumns};
@@ -386,12 +385,11 @@ fn fault_json(report: &RunReport<'_>, span: &FaultSpan) -> Json {
 
 fn node_states_json(report: &RunReport<'_>) -> Vec<Json> {
     let events = report.history.node_events().iter().take(STATES_MAX);
-    let freezes = find_freezes(report);
     let state = |(time, event): &(Nanos, NodeEvent)| {
         let (node, detail) = (clip(&event.node, TEXT_MAX), clip(&event.detail, TEXT_MAX));
-        let state = match freezes.get(&*event.node) == Some(time) {
-            true => json!(FROZEN),
-            false => json!(event.state),
+        let (state, detail) = match event.is_freeze() {
+            true => (json!(detail), "".into()),
+            false => (json!(event.state), detail),
         };
         json!({ "node": node, "time": time, "state": state, "detail": detail })
     };

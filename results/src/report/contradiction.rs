@@ -10,6 +10,7 @@ use std::fmt::Write as _;
 use super::account::is_in_headline;
 use super::bands::{BAND_ROW, FaultBand, assign_band_rows, layout_fault_bands};
 use super::cycle;
+use super::extent::{CALLS_MAX, anomaly_calls};
 use super::faults::format_timeline_range;
 use super::holds::{AnomalyHolds, PermitCurve};
 use super::object::{self, LastAnswer};
@@ -26,7 +27,6 @@ use crate::verdict::proof::ProvenAnomaly;
 use crate::verdict::symptom::SymptomDetail;
 use crate::{Anomaly, Answer, Call, FaultSpan, Nanos, OperationKind, Outcome, Scalar, Verdict};
 
-const CALLS_MAX: usize = 40;
 /// The maximum number of anomalies that are shown with the history of their object.
 const OBJECT_HISTORIES_MAX: usize = 3;
 const FACTS_MAX: usize = 20;
@@ -324,28 +324,6 @@ pub(super) fn distinct_name_prefix_len(report: &RunReport<'_>) -> usize {
     let names = verdicts.flat_map(|verdict| verdict.anomalies.iter().map(|item| &item.name));
     let mut seen = BTreeSet::new();
     names.take_while(|name| seen.insert(*name)).count()
-}
-
-/// The start and end of an anomaly. For a lock, this is the period in which several clients held it.
-pub(super) fn anomaly_span(
-    report: &RunReport<'_>,
-    verdict: &Verdict,
-    anomaly: &Anomaly,
-) -> (Nanos, Nanos) {
-    let anomaly_holds = AnomalyHolds::new(verdict, &anomaly_calls(report, anomaly));
-    anomaly_holds.violation_span().unwrap_or(anomaly.span)
-}
-
-pub(super) fn anomaly_calls<'a>(report: &RunReport<'a>, anomaly: &Anomaly) -> Vec<&'a Call> {
-    let mut calls: Vec<&Call> = anomaly
-        .calls
-        .iter()
-        .take(CALLS_MAX)
-        .filter_map(|&index| report.history.call_at(index))
-        .collect();
-    calls.sort_by_key(|call| call.invoked);
-    calls.dedup_by_key(|call| call.invoked.index);
-    calls
 }
 
 /// Draws the calls once for each layout.

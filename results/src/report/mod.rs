@@ -26,6 +26,7 @@ pub mod common;
 mod contradiction;
 mod cycle;
 mod effects;
+mod extent;
 mod faults;
 pub mod futures;
 mod holds;
@@ -52,7 +53,7 @@ use std::collections::BTreeMap;
 use crate::run::RunInfo;
 use futures::FutureShare;
 pub use logs::TimedLog;
-pub use nodes::FROZEN;
+pub use performance::latency_quantiles;
 
 use crate::verdict::proof::ProvenAnomaly;
 use crate::{History, MessageJournal, RunVerdict, Verdict};

@@ -1,13 +1,10 @@
 //! The nodes of a run: the last state of each, and the end of its log.
 
-use std::collections::BTreeMap;
-
 use super::RunReport;
 use super::logs::{self, LogLine};
 use super::text::{clip, instant};
-use crate::history::fault::SelfExit;
+use crate::history::fault::{FROZEN, SelfExit};
 use crate::history::timeline::{LeaderClaims, Term};
-use crate::run::FROZEN_PHASE;
 use crate::{Nanos, NodeState};
 
 const NODES_MAX: usize = 500;
@@ -16,8 +13,6 @@ const LOG_LINES_MAX: usize = 1_000;
 /// The maximum number of characters shown, over all logs.
 const LOG_CHARS_MAX: usize = 200_000;
 const DETAIL_MAX: usize = 600;
-/// What pages call a node that no fault has paused, but the end of the run at its first anomaly.
-pub const FROZEN: &str = "frozen by Tribunal";
 
 pub(super) struct NodeView<'a> {
     pub name: &'a str,
@@ -37,38 +32,11 @@ pub(super) struct LaterLog {
     pub log: String,
 }
 
-/// When each node was [`FROZEN`].
-pub(super) fn find_freezes<'a>(report: &RunReport<'a>) -> BTreeMap<&'a str, Nanos> {
-    let mut pauses = BTreeMap::new();
-    if !report
-        .info
-        .phases
-        .iter()
-        .any(|(name, _)| name == FROZEN_PHASE)
-    {
-        return pauses;
-    }
-    for (time, event) in report.history.node_events() {
-        match event.state {
-            NodeState::Paused => pauses.insert(&*event.node, *time),
-            NodeState::Stopped => None,
-            _ => pauses.remove(&*event.node),
-        };
-    }
-    for span in report.history.fault_spans() {
-        if span.to.is_none() && span.fault_type().may_keep_paused() {
-            pauses.retain(|node, _| !span.strikes(node));
-        }
-    }
-    pauses
-}
-
 /// Each log is split at `anomaly_time`.
 pub(super) fn node_views<'a>(
     report: &RunReport<'a>,
     anomaly_time: Option<Nanos>,
 ) -> Vec<NodeView<'a>> {
-    let freezes = find_freezes(report);
     let logs = report.logs.iter().take(NODES_MAX);
     let chars_max = LOG_CHARS_MAX / report.logs.len().max(1);
     logs.map(|log| {
@@ -85,8 +53,8 @@ pub(super) fn node_views<'a>(
                 state => format!("{state} since"),
             };
             let leadership = describe_leadership(report, &log.node);
-            match freezes.get(&*log.node) {
-                Some(time) => format!("{FROZEN} at {}{leadership}", instant(*time)),
+            match node_events.iter().find(|(_, event)| event.is_freeze()) {
+                Some((time, _)) => format!("{FROZEN} at {}{leadership}", instant(*time)),
                 None => format!("{since} {}{detail}{leadership}", instant(*time)),
             }
         });

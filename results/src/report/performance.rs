@@ -47,23 +47,28 @@ struct KindSeries {
     p99: Vec<Nanos>,
 }
 
+/// The 50th, 90th and 99th percentiles and the maximum; `None` without latencies.
+pub fn latency_quantiles(
+    latencies: impl Iterator<Item = Nanos>,
+) -> Result<Option<[Nanos; 4]>, ReportError> {
+    let mut histogram = Histogram::<u32>::new_with_bounds(1, LATENCY_MAX, 4)?;
+    latencies.for_each(|latency| histogram.saturating_record(latency));
+    let quantiles = [0.5, 0.9, 0.99, 1.0].map(|quantile| histogram.value_at_quantile(quantile));
+    Ok((!histogram.is_empty()).then_some(quantiles))
+}
+
 /// The latencies of all operations together, then of each kind that occurs.
 pub(super) fn latencies_by_kind(history: &History) -> Result<Vec<KindLatency>, ReportError> {
     let kinds = group_by_kind(history);
     let mut rows = Vec::with_capacity(kinds.len());
     for (kind, calls) in kinds {
-        let mut histogram = Histogram::<u64>::new_with_bounds(1, LATENCY_MAX, 3)?;
+        let quantiles = latency_quantiles(calls.iter().filter_map(|call| ok_latency(call)))?;
         let mut counts = OutcomeCounts::default();
         let mut refusals = 0;
         for call in calls {
             count_outcome(&mut counts, call);
             refusals += u64::from(call.outcome.is_refusal());
-            if let Some(latency) = ok_latency(call) {
-                histogram.saturating_record(latency);
-            }
         }
-        let at = |q| histogram.value_at_quantile(q);
-        let quantiles = [at(0.5), at(0.9), at(0.99), histogram.max()].map(duration);
         let failures = match refusals {
             0 => count(counts.fail),
             _ => describe_failures(counts.fail, refusals),
@@ -71,10 +76,7 @@ pub(super) fn latencies_by_kind(history: &History) -> Result<Vec<KindLatency>, R
         rows.push(KindLatency {
             kind,
             counts: [count(counts.ok), failures, count(counts.info)],
-            quantiles: match histogram.is_empty() {
-                true => Vec::new(),
-                false => quantiles.into(),
-            },
+            quantiles: quantiles.into_iter().flatten().map(duration).collect(),
         });
     }
     Ok(rows)

@@ -20,20 +20,14 @@ function uncover(element) {
   element?.scrollIntoView({ block: "start" });
 }
 
-// Shows what the address names: a view of the timeline, or an anomaly.
-async function openAddress(timeline) {
-  const name = location.hash.slice(1), parts = new URLSearchParams(name);
-  const anomaly = /^contradiction-(\d+)$/.exec(name);
-  if (anomaly) {
-    timeline.goTo(Number(anomaly[1]) - 1);
-    uncover(byId(name));
-  }
-  if (!["t", "filter", "op"].some((part) => parts.has(part))) return;
+// Shows the view that the parts of an address describe.
+async function showView(timeline, parts) {
   const range = parseRange(parts.get("t") ?? "");
   if (range) timeline.view.show(...range);
-  byId("filter").value = parts.get("filter") ?? "";
-  timeline.setFilter(byId("filter").value.trim());
-  focusTimeline();
+  if (parts.has("filter")) {
+    byId("filter").value = parts.get("filter");
+    timeline.setFilter(parts.get("filter").trim());
+  }
   if (!parts.has("op")) return timeline.select(null);
   if (!await timeline.open(Number(parts.get("op")), range !== null)) showMissing(byId("details"), parts.get("op"));
 }
@@ -48,12 +42,26 @@ class Address {
     });
   }
 
-  // An address stays as it came until the timeline changes.
+  // A link without a filter keeps the current one. An address that names a section or an anomaly has no
+  // room for the view, so its entry in the browser's history holds that.
   async open() {
+    const { timeline } = this, name = location.hash.slice(1), parts = new URLSearchParams(name);
+    const isView = ["t", "filter", "op"].some((part) => parts.has(part));
     clearTimeout(this.waiting);
     this.shown = null;
-    await openAddress(this.timeline);
-    this.shown = formatAddress(this.timeline);
+    if (isView) {
+      focusTimeline();
+      await showView(timeline, parts);
+    } else if (history.state) {
+      await showView(timeline, new URLSearchParams(history.state.slice(1)));
+    }
+    const anomaly = /^contradiction-(\d+)$/.exec(name);
+    if (anomaly) {
+      timeline.goTo(Number(anomaly[1]) - 1);
+      uncover(byId(name));
+    }
+    this.shown = formatAddress(timeline);
+    history.replaceState(this.shown, "", isView && timeline.filter ? this.shown : undefined);
   }
 
   update() {

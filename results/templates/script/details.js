@@ -64,7 +64,7 @@ function logAround(record, call) {
     near.push(element("span", { class: "line" }, element("b", {}, time === null ? "" : showTime(time)), text));
     if (near.length === LINES_SHOWN) break;
   }
-  return near.length ? near : [`${call.node} logged nothing at that time.`];
+  return near.length ? near : [`This page has no line of ${call.node} from that time. Of a long log, it has only the end.`];
 }
 
 function showMissing(box, index) {

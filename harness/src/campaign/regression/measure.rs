@@ -89,8 +89,10 @@ impl MeasuredScenario {
             Flow::Continue
         };
         engine.run_each_in_time(requests, add).await;
-        // An overload may have lowered it.
-        self.failure.measured.jobs = engine.job_count();
+        // An overload lowers the number, but the trials of earlier batches still count.
+        if first == 1 {
+            self.failure.measured.jobs = engine.job_count();
+        }
         !engine.is_stopped() && self.tally.total() + 1 >= first + jobs as u64
     }
 

@@ -31,7 +31,7 @@ mod tests;
 mod verify;
 
 pub(crate) use self::failure::{Measurement, SavedFailure};
-pub(crate) use self::fixed_runs::mark_fixed_runs;
+pub(crate) use self::fixed_runs::{TriedFailure, mark_fixed_runs};
 pub(crate) use self::recorded::choose_problem;
 pub(crate) use self::save::{FailureSaver, time_for_shrinking};
 pub(crate) use self::store::{FailureStore, is_failure_file, read_source, write_source};

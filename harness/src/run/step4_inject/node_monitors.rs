@@ -328,7 +328,7 @@ async fn pause_nodes(fault_context: &FaultContext, verdict: &Verdict) -> FrozenR
                 processes.state(&node),
                 NodeState::Starting | NodeState::Ready | NodeState::Unresponsive
             );
-            if is_running && let Err(e) = processes.pause(&node).await {
+            if is_running && let Err(e) = processes.freeze(&node).await {
                 tracing::warn!("cannot pause {node}: {e}");
             }
         });

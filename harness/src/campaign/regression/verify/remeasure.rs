@@ -59,6 +59,7 @@ pub(super) async fn remeasure_if_rarer(
     };
     let requests = requests.map(TrialRequest::disposable);
     engine.within(TIME_LIMIT).run_each(requests, add).await;
+    now.jobs = engine.job_count();
     if !is_rarer(&now) {
         return None;
     }
