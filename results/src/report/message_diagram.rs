@@ -6,7 +6,7 @@ use super::causal_past::{
 };
 use super::scale::{AxisTick, TimeAxis, as_pixels, axis_ticks, text_width};
 use super::text::clip;
-use super::{RunReport, contradiction};
+use super::{RunReport, extent};
 use crate::Call;
 use crate::history::message::MessageJournal;
 
@@ -77,7 +77,7 @@ pub(super) fn message_diagrams(report: &RunReport<'_>) -> Vec<MessageDiagram> {
         .enumerate();
     numbered
         .filter_map(|(index, anomaly)| {
-            let calls = contradiction::anomaly_calls(report, anomaly);
+            let calls = extent::anomaly_calls(report, anomaly);
             let seeds = causal_past::seed_intervals(messages, anomaly, &calls);
             let past = causal_past::find_causal_past(messages, &seeds)?;
             let drawing = draw_diagram(messages, &past, &calls, &seeds)?;

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use serde::Serialize;
 
 use super::causal_past::{self, MessageTransmission};
-use super::contradiction::anomaly_span;
+use super::extent::anomaly_span;
 use super::text::clip;
 use super::{NODE_MAX, RunReport, TEXT_MAX};
 use crate::Nanos;
