@@ -161,7 +161,8 @@ async fn trials_that_overload_the_machine_begin_again_with_fewer_at_once() {
     let open = Jobs::for_gates(None).at_most(2);
     let given = Jobs::for_gates(std::num::NonZeroUsize::new(2));
     // Each of four trials takes 20 s. The load follows from how many have been started.
-    let cases: [(Jobs, fn(usize) -> usize, _); 4] = [
+    type Load = fn(usize) -> usize;
+    let cases: [(Jobs, Load, _); 4] = [
         (open, |_| 7, (4, 2, 40)),
         (given, |_| 30, (4, 2, 40)),
         (open, |_| 30, (6, 1, 84)),
