@@ -310,7 +310,7 @@ pub(super) fn find_gaps(record: &RunRecord) -> impl Iterator<Item = Gap> {
             GapKind::Hazard,
             &[Relapse],
             "error",
-            "soon after a fault, although the operation had worked again",
+            "outside faults but soon after one, although the operation had worked again",
         ),
     ]
     .into_iter()

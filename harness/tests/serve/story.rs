@@ -87,12 +87,14 @@ impl<'a> Reader<'a> {
                 continue;
             }
             let answer = self.project.site.get(&path);
+            // A running server renames its temporary files at once.
+            let is_renamed = answer.status == 404 && path.ends_with(".new");
             assert!(
-                matches!(answer.status, 200 | 303),
+                matches!(answer.status, 200 | 303) || is_renamed,
                 "{path}: {}",
                 answer.body
             );
-            if answer.head.contains("text/plain") {
+            if is_renamed || answer.head.contains("text/plain") {
                 continue;
             }
             self.open(&path, "true");
