@@ -7,6 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::ResultClass;
 
+/// The entry of [`RunInfo::machine`] with the random text that a run appends to every key, after a hyphen.
+pub const KEY_SUFFIX: &str = "key suffix";
+
 /// `run.json`: what was run, on which machine, and how it ended. It is first written with the class
 /// `interrupted`, so that an aborted run is marked as such.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]

@@ -5,7 +5,8 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 use tribunal_nemesis::profile::{FaultClass, FaultProfile, FaultScope};
-use tribunal_nemesis::schedule::{ScheduleStep, StepAction};
+use tribunal_nemesis::schedule::ScheduleStep;
+use tribunal_results::history::endpoint::group_name;
 use tribunal_results::history::fault_type::{FaultEffect, FaultType};
 use tribunal_results::run::{RunDir, RunInfo, replay_saved_failure};
 use tribunal_results::text::{join, join_with_and, summarize_output};
@@ -17,7 +18,7 @@ use super::engine::RunOutput;
 use super::symptom::{Symptom, find_crash, mismatched_operations};
 use crate::program::paths::relative_to_cwd;
 use crate::record;
-use crate::suite::plan::Plan;
+use crate::suite::plan::{Plan, all_node_names};
 
 /// The number of runs that a problem keeps.
 const RUNS_MAX: usize = 3;
@@ -88,17 +89,19 @@ impl Trigger {
         }
     }
 
-    pub(crate) fn of_steps(steps: &[ScheduleStep]) -> BTreeSet<Self> {
-        let of_step = |step: &ScheduleStep| match &step.act {
-            StepAction::Given { injection } if !injection.nodes.is_empty() => Vec::from_iter(
-                injection
-                    .nodes
-                    .iter()
-                    .map(|node| Self::new(&injection.fault, Some(node))),
-            ),
-            action => vec![Self::new(action.fault(), None)],
-        };
-        steps.iter().flat_map(of_step).collect()
+    /// The faults of a scenario of this plan. One that may strike any node has no group.
+    pub(crate) fn of_steps(steps: &[ScheduleStep], plan: &Plan) -> BTreeSet<Self> {
+        let (mut triggers, nodes) = (BTreeSet::new(), all_node_names(plan));
+        for step in steps {
+            let (fault, names) = (step.act.fault(), step.list_targets());
+            let is_named = |node: &&String| {
+                (names.iter()).any(|name| name == *node || name == group_name(node))
+            };
+            let struck = Vec::from_iter(nodes.iter().filter(is_named));
+            triggers.extend(struck.iter().map(|node| Self::new(fault, Some(node))));
+            triggers.extend(struck.is_empty().then(|| Self::new(fault, None)));
+        }
+        triggers
     }
 
     /// The faults that took effect in a run. `faults` is `None` if its history cannot be read.
@@ -124,7 +127,7 @@ impl Trigger {
             Severity::Delay | Severity::Outage => other.severity <= Severity::Outage,
             Severity::Crash | Severity::PowerFailure => {
                 (self.severity..Severity::Other).contains(&other.severity)
-                    && self.group == other.group
+                    && (self.group.is_none() || self.group == other.group)
             }
             Severity::Other => self.fault == other.fault,
         }
@@ -461,6 +464,28 @@ mod tests {
             Trigger::of_run(&run, read_faults(&run).as_deref()),
             [Trigger::new("kill", None)].into()
         );
+    }
+
+    #[test]
+    fn a_step_explains_failures_at_the_groups_that_it_can_strike() {
+        let plan = Plan::from_yaml(
+            "{ workload: { type: register }, target: { type: command, options: {
+                groups: { api: { command: [api] }, store: { command: [store] } },
+                client: { group: api, adapter: [client] } } } }",
+        );
+        for (aim, expected) in [
+            ("", [true, true]),
+            ("nodes: [store]", [false, true]),
+            ("nodes: [api.n1]", [true, false]),
+            ("nodes: leader of store", [false, true]),
+            ("await: { state: serves, node: store }", [false, true]),
+        ] {
+            let step = format!("[{{ at: 1s, hold: 1s, type: kill, {aim} }}]");
+            let steps: Vec<ScheduleStep> = serde_yaml::from_str(&step).unwrap();
+            let triggers = Vec::from_iter(Trigger::of_steps(&steps, &plan));
+            let explains = |node| triggers[0].is_included_in(&Trigger::new("kill", Some(node)));
+            assert_eq!(["api.n1", "store.n1"].map(explains), expected, "{aim}");
+        }
     }
 
     #[test]

@@ -704,6 +704,13 @@ mod tests {
         assert_eq!(verdict.class, ResultClass::Pass);
         let texts = Vec::from_iter(verdict.gaps().into_iter().map(|gap| gap.text));
         assert_eq!(texts, ["not injected: pause", "without effect: delay"]);
+
+        let mut evidence = Verdict::valid("evidence", "");
+        evidence.active_faults.0.insert("pause".into(), 1);
+        judgement.verdicts.push(evidence);
+        let gaps = conclude(&plan, &judgement, &execution).gaps();
+        let texts = Vec::from_iter(gaps.into_iter().map(|gap| gap.text));
+        assert_eq!(texts, ["without effect: delay", "active at the end: pause"]);
     }
 
     #[test]

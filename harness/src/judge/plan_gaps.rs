@@ -12,6 +12,7 @@ use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::history::points::uncovered_figure;
 use tribunal_results::report::text::counted;
 use tribunal_results::text::join;
+use tribunal_results::verdict::active_faults::{ACTIVE_AT_THE_END, ActiveFaults};
 use tribunal_results::verdict::attempts::AttemptTally;
 use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::verdict::gap_tally::FAULT_LIST;
@@ -70,7 +71,11 @@ pub(super) fn find_plan_gaps(
     }
     let took_effect = |fault: &str| evidence.faults_bitten.contains_key(fault);
     gaps.extend(find_unavailable_faults(plan, took_effect));
-    gaps.extend(find_unused_faults(plan, evidence));
+    gaps.extend(find_unused_faults(
+        plan,
+        evidence,
+        &evidence_verdict.active_faults,
+    ));
     gaps.extend(find_failed_work(plan, evidence, &evidence_verdict.attempts));
     gaps.extend(find_static_gaps(plan));
     gaps.extend(find_skipped_steps(plan, evidence));
@@ -346,7 +351,7 @@ pub(crate) fn find_unavailable_faults(
 
 /// Names the faults about which the run says nothing. Without `auto`, the checker `evidence` demands
 /// each of them. With it, a run has no time for all, and needs only one that took effect.
-fn find_unused_faults(plan: &Plan, evidence: &Evidence) -> Vec<Gap> {
+fn find_unused_faults(plan: &Plan, evidence: &Evidence, active: &ActiveFaults) -> Vec<Gap> {
     let mut gaps = Vec::new();
     let is_unused = |fault: &&str| !evidence.faults_bitten.contains_key(*fault);
     if plan.nemesis.has_auto_faults() {
@@ -376,6 +381,8 @@ fn find_unused_faults(plan: &Plan, evidence: &Evidence) -> Vec<Gap> {
     let unused = plan.nemesis.kinds().filter(is_unused);
     let (idle, missing): (Vec<_>, Vec<_>) =
         unused.partition(|fault| evidence.faults_idle.contains_key(*fault));
+    let (unhealed, missing) =
+        (missing.into_iter()).partition(|fault| active.0.contains_key(*fault));
     let search = plan
         .nemesis
         .has_auto_faults()
@@ -383,6 +390,7 @@ fn find_unused_faults(plan: &Plan, evidence: &Evidence) -> Vec<Gap> {
     for (label, faults, remedy) in [
         ("not injected", missing, search),
         ("without effect", idle, None),
+        (ACTIVE_AT_THE_END, unhealed, None),
     ] {
         if !faults.is_empty() {
             let text = format!("{label}: {}", faults.join(", "));

@@ -28,7 +28,7 @@ use tribunal_results::history::request::RequestLog;
 use tribunal_results::report::account::Account;
 use tribunal_results::report::futures::FutureShare;
 use tribunal_results::report::{self, RunReport, TimedLog};
-use tribunal_results::run::{RunDir, RunInfo};
+use tribunal_results::run::{KEY_SUFFIX, RunDir, RunInfo};
 use tribunal_results::verdict::gap::{Gap, GapKind};
 use tribunal_results::{Anomaly, History, MessageJournal, NodeLog, RunVerdict};
 use tribunal_targets::files::read_tail;
@@ -289,10 +289,6 @@ fn write_account(dir: &RunDir, report: &RunReport<'_>) -> anyhow::Result<Account
 pub(crate) fn read_account(dir: &RunDir) -> Account {
     read_json(&dir.path().join(ACCOUNT_FILE)).unwrap_or_default()
 }
-
-/// The key in `run.json` for the run's random key suffix. The run appends a hyphen and this suffix
-/// to every key.
-pub(crate) const KEY_SUFFIX: &str = "key suffix";
 
 /// Removes the run's key suffix from a text. The suffix only separates the data of different runs.
 pub(crate) fn without_key_suffix<'a>(info: &RunInfo, text: &'a str) -> Cow<'a, str> {

@@ -16,8 +16,8 @@ pub(super) enum FailureState {
     /// The last run failed, and the one before it did not fail for the same reason.
     New,
     Ongoing,
-    /// The last run passed, and the one before failed.
-    Resolved,
+    /// The last run passed, and the one before failed. That proves no fix.
+    NotRepeated,
     /// Its saved failure has been proved fixed since the last run that failed.
     Fixed,
 }
@@ -27,7 +27,7 @@ impl FailureState {
         match self {
             Self::New => "new",
             Self::Ongoing => "ongoing",
-            Self::Resolved => "resolved",
+            Self::NotRepeated => "not repeated",
             Self::Fixed => "fixed",
         }
     }
@@ -75,7 +75,7 @@ fn classify_test(runs: &[&Arc<RunOverview>]) -> Option<FailureGroup> {
         (0 | 1, _) if run.fix.is_some() => FailureState::Fixed,
         (0, 1) => FailureState::New,
         (0, _) => FailureState::Ongoing,
-        (1, _) => FailureState::Resolved,
+        (1, _) => FailureState::NotRepeated,
         _ => return None,
     };
     Some(FailureGroup {
@@ -138,14 +138,14 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_is_new_ongoing_or_resolved_by_the_last_runs_of_its_test() {
+    fn a_failure_is_new_ongoing_or_not_repeated_by_the_last_runs_of_its_test() {
         for (newest_first, expected) in [
             ("x", Some((FailureState::New, 1))),
             ("x.x", Some((FailureState::New, 1))),
             ("xy", Some((FailureState::New, 1))),
             ("xxx.", Some((FailureState::Ongoing, 3))),
             ("?x?x", Some((FailureState::Ongoing, 2))),
-            (".xx", Some((FailureState::Resolved, 2))),
+            (".xx", Some((FailureState::NotRepeated, 2))),
             ("XX", Some((FailureState::Fixed, 2))),
             (".X", Some((FailureState::Fixed, 1))),
             ("xXX", Some((FailureState::New, 1))),
@@ -187,7 +187,7 @@ mod tests {
                 (FailureState::New, 1),
                 (FailureState::New, 0),
                 (FailureState::Ongoing, 0),
-                (FailureState::Resolved, 0)
+                (FailureState::NotRepeated, 0)
             ]
         );
     }

@@ -44,6 +44,8 @@ pub(super) struct LiveRunStatus {
     time: Nanos,
     /// The planned duration of the workload, if known.
     of: Option<Nanos>,
+    /// When the workload began.
+    first_call: Option<Nanos>,
     total: OutcomeCounts,
     outstanding: u64,
     /// The peak number of concurrent operations.
@@ -75,6 +77,7 @@ impl LiveRunStatus {
         let time = match line {
             SkimmedLine::Client(summary) => {
                 let time = summary.stamp.time;
+                self.first_call.get_or_insert(time);
                 match summary.kind {
                     EventType::Invoke => {
                         self.outstanding += 1;
@@ -265,6 +268,7 @@ mod tests {
             (status.since, status.rates.as_slices().0),
             (1, &[[1, 0, 0], [0; 3], [0, 1, 0]][..])
         );
+        assert_eq!(status.first_call, Some(SECOND));
         let cluster = status.cluster;
         assert_eq!((cluster.active.len(), status.injected), (0, 1));
         assert_eq!(cluster.nodes["n1"], NodeState::Ready);

@@ -12,6 +12,7 @@ use tribunal_results::ResultClass;
 use tribunal_results::Verdict;
 use tribunal_results::report::text::{clip, sign};
 use tribunal_results::run::RunDir;
+use tribunal_results::text::summarize_output;
 use tribunal_results::verdict::gap::{Gap, list_gaps};
 use tribunal_results::verdict::{OutcomeCounts, RecoveryTimes};
 use tribunal_targets::custom::http::fill::percent_encode;
@@ -338,6 +339,7 @@ fn read_run(id: &RunId, dir: &RunDir) -> RunOverview {
     info.faults.iter_mut().for_each(truncate_text);
     let mut verdict = verdict.unwrap_or_default();
     truncate_text(&mut verdict.reason);
+    verdict.claim = summarize_output(&verdict.claim);
     truncate_text(&mut verdict.claim);
     RunOverview {
         id: id.clone(),

@@ -47,7 +47,7 @@ function show(news) {
   const whole = rates.length > 1 ? rates[rates.length - 2] : rates[0];
   byId("rate").textContent = whole ? number(whole[0] + whole[1] + whole[2]) : "–";
   byId("elapsed").textContent = `${seconds(news.time)} recorded`;
-  const left = news.of === null ? null : Math.max(news.of - news.time, 0);
+  const left = news.of === null ? null : Math.max((news.first_call ?? news.time) + news.of - news.time, 0);
   byId("left").textContent = left === null ? "unknown" : left > 0 ? seconds(left) : "settling";
   drawSeconds(news);
   const nodes = Object.entries(news.nodes).map(([name, state]) => {

@@ -202,9 +202,10 @@ fn a_passing_and_a_failing_run_have_the_same_facts_on_all_pages() {
             .into_iter()
             .find(|event| event["f"] == "write")
             .unwrap();
-        let key = write["key"].as_str().unwrap().split('-').next().unwrap();
+        let key = write["key"].as_str().unwrap();
         for filter in [
             key,
+            key.split('-').next().unwrap(),
             &write["value"].to_string(),
             "P1",
             "failed",

@@ -12,12 +12,13 @@ use tribunal_results::history::times::REACTION_MAX;
 use tribunal_results::options::forms::{As, DurationFormat, PositiveDurationFormat};
 use tribunal_results::options::{HumanDuration, OptionError, OptionsSchema};
 
-use super::fault_plan::FaultPlan;
+use super::fault_plan::{FaultPlan, Victims};
 use super::step_event::{
     AwaitFormat, AwaitedEvent, AwaitedEvents, EventCondition, EventRole, StepEvent, StepEvents,
     SystemState,
 };
 use crate::fault::Injection;
+use crate::faults::aim::NodeSelector;
 
 /// One fault of a schedule: `{at: 1.5s, hold: 500ms, type: kill, nodes: [n1]}`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -127,6 +128,26 @@ impl ScheduleStep {
         match &self.act {
             StepAction::Drawn(entry) => entry.events.get(role),
             StepAction::Given { .. } => Ok(AwaitedEvents::default()),
+        }
+    }
+
+    /// The nodes and groups among which it strikes; empty if it names none.
+    pub fn list_targets(&self) -> Vec<String> {
+        let victims = match &self.act {
+            StepAction::Given { injection } => {
+                return injection.nodes.iter().map(ToString::to_string).collect();
+            }
+            StepAction::Drawn(entry) => entry.victims(),
+        };
+        match victims {
+            Victims::Nodes(NodeSelector::Given(names)) => names,
+            Victims::Nodes(NodeSelector::Of(_, group)) => vec![group],
+            // It strikes the node at which its event occurs.
+            Victims::Any => {
+                let AwaitedEvents(events) = self.events(EventRole::Await).unwrap_or_default();
+                events.into_iter().filter_map(|event| event.node).collect()
+            }
+            _ => Vec::new(),
         }
     }
 

@@ -25,6 +25,7 @@ use crate::assertion::AssertionLine;
 use crate::history::fault::{FaultSpan, LeaderEvent, MachineStall, NodeEvent};
 use crate::history::journal::index::NameInterner;
 use crate::history::usage::CallUsage;
+use crate::run::KEY_SUFFIX;
 use crate::{Anomaly, Call, History, Nanos, Operation, OperationKind, Outcome, Verdict};
 
 const CALLS_MAX: usize = 200_000;
@@ -96,7 +97,11 @@ impl TimelineOperation<'_> {
         let outcome = OUTCOMES.get(usize::from(self.outcome)).unwrap_or(&"");
         let texts = [&self.node, &self.key, &self.asked, &self.ended];
         let texts = texts.map(|text| clip(text, TEXT_MAX)).join(" ");
-        format!("p{} {kind} {outcome} {texts}", self.process)
+        let group_and_node = clip(&self.node, TEXT_MAX).replace('.', " ");
+        format!(
+            "p{} {kind} {outcome} {texts} {group_and_node}",
+            self.process
+        )
     }
 }
 
@@ -122,6 +127,8 @@ pub(super) struct PageData<'a> {
     clients: usize,
     kinds: Vec<&'static str>,
     separators: &'static str,
+    /// What keys end with in the history and in logs, but on no page.
+    suffix: Option<&'a String>,
     texts: NameInterner,
     calls: CallColumns,
     faults: Vec<Json>,
@@ -270,6 +277,7 @@ pub(super) fn build_page_data<'a>(
         clients: report.info.clients,
         kinds: OperationKind::ALL.map(OperationKind::name).to_vec(),
         separators: WORD_SEPARATORS,
+        suffix: report.info.machine.get(KEY_SUFFIX),
         texts,
         calls,
         faults: injected

@@ -54,7 +54,10 @@ pub(super) fn node_views<'a>(
             };
             let leadership = describe_leadership(report, &log.node);
             match node_events.iter().find(|(_, event)| event.is_freeze()) {
-                Some((time, _)) => format!("{FROZEN} at {}{leadership}", instant(*time)),
+                Some((time, _)) => format!(
+                    "{FROZEN} at {}, resumed only to stop it{leadership}",
+                    instant(*time)
+                ),
                 None => format!("{since} {}{detail}{leadership}", instant(*time)),
             }
         });

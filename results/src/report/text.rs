@@ -338,7 +338,10 @@ fn describe_recoveries(evidence: &Evidence) -> Option<String> {
 
 pub fn describe_recovery_times(times: &RecoveryTimes) -> String {
     let (median, slowest) = (duration(times.median), duration(times.slowest));
-    format!("median {median}, max {slowest}")
+    match times.unmeasured {
+        0 => format!("median {median}, max {slowest}"),
+        unmeasured => format!("median {median}, max {slowest} ({unmeasured} not measured)"),
+    }
 }
 
 /// Says how many faults took effect, were active at the end, had no effect or were skipped. Each text

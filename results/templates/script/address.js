@@ -20,13 +20,19 @@ function uncover(element) {
   element?.scrollIntoView({ block: "start" });
 }
 
+// A key that was copied from a log or from the history has the run's suffix.
+function applyFilter(timeline) {
+  const filter = byId("filter").value.trim(), { suffix } = timeline.record;
+  timeline.setFilter(suffix ? filter.replaceAll(`-${suffix}`, "") : filter);
+}
+
 // Shows the view that the parts of an address describe.
 async function showView(timeline, parts) {
   const range = parseRange(parts.get("t") ?? "");
   if (range) timeline.view.show(...range);
   if (parts.has("filter")) {
     byId("filter").value = parts.get("filter");
-    timeline.setFilter(parts.get("filter").trim());
+    applyFilter(timeline);
   }
   if (!parts.has("op")) return timeline.select(null);
   if (!await timeline.open(Number(parts.get("op")), range !== null)) showMissing(byId("details"), parts.get("op"));

@@ -146,7 +146,7 @@ function layOut(data) {
   const end = Math.max(data.end, 1);
   const calls = layOutCalls(data.calls);
   const record = {
-    end, calls, texts: data.texts, kinds: data.kinds, separators: data.separators, series: data.series,
+    end, calls, texts: data.texts, kinds: data.kinds, separators: data.separators, suffix: data.suffix, series: data.series,
     lanes: layOutLanes(calls, data.lanes),
     nodes: layOutNotes(layOutLeaders(layOutNodes(data.states, end), data.leaders, end), data.notes ?? []),
     faults: data.faults, faultRows: layOutFaults(data.faults, end), anomalies: data.anomalies,
@@ -177,7 +177,7 @@ function filterCalls(record, filter) {
   const split = (text) => text.toLowerCase().split(separator).filter(Boolean);
   const words = split(filter);
   const hasWords = ({ process, kind, outcome, node, key, asked, ended }) => {
-    const own = split([process, kind, outcome, node, key, asked, ended].join(" "));
+    const own = split([process, kind, outcome, node, key, asked, ended, node.replaceAll(".", " ")].join(" "));
     return words.every((word) => own.includes(word));
   };
   let found = 0;

@@ -27,16 +27,16 @@ function drawHead(area, record, view, axis, colours) {
   return flags;
 }
 
-// The contradictions in view, from left to right by their middles.
+// The contradictions in view, from left to right by their ends.
 function barsOf({ anomalies }, view, area, axis) {
   return anomalies
     .map(({ from, to }, n) => ({ numbers: [n + 1], from, to }))
     .filter(({ from, to }) => to >= view.from && from <= view.to)
     .map((bar) => ({ ...bar, x0: Math.max(axis.x(bar.from), area.left), x1: Math.min(axis.x(bar.to), area.right) }))
-    .sort((a, b) => a.x0 + a.x1 - b.x0 - b.x1);
+    .sort((a, b) => a.x1 - b.x1);
 }
 
-// A flag over the middle of each bar. Bars whose flags would touch share one.
+// A flag at the end of each bar, where the anomaly showed. Bars whose flags would touch share one.
 function placeFlags(bars, area, widthOf) {
   const flags = [];
   for (const bar of bars) {
@@ -45,7 +45,7 @@ function placeFlags(bars, area, widthOf) {
       const before = flags.pop();
       flag = flagOver({
         numbers: [...before.numbers, ...flag.numbers].sort((a, b) => a - b),
-        x0: Math.min(before.x0, flag.x0), x1: Math.max(before.x1, flag.x1),
+        x1: Math.max(before.x1, flag.x1),
       }, area, widthOf);
     }
     flags.push(flag);
@@ -55,7 +55,7 @@ function placeFlags(bars, area, widthOf) {
 
 function flagOver(bar, area, widthOf) {
   const name = nameNumbers(bar.numbers), width = widthOf(name);
-  const x = Math.min(Math.max((bar.x0 + bar.x1) / 2, area.left + width / 2), area.right - width / 2);
+  const x = Math.min(Math.max(bar.x1, area.left + width / 2), area.right - width / 2);
   return { ...bar, name, width, x };
 }
 

@@ -236,7 +236,8 @@ function drawLinks(g, record, view, area, axis, rows, colours) {
     const y = rows.links + n * LINK_ROW + LINK_ROW / 2;
     g.font = `9.5px ${FONT}`;
     g.fillStyle = colours.muted;
-    nameRow(g, link.name, y + 0.5, area);
+    // Two nodes fit only with the initials of their groups.
+    nameRow(g, link.name.replace(/(\S)\S*\./g, "$1.").replace(" – ", "–"), y + 0.5, area);
     g.font = `11px ${FONT}`;
     g.strokeStyle = colours.line;
     g.beginPath();

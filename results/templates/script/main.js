@@ -16,7 +16,7 @@ function listenToChoices(record, charts, view) {
 function listenToFilter(timeline) {
   const input = byId("filter");
   let waiting;
-  const apply = () => timeline.setFilter(input.value.trim());
+  const apply = () => applyFilter(timeline);
   input.addEventListener("input", () => {
     clearTimeout(waiting);
     waiting = setTimeout(apply, 120);

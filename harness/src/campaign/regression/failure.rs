@@ -262,7 +262,7 @@ impl SavedFailure {
             .iter()
             .map(|it| it.to_signature(&run).to_string());
         let random = self.nemesis.iter().flat_map(|nemesis| &nemesis.faults);
-        let mut triggers = Trigger::of_steps(&self.schedule);
+        let mut triggers = Trigger::of_steps(&self.schedule, current);
         triggers.extend(random.map(|entry| Trigger::new(&entry.fault, None)));
         Problem {
             plan: self.run.clone(),

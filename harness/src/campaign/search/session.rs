@@ -486,7 +486,7 @@ impl<'a> SearchSession<'a> {
             problem.is_shrunk = steps.len() < case.executed.steps.len().max(2);
             // The steps of a run that was not reduced include those without effect.
             if problem.is_shrunk {
-                problem.triggers = Trigger::of_steps(steps);
+                problem.triggers = Trigger::of_steps(steps, &shrunk.plan);
                 problem.find_likely_cause(options.plans.iter());
             }
         }

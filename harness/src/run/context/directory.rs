@@ -10,7 +10,7 @@ use anyhow::Context as _;
 use nix::sys::resource::{Resource, getrlimit};
 use tribunal_results::history::fault_type::FaultType;
 use tribunal_results::report::text::listed;
-use tribunal_results::run::{RunDir, RunInfo};
+use tribunal_results::run::{KEY_SUFFIX, RunDir, RunInfo};
 use tribunal_results::text::{byte_prefix, is_name_character};
 use tribunal_results::verdict::proof::ProvenAnomaly;
 use tribunal_results::{InitialState, ResultClass, RunVerdict};
@@ -206,7 +206,7 @@ fn machine_facts(plan: &Plan) -> BTreeMap<String, String> {
         insert(TESTED_PRODUCT_KEY, secrets::mask_secrets(&product));
     }
     if let Some(suffix) = random_key_suffix(plan) {
-        insert(record::KEY_SUFFIX, suffix);
+        insert(KEY_SUFFIX, suffix);
     }
     if let Ok(uname) = nix::sys::utsname::uname() {
         let system = format!(

@@ -1,12 +1,11 @@
 //! The state of a run, from the creation of its directory to its report.
 
 use tribunal_nemesis::fabric::FabricKind;
-use tribunal_results::run::{RunDir, RunInfo};
+use tribunal_results::run::{KEY_SUFFIX, RunDir, RunInfo};
 
 use super::environment::{ActiveRun, Environment};
 use super::status::StatusDisplay;
 use super::{PhaseTimer, RunContext, directory};
-use crate::record::KEY_SUFFIX;
 use crate::suite::plan::Plan;
 
 /// What a run measures before step 2.

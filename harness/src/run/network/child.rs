@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use tokio::sync::watch;
 use tribunal_nemesis::fabric::switch::{self, PrivateNetwork};
-use tribunal_results::run::{RunDir, RunInfo};
+use tribunal_results::run::{KEY_SUFFIX, RunDir, RunInfo};
 
 use super::child_process::ChildReport;
 use crate::program::pages::map_large_allocations;
@@ -103,7 +103,7 @@ impl ChildRecording {
             context: &context,
             status: &status,
             phases,
-            key_suffix: info.machine.get(record::KEY_SUFFIX).map(String::as_str),
+            key_suffix: info.machine.get(KEY_SUFFIX).map(String::as_str),
             exchanges: None,
             startup_watcher: None,
         };
