@@ -478,7 +478,7 @@ mod tests {
             ("nodes: [store]", [false, true]),
             ("nodes: [api.n1]", [true, false]),
             ("nodes: leader of store", [false, true]),
-            ("await: { state: serves, node: store }", [false, true]),
+            ("await: { system: serves, node: store }", [false, true]),
         ] {
             let step = format!("[{{ at: 1s, hold: 1s, type: kill, {aim} }}]");
             let steps: Vec<ScheduleStep> = serde_yaml::from_str(&step).unwrap();
