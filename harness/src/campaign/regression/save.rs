@@ -196,11 +196,10 @@ impl FailureSaver<'_> {
         if let Some(shrunk) = shrunk {
             // Shrinking names a runner-up only if that fails much more often per second than the
             // smallest plan, so it proves a fix sooner.
-            if let Some(runner_up) = &shrunk.runner_up {
-                return Some(runner_up.clone());
-            }
-            if shrunk.rate.hits > 0 {
-                return Some(shrunk.plan.clone());
+            let reproducing = (shrunk.rate.hits > 0).then_some(&shrunk.plan);
+            if let Some(plan) = shrunk.runner_up.as_ref().or(reproducing) {
+                let (recorded, found_at) = (&self.case.executed.steps, self.case.found_at());
+                return Some(repetitions::trim_shrunk(plan, recorded, found_at));
             }
         }
         let mut scenarios = repetitions::list_recorded(self.case);
