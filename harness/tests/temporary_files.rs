@@ -1,5 +1,6 @@
 //! A SIGKILL leaves no temporary file.
 
+use std::io::Write as _;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::path::PathBuf;
 use std::process::Stdio;
@@ -43,6 +44,28 @@ fn a_search_whose_process_group_is_killed_leaves_nothing_of_its_trials() {
         let has_suite = files.any(|file| file.path().extension() == Some("yaml".as_ref()));
         !has_suite && list_temporary_files(&run).is_empty()
     });
+}
+
+/// A search's guard may find a trial before the kernel has killed it.
+#[test]
+fn a_trial_that_the_guard_of_its_search_kills_is_cleaned_up() {
+    let run = Run::new();
+    let mut plan = shared_store_plan();
+    plan["time"] = json!("10m");
+    let suite = run.write_suite(&json!({ "runs": [plan] }).to_string());
+    let id = format!("command-{}-1", std::process::id());
+    let mut trial = command(&["run", &suite, "--out", &run.out()]);
+    trial.stdout(Stdio::null()).stderr(Stdio::null());
+    let mut trial = trial.env("TRIBUNAL_RUN", &id).spawn().unwrap();
+    wait_until("the trial runs", || run.recorded("suite") > 0);
+    let marker = run.only_run("suite").join("unmasked");
+    wait_until("its guard knows of its logs", || marker.exists());
+
+    let mut guard = command(&["guard"]).stdin(Stdio::piped()).spawn().unwrap();
+    writeln!(guard.stdin.take().unwrap(), "run TRIBUNAL_RUN={id}").unwrap();
+    assert!(guard.wait().unwrap().success());
+    assert_eq!(trial.wait().unwrap().signal(), Some(9));
+    wait_until("its own guard has masked its logs", || !marker.exists());
 }
 
 #[test]

@@ -16,6 +16,7 @@
 //! However the run ends, the guard removes its files in `/dev/shm`, and names on stderr those that it leaves.
 //!
 //! The guard waits for reapers instead of killing them, since only they can find all their descendants.
+//! It also spares the guard and the sweeper of a trial that it kills, which clean up after that trial.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -357,8 +358,10 @@ impl CleanupTargets {
             .as_deref()
             .map(procfs::processes_with_env)
             .unwrap_or_default();
-        for &pid in marked.iter().filter(|pid| !procfs::is_reaper(**pid)) {
-            kill_process(pid);
+        for &pid in &marked {
+            if !procfs::is_reaper(pid) && !procfs::is_cleanup_process(pid) {
+                kill_process(pid);
+            }
         }
         let mut groups = self.groups.iter();
         marked.is_empty() && groups.all(|&group| procfs::group_members(group).is_empty())

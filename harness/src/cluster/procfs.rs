@@ -127,6 +127,16 @@ pub(crate) fn is_reaper(pid: u32) -> bool {
     fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|line| line.starts_with(&start))
 }
 
+/// Whether it is the guard or the sweeper of another process of this program.
+pub(super) fn is_cleanup_process(pid: u32) -> bool {
+    let program = |process: &str| fs::read_link(format!("/proc/{process}/exe")).ok();
+    let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+    // For a moment after it has started, a process has no arguments.
+    let subcommand = line.split(|&byte| byte == 0).nth(1);
+    matches!(subcommand, None | Some(b"guard" | b"sweep"))
+        && program(&pid.to_string()).is_some_and(|theirs| program("self") == Some(theirs))
+}
+
 /// See [`ProcessSnapshot::node_members`].
 pub(super) fn node_members(first: u32) -> BTreeSet<u32> {
     ProcessSnapshot::capture().node_members(first)
