@@ -274,19 +274,15 @@ pub fn guard_main() -> ExitCode {
     let (mut shared_files, mut tracker) = (SharedFiles::watch().ok(), None);
     terminal::print_diagnostic(format_args!("{READY_PREFIX}{}", executable.display()));
     let mut watched = CleanupTargets::default();
-    let is_dismissed = io::stdin()
-        .lock()
-        .lines()
-        .map_while(Result::ok)
-        .any(|line| {
-            watched.apply_command(&line);
-            if let Some(marker) = &watched.marker
-                && let Some(files) = shared_files.take()
-            {
-                tracker = files.track(marker.clone()).ok();
-            }
-            line == "done"
-        });
+    let is_dismissed = read_whole_lines(io::stdin().lock()).any(|line| {
+        watched.apply_command(&line);
+        if let Some(marker) = &watched.marker
+            && let Some(files) = shared_files.take()
+        {
+            tracker = files.track(marker.clone()).ok();
+        }
+        line == "done"
+    });
     let mut code = ExitCode::SUCCESS;
     if !is_dismissed {
         code = watched.clean_up();
@@ -299,6 +295,16 @@ pub fn guard_main() -> ExitCode {
         terminal::print_diagnostic(format_args!("{LEFT_BEHIND}{}", path.display()));
     }
     code
+}
+
+/// Leaves out a line that the controller was killed in. A part of a command could name the processes
+/// of others.
+fn read_whole_lines(mut input: impl BufRead) -> impl Iterator<Item = String> {
+    std::iter::from_fn(move || {
+        let mut line = String::new();
+        input.read_line(&mut line).ok()?;
+        (line.pop() == Some('\n')).then_some(line)
+    })
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -380,6 +386,17 @@ mod tests {
         }
         assert_eq!(watched.marker.as_deref(), Some("X=1"));
         assert_eq!(watched.groups, BTreeSet::from([30]));
+    }
+
+    #[test]
+    fn no_part_of_a_line_is_a_command() {
+        let commands = "run X=command-12-0\n+2345\n*/runs/a\n";
+        for end in 0..=commands.len() {
+            let sent = &commands[..end];
+            let lines = Vec::from_iter(read_whole_lines(sent.as_bytes()));
+            let whole = commands.lines().take(sent.matches('\n').count());
+            assert_eq!(lines, Vec::from_iter(whole), "{sent:?}");
+        }
     }
 
     #[test]

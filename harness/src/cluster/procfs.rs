@@ -211,7 +211,8 @@ pub(super) fn processes_with_env(variable: &str) -> BTreeSet<u32> {
         let environ = fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
         environ
             .split(|&byte| byte == 0)
-            .any(|entry| entry == variable.as_bytes())
+            // Every environment ends with an empty entry.
+            .any(|entry| !entry.is_empty() && entry == variable.as_bytes())
     });
     ProcessSnapshot::capture().with_descendants(marked)
 }
@@ -366,6 +367,11 @@ mod tests {
 
     fn net() -> &'static Path {
         Path::new("/proc/net")
+    }
+
+    #[test]
+    fn an_empty_marker_matches_no_process() {
+        assert_eq!(processes_with_env(""), BTreeSet::new());
     }
 
     #[test]
