@@ -397,7 +397,7 @@ fn the_timeline_fills_the_window_and_keeps_its_axis_and_legend_in_sight() {
 
 #[test]
 #[ignore = "needs Chromium"]
-fn flags_of_close_contradictions_merge_above_their_bars() {
+fn flags_stand_at_the_ends_of_their_bars_and_merge_when_close() {
     let program = devtools::program();
     let mut browser = Browser::start(&program);
     browser.open(&plain_page(30), "");
@@ -407,7 +407,7 @@ fn flags_of_close_contradictions_merge_above_their_bars() {
             { left: 100, right: 900 }, (name) => 10 + 5 * name.length)
             .map(({ name, x }) => [name, x])",
     );
-    let expected = json!([["1", 107.5], ["2–4", 310], ["5", 520]]);
+    let expected = json!([["1", 110], ["2–4", 320], ["5", 540]]);
     assert_eq!(placed, expected);
     let names = "[[3], [1, 2, 3, 7], [1, 3, 5]].map(nameNumbers)";
     assert_eq!(browser.run(names), json!(["3", "1–3, 7", "1, 3, …"]));
@@ -433,7 +433,7 @@ fn a_click_on_a_flag_shows_its_contradiction() {
             // The scroll event fires in the next frame, and flags are drawn in a later one.
             for (let frame = 0; frame < 3; frame++) await new Promise(requestAnimationFrame);
             const { left, top, width } = document.getElementById('axis').getBoundingClientRect();
-            return [left + GUTTER + (width - GUTTER - MARGIN) * 20.5 / 24, top + AXIS_ROW + 4];
+            return [left + GUTTER + (width - GUTTER - MARGIN) * 21 / 24, top + AXIS_ROW + 4];
         })()",
     );
     for kind in ["mousePressed", "mouseReleased"] {
