@@ -124,9 +124,12 @@ pub(super) fn smaller_plans(plan: &Plan) -> Vec<Candidate> {
                 Some(with_compact_steps(plan, &others)),
             );
         }
-        let shorter = reduce::halve_hold(plan, step)
-            .map(|halved| with_compact_steps(&halved, &halved.nemesis.schedule));
-        add(&format!("half the duration of fault {number}"), shorter);
+        // Each reduction costs a round of trials, and many bugs need only a fraction of a fault.
+        for (part, divisor) in [("an eighth of", 8), ("half", 2)] {
+            let shorter = reduce::divide_hold(plan, step, divisor)
+                .map(|shorter| with_compact_steps(&shorter, &shorter.nemesis.schedule));
+            add(&format!("{part} the duration of fault {number}"), shorter);
+        }
         for node in 0..plan.nodes {
             let label = format!("fault {number} without its node {}", node + 1);
             add(&label, reduce::without_node(plan, step, node));
@@ -153,6 +156,25 @@ pub(super) fn smaller_plans(plan: &Plan) -> Vec<Candidate> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_long_fault_is_shortened_in_few_rounds() {
+        for (needed_ms, expected) in [(20, &[1000, 125, 62, 31][..]), (1500, &[4000, 2000])] {
+            let mut plan = Plan::from_yaml(
+                "{ workload: { type: register }, target: { type: quorum-register }, time: 20s,
+                   nemesis: { schedule: [{ type: partition, at: 1s, hold: 8s }] } }",
+            );
+            let hold_ms = |plan: &Plan| plan.nemesis.schedule[0].hold.0.as_millis();
+            let mut kept = Vec::new();
+            while let Some(shorter) = smaller_plans(&plan).into_iter().find(|candidate| {
+                candidate.label.contains("duration") && hold_ms(&candidate.plan) >= needed_ms
+            }) {
+                plan = shorter.plan;
+                kept.push(hold_ms(&plan));
+            }
+            assert_eq!(kept, expected);
+        }
+    }
 
     #[test]
     fn each_drawn_setting_is_tried_with_its_first_value() {

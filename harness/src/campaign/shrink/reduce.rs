@@ -120,12 +120,11 @@ pub(super) fn halve_time(plan: &Plan) -> Option<Plan> {
     })
 }
 
-pub(super) fn halve_hold(plan: &Plan, step: usize) -> Option<Plan> {
+pub(super) fn divide_hold(plan: &Plan, step: usize, divisor: u32) -> Option<Plan> {
     let mut plan = plan.clone();
     let step = plan.nemesis.schedule.get_mut(step)?;
-    let half = Duration::from_millis(u64::try_from(step.hold.0.as_millis() / 2).ok()?);
-    (half >= HOLD_MIN).then(|| step.hold = HumanDuration(half))?;
-    Some(plan)
+    step.hold = round_down_to_ms(step.hold.0 / divisor);
+    (step.hold.0 >= HOLD_MIN).then_some(plan)
 }
 
 /// Removes the node at index `node` from the fault of the schedule step at index `step`. Returns
@@ -485,7 +484,7 @@ mod tests {
         assert_eq!((small.nodes, remove_two_nodes(&small)), (3, None));
         let mut halves = 0;
         let mut short = plan.clone();
-        while let Some(half) = halve_hold(&short, 0) {
+        while let Some(half) = divide_hold(&short, 0, 2) {
             (short, halves) = (half, halves + 1);
         }
         assert_eq!(
