@@ -275,6 +275,18 @@ fn a_run_leaves_every_file_and_can_be_judged_again() {
     assert_eq!(processes_of(&run), Vec::<String>::new());
 }
 
+#[test]
+fn a_run_that_is_judged_again_shows_each_gap_once() {
+    let run = Run::new();
+    let faults = "{ schedule: [{ type: kill, at: 100ms, hold: 100ms },
+        { type: pause, when: { log: never }, hold: 100ms }] }";
+    let path = run.write_suite(&SHORT.replace("[kill]", faults));
+    run.assert_run(&path, &[], exit(3, &[]));
+    let directory = run.latest("short").display().to_string();
+    let text = text_of(&tribunal(&["check", &directory]));
+    assert_eq!(text.matches("not injected: pause").count(), 1, "{text}");
+}
+
 /// A journal that somebody put into the run's folder.
 fn a_message_journal_in_the_run_is_found(latest: &Path) {
     let header = r#"{"format":"tribunal-messages","version":1,"nodes":["n1","n2"]}"#;

@@ -462,16 +462,18 @@ fn judge_as_planned(
     if args.json {
         print_json(&verdict, args, record)?;
     } else {
-        let (info, verdict, detail) = (&info, &verdict, output::OutputDetail::Full);
-        RunResult {
+        let result = RunResult {
             dir,
-            info,
-            verdict,
-            detail,
+            info: &info,
+            verdict: &verdict,
+            detail: output::OutputDetail::Full,
+        };
+        result.describe_verdict().print();
+        let (shown, mut verdicts) = (result.list_shown_gaps(), verdict.verdicts.clone());
+        for verdict in &mut verdicts {
+            verdict.gaps.retain(|gap| !shown.contains(gap));
         }
-        .describe_verdict()
-        .print();
-        print_verdicts(&verdict.verdicts, 0, args, record)?;
+        print_verdicts(&verdicts, 0, args, record)?;
     }
     let code = verdict.class.exit_code();
     abort::set_abort_exit_code(code);

@@ -250,12 +250,13 @@ impl<'a> RunResult<'a> {
         }
     }
 
-    fn add_gaps(&self, block: &mut Block) {
+    /// The gaps that have a line of their own in the result.
+    pub(super) fn list_shown_gaps(&self) -> Vec<Gap> {
         let (verdict, mut gaps) = (self.verdict, self.verdict.gaps());
         let is_brief = self.detail == OutputDetail::Brief;
         match verdict.class {
             // All other gaps follow from the error.
-            ResultClass::HarnessError => return,
+            ResultClass::HarnessError => gaps.clear(),
             // The gaps that are less important than a broken set-up follow from it.
             _ if is_broken_setup(&gaps) => {
                 gaps = Vec::from_iter(gaps.into_iter().take_while(|gap| !is_setup_gap(gap)))
@@ -275,7 +276,17 @@ impl<'a> RunResult<'a> {
             _ => {}
         }
         gaps.sort_by_key(|gap| (!gap.is_required, gap.kind != GapKind::Hazard));
-        gaps.iter().for_each(|gap| block.add_gap(gap, self.detail));
+        gaps
+    }
+
+    fn add_gaps(&self, block: &mut Block) {
+        let verdict = self.verdict;
+        if verdict.class == ResultClass::HarnessError {
+            return;
+        }
+        for gap in self.list_shown_gaps() {
+            block.add_gap(&gap, self.detail);
+        }
         // A checker that is not valid has the example in its summary.
         let mut valid = verdict
             .verdicts
