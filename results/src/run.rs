@@ -100,6 +100,11 @@ pub fn replay(directory: &str) -> String {
     format!("tribunal replay {} --until-fail 20", quoted(directory))
 }
 
+/// Returns the command line that reduces the run stored in `directory`, and saves its failure.
+pub fn shrink(directory: &str) -> String {
+    format!("tribunal shrink {}", quoted(directory))
+}
+
 /// A saved failure takes no number of trials, since its rate decides that.
 pub fn replay_saved_failure(file: &Path) -> String {
     format!("tribunal replay {}", quoted(&file.display().to_string()))

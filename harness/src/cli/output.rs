@@ -12,7 +12,7 @@ use anyhow::Context as _;
 use serde_json::Value as Json;
 use tribunal_results::assertion::AssertionTally;
 use tribunal_results::report::text::{clip, counted, visible};
-use tribunal_results::run::{RunDir, RunInfo, quoted};
+use tribunal_results::run::{RunDir, RunInfo, quoted, shrink};
 use tribunal_results::text::output::{find_own_frame, is_frame, strip_colours};
 use tribunal_results::text::{LOGGED_ERROR, headline_lines};
 use tribunal_results::verdict::AnswerCounts;
@@ -199,7 +199,11 @@ impl NextStep {
     }
 
     pub(super) fn shrink(run: &Path) -> Self {
-        Self::on_path("reduce the run to a small regression test", "shrink", run)
+        let directory = relative_to_cwd(run).display().to_string();
+        Self::new(
+            "reduce the run to a small regression test",
+            shrink(&directory),
+        )
     }
 }
 

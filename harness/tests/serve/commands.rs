@@ -100,6 +100,12 @@ fn the_commands_after_each_kind_of_run_work() {
         let project = Project::new();
         let output = project.run(&["run", &project.write_suite("s", flag, settings)]);
         assert_output(&output, code, &[class]);
+        let report = std::fs::read_to_string(project.runs("s")[0].join("report.html")).unwrap();
+        assert_eq!(
+            report.contains("<code>tribunal shrink"),
+            text_of(&output).contains("tribunal shrink"),
+            "{class}"
+        );
         let subcommands = run_commands(&project, &text_of(&output), &[0, code]);
         assert_eq!(Vec::from_iter(&subcommands), expected, "{class}");
     }
